@@ -27,12 +27,13 @@ fn on_site(test: &str, shape: impl FnOnce() -> Shape, body: impl AsyncFnOnce(&mu
     });
 }
 
-/// No outage is measured here, so the client writes seldom and leaves the processors to other tests.
+/// The default deployment. These tests measure no outage, so the client writes seldom and leaves the processors to
+/// other tests.
 fn usual() -> Shape {
     Shape { write_pause: Duration::from_millis(20), ..Shape::usual().unwrap() }
 }
 
-/// Does the fault in every round, and asserts what every fault has to keep.
+/// Injects the fault in each of `count` rounds, and asserts the guarantees that hold under every fault.
 async fn rounds(site: &mut Site, fault: Fault, count: u64) {
     for round in 1..=count {
         let cost = site.round(fault).await.unwrap();
@@ -43,14 +44,15 @@ async fn rounds(site: &mut Site, fault: Fault, count: u64) {
     }
 }
 
-/// Kills the holder's agent: the address is silent within the lease, and back with the agent.
+/// Kills the agent that holds the address. The address must fall silent within the lease, and answer again once the
+/// agent is back.
 async fn kill_and_start_the_agent(site: &mut Site) {
     let holder = site.settled().await.unwrap();
     let mac = site.net.host(holder).mac;
     let start = Instant::now();
     site.agent(holder).kill().unwrap();
     let killed = Instant::now();
-    // Long enough to see the address answer beyond its lease, if it does.
+    // Wait long enough to notice if the address answers beyond its lease.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let last = site.holders(start - LIMIT).last_of(mac).expect("it answered until it was killed");
     let silent_after = last.saturating_duration_since(killed);
@@ -167,7 +169,8 @@ mod with_netns {
             let shape = || {
                 let mut shape = usual();
                 shape.binaries.sentinel = find_in_path("redis-sentinel").unwrap();
-                // redis-sentinel may take a second to connect to a new master. With down-after at one second, it then replaces that too.
+                // redis-sentinel may take a second to connect to a new master. With down-after at one second, it then
+                // replaces the new master too.
                 shape.down_after_ms = 2000;
                 shape
             };

@@ -1,4 +1,4 @@
-//! Which programs play the roles, and having them built.
+//! Finding the programs that act as node, Sentinel and agent, and having cargo build them.
 //!
 //! Every role can be played by Redis's own program, which is how the harness itself is
 //! proved, and how a peer is measured under the same conditions.
@@ -8,9 +8,9 @@ use std::process::Command;
 
 use crate::error::{LabError, Result};
 
-/// Overrides the program of the data nodes.
+/// The environment variable that overrides the program of the data nodes.
 pub const NODE_ENV: &str = "REDOUBT_NODE_BIN";
-/// Overrides the program of the Sentinels.
+/// The environment variable that overrides the program of the Sentinels.
 pub const SENTINEL_ENV: &str = "REDOUBT_SENTINEL_BIN";
 
 const NODE: &str = "redoubt-node";
@@ -20,9 +20,9 @@ const VIP_HOOK: &str = "redoubt-vip-hook";
 /// The programs of a deployment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Binaries {
-    /// Runs as data node: takes `FILE` or Redis's command-line options.
+    /// The data node's program, which takes `FILE` or Redis's command-line options.
     pub node: PathBuf,
-    /// Runs as Sentinel: takes `FILE`.
+    /// The Sentinel's program, which takes `FILE`.
     pub sentinel: PathBuf,
 }
 
@@ -35,8 +35,8 @@ impl Binaries {
         })
     }
 
-    /// As `locate`, and has cargo bring the programs that lie beside our own up to date if
-    /// we were started by `cargo run`. Cargo shows its progress.
+    /// Like `locate`, but if the lab was started by `cargo run`, has cargo rebuild the programs beside the lab's
+    /// executable. Cargo shows its progress.
     pub fn locate_and_build(node: Option<PathBuf>, sentinel: Option<PathBuf>) -> Result<Binaries> {
         let binaries = Binaries::locate(node, sentinel)?;
         let dir = own_dir()?;
@@ -62,17 +62,17 @@ impl Binaries {
     }
 }
 
-/// The program that moves virtual addresses, beside our own.
+/// The path of the program that moves virtual IPs, beside the lab's executable.
 pub fn vip_hook() -> Result<PathBuf> {
     built(VIP_HOOK)
 }
 
-/// A program of this project, which lies beside the one that runs.
+/// The path of a program of this project, beside the running executable.
 pub fn built(name: &str) -> Result<PathBuf> {
     Ok(own_dir()?.join(name))
 }
 
-/// The hook program given, or else our own, brought up to date as by [`Binaries::locate_and_build`].
+/// The hook program given, or else Redoubt's own, rebuilt as by [`Binaries::locate_and_build`].
 pub fn vip_hook_built(asked: Option<PathBuf>) -> Result<PathBuf> {
     match asked {
         Some(path) => std::path::absolute(&path).map_err(LabError::file("resolve", &path)),
@@ -88,7 +88,7 @@ pub fn is_ours(program: &Path) -> bool {
     program.file_name().is_some_and(|name| name.to_string_lossy().starts_with("redoubt"))
 }
 
-/// The first executable of that name on the search path.
+/// The first executable called `name` on the search path.
 pub fn find_in_path(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
     std::env::split_paths(&path).map(|dir| dir.join(name)).find(|candidate| candidate.is_file())
@@ -96,7 +96,7 @@ pub fn find_in_path(name: &str) -> Option<PathBuf> {
 
 fn choose(asked: Option<PathBuf>, env: &str, name: &str) -> Result<PathBuf> {
     let path = match asked.or_else(|| std::env::var_os(env).map(PathBuf::from)) {
-        // A bare name means the search path, as in a shell.
+        // A program name without a folder is looked up on the search path, as in a shell.
         Some(path) if path.components().count() == 1 && !path.is_file() => {
             path.to_str().and_then(find_in_path).ok_or_else(|| {
                 LabError::Other(format!("there is no program {} on the search path", path.display()))

@@ -51,7 +51,8 @@ pub fn open(addr: SocketAddr, limit: Duration) -> io::Result<blocking::Stream> {
     blocking::Stream::new(socket, tls::certificates())
 }
 
-/// A connection for a thread without a runtime. After a timeout it is out of step, and has to be dropped.
+/// A connection for a thread without a runtime. After a timeout its replies no longer match its requests, so it has to
+/// be dropped.
 pub struct Blocking {
     stream: blocking::Stream,
     parser: Parser,
@@ -112,9 +113,9 @@ pub enum Role {
     },
     /// The node replicates another.
     Replica {
-        /// The port of its master.
+        /// The port of the replica's master.
         master_port: u16,
-        /// Whether the link to its master is up, the initial transfer done.
+        /// Whether the replica's link to its master is up and the initial transfer is done.
         link_up: bool,
         /// The replication offset that the replica has applied, in bytes.
         offset: u64,
@@ -138,7 +139,7 @@ impl Role {
             "slave" => Ok(Role::Replica {
                 master_port: number("master_port")? as u16,
                 link_up: text("master_link_status")? == "up",
-                // This field is absent until the first synchronisation.
+                // `slave_repl_offset` is absent until the first synchronisation.
                 offset: number("slave_repl_offset").unwrap_or(0),
             }),
             other => Err(format!("INFO says role:{other}")),

@@ -16,7 +16,7 @@ use crate::error::{LabError, Result};
 use crate::server::Server;
 use crate::wait;
 
-/// A point in time that no test lives to see, in milliseconds.
+/// An expiry time that no test will reach, in Unix milliseconds.
 const FAR_FUTURE_MS: u64 = 4_102_444_800_000;
 /// The databases in use.
 const DATABASES: [u32; 2] = [0, 3];
@@ -102,7 +102,7 @@ fn commands() -> Vec<Cmd> {
     all
 }
 
-/// Sends a replayable mixture of `count` writes, many of which depend on what is there.
+/// Sends a replayable mixture of `count` writes, many of which depend on the existing data.
 pub async fn churn(addr: SocketAddr, count: usize, seed: u64) -> Result<()> {
     let mut connection = open(addr).await?;
     let mut random = SmallRng::seed_from_u64(seed);
@@ -120,11 +120,11 @@ pub async fn churn(addr: SocketAddr, count: usize, seed: u64) -> Result<()> {
             7 => format!("SREM churn:set:{key} {value} m{}", n.saturating_sub(100)),
             8 => format!("RPUSH churn:l:{key} {value} m{n}"),
             9 => format!("LPOP churn:l:{key} 2"),
-            // A set of integers alone keeps its packed form.
+            // A set of only integers keeps its intset encoding.
             10 => format!("SADD churn:ints:{key} {value} {n}"),
             11 => format!("DEL churn:s:{key} churn:l:{key}"),
             12 => format!("PEXPIRE churn:i:{key} {}", 5_000_000 + value),
-            // These keys expire before the comparison, on both sides.
+            // The `churn:gone` keys expire before the comparison, on both servers.
             13 => format!("SET churn:gone:{key} {value} PX 1"),
             14 => format!("GETDEL churn:f:{key}"),
             15 => format!("HINCRBY churn:h:{key} f{} {n}", value % 9),
@@ -156,7 +156,7 @@ pub async fn churn(addr: SocketAddr, count: usize, seed: u64) -> Result<()> {
 /// Waits until `replica` has applied all that `master` has written, then compares their contents.
 pub async fn assert_same(master: &Server, replica: &Server) -> Result<()> {
     let what = format!("{} has the contents of {}", replica.name(), master.name());
-    // Expiry by the clock and the stream's last bytes take a moment; a real difference stays.
+    // Retry the comparison: expiry and the stream's last bytes take a moment, while a real difference stays.
     wait::until(&what, LONG_TIMEOUT, async || {
         let there = contents(master.addr()).await.map_err(|error| error.to_string())?;
         let here = contents(replica.addr()).await.map_err(|error| error.to_string())?;
@@ -169,7 +169,7 @@ pub async fn assert_same(master: &Server, replica: &Server) -> Result<()> {
     .await
 }
 
-/// The first keys in which two contents differ, if they do.
+/// The first keys in which two servers' contents differ; `None` if they are equal.
 pub fn difference(one: &Contents, other: &Contents) -> Option<String> {
     let brief = |value: Option<&String>| {
         value.map_or("absent".into(), |text| text.chars().take(300).collect::<String>())
@@ -203,7 +203,7 @@ pub async fn contents(addr: SocketAddr) -> Result<Contents> {
         let size: u64 = redis::cmd("DBSIZE").query_async(&mut connection).await.map_err(failed())?;
         all.insert(format!("{database}: DBSIZE"), size.to_string());
     }
-    // Two servers without any data have nothing to compare.
+    // A server without any keys has empty contents, not even the DBSIZE entries.
     if all.len() == DATABASES.len() {
         all.clear();
     }

@@ -19,7 +19,7 @@ use crate::view::View;
 const REFRESH: Duration = Duration::from_millis(250);
 const ROLE_LIMIT: Duration = Duration::from_millis(200);
 
-/// The main events of a failover, each with its description. The others repeat them in more detail.
+/// The main events of a failover, each with its description. The other events repeat them in more detail.
 const TOLD: [(&str, &str); 3] = [
     ("+sdown", "a Sentinel has no answer from the master any more"),
     ("+odown", "the Sentinels agree that the master is down"),

@@ -21,17 +21,17 @@ const START_LIMIT: Duration = Duration::from_secs(60);
 /// The layout and settings of a Sentinel deployment to start.
 #[derive(Debug, Clone)]
 pub struct Shape {
-    /// The programs.
+    /// The programs of the nodes and Sentinels.
     pub binaries: Binaries,
     /// How many replicas the master has.
     pub replicas: usize,
-    /// How many Sentinels watch.
+    /// The number of Sentinels.
     pub sentinels: usize,
-    /// The programs of further Sentinels that watch with them. A majority of all is the quorum.
+    /// The programs of further Sentinels that watch the same master. The quorum is a majority of all Sentinels.
     pub other_sentinels: Vec<PathBuf>,
     /// `down-after-milliseconds`.
     pub down_after_ms: u64,
-    /// `down-on-refused` of our Sentinels; others do not have it.
+    /// `down-on-refused` of Redoubt's Sentinels; other Sentinels do not have it.
     pub down_on_refused_ms: Option<u64>,
 }
 
@@ -60,7 +60,7 @@ impl Shape {
     }
 }
 
-/// The running servers.
+/// A running Sentinel deployment.
 #[derive(Debug)]
 pub struct Deployment {
     /// The data nodes; at the start the first is the master.
@@ -99,8 +99,8 @@ impl Deployment {
         }
         let mut deployment = Deployment { nodes, sentinels: Vec::new(), scratch };
         let (master, replicas) = deployment.nodes.split_first().ok_or_else(no_nodes)?;
-        // A master with an in-sync set serves no replica until it has heard from the Sentinels, so they get the
-        // replicas in their configuration.
+        // A master with an in-sync set serves no replica until the Sentinels have contacted it, so list the replicas in
+        // the Sentinels' configuration.
         let (needs_sentinels, mut known) = (has_set(&master.info("replication").await?), Vec::new());
         for replica in replicas {
             if needs_sentinels {
@@ -133,7 +133,7 @@ impl Deployment {
         self.sentinels.iter().map(Server::addr).collect()
     }
 
-    /// The node with that port.
+    /// The index of the node that listens on `port`.
     pub fn node_at(&self, port: u16) -> Result<usize> {
         self.nodes
             .iter()
@@ -260,7 +260,7 @@ fn sentinel_spec(number: usize, program: &Path, shape: &Shape, master: &Server) 
     let spec = ServerSpec::with_file(&format!("sentinel-{number}"), program, &[])
         .line(format!("sentinel monitor {MASTER_NAME} {} {} {quorum}", master.host(), master.port()))
         .line(format!("sentinel down-after-milliseconds {MASTER_NAME} {}", shape.down_after_ms))
-        // The next round must not wait out the default of three minutes after a split vote.
+        // Shorten failover-timeout, so that the next round does not wait the default three minutes after a split vote.
         .line(format!("sentinel failover-timeout {MASTER_NAME} 10000"))
         .line(format!("sentinel parallel-syncs {MASTER_NAME} 1"));
     match refused {
@@ -274,7 +274,7 @@ fn has_set(fields: &HashMap<String, String>) -> bool {
     fields.get("insync_state").is_some_and(|state| state != "off")
 }
 
-/// `slave0`, `slave1`, …, but not `slave_repl_offset`.
+/// Whether an INFO field describes a replica: `slave0`, `slave1`, …, but not `slave_repl_offset`.
 fn is_replica_field(name: &str) -> bool {
     name.strip_prefix("slave").is_some_and(|number| number.parse::<u32>().is_ok())
 }

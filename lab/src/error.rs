@@ -38,19 +38,19 @@ pub enum LabError {
         why: String,
         /// The server's log file.
         log: PathBuf,
-        /// The last lines of that log, indented.
+        /// The last lines of the server's log, indented.
         tail: String,
     },
     /// Another process listens on the port that was leased for a server.
     #[error("port {port} is taken by another program")]
     PortTaken {
-        /// The port in question.
+        /// The port that is taken.
         port: u16,
     },
     /// A wait for a condition timed out.
     #[error("gave up after {seconds:.1} s of waiting until {what}; last seen: {seen}")]
     Deadline {
-        /// The condition, to be read after "until".
+        /// The awaited condition, worded to follow "until".
         what: String,
         /// The time spent waiting.
         seconds: f64,
@@ -60,7 +60,7 @@ pub enum LabError {
     /// The lab worked, and found a defect in the system under test.
     #[error("{0}")]
     Finding(String),
-    /// Ctrl-C, SIGTERM or SIGHUP.
+    /// The lab was interrupted by Ctrl-C, SIGTERM or SIGHUP.
     #[error("interrupted")]
     Interrupted,
     /// Any other failure, as a message.
@@ -69,24 +69,24 @@ pub enum LabError {
 }
 
 impl LabError {
-    /// For `map_err` after a system call.
+    /// Converts a system call's error, for use with `map_err`.
     pub fn io(what: impl Into<String>) -> impl FnOnce(io::Error) -> LabError {
         let what = what.into();
         move |source| LabError::Io { what, source }
     }
 
-    /// For `map_err` after a system call on a file: `attempt` is a verb.
+    /// Converts the error of a system call on a file, for use with `map_err`. `attempt` is a verb.
     pub fn file(attempt: &str, path: &Path) -> impl FnOnce(io::Error) -> LabError {
         LabError::io(format!("cannot {attempt} {}", path.display()))
     }
 
-    /// For `map_err` after a system call that `nix` wraps.
+    /// Converts the error of a system call that `nix` wraps, for use with `map_err`.
     pub fn errno(what: impl Into<String>) -> impl FnOnce(nix::errno::Errno) -> LabError {
         let what = what.into();
         move |errno| LabError::Io { what, source: errno.into() }
     }
 
-    /// For `map_err` after a command to a server.
+    /// Converts the error of a command to a server, for use with `map_err`.
     pub fn redis(what: impl Into<String>) -> impl FnOnce(redis::RedisError) -> LabError {
         let what = what.into();
         move |source| LabError::Redis { what, source }

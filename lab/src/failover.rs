@@ -19,7 +19,7 @@ use crate::wait;
 
 /// The timeout for a failover; several times what Redis needs.
 const FAILOVER_LIMIT: Duration = Duration::from_secs(40);
-/// Redis's Sentinel corrects a returning master only after eight seconds and its next INFO.
+/// The timeout for the old master's return. Redis's Sentinel corrects it only after eight seconds and its next INFO.
 const RETURN_LIMIT: Duration = Duration::from_secs(60);
 
 /// What happens to the master.
@@ -51,7 +51,7 @@ impl Fault {
 pub struct Figures {
     /// The fault that was injected into the master.
     pub fault: Fault,
-    /// From the last write acknowledged by the old master to the first by the new one.
+    /// The time from the last write acknowledged by the old master to the first by the new master.
     pub outage_ms: f64,
     /// The configured part of the outage: `down-after-milliseconds`, or `down-on-refused` for a killed process.
     pub detection_ms: u64,
@@ -59,11 +59,11 @@ pub struct Figures {
     pub beyond_ms: f64,
     /// The longest that any one client had to wait between two acknowledgements.
     pub longest_pause_ms: f64,
-    /// From the fault to the first `+sdown` of any Sentinel.
+    /// The time from the fault to the first `+sdown` of any Sentinel.
     pub sdown_ms: Option<f64>,
-    /// From the fault to the first `+switch-master` of any Sentinel.
+    /// The time from the fault to the first `+switch-master` of any Sentinel.
     pub switch_ms: Option<f64>,
-    /// From the first Sentinel's `+switch-master` to the last one's; only if all published it.
+    /// The time from the first Sentinel's `+switch-master` to the last Sentinel's; `None` unless all published it.
     pub switch_spread_ms: Option<f64>,
     /// The number of needless failovers: each `+switch-master` after a Sentinel's first.
     pub spurious: usize,
@@ -71,7 +71,7 @@ pub struct Figures {
     pub acknowledged: u64,
     /// Acknowledged writes that the new master does not have at the end.
     pub lost: usize,
-    /// From the old master's return until it followed the new one with its link up.
+    /// The time from the old master's return until it followed the new master with its link up.
     pub follows_after_ms: f64,
 }
 
@@ -118,7 +118,7 @@ pub async fn round(
     tokio::time::sleep(plan.steady).await;
 
     let returned_at = heal(deployment, old, plan.fault, say).await?;
-    // Usually this is still the promoted node, but a spurious failover may have changed the master.
+    // The current master is usually still the promoted node, but a spurious failover may have changed it.
     let new = follows_a_master(deployment, old).await?;
     let name = deployment.nodes[new].name().to_string();
     let follows_after_ms = millis(returned_at.elapsed());

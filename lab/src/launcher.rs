@@ -1,4 +1,4 @@
-//! The last step before a server runs: what only the child itself can arrange.
+//! The last step before a server runs: the settings that only the child process itself can make.
 //!
 //! A child that dies with its parent needs `PR_SET_PDEATHSIG`, which a process can set
 //! only for itself, and setting it between fork and exec takes `unsafe`. So the lab
@@ -77,7 +77,7 @@ pub fn pin_to(core: usize) -> Result<()> {
         .map_err(LabError::errno(format!("cannot run on core {core} alone")))
 }
 
-/// The lab's own executable: the running one, or from a test the one beside it.
+/// The lab's own executable: the running program, or in a test the `redoubt-lab` beside it.
 fn launcher() -> Result<PathBuf> {
     let own = std::env::current_exe().map_err(LabError::io("cannot find the lab's own executable"))?;
     if own.file_stem().is_some_and(|stem| stem == "redoubt-lab") {

@@ -141,7 +141,7 @@ enum BenchVerb {
 }
 
 impl Verb {
-    /// Why this verb cannot use TLS, if it cannot.
+    /// The reason why this verb cannot use TLS; `None` if it can.
     fn obstacle_to_tls(&self) -> Option<&'static str> {
         match self {
             Verb::Bench(BenchVerb::Clients(_)) => Some("the libraries in `bench clients` connect without it"),
@@ -178,7 +178,7 @@ fn main() -> ExitCode {
         bare_loop::run(args).unwrap_or_else(|error| eprintln!("redoubt-lab: {error}"));
         return ExitCode::FAILURE;
     }
-    // One thread: servers die with the thread that started them, so it has to be the main one.
+    // Use a single-threaded runtime: servers die with the thread that started them, so that has to be the main thread.
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -186,7 +186,7 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    // When the first branch ends, the others are dropped, and with them every server and directory.
+    // When the first branch of the `select!` ends, the others are dropped, and with them every server and directory.
     let outcome = runtime.block_on(async {
         tokio::select! {
             outcome = run(cli) => outcome,
@@ -222,7 +222,7 @@ async fn interruption() -> Result<()> {
 async fn run(cli: Cli) -> Result<()> {
     let uses_tls = match cli.verb {
         Verb::Bench(BenchVerb::Tls(_)) => true,
-        // Their rounds are other processes, which keep their certificates in the run's folder.
+        // The rounds of these verbs are separate processes, which keep their certificates in the run's folder.
         Verb::Compare(_) | Verb::Bench(BenchVerb::Loss(_) | BenchVerb::Restarts(_)) => false,
         _ => cli.tls,
     };

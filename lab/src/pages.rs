@@ -12,7 +12,7 @@ use crate::error::{LabError, Result};
 
 /// Writes the pages into a folder laid out like `/usr/share`. `lab` is the lab's command line.
 pub fn write(lab: Command, share: &Path) -> Result<()> {
-    // Leave out the lab's hidden subcommands, which the shells would offer too.
+    // Leave out the lab's hidden subcommands, which shell completion would otherwise offer.
     let verbs: Vec<Command> = lab.get_subcommands().filter(|verb| !verb.is_hide_set()).cloned().collect();
     for offered in [program("redoubt-lab", "").subcommands(verbs), cli::command(), node(), sentinel()] {
         redoubt_pages::write_completion(&offered, share).map_err(LabError::file("write to", share))?;
@@ -80,7 +80,7 @@ fn program(name: &'static str, about: &'static str) -> Command {
     help::usual(Command::new(name).about(about).version(env!("CARGO_PKG_VERSION")))
 }
 
-/// The files of an installation that a reader of the page looks for.
+/// The manual page's section on the installed files that a reader looks for.
 fn files(configuration: &str, what: &str, page: &str) -> String {
     let manual = "/usr/local/share/doc/redoubt (or /usr/share/doc/redoubt)";
     format!(

@@ -15,9 +15,9 @@ use tokio::task::JoinSet;
 use crate::error::{LabError, Result};
 use crate::ports::PortLease;
 
-/// Bytes of an INFO of redis-server 7; a Sentinel reads all of them.
+/// The size of redis-server 7's INFO reply in bytes; a Sentinel reads all of it.
 const INFO_BYTES: usize = 5_500;
-/// A Sentinel sends short commands.
+/// The parser's limits, which are low since a Sentinel sends only short commands.
 const LIMITS: ValueLimits =
     ValueLimits { max_blob_len: 64 << 10, max_line_len: 1 << 10, max_elements: 64, max_depth: 2 };
 

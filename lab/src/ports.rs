@@ -1,4 +1,4 @@
-//! Ports that nobody else takes between our asking and a server's binding.
+//! Leases of ports, so that nobody else takes a port before a server has bound it.
 //!
 //! Asking the system for "any free port" and giving the answer to a child is a race:
 //! until the child binds, the next one asking, or any outgoing connection, may be given
@@ -52,7 +52,7 @@ impl PortLease {
         )))
     }
 
-    /// The port.
+    /// The leased port.
     pub fn port(&self) -> u16 {
         self.port
     }
@@ -68,7 +68,7 @@ fn claim(port: u16) -> Option<UnixListener> {
     UnixListener::bind_addr(&name).ok()
 }
 
-/// Where the system's ephemeral ports begin, at most 32768.
+/// The first of the system's ephemeral ports, at most 32768.
 fn ephemeral_start() -> u16 {
     let range = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
     let start: u16 = range.split_whitespace().next().and_then(|first| first.parse().ok()).unwrap_or(32_768);

@@ -1,4 +1,4 @@
-//! One child process: started in its own group, dying with us, signalled by handle.
+//! One child process: started in its own group, dying with the lab, signalled by handle.
 
 use std::fs::File;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
@@ -103,7 +103,7 @@ impl Process {
         self.child.try_wait().map_err(LabError::file("wait for", &self.program))
     }
 
-    /// Sends a signal to the process alone.
+    /// Sends a signal to the process alone, not to its group.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         kill(Pid::from_raw(self.pid() as i32), signal).map_err(LabError::errno(format!(
             "cannot send {signal} to {} (pid {})",
@@ -135,7 +135,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // Errors cannot be reported here, and the likely one is that the process is already gone.
+        // Errors cannot be reported while dropping, and the likely error is that the process is already gone.
         let _ = killpg(Pid::from_raw(self.pid() as i32), Signal::SIGKILL);
         let _ = self.child.kill();
         let _ = self.child.wait();

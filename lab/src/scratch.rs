@@ -18,7 +18,7 @@ pub struct Scratch {
 }
 
 impl Scratch {
-    /// A directory in the system's place for temporary files; stays only if `keep`.
+    /// Creates a directory in the system's folder for temporary files; it is kept only if `keep`.
     pub fn new(keep: bool) -> Result<Scratch> {
         let dir = tempfile::Builder::new()
             .prefix("redoubt-lab-")

@@ -38,14 +38,14 @@ pub struct ServerSpec {
 pub struct Location {
     /// The server's address, on a host of its own. It listens on all addresses of that host.
     pub addr: Option<SocketAddr>,
-    /// The name by which other servers shall know that host.
+    /// The name by which other servers know this server's host.
     pub host_name: Option<String>,
     /// The command prefix, as for `env`: variables, then a command such as `nsenter`.
     pub prefix: Vec<String>,
 }
 
 impl Location {
-    /// Starts a program at this place.
+    /// Starts a program at this location.
     pub fn spawn(
         &self,
         program: &Path,
@@ -95,7 +95,7 @@ impl ServerSpec {
         }
     }
 
-    /// Replaces the program, for a deployment of several kinds.
+    /// Replaces the server's program, for a deployment that mixes several programs.
     pub fn program(self, program: &Path) -> ServerSpec {
         ServerSpec { program: program.into(), ..self }
     }
@@ -249,7 +249,7 @@ impl Server {
         self.addr
     }
 
-    /// The host by which other servers know this one: a name or an IP address.
+    /// The host by which other servers know this server: a name or an IP address.
     pub fn host(&self) -> String {
         self.spec.place.host_name.clone().unwrap_or_else(|| self.addr.ip().to_string())
     }
@@ -386,7 +386,7 @@ impl Server {
         let log_before = self.log().len();
         self.spawn()?;
         let what = format!("{} answers PING", self.name());
-        // The outer error is final; the inner one means keep waiting.
+        // The probe's outer error is final; its inner error means keep waiting.
         let outcome = {
             let this = &mut *self;
             wait::until(&what, START_LIMIT, async || this.poll_ready(log_before).await).await

@@ -47,7 +47,7 @@ struct Shared {
 }
 
 impl Subscription {
-    /// Subscribes to all these Sentinels.
+    /// Subscribes to all events of the given Sentinels.
     pub async fn start(sentinels: &[SocketAddr]) -> Result<Subscription> {
         let first = *sentinels.first().ok_or_else(|| LabError::Other("there are no Sentinels".into()))?;
         let shared = Arc::new(Shared {

@@ -21,14 +21,14 @@ pub struct Tls {
     pub ca_cert_file: PathBuf,
     /// The file with the shared certificate.
     pub cert_file: PathBuf,
-    /// The file with its key.
+    /// The file with the shared certificate's private key.
     pub key_file: PathBuf,
-    /// These files, loaded for the lab's own connections.
+    /// The certificate files, loaded for the lab's own connections.
     pub certificates: Certificates,
 }
 
 impl Tls {
-    /// Writes the files into `folder`, which has to be an absolute path and to outlive the servers.
+    /// Writes the certificate files into `folder`, which has to be an absolute path and to outlive the servers.
     pub fn issue(folder: &Path) -> Result<Tls> {
         let settings = Authority::new("Redoubt lab authority")
             .and_then(|authority| authority.equip(folder, "lab", &["localhost", "127.0.0.1"]))
@@ -43,12 +43,12 @@ impl Tls {
     /// Makes this process use only TLS from now on.
     ///
     /// # Panics
-    /// If it does so already.
+    /// Panics if the process requires TLS already.
     pub fn require(&self) {
         assert!(REQUIRED.set(self.clone()).is_ok(), "a process chooses its certificates once");
     }
 
-    /// The directives that name the files, each with its value.
+    /// The directives that name the certificate files, each with its value.
     pub fn directives(&self) -> [(&'static str, String); 3] {
         [
             ("tls-ca-cert-file", &self.ca_cert_file),
@@ -59,12 +59,12 @@ impl Tls {
     }
 }
 
-/// The files in use, if this process uses TLS.
+/// The certificate files in use, if this process uses TLS.
 pub fn required() -> Option<&'static Tls> {
     REQUIRED.get()
 }
 
-/// The certificates for a new connection; `None` for a plain one.
+/// The certificates for a new connection; `None` if connections are plain.
 pub fn certificates() -> Option<&'static Certificates> {
     required().map(|tls| &tls.certificates)
 }

@@ -1,11 +1,11 @@
-//! Running a tool of the system, such as `ip` or `mount`, for what it prints.
+//! Running a system tool, such as `ip` or `mount`, and capturing its output.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
 
 use crate::error::{LabError, Result};
 
-/// Gives a command a short input and waits for its output. The error has the command and its complaint.
+/// Gives a command a short input and waits for its output. An error includes the command and its error message.
 pub fn output_of(command: &mut Command, input: &str) -> Result<String> {
     let what = format!("{command:?}").replace('"', "");
     let mut run = || {

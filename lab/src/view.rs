@@ -1,4 +1,4 @@
-//! What a person sees while it happens: events scroll, the state stays at the bottom.
+//! The live view in the terminal: events scroll, and the state stays at the bottom.
 //!
 //! On a terminal the state is redrawn in place. Elsewhere (a pipe, a log of a build), where nothing
 //! can be erased, only the events are printed.
@@ -40,7 +40,7 @@ impl View {
         self.say_at(Instant::now(), line);
     }
 
-    /// As `say`, for something that happened at `at`.
+    /// Like `say`, for an event that happened at `at`.
     pub fn say_at(&self, at: Instant, line: &str) {
         let mut screen = self.screen();
         screen.erase();
@@ -48,7 +48,7 @@ impl View {
         screen.draw();
     }
 
-    /// Replaces the state at the bottom.
+    /// Replaces the state display at the bottom of the terminal.
     pub fn show(&self, state: Vec<String>) {
         let mut screen = self.screen();
         screen.erase();

@@ -8,8 +8,8 @@ use crate::error::{LabError, Result};
 /// The pause between two probes of a condition.
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Probes until it succeeds, for `limit` at most. A probe that fails says what it saw; the
-/// last of these is in the error. `what` is read after the word "until".
+/// Runs a probe until it succeeds, for `limit` at most. A failed probe says what it saw, and the last such text is in
+/// the error. `what` is read after the word "until".
 pub async fn until<T, E: Display>(
     what: &str,
     limit: Duration,
@@ -36,7 +36,7 @@ async fn probing<T, E: Display>(
     let start = Instant::now();
     let mut seen = "nothing yet: the first probe did not return".to_string();
     loop {
-        // A probe may hang on a stopped server; the deadline holds all the same.
+        // A probe may hang on a stopped server, so enforce the deadline on each probe.
         let left = limit.saturating_sub(start.elapsed());
         match tokio::time::timeout(left, probe()).await {
             Ok(Ok(value)) => return Ok(value),

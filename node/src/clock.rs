@@ -13,22 +13,22 @@ pub fn unix_us() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_micros() as i64)
 }
 
-/// The cycle counter if the system says it is reliable, else the system's monotonic clock, with the ns of 2^32 of its
-/// ticks; calibrated when first used.
+/// The cycle counter if the system says it is reliable, else the system's monotonic clock; with the length of 2^32
+/// ticks in ns. Calibrated when first used.
 static MONOTONIC: LazyLock<(quanta::Clock, u64)> = LazyLock::new(|| {
     let clock = quanta::Clock::new();
     let scale = clock.delta_as_nanos(0, 1 << 32);
     (clock, scale)
 });
 
-/// Monotonic time since an instant in the past that stays the same, in ns. Read once a command.
+/// Monotonic time since a fixed instant in the past, in ns. Read once per command.
 #[inline]
 pub fn monotonic_ns() -> u64 {
     let (clock, scale) = &*MONOTONIC;
     ((u128::from(clock.raw()) * u128::from(*scale)) >> 32) as u64
 }
 
-/// Monotonic time since an instant in the past that stays the same, in ms.
+/// Monotonic time since a fixed instant in the past, in ms.
 pub fn monotonic_ms() -> u64 {
     monotonic_ns() / 1_000_000
 }

@@ -1,4 +1,4 @@
-//! What happens when this program itself is wrong: a panic.
+//! The handling of panics, which are bugs in this program.
 //!
 //! A panic in a client's task outside of the engine's lock ends that client's connection and nothing else. One under the lock
 //! may leave half a change behind, and one in a task that the node cannot live without leaves a node that looks alive and
@@ -10,7 +10,7 @@ use std::thread::{current, panicking};
 
 use redoubt_wire::warning;
 
-/// From now on every panic of the process is logged, with its source position.
+/// Installs a hook that logs every panic of the process, with its source position.
 pub fn log_panics() {
     let to_standard_error = take_hook();
     set_hook(Box::new(move |panic| {
@@ -21,7 +21,7 @@ pub fn log_panics() {
     }));
 }
 
-/// Ends the process if a panic unwinds through the scope that holds this.
+/// A guard that ends the process if a panic unwinds through its scope.
 #[derive(Debug)]
 pub struct Vital {
     what: &'static str,

@@ -5,13 +5,13 @@
 //! meet at the engine's lock, in [`shared`]. Nothing here knows what a command does.
 //!
 //! A connection that acknowledges a write first sends it to the replicas itself, whichever threads their sockets belong
-//! to. A queue to the replicas' tasks would not guarantee that order. One turn writes at most 1 MiB to a replica; if it
+//! to. A queue to the replicas' tasks would not guarantee that order. One step writes at most 1 MiB to a replica; if it
 //! is further behind, or its socket is full, its own task sends the rest.
 //!
 //! The cluster's state machine has its own lock and thread, and a third thread writes `nodes.conf`, so heartbeats wait
 //! for neither a command nor a disk. The engine publishes its replication offset to that machine in atomics after each
-//! batch. If the bus's timers are long overdue, the engine first makes the machine look at the clock. So a master that
-//! was stopped takes no write before it can have heard of a successor.
+//! batch. If the bus's timers are long overdue, the engine first makes the machine check the clock. So a master that
+//! was stopped takes no write before it can have learned of a successor.
 
 pub mod check;
 pub mod clock;

@@ -41,7 +41,7 @@ use crate::persistence::snapshot_point::SnapshotPoints;
 use crate::persistence::watermark::Watermark;
 use crate::replication::insync::{Hold, InSync};
 
-/// At most this many connections own their buffer for input.
+/// The maximum number of connections that keep an input buffer of their own.
 pub(crate) const MOST_OWNERS: usize = 8;
 
 /// The state shared by the workers, the control thread and the pool.
@@ -77,7 +77,7 @@ pub struct Shared {
     pub acknowledged: Notify,
     /// Notified when a slot migration needs a driver.
     pub migration_begun: Notify,
-    /// The append-only file.
+    /// The driver's state for the append-only file.
     pub aof: Aof,
     /// The state of data and files that are set aside before they are replaced.
     pub aside: Aside,
@@ -98,7 +98,7 @@ pub struct Shared {
 /// The state that the engine's lock guards.
 #[derive(Debug)]
 pub struct Core {
-    /// The database.
+    /// The database engine.
     pub engine: Engine,
     pub(crate) outboxes: HashMap<ClientId, Arc<Outbox>, ahash::RandomState>,
     /// The jobs that have or wait for the snapshot point.
@@ -114,7 +114,7 @@ pub struct Core {
 /// thread. A panic while it is held ends the process: see `fault.rs`.
 #[derive(Debug)]
 pub struct Locked<'a> {
-    // This field is dropped first, so that after a panic nobody gets the lock before the process has ended.
+    // The panic guard, which is dropped first, so that after a panic nobody gets the lock before the process has ended.
     _vital: Vital,
     core: MutexGuard<'a, Core>,
 }
@@ -154,7 +154,7 @@ pub enum Control {
         /// Receives the error reply if the process keeps running.
         answer: oneshot::Sender<String>,
     },
-    /// SHUTDOWN ABORT.
+    /// SHUTDOWN ABORT: call off the shutdown in progress.
     AbortShutdown,
 }
 
@@ -221,15 +221,17 @@ impl Shared {
         self.core.try_lock_until(deadline).map(Locked::new)
     }
 
-    /// As [`Shared::lock`], but does not wait for the end of a slow script (`connection/busy_script.rs`). The caller may then find half a script in
-    /// the engine, and nothing but the engine in the core.
+    /// Takes the engine's lock like [`Shared::lock`], but does not wait for the end of a slow script
+    /// (`connection/busy_script.rs`). The caller may then find half a script in the engine, and nothing but the engine
+    /// in the core.
     #[inline]
     pub fn visit(&self) -> Locked<'_> {
         let core = self.core.try_lock().or_else(|| self.lock_priority.after_turn(|| self.core.try_lock()));
         Locked::new(core.unwrap_or_else(|| self.busy_script.wait_inside(&self.core)))
     }
 
-    /// One of the many turns with the lock of work that has a thread of its own. Clients go first (`shared/lock_priority.rs`).
+    /// Runs one step of a background thread's work under the engine's lock. Clients go first
+    /// (`shared/lock_priority.rs`).
     pub fn background_turn<T>(&self, work: impl FnOnce(&mut Core) -> T) -> T {
         self.lock_priority.turn(|| self.lock(), |mut core| work(&mut core))
     }
@@ -261,7 +263,7 @@ impl Shared {
         }
         let trash = core.engine.take_trash();
         if !trash.is_empty() {
-            // If the pool is gone the process is ending, and dropping the garbage here is just as good.
+            // If the pool is gone the process is ending, and dropping the garbage on this thread is just as good.
             let _ = self.trash.send(trash);
         }
         let delivered = self.feed_replicas(core);
@@ -322,7 +324,7 @@ impl Shared {
             Output::NoLongerBusy => self.end_busy_script(core),
             Output::Unpaused => {
                 self.unpaused.notify_waiters();
-                // The master's stream may have been held back.
+                // Wake the link too: the pause may have held back the master's stream.
                 self.replication.notify_one();
             }
             Output::FlushedAll => {

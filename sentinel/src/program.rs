@@ -46,13 +46,13 @@ Files of an installation:
   /etc/redoubt/sentinel.conf                       the configuration and state
   /usr[/local]/share/doc/redoubt/docs/sentinel.md  the manual";
 
-/// How long the start waits for the addresses of host names; those that take longer are not waited for.
+/// How long the start waits for host names to be resolved; slower lookups are not waited for.
 const FIRST_LOOKUP: Duration = Duration::from_secs(2);
 
 /// Runs a Sentinel with these arguments (without the program's name) until it is told to end.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
-    // A leading `--sentinel` asks a server for Sentinel mode, which this program is always in. Later ones are
-    // directives.
+    // A leading `--sentinel` asks a server for Sentinel mode, which this program is always in. A later `--sentinel` is
+    // a directive.
     let args: Vec<OsString> = args.into_iter().skip_while(|arg| arg == "--sentinel").collect();
     match args.first().and_then(|a| a.to_str()) {
         Some("-h" | "--help") => return say(USAGE),
@@ -70,7 +70,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     match start(args) {
         Ok(code) => u8::try_from(code).map_or(ExitCode::FAILURE, ExitCode::from),
         Err(message) => {
-            // The parent process may have closed stderr.
+            // Ignore a write error: the parent process may have closed stderr.
             let _ = writeln!(io::stderr(), "{message}");
             ExitCode::FAILURE
         }
@@ -108,7 +108,8 @@ fn start(args: Vec<OsString>) -> Result<i32, String> {
     config.refuse_virtual_masters(&resolved)?;
     open_log(&settings, &directives)?;
     let service = Service::start(settings.supervised, LOADING);
-    // A supervisor watches the process that it started. Before any thread exists: a daemon is a fork.
+    // Under a supervisor the program stays in the foreground. Daemonizing forks, so it must happen before any thread
+    // exists.
     let background = settings.daemonize && !service.is_supervised();
     if background {
         daemonize()?;
@@ -199,7 +200,7 @@ async fn serve(
     let acl = Acl::at_start(&settings.acl, config.globals.requirepass.as_deref())?;
     let (events, queue) = tokio::sync::mpsc::unbounded_channel();
     settings.maxclients = files_for(&settings, config.masters.len());
-    // This starts a thread, so it has to wait until the program is in the background.
+    // Setting up the certificates starts a thread, so it has to wait until the program is in the background.
     let certificates = Certificates::default();
     certificates.replace(tls_files);
     let addresses = listener::addresses(&settings, &settings.network);
@@ -217,7 +218,7 @@ async fn serve(
     let core = Core::new(config, resolved, rand::random(), Driver::first_now());
     let driver = Driver::new(core, settings, acl, sockets, file, service, &terms);
     let code = driver.run(queue).await;
-    // The files may already have been removed by somebody else.
+    // Ignore errors: somebody else may already have removed the socket file and the pid file.
     if let Some(path) = unixsocket {
         log::notice!("Removing the unix socket file.");
         drop(fs::remove_file(path));
@@ -229,11 +230,11 @@ async fn serve(
     Ok(code)
 }
 
-/// The scripts that the last run of this program left to be run. A Sentinel without them still serves.
+/// The scripts that the last run of this program left pending. If they cannot be read, the Sentinel still starts.
 fn left_over_scripts(file: &ScriptsFile) -> Vec<ScriptCall> {
     match file.load() {
         Ok((calls, damaged)) => {
-            // The log gets the damaged lines before the file goes, since it is then their only copy.
+            // Log the damaged lines before the file is removed, since the log is then their only copy.
             for line in damaged {
                 log::warning!(
                     "The queue of scripts holds a line that is none of a script, which is dropped: {line}"
@@ -257,11 +258,11 @@ fn left_over_scripts(file: &ScriptsFile) -> Vec<ScriptCall> {
 fn files_for(settings: &Settings, masters: usize) -> usize {
     /// The log, the state, scripts, what the runtime opens, HTTP, and clients that are turned away.
     const OWN: u64 = 256;
-    /// Links to a master and its replicas.
+    /// The file descriptors for the links to one master and its replicas.
     const PER_MASTER: u64 = 8;
     let clients = settings.maxclients;
     let own = OWN + PER_MASTER * masters as u64 + settings.maxclients_reserved as u64;
-    // A tls-port may be set later, so the files for handshakes are asked for in any case.
+    // A tls-port may be set later, so the file descriptors for handshakes are requested in any case.
     let limit = redoubt_net::open_files::raise_to(clients as u64 + own + MOST_HANDSHAKES);
     let own = if settings.network.tls_port == 0 { own } else { own + MOST_HANDSHAKES };
     let possible = (limit - own.min(limit / 2)) as usize;
@@ -314,7 +315,7 @@ pub(crate) fn leave_to_the_file(directives: &mut Vec<Directive>, file: &Path) {
     directives.retain(|d| is_own(d) || key(d).is_none_or(|key| !remembered.contains(&key)));
 }
 
-/// The state must be writable into the file from the start, rather than from the first failover on.
+/// Checks at the start that the state can be written into the file, instead of finding out at the first failover.
 fn check_writable(file: &Path) -> Result<(), String> {
     OpenOptions::new().append(true).open(file).map_err(|e| {
         format!(
@@ -326,8 +327,8 @@ fn check_writable(file: &Path) -> Result<(), String> {
     state_file::check(file, &[]).map_err(|e| format!("{}: {e}", file.display()))
 }
 
-/// The addresses of the host names in the configuration, as far as they are found soon. With
-/// `resolve-hostnames` a name without an address is looked up until it has one, as in Redis.
+/// The addresses of the host names in the configuration, as far as they resolve quickly. With `resolve-hostnames` a
+/// name without an address is looked up until it has one, as in Redis.
 pub(crate) fn resolve_names(
     config: &Config,
     directives: &[Directive],

@@ -17,9 +17,9 @@ const HOOK: &str = "/usr/local/bin/redoubt-vip-hook";
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 100));
 const SECOND_VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 101));
 const PROBE_PERIOD: Duration = Duration::from_millis(10);
-/// The lease and the kernel's granularity.
+/// The time after which a hung agent holds nothing: the lease, plus the kernel's granularity.
 const LEASE: Duration = Duration::from_millis(410);
-/// CAP_NET_ADMIN and CAP_NET_RAW, and nothing else.
+/// The capability mask with CAP_NET_ADMIN and CAP_NET_RAW, and nothing else.
 const CAPABILITIES: &str = "0000000000003000";
 
 fn configuration(addresses: &[IpAddr]) -> String {
@@ -66,7 +66,7 @@ async fn bounds() {
     let prober = net.host(1).prober(VIP, PROBE_PERIOD);
     let second = net.host(1).prober(SECOND_VIP, PROBE_PERIOD);
 
-    // The Sentinel's unit brings the agent up, and before itself.
+    // Starting the Sentinel's unit starts the agent first.
     machine.run(&["systemctl", "start", "redoubt-node@6379", "redoubt-sentinel"]);
     assert_eq!(machine.show(AGENT, "SubState"), "running");
     answered(&prober, Instant::now()).await;
@@ -103,7 +103,7 @@ async fn bounds() {
         machine.try_run(&["setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups", HOOK, "status"]);
     assert!(refused.as_ref().is_err_and(|error| error.contains("Permission denied")), "{refused:?}");
 
-    // Killed: systemd starts it again after a short pause.
+    // When the agent is killed, systemd starts it again after a short pause.
     assert_eq!(machine.show(AGENT, "RestartUSec"), "100ms");
     machine.run(&["systemctl", "kill", "--signal=KILL", AGENT]);
     machine.shows(AGENT, "NRestarts", "1").await;
@@ -121,7 +121,7 @@ async fn bounds() {
     machine.shows(AGENT, "NRestarts", "2").await;
     answered(&prober, lease_end).await;
 
-    // After a reload with one more address, the existing one is answered for without a gap.
+    // After a reload that adds an address, the existing address keeps answering without a gap.
     let start = Instant::now();
     fs::write(machine.path("/etc/redoubt/vip-hook.yaml"), configuration(&[VIP, SECOND_VIP])).unwrap();
     machine.run(&["systemctl", "reload", AGENT]);
@@ -150,7 +150,7 @@ async fn bounds() {
     assert!(prober.is_silent_since(stopped));
     assert!(!net.host(0).ip(&["address", "show"]).unwrap().contains("10.0.0.10"));
 
-    // A connection to the agent's socket starts it again.
+    // A connection to the agent's socket starts the agent again.
     fs::write(machine.path("/etc/redoubt/vip-hook.yaml"), configuration(&[VIP])).unwrap();
     machine.run(&[HOOK, "status"]);
     answered(&prober, stopped).await;

@@ -31,7 +31,7 @@ pub fn programs() -> PathBuf {
     std::env::current_exe().unwrap().parent().unwrap().parent().unwrap().to_path_buf()
 }
 
-/// Installs everything under a root.
+/// Runs `make install` into the folder `root`.
 pub fn make_install(root: &Path) {
     let made = Command::new("make")
         .args(["-C", &sources().display().to_string(), "install", "PREFIX=/usr/local"])
@@ -41,7 +41,7 @@ pub fn make_install(root: &Path) {
     assert!(made.status.success(), "{made:?}");
 }
 
-/// A systemd of the test's own. Ends with everything in it.
+/// A systemd that was booted for the test. Dropping it ends everything that runs in it.
 pub struct Booted {
     unshare: Child,
     init: Pid,
@@ -49,8 +49,8 @@ pub struct Booted {
 }
 
 impl Booted {
-    /// Boots in a host over the files under `root`, with each folder of `shared` visible at its path under /usr/local.
-    /// `Err` says what the machine does not allow; where it allows it, it has to work.
+    /// Boots systemd in a host over the files under `root`, with each folder of `shared` visible at its path under
+    /// /usr/local. `Err` says what the machine does not allow; any other failure fails the test.
     pub async fn boot(
         host: &Host,
         root: &Path,
@@ -158,7 +158,7 @@ impl Drop for Booted {
     }
 }
 
-/// A control group for the systemd to begin in.
+/// Creates the control group in which the booted systemd starts.
 fn control_group(name: &str) -> Result<PathBuf, String> {
     let mounts = fs::read_to_string("/proc/self/mounts").unwrap();
     let mounted = mounts.lines().find_map(|line| {
@@ -172,7 +172,7 @@ fn control_group(name: &str) -> Result<PathBuf, String> {
     Ok(group)
 }
 
-/// Removes a group and those in it, once the kernel has seen the last process of it go.
+/// Removes a control group and its subgroups, once the kernel has seen their last process exit.
 fn remove_group(group: &Path) {
     for _ in 0..500 {
         let inner = fs::read_dir(group).into_iter().flatten().flatten();

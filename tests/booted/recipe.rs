@@ -188,7 +188,7 @@ async fn sentinels() {
     let holder = site.holder().await;
     assert!(killed && holder != 0, "the address has moved");
 
-    // The unit has a master hand over before it is restarted.
+    // The node's unit makes a master hand over before it is restarted.
     site.machines[holder].run(&["systemctl", "restart", "redoubt-node@6379"]);
     assert_ne!(site.holder().await, holder);
     site.terminals[holder].repeat("journalctl -u redoubt-node@6379 | grep 'A replica has taken over'").await;
@@ -240,7 +240,7 @@ fn with_booted_systemd_sentinels_are_set_up_from_the_sources_as_typed() {
         let mut site = Site::boot().await;
         let steps =
             Vec::from_iter(commands(&section("docs/installing.md", "From the sources")).map(String::from));
-        // The programs are built already.
+        // Replace cargo with `true`, since the programs are built already.
         let install = format!(
             "export CARGO=true BUILD=/usr/local/src/programs\ncd /usr/local/src/redoubt\n{}\ncd /tmp",
             steps.join("\n")

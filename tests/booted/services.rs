@@ -39,7 +39,7 @@ fn install(root: &Path) {
     fs::set_permissions(&hook, fs::Permissions::from_mode(0o755)).unwrap();
     for (unit, lines) in [
         ("redoubt-sentinel.service", "WatchdogSec=5s\n"),
-        // This start timeout is shorter than the load takes.
+        // The unit's start timeout is shorter than the time that the dataset takes to load.
         ("redoubt-node@.service", "TimeoutStartSec=3s\n"),
     ] {
         let folder = root.join(format!("etc/systemd/system/{unit}.d"));
@@ -65,7 +65,7 @@ async fn bounds() {
     assert_eq!(machine.show(NODE, "StatusText"), "Ready to accept connections: master, 0 replicas");
     machine.shows(SENTINEL, "StatusText", "Ready to accept connections: watches 1 master").await;
 
-    // Node and Sentinel both rewrite their files, in a folder that is not theirs, with a script's help in between.
+    // Node and Sentinel both rewrite their files, in a folder that they do not own, and the Sentinel runs a script.
     machine.ask::<()>(NODE_SOCKET, &["CONFIG", "SET", "maxclients", "500"]).await;
     machine.ask::<()>(NODE_SOCKET, &["CONFIG", "REWRITE"]).await;
     let read = |path: &str| fs::read_to_string(machine.path(path)).unwrap_or_default();

@@ -49,7 +49,7 @@ pub fn blocks(page: &str, heading: &str) -> Vec<(On, String)> {
     blocks
 }
 
-/// A terminal of a machine: one shell, which ends at a command that fails.
+/// A terminal of a machine: one shell, which exits when a command fails.
 pub struct Terminal {
     shell: Child,
     input: ChildStdin,
@@ -85,7 +85,7 @@ impl Terminal {
         self.input.write_all(typed.as_bytes()).unwrap();
     }
 
-    /// Types a block, and returns its output.
+    /// Types a block of commands, and returns its output.
     pub async fn run(&mut self, block: &str) -> String {
         let before = self.shown().len();
         self.begin(block);

@@ -16,7 +16,7 @@ use crate::writers::{Outcome, Script, Task, Writer};
 /// How many writes each owner of the slot takes.
 const STEADY: u64 = 100;
 
-/// The client writes new keys into slot 0, and `progress` into another shard.
+/// Checks that a client follows its slot. The client writes new keys into slot 0, and `progress` into another shard.
 async fn follows<W: Writer>(start: impl FnOnce(&[Server]) -> W) {
     let mut cluster = crate::cluster(3, 1).await;
     let writer = start(&cluster.nodes);

@@ -12,7 +12,7 @@ fn edit(node: &Server, file: &str, change: impl Fn(String) -> String) {
     std::fs::write(&path, change(std::fs::read_to_string(&path).unwrap())).unwrap();
 }
 
-/// After the power cut every file names addresses at which nobody listens any more.
+/// Restarts a cluster after a power cut, when every node's file names addresses at which nobody listens any more.
 async fn comes_back(by_seed: bool) {
     let mut cluster = Cluster::start(&calm(2, 1), crate::scratch()).await.unwrap();
     count_up(&cluster, 1).await;
@@ -57,7 +57,7 @@ async fn of_equal_replicas_the_one_with_the_lowest_priority_number_takes_over() 
     let shape =
         Shape::mixed(shards).line("cluster-allow-replica-migration no").line("repl-ping-replica-period 50");
     let mut cluster = Cluster::start(&shape, crate::scratch()).await.unwrap();
-    // Without priorities the smaller id would win.
+    // Give the better priority to the replica with the larger id, since without priorities the smaller id would win.
     let (wanted, other) =
         if cluster.id(3).await.unwrap() > cluster.id(4).await.unwrap() { (3, 4) } else { (4, 3) };
     tell(&cluster.nodes[wanted], "CONFIG SET cluster-replica-priority 1").await;

@@ -230,6 +230,7 @@ fn a_master_that_returns_without_its_files_is_replaced_and_copies_its_successor(
         assert!(copies.all(|event| event.source == "node-1"), "{:?}", round.events);
         assert!(round.full_syncs() > 0 && !round.unchecked, "{:?}", round.events);
     }
-    // Under Sentinels the empty master takes writes until it learns of its replica, and those are lost.
+    // Check only cluster mode for lost writes: under Sentinels the empty master takes writes until it learns of its
+    // replica, and those are lost.
     assert_eq!(comparison.series[1].rounds[0].findings.lost, 0);
 }

@@ -54,7 +54,7 @@ async fn grow_and_shrink(tool: Tool, slots: usize) {
         .await
         .has(&[&format!("Ready to move {slots} slots."), &format!("Moving slot 0 from {first}")]);
     cluster.settled().await.unwrap();
-    // redis-cli rounds the sources' parts, and may move one slot less.
+    // redis-cli rounds each source's share of the slots, and may move one slot less.
     let moved = slot_counts(&cluster).await[6];
     assert!(moved == slots || tool == Tool::RedisCli && moved == slots - 1, "{moved}");
     count_up(&cluster, 2).await;
@@ -76,7 +76,8 @@ async fn grow_and_shrink(tool: Tool, slots: usize) {
     tool.run(&cluster, "check @1").await.has(&["[OK] 500 keys in 3 masters."]).has(&HEALTHY);
 }
 
-/// Each answer waits for its question: redis-cli takes all that one read brings for one answer.
+/// Reshards by answering the tool's prompts. Each answer waits for its prompt, since redis-cli treats all input of one
+/// read as one answer.
 async fn reshard_by_questions(tool: Tool, cluster: &Cluster, slots: usize, from: &str, to: &str) {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let mut child = tool.spawn(cluster, "reshard @0");
@@ -196,7 +197,8 @@ mod with_redis_tools {
 
         revive(&mut cluster).await;
         let masters = [cluster.owner(6000).await.unwrap(), cluster.owner(12182).await.unwrap()];
-        // A report from the first outage would count towards a majority in the second.
+        // Wait until the failure reports are gone: a report from the first outage would count towards a majority in the
+        // second.
         let returned = cluster.id(masters[1]).await.unwrap();
         for node in 0..cluster.nodes.len() {
             Plain

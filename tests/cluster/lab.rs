@@ -11,7 +11,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 
 pub fn lab(scratch: &Scratch, line: &str) -> Command {
     let mut command = Command::new(redoubt_lab::binaries::built("redoubt-lab").unwrap());
-    // Under cargo the lab would build the servers first.
+    // Unset CARGO, since under cargo the lab would build the servers first.
     command
         .args(line.split(' '))
         .env_remove("CARGO")

@@ -13,7 +13,7 @@ fn with_python_and_with_node_js_the_recommended_settings_follow_a_failover_in_bo
         serde_json::from_slice(&std::fs::read(scratch.path().join("figures")).unwrap()).unwrap();
     assert_eq!(all.len(), 4 * 2 * 2, "{said}");
     for series in all.iter().filter(|series| series["settings"] == "recommended") {
-        // 100 ms is ten times a driver's pause, so such a gap is the failover's.
+        // 100 ms is ten times a client driver's pause, so a longer gap must come from the failover.
         assert!(series["rounds"][0]["outage_ms"].as_f64() > Some(100.0), "{series}\n{said}");
     }
 }

@@ -15,7 +15,7 @@ use crate::lab::{ends, lab};
 
 const MARKUP: &str = "</pre><img src=x><script>alert()</script> | *a* &amp;";
 
-/// Ten seconds with a fault at the third, and latencies that cover the whole plot.
+/// An invented round of ten seconds, with a fault at the third second and latencies that cover the whole plot.
 fn round(number: usize, outage_ms: f64, requests: usize) -> Round {
     let outage = Outage { range: 0, from_ms: 3_000.0, to_ms: 3_000.0 + outage_ms, is_open: false };
     let point = |index: usize| {
@@ -104,7 +104,7 @@ fn comparison(name: &str, systems: &[&str], requests: usize) -> Comparison {
     }
 }
 
-/// Two systems, very many requests, faults and events, long words, and things that went wrong.
+/// An invented comparison with two systems, very many requests, faults and events, long words, and failures.
 fn crowded() -> Comparison {
     let mut crowded = comparison("crowded", &["redoubt", "another-system-with-a-long-name"], 100_000);
     crowded.scenario.yaml = "x".repeat(2_000_000);
@@ -127,7 +127,7 @@ fn chromium(scratch: &Scratch, options: &str, page: &str) -> String {
                  --disable-component-update --user-data-dir=profile --enable-logging=stderr --hide-scrollbars";
     let mut args = Vec::from_iter(usual.split(' ').chain(options.split(' ')).map(String::from));
     args.push("--host-resolver-rules=MAP * ~NOTFOUND".into());
-    // Chromium has no sandbox for root.
+    // Chromium's sandbox does not work for root.
     args.extend(nix::unistd::geteuid().is_root().then(|| "--no-sandbox".into()));
     args.push(format!("file://{}/{page}", scratch.path().display()));
     let program = find_in_path("chromium").expect("there is no chromium: run tests/run, which installs it");

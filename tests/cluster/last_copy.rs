@@ -1,4 +1,4 @@
-//! A master that returns with less than its replica has, at its old address and long before it counts as failed.
+//! A master that returns with less data than its replica has, at its old address and long before it counts as failed.
 
 use std::path::PathBuf;
 
@@ -9,7 +9,7 @@ use redoubt_lab::wait;
 
 use crate::typing::{count_up, logs};
 
-/// Node 0 is a master of `program`, and node 3 its replica, which holds all its keys.
+/// A cluster in which node 0 is a master that runs `program`, and node 3 is its replica and holds all its keys.
 async fn filled(program: PathBuf, node_timeout_ms: u64, line: &str) -> Cluster {
     let shards = vec![vec![program, crate::node()], vec![crate::node()], vec![crate::node()]];
     let shape = Shape { node_timeout_ms, ..Shape::mixed(shards) }.line(line);
@@ -78,7 +78,7 @@ async fn a_master_loses_its_volume(program: PathBuf) {
     lose_files(&cluster.nodes[0], false);
     cluster.nodes[0].restart().await.unwrap();
     logs(&cluster.nodes[3], "This replica keeps its data: it cannot find its master").await;
-    // The stranger is no member, so the cluster could not settle with it.
+    // Kill the node that lost its id: it is not a member, so the cluster could not settle with it.
     cluster.nodes[0].kill().unwrap();
     replica_takes_over_with_all_keys(&cluster).await;
 }

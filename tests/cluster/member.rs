@@ -34,8 +34,8 @@ impl Client {
     }
 }
 
-/// No node fails in these tests, however busy the machine is. Of two masters the first has `bar` (slot 5061) and `hello` (866), and
-/// the second `foo` (12182).
+/// A cluster in which no node times out, however busy the machine is. Of two masters the first has `bar` (slot 5061)
+/// and `hello` (866), and the second `foo` (12182).
 async fn without_timeouts(masters: usize, replicas_each: usize) -> Cluster {
     let shape = Shape { node_timeout_ms: 60_000, ..Shape::of(&node(), masters, replicas_each) };
     Cluster::start(&shape.line("cluster-ping-interval 100"), scratch()).await.unwrap()
@@ -99,7 +99,7 @@ async fn a_slot_that_moves_takes_its_clients_along() {
     to.check(&format!("CLUSTER SETSLOT 5061 NODE {target_id}; GET {{bar}}2"), "+OK $1 3").await;
     waiting.expect(&format!("-MOVED 5061 {}", target.addr())).await;
     listening.expect("*3 $12 sunsubscribe $3 bar :0").await;
-    // The key that was left behind is gone by the time at which the slot comes back.
+    // The key that was left on the source is deleted by the time the source imports the slot again.
     from.check(&format!("CLUSTER SETSLOT 5061 IMPORTING {target_id}; DBSIZE"), "+OK :0").await;
 }
 

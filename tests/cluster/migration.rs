@@ -1,6 +1,7 @@
-//! Atomic slot migration between real processes: both faces, the operator's controls, and kills before and during the handover.
+//! Atomic slot migration between real processes: CLUSTER MIGRATESLOTS and CLUSTER MIGRATION, the operator's controls,
+//! and kills before and during the handover.
 //!
-//! Nodes 0 and 1 are source and target; with replicas, 3 and 4 are theirs.
+//! Nodes 0 and 1 are source and target; if there are replicas, nodes 3 and 4 replicate them.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -37,7 +38,7 @@ async fn refused(node: &Server, line: &str, text: &str) {
     assert!(error.contains(text), "{line}: {error}");
 }
 
-/// Three shards, with [`KEYS`] keys in [`SLOT`].
+/// A cluster of three shards, with [`KEYS`] keys in [`SLOT`].
 async fn filled(replicas: usize, lines: &[&str]) -> Cluster {
     let shape = Shape::of(&crate::node(), 3, replicas).line("enable-debug-command yes");
     let shape = lines.iter().fold(shape, |shape, line| shape.line(line));
@@ -88,7 +89,7 @@ async fn stores(node: &Server, keys: usize) {
     wait::until(&format!("{} stores {keys} keys", node.name()), LIMIT, look).await.unwrap();
 }
 
-/// Counts up in two keys at once, and follows MOVED, until it is told to stop. Any other error fails the test.
+/// Increments two keys at once, and follows MOVED, until it is told to stop. Any other error fails the test.
 async fn count_up(mut at: SocketAddr, stop: Arc<AtomicBool>) -> u64 {
     let (mut count, mut both) = (0, redis::pipe());
     both.atomic().incr("{hello}count", 1).rpush("{hello}log", "x");
@@ -195,7 +196,7 @@ async fn a_migration_that_is_refused_cancelled_or_given_up_leaves_the_slots_wher
 async fn successors_clean_up_after_masters_that_were_killed_during_the_copy() {
     let mut cluster = filled(1, &[]).await;
     begin_and_pause(&cluster, 0, 1).await;
-    // This replica learns of the import from a snapshot.
+    // Restart the target's replica without its dump, so that it learns of the import from a snapshot.
     cluster.nodes[4].kill().unwrap();
     std::fs::remove_file(cluster.nodes[4].dir().join("dump.rdb")).ok();
     cluster.nodes[4].revive().await.unwrap();
@@ -270,7 +271,8 @@ async fn a_target_with_save_points_saves_keys_and_functions_before_the_source_gi
     assert_eq!(ask::<u8>(&cluster.nodes[1], "FCALL lib 1 {hello}1").await, 3);
 }
 
-/// `REDOUBT_MIGRATION_ROUNDS` asks for more kills. The simulator reaches each step on purpose; here the moment is left to chance.
+/// `REDOUBT_MIGRATION_ROUNDS` asks for more kills. The simulator reaches each step on purpose; this test leaves the
+/// moment of the kill to chance.
 #[tokio::test]
 async fn a_kill_around_the_handover_leaves_one_owner_with_all_keys() {
     let rounds = crate::repeats::count("REDOUBT_MIGRATION_ROUNDS", 2, 16);

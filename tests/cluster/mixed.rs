@@ -14,11 +14,12 @@ mod with_peers {
     use redoubt_lab::wait;
 
     const SHARDS: usize = 4;
-    /// The masters that are peers.
+    /// The indices of the masters that run Redis and Valkey.
     const REDIS: usize = 2;
     const VALKEY: usize = 3;
 
-    /// Nodes 0 and 1 are ours, with a Redis and a Valkey as replicas. An election needs all surviving masters' votes.
+    /// A mixed cluster: nodes 0 and 1 are Redoubt's, with a Redis and a Valkey as replicas. An election needs all
+    /// surviving masters' votes.
     async fn mixed(node_timeout_ms: u64) -> Cluster {
         let peer =
             |name| peers::installed().into_iter().find(|peer| peer.name == name).expect(peers::HINT).program;
@@ -89,7 +90,8 @@ mod with_peers {
     }
 
     async fn everybody_hears_everybody(cluster: &Cluster) {
-        // Valkey drops the message of another Valkey that has not pinged it yet, which may take long. No node of ours has a part in that.
+        // Valkey drops the message of another Valkey that has not pinged it yet, which may take long. No Redoubt node
+        // is involved in that.
         let is_valkey =
             |node: &Server| [VALKEY, SHARDS + 1].iter().any(|at| cluster.nodes[*at].port() == node.port());
         for listener in &cluster.nodes {

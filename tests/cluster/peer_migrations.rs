@@ -50,7 +50,7 @@ mod with_peers {
     use redoubt_lab::server::Server;
     use redoubt_lab::wait;
 
-    /// Masters 0 and 1 are the peer's, and their replicas 2 and 3 are ours.
+    /// A cluster whose masters 0 and 1 run the peer's program, and whose replicas 2 and 3 run Redoubt.
     async fn behind(name: &str) -> Cluster {
         let peer = peers::installed().into_iter().find(|peer| peer.name == name).expect(peers::HINT).program;
         let shape = Shape { node_timeout_ms: 60_000, ..Shape::mixed(vec![vec![peer, crate::node()]; 2]) };
@@ -70,7 +70,7 @@ mod with_peers {
         let _: redis::Value = server.ask(&line.split(' ').collect::<Vec<_>>()).await.expect(line);
     }
 
-    /// Waits until the two replicas have these numbers of keys, and checks that no command has failed there.
+    /// Waits until the two replicas have `counts` keys, and checks that no command has failed on them.
     async fn replicas_have(cluster: &Cluster, counts: [u64; 2]) {
         for (shard, count) in counts.into_iter().enumerate() {
             let replica = &cluster.nodes[2 + shard];

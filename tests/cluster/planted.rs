@@ -90,7 +90,7 @@ async fn run(deployment: &Deployment, planted: Planted) -> Findings {
             std::thread::spawn(move || proxy.serve(client.unwrap()).is_ok());
         }
     });
-    // Few keys, so that requests to one key overlap. Without the window a busy machine would send every read before
+    // Use few keys, so that requests to one key overlap. Without `window` a busy machine would send every read before
     // the first write is answered, and then no old value is stale.
     let profile = Profile {
         rate: 4_000,

@@ -11,7 +11,7 @@ fn with_netns_and_with_redis_tools_the_example_runs_from_start_to_stop() {
     let readme = std::fs::read_to_string(example.join("README.md")).unwrap();
     let commands: Vec<&str> = readme.lines().filter_map(|line| line.strip_prefix("    ")).collect();
     let path = format!("{}:{}", crate::node().parent().unwrap().display(), std::env::var("PATH").unwrap());
-    // In namespaces of their own the fixed ports are free, and the nodes end with the shell.
+    // Run the commands in new namespaces, where the fixed ports are free and the nodes end with the shell.
     let output = Command::new("timeout")
         .args("-s KILL 90 unshare --map-root-user --net --pid --kill-child bash -exc".split(' '))
         .arg(format!("exec 2>&1; ip link set lo up\n{}", commands.join("\n")))

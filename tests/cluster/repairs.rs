@@ -43,7 +43,7 @@ async fn check_fails_while_the_slots_of_an_interrupted_handover_are_refused() {
     let mut cluster = Cluster::start(&shape, crate::scratch()).await.unwrap();
     cluster.add(&crate::node()).await.unwrap();
     Verbs.run(&cluster, "add-node @1 @0").await.has(&[]);
-    // The source returns with the record that it has offered slots, and the target is gone.
+    // The source restarts with a record that it has offered slots, and the target is gone.
     let record = format!("{} offered {} 0-9\n", "a".repeat(40), cluster.id(1).await.unwrap());
     cluster.nodes.iter_mut().for_each(|node| node.kill().unwrap());
     let increment = cluster.nodes[0].dir().join("appendonlydir/appendonly.aof.1.incr.aof");
@@ -92,7 +92,8 @@ mod with_redis_server {
         tokio::join!(fail_over_with_an_open_slot(redis.clone(), 0), fail_over_with_an_open_slot(redis, 1));
     }
 
-    /// Redis 7 marks the slots of such keys as importing; later versions delete the keys.
+    /// At startup, Redis 7 marks a slot as importing if it has keys there but does not own it; later versions delete
+    /// the keys.
     #[tokio::test]
     async fn keys_of_a_snapshot_from_before_a_reshard_are_set_aside_and_never_merged() {
         let shards = vec![vec![Binaries::redis().unwrap().node], vec![crate::node()]];
@@ -111,7 +112,8 @@ mod with_redis_server {
             tell(&cluster.nodes[node], &format!("CLUSTER SETSLOT {SLOT} NODE {owner}")).await;
         }
         tell(&cluster.nodes[1], "SET {b}changed new").await;
-        // The slot is open in the node's `nodes.conf`, so that every version of Redis keeps the keys at its start.
+        // Mark the slot as importing in the node's `nodes.conf`, so that every version of Redis keeps the keys at its
+        // start.
         tell(old, &format!("CLUSTER SETSLOT {SLOT} IMPORTING {owner}")).await;
         tell(old, "CLUSTER SAVECONFIG").await;
         cluster.nodes[0].kill().unwrap();

@@ -32,10 +32,10 @@ fn blocks(heading: &str) -> Vec<(String, Vec<String>)> {
     blocks
 }
 
-/// A reader of the manual.
+/// A simulated reader of the manual, who types its commands.
 struct Reader {
     backups: PathBuf,
-    /// The Unix time to go back to.
+    /// The Unix time to which a point-in-time restore goes back.
     moment: u64,
 }
 
@@ -74,7 +74,8 @@ impl Reader {
         Said::of(shell.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()).await.has(&[]);
     }
 
-    /// Takes the four steps, with step 2 of the section `heading`. The first of `nodes` is the master.
+    /// Takes the manual's four steps of a restore, with step 2 from the section `heading`. The first of `nodes` is the
+    /// master.
     async fn restores(&self, heading: &str, nodes: &mut [&mut Server], watchers: (&str, &[&Server])) {
         let (master, replicas) = nodes.split_first_mut().unwrap();
         for (place, lines) in blocks(RESTORE) {
@@ -98,7 +99,7 @@ impl Reader {
         }
     }
 
-    /// Writes a key, saves it in the way of `heading`, and then makes a mistake.
+    /// Writes a key, saves it as the section `heading` requires, and then wipes it with FLUSHALL, as if by mistake.
     async fn errs(&mut self, heading: &str, nodes: &mut [&mut Server]) {
         tell(nodes[0], "SET {bar}precious 1").await;
         if heading == MOMENT {

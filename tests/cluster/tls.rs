@@ -1,4 +1,4 @@
-//! Clusters with plain ports off and client certificates required, the way there under load, and the lab's `--tls`.
+//! Clusters with plain ports off and client certificates required, the switch to TLS under load, and the lab's `--tls`.
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -118,7 +118,7 @@ fn with_redis_tools_with_python_with_node_js_clients_find_every_master() {
 #[test]
 fn with_peers_valkey_and_redoubt_replace_each_other() {
     tls_only(async |_| {
-        // An election needs the votes of both other masters, one of each kind.
+        // An election needs the votes of both other masters, one Redoubt and one Valkey.
         let (ours, valkey) = (crate::node(), secured::valkey());
         let shape = Shape::mixed(vec![vec![ours.clone(), valkey.clone()], vec![ours], vec![valkey]]);
         let mut cluster = Cluster::start(&Shape { node_timeout_ms: 1500, ..shape }, scratch()).await.unwrap();

@@ -1,4 +1,4 @@
-//! An operator at a shell: types a line for redis-cli or for `redoubt-node cluster`, and reads what comes.
+//! An operator at a shell: types a line for redis-cli or for `redoubt-node cluster`, and reads the output.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -10,18 +10,18 @@ use redoubt_wire::slots::key_slot;
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 
-/// redis-cli moves thousands of slots one by one.
+/// The timeout for one command line. redis-cli moves thousands of slots one by one.
 const RUN_LIMIT: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Tool {
-    /// `redis-cli --cluster`.
+    /// The tool `redis-cli --cluster`.
     RedisCli,
-    /// `redoubt-node cluster`.
+    /// The tool `redoubt-node cluster`.
     Verbs,
-    /// `redoubt-node redis-trib`.
+    /// The tool `redoubt-node redis-trib`.
     Trib,
-    /// `redis-cli` alone.
+    /// Plain `redis-cli`, without `--cluster`.
     Plain,
 }
 
@@ -66,9 +66,9 @@ impl Said {
 }
 
 impl Tool {
-    /// In `line`, `@2` stands for the address of node 2 and `:2` for its port.
+    /// Starts the tool with the arguments in `line`, where `@2` stands for the address of node 2 and `:2` for its port.
     pub fn spawn(self, cluster: &Cluster, line: &str) -> Child {
-        // The verbs are ours, also where the nodes under test are Redis's.
+        // The cluster verbs always come from redoubt-node, even if the nodes under test are Redis's.
         let ours = Some(crate::node()).filter(|node| binaries::is_ours(node));
         let ours = ours.unwrap_or_else(|| redoubt_lab::binaries::built("redoubt-node").unwrap());
         let (program, first) = match self {
@@ -108,7 +108,7 @@ impl Tool {
     }
 }
 
-/// For tests in which no node fails: a busy machine must not look like a failure.
+/// A cluster shape for tests in which no node fails: a busy machine must not look like a failure.
 pub fn calm(masters: usize, replicas: usize) -> Shape {
     Shape { node_timeout_ms: 4000, ..Shape::of(&crate::node(), masters, replicas) }
 }
@@ -134,13 +134,13 @@ pub async fn logs(node: &Server, text: &str) {
     wait::until(&format!("{} logs {text}", node.name()), LIMIT, probe).await.unwrap();
 }
 
-/// How many slots each node has, as the first one sees it.
+/// How many slots each node has, as the first node sees it.
 pub async fn slot_counts(cluster: &Cluster) -> Vec<usize> {
     let view = Topology::of(&cluster.nodes[0]).await.unwrap();
     cluster.nodes.iter().map(|node| view.at(node.addr()).map_or(0, |member| member.slot_count())).collect()
 }
 
-/// Increments 500 counters all over the slots, each at its owner. All must then equal `expected`.
+/// Increments 500 counters all over the slots, each at its owner. All counters must then equal `expected`.
 pub async fn count_up(cluster: &Cluster, expected: u64) {
     let asked = cluster.nodes.iter().find(|node| node.is_up()).unwrap();
     let view = Topology::of(asked).await.unwrap();

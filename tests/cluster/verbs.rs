@@ -35,7 +35,7 @@ async fn create_add_node_and_del_node_go_on_where_they_stopped() {
     let plan = Verbs.run(&cluster, "create @0 @1 @2 --dry-run --json").await.has(&[]).json();
     assert_eq!(plan["nodes"][1]["slots"], json!([[5461, 10922]]));
 
-    // Nothing above has changed a node, or these slots would be busy.
+    // The refused commands above have changed no node, or ADDSLOTSRANGE would find the slots busy.
     tell(&cluster.nodes[0], "CLUSTER ADDSLOTSRANGE 0 5460").await;
     cluster.meet(1).await.unwrap();
     Verbs.run(&cluster, "create @1 @0 @2 --cluster-yes").await.fails(&["is not empty"]);
@@ -327,7 +327,7 @@ async fn a_backup_of_the_first_release_is_restored() {
         ("HPEXPIRETIME hash FIELDS 2 a b", "4000000000000 -1"),
         ("XGROUP DESTROY stream group", "1"),
         ("XDEL stream 1-1", "1"),
-        // The slot of these keys was half moved.
+        // The slot of the `{b}` keys was half moved.
         ("MGET {b}moved {b}unmoved", "1 2"),
     ] {
         let reply: redis::Value = cluster.nodes[0].ask(&line.split(' ').collect::<Vec<_>>()).await.unwrap();

@@ -1,4 +1,4 @@
-//! Where the interpreters and packages are that tests/run prepares under target/.
+//! The paths of the interpreters and packages that tests/run prepares under target/.
 
 use std::path::{Path, PathBuf};
 

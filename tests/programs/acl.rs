@@ -32,7 +32,7 @@ async fn users(server: &Server) -> Vec<String> {
     server.ask(&["ACL", "LIST"]).await.unwrap()
 }
 
-/// Runs commands on one connection, logged in as `user`. Returns the last one's answer or error.
+/// Runs commands on one connection, logged in as `user`. Returns the last command's answer or error.
 async fn as_user(server: &Server, user: &str, password: &str, words: &[&str]) -> Result<String, String> {
     let mut connection = client::connect(server.addr(), LONG_TIMEOUT).await.unwrap();
     let login = client::cmd(&["AUTH", user, password]).query_async::<()>(&mut connection).await;
@@ -91,7 +91,7 @@ async fn an_acl_file_is_saved_and_loaded() {
     let refused = server.ask::<()>(&["ACL", "LOAD"]).await.unwrap_err().to_string();
     assert!(refused.contains("Duplicate user 'eve' found on line 5"), "{refused}");
 
-    // A client logged in as one of those users gets its answer and then loses the connection.
+    // A client logged in as a user from the ACL file gets the answer to ACL LOAD, and then loses the connection.
     std::fs::write(&file, saved.replace("user eve", "user mallory")).unwrap();
     let mut ops = client::connect(server.addr(), LONG_TIMEOUT).await.unwrap();
     client::cmd(&["AUTH", "ops", "pw"]).query_async::<()>(&mut ops).await.unwrap();
@@ -236,7 +236,7 @@ async fn a_wrong_password_is_no_hindrance_where_none_is_needed() {
     .unwrap();
 }
 
-/// Rules of all kinds, of which both sides know the commands.
+/// ACL rules of all kinds, limited to commands that both Redis and Redoubt know.
 const RULES: [&[&str]; 4] = [
     &[
         "alice",
@@ -256,7 +256,7 @@ const RULES: [&[&str]; 4] = [
     &["default", "resetpass", "nopass", "+@all", "-shutdown"],
 ];
 
-/// A file that `writer` has saved makes the same users in `reader`.
+/// Checks that an ACL file that `writer` has saved creates the same users in `reader`.
 async fn acl_files_are_exchanged(writer: &Path, reader: &Path) {
     let scratch = scratch();
     let start = async |name: &str, program: &Path, text: &[u8]| {
@@ -295,7 +295,7 @@ async fn acl_files_are_exchanged(writer: &Path, reader: &Path) {
             let dry_run = [&["ACL", "DRYRUN", user], call].concat();
             let (here, there): (String, String) =
                 (writer.ask(&dry_run).await.unwrap(), reader.ask(&dry_run).await.unwrap());
-            // Redis 7.0 says "this user" where 7.2 says which.
+            // Compare only the end of the error: Redis 7.0 says "this user" where 7.2 names the user.
             let denied = |text: &str| text.split_once(" has ").map(|(_, what)| what.to_string());
             assert_eq!(denied(&here), denied(&there), "{user} {call:?}");
             assert_eq!(here == "OK", there == "OK", "{user} {call:?}");

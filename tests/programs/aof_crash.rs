@@ -1,5 +1,5 @@
-//! What is left of acknowledged writes when a node with an append-only file is killed at any moment, and when the machine loses
-//! power as well.
+//! The acknowledged writes that survive when a node with an append-only file is killed at any moment, and when the
+//! machine loses power as well.
 //!
 //! Power cuts are simulated: a library that is loaded into the node notes how long each file was when it was last
 //! synced, and after the kill the files are cut back to that. `REDOUBT_CRASH_ROUNDS=300` tries more moments than the
@@ -23,7 +23,7 @@ use redoubt_lab::wait;
 use tokio::task::JoinSet;
 
 const WRITERS: usize = 8;
-/// With `everysec`, writes of this age must be there after a crash.
+/// The age from which writes must survive a crash with `everysec`.
 const EVERYSEC_LOSS: Duration = Duration::from_secs(2);
 const FOLDER: &str = "appendonlydir";
 
@@ -60,14 +60,14 @@ fn scratch() -> Scratch {
     Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap()
 }
 
-/// How many rounds there are, and whether these are more than usual.
+/// The number of rounds, and whether it is more than usual.
 fn rounds() -> (u32, bool) {
     const USUAL: u64 = 8;
     let rounds = crate::repeats::count("REDOUBT_CRASH_ROUNDS", USUAL, 40);
     (rounds as u32, rounds > USUAL)
 }
 
-/// A program that is the node with the library loaded, and the file of its notes.
+/// A program that runs the node with the sync-recording library loaded, and the file in which the library records.
 fn noting_node(scratch: &Scratch) -> (PathBuf, PathBuf) {
     let path = |name: &str| scratch.path().join(name);
     let (source, library, notes, script) =
@@ -92,7 +92,7 @@ fn noting_node(scratch: &Scratch) -> (PathBuf, PathBuf) {
     (script, notes)
 }
 
-/// Cuts the files of `folder` back to what was synced last. Returns how many bytes were lost.
+/// Truncates the files of `folder` to what was last synced. Returns how many bytes were lost.
 fn lose_power(folder: &Path, notes: &Path) -> u64 {
     let mut synced = HashMap::new();
     for line in fs::read_to_string(notes).unwrap().lines() {
@@ -138,7 +138,7 @@ async fn write(addr: std::net::SocketAddr, writer: usize, after: u64) -> Acknowl
     acknowledged
 }
 
-/// The numbers that each writer finds.
+/// The numbers that the node holds in each writer's two keys.
 async fn read_back(node: &Server) -> Vec<(u64, u64)> {
     let mut found = Vec::new();
     for writer in 0..WRITERS {
@@ -149,7 +149,8 @@ async fn read_back(node: &Server) -> Vec<(u64, u64)> {
     found
 }
 
-/// Transactions are there whole or not at all, and of two writes the second not without the first.
+/// Asserts that transactions are complete or absent, and that the second of two writes is never there without the
+/// first.
 fn assert_in_order(found: &[(u64, u64)]) {
     for (writer, (a, b)) in found.iter().enumerate() {
         let is_right = if writer.is_multiple_of(2) { a == b } else { a == b || *a == b + 1 };
@@ -181,7 +182,7 @@ async fn crash_rounds(fsync: &str, power_cut: bool, rounds: u32, seed: u64) {
         let before_rewrite = life.mul_f64(random.random_range(0.0..2.0)).min(life);
         tokio::time::sleep(before_rewrite).await;
         if before_rewrite < life {
-            // The error is ignored: a rewrite that the node began by itself will do.
+            // Ignore an error from BGREWRITEAOF: a rewrite that the node began by itself will do.
             let _ = node.ask::<String>(&["BGREWRITEAOF"]).await;
             tokio::time::sleep(life - before_rewrite).await;
         }
@@ -263,7 +264,7 @@ async fn a_file_that_ends_anywhere_is_loaded_right_or_refused() {
         copy(&written, &data.join(FOLDER));
         cut(&data.join(FOLDER).join(name), size - lost);
         let dir = format!("dir {}", data.display());
-        // With the strict configuration the file is refused, unless it was cut between two units.
+        // With `aof-load-truncated no` the file is refused, unless it was truncated between two units.
         let file = scratch.path().join("strict.conf");
         fs::write(
             &file,

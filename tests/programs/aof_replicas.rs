@@ -21,7 +21,7 @@ async fn follow(replica: &Server, master: &Server) {
     replica.follows(master, LIMIT).await.unwrap();
 }
 
-/// Writes data that show if they are lost, doubled or put into another database. One command is longer than a segment
+/// Writes data that reveal if they are lost, doubled or put into another database. One command is longer than a segment
 /// of the stream.
 async fn write(master: &Server) {
     let mut connection = client::connect(master.addr(), LONG_TIMEOUT).await.unwrap();
@@ -34,7 +34,7 @@ async fn digest(server: &Server) -> String {
     server.ask(&["DEBUG", "DIGEST"]).await.unwrap()
 }
 
-/// Waits until the replica has the master's data, in a file that is in force.
+/// Waits until the replica has the master's data, and its append-only file is no longer being rewritten.
 async fn in_step(replica: &Server, master: &Server) {
     let look = async || {
         let is_filed = replica.info("persistence").await.unwrap()["aof_rewrite_in_progress"] == "0";
@@ -95,7 +95,7 @@ async fn sigterm_after_a_full_synchronisation_waits_for_the_new_base_and_ends() 
     master.kill().unwrap();
     kill(Pid::from_raw(replica.pid().unwrap() as i32), Signal::SIGTERM).unwrap();
     logged(&replica, "Waiting for the first base").await;
-    // The node may end before it answers.
+    // Ignore an error: the node may exit before it answers.
     let _ = replica.ask::<()>(&["CONFIG", "SET", "rdb-key-save-delay", "0"]).await;
     logged(&replica, "ready to exit, bye bye").await;
     replica.restart().await.unwrap();
@@ -120,7 +120,7 @@ async fn a_full_synchronisation_in_a_handover_does_not_call_the_shutdown_off() {
     logged(&old, "Asking for a failover").await;
     follow(&old, &new).await;
     logged(&old, "Waiting for the first base").await;
-    // The node may end before it answers.
+    // Ignore an error: the node may exit before it answers.
     let _ = old.ask::<()>(&["CONFIG", "SET", "rdb-key-save-delay", "0"]).await;
     logged(&old, "ready to exit, bye bye").await;
 }

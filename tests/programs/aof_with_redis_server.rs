@@ -19,7 +19,7 @@ fn redis() -> PathBuf {
     Binaries::redis().unwrap().node
 }
 
-/// Starts a server whose data lie in a folder that others use after it.
+/// Starts a server whose data lie in a folder that other servers use after it.
 async fn start(scratch: &Scratch, name: &str, program: &Path, lines: &[&str]) -> Server {
     let data = scratch.subdir("data").unwrap();
     let spec = ServerSpec::with_file(name, program, &["save \"\"", "appendonly yes"]);
@@ -41,7 +41,8 @@ async fn rewrite(server: &Server) {
     .unwrap();
 }
 
-/// Each server adds writes on top of what the others have left; the next one has to find all of them.
+/// Runs servers one after the other on one folder. Each adds writes to what the earlier servers left, and the next has
+/// to find all of them.
 async fn relay(lines: &[&str]) {
     let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let mut before = dataset::Contents::new();

@@ -26,7 +26,7 @@ async fn keys(server: &Server) -> Vec<String> {
     keys
 }
 
-/// The keys that a spare node finds in what `server` has set aside.
+/// The keys that a spare node finds in the data that `server` has set aside.
 async fn keys_aside(scratch: &Scratch, server: &Server) -> Vec<String> {
     logged(server, "The replaced data are in").await;
     let mut spare = start(scratch, &format!("spare-of-{}", server.name()), &["save \"\""]).await;
@@ -68,7 +68,7 @@ async fn after_a_failover_only_the_master_with_writes_of_its_own_sets_data_aside
     for replica in [&new, &late] {
         follow(replica, &old).await;
     }
-    // Nothing listens on port 0.
+    // Detach `late` from its master by pointing it at port 0, where nothing listens.
     let () = late.ask(&["REPLICAOF", "127.0.0.1", "0"]).await.unwrap();
     new.catches_up(&old, LIMIT).await.unwrap();
     let () = new.ask(&["REPLICAOF", "NO", "ONE"]).await.unwrap();

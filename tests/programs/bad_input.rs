@@ -1,7 +1,7 @@
 //! What an operator can get wrong: the server ends with exit status 1, says what, where and
 //! what to do, and damages nothing on disk.
 //!
-//! Our programs are held to more than Redis's, which do not name the file.
+//! Redoubt's programs must also name the file, which Redis's programs do not.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -163,7 +163,7 @@ fn a_log_file_that_cannot_be_opened() {
     }
 }
 
-/// Nobody can make files in /proc/self, not even root, as whom tests run in containers.
+/// The test uses /proc/self, where nobody can create files, not even root, as whom tests run in containers.
 #[tokio::test]
 async fn a_snapshot_where_nothing_can_be_written() {
     let scratch = scratch();
@@ -184,7 +184,7 @@ async fn dump(scratch: &Scratch) -> Vec<u8> {
     std::fs::read(server.dir().join("dump.rdb")).unwrap()
 }
 
-/// A server with this dump has to refuse and to leave the file as it is.
+/// Asserts that a server refuses to start with this dump, and leaves the file unchanged.
 fn refuses_dump(scratch: &Scratch, dump: &[u8]) -> String {
     let file = scratch.path().join("dump.rdb");
     std::fs::write(&file, dump).unwrap();

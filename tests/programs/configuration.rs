@@ -1,4 +1,5 @@
-//! What CONFIG writes survives a restart, however the files are laid out that a node was started with.
+//! The configuration that CONFIG writes survives a restart, whatever the layout of the files that a node was started
+//! with.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -56,7 +57,8 @@ async fn a_promotion_outlives_the_master_and_the_users_of_an_included_file() {
     server.ask::<()>(&["SAVE"]).await.unwrap();
     server.ask::<()>(&["ACL", "SETUSER", "app", "+set"]).await.unwrap();
     let users: Vec<String> = server.ask(&["ACL", "LIST"]).await.unwrap();
-    // The first start is with the user as included, the second with the one that has changed since.
+    // The first restart finds the user as the included file defines it, the second restart as ACL SETUSER has changed
+    // it since.
     server.restart().await.unwrap();
     let info = server.info("replication").await.unwrap();
     assert_eq!(info["role"], "master");

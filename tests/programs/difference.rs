@@ -47,7 +47,7 @@ async fn a_replica_that_was_written_to_or_has_evicted_copies_everything_after_it
         replica.follows(&master, LIMIT).await.unwrap();
         assert!(!may_differ(&replica).await);
         let () = replica.ask(cause).await.unwrap();
-        // The read-only replica refuses this, and has evicted the key by then.
+        // The read-only replica refuses the DEL, but has evicted the key by then.
         let _ = replica.ask::<u64>(&["DEL", "key"]).await;
         assert!(may_differ(&replica).await, "{name}");
         is_on_disk(&replica, true).await;

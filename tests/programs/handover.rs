@@ -56,8 +56,8 @@ fn failover<'a>(target: &'a Server, port: &'a mut String) -> Vec<&'a str> {
     vec!["FAILOVER", "TO", "127.0.0.1", port]
 }
 
-/// Increments a counter at whichever of the two takes writes, and checks every answer against the last. Returns the
-/// last, and the longest time that a write took, refusals included.
+/// Increments a counter at whichever of the two servers takes writes, and checks every answer against the previous
+/// answer. Returns the last value, and the longest time that a write took, refusals included.
 async fn count_up(servers: [std::net::SocketAddr; 2], stop: Arc<AtomicBool>) -> (i64, Duration) {
     let (mut at, mut count, mut longest) = (0, 0, Duration::ZERO);
     let mut connection = client::connect(servers[at], LONG_TIMEOUT).await.unwrap();
@@ -150,7 +150,7 @@ async fn a_target_that_refuses_leaves_the_master_what_it_is() {
 async fn a_replica_that_does_not_catch_up_is_given_up_on_or_forced() {
     let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let (master, replica) = pair(&scratch, &ours(), &ours()).await;
-    // FORCE may lose all that the replica has not applied, but not this write.
+    // FAILOVER FORCE may lose all that the replica has not applied, so let the replica apply this write first.
     let () = master.ask(&["SET", "before", "1"]).await.unwrap();
     dataset::assert_same(&master, &replica).await.unwrap();
     replica.freeze().unwrap();
@@ -160,7 +160,7 @@ async fn a_replica_that_does_not_catch_up_is_given_up_on_or_forced() {
     words.extend(["TIMEOUT", "300"]);
     let () = master.ask(&words).await.unwrap();
     shows(&master, "replication", "master_failover_state", "waiting-for-sync").await;
-    // The write waits for the end of the attempt, and is then taken.
+    // The write waits until the failover attempt has ended, and is then accepted.
     let () = master.ask(&["SET", "k", "2"]).await.unwrap();
     assert!(master.log().contains("aborted: Replica never caught up before timeout"));
     words.push("FORCE");
@@ -191,7 +191,7 @@ async fn a_node_that_ends_waits_for_its_replica() {
             })
             .await
             .unwrap();
-            // The control thread begins the wait when it gets to it.
+            // Poll, since the control thread begins the shutdown's wait only when it gets to the request.
             let left = wait::until("the wait has begun", LIMIT, async || {
                 let fields = master.info("server").await.map_err(|e| e.to_string())?;
                 fields
@@ -210,7 +210,7 @@ async fn a_node_that_ends_waits_for_its_replica() {
         assert!(master.log().contains("Shutdown manually aborted."));
         let () = master.ask(&["SET", "last", "written again"]).await.unwrap();
 
-        // A shutdown by signal waits as well.
+        // A shutdown by signal waits for a lagging replica too, as SHUTDOWN does.
         let log = master.dir().join("log");
         let (ended, ()) = tokio::join!(master.terminate(), async {
             wait::until("it waits again", LIMIT, async || {
@@ -240,7 +240,7 @@ async fn a_node_that_ends_takes_no_write_that_its_file_lacks() {
     for i in 0..200 {
         let () = node.ask(&["SET", &format!("k{i}"), "v"]).await.unwrap();
     }
-    // Saving takes four tenths of a second, during which a client goes on.
+    // Saving takes four tenths of a second, during which a client keeps writing.
     let addr = node.addr();
     let writer = tokio::spawn(async move {
         let mut connection = client::connect(addr, LONG_TIMEOUT).await.unwrap();
@@ -265,7 +265,7 @@ async fn a_node_that_ends_takes_no_write_that_its_file_lacks() {
     assert!((count..=count + 1).contains(&held), "{count} were acknowledged, and {held} are there");
 }
 
-/// Has the test stand in for a Sentinel, and sends SIGTERM. The subscription must be kept.
+/// Makes the test stand in for a Sentinel, and sends the master SIGTERM. The returned subscription must be kept.
 async fn ask_to_leave(master: &Server) -> redis::aio::PubSub {
     let client = redis::Client::open(format!("redis://{}", master.addr())).unwrap();
     let mut sentinel = client.get_async_pubsub().await.unwrap();

@@ -193,7 +193,7 @@ fn old_sync(master: &Server) -> Vec<u8> {
     (&stream).write_all(b"SYNC\r\n").unwrap();
     let mut reader = BufReader::new(stream);
     let mut line = String::new();
-    // Line ends alone keep the link alive while the snapshot is made.
+    // The master sends bare line ends to keep the link alive while it makes the snapshot.
     while line.trim_end().is_empty() {
         line.clear();
         assert_ne!(reader.read_line(&mut line).unwrap(), 0, "the master closed the connection");

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// All pages under `folder`, but for those in hidden folders and in what builds and runs leave behind.
+/// All pages under `folder`, except those in hidden folders and in the output of builds and runs.
 fn pages(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).unwrap().map(Result::unwrap) {

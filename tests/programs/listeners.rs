@@ -59,7 +59,7 @@ fn until(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// Makes the node's port take both kinds, with a certificate in `folder`.
+/// Makes the node's port accept both plain and TLS connections, with a certificate in `folder`.
 fn add_tls(node: &Server, authority: &Authority, folder: &Path) -> Client {
     authority.equip(folder, "node", &[]).unwrap();
     let (folder, port) = (folder.display(), node.port());

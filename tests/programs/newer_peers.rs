@@ -67,7 +67,8 @@ mod with_peers {
             replica.follows(&master, LONG_TIMEOUT).await.unwrap();
             assert_expiring_field(replica).await;
         }
-        // The hash leaves for either peer and comes back in that peer's payload, which the other replica cannot read.
+        // Migrate the hash to each peer and back. It returns in that peer's payload format, which the other peer's
+        // replica cannot read.
         for name in ["valkey-9.1", "redis-8.8"] {
             let other = start(&scratch, &format!("other-{name}"), &peer(name), "").await;
             run(&master, &format!("MIGRATE 127.0.0.1 {} fields 0 20000", other.port())).await;

@@ -52,7 +52,7 @@ async fn the_transaction_that_promotes_takes_effect_as_a_whole() {
     let text = std::fs::read_to_string(replica.dir().join("server.conf")).unwrap();
     assert!(!text.contains("replicaof"), "{text}");
 
-    // The old master continues with the new one from where their histories part.
+    // The old master continues as the new master's replica from the offset where their histories diverge.
     let () = master.ask(&["REPLICAOF", "127.0.0.1", &replica.port().to_string()]).await.unwrap();
     master.follows(&replica, LINK_LIMIT).await.unwrap();
     master.catches_up(&replica, LINK_LIMIT).await.unwrap();

@@ -46,7 +46,7 @@ impl Relay {
         self.port
     }
 
-    /// Lets `bytes` more bytes of the master pass, and returns when the link is cut behind them.
+    /// Lets `bytes` more bytes from the master pass, and returns when the link is cut after them.
     pub async fn cut_after(&self, bytes: usize) {
         let (done, cut) = oneshot::channel();
         self.state.lock().unwrap().cut = Some((bytes, done));
@@ -58,7 +58,7 @@ impl Relay {
         self.state.lock().unwrap().pause = pause;
     }
 
-    /// While this is on, a connection stalls at the start of a snapshot.
+    /// Sets whether a connection stalls at the start of a snapshot.
     pub fn hold_snapshots(&self, on: bool) {
         self.state.lock().unwrap().holds_snapshots = on;
     }

@@ -48,7 +48,7 @@ async fn writers_are_slowed_for_a_slow_replica_until_it_has_caught_up() {
 #[tokio::test]
 async fn a_slow_reader_of_a_snapshot_alone_gets_its_end() {
     let scratch = scratch();
-    // A Unix socket buffers less than the node queues, unlike a TCP socket.
+    // Use a Unix socket, which buffers less than the node queues, unlike a TCP socket.
     let socket = scratch.path().join("socket");
     let master =
         start(&scratch, "master", &["rdbcompression no", &format!("unixsocket {}", socket.display())]).await;

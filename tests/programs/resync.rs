@@ -59,7 +59,7 @@ async fn a_replica_that_is_told_to_end_during_a_full_synchronisation_saves_and_e
     let () = replica.ask(&["SET", "old", "1"]).await.unwrap();
     let () = replica.ask(&["REPLICAOF", "127.0.0.1", &master.port().to_string()]).await.unwrap();
     logged(&replica, "MASTER <-> REPLICA sync: receiving").await;
-    // The last save takes longer than what is left of the transfer.
+    // The replica's save at shutdown takes longer than the rest of the transfer.
     end(&replica).await;
     replica.restart().await.unwrap();
     assert_eq!(replica.ask::<String>(&["GET", "old"]).await.unwrap(), "1");
@@ -177,7 +177,7 @@ async fn a_master_saves_though_replicas_ask_for_one_snapshot_after_the_other() {
     let master = start(&scratch, "master", &["save 1 1", "rdb-key-save-delay 100"]).await;
     let () = master.ask(&["DEBUG", "POPULATE", "2000"]).await.unwrap();
     let over = Arc::new(AtomicBool::new(false));
-    // While one replica receives a snapshot, the other waits for the next.
+    // While one replica receives a snapshot, the other replica waits for the next snapshot.
     let replicas: Vec<_> = (0..2)
         .map(|_| {
             let (over, addr) = (over.clone(), master.addr());

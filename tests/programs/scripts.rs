@@ -64,7 +64,7 @@ impl Client {
         self.reply()
     }
 
-    /// Asks until the reply holds `part`.
+    /// Repeats a command until its reply contains `part`.
     async fn hears(&mut self, words: &[&str], part: &str) {
         let probe = async || match self.ask(words) {
             reply if reply.contains(part) => Ok(()),

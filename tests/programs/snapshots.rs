@@ -68,7 +68,7 @@ async fn a_backup_that_waits_for_the_save_copies_the_new_file() {
             "the file is still the old one"
         );
     }
-    // LASTSAVE is the time at which the file was complete, not that of its beginning.
+    // LASTSAVE is the time at which the snapshot was complete, not the time at which it began.
     let _: String = node.ask(&["CONFIG", "SET", "rdb-key-save-delay", "800"]).await.unwrap();
     let _: String = node.ask(&["BGSAVE"]).await.unwrap();
     let mut last_seen_saving = 0;
@@ -162,7 +162,7 @@ fn the_name_of_the_program_and_its_version() {
 async fn memory_that_the_system_refuses_is_told_in_the_log() {
     let scratch = scratch();
     let node = node(&scratch).await;
-    // Forbid the node any more address space. The limit affects this process alone.
+    // Forbid the node any more address space. The limit affects the node's process alone.
     let pid = node.pid().unwrap().to_string();
     let limited = std::process::Command::new("prlimit").args(["--as=1", "--core=0", "--pid", &pid]).status();
     assert!(limited.expect("prlimit, of util-linux").success());

@@ -12,7 +12,7 @@ const PROGRAMS: [&str; 4] = ["redoubt-node", "redoubt-sentinel", "redoubt-vip-ho
 
 fn program(name: &str) -> Command {
     let mut command = Command::new(redoubt_lab::binaries::built(name).unwrap());
-    // Under cargo the lab would build the programs again, which other tests are running.
+    // Unset CARGO: under cargo the lab would rebuild the programs, which other tests are running.
     command.env_remove("CARGO");
     command
 }
@@ -21,7 +21,7 @@ fn scratch() -> Scratch {
     Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap()
 }
 
-/// The end of a pipe that nobody reads.
+/// The writing end of a pipe that nobody reads.
 fn abandoned() -> PipeWriter {
     std::io::pipe().unwrap().1
 }
@@ -36,7 +36,7 @@ fn says(name: &str, args: &[&str]) -> String {
 fn a_reader_that_leaves_is_no_crash() {
     let scratch = scratch();
     let file = scratch.path().join("vip-hook.yaml");
-    // Nobody listens on these ports of the loopback.
+    // The configuration names loopback ports on which nothing listens.
     let text = format!(
         "socket: {0}/socket\nstate-dir: {0}\nsentinels: ['127.0.0.1:1']\nmasters:\n  - name: m\n    node: 127.0.0.1:1\n    \
          host-addresses: [127.0.0.1]\n    addresses: [{{address: 10.0.0.100, interface: none0}}]\n",
@@ -64,7 +64,7 @@ fn a_reader_that_leaves_is_no_crash() {
     ];
     let hook = hook.iter().map(|args| ("redoubt-vip-hook", args));
     for (name, args) in hook.chain(lab.iter().map(|args| ("redoubt-lab", args))) {
-        // The errors have another reader in the first round, and none in the second.
+        // Stderr has a reader of its own in the first round, and no reader in the second.
         for has_errors_read in [true, false] {
             let errors = if has_errors_read { Stdio::piped() } else { abandoned().into() };
             let output = program(name)

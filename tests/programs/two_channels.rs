@@ -52,7 +52,7 @@ async fn the_stream_flows_beside_the_snapshot(master: PathBuf, replica: PathBuf)
     relay.hold_snapshots(false);
     dataset::churn(master.addr(), 300, 2).await.unwrap();
     dataset::assert_same(&master, &replica).await.unwrap();
-    // Only a replica whose offset is right to the byte can continue.
+    // Break the link: only a replica whose offset is right to the byte can continue without a full sync.
     let _: u64 = replica.ask(&["CLIENT", "KILL", "TYPE", "master"]).await.unwrap();
     dataset::churn(master.addr(), 100, 3).await.unwrap();
     dataset::assert_same(&master, &replica).await.unwrap();

@@ -9,8 +9,8 @@ use std::process::{Command, Output};
 
 use redoubt_lab::scratch::Scratch;
 
-/// The services, and what `systemd-analyze security` may find of them at most, in tenths. The agent changes the machine's
-/// addresses and sends raw frames, which counts for a part of its own.
+/// The services, each with the highest exposure that `systemd-analyze security` may report, in tenths. The agent's is
+/// higher, since it changes the machine's addresses and sends raw frames.
 const EXPOSURE: [(&str, &str); 4] = [
     ("redoubt-backup.service", "20"),
     ("redoubt-node@6379.service", "20"),
@@ -201,7 +201,7 @@ fn with_make_programs_that_were_not_built_are_named() {
     assert!(!root.exists(), "nothing is half installed");
 }
 
-/// The units, each service with a program that is there.
+/// Copies the unit files, and gives each service a program that exists.
 fn units(scratch: &Scratch) -> Vec<PathBuf> {
     let folder = scratch.subdir("units").unwrap();
     let mut units = Vec::new();
@@ -214,7 +214,7 @@ fn units(scratch: &Scratch) -> Vec<PathBuf> {
             continue;
         }
         let text = fs::read_to_string(&path).unwrap();
-        // A template is judged by an instance of it.
+        // systemd-analyze judges a template unit by an instance of it.
         let name = path.file_name().unwrap().to_str().unwrap().replace("@.", "@6379.");
         let program = text.lines().find_map(|line| line.strip_prefix("ExecStart=")?.split(' ').next());
         let text = program.map_or(text.clone(), |program| text.replace(program, "/bin/true"));
@@ -242,7 +242,7 @@ fn with_systemd_analyze_the_units_are_sound() {
         .output()
         .unwrap();
     let text = String::from_utf8_lossy(&output.stderr);
-    // Ignore the tool's remarks about the machine's own units.
+    // Ignore systemd-analyze's remarks about the machine's own units.
     let ours: Vec<&str> = text.lines().filter(|line| line.contains("redoubt")).collect();
     assert!(output.status.success() && ours.is_empty(), "{text}");
 }
@@ -286,7 +286,7 @@ fn with_systemd_analyze_the_services_are_confined() {
     }
 }
 
-/// The users come from the one snippet, what belongs to them from the other.
+/// The sysusers snippet creates the users, and the tmpfiles snippet sets up what belongs to them.
 #[test]
 fn with_systemd_analyze_as_root_users_and_folders_are_made() {
     let scratch = scratch();

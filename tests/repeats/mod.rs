@@ -1,4 +1,4 @@
-//! How often a test repeats what is left to chance: a few times as a rule, more often under `tests/run --long`.
+//! How often a test with random outcomes is repeated: a few times as a rule, more often under `tests/run --long`.
 
 /// The number in the environment variable `name`, else `long` if `REDOUBT_LONG` is set, else `usual`.
 pub fn count(name: &str, usual: u64, long: u64) -> u64 {

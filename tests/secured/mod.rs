@@ -20,9 +20,9 @@ use redoubt_net::tls::{Certificates, Checked, Purpose, Settings};
 use crate::interpreters;
 
 const LIMIT: Duration = Duration::from_secs(40);
-/// Set in the process that runs one test alone.
+/// The environment variable that is set in the process that runs one test alone.
 const ALONE: &str = "REDOUBT_TEST_ALONE";
-/// A request, and a part of its answer.
+/// A PING request, and a part of its answer.
 pub const PING: (&[u8], &str) = (b"PING\r\n", "+PONG");
 /// A replica's request for all data, and a part of its answer.
 pub const PSYNC: (&[u8], &str) = (b"PSYNC ? -1\r\n", "+FULLRESYNC");
@@ -87,7 +87,8 @@ fn client_of(tls: &Tls, issuer: Option<&Authority>, folder: &Scratch) -> Certifi
     Certificates::load(&settings, Purpose::Client).unwrap()
 }
 
-/// Asserts that a request is answered for a member, and not without TLS, without a certificate, or with another authority's.
+/// Asserts that a request is answered with a member's certificate, but not without TLS, without a certificate, or with
+/// another authority's certificate.
 pub fn only_members_get(tls: &Tls, addr: SocketAddr, exchange: (&[u8], &str)) {
     let (folder, other) = (scratch(), Authority::new("another authority").unwrap());
     assert!(!is_answered(addr, None, exchange), "without TLS");
@@ -119,8 +120,8 @@ impl Members<'_> {
         }
     }
 
-    /// The first two steps from plain to TLS: every port takes both kinds, then the members dial with TLS. New connections of
-    /// this process do so too.
+    /// Takes the first two steps from plain to TLS: every port accepts both, then the members connect with TLS. New
+    /// connections of this process use TLS too.
     pub async fn add_tls(&self, tls: &Tls, load: &Traffic) {
         let port = |server: &Server| [("tls-port", server.port().to_string())];
         self.set(load, |server| tls.directives().into_iter().chain(port(server)).collect()).await;
@@ -130,7 +131,8 @@ impl Members<'_> {
         tls.require();
     }
 
-    /// The last step: when no plain connection is left, the plain ports close. Sentinels rewrite their files unasked.
+    /// Takes the last step to TLS: when no plain connection is left, the plain ports close. Sentinels rewrite their
+    /// files by themselves.
     pub async fn end_plain(&self, load: &Traffic) {
         for server in self.all() {
             let probe = async || match server.info("tls").await.unwrap()["plain_connections"].as_str() {
@@ -148,7 +150,8 @@ impl Members<'_> {
         self.all().for_each(|server| assert!(!is_answered(server.addr(), None, PING), "{}", server.name()));
     }
 
-    /// Replaces the authority by replacing files. Replicas have to connect again after each of the three steps.
+    /// Replaces the certificate authority by replacing files. Replicas have to connect again after each of the three
+    /// steps.
     pub async fn replace_authority(&self, tls: &Tls, load: &Traffic) {
         let (new, folder) = (Authority::new("the next authority").unwrap(), scratch());
         let settings = Settings {

@@ -62,7 +62,7 @@ async fn fail_over_before_a_long_synchronisation(deployment: &mut Deployment) {
     }
     // A read-only replica would refuse the write below when it is queued.
     let () = deployment.nodes[behind].ask(&["CONFIG", "SET", "replica-read-only", "no"]).await.unwrap();
-    // A write of its own keeps that replica from continuing anybody's history.
+    // A write of its own keeps the lagging replica from continuing any master's history, so it needs a full sync.
     let mut astray = redis::pipe();
     astray.atomic().cmd("CONFIG").arg(&["SET", "replica-priority", "0"]);
     astray.cmd("REPLICAOF").arg(&["NO", "ONE"]).set("own", 1);

@@ -21,7 +21,7 @@ async fn fail_over(binaries: Binaries, fault: Fault) -> Figures {
 }
 
 async fn fail_over_with(shape: Shape, fault: Fault) -> Figures {
-    // Redis may acknowledge a write before its replicas were sent it: a kill in between costs it.
+    // Redis may acknowledge a write before sending it to its replicas, so a kill in between loses the write.
     let may_lose = fault != Fault::Coordinated && !is_ours(&shape.binaries.node);
     let allowed_loss = if may_lose { WRITERS } else { 0 };
     let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
@@ -60,7 +60,7 @@ async fn a_hanging_master_is_replaced_and_nothing_acknowledged_is_lost() {
 
 #[tokio::test]
 async fn a_killed_master_is_replaced_early_where_refusal_counts() {
-    // The round would give up long before `down-after-milliseconds`.
+    // Only `down-on-refused` can trigger the failover: the round would give up long before `down-after-milliseconds`.
     let shape = Shape { down_after_ms: 600_000, down_on_refused_ms: Some(100), ..Shape::usual(ours()) };
     fail_over_with(shape, Fault::Sigkill).await;
 }

@@ -1,4 +1,5 @@
-//! A master under Sentinels that returns on an empty volume, long before anybody takes it for down, and without the guard.
+//! A master under Sentinels that returns on an empty volume, long before any Sentinel considers it down, and without
+//! the rejoin guard.
 
 use std::time::Duration;
 

@@ -23,7 +23,7 @@ mod with_redis_server {
     /// One Sentinel's report of the master, its nodes and the other Sentinels; times are left out.
     #[derive(Debug, PartialEq, Eq)]
     struct Report {
-        /// SENTINEL GET-MASTER-ADDR-BY-NAME.
+        /// The master's address from SENTINEL GET-MASTER-ADDR-BY-NAME.
         addr: (String, u16),
         /// The fields of SENTINEL MASTER that all Sentinels must report alike.
         master: BTreeMap<&'static str, String>,
@@ -180,8 +180,8 @@ mod with_redis_server {
         asks_of_each_other(&deployment.sentinels, after.addr).await;
     }
 
-    /// Checks that questions between Sentinels are answered alike: nobody sees the master down, and a requested vote is
-    /// given once an epoch.
+    /// Checks that all Sentinels answer IS-MASTER-DOWN-BY-ADDR alike: none sees the master down, and a requested vote
+    /// is given once an epoch.
     async fn asks_of_each_other(sentinels: &[Server], (ip, port): (String, u16)) {
         for sentinel in sentinels {
             let ask = async |addr: SocketAddr, port: &str, epoch: &str, who: &str| {

@@ -45,7 +45,7 @@ async fn waits(server: &Server) -> bool {
     waits
 }
 
-/// Waits until the server keeps the file that says that others know its dataset.
+/// Waits until the server has the marker file which says that other nodes know its dataset.
 async fn is_marked(server: &Server) {
     let file = server.dir().join("dump.rdb.lineage");
     wait::until("the file is written", LIMIT, async || match std::fs::read_to_string(&file) {
@@ -79,7 +79,7 @@ async fn a_master_that_lost_its_data_neither_takes_writes_nor_wipes_its_replica(
     let held: String = replica.ask(&["GET", "k"]).await.unwrap();
     assert_eq!(held, "precious");
 
-    // The replica has the data, so that it is the one to become the master.
+    // Only the replica has the data, so promote it.
     let () = replica.ask(&["REPLICAOF", "NO", "ONE"]).await.unwrap();
     follow(&master, &replica).await;
     let held: String = master.ask(&["GET", "k"]).await.unwrap();
@@ -130,7 +130,8 @@ async fn a_former_master_waits_for_a_word_of_sentinel_or_of_its_operator() {
     }
 }
 
-/// The node was away while another became the master, and is told so when it is back, as a Sentinel would.
+/// Checks a node that was down while another node became the master, and is told to follow it on its return, as a
+/// Sentinel would do.
 async fn comes_back_as_a_replica(successor: PathBuf, guard: &str) {
     let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let guard = format!("master-rejoin-guard {guard}");
@@ -144,7 +145,7 @@ async fn comes_back_as_a_replica(successor: PathBuf, guard: &str) {
     let () = new.ask(&["REPLICAOF", "NO", "ONE"]).await.unwrap();
     dataset::churn(new.addr(), 200, 2).await.unwrap();
     old.restart().await.unwrap();
-    // Hello messages that Sentinels publish through the returned node must not keep it from going back.
+    // Hello messages that Sentinels publish through the returned node must not keep it from resynchronising partially.
     let _: i64 = old.ask(&["PUBLISH", "__sentinel__:hello", "something"]).await.unwrap();
     follow(&old, &new).await;
     dataset::assert_same(&new, &old).await.unwrap();
@@ -169,7 +170,8 @@ async fn a_node_says_that_it_is_loading_and_answers_what_may_be_asked_meanwhile(
     let () = node.ask(&["CONFIG", "SET", "key-load-delay", "5000"]).await.unwrap();
     let () = node.ask(&["CONFIG", "REWRITE"]).await.unwrap();
     node.kill().unwrap();
-    // The node counts as started when it answers PING, which is not before it has loaded.
+    // Query the node while it restarts: the lab counts it as started only when it answers PING, which is after it has
+    // loaded.
     let addr = node.addr();
     let asks = async {
         let ask = async |words: &[&str]| {
@@ -185,7 +187,7 @@ async fn a_node_says_that_it_is_loading_and_answers_what_may_be_asked_meanwhile(
             let error = ask(words).await.unwrap_err();
             assert!(error.contains("Redis is loading the dataset in memory"), "{words:?}: {error}");
         }
-        // A Sentinel orders a role change only once, and that may happen now.
+        // A loading node has to accept a role change: a Sentinel orders that only once, perhaps at this moment.
         assert_eq!(ask(&["REPLICAOF", "NO", "ONE"]).await.as_deref(), Ok("OK"));
         // A Sentinel sends the role change in a transaction.
         let mut sentinel = redoubt_lab::client::connect(addr, LIMIT).await.unwrap();

@@ -24,7 +24,7 @@ async fn writes(node: &Server) -> Result<(), String> {
     node.ask::<String>(&["SET", "key", "value"]).await.map(drop).map_err(|error| error.to_string())
 }
 
-/// Whether the Sentinel has seen that the master waits.
+/// Checks that the Sentinel has seen that the master waits to be confirmed.
 async fn has_noticed(sentinel: &Server) -> Result<(), String> {
     let cache: redis::Value =
         sentinel.ask(&["SENTINEL", "INFO-CACHE", MASTER_NAME]).await.map_err(|error| error.to_string())?;
@@ -70,7 +70,7 @@ async fn a_majority_of_the_sentinels_lifts_the_guard_and_a_minority_does_not() {
     assert!(node.log().contains("confirmed by Sentinel"), "{}", node.log());
 }
 
-/// The master is killed under load and started again at once, long before anybody takes it for down.
+/// Kills the master under load and starts it again at once, long before any Sentinel considers it down.
 async fn no_write_is_lost(with_snapshot: bool) {
     let binaries = Binaries::locate(None, None).unwrap();
     let shape = Shape { down_after_ms: 60_000, ..Shape::usual(binaries) };

@@ -1,4 +1,4 @@
-//! Deployments with plain ports off and client certificates required, and the way there under load.
+//! Deployments with plain ports off and client certificates required, and the switch to TLS under load.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -100,13 +100,13 @@ fn with_redis_tools_with_python_with_node_js_clients_find_the_master() {
 #[test]
 fn with_peers_valkey_and_redoubt_replace_each_other() {
     tls_only(async |_| {
-        // The quorum of two needs the Sentinels of both kinds.
+        // The quorum of two needs both Redoubt's Sentinel and Valkey's.
         let valkey = secured::valkey().canonicalize().unwrap();
         let other_sentinels = vec![valkey.with_file_name("valkey-sentinel")];
         let shape = Shape { sentinels: 1, other_sentinels, ..shape(1, 1500) };
         let node = |index, node: ServerSpec| if index == 1 { node.program(&valkey) } else { node };
         let mut deployment = Deployment::start_adapted(&shape, scratch(), node, |_, it| it).await.unwrap();
-        // Valkey may acknowledge a write before its replica was sent it.
+        // Valkey may acknowledge a write before sending it to its replica.
         for (new, may_lose) in [(1, 0), (0, PACE.writers)] {
             let figures = fail_over(&mut deployment, Fault::Sigkill).await;
             assert!(figures.lost <= may_lose, "{figures:?}");

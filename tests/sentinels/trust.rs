@@ -207,7 +207,7 @@ async fn strict_trust_is_turned_on_one_sentinel_at_a_time_and_holds_against_a_us
         ask::<()>(sentinel, "SENTINEL CONFIG SET strict-trust yes").await;
         deployment.until("CKQUORUM m", |text| text.contains("OK 3 usable")).await;
     }
-    // The file keeps both settings.
+    // The Sentinel's file keeps both `trust-secret` and `strict-trust` over a restart.
     deployment.sentinels[1].restart().await.unwrap();
     deployment.until_all_are_proven().await;
     deployment.until("REPLICAS m", |text| text.contains("\"ok\"")).await;

@@ -1,4 +1,4 @@
-//! A master returns with less than its replicas hold, sooner than the Sentinels would take it for down.
+//! A master returns with less data than its replicas hold, before the Sentinels would consider it down.
 
 use redoubt_lab::sim::files::Folder;
 use redoubt_lab::sim::plan::{Kind, Plan};
@@ -11,7 +11,7 @@ fn slow_to_suspect(seed: u64) -> Plan {
     Plan { down_after_ms: 10_000, ..introduced(seed, 3, 3) }
 }
 
-/// Kills the master, does `meanwhile`, and starts the master with that folder. Also returns what node 2 holds.
+/// Kills the master, does `meanwhile`, and restarts the master with `folder`. Also returns what node 2 holds.
 fn returned(plan: Plan, folder: Folder, meanwhile: impl FnOnce(&mut World)) -> (World, u64) {
     let mut world = settled(plan);
     world.kill_node(0);

@@ -219,7 +219,8 @@ fn a_stopped_sentinel_abstains_and_holds_nothing_against_others() {
     assert!(world.saw(0, "-tilt").is_some());
 }
 
-/// Tells all Sentinels to crash at a step, and cancels that for those that did not reach it.
+/// Tells all Sentinels to crash at a failover step, and cancels the crash for the Sentinels that did not reach that
+/// step.
 fn crash_at(world: &mut World, step: &str, event: &str) {
     for s in 0..3 {
         world.ask(s, &["SENTINEL", "SIMULATE-FAILURE", step]);

@@ -9,7 +9,7 @@ use redoubt_lab::sim::run::{Trace, run};
 use redoubt_planted::Planted;
 use redoubt_simkit::seeds::short_or_long;
 
-/// The runs of one test: by default, and with `REDOUBT_LONG=1`.
+/// The number of runs of one test: by default, and with `REDOUBT_LONG=1`.
 #[derive(Clone, Copy)]
 struct Runs {
     short: u64,
@@ -28,7 +28,7 @@ const TO_FIND: u64 = 150;
 /// Runs one part of a scenario's seeds. No run may break a rule, and the whole part must average `failovers_per_run`.
 fn sound(scenario: Scenario, part: u64, runs: Runs, failovers_per_run: u64) -> Summary {
     let first_seed = part * runs.long;
-    // A few runs say little about an average.
+    // Require the average number of failovers only in the long mode: a few runs say little about an average.
     let least_failovers = short_or_long(runs.short, failovers_per_run * runs.long);
     let runs = short_or_long(runs.short, runs.long);
     let campaign = Campaign { scenario: Some(scenario), violations: 5, ..Campaign::new(first_seed, runs) };

@@ -66,7 +66,7 @@ fn every_mixture_with_the_original_fails_over_and_agrees() {
     for seed in 0..4 {
         for ours in 0..8 {
             let kind = |s: usize| if ours & (1 << s) != 0 { Kind::Redoubt } else { Kind::Classic };
-            // Below 1500 ms redis-sentinel may suspect a new master right after the switch.
+            // With a down-after below 1500 ms, redis-sentinel may suspect a new master right after the switch.
             let sentinels = (0..3).map(kind).collect();
             let plan = Plan { sentinels, down_after_ms: 2_000, ..introduced(seed, 3, 3) };
             let mut world = settled(plan);
@@ -77,7 +77,7 @@ fn every_mixture_with_the_original_fails_over_and_agrees() {
                 let new = (0..3).find(|n| world.nodes[*n].of.is_none() && *n != master);
                 assert!(new.is_some(), "seed {seed}, mixture {ours}: nobody took over");
                 world.start_node(master);
-                // redis-sentinel corrects a stray only after the grace and INFO periods, and waits after a vote.
+                // redis-sentinel corrects a stray master only after the grace and INFO periods, and waits after a vote.
                 await_agreement(&mut world, 60 * SECOND);
             }
             assert_eq!(world.checks.failovers, 3, "seed {seed}, mixture {ours}");
@@ -176,7 +176,7 @@ fn a_guarded_master_that_nobody_replaced_is_confirmed_and_goes_on() {
     assert_eq!((world.nodes[0].of, world.checks.failovers), (None, 0));
 }
 
-/// The master was killed and comes back within down-after, with a snapshot that is older than what its replicas hold.
+/// Kills the master and restarts it within down-after, with a snapshot that is older than its replicas' data.
 fn overtaken(plan: Plan) -> (World, u64) {
     let mut world = settled(Plan { rejoin_guard: true, down_after_ms: 5_000, ..plan });
     world.nodes[0].folder = Folder::Older;
@@ -217,7 +217,7 @@ fn a_returned_master_waits_for_a_replica_that_holds_more_and_cannot_be_reached()
     await_agreement(&mut world, 40 * SECOND);
     assert!(world.offset(0) >= held);
 
-    // If the replica does not come back, the master goes on after failover-timeout.
+    // If the replica does not come back, the master resumes serving after failover-timeout.
     let (mut world, _) = overtaken(introduced(1, 3, 2));
     let since = world.now;
     world.kill_node(1);
@@ -254,7 +254,7 @@ fn a_machine_that_vanishes_is_noticed_as_late_as_one_that_hangs_and_no_later() {
     }
 }
 
-/// How a failover is survived whose every write is cut short, on each Sentinel, before or after it reached the disk.
+/// Crashes each Sentinel at each disk write of a failover, before or after the write reached the disk.
 #[test]
 fn a_crash_at_any_write_of_a_failover_breaks_no_rule() {
     let classic = |classic: usize| {

@@ -1,5 +1,5 @@
-//! The VIP agent as a service: when it is ready, what its status says of its address, and that its loop alone gives the
-//! signs of life. On a host in namespaces of its own, with a node and a Sentinel beside it.
+//! The VIP agent as a service: when it is ready, what its status says of its address, and that only its loop sends
+//! watchdog notifications. It runs on a host in namespaces of its own, with a node and a Sentinel beside it.
 
 use std::fs::{File, OpenOptions};
 use std::net::{IpAddr, Ipv4Addr};
@@ -21,7 +21,7 @@ use crate::manager::{self, Manager};
 use crate::{LIMIT, node, rights, scratch, sentinel};
 
 /// The watchdog timeout, after which systemd would consider the agent hung. It is short enough that the agent must
-/// honour it: above four seconds, a sign of life comes once a second anyway.
+/// honour it: above four seconds, a notification comes once a second anyway.
 const WATCHDOG: Duration = Duration::from_millis(1600);
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 100));
 const HOST: usize = 0;
@@ -64,7 +64,7 @@ impl Stage {
         self.dir().join("state").join(format!("{master}.json"))
     }
 
-    /// Writes the agent's configuration, with this at its end.
+    /// Writes the agent's configuration, with `more` appended.
     fn configure(&self, more: &str) {
         let text = format!(
             "socket: {0}/agent.sock\nstate-dir: {0}/state\nsentinels: ['10.0.0.1:26379']\nmasters:\n  - name: mymaster\n    \
@@ -74,7 +74,7 @@ impl Stage {
         std::fs::write(self.dir().join("vip-hook.yaml"), text).unwrap();
     }
 
-    /// Starts a program on the host, with these variables.
+    /// Starts a program on the host, with these environment variables.
     fn start(&self, name: &str, variables: &[String], program: &Path, args: &[&str]) -> Process {
         let mut words = variables.to_vec();
         words.push(program.display().to_string());
@@ -120,13 +120,13 @@ impl Blocking {
         Blocking(path)
     }
 
-    /// Waits until a reader is blocked on the file. Returns the other end.
+    /// Waits until a reader is blocked on the file. Returns the writing end.
     async fn is_read(&self) -> File {
         let open = || OpenOptions::new().write(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(&self.0);
         wait::until("the file is read", LIMIT, async || open()).await.unwrap()
     }
 
-    /// Replaces the blocking file with a regular one, and so unblocks the reader.
+    /// Replaces the blocking file with a regular file, and so unblocks the reader.
     fn becomes(self, mut reader: File, text: &str) {
         let file = self.0.with_extension("new");
         std::fs::write(&file, text).unwrap();

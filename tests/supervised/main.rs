@@ -1,7 +1,7 @@
 //! Programs as services of their machine: which notifications systemd gets and when, which of them stop while the main
 //! loop hangs, and `daemonize`, `pidfile` and `supervised` as Redis has them.
 //!
-//! The tests are systemd here: they listen at a socket of their own.
+//! The tests stand in for systemd: they listen on a notification socket of their own.
 
 mod agent;
 mod manager;
@@ -55,7 +55,7 @@ struct Started {
     dir: PathBuf,
 }
 
-/// Starts a program with these variables. The arguments get `--port`, `--bind` and `--dir` behind them.
+/// Starts a program with these environment variables. `--port`, `--bind` and `--dir` are appended to its arguments.
 fn start(scratch: &Scratch, name: &str, variables: &[&str], program: &Path, args: &[&str]) -> Started {
     let lease = PortLease::take().unwrap();
     let dir = scratch.subdir(name).unwrap();
@@ -172,7 +172,8 @@ async fn a_node_is_alive_until_nobody_gets_at_its_database() {
     assert!(over > WATCHDOG, "it was heard every {over:?} at least");
 }
 
-/// A log that cannot be written to holds the loop up, as it does where standard output is a pipe that nobody reads any more.
+/// A log that cannot be written to blocks the event loop, as happens when standard output is a pipe that nobody reads
+/// any more.
 #[tokio::test]
 async fn a_sentinel_is_alive_until_its_loop_hangs() {
     let scratch = scratch();
@@ -198,7 +199,7 @@ async fn a_sentinel_is_alive_until_its_loop_hangs() {
     std::fs::remove_file(&log).unwrap();
     mkfifo(&log, Mode::S_IRWXU).unwrap();
     let addr = started.addr();
-    // The event is a line of the log.
+    // SENTINEL MONITOR emits an event, whose log line blocks the event loop.
     let monitor = tokio::spawn(async move {
         client::ask::<()>(addr, LIMIT, &["SENTINEL", "MONITOR", "n", "127.0.0.1", &nobody, "1"]).await
     });
@@ -231,7 +232,7 @@ async fn a_node_that_loads_is_not_ready_and_asks_for_patience() {
     let () = writer.ask(&["SAVE"]).await.unwrap();
     drop(writer);
     let manager = Manager::at_path(&scratch);
-    // The whole dataset takes three seconds.
+    // Loading the whole dataset takes three seconds.
     let delay = (3_000_000 / keys).to_string();
     let options = [&SUPERVISED[..], &["--key-load-delay", &delay]].concat();
     let started = start_by(&manager, &scratch, "node", &node(), &options);
@@ -244,7 +245,7 @@ async fn a_node_that_loads_is_not_ready_and_asks_for_patience() {
     assert_eq!(started.ask::<u64>(&["DBSIZE"]).await.unwrap(), keys, "ready means loaded");
 }
 
-/// Nobody can make files in /proc/self, not even root, as whom tests run in containers.
+/// The test uses /proc/self, where nobody can create files, not even root, as whom tests run in containers.
 #[tokio::test]
 async fn a_node_that_cannot_save_says_so_stays_and_asks_for_patience() {
     let scratch = scratch();
@@ -260,7 +261,7 @@ async fn a_node_that_cannot_save_says_so_stays_and_asks_for_patience() {
     manager.hear(told, "that it takes longer", |text| text == "EXTEND_TIMEOUT_USEC=30000000").await;
     assert_eq!(started.ask::<String>(&["GET", "k"]).await.unwrap(), "v");
     assert!(!manager.has_heard(0, "STOPPING"), "it does not end");
-    // The connection breaks, as the node ends.
+    // SHUTDOWN gets no reply: the connection breaks as the node exits.
     started.ask::<()>(&["SHUTDOWN", "NOSAVE"]).await.unwrap_err();
     assert_eq!(started.process.ended(LIMIT).await.unwrap().code(), Some(0));
     manager.hear(told, "that it ends", |text| text == "STOPPING=1").await;
@@ -353,7 +354,7 @@ async fn upstart_sees_the_process_stop_itself_and_wakes_it() {
         let stat = format!("/proc/{}/stat", started.process.pid());
         wait::until("it has stopped", LIMIT, async || {
             let stat = std::fs::read_to_string(&stat).unwrap();
-            // The state follows the name, which is in parentheses.
+            // In /proc/<pid>/stat the state follows the name, which is in parentheses.
             let state = stat.rsplit_once(") ").unwrap().1.chars().next();
             if state == Some('T') { Ok(()) } else { Err(stat) }
         })
@@ -365,12 +366,12 @@ async fn upstart_sees_the_process_stop_itself_and_wakes_it() {
     }
 }
 
-/// A process that left its parent, and must not outlive the test.
+/// A daemonized process, which must not outlive the test.
 struct Daemon(Pid);
 
 impl Drop for Daemon {
     fn drop(&mut self) {
-        // The process has usually exited already.
+        // Ignore an error: the process has usually exited already.
         let _ = kill(self.0, Signal::SIGKILL);
     }
 }

@@ -13,7 +13,7 @@ use crate::LIMIT;
 /// The messages received, with their times.
 type Heard = Arc<Mutex<Vec<(Instant, String)>>>;
 
-/// A mock systemd. A thread listens, so that the times are right.
+/// A mock systemd. A separate thread listens, so that the messages' times are accurate.
 pub struct Manager {
     /// The value of `NOTIFY_SOCKET`.
     name: String,
@@ -36,7 +36,7 @@ impl Manager {
         socket.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
         let heard = Heard::default();
         let listening = Arc::downgrade(&heard);
-        // The thread ends with the manager.
+        // The listening thread ends when the manager is dropped.
         std::thread::spawn(move || {
             let mut buf = [0; 4096];
             while let Some(heard) = listening.upgrade() {
@@ -73,13 +73,13 @@ impl Manager {
         self.hear(from, status, |text| text.lines().any(|line| line == format!("STATUS={status}"))).await
     }
 
-    /// The times of the signs of life, from message `from` on.
+    /// The times of the watchdog notifications, from message `from` on.
     pub fn signs_of_life(&self, from: usize) -> Vec<Instant> {
         let heard = self.heard();
         heard.iter().skip(from).filter(|(_, text)| text == "WATCHDOG=1").map(|(at, _)| *at).collect()
     }
 
-    /// Waits for `count` signs of life, counted from `from`.
+    /// Waits for `count` watchdog notifications, counted from message `from`.
     pub async fn live(&self, from: usize, count: usize) -> Vec<Instant> {
         let enough = wait::until("systemd hears more signs of life", LIMIT, async || {
             let signs = self.signs_of_life(from);
@@ -98,7 +98,8 @@ impl Manager {
     }
 }
 
-/// The shortest time between two of these. A busy machine stretches some gaps, but this one shows the sender's period.
+/// The shortest gap between two consecutive times. A busy machine stretches some gaps, but the shortest shows the
+/// sender's period.
 pub fn shortest_gap(times: &[Instant]) -> Duration {
     times.windows(2).map(|pair| pair[1] - pair[0]).min().expect("two signs of life")
 }

@@ -1,11 +1,11 @@
-//! What changes under an address that is held: its interface is down for a while, and news is lost.
+//! Changes while an address is held: its interface is down for a while, and netlink events are lost.
 
 use redoubt_vip_hook::platform::addresses::Addresses;
 use redoubt_vip_hook::platform::netlink::{Connection, Family};
 
 use super::*;
 
-/// Renews each 20 ms what can be renewed, for a time.
+/// Renews the addresses every 20 ms for `time`, as far as they can be renewed.
 async fn renew(platform: &mut Platform, addresses: &[VirtualAddress], time: Duration) {
     let start = Instant::now();
     while start.elapsed() < time {
@@ -27,7 +27,7 @@ fn with_netns_a_held_address_answers_again_when_its_interface_was_down() {
         let both = [vip(), vip6()];
         on(a, both.to_vec(), async |platform| {
             renew(platform, &both, ms(100)).await;
-            // The kernel takes IPv6 addresses away, and IPv4's routes.
+            // When the interface goes down, the kernel removes its IPv6 addresses and its IPv4 routes.
             a.ip(&["link", "set", INTERFACE, "down"]).unwrap();
             renew(platform, &both, ms(200)).await;
             a.ip(&["link", "set", INTERFACE, "up"]).unwrap();

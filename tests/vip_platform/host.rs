@@ -23,7 +23,7 @@ fn with_netns_an_address_is_marked_ends_by_itself_and_is_never_a_source() {
             for word in [scope, "deprecated", "noprefixroute", "preferred_lft 0sec"] {
                 assert!(line.contains(word), "{address}: {word} in {line}");
             }
-            // The kernel shows what is left of two seconds.
+            // The kernel shows the remaining part of the address's two-second lifetime.
             assert!((0..=2).any(|left| line.contains(&format!("valid_lft {left}sec"))), "{line}");
         }
         on(a, vec![vip(), vip6()], async |platform| {
@@ -31,7 +31,7 @@ fn with_netns_an_address_is_marked_ends_by_itself_and_is_never_a_source() {
             let marked: Vec<_> = marked.iter().map(|found| (found.address, found.protocol)).collect();
             assert_eq!(marked, [(vip().address, 86), (vip6().address, 86)]);
         });
-        // The host's own address comes after the virtual one now.
+        // Now add the host's own address after the virtual address.
         a.ip(&["address", "del", "10.0.0.1/24", "dev", INTERFACE]).unwrap();
         a.ip(&["address", "del", "fd00::1/64", "dev", INTERFACE]).unwrap();
         hold();
@@ -55,7 +55,7 @@ fn with_netns_an_address_is_marked_ends_by_itself_and_is_never_a_source() {
         assert_eq!(chosen("[fd00::2]:9"), "fd00::1");
         assert_eq!(chosen("[2001:db8::1]:9"), "fd00::1");
 
-        // The backstop: the address's lifetime ends it.
+        // As a backstop, the kernel removes the address when its lifetime is over.
         until("the lifetime is over", || {
             !a.ip(&["address", "show", "dev", INTERFACE]).unwrap().contains("100/")
         });
@@ -76,13 +76,13 @@ fn with_netns_an_address_with_a_networks_prefix_length_stands_beside_the_hosts_o
                 for address in [&v4, &v6] {
                     platform.hold(address, clock::now() + LONG_LEASE).unwrap();
                 }
-                // The kernel reports an IPv6 address a little later, so check the IPv4 one.
+                // The kernel reports an IPv6 address a little later, so check the IPv4 address.
                 assert!(platform.state(&v4).unwrap().present);
             });
         };
         hold();
         assert!(a.ip(&["address", "show", "dev", INTERFACE]).unwrap().contains("fd00::100/64"));
-        // The virtual address must not block the host's own address if that is added later.
+        // The virtual address must not block the host's own address if the host's is added later.
         a.ip(&["address", "del", "10.0.0.1/24", "dev", INTERFACE]).unwrap();
         hold();
         a.ip(&["address", "add", "10.0.0.1/24", "dev", INTERFACE]).unwrap();
@@ -180,7 +180,7 @@ fn with_netns_claims_of_others_are_heard_behind_the_fence_too() {
                 other();
                 assert_eq!(claimed(platform).await, (address.clone(), b.mac), "through an open fence");
                 on(b, vec![address.clone()], async |platform| platform.release(&address).unwrap());
-                // This host's own announcements do not count as another's claim.
+                // This host's own announcements do not count as another host's claim to the address.
                 while tokio::time::timeout(ms(20), platform.next()).await.is_ok() {}
                 platform.hold(&address, clock::now() + LONG_LEASE).unwrap();
                 platform.announce(&address).unwrap();
@@ -207,7 +207,8 @@ fn with_netns_an_announcement_moves_everybodys_neighbour_entry() {
             });
             assert_eq!(c.neighbour(address.address).unwrap(), Some(a.mac));
             on(a, vec![address.clone()], async |platform| platform.release(&address).unwrap());
-            // The old holder's host is a client as well: it has an entry that points to somebody else.
+            // The old holder's host is a client as well: its neighbour table has an entry for the address that points
+            // to another host.
             let text = address.address.to_string();
             a.ip(&[
                 "neigh",

@@ -2,8 +2,9 @@
 
 use super::*;
 
-/// Judges trials that each return when the last answered question was asked, and when the lease was to end. No trial may
-/// be answered beyond the end, and one has to be answered up to `early` before it: a busy machine may not ask in time.
+/// Checks trials that each return when the last answered probe was sent, and when the lease was to end. No probe may be
+/// answered after the end, and some trial has to be answered within `early` before it: a busy machine may not probe in
+/// time.
 fn assert_ends_in_time(what: &str, early: Duration, mut trial: impl FnMut() -> (Option<Instant>, Instant)) {
     until(&format!("{what} is answered until its lease ends"), || {
         let (Some(last), end) = trial() else { return false };
@@ -12,7 +13,7 @@ fn assert_ends_in_time(what: &str, early: Duration, mut trial: impl FnMut() -> (
     });
 }
 
-/// Holds an address for one lease, and returns when that ends.
+/// Holds an address for one lease, and returns the time at which the lease ends.
 fn hold_once(platform: &mut Platform, address: &VirtualAddress) -> Instant {
     let (until, end) = (clock::now() + LEASE, Instant::now() + LEASE);
     platform.hold(address, until).unwrap();
@@ -23,7 +24,7 @@ fn sleep_past(end: Instant) {
     std::thread::sleep(end + GRANULARITY - Instant::now());
 }
 
-/// One hold by `h0`, then nothing, while `h1` asks where the address is.
+/// Checks that a lease ends: `h0` holds the address once and never renews it, while `h1` probes for it.
 fn lease_ends(address: VirtualAddress) {
     let net = Net::new(2).unwrap();
     let (a, b) = (net.host(0), net.host(1));
@@ -35,7 +36,7 @@ fn lease_ends(address: VirtualAddress) {
         });
         assert!(prober.is_silent_since(end + GRANULARITY));
         assert!(prober.heard().iter().all(|heard| heard.by == a.mac));
-        // A trial counts only if the fence ended it, and not the address's lifetime.
+        // A trial counts only if the fence silenced the address, and not the end of the address's lifetime.
         let text = address.address.to_string();
         let is_listed = a.ip(&["address", "show", "to", &text]).unwrap().contains(&text);
         (prober.last().filter(|_| is_listed).map(|heard| heard.asked), end)
@@ -117,7 +118,8 @@ fn with_netns_what_was_decided_before_a_pause_opens_nothing_after_it() {
                 let mut kernel = fence::Kernel::open().unwrap();
                 kernel.install(&[INTERFACE], &[address]).unwrap();
                 let installed = Instant::now();
-                // The agent is stopped between its decision and the kernel for longer than its proof was good.
+                // Simulate an agent that is stopped between its decision and its call to the kernel, for longer than
+                // its proof was valid.
                 kernel.permit(address, clock::now() + LEASE).unwrap();
                 let entry = kernel.entry(address, clock::now() + LONG_LEASE).unwrap();
                 sleep_past(Instant::now() + LEASE);
@@ -132,7 +134,7 @@ fn with_netns_what_was_decided_before_a_pause_opens_nothing_after_it() {
                 assert_eq!(kernel.carry_out(renewal).unwrap(), None, "the element has expired");
                 assert!(prober.is_silent_since(ended), "nothing was opened");
 
-                // A permit serves once, and opens nothing by itself.
+                // A permit can be used only once, and does not open the fence by itself.
                 kernel.permit(address, clock::now() + LONG_LEASE).unwrap();
                 assert!(prober.is_silent_since(ended));
                 let entries = [(); 2].map(|()| kernel.entry(address, clock::now() + LONG_LEASE).unwrap());
@@ -145,7 +147,8 @@ fn with_netns_what_was_decided_before_a_pause_opens_nothing_after_it() {
     });
 }
 
-/// The program that [`with_netns_a_dead_agent_stops_answering`] starts in a host: this test, as an agent that renews.
+/// The environment variable that makes [`with_netns_a_dead_agent_stops_answering`] act as an agent that renews. The
+/// test starts itself with it in a host.
 const AGENT: &str = "REDOUBT_TEST_VIP_AGENT";
 
 #[test]
@@ -183,7 +186,7 @@ fn with_netns_a_dead_agent_stops_answering() {
                 agent.kill().unwrap();
                 agent.wait().unwrap();
                 assert!(is_silent, "the address outlives its lease after {signal}");
-                // The next agent finds what this one left.
+                // The next agent finds the address that the killed agent left behind.
                 on(a, vec![vip()], async |platform| {
                     let left = platform.leftovers().unwrap();
                     assert_eq!(left.len(), 1, "{left:?}");
@@ -210,7 +213,7 @@ fn with_netns_a_successor_goes_on_without_a_gap() {
         std::thread::scope(|scope| {
             let successors = scope.spawn(|| {
                 for _ in 0..20 {
-                    // Each successor knows nothing of the one before, whose element still lives.
+                    // Each new agent knows nothing of its predecessor, whose nf_tables element has not expired yet.
                     hold(LONG_LEASE);
                     let _ = held.send(());
                 }
@@ -220,7 +223,7 @@ fn with_netns_a_successor_goes_on_without_a_gap() {
                 assert_all_answered(b, to, ms(200));
             }
         });
-        // The latest hold counts, even if it is shorter.
+        // The latest lease counts, even if it is shorter than the previous lease.
         hold(LEASE);
         sleep_past(Instant::now() + LEASE);
         assert!(answered(b, to, ms(5), ms(100)).is_empty());
@@ -267,7 +270,7 @@ fn with_netns_letting_go_ends_at_once_and_removes_only_what_is_ours() {
             assert!(!shown.contains("10.0.0.100") && shown.contains("fd00::100"), "{shown}");
             assert!(platform.hold(&vip(), clock::now()).unwrap_err().to_string().contains("was over before"));
 
-            // Somebody else's address of that name is reported, and stays.
+            // The same address added by somebody else is reported as an error, and is not removed.
             platform.release(&vip6()).unwrap();
             a.ip(&["address", "add", "10.0.0.100/24", "dev", INTERFACE]).unwrap();
             let error = platform.hold(&vip(), clock::now() + LEASE).unwrap_err().to_string();
@@ -317,7 +320,7 @@ fn with_netns_a_lease_ends_at_other_interfaces_and_on_the_host_itself() {
         let net = Net::new(1).unwrap();
         let a = net.host(0);
         echo(a, 7);
-        // A second interface, whose other end asks; Linux answers there as well.
+        // Probe from the other end of a second interface, since Linux answers for the address there as well.
         a.ip(&["link", "add", "eth1", "type", "veth", "peer", "name", "other"]).unwrap();
         for interface in ["other", "eth1"] {
             a.ip(&["link", "set", interface, "up"]).unwrap();
@@ -326,7 +329,7 @@ fn with_netns_a_lease_ends_at_other_interfaces_and_on_the_host_itself() {
         on(a, vec![vip(), vip6()], async |platform| {
             let other = nix::net::if_::if_nametoindex("other").unwrap();
             let socket = PacketSocket::open(vip().address, &[vip().address]).unwrap();
-            // Each question waits this long at most for its answer.
+            // Each probe waits at most `limit` for its answer.
             let answers = async |limit: Duration| {
                 socket.send(other, &frames::probe(vip().address, [2, 0, 0, 0, 0, 99])).unwrap();
                 let arp = tokio::time::timeout(limit, socket.heard()).await.is_ok();
@@ -361,7 +364,7 @@ fn with_netns_what_is_forwarded_to_the_holder_passes() {
         let net = Net::new(2).unwrap();
         let (a, b) = (net.host(0), net.host(1));
         echo(b, 7);
-        // `a` has the fence and not the address, and is the router of a guest behind it.
+        // Host `a` has the fence but not the address, and is the router of a guest behind it.
         a.run(|| std::fs::write("/proc/sys/net/ipv4/ip_forward", "1").unwrap());
         on(a, vec![vip()], async |_| ());
         b.ip(&["address", "add", "10.0.0.100/32", "dev", INTERFACE]).unwrap();
@@ -395,7 +398,8 @@ fn with_netns_a_host_whose_lease_is_over_names_itself_to_nobody() {
         let net = Net::new(2).unwrap();
         let (a, b) = (net.host(0), net.host(1));
         let speak = || {
-            // A connection that outlived the lease: the kernel asks for its peer in the address's name.
+            // Simulate a connection that outlived the lease: the kernel sends an ARP request for its peer from the
+            // virtual address.
             a.ip(&["neigh", "flush", "dev", INTERFACE]).unwrap();
             a.run(|| {
                 let socket = UdpSocket::bind((vip().address, 0)).unwrap();

@@ -23,9 +23,9 @@ mod network;
 const LEASE: Duration = Duration::from_millis(400);
 /// A lease that outlasts the test, for tests that are not about its end.
 const LONG_LEASE: Duration = Duration::from_secs(600);
-/// By this much the kernel may end a lease late.
+/// The most by which the kernel may end a lease late.
 const GRANULARITY: Duration = Duration::from_millis(10);
-/// For what has to happen, on a machine that is busy with other tests.
+/// The timeout for expected events, on a machine that is busy with other tests.
 const LIMIT: Duration = Duration::from_secs(30);
 
 fn virtual_address(address: &str) -> VirtualAddress {
@@ -49,7 +49,7 @@ fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
-/// Tries until `is_so` says yes.
+/// Retries until `is_so` returns true.
 fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     let deadline = Instant::now() + LIMIT;
     while !is_so() {
@@ -95,7 +95,7 @@ async fn state_becomes(platform: &mut Platform, link_up: bool, present: bool) {
     .await;
 }
 
-/// A host that sends back each datagram to `port`.
+/// Makes a host echo each datagram that arrives at `port`.
 fn echo(host: &Host, port: u16) {
     let (ready, is_ready) = mpsc::channel();
     host.spawn(move || {
@@ -103,25 +103,26 @@ fn echo(host: &Host, port: u16) {
         ready.send(()).unwrap();
         let mut buffer = [0; 64];
         while let Ok((length, from)) = socket.recv_from(&mut buffer) {
-            // The address or its route may be gone by now.
+            // Ignore a failed send: the address or its route may be gone by now.
             let _ = socket.send_to(&buffer[..length], from);
         }
     });
     is_ready.recv().unwrap();
 }
 
-/// Sends a datagram to `to` in each period for `time`, and returns when each one that was answered was sent.
+/// Sends a datagram to `to` in each period for `time`, and returns the send times of the datagrams that were answered.
 fn answered(host: &Host, to: SocketAddr, period: Duration, time: Duration) -> Vec<Instant> {
     exchange(host, to, period, time, ms(50)).1
 }
 
-/// Sends a datagram to `to` each millisecond for `time`. Every one has to be answered.
+/// Sends a datagram to `to` each millisecond for `time`, and asserts that all are answered.
 fn assert_all_answered(host: &Host, to: SocketAddr, time: Duration) {
     let (sent, answers) = exchange(host, to, ms(1), time, LIMIT);
     assert_eq!(answers.len(), sent, "datagrams that were answered");
 }
 
-/// The number of datagrams, and when those that were answered were sent. Late answers get `linger` to come.
+/// Sends datagrams, and returns their number and the send times of those that were answered. Late answers get `linger`
+/// to come.
 fn exchange(
     host: &Host,
     to: SocketAddr,
@@ -132,14 +133,15 @@ fn exchange(
     host.run(|| {
         let any: SocketAddr = if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }.parse().unwrap();
         let socket = UdpSocket::bind(any).unwrap();
-        // The answer comes from the host's own address: a wildcard socket sends from what the route prefers.
-        // The kernel rounds a time-out up to its tick, which would make this asker slow.
+        // The answer comes from the host's own address: a wildcard socket sends from what the route prefers. Poll
+        // without a timeout, which the kernel would round up to its tick and so slow this sender.
         socket.set_nonblocking(true).unwrap();
         let (start, mut sent, mut answers) = (Instant::now(), Vec::new(), Vec::new());
         let mut buffer = [0; 8];
         while start.elapsed() < time + if answers.len() < sent.len() { linger } else { Duration::ZERO } {
             let number = sent.len() as u32;
-            // Many more without an answer would overflow the socket of an echo that is merely late.
+            // Limit the unanswered datagrams: many more would overflow the socket of an echo server that is merely
+            // late.
             let has_room = sent.len() - answers.len() < 100;
             if start.elapsed() < time && start.elapsed() >= period * number && has_room {
                 sent.push(Instant::now());
@@ -154,7 +156,7 @@ fn exchange(
     })
 }
 
-/// Has `ip` carry out a line at a time.
+/// Runs `lines` as a batch of `ip` commands, one per line.
 fn run_batch(host: &Host, lines: &str) {
     let mut ip = host.command("ip").args(["-batch", "-"]).stdin(Stdio::piped()).spawn().unwrap();
     ip.stdin.take().unwrap().write_all(lines.as_bytes()).unwrap();

@@ -1,4 +1,4 @@
-//! The network of these tests itself: it carries, is cut, and heals.
+//! The test network itself: it carries traffic, can be partitioned, and heals.
 
 use super::*;
 
@@ -7,7 +7,7 @@ fn with_netns_the_network_itself_cuts_and_heals() {
     isolated("network::with_netns_the_network_itself_cuts_and_heals", || {
         let net = Net::new(4).unwrap();
         echo(net.host(3), 7);
-        // A new cable takes up to a second until it carries something.
+        // A new veth pair takes up to a second before it carries traffic.
         let reach_becomes = |wanted: [bool; 3]| {
             let reached = |from: usize| {
                 let to = SocketAddr::new(net.host(3).address.into(), 7);

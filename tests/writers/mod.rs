@@ -33,7 +33,8 @@ pub trait Writer {
 pub struct Script(Child);
 
 impl Script {
-    /// Python's redis package. `target` is a master's name if `servers` are Sentinels, else `--cluster`.
+    /// Starts a writer that uses Python's redis package. `target` is a master's name if `servers` are Sentinels, else
+    /// `--cluster`.
     pub fn python(target: &str, servers: &[Server]) -> Script {
         Script::start(
             Command::new(interpreters::python()).arg(interpreters::script("python", "failovers.py")),

@@ -12,7 +12,7 @@ use crate::core::types::Now;
 /// The time since the machine started.
 ///
 /// # Panics
-/// Never on Linux since 2.6.39, which has this clock.
+/// Never panics on Linux 2.6.39 or later, which has CLOCK_BOOTTIME.
 pub fn now() -> Now {
     let time = clock_gettime(ClockId::CLOCK_BOOTTIME).expect("CLOCK_BOOTTIME is there since Linux 2.6.39");
     Duration::from(time)

@@ -1,4 +1,4 @@
-//! What the verbs of the command line and the agent say to each other: one JSON object a line, over a Unix socket.
+//! The protocol between the command line's subcommands and the agent: one JSON object a line, over a Unix socket.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::os::unix::fs::MetadataExt;
@@ -11,13 +11,14 @@ use redoubt_net::tls::Certificates;
 use serde::{Deserialize, Serialize};
 use socket2::{Domain, SockAddr, Socket, Type};
 
-/// The longest line that either side takes. A `status` of a thousand masters is shorter.
+/// The maximum length of a line on the agent's socket, in either direction. A `status` of a thousand masters is
+/// shorter.
 pub const LONGEST_LINE: usize = 8 << 20;
-/// The longest request.
+/// The maximum length of a request to the agent, in bytes.
 pub const LONGEST_REQUEST: usize = 64 << 10;
-/// How long the agent waits for a script call's end before it asks to be called again.
+/// How long the agent waits for a script call's outcome before it asks to be called again.
 pub const NOTIFY_LIMIT: Duration = Duration::from_secs(3);
-/// How long a verb waits for the agent: to take its connection, and for the reply.
+/// How long a subcommand waits for the agent: to accept its connection, and to reply.
 const REPLY_LIMIT: Duration = Duration::from_secs(5);
 
 /// A request to the agent.
@@ -30,14 +31,14 @@ pub enum Request {
     Notify(Notification),
     /// Asks what the agent does and why.
     Status,
-    /// Begins or ends maintenance, in which nothing is taken or held.
+    /// Begins or ends maintenance, during which the agent neither takes nor holds addresses.
     Maintenance {
         /// Whether maintenance begins or ends.
         on: bool,
         /// The master's name; all masters if `None`.
         master: Option<String>,
     },
-    /// Let go, and do not take again before another host was master in between.
+    /// Releases the addresses, which are not taken again until another host has been the master.
     Release {
         /// The master's name; all masters if `None`.
         master: Option<String>,
@@ -52,7 +53,7 @@ pub struct Notification {
     pub master: String,
     /// `leader` or `observer`: what the calling Sentinel was in the failover.
     pub role: String,
-    /// `start`, in all of Redis's Sentinels.
+    /// The failover's state: always `start` in Redis's Sentinels.
     pub state: String,
     /// The old master's address.
     pub from_ip: String,
@@ -64,9 +65,9 @@ pub struct Notification {
     pub to_port: u16,
     /// SENTINEL_CONFIG_EPOCH: the new configuration's epoch.
     pub config_epoch: Option<u64>,
-    /// SENTINEL_EVENT_ID.
+    /// SENTINEL_EVENT_ID from the script's environment.
     pub event_id: Option<String>,
-    /// SENTINEL_REASON.
+    /// SENTINEL_REASON from the script's environment.
     pub reason: Option<String>,
 }
 
@@ -83,17 +84,17 @@ pub enum Reply {
     },
     /// The request was carried out; the text gives the outcome.
     Done {
-        /// The outcome, for people.
+        /// The request's outcome, as text for people.
         text: String,
     },
     /// The request is not done yet, or could not be done: call again.
     Retry {
-        /// The reason, for people.
+        /// The reason why the request was not carried out, as text for people.
         text: String,
     },
-    /// The request makes no sense, and will not when it comes again.
+    /// The request is invalid, so repeating it will not help.
     Refused {
-        /// The reason, for people.
+        /// The reason why the request was not carried out, as text for people.
         text: String,
     },
     /// The reply to [`Request::Status`].
@@ -122,7 +123,7 @@ pub struct Status {
     pub masters: Vec<Master>,
 }
 
-/// The certificates of the links.
+/// The state of the TLS certificates of the agent's links.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Tls {
@@ -130,7 +131,7 @@ pub struct Tls {
     pub cert_expires_in_secs: Option<u64>,
     /// The time until the first of the trusted authorities expires.
     pub ca_cert_expires_in_secs: Option<u64>,
-    /// The files have changed and cannot be used, so the old ones are in force.
+    /// The certificate files have changed and cannot be used, so the old ones stay in force.
     pub reload_failed: bool,
 }
 
@@ -175,7 +176,7 @@ impl std::fmt::Display for Tls {
 pub struct Fence {
     /// Whether the kernel ends the traffic at the end of the lease.
     pub in_kernel: bool,
-    /// A description, as a whole sentence.
+    /// A description of the kernel's protection, as a whole sentence.
     pub text: String,
 }
 
@@ -187,27 +188,27 @@ pub struct Master {
     pub name: String,
     /// Whether this host holds the addresses.
     pub holds: bool,
-    /// How long the last proof still permits holding; `None` if the host holds without a proof.
+    /// How long the current lease still permits holding the addresses; `None` if the host holds them without a proof.
     pub remaining_ms: Option<u64>,
     /// The highest configuration epoch seen.
     pub epoch: u64,
     /// Whether maintenance is on.
     pub maintenance: bool,
-    /// Whether a release still counts.
+    /// Whether an operator's `release` is still in effect.
     pub released: bool,
     /// The reason why the host holds the addresses, or does not.
     pub why: String,
-    /// The agent's next step.
+    /// The agent's next step for this master, as text.
     pub next: String,
-    /// The node's endpoint.
+    /// The local node's endpoint.
     pub node: String,
-    /// The node's last reported role.
+    /// The local node's last reported role.
     pub node_role: Option<Said>,
     /// The addresses under which the Sentinels may know this host.
     pub host_addresses: Vec<String>,
-    /// The Sentinels.
+    /// The state of each of the master's Sentinels.
     pub sentinels: Vec<Sentinel>,
-    /// The virtual addresses.
+    /// The state of each of the master's virtual addresses.
     pub addresses: Vec<Address>,
 }
 
@@ -217,11 +218,11 @@ pub struct Master {
 pub struct Said {
     /// The answer's text.
     pub text: String,
-    /// The answer's age.
+    /// The time since the answer arrived, in milliseconds.
     pub age_ms: u64,
 }
 
-/// One Sentinel.
+/// The state of one Sentinel, as the agent sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Sentinel {
@@ -231,13 +232,13 @@ pub struct Sentinel {
     pub down: Option<String>,
     /// Whether the Sentinel does not know VOUCH; `None` until it was asked.
     pub classic: Option<bool>,
-    /// Whether the Sentinel's last answer counts for this host.
+    /// Whether the Sentinel's last answer counts as a vote for this host.
     pub counts: bool,
     /// The Sentinel's last answer.
     pub answer: Option<Said>,
 }
 
-/// One virtual address.
+/// The state of one virtual address on this host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Address {
@@ -255,15 +256,15 @@ pub struct Address {
     pub error: Option<String>,
 }
 
-/// The reason why a call got no reply.
+/// The reason why a call to the agent got no reply.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
     /// Nobody listens on the agent's socket.
     #[error("no agent at {path}: {error}")]
     Absent {
-        /// The socket.
+        /// The path of the agent's socket.
         path: String,
-        /// The system's error.
+        /// The system's error on the agent's socket.
         error: std::io::Error,
     },
     /// This user may not use the socket, and so cannot know whether there is an agent.
@@ -272,49 +273,49 @@ pub enum CallError {
          (named by socket-group in vip-hook.yaml, or by SocketGroup= in redoubt-vip-agent.socket)"
     )]
     Forbidden {
-        /// The socket.
+        /// The path of the agent's socket.
         path: String,
         /// The caller's user id.
         user: u32,
         /// The group that may use the socket.
         group: String,
-        /// The system's error.
+        /// The system's error on the agent's socket.
         error: std::io::Error,
     },
-    /// No reply came in time.
+    /// The agent did not reply in time.
     #[error(
         "the agent at {path} does not answer within {} s: it hangs, or was stopped; its addresses end with their lease. \
          See: systemctl status redoubt-vip-agent",
         REPLY_LIMIT.as_secs()
     )]
     Hung {
-        /// The socket.
+        /// The path of the agent's socket.
         path: String,
     },
-    /// The connection was made, but no reply came.
+    /// The connection to the agent was made, but no reply came.
     #[error("the agent at {path} does not answer: {error}")]
     Silent {
-        /// The socket.
+        /// The path of the agent's socket.
         path: String,
-        /// The system's error.
+        /// The system's error on the agent's socket.
         error: std::io::Error,
     },
-    /// The reply cannot be parsed.
+    /// The agent's reply cannot be parsed.
     #[error(
         "the agent at {path} answers what this program does not understand: {error}; are they of the same version?"
     )]
     Unintelligible {
-        /// The socket.
+        /// The path of the agent's socket.
         path: String,
-        /// The parser's error.
+        /// The JSON parser's error.
         error: serde_json::Error,
     },
 }
 
-/// Asks the agent at `socket`.
+/// Sends a request to the agent at `socket`, and returns its reply.
 ///
 /// # Errors
-/// No agent, one that this user may not speak to, or no reply within five seconds.
+/// Fails if there is no agent, if this user may not use its socket, or if no reply comes within five seconds.
 pub fn call(socket: &Path, request: &Request) -> Result<Reply, CallError> {
     let path = || socket.display().to_string();
     let stream = connect(socket).map_err(|error| match error.kind() {
@@ -357,9 +358,9 @@ fn connect(path: &Path) -> io::Result<UnixStream> {
     Ok(socket.into())
 }
 
-/// A request or a reply as it goes over the socket.
+/// Encodes a request or a reply as a line of JSON for the socket.
 pub(crate) fn line(message: &impl Serialize) -> String {
-    // All that is sent is made of strings, numbers and lists, which JSON can hold.
+    // Serialising cannot fail: all messages are made of strings, numbers and lists, which JSON can hold.
     let mut line = serde_json::to_string(message).unwrap_or_default();
     line.push('\n');
     line

@@ -13,7 +13,7 @@
 //! The simulator (`core/sim/`) runs three to five hosts whose clocks drift and jump. It also checks that no takeover
 //! goes back to an older epoch, and that the agent removes no address that it did not add.
 
-// This module comes first, since its macros are visible only after it.
+// `output` comes first, since its macros are visible only in the modules after it.
 #[macro_use]
 pub mod output;
 

@@ -1,4 +1,4 @@
-//! Printing that survives a reader who leaves, as `head` does.
+//! Printing that survives a reader that closes the pipe, as `head` does.
 //!
 //! The standard library's `println!` and `eprintln!` panic when they cannot write. The macros here have the same names
 //! and replace them in the whole crate, so nobody has to remember the difference. The first failure ends the output.
@@ -22,7 +22,7 @@ pub fn print(text: Arguments<'_>) {
     }
     let mut out = io::stdout().lock();
     if let Err(error) = out.write_fmt(text).and_then(|()| out.flush()) {
-        // Only the first failure counts.
+        // Keep only the first write failure.
         let _ = FAILURE.set(error);
         ENDED.notify_one();
     }
@@ -33,15 +33,15 @@ pub fn print_error(text: Arguments<'_>) {
     let _ = io::stderr().lock().write_fmt(text);
 }
 
-/// Waits until standard output takes nothing more.
+/// Waits until a write to standard output has failed.
 pub async fn ended() {
     ENDED.notified().await;
 }
 
-/// Whether everything was printed that somebody wanted to read.
+/// Checks that no output was lost, except to a reader that closed the pipe.
 ///
 /// # Errors
-/// A failure such as a full disk, in a whole sentence. A closed pipe is not a failure.
+/// Returns a whole sentence about a write failure such as a full disk. A closed pipe is not a failure.
 pub fn outcome() -> Result<(), String> {
     match FAILURE.get() {
         Some(error) if error.kind() != ErrorKind::BrokenPipe => {

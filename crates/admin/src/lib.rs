@@ -1,4 +1,4 @@
-//! Looks at a deployment and changes it from outside, as a blocking client of its members.
+//! Inspects a deployment and changes it from outside, as a blocking client of its members.
 //!
 //! [`deployment`] surveys a deployment of either mode and judges it. [`cluster`] has the verbs that create and reshape
 //! a cluster. [`backup`] writes and reads backups. They, and the verbs of `redoubtctl`, reach members and the user through [`Admin`].
@@ -19,7 +19,7 @@ use terminal::Terminal;
 /// The initial and the maximum delay between two polls while waiting for something.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
-/// A backup of the largest cluster has two connections and a file for each master.
+/// The number of open files needed: a backup of the largest cluster has two connections and a file for each master.
 pub const OPEN_FILES: u64 = 1 << 16;
 
 /// An error is the text that the user reads: what went wrong, where, and what to do.
@@ -27,13 +27,13 @@ pub type Result<T = ()> = std::result::Result<T, String>;
 
 /// The state that all verbs share.
 pub struct Admin {
-    /// The output and the prompts.
+    /// The terminal for output and prompts.
     pub out: Terminal,
-    /// The login on nodes.
+    /// The credentials for nodes.
     pub login: Login,
-    /// The login on Sentinels, if it is not the one on nodes.
+    /// The credentials for Sentinels, if they differ from those for nodes.
     pub sentinel_login: Option<Login>,
-    /// The certificates, with `--tls`.
+    /// The TLS certificates, if `--tls` is given.
     pub tls: Option<Certificates>,
     /// The timeout for a reply, and for anything else that makes no progress.
     pub timeout: Duration,

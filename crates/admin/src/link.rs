@@ -15,9 +15,9 @@ use redoubt_wire::resp::value::{Value, encode_command};
 
 use crate::{Result, tls};
 
-/// A short timeout, so that a dead host does not hold up the survey of the others for long.
+/// The timeout for connecting. It is short, so that a dead host does not hold up the survey of the others for long.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time for the handshake that shows why a plain connection has failed.
+/// The timeout for the TLS handshake that probes why a plain connection has failed.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// MIGRATE gets the same timeout as the link. Its own error is more informative, so the link waits this much longer.
 const GRACE: Duration = Duration::from_millis(500);
@@ -77,9 +77,9 @@ impl Login {
 /// A pipeline of commands that are sent together.
 #[derive(Default)]
 pub struct Batch {
-    /// The encoded commands.
+    /// The batch's commands, encoded as RESP.
     pub bytes: Vec<u8>,
-    /// The number of commands.
+    /// The number of commands in the batch.
     pub count: usize,
 }
 
@@ -100,7 +100,7 @@ impl<S: AsRef<str>> FromIterator<S> for Batch {
     }
 }
 
-/// A connection that is logged in.
+/// An authenticated connection to a server.
 pub struct Link {
     /// The address that was dialled.
     pub address: Address,
@@ -108,7 +108,7 @@ pub struct Link {
     pub ip: IpAddr,
     /// The socket, or `None` after a failure: a late reply would be mistaken for that of the next command.
     stream: RefCell<Option<Connection>>,
-    /// The connection is plain, and the server has yet to show that it takes such.
+    /// The connection is plain, and the server has not yet shown that it accepts connections without TLS.
     may_want_tls: Cell<bool>,
 }
 
@@ -240,18 +240,18 @@ impl Link {
         Err(format!("Node {} replied with error: {}{hint}", self.address, text(&reply)))
     }
 
-    /// Runs a command whose reply is a number that is not negative.
+    /// Runs a command whose reply is a non-negative number.
     pub fn count(&self, line: impl AsRef<str>) -> Result<u64> {
         self.number(&self.call(line)?)
     }
 
-    /// Reads a reply that has to be a number that is not negative.
+    /// Reads a reply that must be a non-negative number.
     pub fn number(&self, reply: &Value) -> Result<u64> {
         let number = reply.as_integer().and_then(|number| number.try_into().ok());
         number.ok_or_else(|| format!("Node {} replied {reply:?} where a number is due.", self.address))
     }
 
-    /// The reply of INFO or CLUSTER INFO.
+    /// Runs INFO or CLUSTER INFO, and returns its reply.
     pub fn info(&self, line: &str) -> Result<Info> {
         Ok(Info(text(&self.call(line)?)))
     }
@@ -262,22 +262,22 @@ impl Link {
 pub struct Info(pub String);
 
 impl Info {
-    /// The value of a field; empty if there is none.
+    /// The value of an INFO field; empty if there is none.
     pub fn get(&self, name: &str) -> &str {
         self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap_or_default()
     }
 
-    /// The value of a field that is a number.
+    /// The value of a numeric INFO field.
     pub fn number(&self, name: &str) -> Option<u64> {
         self.get(name).parse().ok()
     }
 
-    /// All fields, each as its name and its value.
+    /// All INFO fields, each as its name and its value.
     pub fn fields(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.lines().filter_map(|line| line.split_once(':'))
     }
 
-    /// Whether the value of any field contains `part`.
+    /// Whether the value of any INFO field contains `part`.
     pub fn mentions(&self, part: &str) -> bool {
         self.0.contains(part)
     }
@@ -290,7 +290,7 @@ impl Info {
     }
 }
 
-/// A reply as redis-cli prints it into a pipe.
+/// Formats a reply as redis-cli prints it into a pipe.
 pub fn text(reply: &Value) -> String {
     match reply {
         Value::Integer(number) => number.to_string(),
@@ -299,7 +299,7 @@ pub fn text(reply: &Value) -> String {
     }
 }
 
-/// Names with their values.
+/// A map from field names to their values.
 pub type Fields = BTreeMap<String, String>;
 
 /// Reads a reply in which names and values alternate, such as that of CONFIG GET.
@@ -313,7 +313,7 @@ pub fn part<'a>(value: &'a str, name: &str) -> &'a str {
     value.split(',').find_map(|part| part.strip_prefix(name)?.strip_prefix('=')).unwrap_or_default()
 }
 
-/// The strings of an array.
+/// The strings of an array reply.
 pub fn strings(reply: &Value) -> Vec<&[u8]> {
     reply.as_slice().unwrap_or_default().iter().filter_map(Value::as_bytes).collect()
 }
@@ -327,12 +327,13 @@ fn words(line: &str) -> Vec<&[u8]> {
     line.split(' ').map(str::as_bytes).collect()
 }
 
-/// The end of an error's text, which names the flags to look at if TLS has failed.
+/// The suffix for an error message that names the flags to check if TLS has failed.
 fn flags_for(error: &io::Error, is_tls: bool) -> &'static str {
     if is_tls && error.kind() == ErrorKind::InvalidData { " (--tls, --cacert, --cert, --key)." } else { "" }
 }
 
-/// Tries IPv4 addresses first. If none accepts, the error is that of the first, where a server most likely listens.
+/// Connects to a host, trying its IPv4 addresses first. If none accepts, the error is that of the first, where a server
+/// most likely listens.
 fn dial(
     address: &Address,
     tls: Option<&Certificates>,

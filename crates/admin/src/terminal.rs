@@ -16,7 +16,7 @@ use serde_json::{Map, Value};
 use crate::Result;
 use crate::link::Login;
 
-/// Where a verb prints and asks.
+/// The terminal on which a verb prints its output and prompts the user.
 pub struct Terminal {
     json: bool,
     yes: bool,
@@ -35,7 +35,7 @@ pub fn warn_of_visible_password(password: Option<&str>) {
 }
 
 impl Terminal {
-    /// A terminal for the flags `--json`, `--yes` and `--verbose`.
+    /// Creates a terminal configured by the flags `--json`, `--yes` and `--verbose`.
     pub fn new(json: bool, yes: bool, verbose: bool) -> Terminal {
         Terminal {
             json,
@@ -46,7 +46,7 @@ impl Terminal {
         }
     }
 
-    /// Whether standard output is kept for the object of `--json`.
+    /// Whether standard output is reserved for the JSON object of `--json`.
     pub fn is_json(&self) -> bool {
         self.json
     }
@@ -77,7 +77,7 @@ impl Terminal {
         }
     }
 
-    /// A failure to print must not stop a verb between two steps, so it is ignored.
+    /// Prints text, and ignores errors: a failure to print must not stop a verb between two steps.
     fn write(&self, text: &str) {
         let write = || {
             let out: &mut dyn Write = if self.json { &mut io::stderr() } else { &mut io::stdout() };
@@ -129,7 +129,7 @@ impl Terminal {
         }
     }
 
-    /// A bar on standard error that counts `unit`s. It vanishes when it is dropped.
+    /// Creates a progress bar on standard error that counts `unit`s. It vanishes when it is dropped.
     pub fn progress(&self, total: u64, unit: &str) -> ProgressBar {
         if self.detailed {
             return ProgressBar::hidden();
@@ -146,7 +146,7 @@ impl Terminal {
         self.result.borrow_mut().insert(name.to_owned(), serde_json::to_value(value).unwrap_or_default());
     }
 
-    /// Prints the error and the object of `--json`, if there are such, and returns the exit code.
+    /// Prints the error and the JSON object of `--json`, if any, and returns the exit code.
     pub fn finish(self, result: Result) -> ExitCode {
         self.record("ok", result.is_ok());
         if let Err(error) = &result {

@@ -1,4 +1,4 @@
-//! The flags of TLS, which are redis-cli's, and the certificates that they name.
+//! The TLS flags, which are redis-cli's, and the certificates that they name.
 
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
@@ -9,10 +9,10 @@ use redoubt_wire::secret::Secret;
 
 use crate::Result;
 
-/// The variable with the passphrase of `--key`. A flag would show it to other users.
+/// The environment variable with the passphrase of `--key`. A flag would show it to other users.
 const PASSPHRASE: &str = "REDOUBT_TLS_KEY_PASS";
 
-/// The flag that stands for each directive. A name comes before those that it starts with.
+/// The flag that corresponds to each TLS directive. A directive comes before any whose name is a prefix of its own.
 const FLAGS: [(&str, &str); 6] = [
     ("tls-key-file-pass", PASSPHRASE),
     ("tls-key-file", "--key"),
@@ -22,7 +22,7 @@ const FLAGS: [(&str, &str); 6] = [
     ("tls-protocols", "--tls"),
 ];
 
-// A doc comment would become the help text of every command that has these flags.
+// This struct has no doc comment, because that would become the help text of every command that has these flags.
 #[allow(missing_docs)]
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "TLS")]
@@ -74,7 +74,7 @@ impl TlsFlags {
         }
     }
 
-    /// Reads the files that the flags name. Without `--tls` there are none.
+    /// Reads the certificate files that the flags name. Returns `None` without `--tls`.
     pub fn load(self) -> Result<Option<Certificates>> {
         let settings = Settings {
             ca_cert_file: self.cacert,
@@ -107,7 +107,7 @@ pub fn for_probing() -> Option<Certificates> {
     Certificates::load(&Settings { insecure: true, ..Settings::default() }, Purpose::Client).ok()
 }
 
-/// The text of an error, with flags in the place of directives.
+/// The text of a TLS setup error, with flags instead of directive names.
 fn in_flags(SetupError { directive, why }: SetupError) -> String {
     let flag = FLAGS.iter().find(|(name, _)| *name == directive).map(|(_, flag)| (*flag).to_owned());
     let why = FLAGS.iter().fold(why, |why, (name, flag)| why.replace(name, flag));

@@ -17,7 +17,7 @@ use super::message::{
     Body, Extension, Flags, Gossip, Header, Heartbeat, Marks, Message, Refusal, Standing, Text,
 };
 
-/// The length of the header, and of the shortest message.
+/// The length of a bus message's header, which is also that of the shortest message.
 pub const HEADER_LEN: usize = 2256;
 /// The offset at which the length field ends. [`frame_len`] needs this many bytes.
 const LENGTH_END: usize = 8;
@@ -414,7 +414,7 @@ fn text(bytes: &[u8], allowed: fn(u8) -> bool) -> Text {
 #[derive(Clone, Copy, Debug)]
 struct End;
 
-/// The unread rest of a message.
+/// The unread rest of a bus message.
 struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {

@@ -235,7 +235,7 @@ proptest! {
         let _ = decode(&bytes);
     }
 
-    /// Real messages with a few changed bytes reach deeper than noise does.
+    /// Real messages with a few changed bytes exercise more of the decoder than random bytes do.
     #[test]
     fn damaged_messages_never_panic(
         which in 0..CAPTURES.len(),

@@ -1,4 +1,4 @@
-//! What operators change: the subcommands of CLUSTER that write.
+//! The subcommands of CLUSTER with which operators change the cluster's state.
 //!
 //! The error texts are Redis's. The caller passes along whatever a command needs to know about the data.
 
@@ -12,7 +12,7 @@ use super::nodes_conf::BUS_PORT_OFFSET;
 use super::slots::Table;
 use super::{Cluster, Level, Now};
 
-/// A change that an operator wants.
+/// A CLUSTER subcommand with which an operator changes the cluster's state.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Command {
     /// CLUSTER MEET: make this node and another one know each other.
@@ -98,13 +98,13 @@ pub enum Takeover {
 /// The result of a successful command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Done {
-    /// The command did what was asked.
+    /// The command succeeded, and has nothing more to report.
     Ok,
     /// BUMPEPOCH: the epoch of this node, and whether it is a new one.
     Epoch {
         /// This node's configuration epoch.
         epoch: u64,
-        /// Whether the epoch changed.
+        /// Whether BUMPEPOCH changed the epoch.
         bumped: bool,
     },
 }

@@ -19,16 +19,16 @@ const RETRY_MS: Ms = 1000;
 /// The state of `nodes.conf`: what is on disk, and what is being written.
 #[derive(Debug, Default)]
 pub(super) struct Disk {
-    /// Something changed since the last write began.
+    /// The cluster state has changed since the last write of `nodes.conf` began.
     pub dirty: bool,
-    /// The claim that we announce to other nodes.
+    /// The role and slot claim that we announce to other nodes.
     told: Claim,
     seq: u64,
     writing: Option<Write>,
     retry_at: Ms,
     /// Whether replication was last told to follow a master.
     pub following: bool,
-    /// Votes that the next write will hold.
+    /// The votes that the next write of `nodes.conf` will persist.
     votes: Vec<Ballot>,
 }
 
@@ -38,7 +38,7 @@ struct Write {
     votes: Vec<Ballot>,
 }
 
-/// A vote that was given and not sent yet.
+/// A vote that was granted but not sent yet.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ballot {
     pub to: NodeId,
@@ -50,7 +50,7 @@ impl Disk {
         &self.told
     }
 
-    /// Sets the announced claim to one that was loaded from disk, or to an empty one.
+    /// Sets the announced slot claim to one that was loaded from disk, or to an empty one.
     pub fn loaded(&mut self, claim: Claim) {
         self.told = claim;
     }
@@ -75,7 +75,7 @@ impl Cluster {
     pub(super) fn write_if_due(&mut self) {
         let claim = self.claim();
         if claim != self.disk.told {
-            // In a replica's claim only the role is its own. The rest is its master's, which persists it.
+            // In a replica's claim only the role is its own. The slots and epoch are its master's, which persists them.
             if claim.master.is_some() && claim.master == self.disk.told.master
                 || self.planted.is(Mistake::ClaimBeforeDisk)
             {
@@ -110,14 +110,14 @@ impl Cluster {
         for ballot in write.votes {
             self.send_vote(ballot);
         }
-        // Do not announce a role that has changed again during the write.
+        // Do not announce a role that has changed again while `nodes.conf` was being written.
         let told_already = self.planted.is(Mistake::ClaimBeforeDisk);
         if write.claim != self.disk.told && write.claim.master == self.claim().master && !told_already {
             self.tell_claim(write.claim);
         }
     }
 
-    /// Makes `claim` the one that we announce to all nodes from now on.
+    /// Makes `claim` the slot claim that we announce to all nodes from now on.
     fn tell_claim(&mut self, claim: Claim) {
         let before = std::mem::replace(&mut self.disk.told, claim);
         let told = &self.disk.told;

@@ -1,4 +1,4 @@
-//! Cases that otherwise show only with real timers, sockets and disks, played on one state machine.
+//! Tests that drive a single state machine through cases that otherwise need real timers, sockets and disks.
 
 use super::message::{Body, Extension, Heartbeat};
 use super::sim::plan::{id, ip};
@@ -11,7 +11,7 @@ pub(super) fn at(ms: Ms) -> Now {
     Now { ms, unix_ms: 0 }
 }
 
-/// A node whose file is written, and to which a peer has connected.
+/// Creates a node whose `nodes.conf` is written, and to which a peer has connected.
 pub(super) fn started(host: usize) -> Cluster {
     let mut cluster = node(host, at(0));
     cluster.handle_timeout(at(0));
@@ -253,7 +253,7 @@ fn a_late_heartbeat_does_not_make_a_replaced_master_a_master_again() {
     assert!(other.members[other.members.find(&id(0)).unwrap()].is_replica());
 }
 
-/// The vote requests that the node has sent, each given by its force flag.
+/// The force flag of each vote request that the node has sent.
 pub(super) fn requests(cluster: &mut Cluster) -> Vec<bool> {
     let force = |output| match output {
         Output::Send { message, .. } if message.body == Body::VoteRequest => Some(message.header.marks.force),

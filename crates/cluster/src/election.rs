@@ -60,13 +60,13 @@ const DEFERRED_CHECK_MS: Ms = 100;
 pub(super) struct Election {
     /// The time since which there has been a reason to run for election.
     pub since: Option<Ms>,
-    /// The last logged rank among the sibling replicas.
+    /// This replica's last logged rank among its sibling replicas.
     rank: Option<usize>,
     /// The last logged reason for not running for election.
     obstacle: Option<&'static str>,
     asked: Option<Asked>,
     attempts: u32,
-    /// The number of attempts that collided with another candidate's.
+    /// The number of election attempts that collided with another candidate's.
     contested: u32,
     /// The time of the next request for votes.
     again_at: Ms,
@@ -81,7 +81,7 @@ struct Asked {
 }
 
 impl Cluster {
-    /// After a vote for a failed master's replica, the time during which its other replicas get none.
+    /// The time after a vote for one replica of a failed master during which its other replicas get no vote.
     fn vote_pause(&self) -> Ms {
         (self.config.node_timeout_ms / 2).max(MIN_PAUSE_MS)
     }
@@ -96,7 +96,7 @@ impl Cluster {
         }
     }
 
-    /// Starts an election if there is a reason and the time has come.
+    /// Starts an election if this replica has a reason to run and its delay has passed.
     pub(super) fn stand_if_due(&mut self) {
         let Some(master) = self.members[self.me].master() else { return };
         let by_hand = self.may_take_over();
@@ -271,7 +271,7 @@ impl Cluster {
         let voters = self.members.voters().filter(|(_, node)| node.is_up()).count();
         let quorum = self.quorum();
         let Some(asked) = self.election.asked.as_mut().filter(|asked| asked.epoch == epoch) else { return };
-        // Retry early only for refusals that a new epoch can change.
+        // Retry the election early only for vote refusals that a new epoch can change.
         if matches!(reason, Refusal::Other(_)) || !self.members[from].is_voter() {
             return;
         }
@@ -324,7 +324,7 @@ impl Cluster {
         }
     }
 
-    /// Decides whether a request with a current epoch gets our vote. Returns the master that it is about, or the reason
+    /// Decides whether a vote request with a current epoch is granted. Returns the master to be replaced, or the reason
     /// for refusing.
     fn weigh_request(&self, from: Key, header: &Header) -> Result<Key, (Option<Refusal>, String)> {
         let node = &self.members[from];
@@ -335,7 +335,7 @@ impl Cluster {
         if !self.members[master].has_failed() && !header.marks.force {
             return Err((None, "its master is up".into()));
         }
-        // After a split vote the same replica asks again at once.
+        // Delay only a vote for a rival replica: after a split vote the same replica asks again at once.
         let for_rival = self.members[master].voted.filter(|(replica, _)| *replica != from);
         let free_at = for_rival.map_or(0, |(_, at)| at + self.vote_pause());
         if self.now.ms < free_at && !self.planted.is(Mistake::VoteTwice) {

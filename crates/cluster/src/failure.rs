@@ -1,4 +1,4 @@
-//! Which nodes are down: suspicions of single nodes, and the verdict of a majority.
+//! Failure detection: suspicions of single nodes (PFAIL), and the verdict of a majority (FAIL).
 //!
 //! A node suspects another (PFAIL) when it has waited a node timeout for an answer, and received nothing else
 //! meanwhile. The wait begins with the first unanswered PING, or when the connection closes, which happens at once if
@@ -19,7 +19,7 @@ const FIRST_TOLD: usize = 16;
 const REPORT_VALIDITY: Ms = 2;
 
 impl Cluster {
-    /// Suspects a node that has been silent for too long.
+    /// Marks a node as suspected (PFAIL) if it has been silent for too long.
     pub(super) fn judge_silence(&mut self, key: Key) {
         let Some(node) = self.members.get(key) else { return };
         let Some(asked_at) = node.asked_at.filter(|_| node.is_up() && !node.handshake) else { return };
@@ -38,7 +38,7 @@ impl Cluster {
         self.weigh_reports(key);
     }
 
-    /// Notifies other nodes of new suspicions. Those that arose at the same moment are sent together.
+    /// Notifies other nodes of new suspicions (PFAIL). Those that arose at the same moment are sent together.
     pub(super) fn tell_suspicions(&mut self) {
         if self.suspicions.is_empty() {
             return;
@@ -99,7 +99,7 @@ impl Cluster {
         self.members[about].reports.iter().filter(valid).count()
     }
 
-    /// Declares a node failed if we suspect it and a majority does.
+    /// Declares a node failed if we and a majority of the masters suspect it.
     fn weigh_reports(&mut self, key: Key) {
         if self.members[key].health != Health::Suspected {
             return;

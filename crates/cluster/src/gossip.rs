@@ -13,7 +13,7 @@ use super::{Cluster, ConnId, Ms};
 
 /// The minimum number of nodes in a heartbeat's gossip, if that many exist.
 const MIN_NAMED: usize = 3;
-/// How far another node's clock may be ahead of ours for its times to count.
+/// How far another node's clock may be ahead of ours for its timestamps to be accepted.
 const CLOCK_TOLERANCE_MS: u64 = 500;
 
 impl Cluster {
@@ -105,13 +105,13 @@ impl Cluster {
         all.extend(
             self.forgotten.iter().map(|(&node, until)| Extension::Forgotten { node, ttl_s: left(until) }),
         );
-        // A new replica keeps its shard to itself until it announces its role. Valkey would take it for a master of that
-        // shard, and ignore its later heartbeats as stale if their epoch is lower.
+        // A new replica does not send its shard id until it announces its role. Valkey would take it for a master of
+        // that shard, and ignore its later heartbeats as stale if their epoch is lower.
         if !me.is_replica() || self.disk.told().master.is_some() {
             all.push(Extension::Shard(me.shard));
         }
-        // Redis logs a warning for each unknown extension. It does not understand vote refusals either, so that flag
-        // tells it apart.
+        // Redis logs a warning for each unknown extension. It does not understand vote refusals either, so the
+        // `refusals` flag identifies it.
         let is_rival = |node: &Node| node.refusals && me.is_replica() && node.master() == me.master();
         // A master that shuts down offers its role to a drained replica last.
         let is_our_master = |to: Key| self.members[to].refusals && me.master() == Some(to);
@@ -120,7 +120,8 @@ impl Cluster {
         {
             all.push(Extension::Priority(self.config.replica_priority));
         }
-        // Select by shard: after a failover, a node of our shard becomes our replica before we learn of it.
+        // Select the receivers of open slots by shard: after a failover, a node of our shard becomes our replica before
+        // we learn of it.
         let is_of_shard = |node: &Node| node.refusals && node.shard == me.shard;
         if self.disk.told().master.is_none() && to.is_some_and(|to| is_of_shard(&self.members[to])) {
             all.extend(self.open_slot_extensions());
@@ -163,7 +164,7 @@ impl Cluster {
         }
     }
 
-    /// A node that we cannot reach, but others can, may have moved.
+    /// Takes a node's new address from gossip: a node that we cannot reach, but others can, may have moved.
     fn take_address(&mut self, about: Key, news: &Gossip) {
         let node = &self.members[about];
         let (tcp_port, tls_port) = self.ports_told(news.port, news.other_port);

@@ -81,7 +81,7 @@ impl Redis {
         NodeId::parse(self.cluster(&["myid"]).as_bytes()).unwrap()
     }
 
-    /// The line about a node in CLUSTER NODES.
+    /// The line about a node in this server's CLUSTER NODES.
     fn sees(&self, id: NodeId) -> String {
         let nodes = self.cluster(&["nodes"]);
         nodes.lines().find(|line| line.starts_with(id.as_str())).unwrap_or_default().to_owned()
@@ -245,7 +245,7 @@ fn listen(conn: ConnId, mut stream: TcpStream, tell: &Sender<Event>) {
     let _ = tell.send(Event::Closed(conn));
 }
 
-/// Three masters, one of them ours if `serves`, and a replica: a real one, or ours.
+/// Forms a cluster of three masters and one replica. Our node is a master if `serves`, and otherwise the replica.
 fn form(serves: bool) -> (Node, Vec<Redis>) {
     let mut node = Node::start();
     let servers: Vec<Redis> = (0..3).map(|_| Redis::start()).collect();
@@ -289,7 +289,7 @@ fn with_redis_server_our_master_votes_for_its_replica() {
     // A replica that never had data does not run for election.
     let in_step = |_: &Node| servers[2].command("INFO", &["replication"]).contains("master_link_status:up");
     node.run_until("it has the data", in_step);
-    // Two masters are left, and both have to vote.
+    // Kill a master. Two masters are left, and the election needs both their votes.
     servers[0].process.kill().unwrap();
     node.run_until("its replica takes over", |node| node.owner(0) == Some(new) && node.cluster.is_ok());
     node.run_until("the others agree", |_| servers[1].cluster(&["info"]).contains("cluster_state:ok"));

@@ -90,13 +90,13 @@ pub const NEVER: Ms = Ms::MAX;
 /// former priority can be read from the sum.
 pub const DRAINED_PRIORITY: u32 = 1_000_000_000;
 
-/// When the two clocks have moved apart by more than this, the wall clock was set or has drifted.
+/// The difference between the monotonic and the wall clock above which the wall clock counts as set or drifted.
 const CLOCK_JUMP_MS: Ms = 100;
 
 /// The time, as the driver's clocks show it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
-    /// Milliseconds of a monotonic clock. Every timer runs on it.
+    /// Milliseconds of a monotonic clock. Every timer uses this clock.
     pub ms: Ms,
     /// Milliseconds since 1970. Used only in messages and files, and for the end of a pause. It may jump.
     pub unix_ms: u64,
@@ -224,7 +224,7 @@ pub enum Input {
     },
     /// A write of `nodes.conf` ended.
     Persisted {
-        /// The number given with [`Output::Persist`].
+        /// The sequence number given with [`Output::Persist`].
         seq: u64,
         /// The outcome of the write, with the error's text if it failed.
         result: Result<(), String>,
@@ -234,7 +234,7 @@ pub enum Input {
 /// An action for the driver to perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Output {
-    /// Connect; answer with `Connected` or `Disconnected`.
+    /// Open a bus connection; answer with `Connected` or `Disconnected`.
     Connect {
         /// The id of the new connection.
         conn: ConnId,
@@ -252,14 +252,15 @@ pub enum Output {
     Send {
         /// The connection to send on.
         conn: ConnId,
-        /// The message to send. One with many receivers is shared.
+        /// The message to send. A message with many receivers is shared between them.
         message: Arc<Message>,
     },
-    /// Write `nodes.conf`, safely against a power cut, and answer with `Persisted`. One at a time.
+    /// Write `nodes.conf`, safely against a power cut, and answer with `Persisted`. Only one write is requested at a
+    /// time.
     Persist {
         /// The sequence number of this write.
         seq: u64,
-        /// The full contents of the file.
+        /// The full contents of `nodes.conf`.
         text: String,
     },
     /// Become a replica of this master.
@@ -282,16 +283,16 @@ pub enum Output {
     },
     /// Hold back writes for a limited time, and answer with `WritesHeld` once none is in progress.
     HoldWrites {
-        /// The maximum duration of the hold, in case no [`Output::ReleaseWrites`] follows.
+        /// The maximum time for which writes are held back, in case no [`Output::ReleaseWrites`] follows.
         for_ms: Ms,
     },
     /// Accept writes again.
     ReleaseWrites,
-    /// Slots, nodes or the state changed: route by this map from now on.
+    /// Slots, nodes or the cluster state changed: route commands by this slot map from now on.
     Route(Arc<SlotMap>),
     /// Hand a message from another node to our subscribers.
     Deliver {
-        /// The PUBLISH or PUBLISHSHARD.
+        /// The PUBLISH or PUBLISHSHARD message.
         message: Arc<Message>,
     },
     /// Write a line of the log.
@@ -316,7 +317,7 @@ pub struct Cluster {
     current_epoch: u64,
     last_vote_epoch: u64,
     table: slots::Table,
-    /// How many masters had slots when all slots last had owners.
+    /// The number of masters that had slots when all slots last had owners.
     electorate: usize,
     conns: BTreeMap<ConnId, links::Conn>,
     next_conn: u64,
@@ -486,8 +487,8 @@ impl Cluster {
         self.publish_map();
     }
 
-    /// Records the time. If we are running late, the other nodes' silence during that delay is not counted against
-    /// them.
+    /// Records the time. If this process is running late, the other nodes' silence during that delay is not counted
+    /// against them.
     fn look_at_clock(&mut self, now: Now) {
         let late = now.ms.saturating_sub(self.due.max(self.now.ms));
         self.now = now;

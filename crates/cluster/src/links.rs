@@ -16,7 +16,7 @@ use super::members::{Key, Link, Node};
 use super::message::{Body, Flags, Header, Heartbeat, Marks, Message, Text};
 use super::{Cluster, ConnId, Level, Ms, Output};
 
-/// Lateness below this is scheduling noise.
+/// A timer that fires less than this late is put down to scheduling noise.
 pub(super) const LATENESS_SLACK_MS: Ms = 50;
 /// A stall of the process is logged if it lasts at least half the node timeout, clamped to these bounds.
 const STALL_MS: std::ops::RangeInclusive<Ms> = 250..=2000;
@@ -30,7 +30,7 @@ const MIN_HANDSHAKE_MS: Ms = 1000;
 const ROUND_MS: Ms = 1000;
 /// The minimum time between two PINGs that a node sends, to any peers.
 const PING_SPACING_MS: Ms = 5;
-/// From this cluster size on, PONGs that other nodes received count as well.
+/// The cluster size from which PONGs that other nodes received count like our own.
 pub(super) const LARGE: usize = 100;
 
 /// An established connection.
@@ -45,7 +45,7 @@ pub(super) struct Conn {
     pub peer_ip: Text,
 }
 
-/// How many messages of each type were sent and received, by the number of the type.
+/// The counts of sent and received messages, indexed by message type.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Traffic {
     pub sent: [u64; 12],
@@ -121,7 +121,8 @@ impl Cluster {
         }
     }
 
-    /// DEBUG CLUSTERLINK KILL: closes the chosen connections with a node. Ours is opened again after a pause.
+    /// DEBUG CLUSTERLINK KILL: closes the chosen connections with a node. The outbound one is opened again after a
+    /// pause.
     pub fn close_links(&mut self, id: &NodeId, chosen: impl Fn(ConnId) -> bool) -> Result<(), String> {
         let key = self.members.find(id).ok_or_else(|| format!("Unknown node {id}"))?;
         let again_at = self.now.ms + RETRY_MS;
@@ -198,7 +199,7 @@ impl Cluster {
         }
     }
 
-    /// After a node has answered, sets the timer for its next PING, if that must be sent on time.
+    /// After a node has answered, sets the timer for its next PING, if that PING must be sent on time.
     pub(super) fn plan_ping(&mut self, key: Key) {
         let node = &self.members[key];
         if self.is_watched(node) || self.config.ping_interval_ms.is_some() {
@@ -237,7 +238,7 @@ impl Cluster {
         self.config.ping_interval_ms.unwrap_or(fitting)
     }
 
-    /// Asks a node for a sign of life.
+    /// Sends a PING or MEET, which asks a node for a sign of life.
     pub(super) fn ping(&mut self, key: Key, kind: Heartbeat) {
         let now = self.now.ms;
         let node = &mut self.members[key];
@@ -276,7 +277,8 @@ impl Cluster {
         if late >= self.config.node_timeout_ms / 2 {
             self.state.doubt(now);
         }
-        // Without connections no node has noticed the stall: a master opens none until it has loaded its data.
+        // Log a stall only if we have connections, since otherwise no node has noticed it. A master opens none until it
+        // has loaded its data.
         if late >= (self.config.node_timeout_ms / 2).clamp(*STALL_MS.start(), *STALL_MS.end())
             && !self.conns.is_empty()
         {
@@ -424,7 +426,7 @@ impl Cluster {
         }
     }
 
-    /// Announces our current claim to all nodes, unsolicited.
+    /// Announces our current role and slot claim to all nodes, unsolicited.
     pub(super) fn announce(&mut self) {
         let keys: Vec<Key> =
             self.members.iter().filter(|(_, node)| !node.handshake).map(|(key, _)| key).collect();

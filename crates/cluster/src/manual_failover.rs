@@ -19,14 +19,15 @@ use super::members::Key;
 use super::message::{Body, Heartbeat};
 use super::{Cluster, DRAINED_PRIORITY, Level, Ms, NEVER, Now, Output};
 
-/// How long a master waits for its successor.
+/// How long a master waits for its replica to take over in a manual failover.
 const GIVE_MS: Ms = 5000;
-/// The replica's timeout. It is shorter than the master's, so that its claim is written and announced before the master
-/// accepts writes again. Only a disk or a network that stalls for the difference breaks that.
+/// The replica's timeout for a manual failover. It is shorter than the master's, so that its claim is written and
+/// announced before the master accepts writes again. Only a disk or a network that stalls for the difference breaks
+/// that.
 pub(super) const TAKE_MS: Ms = 4500;
 /// The maximum time for which clients are held if they are never released, in multiples of [`GIVE_MS`].
 const HOLD: Ms = 2;
-/// The interval at which the master resends its paused offset.
+/// The interval at which a master resends its paused offset during a manual failover.
 const REPEAT_MS: Ms = 100;
 
 /// A failover that an operator asked for.
@@ -165,12 +166,12 @@ impl Cluster {
         }
     }
 
-    /// Logs that the replica has caught up, once.
+    /// Checks whether the replica has reached its master's paused offset, and logs that once.
     pub(super) fn advance_hand_over(&mut self) {
         if let HandOver::Taking { until, forced: false, master_offset: Some(_) } = self.hand_over
             && self.may_take_over()
         {
-            // The offset is reached, so continue as in a forced failover.
+            // The master's paused offset is reached, so continue as in a forced failover.
             self.hand_over = HandOver::Taking { until, forced: true, master_offset: None };
             self.course.caught_up_at = Some(self.now.ms);
             let text = "All master replication stream processed, manual failover can start.";
@@ -178,7 +179,7 @@ impl Cluster {
         }
     }
 
-    /// Resends the paused offset, and aborts a handover that takes too long.
+    /// Resends the master's paused offset, and aborts a manual failover that takes too long.
     pub(super) fn time_hand_over(&mut self) {
         let (HandOver::Taking { until, .. } | HandOver::Giving { until, .. }) = self.hand_over else {
             return;
@@ -194,10 +195,11 @@ impl Cluster {
         }
     }
 
-    /// Ends the handover, whatever its outcome.
+    /// Ends the manual failover, whatever its outcome.
     pub(super) fn end_hand_over(&mut self) {
         if let HandOver::Giving { .. } = self.hand_over {
-            // Release writes only after the new map is published: clients must not write here if the slots have moved.
+            // Release writes only after the new slot map is published: clients must not write to this node if the slots
+            // have moved.
             self.map.release_writes = true;
         }
         self.hand_over = HandOver::None;

@@ -1,4 +1,4 @@
-//! The table of nodes: what this node knows of itself and of the others.
+//! The table of nodes: what this node knows about itself and the other members.
 
 use std::collections::HashMap;
 use std::ops::{Index, IndexMut};
@@ -12,7 +12,7 @@ use super::message::{Flags, Standing, Text};
 use super::strangers::Twin;
 use super::{ConnId, Ms};
 
-/// The maximum number of nodes in the table. Each needs a slot to be of use, and there are 16384.
+/// The maximum number of nodes in the table. A node needs a slot to be of use, and there are 16384 slots.
 pub(super) const MAX_NODES: usize = 16384;
 
 /// A node's index in the table, valid as long as the node is known.
@@ -56,7 +56,7 @@ pub(super) struct Node {
     pub ailing_since: Ms,
     /// When the node was marked as failed.
     pub failed_at: Ms,
-    /// The node's real id is not known yet; the one here is a placeholder.
+    /// The node's real id is not known yet; its current id is a placeholder.
     pub handshake: bool,
     /// The node does not know us yet, so our first message is a MEET.
     pub meet: bool,
@@ -71,7 +71,7 @@ pub(super) struct Node {
     pub no_failover: bool,
     /// The node's `cluster-replica-priority`. Only replicas of the same master send it to each other.
     pub priority: u32,
-    /// For a replica: what it reports about its data.
+    /// For a replica: the state of its data, as it reports it.
     pub standing: Standing,
     pub migrate_to: bool,
     /// The node reads heartbeat extensions.
@@ -83,7 +83,7 @@ pub(super) struct Node {
     pub epoch_rose_at: Ms,
     pub slots: Arc<SlotSet>,
     pub slot_count: u16,
-    /// The slots in the node's last heartbeat. They are kept only while we take part in a migration.
+    /// The slots in the node's last heartbeat. They are kept only while we take part in a slot migration.
     pub claimed: Option<Arc<SlotSet>>,
     pub created_at: Ms,
     /// The time since which we await an answer: when a PING was sent, or could not be sent for lack of a connection.
@@ -99,7 +99,7 @@ pub(super) struct Node {
     pub voted: Option<(Key, Ms)>,
     /// The time since which this master has had slots but no working replica.
     pub orphaned_since: Option<Ms>,
-    /// The masters that suspect the node, and when each last reported it.
+    /// The masters that suspect the node, each with the time of its last report.
     pub reports: Vec<(Key, Ms)>,
     /// Our outbound connection to the node.
     pub link: Option<Link>,
@@ -180,7 +180,7 @@ impl Node {
         }
     }
 
-    /// Whether the node has a vote: only masters with slots do.
+    /// Whether the node may vote in elections: only masters with slots do.
     pub fn is_voter(&self) -> bool {
         self.is_master() && self.slot_count > 0
     }
@@ -202,7 +202,7 @@ impl Node {
         self.link.filter(|link| link.up).map(|link| link.conn).or(self.inbound)
     }
 
-    /// The node's flags as sent and shown, except `MYSELF`.
+    /// The node's flags as sent on the bus and shown in CLUSTER NODES, except `MYSELF`.
     pub fn flags(&self) -> Flags {
         let role = if self.is_master() { Flags::MASTER } else { Flags::REPLICA };
         let health = match self.health {

@@ -246,7 +246,7 @@ impl Cluster {
             let id = new.id;
             self.updated(&id, header.config_epoch, &header.slots);
         } else if new.config_epoch == header.config_epoch && old.config_epoch < new.config_epoch {
-            // We already learned the new master's epoch from a message without claims.
+            // We already learned the new master's epoch from a message without slot claims.
             let mut slots = old.slots.common(&header.slots);
             slots.extend(&new.slots.without(&self.table.unclaimed));
             let former_master = new.master();
@@ -453,7 +453,7 @@ pub(super) struct Claim {
 }
 
 impl Cluster {
-    /// Our current claim. A replica claims what its master owns.
+    /// Our current role and slot claim. A replica claims the slots that its master owns.
     pub(super) fn claim(&self) -> Claim {
         let me = &self.members[self.me];
         match me.master() {

@@ -1,4 +1,4 @@
-//! What nodes of a cluster say to each other, as types. `codec` has the bytes.
+//! The messages of the cluster bus, as types. `codec` has the bytes.
 //!
 //! Every message begins with the same header: who sends it, which epochs it knows, and which slots it claims. So any
 //! message spreads the configuration, whatever it is for.
@@ -37,7 +37,7 @@ pub struct Header {
     pub slots: Arc<SlotSet>,
     /// The sender's master, if the sender is a replica.
     pub master: Option<NodeId>,
-    /// The address that the sender announces. If it is empty, the connection's address applies.
+    /// The address that the sender announces. If it is empty, the connection's peer address applies.
     pub ip: Text,
     /// The port for clients: with TLS if the bus uses TLS, else without.
     pub port: u16,
@@ -56,7 +56,7 @@ pub struct Header {
 /// A message's type and payload.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Body {
-    /// PING, PONG and MEET: a sign of life with gossip about other nodes.
+    /// PING, PONG and MEET: a heartbeat with gossip about other nodes.
     Heartbeat {
         /// Whether this is a PING, a PONG or a MEET.
         kind: Heartbeat,
@@ -67,9 +67,9 @@ pub enum Body {
     },
     /// FAIL: a majority of the masters cannot reach the given node.
     Fail(NodeId),
-    /// A message for subscribers.
+    /// A pub/sub message, forwarded for subscribers on other nodes.
     Publish {
-        /// Whether the channel belongs to a slot.
+        /// Whether the channel is sharded, that is, belongs to a slot.
         sharded: bool,
         /// The pub/sub channel.
         channel: Vec<u8>,
@@ -87,42 +87,42 @@ pub enum Body {
         /// The reason for the refusal.
         reason: Refusal,
     },
-    /// UPDATE: a node has newer claims than the receiver seems to know.
+    /// UPDATE: a node has newer slot claims than the receiver seems to know.
     Update {
-        /// The node that makes the claims.
+        /// The node that claims the slots.
         node: NodeId,
-        /// The epoch of that node's claims.
+        /// The configuration epoch under which the node claims the slots.
         config_epoch: u64,
         /// The slots that the node claims.
         slots: Arc<SlotSet>,
     },
     /// MFSTART: the sender, a replica, asks its master to hold back writes, so that it can take over.
     HandOver,
-    /// A message of a module, or of a newer version. It counts as a sign of life.
+    /// A message of a module, or of a newer version. It only shows that the sender is alive.
     Other(u16),
 }
 
 /// The kinds of heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Heartbeat {
-    /// Asks for a PONG.
+    /// PING: asks for a PONG.
     Ping,
-    /// Answers PING and MEET; sent unasked, it spreads the sender's configuration.
+    /// PONG: answers PING and MEET; sent unasked, it spreads the sender's configuration.
     Pong,
-    /// A PING to a node that does not know the sender yet.
+    /// MEET: a PING to a node that does not know the sender yet.
     Meet,
 }
 
 /// The reason why a vote is refused, for refusals that a new epoch can change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// The request's epoch is out of date.
+    /// The vote request's epoch is out of date.
     OldEpoch,
     /// The voter has voted in this epoch.
     AlreadyVoted,
     /// The candidate does not know the newest owner of the slots.
     StaleConfig,
-    /// Another reason, by its number.
+    /// Any other reason for refusing a vote, by its number.
     Other(u8),
 }
 
@@ -158,20 +158,20 @@ pub enum Extension {
     Forgotten {
         /// The forgotten node's id.
         node: NodeId,
-        /// The remaining time of the ban, in seconds.
+        /// The remaining time, in seconds, for which the forgotten node must not be added again.
         ttl_s: u64,
     },
-    /// The sender's shard.
+    /// The sender's shard id.
     Shard(NodeId),
     /// The sender's `cluster-replica-priority`, unless it is 0.
     Priority(u32),
     /// Slots that move key by key between the sender and another master. A master sends this to its replicas.
     OpenSlots {
-        /// Whether the keys come to the sender, or leave it.
+        /// Whether the sender is importing the slots, rather than migrating them away.
         importing: bool,
         /// The master at the other end of the move.
         peer: NodeId,
-        /// The open slots.
+        /// The slots that are being imported or migrated.
         slots: Arc<SlotSet>,
     },
     /// An extension of a newer version, by its type number.
@@ -210,7 +210,7 @@ impl Flags {
     /// The node understands [`Body::VoteRefused`].
     pub const REFUSALS: Flags = Flags(1 << 14);
 
-    /// Whether one of `bits` is set.
+    /// Whether any of the flags in `bits` is set.
     pub fn any(self, bits: Flags) -> bool {
         self.0 & bits.0 != 0
     }
@@ -244,7 +244,7 @@ impl BitOrAssign for Flags {
 pub struct Marks {
     /// The sender holds back writes, so its offset does not advance.
     pub paused: bool,
-    /// Vote although the master is not known to have failed: an operator wants it.
+    /// Asks for a vote although the master is not known to have failed, as in a manual failover.
     pub force: bool,
     /// The sender reads extensions.
     pub extensions: bool,

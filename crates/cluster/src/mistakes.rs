@@ -24,7 +24,7 @@ pub(super) enum Mistake {
     NoAddressNoFailure,
     /// A master that loads keys of another shard's slot imports that slot.
     ImportStrayKeys,
-    /// An open slot stays with the two nodes that opened it.
+    /// An open slot's marks stay with the two nodes that opened it, and do not pass to their successors.
     OpenSlotsStay,
     /// A replica copies any node that answers at its master's address. The simulator's model of replication makes this
     /// mistake.
@@ -36,7 +36,7 @@ pub(super) enum Mistake {
     CopyForgetful,
     /// The source of a migration serves again when the handover's connection breaks.
     Guess,
-    /// The target takes the slots after it has said that it did not.
+    /// The target of a migration takes the slots after it has answered that it did not take them.
     LateTake,
     /// The target takes the slots without waiting for its replicas.
     TakeAlone,
@@ -49,7 +49,7 @@ pub(super) enum Mistake {
     /// The target of a migration writes no snapshot. The simulator's model of its driver makes this mistake.
     #[cfg(test)]
     NoSnapshot,
-    /// The target of a migration reports a failed sync as a success. The model makes this one too.
+    /// The target of a migration reports a failed disk sync as a success. The simulator's model makes this mistake.
     #[cfg(test)]
     FailedSyncIgnored,
 }

@@ -113,10 +113,10 @@ impl NodeLine {
     }
 }
 
-/// The audience of a node's line: the file has more fields than clients get.
+/// The reader for whom a node's line is formatted: `nodes.conf` has more fields than clients get.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reader {
-    /// The node itself, when it starts again.
+    /// The node itself, which reads `nodes.conf` when it restarts.
     File,
     /// A client that asked for CLUSTER NODES.
     Client {
@@ -125,7 +125,7 @@ pub enum Reader {
     },
 }
 
-/// Why a file cannot be read.
+/// The reason why a `nodes.conf` cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("Unrecoverable error: corrupted cluster config file, line {line}: {what}")]
 pub struct NodesConfError {
@@ -136,7 +136,7 @@ pub struct NodesConfError {
 }
 
 impl NodesConf {
-    /// Parses a file. `tls` says whether the bus uses TLS: old files have only the client port that matches it.
+    /// Parses a `nodes.conf`. `tls` says whether the bus uses TLS: old files have only the client port that matches it.
     pub fn parse(text: &str, tls: bool) -> Result<NodesConf, NodesConfError> {
         let mut conf = NodesConf::default();
         for (at, line) in text.lines().enumerate() {
@@ -152,12 +152,12 @@ impl NodesConf {
         Ok(conf)
     }
 
-    /// The line of the node that wrote the file.
+    /// The line of the node that wrote this `nodes.conf`.
     pub fn myself(&self) -> Option<&NodeLine> {
         self.nodes.iter().find(|n| n.flags.any(Flags::MYSELF))
     }
 
-    /// Formats the whole file.
+    /// Formats the whole `nodes.conf`.
     pub fn to_text(&self) -> String {
         let mut out = String::with_capacity(self.nodes.len() * 160 + 64);
         for node in &self.nodes {
@@ -289,7 +289,7 @@ fn read_address(node: &mut NodeLine, word: &str, tls: bool) -> Result<(), String
             "nodename" => node.nodename = read_text(value, is_name_char).unwrap_or_default(),
             "tcp-port" => tcp_port = Some(read_port(value)?),
             "tls-port" => tls_port = Some(read_port(value)?),
-            // Valkey 9 tells clients its zone, and other addresses if they are not in its network.
+            // Ignore the fields in which Valkey 9 keeps its zone, and addresses for clients outside its network.
             "client-ipv4" | "client-ipv6" | "client-tcp-port" | "client-tls-port" | "availability-zone" => {}
             _ => return Err(format!("unknown field '{name}'")),
         }

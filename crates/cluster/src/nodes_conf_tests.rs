@@ -1,10 +1,10 @@
-//! `nodes.conf` as Redis writes it, and as users break it.
+//! Tests of `nodes.conf`, as Redis writes it and as users break it.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// Written by redis-server 7.0.15.
+/// A `nodes.conf` written by redis-server 7.0.15.
 const REDIS_7_0: &str = include_str!("captures/nodes-7.0.conf");
 const A: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
 const B: &str = "bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb";

@@ -1,4 +1,4 @@
-//! Slots that move key by key, when a master at either end is replaced.
+//! Keeps slots that move key by key open when the master at either end is replaced.
 //!
 //! While a slot is open its keys lie in two shards, and only the marks MIGRATING and IMPORTING lead clients to all of
 //! them. So the marks belong to the shards. A master sends them to its replicas in every heartbeat; a replica keeps
@@ -34,8 +34,8 @@ impl Cluster {
     /// Copies the open slots from a heartbeat, if it comes from our master.
     pub(super) fn copy_open_slots(&mut self, conn: ConnId, sender: Key, extensions: &[Extension]) {
         let node = &self.members[sender];
-        // While the connection that the master opened is up, only that one counts: over two, an older list could
-        // overtake a newer one.
+        // While the connection that the master opened is up, ignore the other one: over two, an older list of open
+        // slots could overtake a newer one.
         let is_in_order = node.inbound.is_none_or(|inbound| inbound == conn);
         // A node sends no extensions until it knows that we read them.
         let is_silent = node.refusals && extensions.is_empty();
@@ -58,7 +58,8 @@ impl Cluster {
         }
     }
 
-    /// After a takeover, keeps those of our master's last marks that fit the slots that we own now.
+    /// After a takeover, keeps those of our master's last MIGRATING and IMPORTING marks that fit the slots that we own
+    /// now.
     pub(super) fn inherit_open_slots(&mut self) {
         let mine = self.members[self.me].slots.clone();
         self.table.migrating.retain(|slot, _| mine.contains(*slot));
@@ -70,7 +71,8 @@ impl Cluster {
         }
     }
 
-    /// Points the marks that name a replaced master to its successor. A replica leaves that to its master.
+    /// Points the MIGRATING and IMPORTING marks that name a replaced master to its successor. A replica leaves that to
+    /// its master.
     pub(super) fn redirect_open_slots(&mut self) {
         if !self.map.dirty || self.members[self.me].is_replica() || self.planted.is(Mistake::OpenSlotsStay) {
             return;

@@ -14,10 +14,10 @@ use super::{Cluster, Level, Ms};
 const ORPHAN_MS: Ms = 5000;
 
 impl Cluster {
-    /// Migrates to an orphaned master if this replica is the one that should.
+    /// Makes this replica follow an orphaned master, if it is the replica chosen to migrate.
     pub(super) fn migrate_if_due(&mut self) {
         let now = self.now.ms;
-        // How many working replicas each master has.
+        // Count the working replicas of each master.
         let mut working: BTreeMap<Key, usize> =
             self.members.iter().filter(|(_, node)| node.is_master()).map(|(key, _)| (key, 0)).collect();
         for (_, replica) in self.members.iter().filter(|(_, node)| node.is_up()) {
@@ -34,7 +34,7 @@ impl Cluster {
         let most = working.values().copied().max().unwrap_or(0);
         let mine = working.get(&master).copied().unwrap_or(0);
         let spare = mine == most && mine >= 2 && mine > self.config.migration_barrier;
-        // A replica that may have to take over keeps its data.
+        // A replica that may have to take over does not migrate, so that it keeps its data.
         let is_needed = !self.members[master].is_up() || self.members[self.me].standing.master_forgot;
         if !spare || is_needed || !self.config.allow_replica_migration || !self.state.ok {
             return;

@@ -1,4 +1,4 @@
-//! Nodes that return changed, late or twice, and how the others react, played on one state machine.
+//! Tests of how a single state machine reacts to nodes that return changed, late or twice.
 
 use super::driven_tests::{INBOUND, at, connect, hear, last_map, pong, requests, save, started};
 use super::message::{Body, Extension, Flags, Gossip, Header, Heartbeat};
@@ -208,7 +208,7 @@ fn open_slots_pass_to_the_successor_of_the_other_master() {
     );
 }
 
-/// A node in whose view host 0 has no slots.
+/// Creates a node in whose view host 0 has no slots.
 fn beside_an_empty_shard(host: usize) -> Cluster {
     let mut cluster = started(host);
     cluster.command(at(1), Command::DelSlots((0..=5460).collect())).unwrap();

@@ -19,7 +19,7 @@ pub struct Request {
     pub sharded_pubsub: bool,
     /// The command is MIGRATE, which moves keys out of open slots.
     pub migrates: bool,
-    /// The client was sent here by an ASK (ASKING).
+    /// The client was redirected to this node by an ASK (ASKING).
     pub asking: bool,
     /// The client reads from replicas (READONLY).
     pub reads_replicas: bool,
@@ -34,7 +34,7 @@ pub struct WhenDown {
     pub sharded_pubsub: bool,
 }
 
-/// Why a command is not carried out here.
+/// The reason why this node does not execute a command.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Refused<'a> {
     /// The command's keys belong to several slots.
@@ -49,7 +49,7 @@ pub enum Refused<'a> {
     TryAgain,
     /// The slot is owned by another node.
     Moved(u16, &'a Endpoint),
-    /// The keys are on their way to another node, or were never here.
+    /// The keys are on their way to another node, or were never on this one.
     Ask(u16, &'a Endpoint),
 }
 
@@ -153,7 +153,7 @@ mod tests {
     const BAR: &[u8] = b"bar";
     const HELLO: &[u8] = b"hello";
 
-    /// The map of a node of a cluster of three masters and three replicas, after `commands`.
+    /// The slot map of a node in a cluster of three masters and three replicas, after `commands`.
     fn map(host: usize, commands: &[Command]) -> SlotMap {
         let plan = Plan::small(3, 1);
         let conf = NodesConf::parse(&plan.files()[host], false).unwrap();
@@ -164,7 +164,7 @@ mod tests {
         let maps = std::iter::from_fn(|| cluster.poll_output());
         let last = maps.filter_map(|o| if let Output::Route(map) = o { Some(map) } else { None }).last();
         let mut map = Arc::unwrap_or_clone(last.unwrap());
-        // A master that has just started is not ok yet.
+        // Force the cluster state to ok: a master that has just started does not report that yet.
         map.ok = true;
         map
     }

@@ -1,4 +1,4 @@
-//! What the bus costs as a cluster grows: real state machines by the thousand, on virtual time.
+//! Measures the cost of the bus as a cluster grows: real state machines by the thousand, on virtual time.
 //!
 //! `sim` models every connection, disk and clock so that each can fail, and 2,000 nodes have four million connections. Here only one
 //! thing fails. The cluster begins fully connected, every message and every write takes a millisecond, and computing takes no time. Half
@@ -33,7 +33,7 @@ pub struct Figures {
 /// Runs a cluster of 6 to 16,384 nodes. Memory grows with the square of their number.
 ///
 /// # Errors
-/// The master was not replaced within ten node timeouts, or a node gave up a connection that was sound.
+/// Fails if the master was not replaced within ten node timeouts, or a node closed a healthy connection.
 pub fn measure(nodes: usize, node_timeout_ms: Ms) -> Result<Figures, String> {
     let mut bus = Bus::new(nodes, node_timeout_ms);
     let start = bus.now;
@@ -98,7 +98,7 @@ impl Bus {
         self.now += 1;
         let (now, dead) = (clock(self.now), self.dead);
         let mut arrivals = std::mem::take(&mut self.under_way);
-        // Deliver to one node after the other, while its table is in the CPU cache.
+        // Deliver all of one node's messages together, while its table is in the CPU cache.
         arrivals.sort_by_key(|(at, _)| *at);
         for (at, input) in arrivals.into_iter().filter(|(at, _)| dead != Some(*at)) {
             self.machines[at].handle(now, input);
@@ -163,7 +163,8 @@ fn give_roles(model: &mut Cluster) {
     model.current_epoch = masters as u64;
 }
 
-/// Gives a machine the model's table, and established connections to all nodes. The slot bitmaps stay shared.
+/// Gives a state machine the node table of `model`, and established connections to all nodes. The slot bitmaps stay
+/// shared.
 fn join(machine: &mut Cluster, me: Key, model: &Cluster) {
     let now = machine.now.ms;
     (machine.members, machine.me, machine.table) = (Members::default(), me, model.table.clone());
@@ -181,7 +182,7 @@ fn join(machine: &mut Cluster, me: Key, model: &Cluster) {
         machine.members.add(node);
     }
     (machine.conns, machine.next_conn) = (conns.into_iter().collect(), model.members.len() as u64);
-    // Nodes do not start in the same millisecond.
+    // Stagger the periodic rounds: real nodes do not start in the same millisecond.
     machine.next_round_at = now + machine.random(1000);
     machine.out.clear();
     machine.disk = Default::default();

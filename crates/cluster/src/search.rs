@@ -65,7 +65,8 @@ impl Cluster {
         let named = lost.iter().filter(|node| !node.hostname.is_empty() && node.bus_port != 0);
         let mut addresses: Vec<BusAddress> =
             named.map(|node| (node.hostname.clone(), node.bus_port)).collect();
-        // The minority looks for the majority. The failure of a few nodes is no reason to disturb the seeds.
+        // Probe the seeds only if at least half of the nodes are lost. The failure of a few nodes is no reason to
+        // disturb them.
         if lost.len() * 2 >= self.members.len() {
             addresses.extend(self.config.seeds.iter().cloned());
         }
@@ -80,12 +81,12 @@ impl Cluster {
         });
         let pause_ms = if all_found { 0 } else { self.search.pause_ms * 2 };
         self.search.pause_ms = pause_ms.clamp(FIRST_PAUSE_MS, LONGEST_PAUSE_MS);
-        // No timer is set: the rounds of `links` come every second.
+        // The search needs no timer of its own: the periodic rounds of `links` run every second.
         self.search.next_round_at = now + self.search.pause_ms;
         addresses.into_iter().for_each(|address| self.knock(address));
     }
 
-    /// Handles an established connection: sends the PING if the connection is for a knock.
+    /// Handles an established connection: sends the PING if the connection was opened to probe for a lost member.
     pub(super) fn knock_connected(&mut self, conn: ConnId) {
         if self.conns.get(&conn).is_some_and(|conn| conn.node.is_none()) {
             self.heartbeat(conn, None, Heartbeat::Ping);
@@ -106,8 +107,8 @@ impl Cluster {
         if *kind == Heartbeat::Ping {
             self.check_own_address(conn);
         }
-        // The delay has grown only if a member is lost. A sender that still awaits a node's answer may name its old
-        // address.
+        // The probing delay has grown only if a member is lost. A sender that still awaits a node's answer may name its
+        // old address.
         let searching = self.search.pause_ms > FIRST_PAUSE_MS;
         for news in gossip.iter().take_while(|_| searching).filter(|news| news.ping_sent_s == 0) {
             let Some(node) = self.members.find(&news.node).map(|key| &self.members[key]) else { continue };
@@ -120,7 +121,7 @@ impl Cluster {
         }
     }
 
-    /// After a restart, our address is the one at which a member pings us repeatedly. A single PING may be a knock,
+    /// After a restart, our address is the one at which a member pings us repeatedly. A single PING may be a probe,
     /// which can come by any route.
     fn check_own_address(&mut self, conn: ConnId) {
         let Some(pinged_over) = &mut self.search.pinged_over else { return };

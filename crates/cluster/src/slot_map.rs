@@ -21,18 +21,19 @@ pub struct SlotMap {
     pub ok: bool,
     me: Key,
     owners: Arc<Vec<Option<Key>>>,
-    /// Of our slots, those that are on disk as ours: a crash could give others back to their old owner.
+    /// Those of our slots that `nodes.conf` already records as ours. A crash could give the rest back to their old
+    /// owner.
     served: Arc<SlotSet>,
     /// The served slots on which any command may run: the cluster is ok, and their keys are not moving.
     settled: SlotSet,
-    /// Our slots, or our master's.
+    /// The slots of our shard: our own, or our master's.
     of_shard: Arc<SlotSet>,
     nodes: Vec<Option<Endpoint>>,
     migrating: Vec<(u16, Key)>,
     importing: Vec<(u16, Key)>,
 }
 
-/// How clients reach a node.
+/// The addresses at which clients reach a node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Endpoint {
     /// The node's id.
@@ -50,7 +51,7 @@ pub struct Endpoint {
 }
 
 impl Default for SlotMap {
-    /// The map of a node that knows no other node.
+    /// The slot map of a node that knows no other node.
     fn default() -> Self {
         SlotMap {
             ok: false,
@@ -67,7 +68,7 @@ impl Default for SlotMap {
 }
 
 impl SlotMap {
-    /// Whether any command on the keys of this slot may run here. If not, [`SlotMap::route`] decides.
+    /// Whether any command on the keys of this slot may run on this node. If not, [`SlotMap::route`] decides.
     #[inline]
     pub fn is_settled_here(&self, slot: u16) -> bool {
         self.settled.contains(slot)
@@ -83,7 +84,7 @@ impl SlotMap {
         self.node(self.me)
     }
 
-    /// The owner of a slot, or nothing if it is not served.
+    /// The owner of a slot, or `None` if the slot is not served.
     pub fn owner(&self, slot: u16) -> Option<&Endpoint> {
         let owner = self.owners[usize::from(slot)]?;
         if owner == self.me && !self.served.contains(slot) { None } else { self.node(owner) }
@@ -104,7 +105,7 @@ impl SlotMap {
         self.find(&self.importing, slot)
     }
 
-    /// How clients reach a node.
+    /// The addresses at which clients reach a node.
     pub fn endpoint(&self, id: NodeId) -> Option<&Endpoint> {
         self.node(self.key_of(id)?)
     }
@@ -144,13 +145,13 @@ impl SlotMap {
 #[derive(Debug, Default)]
 pub(super) struct Published {
     pub dirty: bool,
-    /// Release the held writes once the next map is published.
+    /// Whether to release the paused writes once the next slot map is published.
     pub release_writes: bool,
     last: Option<Arc<SlotMap>>,
 }
 
 impl Cluster {
-    /// Publishes a new map if it would route clients differently from the last one.
+    /// Publishes a new slot map if it would route clients differently from the last one.
     pub(super) fn publish_map(&mut self) {
         if std::mem::take(&mut self.map.dirty) {
             let map = self.slot_map();

@@ -20,7 +20,7 @@ use super::message::{Body, Header};
 use super::mistakes::Mistake;
 use super::{Cluster, Level, Output};
 
-/// The table of slots.
+/// The table of slot owners and open slots.
 #[derive(Clone, Debug)]
 pub(super) struct Table {
     /// The owner of each slot. It is shared with the maps that clients are routed by.
@@ -54,13 +54,13 @@ impl Table {
         self.owners[usize::from(slot)]
     }
 
-    /// Ends all transfers of slots.
+    /// Clears the MIGRATING and IMPORTING marks of all slots.
     pub fn close_all(&mut self) {
         self.migrating.clear();
         self.importing.clear();
     }
 
-    /// Ends the transfers of slots to or from a node.
+    /// Clears the marks of the slots that are migrating to or importing from a node.
     pub fn close_for(&mut self, key: Key) {
         self.migrating.retain(|_, other| *other != key);
         self.importing.retain(|_, other| *other != key);
@@ -117,7 +117,7 @@ impl Cluster {
         all / 2 + 1
     }
 
-    /// Compares the claims in a heartbeat with the slot table.
+    /// Compares the slot claims in a heartbeat with the slot table.
     pub(super) fn weigh_claims(&mut self, sender: Key, header: &Header) {
         self.members[sender].claimed = self.table.defended.as_ref().map(|_| header.slots.clone());
         let node = &self.members[sender];
@@ -133,7 +133,8 @@ impl Cluster {
         self.correct(sender, header);
     }
 
-    /// Whether a newer message has overtaken this one. That can happen because two connections join us to the sender.
+    /// Whether a newer message from the sender has overtaken the one with `header`. That can happen because two
+    /// connections join us to the sender.
     pub(super) fn is_overtaken(&self, sender: Key, header: &Header) -> bool {
         let node = &self.members[sender];
         header.config_epoch < node.config_epoch
@@ -147,7 +148,7 @@ impl Cluster {
         for slot in header.slots.without(&held).iter() {
             let Some(owner) = self.table.owner(slot) else { continue };
             let known = newer.contains(&owner) || self.table.unclaimed.contains(slot);
-            // Never announce a claim of our own that is not on disk.
+            // Never announce a slot claim of our own that is not on disk yet.
             let told = owner != self.me || self.disk.told().master.is_none();
             if owner != sender && !known && told && self.claim_of(owner).config_epoch > header.config_epoch {
                 newer.push(owner);
@@ -173,7 +174,7 @@ impl Cluster {
         }
     }
 
-    /// The claim of a master that may be announced to other nodes.
+    /// A master's slot claim, as it may be announced to other nodes.
     fn claim_of(&self, owner: Key) -> Claim {
         if owner == self.me {
             return self.disk.told().clone();
@@ -225,7 +226,8 @@ impl Cluster {
         self.assign(&taken, Some(of));
         let replaced = !lost.is_empty() && self.members[ours].slot_count == 0;
         let heir = if replaced { self.heir(ours, of) } else { None };
-        // Our master outbids this claim if it has just taken the slots by a migration. They may be its only ones.
+        // Our master outbids the other node's claim if it has just taken the slots by a migration. They may be its only
+        // ones.
         let is_contested = ours != self.me
             && self.table.defended.as_ref().is_some_and(|taken| !taken.common(&lost).is_empty());
         let may_leave =
@@ -269,7 +271,7 @@ impl Cluster {
         }
     }
 
-    /// If our master has become a replica, we follow the same master.
+    /// If our master has become a replica, makes us follow its new master.
     pub(super) fn follow_grandmaster(&mut self) {
         let Some(above) = self.master_of_my_master() else { return };
         let name = self.name(above);
@@ -283,7 +285,7 @@ impl Cluster {
         (above != self.me).then_some(above)
     }
 
-    /// Becomes a replica of `master`. We own nothing then.
+    /// Makes this node a replica of `master`, which leaves it without slots.
     pub(super) fn follow(&mut self, master: Key) {
         debug_assert!(master != self.me && self.members[self.me].slot_count == 0);
         let shard = self.members[master].shard;

@@ -1,4 +1,5 @@
-//! What replication tells the bus of a replica's data, and what it asks about the replica's master.
+//! The interface between replication and the cluster bus: replication reports the state of a replica's data, and asks
+//! about the replica's master.
 //!
 //! An offset shows how far a replica is only while all share one history. Two facts go beyond it, and travel in every
 //! message: the master has restarted with less than the replica has, or the replica's data may differ from the
@@ -17,7 +18,7 @@ const PROBE_SPACING_MS: Ms = 50;
 /// A replica's rank among its siblings. The smallest is the best successor; the fields are compared in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Merit {
-    /// The master has forgotten data, and this replica does not have them either.
+    /// The master has lost data in a restart, and this replica does not have them either.
     lacks_forgotten: bool,
     /// The replica has not copied its master yet. Data that may differ are better than none.
     is_empty: bool,
@@ -36,8 +37,8 @@ impl Cluster {
     /// Sets whether our master has restarted with less data than we have. While that holds, this replica runs for
     /// election although the master answers. A change of role or master clears it.
     ///
-    /// The caller makes sure that it means [`Cluster::master_id`], and keeps reporting the offset of the data that it
-    /// holds.
+    /// The caller makes sure that the master in question is [`Cluster::master_id`], and keeps reporting the offset of
+    /// the data that it holds.
     pub fn set_master_forgot(&mut self, now: Now, forgot: bool) {
         self.look_at_clock(now);
         let me = &mut self.members[self.me];
@@ -51,7 +52,8 @@ impl Cluster {
                     format!("Master {name} has restarted with less data than this replica has."),
                 );
                 self.election = Default::default();
-                // The master's answer carries its new offset, which identifies the siblings that have copied it.
+                // Ping the master: its answer carries its new offset, which identifies the siblings that have copied
+                // it.
                 self.ping(master, Heartbeat::Ping);
             }
             self.tell_shard();

@@ -21,20 +21,20 @@ const AFTER_RETURN_MS: std::ops::RangeInclusive<Ms> = 500..=5000;
 
 #[derive(Debug)]
 pub(super) struct State {
-    /// Whether clients are served.
+    /// Whether the cluster state is ok, so that clients are served.
     pub ok: bool,
     /// The cluster state must be evaluated again.
     pub dirty: bool,
-    /// When to evaluate the state again even if nothing happens.
+    /// When to evaluate the cluster state again even if nothing happens.
     pub due: Ms,
     /// A dataset is being loaded. A promotion would cancel the load, and leave the shard empty.
     pub loading: bool,
     started_at: Ms,
-    /// We have won an election in this run, so our role is newer than our start.
+    /// This node has won an election since it started, so its role does not date from before the start.
     pub was_elected: bool,
-    /// Whether a majority is out of reach.
+    /// Whether a majority of the masters is unreachable.
     cut_off: bool,
-    /// When we last regained contact with the majority.
+    /// When we last regained contact with a majority of the masters.
     returned_at: Option<Ms>,
 }
 
@@ -72,8 +72,8 @@ impl Cluster {
         self.finish();
     }
 
-    /// The node has loaded its data, and has keys of the slots `occupied`. A master's wait after its start begins now. A slot
-    /// without an owner becomes ours. Returns [`Cluster::foreign_slots`].
+    /// Records that the node has loaded its data, with keys in the slots `occupied`. A master's startup wait begins
+    /// now. An occupied slot without an owner becomes ours. Returns [`Cluster::foreign_slots`].
     pub fn data_loaded(&mut self, now: Now, occupied: &SlotSet) -> SlotSet {
         self.look_at_clock(now);
         if self.members[self.me].is_replica() {

@@ -32,7 +32,7 @@ impl Cluster {
     /// with gossip.
     pub(super) fn lose_address(&mut self, conn: ConnId, key: Key, stranger: NodeId) {
         self.close(conn);
-        // Gossip may bring the old address back for a while.
+        // Warn only once about each stranger: gossip may bring the member's old address back for a while.
         if self.members[key].displaced_by.replace(stranger) != Some(stranger) {
             let (name, Node { ip, bus_port, .. }) = (self.name(key), &self.members[key]);
             let text = format!(
@@ -132,7 +132,7 @@ impl Cluster {
         }
         let last = node.twin.filter(|twin| now < twin.seen_at + TWIN_WARNING_MS);
         let mut warned_at = last.and_then(|twin| twin.warned_at);
-        // Only an answer between two of the twin's attempts proves that there are two processes.
+        // Only an answer from the member between two attempts by its duplicate proves that there are two processes.
         let is_proven = last.is_some_and(|twin| node.answered_at > Some(twin.seen_at));
         if is_proven && warned_at.is_none_or(|at| at + TWIN_WARNING_MS <= now) {
             warned_at = Some(now);

@@ -1,4 +1,4 @@
-//! Tests of the state machine, one node at a time: what clients are told, and how it handles nonsense.
+//! Tests of the state machine, one node at a time: its replies to clients, and how it handles nonsensical messages.
 
 use proptest::prelude::*;
 use rand::{Rng, SeedableRng};
@@ -226,7 +226,7 @@ fn an_update_never_tells_what_is_not_on_disk() {
     assert_eq!(updates(&mut replica), 1);
 }
 
-/// A master that has just been replaced may be missing for a moment, but that must not shrink the majority.
+/// A master that has just been replaced may be missing from the table for a moment, but that must not lower the quorum.
 #[test]
 fn slots_without_an_owner_do_not_make_the_majority_smaller() {
     let plan = Plan::small(4, 1);
@@ -239,7 +239,7 @@ fn slots_without_an_owner_do_not_make_the_majority_smaller() {
     assert_eq!((cluster.members.voters().count(), cluster.quorum()), (3, 3));
 }
 
-/// A PING can be lost with the process that should have read it, while the peer goes on talking to us.
+/// A PING can be lost with the process that should have read it, while the peer goes on sending us messages.
 #[test]
 fn who_talks_and_never_answers_is_asked_over_a_new_connection() {
     let at = |ms| Now { ms, unix_ms: 0 };
@@ -345,7 +345,7 @@ fn any_command(rng: &mut Xoshiro256PlusPlus) -> Command {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Whatever arrives in whatever order: no panic, and the table of slots agrees with the nodes in it.
+    /// No sequence of messages may cause a panic, or make the slot table disagree with the node table.
     #[test]
     fn nonsense_never_panics(seed in any::<u64>(), host in 0..6usize) {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);

@@ -1,6 +1,6 @@
-//! What clients are told of the cluster: the subcommands of CLUSTER that read.
+//! The read-only subcommands of CLUSTER, which describe the cluster to clients.
 //!
-//! The forms are those of Redis 7.2.
+//! The reply formats are those of Redis 7.2.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -12,7 +12,7 @@ use super::members::{Health, Key, Node};
 use super::nodes_conf::Reader;
 use super::{Cluster, ConnId};
 
-/// How clients are told where a node is: `cluster-preferred-endpoint-type`.
+/// The form in which clients are given a node's address: `cluster-preferred-endpoint-type`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Endpoints {
     /// Nodes are given by IP address.
@@ -50,7 +50,7 @@ const MESSAGE_NAMES: [&str; 12] = [
 ];
 
 impl Cluster {
-    /// This node's shard, as CLUSTER MYSHARDID tells it.
+    /// This node's shard id, as CLUSTER MYSHARDID reports it.
     pub fn shard(&self) -> NodeId {
         self.members[self.me].shard
     }
@@ -81,7 +81,7 @@ impl Cluster {
         replicas
     }
 
-    /// CLUSTER REPLICAS: the lines of a master's replicas, or the error that is the reply.
+    /// CLUSTER REPLICAS: the lines of a master's replicas, or the error to reply with.
     pub fn describe_replicas(&self, master: &NodeId, tls: bool) -> Result<Vec<String>, String> {
         let key = self.members.find(master).ok_or_else(|| format!("Unknown node {master}"))?;
         if self.members[key].is_replica() {
@@ -95,13 +95,14 @@ impl Cluster {
         Ok(self.replicas_in_order(key).into_iter().map(describe).collect())
     }
 
-    /// CLUSTER COUNT-FAILURE-REPORTS, or the error that is the reply.
+    /// CLUSTER COUNT-FAILURE-REPORTS: the number of failure reports about a node, or the error to reply with.
     pub fn failure_reports(&self, node: &NodeId) -> Result<usize, String> {
         let key = self.members.find(node).ok_or_else(|| format!("Unknown node {node}"))?;
         Ok(self.count_reports(key))
     }
 
-    /// CLUSTER INFO. `links_over_limit` is how many connections were closed because too much was waiting on them.
+    /// CLUSTER INFO. `links_over_limit` is the number of connections that were closed because too many bytes were
+    /// waiting on them.
     pub fn describe_state(&self, links_over_limit: u64) -> String {
         let owners = || self.members.iter().map(|(_, node)| node).filter(|node| node.slot_count > 0);
         let slots = |health| -> u32 {

@@ -31,7 +31,7 @@ pub enum Access {
     Peek,
 }
 
-/// The Unix time in ms before which an expiry counts as passed; `None` if no object counts as expired.
+/// The Unix time in ms before which an expiry has passed; `None` if no object counts as expired.
 #[derive(Clone, Copy)]
 struct Instant(Option<i64>);
 
@@ -64,7 +64,7 @@ impl Engine {
         object
     }
 
-    /// The access field of `key` after one more access.
+    /// Computes the access field (LRU or LFU) of `key` after one more access.
     #[inline]
     fn next_access(&mut self, db: usize, key: &[u8]) -> u32 {
         if !self.settings.lfu() {
@@ -144,7 +144,7 @@ impl Engine {
         past
     }
 
-    /// Stores `object` at its key, replacing any old value; a new key is announced as such.
+    /// Stores `object` at its key, replacing any old value; a new key triggers the keyspace event `new`.
     pub fn put(&mut self, db: usize, mut object: Object) {
         if object.expires() {
             self.expiry_was_set(db, object.key());
@@ -233,8 +233,8 @@ impl Engine {
         self.tell_of(db, key, class, event);
     }
 
-    /// [`Engine::commit`] for a number of `elements` of `key`, at least one. Each counts as a change for the `save`
-    /// rules.
+    /// Like [`Engine::commit`], for a number of `elements` of `key`, at least one. Each counts as a change for the
+    /// `save` rules.
     #[inline]
     pub fn commit_many(
         &mut self,
@@ -340,7 +340,7 @@ impl Engine {
 }
 
 impl Running {
-    /// The instant that decides what is expired for the running command.
+    /// The point in time against which the running command checks expiries.
     ///
     /// Commands from a master's stream see every object: the master decides when keys expire, and its DEL will follow.
     fn instant(&self) -> Instant {
@@ -349,13 +349,13 @@ impl Running {
 }
 
 impl Settings {
-    /// The command with which the stream deletes an expired key.
+    /// The name of the command that propagates the deletion of an expired key.
     pub(super) fn expiry_verb(&self) -> &'static [u8] {
         if self.config.lazyfree_lazy_expire { b"UNLINK" } else { b"DEL" }
     }
 }
 
-/// The list in an object; a string or set is a type error.
+/// The list in an object; any other type is an error.
 pub fn as_list(object: &Object) -> Result<&List, CommandError> {
     match object.value() {
         ValueRef::List(list) => Ok(list),

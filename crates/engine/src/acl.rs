@@ -55,7 +55,7 @@ impl Acl {
     }
 }
 
-/// The default user's password in clear, as `requirepass` has it.
+/// The default user's password in plain text, as `requirepass` has it.
 pub fn requirepass(config: &Config) -> Option<&[u8]> {
     config.requirepass.as_ref().map(|secret| secret.0.as_slice())
 }
@@ -93,7 +93,7 @@ impl Command {
     /// The part of the call that the user's rules deny.
     pub(super) fn check(&self, user: &User, words: &[&[u8]]) -> Result<(), Denied> {
         user.check(&self.seen(words, &|| self.key_uses(words)))?;
-        // Sentinels' messages decide who is master, so they take the right to decide that.
+        // Sentinels' messages decide who is master, so publishing them requires permission to change the node's role.
         if self.spec.name == "publish" && SENTINELS_CHANNELS.contains(&words[1]) && !may_change_role(user) {
             return Err(Denied::Channel(1));
         }
@@ -166,8 +166,8 @@ impl Engine {
         self.clients.acl.log.add(event, self.running.now_ms, self.settings.config.acllog_max_len as usize);
     }
 
-    /// Logs the client in as `user`; false, and an entry in the log, if the password is wrong. `by` is the
-    /// command as it was typed.
+    /// Logs the client in as `user`. If the password is wrong, logs the denial and returns false. `by` is the command
+    /// as it was typed.
     pub(super) fn log_in(&mut self, session: &mut Session, by: &[u8], user: &[u8], password: &[u8]) -> bool {
         match self.clients.acl.users.log_in(user, password) {
             Some(user) => {
@@ -182,8 +182,8 @@ impl Engine {
         }
     }
 
-    /// Logs a new client in as the first of the users `names` that is on. Its certificate has named them. If there is none, the
-    /// client stays the default user, and the log of denials gets an entry.
+    /// Logs a new client in as the first enabled user among `names`, which come from its certificate. If there is none,
+    /// the client stays the default user, and the ACL log gets an entry.
     pub fn log_in_by_certificate(&mut self, id: ClientId, names: &[String]) {
         let Some(mut session) = self.clients.sessions.take(id) else { return };
         let mut users = names.iter().filter_map(|name| self.clients.acl.users.get(name.as_bytes()));
@@ -224,7 +224,7 @@ impl Engine {
     pub fn load_users(&mut self, client: ClientId, text: &[u8], file: &str) -> Result<(), String> {
         self.clients.acl.users.load(text, file)?;
         let now = self.clients.acl.users.default_user().clone();
-        // Omit the user's previous rules: Redis closes no subscriber here.
+        // Omit the default user's previous rules: Redis does not close its subscribers on ACL LOAD.
         self.user_changed(None, &Change { before: None, now: now.clone() });
         let Some(mut running) = self.clients.sessions.take(client) else { return Ok(()) };
         self.close_clients_of(&mut running, |user| user.name() != now.name());

@@ -1,8 +1,10 @@
-//! Which new clients get a place, and for how long they may keep it without showing who they are.
+//! Admission of new clients: which of them get a connection slot, and how long they may keep it without identifying
+//! themselves.
 //!
-//! When `maxclients` is reached, Sentinels, replicas and administrators still have to get in: else a leak of connections in one
-//! application ends in a failover that nobody can stop. So `maxclients-reserved` more clients are let in *on trial*. One that shows by
-//! its commands that it is of those three kinds keeps its place. Any other gets Redis's error, only a moment later.
+//! When `maxclients` is reached, Sentinels, replicas and administrators still have to get in: else a leak of
+//! connections in one application ends in a failover that nobody can stop. So `maxclients-reserved` more clients are
+//! let in *on trial*. A client whose commands show that it is of those three kinds keeps its reserved connection slot.
+//! Any other gets Redis's error, only a moment later.
 
 use crate::Engine;
 use crate::acl::may_change_role;
@@ -12,21 +14,21 @@ use crate::error::CommandError;
 use crate::request::Output;
 use crate::session::{Class, ClientId, Session};
 
-/// The error for a client that gets no place.
+/// The error for a client that is refused because of `maxclients`.
 pub const TOO_MANY_CLIENTS: &str = "ERR max number of clients reached";
-/// The time in which a client on trial has to claim its place.
+/// The time in which a client on trial has to claim its reserved connection slot.
 const TRIAL_MS: i64 = 3000;
-/// The start of the names that Sentinels give their connections.
+/// The prefix of the names that Sentinels give their connections.
 const SENTINEL: &[u8] = b"sentinel-";
 
-/// The kind of place that a client has.
+/// The kind of connection slot that a client has: regular or reserved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
-    /// One of the places that `maxclients` allows.
+    /// One of the connection slots that `maxclients` allows.
     Regular,
-    /// A reserved place, which the client has yet to claim.
+    /// A reserved connection slot, which the client has yet to claim.
     OnTrial,
-    /// A reserved place, in which the client may do anything but use keys.
+    /// A claimed reserved connection slot, in which the client may do anything but use keys.
     Claimed,
 }
 
@@ -36,8 +38,8 @@ impl Engine {
         self.settings.config.protected_mode && self.clients.acl.users().default_user().needs_no_password()
     }
 
-    /// Finds a place for a client that is about to connect. If all reserved ones are taken, the client that has been on trial longest
-    /// loses its own, or else the administrator who came first.
+    /// Finds a connection slot for a new client. If all reserved slots are taken, the client that has been on trial
+    /// longest loses its slot, or else the administrator who connected first.
     pub fn find_place(&mut self) -> Option<Admission> {
         let (config, clients) = (&self.settings.config, &self.clients);
         if clients.sessions.len().saturating_sub(clients.reserved.len()) < config.maxclients as usize {
@@ -51,7 +53,7 @@ impl Engine {
         Some(Admission::OnTrial)
     }
 
-    /// Gives a client that has just connected the place that [`Engine::find_place`] found.
+    /// Gives a client that has just connected the connection slot that [`Engine::find_place`] found.
     pub fn take_place(&mut self, id: ClientId, place: Admission) {
         if let Some(session) = self.clients.sessions.get_mut(id).filter(|_| place != Admission::Regular) {
             session.admission = place;
@@ -59,7 +61,7 @@ impl Engine {
         }
     }
 
-    /// Closes the clients that have neither claimed their reserved place nor logged in within the time for that.
+    /// Closes the clients that are too late in claiming their reserved connection slot, or in logging in.
     pub fn close_unproven(&mut self, now_ms: i64) {
         let late = self.on_trial().filter(|session| now_ms - session.created_ms > TRIAL_MS);
         for id in late.map(|session| session.id).collect::<Vec<_>>() {
@@ -76,7 +78,7 @@ impl Engine {
         }
     }
 
-    /// The last gate, for a client in a reserved place whose user may run the command.
+    /// The last gate, for a client in a reserved connection slot whose user may run the command.
     #[cold]
     pub(crate) fn gate_of_reserved(
         &mut self,
@@ -85,7 +87,7 @@ impl Engine {
         args: &[&[u8]],
     ) -> Result<(), CommandError> {
         let name = command.full_name.as_str();
-        // Some client libraries read the configuration when they connect.
+        // CONFIG GET does not mark an administrator: some client libraries send it when they connect.
         if command.has(Flags::ADMIN) && name != "config|get" || is_sentinel(session, command, args) {
             session.admission = Admission::Claimed;
         }
@@ -111,7 +113,7 @@ impl Engine {
         Err(CommandError::new(TOO_MANY_CLIENTS))
     }
 
-    /// The clients in reserved places, the oldest first.
+    /// The clients in reserved connection slots, the oldest first.
     fn in_reserved_places(&self) -> impl Iterator<Item = &Session> {
         self.clients.reserved.iter().filter_map(|id| self.clients.sessions.get(*id))
     }
@@ -130,7 +132,8 @@ impl Engine {
     }
 }
 
-/// Whether the command gives the client a Sentinel's name, and its user has the right that makes a Sentinel one.
+/// Whether the command gives the client a Sentinel's name, and its user may change the node's role, as a Sentinel's
+/// must.
 fn is_sentinel(session: &Session, command: &Command, args: &[&[u8]]) -> bool {
     command.full_name == "client|setname" && args[2].starts_with(SENTINEL) && may_change_role(session.user())
 }
@@ -142,7 +145,7 @@ mod tests {
 
     const REFUSED: &str = "-ERR max number of clients reached\r\n";
 
-    /// A node whose one regular place is taken, with two reserved ones.
+    /// A node whose only regular connection slot is taken, and that has two reserved slots.
     fn full() -> Harness {
         let mut h = Harness::new();
         (h.engine.settings.config.maxclients, h.engine.settings.config.maxclients_reserved) = (1, 2);

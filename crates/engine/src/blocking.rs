@@ -1,8 +1,8 @@
 //! Commands that wait for a key: BLPOP and all others that block on keys.
 //!
-//! Such a command tries what its plain form does. If there is nothing to be had it calls `Cx::wait_for_keys` and writes no
-//! reply. Nothing else is needed for it: when one of its keys has changed, the engine runs the whole command again, with the
-//! arguments that it gave, and whatever it then answers is the reply.
+//! A blocking command first tries its non-blocking form. If there is nothing to return, it calls `Cx::wait_for_keys`
+//! and writes no reply. Nothing else is needed: when one of its keys has changed, the engine runs the whole command
+//! again, with the arguments that it gave, and whatever it then answers is the reply.
 //!
 //! ```text
 //! client 7: BLPOP k 0    the handler finds no list ─► wait_for_keys ─► Executed::Waits; the connection reads on, and waits
@@ -29,9 +29,9 @@
 //!
 //! A command whose arguments mean something else later (XREAD with `$`) passes `wait_for_keys` the arguments to be run with.
 //!
-//! Clients are served in the order in which they began to wait for a key, and keys in the order in which they have changed. Who
-//! finds nothing after all (the key has expired) keeps its ticket. A change that a served command makes serves others in turn,
-//! before any other client's command runs.
+//! Clients are served in the order in which they began to wait for a key, and keys in the order in which they have
+//! changed. A client that finds nothing after all (the key has expired) keeps its position in the queue. A change that
+//! a served command makes serves others in turn, before any other client's command runs.
 
 use std::sync::Arc;
 
@@ -73,13 +73,13 @@ pub struct KeyWait {
     on_loss: bool,
     /// Unix time at which the wait ends, in ms.
     pub deadline_ms: Option<i64>,
-    /// CLIENT REPLY has switched the answer off.
+    /// CLIENT REPLY has suppressed the blocked command's reply.
     pub(super) silent: bool,
-    /// The memory that the wait uses, here and in the key index, in bytes.
+    /// The memory that the wait uses, in the session and in the key index, in bytes.
     pub(super) memory: usize,
 }
 
-/// The error of clients that waited when the node's role changed.
+/// The error for clients that were blocked when the node's role changed.
 const ROLE_CHANGED: &str =
     "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
 
@@ -123,7 +123,7 @@ pub fn deadline_in_ms(arg: &[u8], now_ms: i64) -> Result<Option<i64>, CommandErr
 }
 
 impl Engine {
-    /// Has the client of `session` wait for keys, as [`Cx::wait_for_keys`](super::commands::Cx::wait_for_keys) describes.
+    /// Blocks the client of `session` on keys, as [`Cx::wait_for_keys`](super::commands::Cx::wait_for_keys) describes.
     pub(crate) fn begin_wait(
         &mut self,
         session: &mut Session,
@@ -134,7 +134,7 @@ impl Engine {
         self.running.has_key_observers = true;
         self.running.has_begun_to_wait = true;
         if self.running.is_serving {
-            // A blocked command that is retried and must wait again keeps its tickets and its deadline.
+            // A blocked command that is retried and must wait again keeps its queue positions and its deadline.
             return;
         }
         let (db, client) = (session.db, session.id);
@@ -250,7 +250,7 @@ impl Engine {
         self.output(Output::Unblock { client: session.id, how: EndOfWait::Answer(reply.buf) });
     }
 
-    /// Ends a wait in which nothing was served.
+    /// Ends a client's wait with `reply`, although no key has served it.
     fn end_with(&mut self, session: &mut Session, wait: &KeyWait, mut reply: Reply) {
         if let Some(tracking) = session.tracking.as_mut().filter(|tracking| tracking.has_caching()) {
             Arc::make_mut(tracking).end_caching();
@@ -277,7 +277,7 @@ impl Engine {
                     reply.error("UNBLOCKED client unblocked via CLIENT UNBLOCK");
                 }
                 Unblock::Timeout => {
-                    // An empty reply also reveals something about the keys.
+                    // A null reply also reveals something about the keys, so it too waits for the in-sync set.
                     self.running.saw_keys |= self.replication.feed.insync.replies_wait();
                     reply.null_array();
                 }

@@ -3,8 +3,8 @@
 //! A client's id is never reused in the life of a process. The driver keeps the connection's own state (socket, outbox)
 //! under the same id.
 //!
-//! INFO must not visit every session, so the registry keeps a [`Census`]. A session is counted when it is put in, and uncounted
-//! when it is taken out or lent for a change.
+//! INFO must not visit every session, so the registry keeps a [`Census`]. A session is added to it when it is put in,
+//! and subtracted when it is taken out or borrowed mutably.
 
 use std::collections::{BTreeSet, HashMap, btree_set};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use super::Engine;
 use super::session::{Class, ClientId, Session};
 use crate::config::Share;
 
-/// The recent peak sizes of buffers cover the last one or two periods of this length.
+/// The length of a period for peak buffer sizes: the recent peaks cover the last one or two periods.
 const PEAK_PERIOD_MS: u64 = 4000;
 
 /// The id of a session in which the driver reads INFO. No client has it, and the census leaves it out.
@@ -28,7 +28,7 @@ pub struct Sessions {
     next_id: ClientId,
     /// The local address of the newest connection, which most others share.
     laddr: Arc<str>,
-    /// The sums over all sessions but `lent`.
+    /// INFO's totals over all sessions except `lent`.
     census: Census,
     /// The session that [`Sessions::get_mut`] gave out last, and that may have changed since.
     lent: Option<ClientId>,
@@ -37,7 +37,7 @@ pub struct Sessions {
     period_began_ms: u64,
     /// Bytes of buffers whose clients were evicted, and which their connections have yet to free. The driver keeps it up to date.
     pub leaving_bytes: usize,
-    /// Bytes of buffers that wait for the next client. The driver keeps it up to date.
+    /// Bytes of spare buffers that are kept for the next client. The driver updates this count.
     pub spare_bytes: usize,
 }
 
@@ -50,9 +50,9 @@ pub struct Census {
     pub encrypted: usize,
     /// Connections without TLS, including those of replicas and to the master.
     pub plain: usize,
-    /// Clients that wait for something other than their own input.
+    /// The number of clients that are blocked on something other than their own input.
     pub blocked: usize,
-    /// Clients that wait for keys with a timeout.
+    /// The number of clients that wait for keys with a timeout.
     pub waits_with_deadline: usize,
     /// Clients that have a subscription.
     pub subscribed: usize,
@@ -217,7 +217,7 @@ impl Engine {
     }
 }
 
-/// A set of clients ordered by id. Insertion and removal take a few steps, however many there are.
+/// A set of clients ordered by id. Insertion and removal stay fast, however large the set is.
 #[derive(Debug, Default)]
 pub struct ClientSet(BTreeSet<Counted<ClientId>>);
 
@@ -237,7 +237,7 @@ impl ClientSet {
         self.0.remove(&Counted(client));
     }
 
-    /// Moves all clients of `other` here.
+    /// Moves all clients of `other` into this set.
     pub fn take_all(&mut self, other: &mut ClientSet) {
         match self.is_empty() {
             true => std::mem::swap(self, other),

@@ -25,7 +25,8 @@ impl Engine {
         let sample = self.dataset.keyspace.sample_expiring(db, buckets, self.running.now_ms);
         for key in &sample.expired {
             self.expire_now(db, key);
-            // Each key gets a unit of its own: a replica need not apply a whole cycle at once.
+            // Each expired key is deleted in a unit of effects of its own: a replica need not apply a whole cycle at
+            // once.
             self.effects.end_unit();
         }
         if sample.sampled > 0 {
@@ -37,8 +38,8 @@ impl Engine {
         (sample.sampled + fields, sample.expired.len() + fields)
     }
 
-    /// Has those waiting clients retry whose time has come, as that of XREADGROUP with CLAIM
-    /// does. They are served when the driver takes the outputs.
+    /// Wakes the blocked clients whose retry time has come, such as XREADGROUP with CLAIM. They are served when the
+    /// driver takes the outputs.
     pub fn retry_due_waits(&mut self) {
         self.clients.watch.make_due_ready(self.running.now_ms);
     }

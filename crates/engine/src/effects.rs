@@ -15,12 +15,12 @@ use redoubt_wire::resp::value::encode_command;
 /// The recipients of the effects of a script's commands (`redis.set_repl`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Reach {
-    /// Replicas and the append-only file.
+    /// Effects go to replicas and to the append-only file.
     #[default]
     All,
-    /// The append-only file alone.
+    /// Effects go only to the append-only file.
     File,
-    /// Replicas alone.
+    /// Effects go only to replicas.
     Replicas,
     /// Effects go to neither replicas nor the append-only file.
     Nobody,
@@ -32,7 +32,7 @@ pub struct Effects {
     /// The recipients of the effects that are appended now.
     pub reach: Reach,
     bytes: Vec<u8>,
-    /// Where the open unit starts in `bytes`, and how many effects it holds.
+    /// The position in `bytes` at which the open unit starts, and the number of effects that it holds.
     unit_start: usize,
     unit_effects: usize,
     /// The database the stream's reader is in; `None` forces a SELECT.
@@ -41,9 +41,9 @@ pub struct Effects {
     unit_from: Option<usize>,
     /// The open unit selects a database that its reader may be in already.
     selects_again: bool,
-    /// The audiences of the finished units.
+    /// The recipients of each finished unit.
     parts: Vec<Stretch>,
-    /// Units are for the append-only file alone.
+    /// Units go only to the append-only file, as on a replica.
     own: bool,
     /// The stream has a reader. Otherwise effects are counted and not encoded.
     wanted: bool,
@@ -83,7 +83,7 @@ impl Effects {
         self.selected
     }
 
-    /// The next effect starts with SELECT: a new reader knows no database.
+    /// Makes the next effect start with SELECT, since a new reader knows no database.
     pub fn forget_selected(&mut self) {
         self.selected = None;
     }
@@ -94,7 +94,8 @@ impl Effects {
         if self.reach == Reach::All { self.add(db, args) } else { self.add_for_some(db, args) }
     }
 
-    /// Appends an effect with a restricted audience. A unit has one audience, so this effect is a unit of its own.
+    /// Appends an effect that is only for replicas, or only for the append-only file. A unit has one audience, so it is
+    /// a unit of its own.
     #[cold]
     fn add_for_some(&mut self, db: usize, args: &[&[u8]]) {
         let audience = match self.reach {
@@ -120,8 +121,7 @@ impl Effects {
         let start = self.bytes.len();
         if self.unit_effects == 1 {
             if self.own {
-                // The database that the master's stream has selected does not matter here: the file is given the unit's
-                // database separately.
+                // A replica's own writes need no SELECT: the append-only file is given the unit's database separately.
                 self.selected = Some(db);
             }
             self.unit_start = start;
@@ -162,7 +162,7 @@ impl Effects {
         join(&mut self.parts, part, self.bytes.len());
     }
 
-    /// Ends the unit: wraps it if it holds more than one effect. Returns how many it held.
+    /// Ends the unit, and wraps it in MULTI and EXEC if it holds more than one effect. Returns how many it held.
     #[inline]
     pub fn end_unit(&mut self) -> usize {
         if self.unit_effects == 0 || !self.wanted {
@@ -197,7 +197,7 @@ impl Effects {
         &self.bytes
     }
 
-    /// The audiences of the pending bytes.
+    /// The recipients of each part of the pending bytes.
     pub fn parts(&self) -> &[Stretch] {
         &self.parts
     }

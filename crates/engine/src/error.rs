@@ -1,4 +1,4 @@
-//! The errors a command can answer with, in Redis's words.
+//! The errors a command can answer with, in Redis's wording.
 //!
 //! Clients match on the first word and people search for the rest, so each text is defined here once, as Redis 7.2
 //! spells it.
@@ -32,7 +32,7 @@ impl CommandError {
             "ERR Unrecognized",
             "ERR Unsupported option",
             "ERR wrong number of arguments",
-            // An unknown option is parsed as the argument that follows the options.
+            // An unknown option is parsed as the argument that follows the options, and then causes errors like these.
             "ERR Invalid stream ID",
             "ERR Mandatory argument",
             "ERR DUMP payload version",
@@ -41,7 +41,7 @@ impl CommandError {
         BEGINNINGS.iter().any(|beginning| self.0.starts_with(beginning))
     }
 
-    /// The code: the text up to the first space. `INFO errorstats` counts by it.
+    /// The error's code: its text up to the first space. `INFO errorstats` counts by it.
     pub fn code(&self) -> &str {
         self.0.split(' ').next().unwrap_or("")
     }
@@ -56,27 +56,27 @@ macro_rules! errors {
 errors! {
     /// The key holds another type than the command works on.
     WRONG_TYPE = "WRONGTYPE Operation against a key holding the wrong kind of value";
-    /// An unknown option, or two that exclude each other.
+    /// An option is unknown, or two options exclude each other.
     SYNTAX = "ERR syntax error";
-    /// An argument or a value that should be a 64-bit integer.
+    /// An argument or a value is not a 64-bit integer.
     NOT_INTEGER = "ERR value is not an integer or out of range";
-    /// An argument or a value that should be a number.
+    /// An argument or a value is not a number.
     NOT_FLOAT = "ERR value is not a valid float";
-    /// An index or a count outside of its range.
+    /// An index or a count is outside of its range.
     OUT_OF_RANGE = "ERR value is out of range";
-    /// A count that has to be positive.
+    /// A count is not positive.
     NOT_POSITIVE = "ERR value is out of range, must be positive";
     /// The command needs a key that exists (RENAME).
     NO_SUCH_KEY = "ERR no such key";
     /// Source and destination name the same object.
     SAME_OBJECT = "ERR source and destination objects are the same";
-    /// A database index beyond `databases`.
+    /// A database index is beyond `databases`.
     DB_OUT_OF_RANGE = "ERR DB index is out of range";
-    /// A database index that is not a number.
+    /// A database index is not a number.
     INVALID_DB = "ERR invalid DB index";
-    /// An addition that overflows 64 bits.
+    /// An addition would overflow 64 bits.
     OVERFLOW = "ERR increment or decrement would overflow";
-    /// A string longer than `proto-max-bulk-len`.
+    /// A string would be longer than `proto-max-bulk-len`.
     STRING_TOO_LONG = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
     /// A command was sent before AUTH.
     NO_AUTH = "NOAUTH Authentication required.";
@@ -89,27 +89,27 @@ errors! {
     FORGETFUL_MASTER = "READONLY You can't write against a former master that has lost data in its restart: wait for the failover to the replica that has them (repl-hold-timeout).";
     /// `min-replicas-to-write` is not met.
     NO_REPLICAS = "NOREPLICAS Not enough good replicas to write.";
-    /// `replica-serve-stale-data no` and the link is down.
+    /// The link to the master is down, and `replica-serve-stale-data` is off.
     MASTER_DOWN = "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.";
-    /// The dataset is still being read.
+    /// The dataset is still being loaded.
     LOADING = "LOADING Redis is loading the dataset in memory";
-    /// A replica's connection sends something other than acknowledgements.
+    /// A replica's connection has sent a command that reads or writes data.
     REPLICA_CLIENT = "ERR Replica can't interact with the keyspace";
     /// A save failed and `stop-writes-on-bgsave-error` is on.
     MISCONF = "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk. Commands that may modify the data set are disabled, because this instance is configured to report errors during writes if RDB snapshotting fails (stop-writes-on-bgsave-error option). Please check the Redis logs for details about the RDB error.";
     /// `maxmemory` is reached and nothing may be evicted.
     OUT_OF_MEMORY = "OOM command not allowed when used memory > 'maxmemory'.";
-    /// EXEC after an error while queueing.
+    /// EXEC was sent after an error while queueing.
     EXEC_ABORT = "EXECABORT Transaction discarded because of previous errors.";
-    /// EXEC outside of MULTI.
+    /// EXEC was sent outside of MULTI.
     EXEC_WITHOUT_MULTI = "ERR EXEC without MULTI";
-    /// DISCARD outside of MULTI.
+    /// DISCARD was sent outside of MULTI.
     DISCARD_WITHOUT_MULTI = "ERR DISCARD without MULTI";
-    /// MULTI within MULTI.
+    /// MULTI was sent within MULTI.
     NESTED_MULTI = "ERR MULTI calls can not be nested";
-    /// WATCH within MULTI.
+    /// WATCH was sent within MULTI.
     WATCH_IN_MULTI = "ERR WATCH inside MULTI is not allowed";
-    /// A command that can't be queued.
+    /// A command that cannot be queued was sent within MULTI.
     NO_MULTI = "ERR Command not allowed inside a transaction";
 }
 

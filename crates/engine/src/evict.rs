@@ -29,7 +29,7 @@ const WEIGHED_CHUNKS: usize = 2048;
 /// The time for which eviction waits while memory of an estimated size is being freed. It is bounded, so that a steady
 /// flow of deletions cannot lift the limit.
 const FREEING_TIMEOUT_MS: u64 = 100;
-/// More samples choose no better key, and would make an eviction slow. Redis 7.4 has this limit too.
+/// The maximum number of samples per eviction, as in Redis 7.4. More would choose no better key, and be slow.
 const MOST_SAMPLES: usize = 64;
 /// The number of eviction candidates that are remembered between samples.
 const CANDIDATES: usize = 16;
@@ -48,7 +48,7 @@ pub struct Eviction {
 pub enum Room {
     /// Memory is within `maxmemory`, or may not be freed now.
     Enough,
-    /// The time slice is over, and there is more to evict.
+    /// The time slice is over, and there are more keys to evict.
     Unfinished,
     /// Memory is being freed outside of the lock, and that may be enough.
     Freeing,
@@ -82,7 +82,7 @@ impl Engine {
         room
     }
 
-    /// For how long memory has been above `maxmemory` without a break, in ns.
+    /// The time for which memory has been above `maxmemory` without a break, in ns.
     pub fn over_limit_for_ns(&self) -> u64 {
         self.figures.stats.over_limit_since_ns.map_or(0, |since| (self.driver.ticks)().saturating_sub(since))
     }
@@ -254,7 +254,7 @@ impl Engine {
                 ))
             }
             VolatileTtl => u64::MAX - object.expiry_ms().unwrap_or(i64::MAX).max(0) as u64,
-            // A random policy prefers no key.
+            // A random eviction policy gives all keys the same fitness.
             _ => 0,
         }
     }

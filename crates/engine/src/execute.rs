@@ -1,8 +1,8 @@
 //! Runs a client's commands, one batch at a time.
 //!
-//! Every command takes the one way of `Engine::step`: the checks before it (`execute/admit.rs`), the call of its handler
-//! (`execute/call.rs`), and what is due after it. In a pipeline the verdict of the checks is cached (`execute/verdict.rs`), so that
-//! commands which only read or write keys skip most of them.
+//! Every command goes through `Engine::step`: the checks before it (`execute/admit.rs`), the call of its handler
+//! (`execute/call.rs`), and what is due after it. In a pipeline the verdict of the checks is cached
+//! (`execute/verdict.rs`), so that commands which only read or write keys skip most of them.
 
 mod admit;
 mod call;
@@ -24,10 +24,10 @@ use super::session::{Class, ClientId, ReplyMode, Session};
 use crate::config::OutputLimit;
 use crate::parts::{Clients, Running};
 
-/// The arguments of a request lie on the stack up to this number.
+/// The maximum number of a request's arguments that are kept on the stack.
 const STACK_ARGS: usize = 24;
 
-/// Once a batch has run this long, the time is updated for each command.
+/// The age of a batch from which the time is updated for each command.
 const STALE_TIME_NS: u64 = 100_000;
 
 /// The outcome of executing a command.
@@ -42,7 +42,7 @@ pub enum Executed {
     Waits,
 }
 
-/// How far [`Batch::execute_pipeline`] has come.
+/// The progress that [`Batch::execute_pipeline`] has made.
 #[derive(Clone, Copy, Debug)]
 pub struct Progress {
     /// The number of requests that have run, each with a whole reply, before the last one that was tried.
@@ -53,7 +53,7 @@ pub struct Progress {
     pub last_reply: usize,
 }
 
-/// On whose behalf a command runs.
+/// The caller on whose behalf a command runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Caller {
     /// A client that waits for this command's reply alone.
@@ -73,10 +73,10 @@ impl Caller {
     }
 }
 
-/// One client's batch: its session is out of the registry, and its commands run one after the other.
+/// One client's batch of commands, which run one after the other while its session is taken out of the registry.
 #[derive(Debug)]
 pub struct Batch<'e> {
-    /// The engine without the session.
+    /// The engine, whose registry lacks this batch's session.
     pub engine: &'e mut Engine,
     pub(super) session: Option<Box<Session>>,
     /// The last command gets no reply, and the replies for its holes are dropped as well.
@@ -190,8 +190,9 @@ impl Batch<'_> {
         executed
     }
 
-    /// Executes the first request of `pipeline`, whose bytes are `pending`, and more for as long as the driver has nothing to see to.
-    /// It stops behind a command that leaves no cached verdict, that leaves a hole, or with which the replies have grown by `room` bytes.
+    /// Executes the first request of `pipeline`, whose bytes are `pending`, and more as long as the driver has nothing
+    /// to do. It stops after a command that leaves no cached verdict, that leaves a hole, or with which the replies
+    /// have grown by `room` bytes.
     #[inline(never)]
     pub fn execute_pipeline(
         &mut self,
@@ -240,7 +241,7 @@ impl Batch<'_> {
         Progress { before_last: tried - 1, last, last_reply }
     }
 
-    /// Ends a run of commands, given what became of the last one and where its reply begins.
+    /// Ends a run of commands, given the outcome of the last one and the position of its reply.
     #[inline(always)]
     fn finish(&mut self, last: Executed, start: usize, reply: &mut Reply) {
         self.engine.dataset.keyspace.set_running(None);

@@ -18,7 +18,7 @@ pub const REDOUBT_VERSION: &str = env!("CARGO_PKG_VERSION");
 /// All the data that the driver supplies for INFO.
 #[derive(Clone, Debug)]
 pub struct Facts {
-    /// The process.
+    /// The facts about the process.
     pub process: Process,
     /// Reads the current memory figures.
     pub memory: fn() -> Memory,
@@ -26,7 +26,7 @@ pub struct Facts {
     pub cpu: fn() -> Cpu,
     /// Recent traffic rates.
     pub rates: Rates,
-    /// Snapshots and loading.
+    /// The state of snapshots, the append-only file and loading.
     pub persistence: Persistence,
 }
 
@@ -42,12 +42,12 @@ impl Default for Facts {
     }
 }
 
-/// The process, as it was started.
+/// The facts about the process, as it was started.
 #[derive(Clone, Debug, Default)]
 pub struct Process {
     /// The process id.
     pub pid: u32,
-    /// 40 random hexadecimal digits: tells one run of a node from the next.
+    /// The run id: 40 random hexadecimal digits that tell one run of a node from the next.
     pub run_id: String,
     /// Kernel name, release and machine.
     pub os: String,
@@ -59,7 +59,7 @@ pub struct Process {
     pub config_file: String,
     /// Addresses listened on, each as INFO shows it after `listenerN:`.
     pub listeners: Vec<String>,
-    /// The certificates in force.
+    /// The TLS certificates in use.
     pub tls: Option<std::sync::Arc<dyn TlsFacts>>,
     /// The process's supervisor, as INFO shows it.
     pub supervisor: &'static str,
@@ -75,7 +75,7 @@ pub trait TlsFacts: std::fmt::Debug + Send + Sync {
     fn info(&self) -> Vec<(String, String)>;
 }
 
-/// How far a shutdown has come.
+/// The phase of a shutdown in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShutdownPhase {
     /// The shutdown was requested.
@@ -86,14 +86,14 @@ pub enum ShutdownPhase {
     Saves,
 }
 
-/// Memory, in bytes.
+/// The memory figures of the process, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Memory {
     /// Bytes allocated by the program.
     pub used: usize,
     /// The peak of `used`.
     pub peak: usize,
-    /// `used` when the node was started and still empty.
+    /// The value of `used` when the node had started and was still empty.
     pub startup: usize,
     /// Bytes in physical memory (RSS).
     pub rss: usize,
@@ -103,7 +103,7 @@ pub struct Memory {
     pub active: usize,
     /// Bytes in physical memory, by the allocator's count.
     pub resident: usize,
-    /// The machine's memory.
+    /// The total memory of the machine, in bytes.
     pub system: usize,
 }
 
@@ -124,33 +124,33 @@ pub struct Cpu {
     pub thread_user_us: u64,
 }
 
-/// Traffic over the last seconds.
+/// The traffic rates over the last seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Rates {
-    /// Commands a second.
+    /// Commands executed per second.
     pub ops: u64,
-    /// KiB a second from clients.
+    /// KiB per second received from clients.
     pub input_kib: f64,
-    /// KiB a second to clients.
+    /// KiB per second sent to clients.
     pub output_kib: f64,
-    /// KiB a second from the master.
+    /// KiB per second received from the master.
     pub repl_input_kib: f64,
-    /// KiB a second to replicas.
+    /// KiB per second sent to replicas.
     pub repl_output_kib: f64,
-    /// Batches and rounds of the timer a second.
+    /// Batches and timer rounds per second.
     pub cycles: u64,
     /// The mean duration of a batch or timer round, in µs.
     pub cycle_us: u64,
 }
 
-/// Snapshots, the append-only file, and loading.
+/// The state of snapshots, the append-only file and loading.
 #[derive(Clone, Debug, Default)]
 pub struct Persistence {
     /// Unix time of the last successful save (or the start), in ms.
     pub last_save_ms: i64,
     /// The snapshot in progress; there can be only one at a time.
     pub running_snapshot: Option<RunningSnapshot>,
-    /// How long the last background save took, in s.
+    /// The duration of the last background save, in seconds.
     pub last_bgsave_secs: Option<u64>,
     /// Successful saves since the start.
     pub saves: u64,
@@ -158,9 +158,9 @@ pub struct Persistence {
     pub keys_loaded: u64,
     /// Keys that the last load skipped because they had expired.
     pub keys_expired: u64,
-    /// A load under way.
+    /// The progress of a load that is under way.
     pub loading: Option<LoadProgress>,
-    /// The append-only file.
+    /// The state of the append-only file.
     pub file: AppendOnly,
     /// Figures on data that were set aside. Their writer keeps this up to date without the engine's lock.
     pub aside: Arc<Mutex<AsideFigures>>,
@@ -191,11 +191,11 @@ pub struct AsideFile {
 /// The purpose of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// Saving the RDB file.
+    /// The snapshot is saved as the RDB file.
     Save,
-    /// A full sync of replicas.
+    /// The snapshot serves a full sync of replicas.
     Replicas,
-    /// A new base of the append-only file.
+    /// The snapshot becomes a new base of the append-only file.
     Rewrite,
 }
 
@@ -218,13 +218,13 @@ pub enum FileMode {
     /// The append-only file is not written.
     #[default]
     Off,
-    /// The file will be in force when its first base is complete.
+    /// The append-only file becomes valid when its first base is complete.
     Starting,
-    /// The file holds every change to the dataset.
+    /// The append-only file holds every change to the dataset.
     On,
 }
 
-/// The append-only file.
+/// The state of the append-only file.
 #[derive(Clone, Debug, Default)]
 pub struct AppendOnly {
     /// The state of the file relative to the dataset.
@@ -233,15 +233,15 @@ pub struct AppendOnly {
     pub stale: bool,
     /// A rewrite waits for the snapshot point to become free.
     pub rewrite_waits: bool,
-    /// A rewrite has claimed the snapshot point and is to be begun.
+    /// A rewrite has claimed the snapshot point, and the driver has yet to begin it.
     pub rewrite_claimed: bool,
     /// Rewrites that were begun since the start.
     pub rewrites: u64,
-    /// Rewrites that failed since one succeeded.
+    /// The number of rewrites that have failed since the last successful one.
     pub rewrite_failures: u32,
     /// The last rewrite failed.
     pub rewrite_failed: bool,
-    /// How long the last rewrite took, in s.
+    /// The duration of the last rewrite, in seconds.
     pub last_rewrite_secs: Option<u64>,
     /// The figures that change without the engine's lock.
     pub figures: Arc<FileFigures>,
@@ -256,9 +256,9 @@ pub struct FileFigures {
     pub base_size: AtomicU64,
     /// Bytes of the stream that are not written yet.
     pub pending: AtomicU64,
-    /// The number of times that a write stopped waiting for the disk to finish with the previous one.
+    /// The number of times that a write gave up waiting for the disk to finish the previous write.
     pub delayed: AtomicU64,
-    /// The file is being synced.
+    /// The append-only file is being synced to disk.
     pub syncing: AtomicBool,
     /// The position in the stream up to which the file is on disk.
     pub synced: AtomicU64,
@@ -315,7 +315,7 @@ impl AppendOnly {
     }
 }
 
-/// A load under way.
+/// The progress of a load that is under way.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LoadProgress {
     /// Unix time at which the load began, in ms.

@@ -1,4 +1,4 @@
-//! Deletes the expired fields of hashes: when a command meets them, and by the timer.
+//! Deletes the expired fields of hashes: when a command accesses them, and by the timer.
 //!
 //! The rules are those of keys. A master deletes the field and puts HDEL into the stream. A replica hides the field from its
 //! clients and waits for that HDEL. The master's stream and the append-only file see every field.
@@ -70,7 +70,7 @@ impl Engine {
             };
             let deleted = self.expire_earliest_fields(db, &key);
             if deleted == 0 {
-                // The hash was removed together with its whole slot.
+                // No field was deleted: the hash was removed together with its whole slot.
                 self.dataset.keyspace.reschedule(db, &key);
             }
             done += deleted.max(1);
@@ -81,7 +81,7 @@ impl Engine {
 }
 
 impl Running {
-    /// The running command treats a field as expired if its expiry lies before this time.
+    /// The time against which the running command checks hash fields: a field whose expiry is earlier has expired.
     pub(super) fn field_clock_ms(&self) -> i64 {
         if self.applying { i64::MIN } else { self.now_ms }
     }

@@ -61,7 +61,8 @@ impl Engine {
         }
         self.gates_of_call(session, command, args, flags)?;
         let write = flags.has(Flags::WRITE);
-        // After a handover, reads would be stale, and a script without flags would fail at its first write.
+        // After a handover, refuse all commands on keys: reads would be stale, and a script without flags would fail at
+        // its first write.
         if self.has_handed_over() && is_about_keys(session, command) {
             return Err(error::READ_ONLY);
         }

@@ -31,7 +31,7 @@ pub struct Holds {
 }
 
 impl Holds {
-    /// Whether anything is held; checked before every command.
+    /// Whether any key or slot is held; checked before every command.
     #[inline]
     pub fn any(&self) -> bool {
         !self.keys.is_empty() || self.slots.is_some()

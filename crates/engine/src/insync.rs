@@ -13,9 +13,9 @@ use super::facts::ShutdownPhase;
 use super::request::Output;
 use super::session::Session;
 
-/// Sentinels listen to this channel on every node that they watch.
+/// The channel that Sentinels subscribe to on every node that they watch.
 pub const HELLO_CHANNEL: &[u8] = b"__sentinel__:hello";
-/// A redoubt-sentinel publishes on this channel when it connects to a node.
+/// The channel on which a redoubt-sentinel publishes when it connects to a node.
 pub const WATCH_CHANNEL: &[u8] = b"__sentinel__:watch";
 /// The time for which a master waits for a successor that it has asked for, in ms.
 pub const HANDOVER_MS: u64 = 5000;
@@ -64,7 +64,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Whether a successor has taken over under Sentinels, and this node is about to end. Its clients still take it for the master.
+    /// Whether a successor has taken over under Sentinels, and this node is about to exit. Its clients still believe
+    /// that it is the master.
     #[inline]
     pub fn has_handed_over(&self) -> bool {
         self.hands_over && !self.is_master() && self.cluster.is_none()
@@ -86,7 +87,7 @@ impl Engine {
         self.replication.note_difference(now_ms, evicts || !config.replica_read_only);
     }
 
-    /// Fails if only the Sentinels may make a master.
+    /// Fails if an in-sync set lets only the Sentinels promote a node.
     pub(super) fn not_in_sync_mode(&self) -> Handled {
         let insync = &self.replication.feed.insync;
         if insync.is_waiting() || (insync.is_on() && !self.is_master()) {

@@ -27,7 +27,7 @@ const CACHED_KEY_OVERHEAD: usize = 200;
 /// The bytes for each client that has cached a key, including the list's spare capacity.
 const CACHER_BYTES: usize = 12;
 
-/// A number in the order in which clients began to wait. It never comes back.
+/// A blocked client's position in the order of waiting. A number is never reused.
 pub type Ticket = u64;
 
 /// Clients that have a key cached, ordered by id.
@@ -41,7 +41,7 @@ pub struct KeyIndex {
     pub(super) broadcasts: Broadcasts,
     /// How many clients have CLIENT TRACKING on.
     pub(super) trackers: usize,
-    /// Keys that have changed while a client waited for them, in that order, each once.
+    /// Keys that have changed while a client waited for them, in the order of the changes, each once.
     ready: VecDeque<(usize, Arc<[u8]>)>,
     /// Keys that become ready at a Unix time in ms, without any change.
     ready_at: BTreeMap<(usize, Arc<[u8]>), i64>,
@@ -51,7 +51,7 @@ pub struct KeyIndex {
     cached_items: usize,
     /// The total length of the cached keys' names.
     cached_name_bytes: usize,
-    /// How often a client has cached a key since [`KeyIndex::take_newly_cached`].
+    /// The number of times that a client has cached a key since [`KeyIndex::take_newly_cached`].
     newly_cached: usize,
     /// The number of keys that clients watch, counted in each database.
     watched: usize,
@@ -148,7 +148,7 @@ impl KeyIndex {
         new
     }
 
-    /// `client` no longer watches `key`.
+    /// Ends the WATCH of `client` on `key`.
     pub fn unwatch(&mut self, db: usize, key: &[u8], client: ClientId) {
         let mut was_last = false;
         self.update(db, key, |place| {
@@ -183,7 +183,7 @@ impl KeyIndex {
         ticket
     }
 
-    /// The client that has `ticket` no longer waits for `key`.
+    /// Removes the client that has `ticket` from the waiters for `key`.
     pub fn end_wait(&mut self, db: usize, key: &[u8], ticket: Ticket, on_loss: bool) {
         let (mut was_last, mut was_last_for_loss) = (false, false);
         self.update(db, key, |place| {
@@ -214,7 +214,7 @@ impl KeyIndex {
         self.place(db, key).is_some_and(|place| place.waiting_for_loss > 0)
     }
 
-    /// The last ticket that was given.
+    /// The last ticket that was issued to a blocked client.
     pub fn last_ticket(&self) -> Ticket {
         self.last_number
     }
@@ -274,7 +274,7 @@ impl KeyIndex {
         }
     }
 
-    /// `client` has read `key` and may have cached it.
+    /// Records that `client` has read `key` and may have cached it.
     pub fn cache(&mut self, key: &[u8], client: ClientId) {
         if !self.keys.contains_key(key) {
             self.keys.insert(Arc::from(key), Interest::default());
@@ -300,7 +300,7 @@ impl KeyIndex {
         self.drop_old_places();
     }
 
-    /// How many keys clients have cached.
+    /// The number of keys that clients have cached.
     pub fn cached_keys(&self) -> usize {
         self.cached_keys
     }
@@ -310,7 +310,7 @@ impl KeyIndex {
         self.cached_keys * CACHED_KEY_OVERHEAD + self.cached_name_bytes + self.cached_items * CACHER_BYTES
     }
 
-    /// How often a client has cached a key since the last call.
+    /// The number of times that a client has cached a key since the last call.
     pub fn take_newly_cached(&mut self) -> usize {
         std::mem::take(&mut self.newly_cached)
     }

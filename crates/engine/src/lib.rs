@@ -80,13 +80,13 @@ use session::{ClientId, Session};
 pub enum Role {
     /// A master, which accepts writes.
     Master,
-    /// Follows the master at this address.
+    /// A replica, which follows the master at this address.
     Replica {
-        /// Host name or address, as REPLICAOF gave it.
+        /// The master's host name or address, as REPLICAOF gave it.
         host: String,
         /// The master's port.
         port: u16,
-        /// The link is up and in sync.
+        /// The link to the master is up and in sync.
         link_up: bool,
     },
 }
@@ -94,25 +94,25 @@ pub enum Role {
 /// The whole database.
 #[derive(Debug)]
 pub struct Engine {
-    /// The keys.
+    /// The keys, and the state of loading, expiry and eviction.
     pub dataset: Dataset,
-    /// The sessions, and all that refers to them.
+    /// The client sessions, and all state that refers to them.
     pub clients: Clients,
-    /// The directives and the switches of DEBUG.
+    /// The configuration directives, and the switches that DEBUG sets.
     pub settings: Settings,
     /// Statistics and facts for INFO.
     pub figures: Figures,
     /// The state of the running command.
     pub running: Running,
-    /// The clocks and services that the driver lends.
+    /// The clocks and services that the driver provides.
     pub driver: Driver,
-    /// The node's part in its cluster, in cluster mode.
+    /// The node's cluster state; `None` unless it is in cluster mode.
     pub cluster: Option<Box<cluster::Member>>,
     /// The effects of commands, for replicas and the append-only file.
     pub effects: Effects,
-    /// Scripts and functions.
+    /// The Lua scripts and functions.
     pub scripts: scripts::Scripts,
-    /// Master or replica.
+    /// The node's role: master or replica.
     pub role: Role,
     /// The replication state: the stream of effects, its readers, and the master that it may come from.
     pub replication: Replication,
@@ -122,7 +122,7 @@ pub struct Engine {
     pub resharding: resharding::Resharding,
     /// The outputs that the driver has to carry out, in order.
     outputs: Vec<Output>,
-    /// The source of every random choice.
+    /// The generator for every random choice.
     rng: Xoshiro256PlusPlus,
 }
 
@@ -181,7 +181,7 @@ impl Engine {
         previous
     }
 
-    /// The mode, as INFO and HELLO name it.
+    /// The server's mode (standalone or cluster), as INFO and HELLO name it.
     pub fn mode(&self) -> &'static str {
         if self.cluster.is_some() { "cluster" } else { "standalone" }
     }
@@ -277,7 +277,7 @@ impl Engine {
         self.broadcast_invalid();
     }
 
-    /// The databases, to read. Only commands change them.
+    /// Read-only access to the databases. Only commands change them.
     pub fn keyspace(&self) -> &Keyspace {
         &self.dataset.keyspace
     }

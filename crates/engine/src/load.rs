@@ -19,13 +19,13 @@ use super::session::Session;
 use super::transaction::Queued;
 use crate::parts::Settings;
 
-/// Whether a dataset is being read, and what that means for clients.
+/// Whether a dataset is being loaded, and what that means for clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Loading {
     /// No dataset is being loaded.
     #[default]
     No,
-    /// Most commands answer LOADING.
+    /// A dataset is being loaded, and most commands answer LOADING.
     Exclusive,
     /// The old dataset, an earlier state of the one being loaded, is served meanwhile.
     Async,
@@ -38,12 +38,12 @@ pub enum Loaded {
     Kept,
     /// The key has expired, and a master need not keep it.
     Expired,
-    /// There is no such database here, or the key appears twice.
+    /// The key was refused: its database does not exist on this node, or it appears twice.
     Refused,
 }
 
 impl Engine {
-    /// From now on keys are loaded into a second dataset, which will replace the current one.
+    /// Begins to load keys into a second dataset, which will replace the current one.
     pub fn begin_incoming(&mut self) {
         self.discard_incoming();
         self.dataset.incoming = Some(self.dataset.keyspace.empty_like());
@@ -157,7 +157,7 @@ pub struct Replayer {
     queue: Option<Vec<Queued>>,
 }
 
-/// A command of the file that could not be replayed.
+/// The reason why a command of the append-only file could not be replayed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplayError {
     /// This program has no such command, or it takes other arguments. Later commands may depend on it.
@@ -169,7 +169,7 @@ pub enum ReplayError {
 }
 
 impl Engine {
-    /// Begins to replay a file, in database 0.
+    /// Begins to replay an append-only file, in database 0.
     pub fn replayer(&self) -> Replayer {
         let user = self.clients.acl.users().default_user().clone();
         let mut session = Session::new(u64::MAX, "", Default::default(), -1, user, self.running.now_ms);
@@ -200,7 +200,8 @@ impl Engine {
                 let mut failed = Ok(());
                 for queued in queue.take().unwrap_or_default() {
                     match self.replay_one(replayer, queued.command, &queued.args()) {
-                        // The transaction's other commands ran regardless when it was written.
+                        // Continue after a failure: the transaction's other commands also ran when it was first
+                        // executed.
                         error @ Err(ReplayError::Failed(_)) => failed = failed.and(error),
                         other => other?,
                     }

@@ -12,7 +12,7 @@ use redoubt_wire::resp::pipeline::Pipeline;
 use super::commands::args::float;
 use super::execute::{Batch, called};
 
-/// If this many commands have the same key as the first, all are assumed to have it.
+/// The number of commands that are sampled: if they have the same key as the first, all are assumed to have it.
 const SAMPLED_KEYS: usize = 4;
 
 impl Batch<'_> {

@@ -48,14 +48,14 @@ pub enum AccessNotes {
     None,
     /// Each key's idle time is stored (LRU).
     Idle {
-        /// The second of the snapshot point, as LRU fields hold it.
+        /// The LRU clock at the snapshot point, in seconds.
         clock: u32,
     },
     /// Each key's access frequency is stored (LFU).
     Frequency {
         /// Unix time of the snapshot point, in ms.
         now_ms: i64,
-        /// `lfu-decay-time`.
+        /// The value of `lfu-decay-time`.
         decay_minutes: u32,
     },
 }
@@ -113,7 +113,7 @@ impl Engine {
 }
 
 impl Running {
-    /// The second that LRU fields hold, as of this batch.
+    /// The LRU clock as of this batch, in seconds.
     #[inline]
     pub fn lru_clock(&self) -> u32 {
         second(self.now_ms)

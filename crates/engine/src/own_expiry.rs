@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::Engine;
 use super::load::Loading;
 
-/// A key of a database.
+/// A key with the index of its database.
 type DbKey = (usize, Arc<[u8]>);
 
 /// The keys that a writable replica expires itself, in the order in which they are checked, each once.
@@ -20,7 +20,7 @@ pub struct OwnExpiring {
 }
 
 impl OwnExpiring {
-    /// How many keys are in the list, for INFO.
+    /// The number of keys that the replica expires itself, for INFO.
     pub fn len(&self) -> usize {
         self.known.len()
     }
@@ -55,7 +55,7 @@ impl Engine {
     /// deleted.
     pub(super) fn expire_own(&mut self, most: usize) -> (usize, usize) {
         if self.is_master() {
-            // On a master, the active expiry cycle handles these keys.
+            // A master needs no list of its own expiring keys: the active expiry cycle handles them.
             self.dataset.own_expiring = OwnExpiring::default();
         }
         let looked = most.min(self.dataset.own_expiring.queue.len());

@@ -1,7 +1,7 @@
 //! The parts of the [`Engine`](crate::Engine), by owner and lifetime.
 //!
-//! A method that concerns one part alone belongs to that part, and stands in the file of its subject. A field is `pub` only if a
-//! driver of the node needs it.
+//! A method that concerns one part alone belongs to that part, and is defined in the file of its subject. A field is
+//! `pub` only if a driver of the node needs it.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ pub struct Dataset {
     pub(crate) keyspace: Keyspace,
     /// A dataset that is being loaded beside the current one, and will replace it.
     pub(crate) incoming: Option<Keyspace>,
-    /// Whether a dataset is being read.
+    /// Whether a dataset is being loaded.
     pub loading: Loading,
     /// The value of `loading` at the last check of the key index: a dataset that was loaded since has changed all keys.
     pub(crate) seen_loading: Loading,
@@ -63,7 +63,7 @@ impl Dataset {
     }
 }
 
-/// The sessions, and all that refers to them: subscriptions, watched keys, pauses and users.
+/// The client sessions, and all state that refers to them: subscriptions, watched keys, pauses and users.
 #[derive(Debug)]
 pub struct Clients {
     /// All sessions but the running one.
@@ -72,9 +72,9 @@ pub struct Clients {
     pub pubsub: PubSub,
     /// The subscriptions to shard channels.
     pub(crate) shard_pubsub: PubSub,
-    /// The clients in reserved places, the oldest first.
+    /// The clients in reserved connection slots (`maxclients-reserved`), the oldest first.
     pub(crate) reserved: Vec<ClientId>,
-    /// The clients that have sent MONITOR, in that order.
+    /// The clients that have sent MONITOR, in the order in which they sent it.
     pub(crate) monitors: Vec<ClientId>,
     /// The clients that watch keys, wait for them, or have them cached.
     pub(crate) watch: KeyIndex,
@@ -84,7 +84,7 @@ pub struct Clients {
     pub pauses: Pauses,
     /// The holds on keys and slots that are moving to another node.
     pub holds: Holds,
-    /// The users and their rules.
+    /// The ACL users and their rules.
     pub acl: Acl,
     /// Decides which connections that spoke HTTP are logged.
     pub(crate) http_warnings: http::Warnings,
@@ -190,7 +190,7 @@ impl Default for Figures {
     }
 }
 
-/// The state of the batch and of the command that run now.
+/// The state of the running batch and command.
 #[derive(Debug, Default)]
 pub struct Running {
     /// Unix time of the running command, in ms.
@@ -212,7 +212,7 @@ pub struct Running {
     pub(crate) holes: Vec<Hole>,
     /// Pushes to the running client, which follow the reply of the running command.
     pub(crate) own_pushes: Vec<u8>,
-    /// The number of bytes of those pushes that are about keys evicted for the command, and go before its reply.
+    /// The number of bytes of `own_pushes` that are about keys evicted for the command, and go before its reply.
     pub(crate) early_pushes: usize,
     /// The running client and the protocol it speaks.
     pub(crate) current: Option<(ClientId, Protocol)>,
@@ -222,11 +222,11 @@ pub struct Running {
     /// The running command visits keys that it was not given (SCAN, RANDOMKEY): each expiry that it causes is a unit of
     /// its own.
     pub(crate) units_apart: bool,
-    /// The running client asked not to touch access fields.
+    /// The running client has CLIENT NO-TOUCH on, so its reads do not refresh access fields.
     pub(crate) no_touch: bool,
-    /// The commits so far, for the check that a command makes both commits and effects, or neither.
+    /// The number of commits so far, for the check that a command makes both commits and effects, or neither.
     pub(crate) commits: usize,
-    /// The effects so far, for the same check.
+    /// The number of effects so far, for the check that a command makes both commits and effects, or neither.
     pub(crate) effects_seen: usize,
     /// Commands have run whose replies must wait for the in-sync set.
     pub saw_keys: bool,
@@ -239,7 +239,7 @@ impl Running {
     }
 }
 
-/// The services that the driver lends the engine, which itself reads no clock and opens no connection.
+/// The services that the driver provides to the engine, which itself reads no clock and opens no connection.
 #[derive(Debug)]
 pub struct Driver {
     /// Reads the clock of the in-sync set, in ms. It keeps running while the machine is suspended.
@@ -248,6 +248,6 @@ pub struct Driver {
     pub memory_used: fn() -> usize,
     /// Reads a monotonic counter in ns; it only times commands.
     pub(crate) ticks: fn() -> u64,
-    /// Carries the keys of MIGRATE; without one no target can be reached.
+    /// The courier that sends the keys of MIGRATE; without it no target can be reached.
     pub courier: Option<Arc<dyn Courier>>,
 }

@@ -10,10 +10,10 @@
 use super::Engine;
 use super::request::Output;
 
-/// Why something is paused. Reasons do not shorten one another's pauses.
+/// The reason for a pause. Pauses for different reasons do not shorten each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// CLIENT PAUSE.
+    /// A client has sent CLIENT PAUSE.
     Command,
     /// A shutdown waits for lagging replicas.
     Shutdown,
@@ -21,11 +21,11 @@ pub enum Reason {
     Reload,
     /// FAILOVER waits for its target.
     Failover,
-    /// A master that shuts down was paused for a successor, who may have taken over.
+    /// A master that is shutting down was paused for a handover, and its successor may have taken over.
     Leaving,
 }
 
-/// A pause for one reason.
+/// One pause of commands: its end, and which commands it holds back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pause {
     /// Unix time at which the pause ends, in ms; with `i64::MAX` it has to be ended explicitly.
@@ -39,7 +39,7 @@ impl Pause {
     pub const WRITES: Pause = Pause { until_ms: i64::MAX, all: false };
 }
 
-/// The pauses in force, at most one a reason.
+/// The pauses in force, at most one per reason.
 #[derive(Debug, Default)]
 pub struct Pauses {
     by_reason: [Option<Pause>; 5],
@@ -119,7 +119,8 @@ impl Engine {
         if self.clients.pauses.by_reason[reason as usize].take().is_some() {
             self.output(Output::Unpaused);
         }
-        // A Sentinel also unpauses when it has lost sight of the replica that it promoted. Only an in-sync set makes that safe.
+        // A Sentinel also unpauses when it has lost contact with the replica that it promoted. Resuming writes is then
+        // safe only with an in-sync set.
         if reason == Reason::Command && self.replication.feed.insync.replies_wait() {
             self.unpause(Reason::Leaving);
         }
@@ -167,7 +168,8 @@ mod tests {
 
     #[test]
     fn a_leaving_master_that_was_paused_takes_no_write_until_it_knows_the_outcome() {
-        // A Sentinel pauses by a command, a cluster's replica by the bus. Either may come before the shutdown.
+        // A Sentinel pauses by a command, and a cluster's replica over the bus. Either pause may come before the
+        // shutdown.
         for (reason, is_paused_first) in [Reason::Command, Reason::Failover]
             .into_iter()
             .flat_map(|reason| [(reason, false), (reason, true)])

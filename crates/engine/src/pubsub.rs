@@ -74,12 +74,12 @@ pub struct PubSub {
 }
 
 impl PubSub {
-    /// `client` listens to `channel` from now on.
+    /// Subscribes `client` to `channel`.
     pub fn subscribe(&mut self, channel: Arc<[u8]>, client: ClientId) {
         self.channels.entry(channel).or_default().insert(client);
     }
 
-    /// `client` no longer listens to `channel`.
+    /// Unsubscribes `client` from `channel`.
     pub fn unsubscribe(&mut self, channel: &[u8], client: ClientId) {
         if let Some(clients) = self.channels.get_mut(channel) {
             clients.remove(client);
@@ -94,12 +94,12 @@ impl PubSub {
         }
     }
 
-    /// `client` listens to every channel that matches `pattern`.
+    /// Subscribes `client` to every channel that matches `pattern`.
     pub fn psubscribe(&mut self, pattern: Arc<[u8]>, client: ClientId) {
         self.patterns.entry(Counted(pattern)).or_default().insert(client);
     }
 
-    /// `client` no longer listens to `pattern`.
+    /// Unsubscribes `client` from `pattern`.
     pub fn punsubscribe(&mut self, pattern: &Arc<[u8]>, client: ClientId) {
         if let Entry::Occupied(mut clients) = self.patterns.entry(Counted(pattern.clone())) {
             clients.get_mut().remove(client);
@@ -130,12 +130,12 @@ impl PubSub {
         self.channels.keys()
     }
 
-    /// How many different patterns there are.
+    /// The number of distinct patterns that have subscribers.
     pub fn pattern_count(&self) -> usize {
         self.patterns.len()
     }
 
-    /// How many channels have subscribers.
+    /// The number of channels that have subscribers.
     pub fn channel_count(&self) -> usize {
         self.channels.len()
     }

@@ -4,7 +4,7 @@ use super::Engine;
 use crate::config::KeyspaceEvents;
 
 impl Engine {
-    /// Like [`Engine::commit`], without a keyspace event.
+    /// Records a change like [`Engine::commit`], but publishes no keyspace event.
     pub fn commit_quietly(&mut self, db: usize, key: &[u8]) {
         let asked_for =
             std::mem::replace(&mut self.settings.config.notify_keyspace_events, KeyspaceEvents::NONE);

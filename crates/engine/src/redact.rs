@@ -6,7 +6,7 @@ use crate::config::is_sensitive;
 /// The text that is shown instead of a secret.
 const REDACTED: &[u8] = b"(redacted)";
 
-/// The arguments of a call as they may be shown.
+/// The arguments of a call, with secrets redacted.
 pub fn shown<'a>(command: &Command, args: &[&'a [u8]]) -> Vec<&'a [u8]> {
     let mut shown = args.to_vec();
     match command.full_name.as_str() {

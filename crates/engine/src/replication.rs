@@ -24,7 +24,7 @@ use crate::config::{Config, DisklessLoad, MasterAddress, RdbChannel};
 pub struct Restored {
     /// The replication id of the history.
     pub replid: ReplId,
-    /// The offset in that history.
+    /// The offset in the replication history.
     pub offset: u64,
     /// The database that the stream had selected.
     pub db: u32,
@@ -93,7 +93,7 @@ impl Engine {
     /// the RDB file is loaded.
     pub fn follow_from_start(&mut self) {
         let now_ms = self.monotonic_ms();
-        // The handshake depends on directives, and on whether the file held any data.
+        // Configure the link again: the handshake depends on directives, and on whether the RDB file held any data.
         self.configure_link();
         self.replication.follow_from_start(now_ms);
     }
@@ -215,8 +215,8 @@ impl Engine {
         !self.dataset.keyspace.is_empty() || self.scripts.libraries.iter().len() > 0
     }
 
-    /// Gives the link what it needs to decide whether to keep the data. To be called before bytes from the master are
-    /// read.
+    /// Gives the replication link the facts that it needs to decide whether to keep the data. To be called before bytes
+    /// from the master are read.
     pub fn prepare_for_master(&mut self) {
         if !self.replication.wants_standing() {
             return;

@@ -44,17 +44,17 @@ pub enum Task {
     Save,
     /// FLUSHALL with save points: replace the file before the reply is sent, which follows this empty hole.
     SaveFlushed,
-    /// BGSAVE: start one (or, with `schedule`, as soon as possible) and reply at once.
+    /// BGSAVE: start a save (or, with `schedule`, as soon as possible) and reply at once.
     Bgsave {
-        /// Do not refuse while another background snapshot job runs.
+        /// SCHEDULE: do not refuse while another background snapshot job runs.
         schedule: bool,
     },
     /// A subcommand of CLUSTER has changed something: reply when `nodes.conf` holds it.
     SaveCluster {
-        /// The reply, a simple string.
+        /// The reply to send once `nodes.conf` is saved, a simple string.
         answer: String,
     },
-    /// CONFIG REWRITE.
+    /// CONFIG REWRITE: write the configuration file.
     ConfigRewrite,
     /// CONFIG SET of directives that the driver has to apply before the reply; the engine's configuration has them
     /// already, except those of the network. `previous` restores them if that fails.
@@ -71,12 +71,12 @@ pub enum Task {
         /// The number of hexadecimal digits.
         digits: usize,
     },
-    /// ACL LOAD.
+    /// ACL LOAD: read the users from the ACL file.
     AclLoad {
         /// The ACL file to read, relative to the working directory.
         file: PathBuf,
     },
-    /// ACL SAVE.
+    /// ACL SAVE: write the users to the ACL file.
     AclSave {
         /// The ACL file to write, relative to the working directory.
         file: PathBuf,
@@ -85,18 +85,18 @@ pub enum Task {
     Shutdown(Shutdown),
     /// DEBUG SLEEP: the whole node stops for the given time, and then the reply is OK.
     Freeze {
-        /// The duration, in microseconds.
+        /// The duration of the sleep, in microseconds.
         us: u64,
     },
-    /// DEBUG SEGFAULT.
+    /// DEBUG SEGFAULT: crash the process.
     Crash,
     /// DEBUG LOADAOF: empty the dataset, then load the append-only file.
     LoadFile,
     /// DEBUG RELOAD and the like: save the dataset, empty it, and load it again.
     Reload {
-        /// Keep the dataset and merge into it.
+        /// NOFLUSH: keep the dataset and merge into it.
         no_flush: bool,
-        /// Load without saving first.
+        /// NOSAVE: load without saving first.
         no_save: bool,
     },
 }
@@ -118,11 +118,11 @@ impl Task {
 pub struct Shutdown {
     /// SAVE or NOSAVE; by default save if there are save points.
     pub save: Option<bool>,
-    /// Do not wait for replicas.
+    /// NOW: do not wait for replicas.
     pub now: bool,
-    /// Exit even if the save fails.
+    /// FORCE: exit even if the save fails.
     pub force: bool,
-    /// A master hands over to a replica first.
+    /// FAILOVER: a master hands over to a replica first.
     pub failover: bool,
 }
 
@@ -140,14 +140,14 @@ pub enum Unblock {
 pub enum EndOfWait {
     /// CLIENT UNBLOCK ends a WAIT.
     Order(Unblock),
-    /// A command that waited for keys has this reply, with its pushes.
+    /// The reply of a command that was blocked on keys, including its pushes.
     Answer(Vec<u8>),
 }
 
 /// A message to the driver that no reply waits for.
 #[derive(Debug)]
 pub enum Output {
-    /// Bytes for a client, outside of its replies.
+    /// Bytes to push to a client, outside of its replies.
     Push {
         /// The client that gets the bytes.
         client: ClientId,
@@ -158,7 +158,7 @@ pub enum Output {
     Close {
         /// The client to close.
         client: ClientId,
-        /// Send pending output first.
+        /// The client's pending output is sent before it is closed.
         after_reply: bool,
     },
     /// A blocked client's wait has ended.
@@ -172,14 +172,14 @@ pub enum Output {
     RoleChanged,
     /// SYNC or PSYNC has made the connection a replica's.
     AttachReplica {
-        /// The client whose connection it is.
+        /// The client whose connection has become a replica's.
         client: ClientId,
         /// The replica's id in the feed.
         replica: ReplicaId,
     },
     /// A replica has acknowledged more than before.
     Acknowledged,
-    /// A slot migration needs a driver.
+    /// A slot migration has begun, and needs a driver.
     MigrationBegun,
     /// A script that has kept the engine busy has ended.
     NoLongerBusy,
@@ -187,9 +187,9 @@ pub enum Output {
     Unpaused,
     /// FLUSHALL: the snapshot in progress is no longer wanted, by the file or by replicas.
     FlushedAll,
-    /// The node has given up these data, which may be the last copy.
+    /// Set aside a dataset that the node has given up, since it may be the last copy.
     SetAside(Box<Replaced>),
-    /// SHUTDOWN ABORT.
+    /// SHUTDOWN ABORT: call off the shutdown in progress.
     AbortShutdown,
     /// DEBUG CHANGE-REPL-ID: the history gets a new replication id, and no secondary one.
     ChangeReplicationId,

@@ -44,7 +44,7 @@ pub enum Class {
 pub struct Session {
     /// The client's id.
     pub id: ClientId,
-    /// Ordinary client, replica or master.
+    /// The kind of the connection: ordinary client, replica or master.
     pub class: Class,
     /// The database that SELECT chose.
     pub db: usize,
@@ -54,7 +54,7 @@ pub struct Session {
     pub authenticated: bool,
     /// The client has logged in at some time, even if RESET has logged it out since.
     pub has_logged_in: bool,
-    /// The kind of place that the client has.
+    /// The kind of connection slot that the client has: regular or reserved.
     pub admission: Admission,
     /// The connection is encrypted.
     pub is_tls: bool,
@@ -64,7 +64,7 @@ pub struct Session {
     unrestricted: bool,
     /// The name from CLIENT SETNAME.
     pub name: Arc<[u8]>,
-    /// The library from CLIENT SETINFO, which most clients never send.
+    /// The client library named by CLIENT SETINFO, which most clients never send.
     pub library: Option<Box<Library>>,
     /// The peer's address, `ip:port` or the socket's path.
     pub addr: Arc<str>,
@@ -90,13 +90,13 @@ pub struct Session {
     pub reads_replicas: bool,
     /// Close the connection once the reply is sent (QUIT, CLIENT KILL of itself, a replica that has lost its position).
     pub close_asap: bool,
-    /// MULTI, its queue, and the watched keys.
+    /// The client's transaction: its MULTI state, its queue, and the watched keys.
     pub tx: Transaction,
-    /// Channels subscribed to.
+    /// The channels that the client is subscribed to.
     pub channels: Subscriptions,
-    /// Shard channels subscribed to.
+    /// The shard channels that the client is subscribed to.
     pub shard_channels: Subscriptions,
-    /// Patterns subscribed to.
+    /// The patterns that the client is subscribed to.
     pub patterns: Subscriptions,
     /// The client waits for something other than its own input: a pause, replicas, a shutdown.
     pub blocked: bool,
@@ -104,7 +104,7 @@ pub struct Session {
     pub in_wait: bool,
     /// The client's wait for keys, if it is blocked on any.
     pub wait: Option<Box<KeyWait>>,
-    /// CLIENT TRACKING, if it is on. While the client's batch runs, `Engine::tracker` is newer.
+    /// The CLIENT TRACKING settings, if tracking is on. While the client's batch runs, `Engine::tracker` is newer.
     pub tracking: Option<Arc<Tracking>>,
     /// The debugger's inbox, after SCRIPT DEBUG SYNC.
     pub(super) debugger: Option<Box<super::scripts::debugger::Inbox>>,
@@ -123,11 +123,11 @@ pub struct Session {
 /// Sizes of a connection's buffers in bytes, for CLIENT LIST.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Buffers {
-    /// Unparsed input.
+    /// The bytes of input that are not parsed yet.
     pub input: usize,
     /// Capacity left in the input buffer.
     pub input_free: usize,
-    /// Replies not written yet.
+    /// The bytes of replies that are not written yet.
     pub output: usize,
     /// The part of the output that the socket did not take, which counts against the client's limit.
     pub unsent: usize,

@@ -1,6 +1,6 @@
 //! The command logs: the last commands that were slow, had a large request, or got a large reply.
 //!
-//! SLOWLOG shows the first of them, and COMMANDLOG all three.
+//! SLOWLOG shows the log of slow commands, and COMMANDLOG all three.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ const ARGS: usize = 32;
 /// The maximum number of bytes logged for one argument.
 const ARG_BYTES: usize = 128;
 
-/// The most bytes that RESP puts around one argument, or in front of all.
+/// The maximum number of bytes that RESP puts around one argument, or in front of a request.
 const MOST_FRAMING: usize = 16;
 
 /// The quantity that a command log measures.
@@ -34,7 +34,7 @@ pub enum Measure {
 impl Measure {
     const ALL: [Measure; 3] = [Measure::Duration, Measure::Request, Measure::Reply];
 
-    /// The least value that is logged, and the most entries. A negative threshold becomes one that nothing reaches.
+    /// The log's threshold, and its maximum number of entries. A negative threshold becomes one that nothing reaches.
     #[inline(always)]
     fn limits(self, config: &Config) -> (u64, usize) {
         let (threshold, len) = match self {
@@ -69,7 +69,7 @@ pub struct CommandLogs([Log; 3]);
 
 #[derive(Debug, Default)]
 struct Log {
-    /// The entries, the latest first.
+    /// The log's entries, the latest first.
     entries: VecDeque<Entry>,
     next_id: u64,
 }
@@ -93,7 +93,7 @@ impl CommandLogs {
     }
 }
 
-/// The bytes of a command in RESP.
+/// The size of a command in RESP, in bytes.
 fn request_bytes(args: &[&[u8]]) -> usize {
     let header = |number: usize| itoa::Buffer::new().format(number).len() + 3;
     header(args.len()) + args.iter().map(|arg| header(arg.len()) + arg.len() + 2).sum::<usize>()

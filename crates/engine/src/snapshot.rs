@@ -25,13 +25,14 @@ use crate::Engine;
 use crate::lru::AccessNotes;
 use crate::resharding::{RECORDS, records_command};
 
-/// A chunk is handed out when it has grown to this size.
+/// The size at which a chunk of the snapshot is handed out.
 const CHUNK_BYTES: usize = 64 * 1024;
-/// A string longer than this is copied under the lock and compressed outside of it.
+/// The length above which a string is copied under the lock and compressed outside of it.
 const AT_ONCE_BYTES: usize = 128;
 /// The number of objects visited between two clock reads.
 const OBJECTS_PER_STEP: usize = 8;
-/// The time for which one step may hold the engine's lock, in ns: normally, and when the lock is contended.
+/// The time for which one step may hold the engine's lock, in ns: `TURN_NS` normally, and up to `LONG_TURN_NS` when the
+/// lock is contended.
 const TURN_NS: u64 = 40_000;
 const LONG_TURN_NS: u64 = 200_000;
 
@@ -117,7 +118,8 @@ pub struct Snapshot {
     notes: AccessNotes,
     /// The walk has finished: the emitted output is all that is left.
     walked: bool,
-    /// Keys are visited one at a time. A replica would time out before a chunk is full.
+    /// `rdb-key-save-delay` is set: keys are visited and flushed one at a time, since a replica would time out before a
+    /// chunk is full.
     is_slowed: bool,
     turn_ns: u64,
 }
@@ -453,7 +455,7 @@ mod tests {
             _ => run(engine, client, &format!("SET key:{} again", step * 19 % 500)),
         }));
         assert_eq!(busy, quiet);
-        // No mark is left behind: the next snapshot sees every key.
+        // The snapshot leaves no mark on objects behind: the next snapshot sees every key.
         let after = read(snapshot(&mut engine, |_, _| {}));
         let keys: usize = (0..16).map(|db| engine.dataset.keyspace.table(db).len()).sum();
         assert_eq!(after.len(), keys);

@@ -6,12 +6,12 @@ mod latency;
 
 pub use latency::Latency;
 
-/// One command's figures.
+/// The statistics of one command.
 #[derive(Clone, Debug, Default)]
 pub struct CommandStats {
     /// Completed calls, failed ones included.
     pub calls: u64,
-    /// Time spent, in ns.
+    /// The total time spent in the command, in ns.
     pub ns: u64,
     /// Calls that were refused before they ran.
     pub rejected: u64,
@@ -37,7 +37,7 @@ pub struct Cycles {
 }
 
 impl Cycles {
-    /// Counts a cycle.
+    /// Counts an event loop cycle.
     pub fn record(&mut self, ns: u64, commands: u64) {
         self.count += 1;
         self.ns += ns;
@@ -52,20 +52,20 @@ impl Cycles {
     }
 }
 
-/// All counters.
+/// All counters of INFO.
 #[derive(Clone, Debug, Default)]
 pub struct Stats {
-    /// Commands executed.
+    /// The number of commands executed.
     pub commands: u64,
-    /// Batches and rounds of the timer.
+    /// The event loop figures: batches and rounds of the timer.
     pub cycles: Cycles,
-    /// Connections accepted.
+    /// The number of connections accepted.
     pub connections_received: u64,
     /// Connections refused (maxclients, protected mode).
     pub connections_rejected: u64,
-    /// Reads that found their key.
+    /// The number of reads that found their key.
     pub keyspace_hits: u64,
-    /// Reads that did not find their key.
+    /// The number of reads that did not find their key.
     pub keyspace_misses: u64,
     /// Keys deleted because they had expired.
     pub expired_keys: u64,
@@ -85,7 +85,7 @@ pub struct Stats {
     pub over_limit_ns: u64,
     /// The tick at which the current period above `maxmemory` began.
     pub over_limit_since_ns: Option<u64>,
-    /// Payloads of clients' RESTORE that were checked.
+    /// The number of clients' RESTORE payloads that were validated.
     pub payloads_checked: u64,
     /// The time of the active expiry cycle, in ns.
     pub expire_cycle_ns: u64,
@@ -101,15 +101,15 @@ pub struct Stats {
     pub net_output_bytes: u64,
     /// The number of reads from clients' sockets that returned data.
     pub reads_processed: u64,
-    /// Writes to clients' sockets.
+    /// The number of writes to clients' sockets.
     pub writes_processed: u64,
     /// Bytes received from the master.
     pub net_repl_input_bytes: u64,
     /// Bytes sent to replicas.
     pub net_repl_output_bytes: u64,
-    /// Error replies.
+    /// The number of error replies.
     pub error_replies: u64,
-    /// Error replies by their code.
+    /// The number of error replies for each error code.
     pub errors: BTreeMap<String, u64>,
     /// The figures of each command, by its row's index.
     pub by_command: Vec<CommandStats>,
@@ -126,9 +126,9 @@ impl Stats {
         *self = Stats { dirty: self.dirty, ..Stats::new(self.by_command.len()) };
     }
 
-    /// Counts an error reply with this text.
+    /// Counts an error reply with this error code.
     pub fn count_error(&mut self, code: &str) {
-        /// More distinct error codes than this are an attack or a bug, not a statistic.
+        /// The maximum number of distinct error codes that are counted; more would be an attack or a bug.
         const CODES: usize = 128;
         self.error_replies += 1;
         if let Some(n) = self.errors.get_mut(code) {

@@ -13,7 +13,7 @@ use crate::config::Config;
 /// An engine, its first client, and the time.
 #[derive(Debug)]
 pub struct Harness {
-    /// The engine.
+    /// The engine under test.
     pub engine: Engine,
     /// The client that [`Harness::run`] speaks for.
     pub client: ClientId,
@@ -28,7 +28,7 @@ impl Default for Harness {
 }
 
 impl Harness {
-    /// An empty engine with the default configuration, but for DEBUG being allowed.
+    /// An empty engine with the default configuration, except that DEBUG is allowed.
     pub fn new() -> Self {
         let enable_debug_command = crate::config::ProtectedAction::Yes;
         let config = Config { enable_debug_command, ..Config::default() };

@@ -43,7 +43,8 @@ type Changed = BTreeMap<Arc<[u8]>, Option<ClientId>>;
 #[derive(Debug, Default)]
 pub struct Broadcasts {
     by_prefix: BTreeMap<Vec<u8>, ClientSet>,
-    /// The lengths that prefixes have, so that a key is looked up once for each and not compared with all.
+    /// The distinct lengths of the prefixes, so that a key is looked up once per length and not compared with every
+    /// prefix.
     lengths: BTreeMap<usize, usize>,
     /// The changed keys that clients are still to be notified of, by prefix.
     pending: BTreeMap<Vec<u8>, Changed>,

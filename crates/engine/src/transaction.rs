@@ -13,7 +13,7 @@ use super::key_index::KEY_OVERHEAD;
 /// A command that waits: for EXEC, or for a key.
 #[derive(Debug)]
 pub struct Queued {
-    /// The row of the command table.
+    /// The queued command's row in the command table.
     pub command: &'static Command,
     bytes: Box<[u8]>,
     ends: SmallVec<[u32; 6]>,
@@ -63,9 +63,9 @@ pub struct Transaction {
     pub queue: Vec<Queued>,
     /// The keys of WATCH, with whether each was alive when it was watched.
     pub watched: Vec<WatchedKey>,
-    /// Bytes of `queue`, unless that is empty.
+    /// The memory of `queue` in bytes; stale while the queue is empty.
     queued_bytes: usize,
-    /// Bytes of `watched`, unless that is empty.
+    /// The memory of `watched` in bytes; stale while no key is watched.
     watched_bytes: usize,
 }
 
@@ -76,19 +76,19 @@ impl Transaction {
         self.queue.push(queued);
     }
 
-    /// Notes a key of WATCH.
+    /// Records a key that the client watches.
     pub fn watch(&mut self, watched: WatchedKey) {
         self.watched_bytes = self.watched_memory() + KEY_OVERHEAD + watched.key.len();
         self.watched.push(watched);
     }
 
-    /// Bytes that the watched keys take, here and in the index of keys.
+    /// The memory of the watched keys, in the transaction and in the key index, in bytes.
     #[inline]
     pub fn watched_memory(&self) -> usize {
         if self.watched.is_empty() { 0 } else { self.watched_bytes }
     }
 
-    /// Bytes that the queued commands hold.
+    /// The memory of the queued commands, in bytes.
     pub fn memory(&self) -> usize {
         if self.queue.is_empty() { 0 } else { self.queued_bytes }
     }

@@ -1,5 +1,4 @@
-//! The value of an object as the type that a command works on: `as_list`, `as_hash_mut` and so on, a pair for each row
-//! of the types of values.
+//! Typed access to an object's value: `as_list`, `as_hash_mut` and so on, one pair of functions for each value type.
 
 use redoubt_keyspace::object::{Object, ValueMut, ValueRef};
 use redoubt_keyspace::value_types;

@@ -68,9 +68,9 @@ pub type Ms = u64;
 
 /// A master publishes this message on the Sentinels' hello channel to make them read its [`Status`].
 pub const WAKE: &str = "insync";
-/// The maximum of T, the timeout for a replica's acknowledgement.
+/// The upper bound for T, the timeout for a replica's acknowledgement.
 pub const LONGEST_ACK_TIMEOUT_MS: Ms = 1000;
 /// The maximum number of replicas in an in-sync set.
 pub const MOST_REPLICAS: u32 = 15;
-/// The highest `max-unacknowledged-ms`.
+/// The highest allowed value of `max-unacknowledged-ms`.
 pub const LONGEST_UNACKNOWLEDGED_MS: u32 = 60_000;

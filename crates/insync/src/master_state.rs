@@ -10,13 +10,14 @@ use crate::{CopyId, Facts, Link, Ms, Output, Refusal, Set, Settings, Terms, Wish
 /// A replica's membership in the in-sync set. Replies wait for replicas in all states but `Out`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Seat {
-    /// The replica is in the set that the master was told.
+    /// The replica is in the in-sync set that the Sentinels last gave the master.
     In,
-    /// The master has asked the Sentinels to add the replica.
+    /// The master has asked the Sentinels to add the replica to the in-sync set.
     Wished,
-    /// The master will ask to add the replica once it has the stream up to this offset.
+    /// The master will ask to add the replica to the in-sync set once it has the stream up to this offset.
     Joining(u64),
-    /// A leader may write the replica into a record, but this master cannot vouch for it.
+    /// A Sentinel leader may write the replica into an in-sync record, but this master cannot guarantee that it is in
+    /// sync.
     Named,
     Out,
 }
@@ -25,14 +26,14 @@ enum Seat {
 struct Follower {
     copy: CopyId,
     seat: Seat,
-    /// The address from which the replica has acknowledged.
+    /// The address from which the replica has sent acknowledgements.
     address: Option<String>,
     offset: u64,
-    /// The replica's address now has another copy, or none.
+    /// The node at the replica's address now has another copy id, or none.
     is_gone: bool,
     is_linked: bool,
-    /// The time since which the replica counts, and the earliest time at which it may join, both on the timeline's
-    /// `awake` clock.
+    /// The time since which replies wait for the replica, and the earliest time at which it may join the set, both on
+    /// the timeline's `awake` clock.
     counts_since: Ms,
     barred_until: Ms,
 }
@@ -50,7 +51,7 @@ pub(crate) struct MasterState {
     pub set: Set,
     followers: Vec<Follower>,
     timeline: Timeline,
-    /// The last [`Output::Kept`] since the last [`Output::Void`].
+    /// The offset of the last [`Output::Kept`] since the last [`Output::Void`].
     kept: u64,
     pub hush_until: Ms,
     pub has_yielded: bool,
@@ -79,10 +80,10 @@ impl MasterState {
         }
     }
 
-    /// Applies the terms and the set of the record that the master was told.
+    /// Applies the terms and the in-sync set of a record that the master has received from the Sentinels.
     pub fn told(&mut self, terms: Terms, set: &Set, outputs: &mut VecDeque<Output>) {
         if set.replicas() < terms.settings.min {
-            // The waiting replies would have fewer copies than `min-sync-replicas` requires.
+            // Fail the waiting replies: their writes would have fewer copies than `min-sync-replicas` requires.
             self.void(outputs);
         }
         self.name(set);
@@ -92,7 +93,7 @@ impl MasterState {
         (self.terms, self.set, self.has_yielded, self.beat_at) = (terms, set.clone(), false, 0);
     }
 
-    /// Makes these copies count until the master is told its next record.
+    /// Makes replies wait for the copies in `set` until the master receives its next record.
     pub fn name(&mut self, set: &Set) {
         let (me, awake) = (self.me, self.timeline.awake);
         for &copy in set.0.iter().filter(|copy| **copy != me) {
@@ -120,7 +121,7 @@ impl MasterState {
         &mut self.followers[at]
     }
 
-    /// The members besides the master, by address where that is known.
+    /// The in-sync set's members besides the master, by address where that is known.
     pub fn replica_names(&self) -> Vec<String> {
         let members = self.followers.iter().filter(|follower| follower.seat == Seat::In);
         members
@@ -155,7 +156,7 @@ impl MasterState {
         self.check();
     }
 
-    /// Checks the rules between the record, the followers and the replies, unless one was broken on purpose.
+    /// Asserts the invariants between the record, the replicas and the replies, unless a mistake was planted.
     fn check(&self) {
         if !cfg!(debug_assertions) || self.planted.get().is_some() {
             return;
@@ -183,7 +184,7 @@ impl MasterState {
             follower.is_gone |= links.iter().any(|link| Some(link.address) == follower.address.as_deref());
         }
         for link in links {
-            // A node that was cloned with its files may have our id.
+            // Ignore acknowledgements with our own copy id: a node that was cloned with its files may have it.
             let Some(receipt) = link.receipt.filter(|receipt| receipt.copy != self.me) else { continue };
             let offset = receipt.offset.min(self.timeline.end);
             let follower = self.follower(receipt.copy);
@@ -196,8 +197,8 @@ impl MasterState {
         self.followers.retain(|follower| follower.is_linked || follower.seat != Seat::Out);
     }
 
-    /// Lets replicas join while the set is too small. One that fell behind must first keep up for T, so that it does
-    /// not flap.
+    /// Lets replicas join while the in-sync set is too small. One that fell behind must first keep up for T, the
+    /// acknowledgement timeout, so that it does not flap.
     fn seat(&mut self, target: u32) {
         let stays = |follower: &&Follower| follower.seat < Seat::Named && self.keeps_up(follower);
         let mut free = (target as usize).saturating_sub(self.followers.iter().filter(stays).count());
@@ -233,7 +234,7 @@ impl MasterState {
         })
     }
 
-    /// The offset up to which all copies that count have the stream.
+    /// The stream offset that has been reached by all copies for which replies wait.
     fn held(&self) -> u64 {
         self.counted().map(|follower| follower.offset).min().unwrap_or(self.timeline.end)
     }
@@ -263,12 +264,12 @@ impl MasterState {
         outputs.push_back(Output::Void);
     }
 
-    /// Whether a replica is catching up, so that the master is about to ask to add it.
+    /// Whether a replica is catching up, so that the master is about to ask to add it to the in-sync set.
     pub fn is_joining(&self) -> bool {
         self.followers.iter().any(|follower| matches!(follower.seat, Seat::Joining(_)))
     }
 
-    /// The record to request from the Sentinels, if the current one is not adequate.
+    /// The in-sync record to request from the Sentinels, if the current one is not adequate.
     pub fn wish(&self, settings: Settings, target: u32, paused: bool) -> Option<Wish> {
         let is_settled = |follower: &Follower| match follower.seat {
             Seat::In => self.keeps_up(follower),
@@ -278,7 +279,7 @@ impl MasterState {
             && (paused || !self.has_yielded)
             && self.set.replicas() <= target
             && self.followers.iter().all(is_settled);
-        // While a replica is joining, wait: one record can then both add it and remove another.
+        // While a replica is joining, request nothing: one record can then both add it and remove another.
         if is_content || self.is_joining() {
             return None;
         }
@@ -289,7 +290,7 @@ impl MasterState {
 
     pub fn may_write(&self, now: impl FnOnce() -> Ms) -> Result<(), Refusal> {
         let Settings { min, max_unacknowledged_ms, .. } = self.terms.settings;
-        // A joining replica counts too: it may be promoted before it has what is written now.
+        // Include joining replicas in the lag: one may be promoted before it has what is written now.
         let held = || self.counted().map(|follower| follower.offset).min();
         if self.set.replicas() < min {
             Err(Refusal::TooFewReplicas)
@@ -307,8 +308,8 @@ impl MasterState {
         let is_proven = self.counted().next().is_none()
             || (!self.has_yielded && self.timeline.proof(self.held()).is_some_and(is_fresh))
             || self.planted.is(Mistake::ReadsWithoutProof);
-        // Without a proof, the reply waits for bytes that are written after it. It must not pass as acknowledged at
-        // offset 0 either.
+        // Without a recent acknowledgement as proof (rule 9), the reply waits for bytes that are written after it. It
+        // must not pass as acknowledged at offset 0 either.
         let place = end + u64::from(!is_proven || end == 0);
         self.awaited = self.awaited.max(place);
         place

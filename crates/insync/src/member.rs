@@ -42,15 +42,15 @@ pub struct Facts<'a> {
 /// An action for the driver to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Replies that wait for offsets up to this one may be sent.
+    /// Replies that wait for a stream offset up to the given one may be sent.
     Kept(u64),
     /// Replies that are still waiting have an unknown outcome. Offsets released earlier no longer count.
     Void,
-    /// Put `REPLCONF GETACK <terms>` into the stream, and update again.
+    /// Put the heartbeat `REPLCONF GETACK <terms>` into the stream, and call `update` again.
     Beat(Terms),
     /// Publish [`WAKE`](crate::WAKE) to this node's own subscribers.
     Wake,
-    /// Set the directives to these values.
+    /// Set the in-sync directives to the given values.
     Adopt(Settings),
     /// Log this message as a notice.
     Notice(String),
@@ -58,21 +58,21 @@ pub enum Output {
     Warning(String),
 }
 
-/// Why a command is not executed.
+/// The reason why in-sync mode refuses a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// See [`State::Waiting`].
+    /// The master has not received its in-sync set yet; see [`State::Waiting`].
     Waiting,
-    /// See [`State::Stalled`].
+    /// A replica for which replies wait has been silent for too long; see [`State::Stalled`].
     Stalled,
-    /// The set has fewer replicas than `min-sync-replicas`.
+    /// The in-sync set has fewer replicas than `min-sync-replicas`.
     TooFewReplicas,
     /// A replica lags by more than `max-unacknowledged-ms`.
     TooFarAhead,
 }
 
 impl Refusal {
-    /// The error reply.
+    /// The error reply for this refusal.
     pub fn text(self) -> &'static str {
         match self {
             Refusal::Waiting => {
@@ -94,7 +94,7 @@ impl Refusal {
 #[derive(Clone, Debug)]
 enum Role {
     Replica,
-    /// A master without a set.
+    /// A master without an in-sync set.
     Plain,
     Waiting,
     Serving(Box<MasterState>),
@@ -105,21 +105,23 @@ enum Role {
 pub struct Member {
     copy: CopyId,
     role: Role,
-    /// The newest terms that the node knows.
+    /// The terms of the newest in-sync record that the node knows.
     terms: Terms,
     /// The current values of the in-sync directives.
     settings: Settings,
-    /// The node was started with the directives on, and has not learned since whether there is a record.
+    /// The node was started with the in-sync directives on, and has not learned since whether the Sentinels have a
+    /// record.
     is_unsure: bool,
-    /// This master was started from a backup, and has not been told a record since.
+    /// This master was started from a backup, and has not received an in-sync record since.
     awaits_restore: bool,
-    /// The highest epoch of any order so far.
+    /// The highest epoch of any order from a Sentinel so far.
     promised: u64,
     /// The epoch in which the node has agreed to be the master, if it has been one ever since.
     agreed: Option<u64>,
-    /// The epoch of the last record that this node was told as the master.
+    /// The epoch of the last in-sync record that this node received as the master.
     served_epoch: u64,
-    /// This replica's offset, and when it last advanced: no master has a more recent proof from this copy.
+    /// This replica's offset, and when it last advanced. No master can have a more recent proof (rule 9) from this
+    /// replica.
     fed: (u64, Ms),
     paused: bool,
     hands_over_until: Option<Ms>,
@@ -178,18 +180,19 @@ impl Member {
         self.copy
     }
 
-    /// The newest terms that the node knows.
+    /// The terms of the newest in-sync record that the node knows.
     pub fn terms(&self) -> Terms {
         self.terms
     }
 
-    /// Whether the node knows of a set in force. Then only an [`Order`] may make it a master.
+    /// Whether the node knows of an in-sync set in force. If so, only an [`Order`] may make it a master.
     #[inline]
     pub fn is_on(&self) -> bool {
         self.terms.settings.is_on()
     }
 
-    /// Whether this master has yet to be told its set. Meanwhile its data do not change, and it feeds no replica.
+    /// Whether this master has not received its in-sync set yet. Meanwhile its data do not change, and it feeds no
+    /// replica.
     #[inline]
     pub fn is_waiting(&self) -> bool {
         matches!(self.role, Role::Waiting)
@@ -223,20 +226,20 @@ impl Member {
         }
     }
 
-    /// The node has become a replica.
+    /// Records that the node has become a replica.
     pub fn demoted(&mut self) {
         (self.hands_over_until, self.awaits_restore) = (None, false);
         self.take_role(Role::Replica);
     }
 
-    /// The node has become a master, by an order or otherwise.
+    /// Records that the node has become a master, by a Sentinel's order or otherwise.
     pub fn promoted(&mut self) {
         if let Role::Replica = self.role {
             self.take_role(if self.is_on() || self.is_unsure { Role::Waiting } else { Role::Plain });
         }
     }
 
-    /// Makes a master stop serving its set, until a leader asks it again and tells it a record.
+    /// Makes a master stop serving its in-sync set, until a Sentinel leader asks it again and sends it a record.
     pub fn stand_down(&mut self) {
         if self.guards_keys() {
             self.take_role(Role::Waiting);
@@ -260,7 +263,7 @@ impl Member {
         self.configure(Settings::default());
     }
 
-    /// Applies changed directives. A master asks the Sentinels for a record that has them.
+    /// Applies changed in-sync directives. A master asks the Sentinels for a record with the new values.
     pub fn configure(&mut self, settings: Settings) {
         self.settings = settings;
         self.is_unsure &= settings.is_on();
@@ -278,8 +281,8 @@ impl Member {
     /// Handles the terms of a master that this replica has connected to. Returns whether the replica may take its data.
     #[must_use]
     pub fn greeted(&mut self, terms: Terms) -> bool {
-        // A node that knows no later record than the one that made us the master has its data from us, and may lack
-        // some.
+        // Refuse a master that knows no later record than the one that made us the master: it has its data from us, and
+        // may lack some.
         if self.is_on() && (terms.epoch < self.terms.epoch || terms.epoch == self.served_epoch) {
             return false;
         }
@@ -292,7 +295,7 @@ impl Member {
         true
     }
 
-    /// Handles a heartbeat from the master's stream, which may be an old one.
+    /// Handles a heartbeat from the master's stream. The heartbeat may be an old one.
     pub fn heard(&mut self, terms: Terms) {
         if matches!(self.role, Role::Replica) && terms.epoch > self.terms.epoch {
             (self.terms, self.is_unsure) = (terms, false);
@@ -305,11 +308,11 @@ impl Member {
         (self.is_on() && matches!(self.role, Role::Replica)).then_some(Receipt { copy: self.copy, offset })
     }
 
-    /// Applies a leader's order, at replication offset `end`. After an `Ask` the driver makes the node a master at
-    /// once.
+    /// Applies a Sentinel leader's order, at replication offset `end`. After an `Ask` the driver makes the node a
+    /// master at once.
     ///
     /// # Errors
-    /// The reason why the node refuses the order.
+    /// Returns the reason if the node refuses the order.
     pub fn obey(&mut self, now: Ms, end: u64, order: &Order) -> Result<(), String> {
         let Order { epoch, copy, ref step } = *order;
         if copy != self.copy && !self.planted.is(Mistake::ObeysForAnother) {
@@ -330,7 +333,8 @@ impl Member {
                 master_state.has_yielded = true
             }
             (Step::Yield, _) => return Err("this node does not serve an in-sync set yet".into()),
-            // Sentinels that have not met may both win this epoch. Only one of them gets to write a first record.
+            // Sentinels that have not met may both win this epoch. Accept only one `Ask`, so that only one of them
+            // writes a first record.
             (Step::Ask(_), _) if epoch == self.promised => {
                 return Err(format!("this node was asked in epoch {epoch} already"));
             }
@@ -353,11 +357,12 @@ impl Member {
 
     fn begin_serving(&mut self, now: Ms, end: u64, hush_ms: Ms, settings: Settings) {
         let hush_until = match hush_ms > 0 && !self.planted.is(Mistake::AnswersAtOnce) {
-            // The old master may be using an older record than the leader has seen.
+            // The old master may be using an older record than the leader has seen, so wait at least twice the
+            // acknowledgement timeout that we know.
             true => self.fed.1 + hush_ms.max(2 * self.terms.ack_timeout_ms),
             false => 0,
         };
-        // A master that was restored into an empty folder may know nothing of the set, and would ask to end it.
+        // A master that was restored into an empty folder may know nothing of the in-sync set, and would ask to end it.
         let knows_nothing = std::mem::take(&mut self.awaits_restore) && !self.settings.is_on();
         if self.is_waiting() || knows_nothing {
             self.adopt(settings);
@@ -420,7 +425,7 @@ impl Member {
         self.master_state().map_or(Ok(()), |master_state| master_state.may_write(now))
     }
 
-    /// Whether the reply to a command about keys that runs now must wait for the set's acknowledgement.
+    /// Whether the reply to a command about keys that runs now must wait for the in-sync set's acknowledgement.
     pub fn replies_wait(&self) -> bool {
         self.master_state().is_some() && self.terms.settings.replies_wait()
     }
@@ -463,7 +468,7 @@ impl Member {
         self.outputs.push_back(Output::Wake);
     }
 
-    /// Checks what the driver's calls since the last update must have kept true.
+    /// Asserts the invariants that the driver's calls since the last update must have preserved.
     fn check(&self) {
         match self.role {
             Role::Replica => {
@@ -499,8 +504,8 @@ impl Member {
         self.outputs.pop_front()
     }
 
-    /// How many replicas the set should have. A master that is handing over adds a spare, if its successor would
-    /// otherwise have too few.
+    /// The number of replicas that the in-sync set should have. A master that is handing over adds a spare, if its
+    /// successor would otherwise have too few.
     fn target(&self) -> u32 {
         let floor =
             if self.hands_over_until.is_some() && self.settings.min > 0 { self.settings.min + 1 } else { 0 };
@@ -527,7 +532,7 @@ impl Member {
         }
     }
 
-    /// The fields of INFO.
+    /// The node's in-sync fields for INFO.
     pub fn status(&self) -> Status {
         Status {
             state: self.state(),

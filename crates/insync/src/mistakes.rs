@@ -1,25 +1,25 @@
 //! Mistakes that the simulator must notice: each breaks one rule of the in-sync set on a node. Only tests can plant one.
 
-/// A rule left out.
+/// A rule of the in-sync set that is deliberately broken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mistake {
     /// Rule 1: the node keeps its copy id when it drops its data.
     KeepsItsId,
     /// Rule 1: the disk's claim to the old id stays until the start is over.
     EndsClaimLate,
-    /// Rule 5: an order for another copy is obeyed.
+    /// Rule 5: the node obeys an order that is addressed to another copy.
     ObeysForAnother,
-    /// Rule 6: a joining replica counts only once the master is told the new set.
+    /// Rule 6: replies wait for a joining replica only once the master has received the new set.
     NewcomerCountsLate,
     /// Rule 7: the master asks to add a replica that still lacks data.
     WishesTooEarly,
-    /// Rule 8: a silent replica ceases to count before the master is told.
+    /// Rule 8: replies stop waiting for a silent replica before the master has received a set without it.
     LeavesUntold,
-    /// Rule 9: replies need no proof.
+    /// Rule 9: replies are sent without a recent acknowledgement as proof.
     ReadsWithoutProof,
-    /// Rule 9: a new master answers at once.
+    /// Rule 9: a new master answers at once, without its initial wait.
     AnswersAtOnce,
-    /// Rule 10: a master that was started serves without being told.
+    /// Rule 10: a master that has just started serves before it has received its in-sync set.
     ServesUntold,
 }
 

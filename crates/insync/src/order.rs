@@ -1,7 +1,7 @@
-//! What an elected Sentinel says to a node: `SLAVEOF INSYNC <order>`, the order being one argument.
+//! The orders that an elected Sentinel sends to a node: `SLAVEOF INSYNC <order>`, the order being one argument.
 //!
-//! So a Sentinel's user needs no new permission, and Redis refuses the order as an invalid port. A node answers OK, or
-//! an error if it has another copy or knows of a newer epoch.
+//! With this form a Sentinel's user needs no new permission, and Redis refuses the order as an invalid port. A node
+//! answers OK, or an error if it has another copy or knows of a newer epoch.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use crate::{CopyId, LONGEST_ACK_TIMEOUT_MS, Ms, Set, Settings};
 /// An order from an elected Sentinel to a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Order {
-    /// The epoch that the leader has won.
+    /// The epoch in which the Sentinel that sends the order was elected.
     pub epoch: u64,
     /// The copy that the order is addressed to.
     pub copy: CopyId,
@@ -18,7 +18,7 @@ pub struct Order {
     pub step: Step,
 }
 
-/// The steps of a change to the record.
+/// The steps of a change to the in-sync record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Sent to a master that is about to be replaced, after CLIENT PAUSE: trust no old proof. During the pause its
@@ -28,7 +28,8 @@ pub enum Step {
     /// Be the master of a record with this set. A replica leaves its master and waits; a master that serves lets the set count.
     /// A leader must not ask again once it has begun to write the record: the node may have restarted and forgotten newer epochs.
     Ask(Set),
-    /// A majority has this record on disk. Only a master that serves a set takes it without an `Ask` of the same epoch.
+    /// Tells the master that a majority of the Sentinels has this record on disk. Only a master that serves a set takes
+    /// it without an `Ask` of the same epoch.
     Tell {
         /// The record's in-sync set.
         set: Set,

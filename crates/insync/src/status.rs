@@ -7,15 +7,16 @@ use crate::{CopyId, Set, Settings};
 /// The value of `insync_state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// The node knows of no set in force, and behaves as Redis does.
+    /// The node knows of no in-sync set in force, and behaves as Redis does.
     Off,
-    /// A replica in a deployment that has a set.
+    /// A replica in a deployment that has an in-sync set.
     Following,
-    /// A master that was not told its set. It refuses commands about keys.
+    /// A master that has not received its in-sync set. It refuses commands about keys.
     Waiting,
-    /// A master that was told its set.
+    /// A master that has received its in-sync set.
     Serving,
-    /// A master that was told its set, but a copy that counts has been silent for 2 T. It refuses commands about keys.
+    /// A master with an in-sync set, of which a copy that replies wait for has been silent for twice the
+    /// acknowledgement timeout. It refuses commands about keys.
     Stalled,
 }
 
@@ -34,43 +35,43 @@ impl State {
     }
 }
 
-/// The record that a master asks for. It may equal the current one, because other copies count until the master is told
-/// a record again.
+/// The in-sync record that a master asks for. It may equal the current one, because replies also wait for other copies
+/// until the master receives a record again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wish {
-    /// `insync_wanted`.
+    /// `insync_wanted`: the in-sync set that the master asks for.
     pub set: Set,
-    /// `insync_wanted_settings`.
+    /// `insync_wanted_settings`: the settings that the master asks for.
     pub settings: Settings,
 }
 
 /// The in-sync fields of INFO. `Display` writes their lines.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// `insync_state`.
+    /// `insync_state`: the node's role in in-sync mode.
     pub state: State,
     /// `insync_copy`. While the node loads its files at the start, the id may still change to the one that it had before.
     pub copy: CopyId,
-    /// `insync_epoch`: the epoch of the newest record that the node knows. A master that has a `set` was told this
+    /// `insync_epoch`: the epoch of the newest record that the node knows. A master that has a `set` got it from this
     /// record.
     pub epoch: u64,
     /// `insync_promised`: the node refuses orders of lower epochs.
     pub promised: u64,
-    /// `insync_set`, on a master that serves or is stalled.
+    /// `insync_set`: the in-sync set, on a master that serves or is stalled.
     pub set: Option<Set>,
-    /// `insync_unacknowledged_bytes`: the bytes that the slowest copy that counts still lacks.
+    /// `insync_unacknowledged_bytes`: the bytes still lacked by the slowest copy that replies wait for.
     pub unacknowledged_bytes: u64,
     /// With a `set`: the change that the master wants. Without one: the master knows of no record in force, and wants
     /// in-sync mode to start.
     pub wish: Option<Wish>,
-    /// `master_handover:wanted`: the master asks for a coordinated failover, with or without a set.
+    /// `master_handover:wanted`: the master asks for a coordinated failover, with or without an in-sync set.
     pub hands_over: bool,
     /// `insync_restore:waiting`: an operator has chosen this master's data, and no record has named it since.
     pub awaits_restore: bool,
 }
 
 impl Status {
-    /// Parses the fields from INFO's text. Redis has none of them.
+    /// Parses the in-sync fields from INFO's text. Redis has none of them.
     pub fn parse(info: &str) -> Option<Status> {
         let ours = &info[info.find("\ninsync_state:")?..];
         let field = |name: &str| {

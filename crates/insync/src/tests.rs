@@ -1,4 +1,4 @@
-//! One node, with the test playing its replicas and the Sentinels. The lab's simulator runs whole deployments.
+//! Tests of one node, with the test playing its replicas and the Sentinels. The lab's simulator runs whole deployments.
 
 use super::*;
 
@@ -186,7 +186,7 @@ fn a_master_that_stood_still_has_no_proof_and_blames_nobody() {
     stage.now += 10_000;
     stage.settle();
     assert_eq!((stage.wanted(), stage.voids), (None, 0));
-    // This acknowledgement was waiting in the socket during the master's stall.
+    // Deliver an acknowledgement that was waiting in the socket during the master's stall.
     stage.ack(B, write);
     assert!(write <= stage.kept);
     let read = stage.command(0);

@@ -9,13 +9,14 @@ use std::collections::VecDeque;
 
 use crate::Ms;
 
-/// The bytes after offset `from`, up to the next stretch.
+/// A section of the stream: the bytes after offset `from`, up to the next `Stretch`.
 #[derive(Clone, Copy, Debug)]
 struct Stretch {
     from: u64,
-    /// The bytes were written at this time or later. Unknown for bytes that the master has inherited.
+    /// The earliest time at which this section of the stream can have been written. Unknown for bytes that the master
+    /// has inherited.
     after: Option<Ms>,
-    /// When the bytes were first seen, by the real clock and by [`Timeline::awake`].
+    /// When this section of the stream was first seen, by the real clock and by [`Timeline::awake`].
     seen: Ms,
     seen_awake: Ms,
 }
@@ -57,7 +58,8 @@ impl Timeline {
         self.stretches[begun.checked_sub(1)?].after
     }
 
-    /// How long the master has been awake since the first byte after `offset` appeared; 0 if there is none.
+    /// The time since the first byte after `offset` appeared, not counting the master's own stalls; 0 if there is no
+    /// such byte.
     pub fn lateness(&self, offset: u64) -> Ms {
         self.behind(offset).map_or(0, |stretch| self.awake - stretch.seen_awake)
     }

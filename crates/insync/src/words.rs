@@ -10,7 +10,7 @@ use crate::{LONGEST_ACK_TIMEOUT_MS, LONGEST_UNACKNOWLEDGED_MS, MOST_REPLICAS, Ms
 pub struct CopyId(pub u64);
 
 impl CopyId {
-    /// Reads an id.
+    /// Parses a copy id.
     pub fn parse(word: &str) -> Option<CopyId> {
         u64::from_str_radix(word, 16).ok().filter(|_| word.len() == 16).map(CopyId)
     }
@@ -27,19 +27,19 @@ impl fmt::Display for CopyId {
 pub struct Set(pub BTreeSet<CopyId>);
 
 impl Set {
-    /// Reads a set that is not empty.
+    /// Parses a non-empty in-sync set.
     pub fn parse(word: &str) -> Option<Set> {
         let mut ids = word.split(',');
         let set: Option<Set> = ids.by_ref().take(1 + MOST_REPLICAS as usize).map(CopyId::parse).collect();
         set.filter(|_| ids.next().is_none())
     }
 
-    /// Whether `copy` is a member.
+    /// Whether `copy` is a member of the in-sync set.
     pub fn contains(&self, copy: CopyId) -> bool {
         self.0.contains(&copy)
     }
 
-    /// How many members there are besides the master.
+    /// The number of members of the in-sync set besides the master.
     pub fn replicas(&self) -> u32 {
         self.0.len().saturating_sub(1) as u32
     }
@@ -64,12 +64,12 @@ pub struct Settings {
     pub target: u32,
     /// `min-sync-replicas`.
     pub min: u32,
-    /// `max-unacknowledged-ms`; 0 makes replies wait for the set.
+    /// `max-unacknowledged-ms`; 0 makes replies wait for the in-sync set.
     pub max_unacknowledged_ms: u32,
 }
 
 impl Settings {
-    /// Reads settings that are within their limits.
+    /// Parses the in-sync settings, if they are within their limits.
     pub fn parse(word: &str) -> Option<Settings> {
         let mut numbers = word.splitn(3, ',');
         let mut up_to = |most: u32| numbers.next()?.parse().ok().filter(|number| *number <= most);
@@ -81,17 +81,17 @@ impl Settings {
         (settings.min <= settings.replicas()).then_some(settings)
     }
 
-    /// How many replicas the set should have. `max-unacknowledged-ms` needs at least one.
+    /// The number of replicas that the in-sync set should have. `max-unacknowledged-ms` needs at least one.
     pub fn replicas(self) -> u32 {
         self.target.max(u32::from(self.max_unacknowledged_ms > 0))
     }
 
-    /// Whether there is a set at all.
+    /// Whether the settings ask for an in-sync set at all.
     pub fn is_on(self) -> bool {
         self.replicas() > 0
     }
 
-    /// Whether replies wait for the set.
+    /// Whether replies wait for the in-sync set's acknowledgement.
     pub fn replies_wait(self) -> bool {
         self.is_on() && self.max_unacknowledged_ms == 0
     }
@@ -103,15 +103,15 @@ impl fmt::Display for Settings {
     }
 }
 
-/// The terms of a record that a master was told, which all nodes learn: `<epoch>/<T>/<settings>`. Epoch 0 means no
-/// record.
+/// The terms of an in-sync record that a master has received, which all nodes learn: `<epoch>/<T>/<settings>`. Epoch 0
+/// means no record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Terms {
-    /// The record's epoch.
+    /// The in-sync record's epoch.
     pub epoch: u64,
     /// T, the timeout for a replica's acknowledgement.
     pub ack_timeout_ms: Ms,
-    /// The record's settings.
+    /// The in-sync record's settings.
     pub settings: Settings,
 }
 
@@ -136,14 +136,14 @@ impl fmt::Display for Terms {
 /// A replica's acknowledgement: `<copy>:<offset>`. Since each one names its copy, none is ever credited to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt {
-    /// The copy that holds the stream.
+    /// The copy id of the replica that acknowledges.
     pub copy: CopyId,
     /// The offset up to which the copy holds the stream, for as long as it keeps that id.
     pub offset: u64,
 }
 
 impl Receipt {
-    /// Reads a receipt.
+    /// Parses a replica's acknowledgement, `<copy>:<offset>`.
     pub fn parse(word: &str) -> Option<Receipt> {
         let (copy, offset) = word.split_once(':')?;
         Some(Receipt { copy: CopyId::parse(copy)?, offset: offset.parse().ok()? })

@@ -53,7 +53,7 @@ fn kernel_events() -> (i64, i64) {
     (usage.minor_page_faults(), usage.involuntary_context_switches())
 }
 
-/// Runs `op` for each number, and prints the slowest calls.
+/// Runs `op` for each key number, and prints the slowest calls.
 fn longest(label: &str, keys: usize, mut op: impl FnMut(usize)) {
     let mut slowest = [Slow::default(); 6];
     let mut events = kernel_events();

@@ -14,7 +14,7 @@ pub(super) struct BitTree {
     rest: Option<Box<Rest>>,
 }
 
-/// The numbers from 64 on.
+/// The part of a `BitTree` that holds the numbers from 64 on.
 #[derive(Debug, Default)]
 struct Rest {
     words: Vec<u64>,
@@ -23,7 +23,7 @@ struct Rest {
 }
 
 impl BitTree {
-    /// Adds a number.
+    /// Adds a number to the set.
     pub fn insert(&mut self, number: usize) {
         let bit = 1 << (number % BITS);
         let Some(index) = (number / BITS).checked_sub(1) else {
@@ -40,7 +40,7 @@ impl BitTree {
         rest.words[index] |= bit;
     }
 
-    /// Removes a number, if it is present.
+    /// Removes a number from the set, if it is present.
     pub fn remove(&mut self, number: usize) {
         let bit = 1 << (number % BITS);
         let Some(index) = (number / BITS).checked_sub(1) else {

@@ -40,7 +40,7 @@ use super::table::{Hint, ObjectMut, Opened, Stats, Table};
 const SLOT_SHIFT: u32 = 64 - 14;
 const _: () = assert!(SLOT_COUNT == 1 << 14);
 
-/// Whether keys are kept apart by slot.
+/// Whether a database keeps its keys in one table, or in one for each hash slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Layout {
     /// Each database keeps all its keys in one table.
@@ -75,7 +75,7 @@ enum Tables {
     BySlot(Slots),
 }
 
-/// The keys by slot.
+/// A database's keys, in one table for each hash slot.
 #[derive(Debug)]
 struct Slots {
     tables: SlotTables,
@@ -84,7 +84,7 @@ struct Slots {
     expiring: ExpiringSlots,
 }
 
-/// The keys with an expiry in all slots, hidden ones included.
+/// Tracks the keys with an expiry in all slots, hidden ones included.
 #[derive(Debug, Default)]
 pub(super) struct ExpiringSlots {
     keys: usize,
@@ -104,7 +104,7 @@ impl ExpiringSlots {
     }
 }
 
-/// The hidden slots, and their keys, which `Slots::counts` leaves out.
+/// The slots that are hidden during a migration, and their key counts, which `Slots::counts` leaves out.
 #[derive(Debug)]
 struct Hidden {
     slots: SlotSet,
@@ -157,7 +157,7 @@ impl Database {
         self.visible_len() + self.hidden().map_or(0, |hidden| hidden.counts.total())
     }
 
-    /// The number of keys that are not hidden.
+    /// The number of keys outside the slots that a migration hides.
     #[inline]
     pub fn visible_len(&self) -> usize {
         match &self.tables {
@@ -202,12 +202,12 @@ impl Database {
         keys
     }
 
-    /// Whether the slot of `key` is hidden.
+    /// Whether the slot of `key` is hidden from clients during a migration.
     pub fn hides(&self, key: &[u8]) -> bool {
         self.hidden().is_some_and(|hidden| hidden.slots.contains(key_slot(key)))
     }
 
-    /// Hides these slots, and no others.
+    /// Hides exactly `slots` from clients, and shows all others.
     pub(super) fn hide(&mut self, slots: SlotSet) {
         let Tables::BySlot(Slots { counts, hidden, .. }) = &mut self.tables else { return };
         if hidden.as_ref().map_or(!slots.is_empty(), |hidden| hidden.slots != slots) {
@@ -269,7 +269,8 @@ impl Database {
         table.open(hash, key)
     }
 
-    /// Like `open`, for a key whose hash is not known and which may be the `last` one again.
+    /// Like `open`, for a key whose hash is not known. `last` is the lookup hint for the previous key, which may be the
+    /// same.
     #[inline(always)]
     pub fn open_again(&mut self, last: &mut Hint, key: &[u8]) -> Option<Opened<'_>> {
         match self.tables {
@@ -369,7 +370,7 @@ impl Database {
         })
     }
 
-    /// As [`Database::walk`], to the end of the slot that `from` lies in.
+    /// Like [`Database::walk`], but stops at the end of the slot that `from` lies in.
     pub(super) fn walk_slot(&mut self, from: u64, f: impl FnMut(&mut Object)) -> Option<u64> {
         let Tables::BySlot(slots) = &mut self.tables else { return None };
         let next = slots.tables.get_mut(slot_of(from))?.walk(from << 14, f)?;
@@ -399,7 +400,7 @@ impl Database {
         cursor
     }
 
-    /// An object at random; `None` if there is none.
+    /// A random object; `None` if the database has none.
     pub fn random(&self, rng: &mut impl RngCore) -> Option<&Object> {
         match &self.tables {
             Tables::One(table) => table.random(rng),
@@ -453,13 +454,13 @@ pub(super) fn slot_of(hash: u64) -> usize {
     (hash >> SLOT_SHIFT) as usize
 }
 
-/// The slot that a position lies in.
+/// The hash slot that a scan position lies in.
 #[inline]
 pub fn slot_at(position: u64) -> u16 {
     slot_of(position) as u16
 }
 
-/// The first position of a slot.
+/// The first scan position of a hash slot.
 pub fn start_of(slot: u16) -> u64 {
     u64::from(slot) << SLOT_SHIFT
 }
@@ -610,7 +611,7 @@ mod tests {
         let mut db = database(Layout::BySlot);
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(1);
         assert!(db.random(&mut rng).is_none());
-        // Nine keys in one slot, and one alone.
+        // Insert nine keys that share a slot, and one that is alone in its slot.
         for key in (0..9).map(|n| format!("{{a}}{n}")).chain(["b".into()]) {
             db.insert(db.hash(key.as_bytes()), Object::new_int(key.as_bytes(), 1, None));
         }

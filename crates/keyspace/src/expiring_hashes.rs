@@ -54,7 +54,7 @@ impl Keyspace {
         (0..self.databases()).any(|db| !self.expiring_hashes(db).is_empty())
     }
 
-    /// Notes the time of the earliest field of the hash at `key`, or that there is none.
+    /// Records when the earliest field of the hash at `key` expires, or that none does.
     pub fn reschedule(&mut self, db: usize, key: &[u8]) {
         let next_ms = self.find(db, key).and_then(next_expiry_ms);
         let ExpiringHashes { keys, hash_seed } = &mut self.dbs[db].keys.expiring_hashes;

@@ -18,21 +18,21 @@ const LIKELY_KEY_BYTES: usize = 128;
 pub(super) struct Known {
     /// The first argument of the running command.
     running: Hashed,
-    /// The keys of the next commands, the last one first.
+    /// The hashed keys of the next commands in the pipeline, the last one first.
     ahead: Vec<Hashed>,
     /// The lookup hint for the last object that was opened without a known hash.
     pub(super) last_opened: Hint,
 }
 
 impl Known {
-    /// Whether the hash of `key` is known.
+    /// Whether the hash of `key` is cached.
     #[inline(always)]
     pub(super) fn has(&self, key: &[u8]) -> bool {
         self.running.is(key)
     }
 }
 
-/// An argument with its hash. The default is no argument.
+/// A command's argument with its hash. The default value stands for no argument.
 #[derive(Clone, Copy, Debug, Default)]
 struct Hashed {
     address: usize,

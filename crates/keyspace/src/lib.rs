@@ -47,7 +47,7 @@ pub struct Db {
     avg_ttl_ms: i64,
 }
 
-/// All databases.
+/// All of a node's databases.
 #[derive(Debug)]
 pub struct Keyspace {
     dbs: Vec<Db>,
@@ -63,14 +63,14 @@ const LARGE_VALUE_BYTES: usize = 16 * 1024;
 /// The result of one step of the active expiry cycle on one database.
 #[derive(Debug, Default)]
 pub struct ExpirySample {
-    /// The number of keys checked, all of which have an expiry.
+    /// The number of keys that the expiry step checked, all of which have an expiry.
     pub sampled: usize,
     /// The sampled keys that have expired.
     pub expired: Vec<Box<[u8]>>,
 }
 
 impl Keyspace {
-    /// `databases` empty databases, hashed with `seed`.
+    /// Creates a keyspace of `databases` empty databases, whose hashing is seeded with `seed`.
     pub fn new(databases: usize, seed: [u64; 4]) -> Self {
         Self::with_layout(Layout::Together, databases, seed)
     }
@@ -89,12 +89,12 @@ impl Keyspace {
         Keyspace { dbs, walk: None, trash: Bin::default(), known: Default::default(), hasher }
     }
 
-    /// How many databases there are.
+    /// The number of databases.
     pub fn databases(&self) -> usize {
         self.dbs.len()
     }
 
-    /// The keys of database `db`, to read.
+    /// Read-only access to the keys of database `db`.
     pub fn table(&self, db: usize) -> &Database {
         &self.dbs[db].keys
     }
@@ -105,7 +105,7 @@ impl Keyspace {
         self.dbs[db].identity
     }
 
-    /// The keys of the database with this identity, to read.
+    /// Read-only access to the keys of the database with the stable id `identity`.
     pub fn table_of(&self, identity: usize) -> &Database {
         let db = self.dbs.iter().find(|db| db.identity == identity);
         &db.expect("SWAPDB loses no database").keys
@@ -205,7 +205,7 @@ impl Keyspace {
         true
     }
 
-    /// Drops `object` here if that is quick, else leaves it to be freed outside of the lock.
+    /// Drops `object` at once if that is quick, else leaves it to be freed outside of the engine's lock.
     pub fn discard(&mut self, object: Object) {
         if object.value().is_outside() {
             let bytes = object.memory_usage(SIZE_SAMPLES);
@@ -266,7 +266,7 @@ impl Keyspace {
         }
     }
 
-    /// Leaves all of `other` to be freed outside of the lock.
+    /// Leaves all of `other` to be freed outside of the engine's lock.
     pub fn discard_all(&mut self, other: Keyspace) {
         self.trash.append(other.trash);
         other.dbs.into_iter().for_each(|db| self.trash.push(Trash::Database(db.keys.into())));

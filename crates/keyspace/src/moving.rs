@@ -1,4 +1,4 @@
-//! What a slot migration needs of the keyspace. A member of a cluster has its keys in database 0.
+//! The keyspace operations that a slot migration needs. A member of a cluster has its keys in database 0.
 
 use redoubt_wire::slot_set::SlotSet;
 

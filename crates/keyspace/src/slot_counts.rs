@@ -8,7 +8,7 @@ use redoubt_wire::slots::SLOT_COUNT;
 
 const SLOTS: usize = SLOT_COUNT as usize;
 
-/// The counts of all slots.
+/// The key counts of all hash slots.
 #[derive(Debug)]
 pub(super) struct SlotCounts {
     /// The tree's partial sums. Node 0 is unused.
@@ -16,7 +16,7 @@ pub(super) struct SlotCounts {
 }
 
 impl SlotCounts {
-    /// Creates counts in which all slots are empty.
+    /// Creates key counts in which all slots are empty.
     pub fn new() -> Self {
         SlotCounts { sums: vec![0; SLOTS + 1].into() }
     }
@@ -68,12 +68,12 @@ impl SlotCounts {
         self.slot_at(self.below(slot))
     }
 
-    /// Adds the counts of `other`.
+    /// Adds the per-slot key counts of `other` to these.
     pub fn add(&mut self, other: &SlotCounts) {
         self.sums.iter_mut().zip(&other.sums).for_each(|(sum, more)| *sum += more);
     }
 
-    /// Removes the counts of `slots`, and returns them.
+    /// Removes the key counts of `slots`, and returns them.
     pub fn split_off(&mut self, slots: impl Iterator<Item = u16>) -> SlotCounts {
         let mut taken = SlotCounts::new();
         slots

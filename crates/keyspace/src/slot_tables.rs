@@ -1,4 +1,4 @@
-//! The tables of a cluster's slots.
+//! The hash tables of a cluster node's slots.
 //!
 //! The tables are allocated in groups. The list of groups is short enough to stay in the CPU cache, and a node pays
 //! only for the ranges of slots in which it has had keys.

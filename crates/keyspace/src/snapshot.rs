@@ -47,7 +47,7 @@ impl DbWalk {
 pub struct Orphan {
     /// The flushed keys.
     pub keys: Database,
-    /// The walker's position at the time of the flush.
+    /// The snapshot walker's position at the time of the flush.
     pub walk: DbWalk,
 }
 
@@ -55,7 +55,7 @@ pub struct Orphan {
 pub struct Walk {
     sink: Option<Box<dyn SnapshotSink>>,
     pub(super) orphans: Vec<Orphan>,
-    /// The estimated bytes that the sink holds of objects that have changed since the walker's last step.
+    /// The estimated bytes that the snapshot's sink holds of objects that have changed since the walker's last step.
     pub(super) held_bytes: usize,
 }
 
@@ -79,7 +79,7 @@ impl Keyspace {
 }
 
 impl Walk {
-    /// A snapshot whose objects go to `sink`.
+    /// Creates a snapshot whose objects go to `sink`.
     pub fn new(sink: Box<dyn SnapshotSink>) -> Self {
         Walk { sink: Some(sink), orphans: Vec::new(), held_bytes: 0 }
     }
@@ -89,12 +89,13 @@ impl Walk {
         self.sink = None;
     }
 
-    /// Returns the sink at the end; `None` if the snapshot was aborted.
+    /// Returns the sink at the end of the snapshot; `None` if the snapshot was aborted.
     pub fn into_sink(self) -> Option<Box<dyn SnapshotSink>> {
         self.sink
     }
 
-    /// Called before `object`, at `position` in scan order, is changed, or removed if `leaves` is set.
+    /// Lets the snapshot handle `object`, at `position` in scan order, before it is changed, or removed if `leaves` is
+    /// set.
     pub(super) fn before_change(
         &mut self,
         place: Option<DbWalk>,
@@ -109,16 +110,16 @@ impl Walk {
             self.emit(place.db, object);
             object.set_mark(true);
             self.held_bytes += match object.memory_usage(SIZE_SAMPLES) {
-                // A small value is copied into a buffer that grows by doubling.
+                // The snapshot copies a small value into a buffer that grows by doubling.
                 bytes @ ..LARGE_VALUE_BYTES => 2 * bytes,
                 bytes if leaves => bytes,
-                // A large value stays shared, except for the changed chunk.
+                // A large value stays shared with the snapshot, except for the changed chunk.
                 _ => LARGE_VALUE_BYTES,
             };
         }
     }
 
-    /// Whether an object inserted now at `position` has to carry the mark.
+    /// Whether an object inserted now at `position` has to carry the snapshot mark.
     pub(super) fn marks_insert(place: Option<DbWalk>, position: u64) -> bool {
         place.is_some_and(|p| p.ahead(position))
     }
@@ -126,7 +127,7 @@ impl Walk {
     /// Visits one range of `keys` from the walker's position on. Returns the number of objects visited and whether the
     /// database is done.
     pub(super) fn walk(&mut self, keys: &mut Database, place: &mut DbWalk) -> (usize, bool) {
-        // The walker only advances while the sink is being drained, so reset the estimate.
+        // The walker only advances while the sink is being drained, so reset the estimate of the bytes that it holds.
         self.held_bytes = 0;
         let mut visited = 0;
         let next = keys.walk(place.from, |object| {

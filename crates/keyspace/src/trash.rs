@@ -27,7 +27,7 @@ pub enum Trash {
     Database(Box<Database>),
     /// An item from outside the keyspace, and how many objects it counts as.
     Other(usize, Box<dyn std::any::Any + Send>),
-    /// Follows each other item in the list, and counts that item as freed when it is dropped.
+    /// A marker behind each item in the list. When it is dropped, that item is counted as freed.
     Receipt(Receipt),
 }
 
@@ -68,7 +68,7 @@ impl Freeing {
     }
 }
 
-/// Counts objects as freed when it is dropped.
+/// A marker that counts objects as freed when it is dropped.
 #[derive(Debug)]
 pub struct Receipt {
     objects: usize,
@@ -79,7 +79,7 @@ pub struct Receipt {
 
 impl Drop for Receipt {
     fn drop(&mut self) {
-        // This thread may sleep next, with its last frees not counted yet.
+        // Flush the memory counters: this thread may sleep next, with its last frees not counted yet.
         redoubt_values::memory::flush();
         self.freeing.freed_objects.fetch_add(self.objects, Relaxed);
         self.freeing.pending_objects.fetch_sub(self.objects, Relaxed);
@@ -88,7 +88,7 @@ impl Drop for Receipt {
     }
 }
 
-/// The trash that the driver has not taken yet.
+/// The items to be freed in the background that the driver has not taken yet.
 #[derive(Debug, Default)]
 pub(super) struct Bin {
     items: Vec<Trash>,
@@ -101,7 +101,7 @@ impl Bin {
             Trash::Object(object) => (1, object.memory_usage(SIZE_SAMPLES)),
             Trash::Database(keys) => (keys.len(), estimate_bytes(keys)),
             Trash::Other(objects, _) => (*objects, 0),
-            // Drop a receipt that comes from another bin: its item gets a new receipt here.
+            // Discard a `Receipt` that comes from another `Bin`: its item gets a new one in this `Bin`.
             Trash::Receipt(_) => return,
         };
         self.push_counted(trash, objects, bytes);
@@ -116,7 +116,7 @@ impl Bin {
         self.items.extend([trash, Trash::Receipt(receipt)]);
     }
 
-    /// Takes over what another bin holds.
+    /// Takes over the items that `other` holds for freeing.
     pub(super) fn append(&mut self, other: Bin) {
         other.items.into_iter().for_each(|trash| self.push(trash));
     }
@@ -147,7 +147,7 @@ impl Keyspace {
         std::mem::take(&mut self.trash.items)
     }
 
-    /// How much of the trash is still to be freed.
+    /// The progress of background freeing: how much is still to be freed.
     pub fn freeing(&self) -> &Freeing {
         &self.trash.freeing
     }

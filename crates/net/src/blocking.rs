@@ -1,7 +1,7 @@
 //! A RESP client for threads that may block: the cluster verbs, the agent's command line, MIGRATE and slot migration.
 //!
-//! These do not use the `redis` crate. They need limits on replies, writes that resume after a timeout, and the raw snapshot that
-//! follows PSYNC. That crate would also bring its own parser and dependencies into the node.
+//! These users do not use the `redis` crate. They need limits on replies, writes that resume after a timeout, and the
+//! raw snapshot that follows PSYNC. That crate would also bring its own parser and dependencies into the node.
 
 use std::io::{self, BufRead, ErrorKind, IoSlice, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -16,7 +16,7 @@ use crate::values::{Limits, ReadError, ValueReader};
 
 /// A connection to a server. A read or a write that times out fails with [`ErrorKind::TimedOut`].
 ///
-/// [`Write`] sends commands that are already encoded. [`BufRead`] gives the bytes behind the last whole reply.
+/// [`Write`] sends commands that are already encoded. [`BufRead`] gives the bytes after the last whole reply.
 #[derive(Debug)]
 pub struct Connection {
     socket: Socket,
@@ -61,7 +61,7 @@ impl Connection {
     /// Sets how long a read and a write may make no progress.
     ///
     /// # Errors
-    /// A timeout is zero.
+    /// One of the timeouts is zero.
     pub fn set_timeouts(&self, read: Duration, write: Duration) -> io::Result<()> {
         self.socket.0.tcp().set_read_timeout(Some(read))?;
         self.socket.0.tcp().set_write_timeout(Some(write))
@@ -80,7 +80,7 @@ impl Connection {
     /// Waits for the next reply. An error reply is a value.
     ///
     /// # Errors
-    /// See [`ReadError`].
+    /// No reply could be read: see [`ReadError`].
     pub fn receive(&mut self) -> Result<Value, ReadError> {
         self.replies.read(&mut self.socket)
     }
@@ -183,7 +183,7 @@ impl Drop for Stream {
     }
 }
 
-/// A stream whose reads report a timeout by that name.
+/// A stream whose reads report a timeout as `TimedOut`.
 #[derive(Debug)]
 struct Socket(Stream);
 
@@ -193,7 +193,7 @@ impl Read for Socket {
     }
 }
 
-/// A socket reports its timeout as "resource temporarily unavailable".
+/// Converts `WouldBlock` to `TimedOut`: a socket reports its timeout as "resource temporarily unavailable".
 fn name_timeout(error: io::Error) -> io::Error {
     if error.kind() == ErrorKind::WouldBlock { ErrorKind::TimedOut.into() } else { error }
 }

@@ -1,6 +1,6 @@
-//! Outgoing connections. They send without delay, since every protocol here waits for answers to small messages.
+//! Outgoing connections. They set `TCP_NODELAY`, since every protocol of the suite waits for answers to small messages.
 //!
-//! No function here has a time limit: each protocol has its own, and drops the attempt when that is over.
+//! These functions have no timeout: each protocol has its own, and drops the attempt when that is over.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};

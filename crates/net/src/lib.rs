@@ -1,6 +1,7 @@
 //! Sockets as every program of the suite opens them: listening, dialling, TLS, HTTP, reading replies, and the limit of open files.
 //!
-//! What is said over a socket is the subject of the `wire` crate. Without the default feature `tokio` only the blocking parts remain.
+//! The protocols spoken over the sockets are in the `wire` crate. Without the default feature `tokio` only the blocking
+//! parts remain.
 
 pub mod blocking;
 #[cfg(feature = "tokio")]

@@ -12,7 +12,7 @@ pub fn raise_to(wanted: u64) -> u64 {
     if let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE)
         && soft < wanted
     {
-        // Going beyond the hard limit takes a privilege.
+        // Raising the limit beyond the hard limit needs a privilege; without it, settle for the hard limit.
         let _ = setrlimit(Resource::RLIMIT_NOFILE, wanted, hard.max(wanted))
             .or_else(|_| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
     }

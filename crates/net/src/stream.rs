@@ -1,7 +1,7 @@
 //! A TCP connection that is plain or encrypted. A plain one pays one branch for the choice.
 //!
-//! Nobody needs to flush it: what a write reports is in the socket. With TLS, a write that was pending has to be repeated with the same
-//! bytes first.
+//! The stream needs no flush: the bytes that a write reports are in the socket. With TLS, a write that was pending has
+//! to be repeated with the same bytes first.
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -61,7 +61,7 @@ impl Stream {
         self.tls.as_ref()?.lock().peer_certificate()
     }
 
-    /// Ready when a read may yield something.
+    /// Polls whether a read from the connection may yield something.
     pub fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.tls.as_ref().is_some_and(|session| session.lock().may_hold_input()) {
             return Poll::Ready(Ok(()));
@@ -69,7 +69,7 @@ impl Stream {
         self.socket.poll_read_ready(cx)
     }
 
-    /// A way to write to this connection from any thread.
+    /// A handle for writing to this connection from any thread.
     pub fn sender(&self) -> io::Result<Sender> {
         Ok(Sender { socket: self.socket.as_fd().try_clone_to_owned()?, tls: self.tls.clone() })
     }
@@ -215,7 +215,7 @@ fn unpolled<T>(poll: Poll<io::Result<T>>) -> io::Result<T> {
     }
 }
 
-/// A socket as rustls wants it, which wakes a task when an operation that would block can go on.
+/// A socket adapter for rustls, which wakes a task when an operation that would block can continue.
 struct Polled<'a, 'b>(&'a mut TcpStream, &'a mut Context<'b>);
 
 impl Read for Polled<'_, '_> {
@@ -242,7 +242,7 @@ impl Write for Polled<'_, '_> {
     }
 }
 
-/// A socket as rustls wants it, for a caller that awaits its readiness.
+/// A socket adapter for rustls, for a caller that awaits the socket's readiness itself.
 struct Tried<'a>(&'a TcpStream);
 
 impl Read for Tried<'_> {

@@ -10,7 +10,8 @@ use thiserror::Error;
 
 /// The size of one read from the stream.
 const READ_BYTES: usize = 16 << 10;
-/// An empty buffer shrinks to this size: `cluster check` keeps a connection to every node, and each has sent one long reply.
+/// The size to which an empty buffer shrinks: `cluster check` keeps a connection to every node, and each has sent one
+/// long reply.
 const KEPT_BYTES: usize = 32 << 10;
 
 /// The limits for what a peer may send.
@@ -18,7 +19,7 @@ const KEPT_BYTES: usize = 32 << 10;
 pub struct Limits {
     /// The limits for the parts of a value.
     pub parts: ValueLimits,
-    /// A value that is still incomplete after this many bytes is refused.
+    /// The maximum size of a value, in bytes; one that is still incomplete then is refused.
     pub value_bytes: usize,
 }
 
@@ -35,7 +36,8 @@ impl Default for Limits {
     }
 }
 
-/// Why no value was read. After a timeout the read can be repeated; after any other error the connection is useless.
+/// The reason why no value was read. After a timeout the read can be repeated; after any other error the connection is
+/// useless.
 #[derive(Debug, Error)]
 pub enum ReadError {
     /// The peer closed the connection.
@@ -86,7 +88,7 @@ impl ValueReader {
     /// Blocks until the next value is complete.
     ///
     /// # Errors
-    /// See [`ReadError`].
+    /// No value could be read: see [`ReadError`].
     pub fn read(&mut self, stream: &mut impl Read) -> Result<Value, ReadError> {
         loop {
             if let Some(value) = self.decode()? {
@@ -101,7 +103,7 @@ impl ValueReader {
     /// Waits until the next value is complete. Dropping the future loses nothing.
     ///
     /// # Errors
-    /// See [`ReadError`].
+    /// No value could be read: see [`ReadError`].
     #[cfg(feature = "tokio")]
     pub async fn read_async(
         &mut self,
@@ -120,7 +122,7 @@ impl ValueReader {
         }
     }
 
-    /// The bytes that have arrived behind the last value.
+    /// The bytes that have arrived after the last value.
     pub(crate) fn unread(&self) -> &[u8] {
         &self.buf[self.used..]
     }

@@ -21,7 +21,7 @@ impl<M: Copy + PartialEq> Planted<M> {
     /// Plants a mistake, or none.
     ///
     /// # Panics
-    /// If this build cannot plant one, because a run would then seem to survive the mistake.
+    /// Panics if this build cannot plant mistakes, because a run would then seem to survive the mistake.
     pub fn new(mistake: Option<M>) -> Self {
         assert!(
             ENABLED || mistake.is_none(),
@@ -35,7 +35,7 @@ impl<M: Copy + PartialEq> Planted<M> {
         if ENABLED { self.0 } else { None }
     }
 
-    /// Whether this mistake is planted.
+    /// Whether `mistake` is the planted one.
     pub fn is(self, mistake: M) -> bool {
         ENABLED && self.0 == Some(mistake)
     }

@@ -80,7 +80,8 @@ impl Feed {
         replica.ack_offset == offset || (self.getack_end == offset && replica.ack_offset == before_getack)
     }
 
-    /// Whether every replica at `target`, or every replica at all, has said that its data may differ.
+    /// Whether every replica at `target`, or without a target every replica, has reported that its data may differ from
+    /// ours.
     pub(super) fn all_differ(&self, target: Option<&(String, u16)>) -> bool {
         let is_meant = |r: &&Replica| {
             target.is_none_or(|(host, port)| {

@@ -67,7 +67,7 @@ impl Feed {
             self.stats.partial_err += u64::from(!replid.starts_with(b"?"));
         }
         if self.is_guarded() && !request.options.is_tool() {
-            // The replica may hold more than we do, which a snapshot of ours would destroy.
+            // Refuse the sync: the replica may hold more data than we do, which a snapshot of ours would destroy.
             return Err("NOMASTERLINK Can't SYNC while this former master waits to be confirmed (master-rejoin-guard)".into());
         }
         self.record_full_sync(request);

@@ -21,7 +21,7 @@ pub use crate::stream::{Reader, ReaderProbe, Slice};
 /// The smallest `repl-backlog-size`, in bytes; a smaller setting is raised to it.
 pub const BACKLOG_MIN_SIZE: u64 = 16 * 1024;
 
-/// The history of the stream since some offset.
+/// The replication backlog: the stream's bytes since some offset.
 #[derive(Debug)]
 pub struct Backlog {
     stream: Arc<Stream>,
@@ -46,7 +46,7 @@ impl Backlog {
         Backlog::of(Arc::default(), offset, size)
     }
 
-    /// The backlog of what `stream` gets from now on. A stream has one backlog at a time.
+    /// Creates a backlog of the bytes that `stream` gets from now on. A stream has one backlog at a time.
     pub fn of(stream: Arc<Stream>, offset: u64, size: u64) -> Backlog {
         stream.keep(Some(size.max(BACKLOG_MIN_SIZE)));
         Backlog { start: stream.fed(), stream, offset, ends: Arc::new(AtomicU64::new(u64::MAX)) }
@@ -57,22 +57,22 @@ impl Backlog {
         self.offset + (fed - self.start)
     }
 
-    /// Appends units that are meant for all readers of the stream.
+    /// Appends units (whole commands or transactions) that are meant for all readers of the stream.
     pub fn append(&self, bytes: &[u8]) {
         self.stream.append(bytes, &[Stretch { part: Part::ALL, end: bytes.len() }]);
     }
 
-    /// The offsets held: from the first byte's to the one after the last byte.
+    /// The range of offsets in the backlog: from the first byte's to the one after the last byte.
     pub fn span(&self) -> Range<u64> {
         self.offset_of(self.stream.first_fed().max(self.start))..self.end()
     }
 
-    /// The offset after the last byte, without taking a lock.
+    /// The offset after the backlog's last byte, read without taking a lock.
     pub fn end(&self) -> u64 {
         self.offset_of(self.stream.fed())
     }
 
-    /// `repl_backlog_histlen`: bytes held.
+    /// `repl_backlog_histlen`: the number of bytes in the backlog.
     pub fn histlen(&self) -> u64 {
         let span = self.span();
         span.end - span.start
@@ -104,9 +104,9 @@ impl Backlog {
 /// `client-output-buffer-limit replica`. Zero means no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutputLimit {
-    /// Bytes at which a replica is disconnected at once.
+    /// The number of unread bytes at which a replica is disconnected at once.
     pub hard_bytes: u64,
-    /// Bytes that may not be exceeded for longer than `soft_ms`.
+    /// The number of unread bytes that a replica may not exceed for longer than `soft_ms`.
     pub soft_bytes: u64,
     /// How long the soft limit may be exceeded, in milliseconds.
     pub soft_ms: u64,
@@ -278,7 +278,7 @@ mod tests {
     }
 
     proptest! {
-        /// Any interleaving of appends, reads, new readers and size changes agrees with a plain vector.
+        /// Any interleaving of appends, reads, new readers and size changes must give the same bytes as a plain vector.
         #[test]
         fn agrees_with_a_plain_vector(
             start in 0u64..1_000_000,

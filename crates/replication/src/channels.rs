@@ -52,7 +52,7 @@ impl Feed {
             && self.refuse_sync(request).is_ok()
             && parse_integer(offset).is_some_and(|offset| {
                 self.lineage.can_continue(replid, offset, self.backlog.as_deref()).is_err()
-                    // Called only to log why a partial sync is refused.
+                    // `try_partial` is called only to log why a partial sync is refused.
                     && self.try_partial(request.peer_ip, replid, offset).is_none()
             });
         self.stats.partial_err += u64::from(offers && !replid.starts_with(b"?"));
@@ -78,7 +78,7 @@ impl Feed {
         true
     }
 
-    /// Checks the reasons for refusal that apply only to a second connection.
+    /// Checks the reasons to refuse a sync that apply only to a replica's second connection.
     pub(super) fn refuse_second(&self, options: &ReplicaOptions) -> Result<(), String> {
         let mut holders = self.replicas.values().filter(|replica| replica.options.ticket == options.ticket);
         match (options.ticket, holders.next(), holders.next()) {
@@ -106,8 +106,8 @@ impl Feed {
         self.outputs.push_back(FeedOutput::StartStream { replica: first, reader });
     }
 
-    /// Handles the partial sync of replica `id`. If it has a ticket, it is a Valkey replica that has yet to load its
-    /// snapshot.
+    /// Handles the partial sync of replica `id`. If it has a ticket that pairs two connections, it is a Valkey replica
+    /// that has yet to load its snapshot.
     pub(super) fn redeem_ticket(&mut self, id: ReplicaId) {
         let Some(ticket) = self.replicas.get(&id).and_then(|replica| replica.options.ticket) else { return };
         self.reserved.retain(|reserved| reserved.ticket != ticket);
@@ -148,7 +148,7 @@ impl Feed {
         }
     }
 
-    /// The other connection of the same replica.
+    /// The other connection of a replica that syncs over two.
     pub(super) fn partner(&self, id: ReplicaId) -> Option<ReplicaId> {
         self.partner_of(self.replicas.get(&id)?)
     }

@@ -1,4 +1,4 @@
-//! The one fact that a replica's data may differ from its master's at the same offset.
+//! Tracks whether a replica's data may differ from its master's at the same offset.
 //!
 //! A replica differs once a client has written to it, it has evicted a key, or a command of its master has failed on
 //! it. Only a full synchronisation ends that. Until then it vouches for nothing in an in-sync set and ranks last in
@@ -35,7 +35,7 @@ impl Replication {
         self.files_differ
     }
 
-    /// Records that a key of the master's snapshot could not be loaded here.
+    /// Records that this node could not load a key of the master's snapshot.
     pub fn note_key_left_out(&mut self) {
         self.load_is_incomplete = true;
     }

@@ -18,24 +18,24 @@ use super::role::Replication;
 /// The arguments of a FAILOVER command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FailoverRequest {
-    /// The target's address and port, as INFO shows them; if `None`, the first replica that catches up.
+    /// The target's address and port, as INFO shows them; if `None`, the target is the first replica that catches up.
     pub target: Option<(String, u16)>,
     /// How long to wait for the target to catch up, in ms; 0 for no limit.
     pub timeout_ms: u64,
-    /// Have the target take over after the timeout although it lacks writes.
+    /// FORCE: the target takes over after the timeout although it lacks writes.
     pub force: bool,
 }
 
 /// The engine's next action in a running FAILOVER.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FailoverStep {
-    /// Follow this replica, which is asked to take over.
+    /// Follow the replica at this address, which is asked to take over.
     Follow(String, u16),
-    /// The target is the master now: writes go to it, and ours need not be paused.
+    /// The target is the master now: writes go to it, so this node need no longer pause them.
     Done,
-    /// There will be no change of roles: we are still a master.
+    /// The FAILOVER is given up: this node is still the master.
     GivenUp,
-    /// The target refused to take over: be a master again.
+    /// The target refused to take over, so this node is to become the master again.
     Refused,
 }
 
@@ -63,7 +63,7 @@ impl Replication {
     /// writes if this succeeds.
     ///
     /// # Errors
-    /// The text of the error reply.
+    /// Returns the text of the error reply if the FAILOVER cannot start.
     pub fn start_failover(
         &mut self,
         now_ms: u64,
@@ -109,12 +109,12 @@ impl Replication {
         Ok(())
     }
 
-    /// FAILOVER ABORT: what the engine has to do; `None` if there is nothing to abort.
+    /// FAILOVER ABORT: returns the engine's next action, or `None` if there is nothing to abort.
     pub fn abort_failover(&mut self) -> Option<FailoverStep> {
         self.failover.is_some().then(|| self.give_up("Failover manually aborted"))
     }
 
-    /// Progress of FAILOVER.
+    /// The progress of the running FAILOVER, if any.
     pub fn failover_state(&self) -> FailoverState {
         self.failover.as_ref().map_or(FailoverState::NoFailover, |failover| failover.state)
     }

@@ -30,7 +30,7 @@ use super::lineage::{Lineage, REPLID_LEN};
 use super::options::ReplicaOptions;
 use crate::stream::{Audience, FileReader, Name, Part, Stream, Stretch};
 
-/// The directives that concern the feeding side.
+/// The directives that concern feeding replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FeedConfig {
     /// `repl-backlog-size`, in bytes.
@@ -41,7 +41,7 @@ pub struct FeedConfig {
     pub diskless_sync: bool,
     /// `repl-diskless-sync-delay`, in milliseconds.
     pub diskless_sync_delay_ms: u64,
-    /// `repl-diskless-sync-max-replicas`; 0 waits for the delay in any case.
+    /// `repl-diskless-sync-max-replicas`; 0 always waits for the whole `repl-diskless-sync-delay`.
     pub diskless_sync_max_replicas: usize,
     /// `repl-ping-replica-period`, in milliseconds.
     pub ping_period_ms: u64,
@@ -88,7 +88,7 @@ impl Default for FeedConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaId(pub(super) u64);
 
-/// Where our own stream comes from.
+/// The source of this node's replication stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Upstream {
     /// We are a master, and produce the stream ourselves.
@@ -114,14 +114,14 @@ pub enum SnapshotTarget {
 /// An action for the driver to perform.
 #[derive(Debug)]
 pub enum FeedOutput {
-    /// Write this line to the replica's connection, outside the stream.
+    /// Write a protocol line to the replica's connection, outside the replication stream.
     Send {
         /// The replica to write to.
         replica: ReplicaId,
-        /// The bytes to write.
+        /// The bytes to write to the replica.
         bytes: Vec<u8>,
     },
-    /// From now on write to the replica what this reader gives.
+    /// From now on, send the replica the stream bytes that `reader` yields.
     StartStream {
         /// The replica to stream to.
         replica: ReplicaId,
@@ -135,7 +135,7 @@ pub enum FeedOutput {
         /// Whether the snapshot goes to sockets rather than to a file.
         to_sockets: bool,
     },
-    /// Send the finished file to the replica, then call `payload_sent`.
+    /// Send the finished snapshot file to the replica, then call `payload_sent`.
     SendFile {
         /// The replica to send the file to.
         replica: ReplicaId,
@@ -160,11 +160,11 @@ pub enum FeedOutput {
 /// Why a replica's connection is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CloseReason {
-    /// Our history changed; the replica will reconnect and learn the new one.
+    /// Our replication history changed; the replica will reconnect and learn the new one.
     LineageChanged,
     /// The replica was silent for `repl-timeout`.
     Timeout,
-    /// The replica lags by more than `client-output-buffer-limit replica`. The driver logs this one, as the text
+    /// The replica lags by more than `client-output-buffer-limit replica`. The driver logs this reason, as the text
     /// describes the client: `Client <info> scheduled to be closed ASAP for overcoming of output buffer limits.`
     OutputLimit,
     /// The snapshot for the replica failed.
@@ -173,10 +173,10 @@ pub enum CloseReason {
     RdbOnlyDone,
 }
 
-/// A request to be fed: SYNC, or PSYNC with its two arguments.
+/// A replica's request for the replication stream: SYNC, or PSYNC with its two arguments.
 #[derive(Clone, Debug)]
 pub struct SyncRequest<'a> {
-    /// The replication id and the offset; `None` for SYNC.
+    /// PSYNC's replication id and offset; `None` for SYNC.
     pub psync: Option<(&'a [u8], &'a [u8])>,
     /// The options that the connection has set with REPLCONF.
     pub options: &'a ReplicaOptions,
@@ -186,14 +186,14 @@ pub struct SyncRequest<'a> {
     pub pending_output: bool,
 }
 
-/// Figures for INFO stats.
+/// The counters of synchronisations for INFO stats.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SyncStats {
-    /// `sync_full`.
+    /// `sync_full`: the number of full syncs.
     pub full: u64,
-    /// `sync_partial_ok`.
+    /// `sync_partial_ok`: the number of accepted partial syncs.
     pub partial_ok: u64,
-    /// `sync_partial_err`.
+    /// `sync_partial_err`: the number of refused partial syncs.
     pub partial_err: u64,
 }
 
@@ -208,11 +208,11 @@ pub struct Feed {
     pub(super) stream: Arc<Stream>,
     /// Whether the append-only file reads the stream.
     filed: bool,
-    /// The history that was last announced to the stream.
+    /// The replication history that the stream was last told its bytes belong to.
     named: Option<Name>,
     pub(super) backlog: Option<Arc<Backlog>>,
     pub(super) upstream: Upstream,
-    /// A FAILOVER is handing the mastership over.
+    /// A FAILOVER is handing the master role over to a replica.
     pub(super) failing_over: bool,
     pub(super) guard: Guard,
     /// Nothing may be put in the stream for now (CLIENT PAUSE of a failover or shutdown).
@@ -237,7 +237,7 @@ pub struct Feed {
 }
 
 impl Feed {
-    /// A feed without replicas and without a backlog, on a history of its own.
+    /// Creates a feed without replicas and without a backlog, with a new replication history.
     pub fn new(now_ms: u64, config: FeedConfig, mut rng: StdRng) -> Feed {
         let lineage = Lineage::new(&mut rng);
         Feed {
@@ -297,7 +297,8 @@ impl Feed {
         }
         debug_assert!(self.backlog.as_ref().is_none_or(|backlog| backlog.end() == self.lineage.offset()));
         if appended.sealed {
-            // Exclude the bytes just added: there was no chance yet to send them to any replica.
+            // Check the output limits without the bytes just added: there was no chance yet to send them to any
+            // replica.
             self.check_output_limits(now_ms, before);
         }
         if bytes == GETACK {
@@ -306,7 +307,8 @@ impl Feed {
         self.lineage.offset()
     }
 
-    /// Tells the stream which history the next bytes belong to. Without a backlog no replica can continue one.
+    /// Tells the stream which replication history the next bytes belong to. Without a backlog no replica can continue a
+    /// history.
     fn name_history(&mut self) {
         let base = self.lineage.offset().wrapping_sub(self.stream.fed());
         let name = self.backlog.is_some().then(|| Name { replid: self.lineage.replid(), base });
@@ -356,7 +358,7 @@ impl Feed {
         self.lineage.renew(&mut self.rng);
     }
 
-    /// The driver has written the whole payload, end mark included, to this replica.
+    /// Records that the driver has written the whole snapshot, end mark included, to replica `id`.
     pub fn payload_sent(&mut self, now_ms: u64, id: ReplicaId) {
         let Some(replica) = self.replicas.get_mut(&id) else { return };
         let name = replica.name();
@@ -395,14 +397,14 @@ impl Feed {
         self.refresh_good_replicas(now_ms);
     }
 
-    /// The driver wrote a part of the payload; `stuck` if the socket took less than it was given.
+    /// Records that the driver wrote a part of the snapshot; `stuck` if the socket took less than it was given.
     pub fn payload_progress(&mut self, now_ms: u64, id: ReplicaId, stuck: bool) {
         if let Some(replica) = self.replicas.get_mut(&id) {
             replica.stuck_since = stuck.then_some(now_ms);
         }
     }
 
-    /// The replica's connection is gone.
+    /// Removes a replica whose connection has ended.
     pub fn detached(&mut self, now_ms: u64, id: ReplicaId) {
         let Some(replica) = self.replicas.remove(&id) else { return };
         let which = if replica.options.is_second() { " (rdbchannel)" } else { "" };
@@ -426,14 +428,14 @@ impl Feed {
         }
     }
 
-    /// Closes all replicas' connections: they come back, and learn of the new history.
+    /// Closes all replicas' connections, so that they reconnect and learn of the new replication history.
     pub fn disconnect_replicas(&mut self, now_ms: u64) {
         self.reserved.clear();
         let ids: Vec<ReplicaId> = self.replicas.keys().copied().collect();
         ids.into_iter().for_each(|id| self.drop_replica(now_ms, id, CloseReason::LineageChanged));
     }
 
-    /// The node's dataset is about to be replaced by another history.
+    /// Gives up the replication history, because the node's dataset is about to be replaced by another one.
     pub(super) fn drop_history(&mut self, now_ms: u64) {
         self.renew_copy();
         self.disconnect_replicas(now_ms);
@@ -499,7 +501,7 @@ impl Feed {
         self.failing_over = failing_over;
     }
 
-    /// The directives in force.
+    /// The directives in force for feeding replicas.
     pub fn config(&self) -> &FeedConfig {
         &self.config
     }
@@ -516,7 +518,7 @@ impl Feed {
         self.refresh_good_replicas(now_ms);
     }
 
-    /// The ids and offset of our history.
+    /// The replication ids and offset of our history.
     pub fn lineage(&self) -> &Lineage {
         &self.lineage
     }

@@ -1,4 +1,4 @@
-//! Tests of the feeding side that need no network.
+//! Tests of feeding replicas that need no network.
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;

@@ -7,7 +7,7 @@ use super::payload::Framing;
 use super::role::{ReplicaSettings, Replication};
 
 impl Replication {
-    /// The section of INFO.
+    /// The replication section of INFO.
     pub fn info(&self, now_ms: u64, settings: ReplicaSettings) -> ReplicationInfo {
         let lineage = self.feed.lineage();
         ReplicationInfo {
@@ -29,7 +29,8 @@ impl Replication {
     }
 
     fn upstream_info(&self, now_ms: u64, link: &ReplicaLink, settings: ReplicaSettings) -> UpstreamInfo {
-        // A node that still loads its file does not hold yet what the file's offset stands for.
+        // A node that is still loading its file does not have the data for the file's offset yet, so that offset is not
+        // reported.
         let known = link.state() == LinkState::Connected || (link.resumable && !link.is_waiting());
         let offset = self.feed.lineage.offset();
         let (read_offset, applied_offset) =
@@ -72,7 +73,7 @@ impl Replication {
 }
 
 impl Feed {
-    /// Figures for INFO stats.
+    /// The counters of synchronisations for INFO stats.
     pub fn stats(&self) -> SyncStats {
         self.stats
     }
@@ -101,7 +102,7 @@ impl Feed {
         self.distinct_replicas().map(|replica| replica.info(now_ms)).collect()
     }
 
-    /// `min_slaves_good_slaves`, if the check is in force.
+    /// `min_slaves_good_slaves`, if `min-replicas-to-write` is in force.
     pub fn good_replicas(&self) -> Option<usize> {
         self.checks_good_replicas().then_some(self.good_replicas)
     }
@@ -127,7 +128,7 @@ impl ReplicaLink {
         matches!(self.state, State::Connected).then(|| now_ms.saturating_sub(self.last_io) / 1000)
     }
 
-    /// When the master was last known to feed us, if this link has been up and we still hold what it brought.
+    /// When the master last sent us data, if this link has been up and we still hold the data that it brought.
     pub fn in_sync_until(&self) -> Option<u64> {
         match self.state {
             State::Connected => Some(self.last_io),
@@ -135,7 +136,7 @@ impl ReplicaLink {
         }
     }
 
-    /// Seconds since the link was lost, if there was one and it is still lost.
+    /// Seconds since the link to the master was lost, if it was up once and is still down.
     pub fn down_since_seconds(&self, now_ms: u64) -> Option<u64> {
         self.down_since.map(|since| now_ms.saturating_sub(since) / 1000)
     }

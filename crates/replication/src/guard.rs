@@ -13,7 +13,8 @@ use super::introduction::{Introduction, Started};
 use super::lineage::ReplId;
 use super::options::ReplicaOptions;
 
-/// The maximum number of replicas whose objections are kept. Any one of them is enough to refuse writes.
+/// The maximum number of replicas whose reports of being ahead of this master are kept. Any one of them is enough to
+/// refuse writes.
 const MOST_AHEAD: usize = 64;
 
 /// The reasons why this node may not act as the master yet.
@@ -23,7 +24,8 @@ pub(super) struct Guard {
     run: ReplId,
     /// When the node began to serve; set while it is the master only because it was started as one.
     started_ms: Option<u64>,
-    /// When a person or a supervisor last decided its role. `None` also until the next timeout has dated that decision.
+    /// When an operator or a supervisor last decided the node's role. Also `None` until the next timeout has given that
+    /// decision a timestamp.
     decided_ms: Option<u64>,
     /// The node started without keys and functions.
     started_empty: bool,
@@ -53,12 +55,12 @@ impl Guard {
         self.started_ms = self.started_ms.map(|_| now_ms);
     }
 
-    /// A person or a supervisor has decided the node's role.
+    /// Records that an operator or a supervisor has decided the node's role.
     pub(super) fn note_decision(&mut self) {
         (self.started_ms, self.decided_ms) = (None, None);
     }
 
-    /// Dates the last decision. A date that is too late only makes replicas follow more readily.
+    /// Gives the last role decision its timestamp. One that is too late only makes replicas follow more readily.
     pub(super) fn date_decision(&mut self, now_ms: u64) {
         if self.is_undated() {
             self.decided_ms = Some(now_ms);
@@ -69,14 +71,16 @@ impl Guard {
         self.started_ms.is_none() && self.decided_ms.is_none()
     }
 
-    /// At once if a decision lacks its date, else when the first objection of a replica runs out.
+    /// When the guard's timer is due: at once if a role decision lacks its timestamp, else when the first replica stops
+    /// holding back.
     pub(super) fn due_ms(&self) -> Option<u64> {
         if self.is_undated() { Some(0) } else { self.ahead.values().copied().min() }
     }
 }
 
 impl Feed {
-    /// Turns the guard on: this node was a master before its restart, and the others may have continued without it.
+    /// Turns `master-rejoin-guard`'s wait on: this node was a master before its restart, and the other nodes may have
+    /// continued without it.
     pub fn set_guard(&mut self) {
         if !self.guard.restored && !std::mem::replace(&mut self.guard.waits, true) {
             self.log(Level::Warning, "This node was a master before it was started, or fed replicas of its own: it refuses writes until a replica continues with it, a Sentinel confirms it, or REPLICAOF NO ONE says that it is the master (master-rejoin-guard)".into());
@@ -95,7 +99,8 @@ impl Feed {
         !self.guard.ahead.is_empty()
     }
 
-    /// Ends the wait that `master-rejoin-guard` asks for. A replica that holds more still objects.
+    /// Ends the wait that `master-rejoin-guard` asks for. A replica that holds more data than this master still blocks
+    /// its writes.
     pub fn lift_guard(&mut self, reason: &str) {
         self.ease_guard(reason, |guard| guard.waits = false);
     }
@@ -132,10 +137,10 @@ impl Feed {
         self.guard.restored = restored;
     }
 
-    /// The introduction that a replica gets before PSYNC. `node` is our id in a cluster.
+    /// The master's self-description that a replica gets before PSYNC. `node` is our id in a cluster.
     pub fn introduction(&self, now_ms: u64, node: Option<String>) -> Introduction {
         let Guard { run, started_ms, decided_ms, started_empty: empty, restored, .. } = self.guard;
-        // A restore overrules the replicas, however long ago it was declared.
+        // A restore overrules the replicas however long ago it was declared, so report it as decided just now.
         let decided_ms = decided_ms.filter(|_| !restored).unwrap_or(now_ms);
         Introduction {
             current: (self.lineage.replid(), self.lineage.offset()),
@@ -167,7 +172,7 @@ impl Feed {
         }
     }
 
-    /// Drops the objection of a replica that now asks to be fed, and so no longer holds back.
+    /// Forgets a replica's report of being ahead of us, because it now asks to sync, and so no longer holds back.
     pub(super) fn withdraw_ahead(&mut self, options: &ReplicaOptions, peer_ip: &str) {
         let address = address(options, peer_ip);
         self.ease_guard(&format!("replica {address} follows it"), |guard| {
@@ -175,7 +180,7 @@ impl Feed {
         });
     }
 
-    /// Drops the objections that have run out by this time.
+    /// Forgets the replicas' reports of being ahead of us that have expired by `now_ms`.
     pub fn expire_ahead(&mut self, now_ms: u64) {
         self.ease_guard("no replica has taken over in time (repl-hold-timeout)", |guard| {
             guard.ahead.retain(|_, until_ms| *until_ms > now_ms);

@@ -19,7 +19,7 @@ use super::second::{Dialect, parse_place};
 const LINE_MAX: usize = 4096;
 /// The number of bytes of an overlong line that are logged.
 const LINE_SHOWN: usize = 200;
-/// A master's answer to PSYNC … FAILOVER.
+/// The error with which a node that already is a master answers PSYNC … FAILOVER.
 pub(super) const IS_A_MASTER: &[u8] = b"-ERR PSYNC FAILOVER can't be sent to a master.";
 /// The answer to PSYNC … FAILOVER from a replica whose history is no longer ours.
 const GOES_ON: &[u8] = b"-ERR PSYNC FAILOVER replid must match my replid.";
@@ -95,7 +95,8 @@ impl ReplicaLink {
 
     fn handle_pong(&mut self, now_ms: u64, line: &[u8]) {
         self.retry.saw_master_down.get_or_insert(false);
-        // A master with too many clients has reserved places, and gives one away when it sees REPLCONF.
+        // Continue after a `maxclients` error too: the master keeps reserved connections, and grants one when it sees
+        // REPLCONF.
         let accepted: [&[u8]; 5] =
             [b"+", b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted", b"-ERR max number of clients"];
         if !accepted.iter().any(|start| line.starts_with(start)) {
@@ -261,7 +262,7 @@ impl LinkConfig {
 }
 
 impl Step {
-    /// The name of this step's REPLCONF option, for log lines.
+    /// The name of this handshake step's REPLCONF option, for log lines.
     fn option(self) -> &'static str {
         match self {
             Step::Port => "listening-port",
@@ -273,7 +274,7 @@ impl Step {
     }
 }
 
-/// Reads ` <id> <offset>`.
+/// Parses the ` <id> <offset>` after `+FULLRESYNC`.
 fn parse_fullresync(rest: &[u8]) -> Option<(ReplId, u64)> {
     let (replid, offset) = std::str::from_utf8(rest).ok()?.strip_prefix(' ')?.split_once(' ')?;
     parse_place(replid, offset.trim())

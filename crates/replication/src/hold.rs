@@ -27,17 +27,18 @@ use super::role::Replication;
 /// How long an answer on the cluster bus proves which node is at the master's address, in ms. It covers the longest
 /// delay between two connection attempts.
 const BUS_ANSWER_MS: u64 = 10_000;
-/// Sentinels' hellos reach a replica every two seconds. After a longer silence, in ms, what arrives may have waited on the way.
+/// The silence, in ms, after which bytes from the master may be old ones that waited on the way. Sentinels' hellos
+/// reach a replica every two seconds.
 const SILENCE_MS: u64 = 3_000;
-/// The time in which such bytes are used up, in ms.
+/// The time, in ms, within which old bytes that waited on the way from the master are all read.
 const DRAIN_MS: u64 = 5_000;
 
-/// Why a replica holds back.
+/// The reason why a replica holds back, keeping its data instead of copying its master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hold {
     /// Another node answers at the master's address. This hold has no timeout.
     Stranger,
-    /// The master was restarted with less than this replica has. Outside of a cluster it may also be a stranger.
+    /// The master was restarted with less data than this replica has. Outside of a cluster it may also be a stranger.
     MasterForgot {
         /// The time at which the replica stops holding back.
         until_ms: u64,
@@ -65,7 +66,7 @@ pub struct Standing {
     pub master_answered: bool,
 }
 
-/// The master whose data a replica holds. A hold is only ever against this one.
+/// The master whose data a replica holds. A replica only ever holds back against that master.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Followed {
     /// The master's node id, or outside of a cluster its address.
@@ -77,11 +78,11 @@ pub struct Followed {
 /// How long the master is known to have run. The time of its last bytes does not tell: a replica that was stopped reads old ones.
 #[derive(Debug, Default)]
 struct Liveness {
-    /// When bytes last came, of a handshake too.
+    /// When bytes last came from the master, including those of a handshake.
     read_ms: u64,
-    /// Bytes that come before this time may be old.
+    /// Bytes that arrive from the master before this time may be old.
     is_stale_until_ms: u64,
-    /// The master that fed the replica still ran at about this time.
+    /// The approximate last time at which the master that fed the replica is known to have been running.
     alive_ms: u64,
 }
 
@@ -157,7 +158,7 @@ impl Replication {
         self.custody.followed = Some(master);
     }
 
-    /// Why this replica holds back, if it does.
+    /// The reason why this replica holds back from copying its master, if it does.
     pub fn hold(&self) -> Option<Hold> {
         self.custody.hold
     }
@@ -179,7 +180,7 @@ impl Replication {
         self.custody.standing = standing;
     }
 
-    /// Ends a hold against a master that forgot, for this reason: the replica copies it.
+    /// Stops holding back against a master that lost data, for the given `reason`: the replica then copies it.
     pub fn end_hold(&mut self, now_ms: u64, reason: &str) -> bool {
         if self.custody.hold.take_if(|hold| *hold != Hold::Stranger).is_none() {
             return false;
@@ -238,7 +239,8 @@ impl Replication {
         self.custody.hold = None;
     }
 
-    /// Called before the link is replaced. In a cluster the new one may lead to the same master.
+    /// Remembers when the master was last heard from, before the link is replaced. In a cluster the new link may lead
+    /// to the same master.
     pub(super) fn note_link_ends(&mut self) {
         self.custody.heard_ms = self.link().and_then(ReplicaLink::in_sync_until).or(self.custody.heard_ms);
     }
@@ -248,7 +250,7 @@ impl Replication {
     pub(super) fn forget_other_master(&mut self) {
         if self.link().is_none() {
             self.custody.node = None;
-            // The node was promoted.
+            // Without a link the node was promoted, which counts as a decision about its role.
             self.feed.guard.note_decision();
         }
         if !self.follows_as_before() {
@@ -273,7 +275,7 @@ impl Replication {
         }
     }
 
-    /// Checks the master's latest reply. Returns whether this attempt ends, so that the replica keeps its data.
+    /// Checks the master's latest reply. Returns whether this sync attempt ends, so that the replica keeps its data.
     pub(super) fn holds_back(&mut self, now_ms: u64) -> bool {
         let Some(link) = &mut self.link else { return false };
         self.custody.liveness.note_bytes(now_ms, matches!(link.state, State::Connected));
@@ -289,7 +291,8 @@ impl Replication {
             Some(_) if !is_greeted => None,
             Some(introduction) => self.judge_introduction(now_ms, introduction),
             None if is_offered => self.judge_offer(now_ms, offered),
-            // A snapshot would cost the master a fork, only to be refused again.
+            // Keep holding back without asking for a snapshot: it would cost the master a fork, only to be refused
+            // again.
             None => self.custody.hold.filter(|hold| *hold != Hold::Stranger || self.is_unidentified()),
         };
         self.custody.hold = hold;
@@ -362,7 +365,7 @@ impl Replication {
         self.custody.node.is_some() && !self.custody.standing.master_answered
     }
 
-    /// Whether the link was up until about this time.
+    /// Whether the link to the master was up until about `at_ms`.
     fn was_linked_until(&self, at_ms: u64) -> bool {
         let heard_ms = self.link().and_then(|link| link.fed_until).or(self.custody.heard_ms);
         heard_ms.is_some_and(|heard_ms| at_ms <= heard_ms + self.feed.config.hold_timeout_ms)
@@ -382,7 +385,7 @@ impl Replication {
         self.await_failover(now_ms, "its master was restarted, and lacks writes that this replica has")
     }
 
-    /// Begins a hold with a timeout, if this replica could take over.
+    /// Begins to hold back, with a timeout, if this replica could take over from its master.
     fn await_failover(&mut self, now_ms: u64, why: &str) -> Option<Hold> {
         let Standing { has_data, may_be_promoted, .. } = self.custody.standing;
         let timeout_ms = self.feed.config.hold_timeout_ms;

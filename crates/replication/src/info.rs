@@ -1,4 +1,4 @@
-//! What a node tells people about its replication: INFO's section and the reply to ROLE.
+//! A node's replication state as clients see it: INFO's section and the reply to ROLE.
 //!
 //! The fields are plain data, filled in by the code that holds the state. Their names and order are Redis 7.2's, since
 //! Sentinel and other tools read them by name and people by eye.
@@ -26,7 +26,7 @@ pub fn write_field(out: &mut String, name: &str, value: &dyn std::fmt::Display) 
 pub enum LinkState {
     /// Not connected; the replica will try to connect.
     Connect,
-    /// Waiting for the connection to be made.
+    /// Waiting for the connection to the master to be made.
     Connecting,
     /// Exchanging REPLCONF and PSYNC.
     Handshake,
@@ -55,9 +55,9 @@ pub enum FailoverState {
     /// No FAILOVER is in progress.
     #[default]
     NoFailover,
-    /// Waiting for the target to have the whole stream.
+    /// Waiting for the FAILOVER's target to have the whole stream.
     WaitingForSync,
-    /// Asking the target to take over.
+    /// Asking the FAILOVER's target to take over.
     InProgress,
 }
 
@@ -75,32 +75,32 @@ impl FailoverState {
 /// The progress of a snapshot transfer from the master to this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransferInfo {
-    /// Bytes announced: -1 before the announcement, 0 if the end is marked instead.
+    /// The snapshot's announced size in bytes: -1 before the announcement, 0 if its end is marked instead.
     pub total_bytes: i64,
-    /// Bytes received.
+    /// The number of snapshot bytes received.
     pub read_bytes: u64,
-    /// Seconds since the last bytes were received.
+    /// Seconds since the last bytes of the snapshot were received.
     pub last_io_seconds_ago: u64,
 }
 
-/// The fields that only a replica shows.
+/// The replication fields of INFO that only a replica shows.
 #[derive(Clone, Debug, PartialEq)]
 pub struct UpstreamInfo {
     /// The master's host as it was given.
     pub host: String,
     /// The master's port.
     pub port: u16,
-    /// State of the link.
+    /// The state of the link to the master.
     pub state: LinkState,
     /// Seconds since data last came from the master; `None` unless connected.
     pub last_io_seconds_ago: Option<u64>,
-    /// Stream offset received; 1, as in Redis, if there is nothing to continue from.
+    /// The replication offset received so far; 1, as in Redis, if there is nothing to continue from.
     pub read_offset: u64,
-    /// Stream offset applied; 1, as in Redis, if there is nothing to continue from.
+    /// The replication offset applied so far; 1, as in Redis, if there is nothing to continue from.
     pub applied_offset: u64,
     /// The snapshot transfer in progress, if any.
     pub transfer: Option<TransferInfo>,
-    /// Seconds since the link was lost; `None` if there never was one.
+    /// Seconds since the link to the master was lost; `None` if it never was up.
     pub down_since_seconds: Option<u64>,
     /// `replica-priority`.
     pub priority: u32,
@@ -108,13 +108,14 @@ pub struct UpstreamInfo {
     pub read_only: bool,
     /// `replica-announced`.
     pub announced: bool,
-    /// Commands of the master that failed here since its dataset was copied: the two differ if there are any.
+    /// The number of the master's commands that failed on this replica since its last full sync. If there are any,
+    /// their data differ.
     pub failed_commands: u64,
     /// Why the replica keeps its data instead of copying its master.
     pub hold: Option<Hold>,
     /// The replica's data may differ from the master's.
     pub may_differ: bool,
-    /// Bytes of the stream that wait here for the end of a full synchronisation.
+    /// The number of stream bytes that this replica buffers until its full synchronisation ends.
     pub ahead_bytes: u64,
 }
 
@@ -127,20 +128,20 @@ pub struct ReplicaInfo {
     pub port: i64,
     /// The name of the replica's state.
     pub state: &'static str,
-    /// Stream offset acknowledged.
+    /// The replication offset that the replica has acknowledged.
     pub ack_offset: u64,
-    /// Seconds since the last acknowledgement; 0 unless online.
+    /// Seconds since the replica's last acknowledgement; 0 unless it is online.
     pub lag_seconds: u64,
 }
 
-/// The backlog's fields; all zero but the size if there is none.
+/// The backlog's fields in INFO. Without a backlog, all but the size are zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BacklogInfo {
     /// Whether there is a backlog.
     pub active: bool,
     /// `repl-backlog-size`, in bytes.
     pub size: u64,
-    /// Offset of the first byte held, counting from 1.
+    /// The offset of the backlog's first byte, counting from 1.
     pub first_byte_offset: u64,
     /// The number of bytes in the backlog.
     pub histlen: u64,
@@ -153,7 +154,7 @@ pub struct BacklogInfo {
 pub struct ReplicationInfo {
     /// This node is a former master that waits to be confirmed.
     pub guarded: bool,
-    /// A replica has told this master that it forgot writes.
+    /// A replica has reported that this master lost writes in a restart.
     pub forgot: bool,
     /// This node is a master whose data were declared a restore.
     pub restored: bool,
@@ -161,13 +162,13 @@ pub struct ReplicationInfo {
     pub write_delay_ms: u64,
     /// The fields about the master; set only on a replica.
     pub upstream: Option<UpstreamInfo>,
-    /// Number of replicas, those without a line of their own included.
+    /// The number of replicas, including those without a line of their own in INFO.
     pub connected_replicas: usize,
-    /// Replicas with a small enough lag, if `min-replicas-to-write` is in force.
+    /// The number of replicas with a small enough lag, if `min-replicas-to-write` is in force.
     pub good_replicas: Option<usize>,
     /// The replicas that get a line of their own in INFO.
     pub replicas: Vec<ReplicaInfo>,
-    /// Progress of FAILOVER.
+    /// The progress of the running FAILOVER, if any.
     pub failover: FailoverState,
     /// `master_replid`.
     pub replid: ReplId,
@@ -177,12 +178,12 @@ pub struct ReplicationInfo {
     pub offset: u64,
     /// `second_repl_offset`, -1 without a second id.
     pub second_offset: i64,
-    /// The backlog's fields.
+    /// The backlog's fields in INFO.
     pub backlog: BacklogInfo,
 }
 
 impl ReplicationInfo {
-    /// Appends the section's lines (without its title) to `out`.
+    /// Appends the lines of INFO's replication section (without its title) to `out`.
     pub fn format(&self, out: &mut String) {
         let mut field = |name: &str, value: &dyn std::fmt::Display| write_field(out, name, value);
         field("role", &if self.upstream.is_some() { "slave" } else { "master" });
@@ -272,22 +273,22 @@ impl TransferInfo {
 /// The reply to ROLE, for the server to encode.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// `master`, the offset, and each online replica's address, port and acknowledged offset.
+    /// A master's reply: `master`, the offset, and each online replica's address, port and acknowledged offset.
     Master {
         /// `master_repl_offset`.
         offset: u64,
-        /// Address, port and acknowledged offset, all sent as strings.
+        /// Each online replica's address, port and acknowledged offset, all sent as strings.
         replicas: Vec<(String, i64, u64)>,
     },
-    /// `slave`, with its master, link state and offset.
+    /// A replica's reply: `slave`, with its master, link state and offset.
     Replica {
         /// The master's host.
         host: String,
         /// The master's port.
         port: u16,
-        /// State of the link.
+        /// The state of the link to the master.
         state: LinkState,
-        /// Applied offset, -1 unless connected.
+        /// The applied replication offset; -1 unless the replica is connected.
         offset: i64,
     },
 }

@@ -16,7 +16,7 @@ use super::feed::{Feed, ReplicaId};
 use super::link::{Queued, ReplicaLink, State};
 
 impl Feed {
-    /// An id that no copy has had.
+    /// Generates a fresh copy id for the in-sync set.
     pub fn new_copy_id(&mut self) -> CopyId {
         CopyId(self.rng.next_u64())
     }
@@ -27,7 +27,7 @@ impl Feed {
         self.insync.replace_copy(copy);
     }
 
-    /// Records the receipt that came with a replica's acknowledgement.
+    /// Records the in-sync receipt (copy id and offset) that came with a replica's acknowledgement.
     pub fn handle_receipt(&mut self, id: ReplicaId, receipt: Option<Receipt>) {
         if let Some(replica) = self.replicas.get_mut(&id) {
             replica.receipt = receipt;
@@ -57,8 +57,8 @@ impl ReplicaLink {
         self.heeds_beats
     }
 
-    /// Refuses to sync from a master that may know only an older record than we do. Returns whether the attempt ends
-    /// for that reason.
+    /// Refuses to sync from a master that may know only an older in-sync record than we do. Returns whether the attempt
+    /// ends for that reason.
     pub(super) fn refuses_master(&mut self, now_ms: u64, insync: &mut Member) -> bool {
         let ours = insync.terms().epoch;
         let text = match self.greeting.take() {

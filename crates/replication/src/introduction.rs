@@ -19,22 +19,22 @@ use super::second::parse_place;
 /// A master's description of itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Introduction {
-    /// The master's history, and the offset up to which it holds it.
+    /// The master's replication id, and the offset up to which it holds that history.
     pub current: (ReplId, u64),
     /// The history in which the master was promoted or from which it restarted, and the offset at which it left that
     /// history.
     pub former: Option<(ReplId, u64)>,
     /// The master's node id, in a cluster.
     pub node: Option<String>,
-    /// Tells this run of the master from earlier ones, and from other nodes.
+    /// An id that distinguishes this run of the master from earlier ones, and from other nodes.
     pub run: Option<ReplId>,
-    /// Present while the node is the master only because it was started as one.
+    /// The facts about the master's start. Present while the node is the master only because it was started as one.
     pub started: Option<Started>,
     /// The time since the master was promoted or confirmed, in ms.
     pub confirmed_age_ms: Option<u64>,
 }
 
-/// The start of a master that no person or supervisor has confirmed since.
+/// The facts about the start of a master that no operator or supervisor has confirmed since.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Started {
     /// How long the master has been serving, in ms.
@@ -44,7 +44,7 @@ pub struct Started {
 }
 
 impl Introduction {
-    /// Reads the text after `+OK `.
+    /// Parses a master's introduction from the text after `+OK `.
     pub fn parse(text: &str) -> Option<Introduction> {
         let field = |name: &str| text.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
         let place = |name| field(name)?.split_once(':').and_then(|(id, offset)| parse_place(id, offset));
@@ -59,7 +59,7 @@ impl Introduction {
         })
     }
 
-    /// The histories that the master holds, each with the offset up to which it does.
+    /// The replication histories that the master holds, each with the offset up to which it holds it.
     pub fn histories(&self) -> impl Iterator<Item = (ReplId, u64)> {
         std::iter::once(self.current).chain(self.former)
     }

@@ -53,9 +53,9 @@
 //! was written to that history, and no other node knows of it, the node takes it back. It can then ask to continue
 //! under the id that its master knows.
 //!
-//! During FAILOVER and a shutdown the stream stands still until a replica has acknowledged all of it: writes are
+//! During FAILOVER and a shutdown the stream does not advance until a replica has acknowledged all of it: writes are
 //! paused, no key expires, and no PING is sent. The data of a restarted master that waits to be confirmed (`guard.rs`)
-//! stand still too, and it serves no replica that could hold more than it does.
+//! do not change either, and it serves no replica that could hold more than it does.
 mod acks;
 mod attach;
 pub mod backlog;

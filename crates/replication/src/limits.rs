@@ -9,12 +9,12 @@ use redoubt_wire::log::Level;
 
 use super::feed::{CloseReason, Feed, Replica, ReplicaId, State, Upstream};
 
-/// A replica reports once a second. After this many ms of silence it counts as hung.
+/// The silence, in ms, after which a replica counts as hung. A healthy one reports once a second.
 const SILENT_MS: u64 = 3_000;
 /// The minimum interval between log lines about slowed writers, in ms.
 const TELL_EVERY_MS: u64 = 60_000;
 
-/// How much the writers are slowed.
+/// The state of slowing down writing clients for a lagging replica.
 #[derive(Debug, Default)]
 pub(super) struct Brake {
     delay_ms: u64,

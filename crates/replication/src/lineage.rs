@@ -18,18 +18,18 @@ use super::backlog::Backlog;
 /// The length of a replication id in characters.
 pub const REPLID_LEN: usize = 40;
 
-/// How many ids before the former one are remembered.
+/// The number of older replication ids that are remembered besides `replid2`.
 const EARLIER_IDS: usize = 16;
 
-/// The name of one history: 40 printable characters, random hexadecimal digits when made here.
+/// A replication id, which names one history: 40 printable characters, random hexadecimal digits if Redoubt made it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ReplId([u8; REPLID_LEN]);
 
 impl ReplId {
-    /// The placeholder for a missing id: forty zeros.
+    /// The placeholder for a missing replication id: forty zeros.
     pub const NONE: ReplId = ReplId([b'0'; REPLID_LEN]);
 
-    /// A fresh random id.
+    /// Generates a random replication id.
     pub fn random(rng: &mut impl RngCore) -> ReplId {
         ReplId(random_hex(rng))
     }
@@ -70,37 +70,39 @@ pub fn random_hex(rng: &mut impl RngCore) -> [u8; REPLID_LEN] {
     raw.map(|byte| b"0123456789abcdef"[usize::from(byte & 15)])
 }
 
-/// The ids and offset of the history that a node holds.
+/// The replication ids and offset of the history that a node holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lineage {
     replid: ReplId,
     offset: u64,
     /// The offset after the last change of the data, or a later one. Pings and messages move only `offset`.
     changed_at: u64,
-    /// The former id and the highest PSYNC offset (1-based) that it is valid for.
+    /// The former replication id, and the highest PSYNC offset (1-based) that it is valid for.
     second: Option<(ReplId, u64)>,
-    /// The ids before the former one, each with the highest PSYNC offset that it is valid for, oldest first.
+    /// The replication ids before the former one, each with the highest PSYNC offset that it is valid for, oldest
+    /// first.
     earlier: Vec<(ReplId, u64)>,
-    /// Another node has learnt the current id.
+    /// Another node has learnt the current replication id.
     told: bool,
 }
 
 /// The reason why a partial sync is refused; it decides between two log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mismatch {
-    /// The requested id is not one of ours.
+    /// The requested replication id is not one of ours.
     UnknownId,
-    /// The id is a former one of ours, but the histories had parted before the wanted offset.
+    /// The requested replication id is a former one of ours, but the histories had diverged before the requested
+    /// offset.
     BeyondSecond {
-        /// The highest offset that can be continued from under the second id.
+        /// The highest offset from which a replica can continue under the former replication id.
         limit: u64,
     },
-    /// The history is ours, but the bytes asked for are not in the backlog.
+    /// The replication id is ours, but the requested bytes are not in the backlog.
     NotInBacklog,
 }
 
 impl Lineage {
-    /// A new history at offset zero.
+    /// Starts a new replication history at offset zero.
     pub fn new(rng: &mut impl RngCore) -> Lineage {
         Lineage {
             replid: ReplId::random(rng),
@@ -112,7 +114,7 @@ impl Lineage {
         }
     }
 
-    /// The id of the current history.
+    /// The current replication id.
     pub fn replid(&self) -> ReplId {
         self.replid
     }
@@ -122,7 +124,7 @@ impl Lineage {
         self.offset
     }
 
-    /// The former id, or forty zeros.
+    /// The former replication id, or forty zeros.
     pub fn replid2(&self) -> ReplId {
         self.second.map_or(ReplId::NONE, |(id, _)| id)
     }
@@ -147,7 +149,7 @@ impl Lineage {
         self.changed_at
     }
 
-    /// The former id, and the offset at which this history left it.
+    /// The former replication id, and the offset at which the current history branched off from it.
     pub fn former(&self) -> Option<(ReplId, u64)> {
         self.second.map(|(replid, limit)| (replid, limit - 1))
     }
@@ -157,7 +159,7 @@ impl Lineage {
         self.replid == replid || self.earlier.iter().chain(&self.second).any(|(former, _)| *former == replid)
     }
 
-    /// Whether a node that holds each of `histories` up to its offset has all changes that were made here.
+    /// Whether a node that holds each of `histories` up to its offset has all changes that this node has.
     pub fn is_within(&self, mut histories: impl Iterator<Item = (ReplId, u64)>) -> bool {
         let has_last_change = |replid| {
             let mut formers = self.earlier.iter().chain(&self.second);
@@ -178,7 +180,8 @@ impl Lineage {
         Some(self.changed_at.saturating_sub(common_end))
     }
 
-    /// Starts a new history on promotion, which shares everything up to here with the old one.
+    /// Starts a new replication history on promotion, which shares everything up to the current offset with the old
+    /// one.
     pub fn shift(&mut self, rng: &mut impl RngCore) {
         self.rename(ReplId::random(rng));
         self.told = false;
@@ -190,7 +193,7 @@ impl Lineage {
         self.replid = replid;
     }
 
-    /// Records that a replica was told the current id.
+    /// Records that the current replication id was sent to a replica.
     pub fn tell(&mut self) {
         self.told = true;
     }
@@ -200,7 +203,7 @@ impl Lineage {
         !self.told && self.second.is_some_and(|(_, limit)| limit == self.offset + 1)
     }
 
-    /// The id under which others know what we hold: the former one while the new history is unused.
+    /// The replication id under which other nodes know our data: the former one while the new history is unused.
     pub fn known_replid(&self) -> ReplId {
         if self.is_unused() { self.replid2() } else { self.replid }
     }
@@ -240,14 +243,14 @@ impl Lineage {
         true
     }
 
-    /// A replica was restarted and its RDB file says what it held: it may try to continue from there.
+    /// Restores a restarted replica's id and offset from its RDB file, so that it may try to continue from there.
     pub fn restore_replica(&mut self, replid: ReplId, offset: u64) {
         self.adopt(replid, offset);
     }
 
-    /// A master was restarted. Its data may have been changed by the restart (keys that expired),
-    /// so that it starts a new history; replicas that were at the saved offset can continue.
-    /// `self.offset()` counts what loading has put into the stream already, and is rebased.
+    /// Restores the history of a restarted master. Its data may have been changed by the restart (keys that expired),
+    /// so that it starts a new history; replicas that were at the saved offset can continue. `self.offset()` counts
+    /// what loading has put into the stream already, and is rebased.
     pub fn restore_master(&mut self, saved: ReplId, saved_offset: u64) {
         self.second = Some((saved, saved_offset + 1));
         self.earlier.clear();

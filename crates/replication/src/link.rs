@@ -1,4 +1,4 @@
-//! The following side of a node: its link to the master.
+//! The replica's side of replication: its link to the master.
 //!
 //! [`ReplicaLink`] speaks the replica's part of PSYNC version 2: greet, authenticate, say who
 //! we are, ask to continue or for everything, take the payload, then the stream, and
@@ -44,24 +44,24 @@ pub struct LinkConfig {
     pub announce_ip: Option<String>,
     /// `repl-timeout`, in milliseconds.
     pub timeout_ms: u64,
-    /// Payloads are parsed as they arrive instead of being put in a file first; only for log lines.
+    /// Whether snapshots are parsed as they arrive instead of being put in a file first. Used only for log lines.
     pub diskless_load: bool,
     /// `repl-rdb-channel`: we offer to take a snapshot on a second connection.
     pub two_channels: bool,
-    /// The maximum number of stream bytes buffered here while a snapshot arrives on a second connection.
+    /// The maximum number of stream bytes that the replica buffers while a snapshot arrives on a second connection.
     pub ahead_bytes: u64,
 }
 
 /// The replica's current replication state: what it acknowledges, and what it continues from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// The id of the replica's history.
+    /// The replica's replication id.
     pub replid: ReplId,
-    /// The applied offset.
+    /// The replication offset that the replica has applied.
     pub offset: u64,
     /// Offset that the AOF has on disk, if there is an AOF.
     pub fsynced: Option<u64>,
-    /// The receipt that the replica vouches for as a member of the in-sync set.
+    /// The copy id and offset that the replica acknowledges as a member of the in-sync set.
     pub receipt: Option<Receipt>,
     /// The replica's data may differ from the master's.
     pub may_differ: bool,
@@ -70,21 +70,21 @@ pub struct Applied {
 /// An event parsed from the master's bytes.
 #[derive(Debug, PartialEq, Eq)]
 pub enum LinkEvent<'a> {
-    /// The master continues our history, under this id if it gave one.
+    /// The master accepts a partial sync, under the given replication id if it sent one.
     Continue(Option<ReplId>),
-    /// A payload begins; our history will be `lineage` at its end.
+    /// A snapshot's transfer begins; once it is loaded, our history will be `lineage`.
     StartLoad {
-        /// Id and offset of the snapshot; `None` from a master too old to have them.
+        /// The replication id and offset of the snapshot; `None` from a master too old to have them.
         lineage: Option<(ReplId, u64)>,
-        /// How the payload's end is recognised.
+        /// How the end of the snapshot's transfer is recognised.
         payload: Framing,
     },
-    /// A part of the payload.
+    /// A part of the snapshot that is being transferred.
     Payload(Cow<'a, [u8]>),
-    /// The payload is complete: load it, then call `load_succeeded` or `load_failed`. Until then the link accepts no
-    /// bytes.
+    /// The snapshot has arrived in full: load it, then call `load_succeeded` or `load_failed`. Until then the link
+    /// accepts no bytes.
     PayloadEnd,
-    /// Bytes of the stream.
+    /// Bytes of the replication stream.
     Stream(&'a [u8]),
 }
 
@@ -93,32 +93,32 @@ pub enum LinkEvent<'a> {
 pub enum LinkOutput {
     /// Connect to the configured master, then call `connected` or `connect_failed`.
     Connect,
-    /// Write this to the master.
+    /// Write these bytes to the master.
     Send(Vec<u8>),
     /// Make a second connection to the same master; call `closed` if that fails.
     ConnectSecond,
-    /// Write this to the second connection, once it is established.
+    /// Write these bytes to the second connection to the master, once it is established.
     SendSecond(Vec<u8>),
-    /// Close the connections, or stop connecting. A payload in progress is discarded.
+    /// Close the connections to the master, or stop connecting. A snapshot that is being transferred is discarded.
     Close,
     /// Write this line to the log.
     Log(LogLine),
 }
 
-/// Whether the peer is asked to take over the mastership (FAILOVER).
+/// The state of a FAILOVER's request that the peer take over as the master.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Takeover {
-    /// The peer is not asked to take over.
+    /// No FAILOVER asks the peer to take over.
     #[default]
     None,
-    /// The next PSYNC asks the peer to take over.
+    /// The next PSYNC asks the peer to take over as the master.
     Wanted {
-        /// The number of times that the peer was already asked without answering.
+        /// The number of times that the peer was already asked to take over without answering.
         asked: u32,
     },
-    /// The peer is the master now.
+    /// The peer has taken over, and is the master now.
     Granted,
-    /// The peer refuses to take over.
+    /// The peer refuses to take over as the master.
     Refused,
 }
 
@@ -129,9 +129,9 @@ pub(super) enum State {
         retry_at: u64,
     },
     Connecting,
-    /// Waits for a line that answers what was sent.
+    /// The handshake waits for the master's reply to the last command sent.
     Handshake(Step),
-    /// The payload was granted; waits for its announcement.
+    /// The master has granted a full sync; the link waits for the line that announces the snapshot.
     Announce {
         lineage: Option<(ReplId, u64)>,
     },
@@ -139,7 +139,7 @@ pub(super) enum State {
         payload: Payload,
         lineage: Option<(ReplId, u64)>,
     },
-    /// The payload is complete; the node is loading it.
+    /// The snapshot has arrived in full; the node is loading it.
     Loading {
         framing: Framing,
         received: u64,
@@ -178,12 +178,12 @@ pub(super) enum Queued {
 pub struct ReplicaLink {
     pub(super) config: LinkConfig,
     pub(super) state: State,
-    /// Our history may be the master's, so that it is worth asking to continue.
+    /// Our replication history may be the master's, so it is worth asking for a partial sync.
     pub(super) resumable: bool,
     pub(super) takeover: Takeover,
     /// The in-sync terms that the master has just sent, or its error.
     pub(super) greeting: Option<Result<Terms, String>>,
-    /// The master's introduction on this connection.
+    /// The self-description that the master sent on this connection.
     pub(super) introduction: Option<Introduction>,
     /// The handshake has just reached PSYNC, and `hold.rs` has not checked it yet.
     pub(super) is_greeted: bool,
@@ -195,10 +195,10 @@ pub struct ReplicaLink {
     /// The master's stream has offsets, so acknowledgements make sense.
     numbered: bool,
     failed: Failed,
-    /// This attempt has a second connection.
+    /// The dialect of this sync attempt's second connection, if it has one.
     pub(super) second: Option<Dialect>,
     pub(super) second_failed: bool,
-    /// How long to wait before the next connection.
+    /// The state that decides the delay before the next connection attempt.
     pub(super) retry: Retry,
     /// An incomplete line, and when it began to arrive.
     pub(super) line: Vec<u8>,
@@ -211,12 +211,12 @@ pub struct ReplicaLink {
     pub(super) outputs: VecDeque<Queued>,
 }
 
-/// The master's commands that failed here since we copied its dataset. The fields are atomic because the code that
-/// executes commands has only shared access to the link.
+/// Counts the master's commands that failed on this replica since its last full sync. The fields are atomic because the
+/// code that executes commands has only shared access to the link.
 #[derive(Debug, Default)]
 struct Failed {
     count: AtomicU64,
-    /// A full sync would be better than continuing.
+    /// A full sync would repair the difference from the master, so it is preferred to a partial one.
     copy_helps: AtomicBool,
 }
 
@@ -260,7 +260,7 @@ impl ReplicaLink {
         }
     }
 
-    /// Connects, if the link was waiting to be started.
+    /// Connects to the master, if the link was waiting to be started.
     pub fn begin(&mut self, now_ms: u64) {
         if self.is_waiting() {
             self.announce_connect();
@@ -283,17 +283,17 @@ impl ReplicaLink {
         self.config = config;
     }
 
-    /// Makes the next PSYNC ask the peer to take over the mastership.
+    /// Makes the next PSYNC ask the peer to take over as the master.
     pub fn request_takeover(&mut self) {
         self.takeover = Takeover::Wanted { asked: 0 };
     }
 
-    /// The state of the request that the peer take over.
+    /// The state of the FAILOVER's request that the peer take over as the master.
     pub fn takeover(&self) -> Takeover {
         self.takeover
     }
 
-    /// The connection was made.
+    /// Records that the connection to the master was made.
     pub fn connected(&mut self, now_ms: u64) {
         if !matches!(self.state, State::Connecting) {
             return;
@@ -305,7 +305,7 @@ impl ReplicaLink {
         self.state = State::Handshake(Step::Pong);
     }
 
-    /// The connection could not be made, for this reason.
+    /// Records that the connection to the master could not be made, for the given `reason`.
     pub fn connect_failed(&mut self, now_ms: u64, reason: &str) {
         if matches!(self.state, State::Connecting) {
             self.retry.saw_master_down.get_or_insert(true);
@@ -314,7 +314,8 @@ impl ReplicaLink {
         }
     }
 
-    /// The connection was lost, for this reason. Stream bytes that were received but not applied are discarded.
+    /// Records that the connection to the master was lost, for the given `reason`. Stream bytes that were received but
+    /// not applied are discarded.
     pub fn closed(&mut self, now_ms: u64, reason: &str) {
         match self.state {
             State::Connect { .. } => {}
@@ -368,18 +369,18 @@ impl ReplicaLink {
         None
     }
 
-    /// Whether the driver should read from the connection.
+    /// Whether the driver should read from the connection to the master.
     pub fn wants_bytes(&self) -> bool {
         !matches!(self.state, State::Connect { .. } | State::Connecting | State::Loading { .. })
     }
 
-    /// Records that our data were dropped for the payload being loaded, so there is no history to continue.
+    /// Records that our data were dropped for the snapshot being loaded, so there is no history to continue.
     pub fn history_dropped(&mut self) {
         self.resumable = false;
     }
 
-    /// The payload was loaded; returns the lineage that the node has to adopt before it takes the
-    /// stream. `None` if no payload is awaited any more, or the master is too old to name one.
+    /// Records that the snapshot was loaded. Returns the lineage that the node has to adopt before it takes the stream;
+    /// `None` if no snapshot is awaited any more, or the master is too old to name one.
     pub fn load_succeeded(&mut self, now_ms: u64) -> Option<(ReplId, u64)> {
         let State::Loading { framing, lineage, .. } = self.state else { return None };
         self.log(Level::Notice, "MASTER <-> REPLICA sync: Finished with success".into());
@@ -394,7 +395,7 @@ impl ReplicaLink {
         lineage
     }
 
-    /// The payload could not be loaded (the loader has logged why).
+    /// Records that the master's snapshot could not be loaded (the loader has logged why).
     pub fn load_failed(&mut self, now_ms: u64) {
         if matches!(self.state, State::Transfer { .. } | State::Loading { .. }) {
             self.sync_failed(now_ms);
@@ -409,7 +410,7 @@ impl ReplicaLink {
         }
     }
 
-    /// Acknowledges as soon as outputs are polled (REPLCONF GETACK).
+    /// Handles REPLCONF GETACK: an acknowledgement is sent as soon as outputs are polled.
     pub fn request_ack(&mut self) {
         let already = self.outputs.iter().any(|queued| matches!(queued, Queued::Ack));
         if self.numbered && !already && matches!(self.state, State::Connected) {
@@ -467,7 +468,7 @@ impl ReplicaLink {
         })
     }
 
-    /// The name of the state in ROLE.
+    /// The link's state, as ROLE names it.
     pub fn state(&self) -> LinkState {
         match self.state {
             State::Connect { .. } => LinkState::Connect,
@@ -478,7 +479,7 @@ impl ReplicaLink {
         }
     }
 
-    /// Whether a complete payload is being loaded.
+    /// Whether a completely received snapshot is being loaded.
     pub fn is_loading(&self) -> bool {
         matches!(self.state, State::Loading { .. })
     }
@@ -493,9 +494,9 @@ impl ReplicaLink {
         self.resumable && !self.failed.copy_helps.load(Ordering::Relaxed)
     }
 
-    /// Records that a command of the master failed here, so our data differ from the master's. If `copy_helps`, the
-    /// next connection asks for a full sync. That does not help if we lack the command: its next use would make us
-    /// differ again.
+    /// Records that a command of the master failed on this replica, so our data differ from the master's. If
+    /// `copy_helps`, the next connection asks for a full sync. That does not help if we lack the command: its next use
+    /// would make us differ again.
     pub fn note_failed_command(&self, copy_helps: bool) {
         self.failed.count.fetch_add(1, Ordering::Relaxed);
         self.failed.copy_helps.fetch_or(copy_helps, Ordering::Relaxed);
@@ -506,7 +507,8 @@ impl ReplicaLink {
         self.failed.copy_helps.store(true, Ordering::Relaxed);
     }
 
-    /// How many commands of the master failed here since we copied its dataset: if there are any, our data differ.
+    /// The number of the master's commands that failed on this replica since its last full sync. If there are any, our
+    /// data differ.
     pub fn failed_commands(&self) -> u64 {
         self.failed.count.load(Ordering::Relaxed)
     }

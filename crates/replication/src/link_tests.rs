@@ -371,8 +371,8 @@ fn after_an_answer_that_was_lost_only_one_that_tells_counts() {
     }
 }
 
-/// A command of the master failed here: the data differ, and the next connection makes them the same again. It would not
-/// if this node lacks the command.
+/// After a command of the master has failed on the replica, the next connection repairs the data with a full sync. That
+/// would not help if the replica lacks the command.
 #[test]
 fn a_replica_that_differs_from_its_master_asks_for_all_of_it_when_that_helps() {
     for copy_helps in [true, false] {

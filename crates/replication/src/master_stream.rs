@@ -8,7 +8,7 @@ use redoubt_wire::resp::ProtocolError;
 use redoubt_wire::resp::request::{Limits, Parsed, RequestParser};
 use smallvec::SmallVec;
 
-/// Why a stream cannot be followed any further.
+/// The reason why the master's stream cannot be followed any further.
 #[derive(Debug, thiserror::Error)]
 pub enum StreamError {
     /// Inline text where a command should be: the two sides disagree about their position in the stream.
@@ -19,7 +19,7 @@ pub enum StreamError {
     Protocol(ProtocolError),
 }
 
-/// One command of the stream.
+/// One command of the master's stream.
 #[derive(Debug)]
 pub struct StreamCommand<'a> {
     /// The command's name and arguments; never empty.
@@ -28,22 +28,22 @@ pub struct StreamCommand<'a> {
     pub db: u32,
     /// The database that is selected after the command.
     pub db_after: u32,
-    /// Whether this command brings the data set to a state that the master's had: call [`StreamReader::finish_unit`]
-    /// after executing it.
+    /// Whether this command ends a unit, so that the dataset equals a state of the master's: call
+    /// [`StreamReader::finish_unit`] after executing it.
     pub ends_unit: bool,
-    /// REPLCONF GETACK: acknowledge at once, after finishing the unit.
+    /// The command is REPLCONF GETACK: acknowledge at once, after finishing the unit.
     pub wants_ack: bool,
 }
 
-/// The received stream from the applied offset on.
+/// Buffers and parses the master's stream from the applied offset on.
 #[derive(Debug, Default)]
 pub struct StreamReader {
     parser: RequestParser,
     /// The received bytes; those before `taken` belong to units that are not yet discarded.
     buf: Vec<u8>,
-    /// Bytes before this belong to finished units.
+    /// The offset in `buf` up to which the bytes belong to finished units.
     unit_start: usize,
-    /// Bytes before this were returned as commands.
+    /// The offset in `buf` up to which the bytes were returned as commands.
     taken: usize,
     /// The start of the most recently found command.
     current: Option<usize>,
@@ -62,13 +62,13 @@ const LIMITS: Limits = Limits {
 };
 
 impl StreamReader {
-    /// Adds bytes from the link.
+    /// Adds bytes received from the master.
     pub fn push(&mut self, bytes: &[u8]) {
         self.compact();
         self.buf.extend_from_slice(bytes);
     }
 
-    /// Forgets finished units: their bytes were handed on.
+    /// Drops the bytes of finished units from the buffer: they were already passed on.
     fn compact(&mut self) {
         if self.unit_start == self.buf.len() {
             self.buf.clear();
@@ -84,7 +84,7 @@ impl StreamReader {
     /// Looks for the next complete command, which [`StreamReader::command`] then gives.
     ///
     /// # Errors
-    /// The bytes are not a stream of commands; the link is no longer usable.
+    /// Fails if the bytes are not a stream of commands; the link is then no longer usable.
     pub fn advance(&mut self) -> Result<(), StreamError> {
         self.current = None;
         loop {
@@ -135,7 +135,7 @@ impl StreamReader {
         &self.buf[unit]
     }
 
-    /// Bytes received that are not applied yet.
+    /// The number of bytes that were received but are not applied yet.
     pub fn unapplied(&self) -> u64 {
         (self.buf.len() - self.unit_start) as u64
     }
@@ -151,7 +151,7 @@ impl StreamReader {
         *self = StreamReader::at_db(self.db);
     }
 
-    /// A stream that begins with `db` selected, as a snapshot says.
+    /// Creates a reader for a stream that begins with `db` selected, as a snapshot says.
     pub fn at_db(db: u32) -> StreamReader {
         StreamReader { db, unit_db: db, ..StreamReader::default() }
     }

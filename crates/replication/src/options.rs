@@ -16,7 +16,7 @@ pub struct Capabilities {
 }
 
 impl Capabilities {
-    /// The capabilities that both have.
+    /// The capabilities that both `self` and `other` have.
     pub fn and(self, other: Capabilities) -> Capabilities {
         Capabilities { eof: self.eof && other.eof, psync2: self.psync2 && other.psync2 }
     }
@@ -30,16 +30,16 @@ impl Capabilities {
 /// How a replica's snapshot differs from the RDB file: what it wants left out (`rdb-filter-only`), and its version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RdbFilter {
-    /// Leave out the keys.
+    /// Leave the keys out of the snapshot.
     pub without_data: bool,
-    /// Leave out the functions.
+    /// Leave the functions out of the snapshot.
     pub without_functions: bool,
-    /// Leave out the versions and types that Valkey does not load.
+    /// Avoid the RDB versions and types that Valkey does not load.
     pub for_valkey: bool,
 }
 
 impl RdbFilter {
-    /// Whether anything is left out.
+    /// Whether anything is left out of the snapshot.
     pub fn is_filtered(self) -> bool {
         self.without_data || self.without_functions
     }
@@ -62,7 +62,7 @@ pub struct ReplicaOptions {
     pub speaks_rdb_channel: bool,
     /// `capa dual-channel`: the replica can open a second connection for a snapshot, as Valkey 8 does.
     pub speaks_dual_channel: bool,
-    /// `capa introduction`: the master answers its `version` with an introduction.
+    /// `capa introduction`: the replica wants the master to describe itself in the reply to its `version`.
     pub wants_introduction: bool,
     /// The major number of the replica's `version`; 0 if it has not said.
     pub major_version: u32,
@@ -91,20 +91,20 @@ pub enum Replconf {
     Ok,
     /// Reply `+OK` and `Feed::introduction`.
     Introduce,
-    /// Reply `+OK`, and hand this time in ms to `Feed::handle_ahead`.
+    /// Reply `+OK`, and pass the replica's remaining hold-back time, in ms, to `Feed::handle_ahead`.
     Ahead(u64),
-    /// Reply this error; `text` has its code and no leading `-`.
+    /// Reply with the given error, whose text has its code and no leading `-`.
     Error(String),
-    /// Reply nothing.
+    /// Send no reply.
     Silent,
-    /// Reply nothing; if the connection is a replica's, hand this to `Feed::handle_ack`.
+    /// Send no reply; if the connection is a replica's, pass the acknowledged offsets to `Feed::handle_ack`.
     Ack {
         /// Stream offset applied by the replica.
         offset: i64,
         /// The stream offset that the replica's AOF has on disk, if it reported one.
         fsynced: Option<i64>,
     },
-    /// Reply nothing, and if we follow a master acknowledge to it at once.
+    /// Send no reply, and if we follow a master, send it an acknowledgement at once.
     GetAck,
 }
 
@@ -159,13 +159,14 @@ impl ReplicaOptions {
         self.rdb_only && self.rdb_channel
     }
 
-    /// Whether the connection wants a snapshot that will replace no replica's data.
+    /// Whether the connection is a tool's: it wants a snapshot that will replace no replica's data.
     pub fn is_tool(&self) -> bool {
         self.rdb_only && !self.rdb_channel
     }
 
-    /// The snapshot that this connection needs. Of those that report a version, Valkey alone has one from 8 on and asks for
-    /// no introduction. Its second connection reports none, but only there a ticket is missing.
+    /// The kind of snapshot that this connection needs. Valkey is recognised by reporting a version of 8 or later
+    /// without asking for an introduction. Its second connection reports no version, but is the only kind without a
+    /// ticket.
     pub fn snapshot_filter(&self) -> RdbFilter {
         let for_valkey = (self.major_version >= 8 && !self.wants_introduction)
             || (self.is_second() && self.ticket.is_none());

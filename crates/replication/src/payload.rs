@@ -10,17 +10,17 @@ use memchr::memmem;
 
 use super::lineage::REPLID_LEN;
 
-/// How a payload's end is recognised.
+/// How the end of a snapshot's transfer is recognised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Framing {
-    /// The payload ends after this many bytes.
+    /// The snapshot ends after the given number of bytes.
     Sized(u64),
-    /// The payload ends at this mark.
+    /// The snapshot ends at the given mark.
     EofMarked([u8; REPLID_LEN]),
 }
 
 impl Framing {
-    /// Reads the announcement that follows the `$`.
+    /// Parses the length or end mark that follows the `$` before a snapshot.
     pub(super) fn parse(text: &[u8]) -> Option<Framing> {
         if let Some(mark) = text.strip_prefix(b"EOF:") {
             return Some(Framing::EofMarked(mark.get(..REPLID_LEN)?.try_into().ok()?));
@@ -30,13 +30,13 @@ impl Framing {
     }
 }
 
-/// A payload that is being received.
+/// A full sync's snapshot that is being received.
 #[derive(Debug)]
 pub(super) struct Payload {
     framing: Framing,
     /// The number of payload bytes returned so far.
     received: u64,
-    /// Bytes withheld because a mark may begin with them; always fewer than a mark has.
+    /// Bytes withheld because the end mark may begin with them; always fewer than a mark has.
     withheld: Vec<u8>,
     ended: bool,
 }
@@ -101,7 +101,7 @@ impl Payload {
         part
     }
 
-    /// Checks the withheld bytes against as much input as is needed to decide whether they begin the mark.
+    /// Checks the withheld bytes against as much input as is needed to decide whether they begin the end mark.
     fn resolve_withheld(&mut self, mark: &[u8; REPLID_LEN], input: &mut &[u8]) -> Vec<u8> {
         let held = self.withheld.len();
         let (decisive, rest) = input.split_at(input.len().min(REPLID_LEN));
@@ -176,7 +176,8 @@ mod tests {
     }
 
     proptest! {
-        /// Covers a self-repeating mark, a payload full of its prefixes, splits anywhere, and stream bytes after it.
+        /// The test covers an end mark that repeats itself, a payload full of its prefixes, splits anywhere, and stream
+        /// bytes after the mark.
         #[test]
         fn the_mark_is_found_wherever_it_is_cut(
             pieces in prop::collection::vec(0usize..40, 0..12),

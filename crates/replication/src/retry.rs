@@ -21,17 +21,17 @@ use redoubt_wire::log::Level;
 
 use super::link::{LinkConfig, LinkOutput, ReplicaLink, State, Step, TICK_MS};
 
-/// The pause after the first failure, in milliseconds.
+/// The retry delay after the first failure, in milliseconds.
 const FIRST_MS: u64 = 1_000;
-/// The longest pause, in milliseconds.
+/// The longest retry delay, in milliseconds.
 const LONGEST_MS: u64 = 60_000;
 /// The longest delay between two attempts that find the master gone or refusing, in milliseconds.
 const LONGEST_ATTEMPT_MS: u64 = 5_000;
 /// The longest timeout for connecting to an IP address, in milliseconds.
 const LONGEST_CONNECT_MS: u64 = 8_000;
-/// A link that was up for this long, in milliseconds, counts as stable.
+/// The time, in milliseconds, for which a link must stay up to count as stable.
 const STEADY_MS: u64 = 10_000;
-/// The factor by which all times are shorter for a link that took no snapshot.
+/// The factor by which all retry delays are shorter for a link that took no snapshot.
 const CHEAPER: u64 = 100;
 
 /// The delay after `failures` failures in a row, in milliseconds; 0 without a failure.
@@ -51,13 +51,13 @@ pub(super) struct Retry {
     short_links: u32,
     /// The number of links that took no snapshot and were lost, since the last stable one.
     short_continuations: u32,
-    /// Attempts in a row in which no connection was made in time.
+    /// The number of consecutive attempts in which no connection to the master was made in time.
     pub(super) hung_connects: u32,
     /// Whether the master has been seen to be down since the link was lost: the first attempt found no listener, and no
     /// attempt hung.
     pub(super) saw_master_down: Option<bool>,
     up_since: u64,
-    /// The link came up with a snapshot.
+    /// The link came up through a full sync.
     took_snapshot: bool,
     /// The time since which every attempt has found the master gone or refusing.
     astray_since: Option<u64>,
@@ -118,7 +118,7 @@ impl ReplicaLink {
         })
     }
 
-    /// The reply that the handshake waits for will not come.
+    /// Handles the failure to get the reply that the handshake waits for.
     pub(super) fn no_reply(&mut self, now_ms: u64, reason: &str) {
         self.retry.saw_master_down.get_or_insert(true);
         self.log(Level::Warning, format!("Failed to read response from the server: {reason}"));
@@ -137,7 +137,7 @@ impl ReplicaLink {
         self.state = State::Connect { retry_at: now_ms + pause_ms };
     }
 
-    /// A snapshot that the master had granted did not become our dataset.
+    /// Handles a full sync that the master had granted, but whose snapshot did not become our dataset.
     pub(super) fn sync_failed(&mut self, now_ms: u64) {
         let pause_ms = self.retry.sync_failed();
         self.reconnect_after(now_ms, pause_ms);

@@ -1,4 +1,4 @@
-//! A node's whole part in replication: what it feeds, and whom it follows.
+//! A node's whole part in replication: the replicas that it feeds, and the master that it follows.
 //!
 //! [`Replication`] joins the two sides where they touch: promotion and demotion, the adoption of
 //! a master's history, and the rule that what was applied from the master is, byte for byte and
@@ -28,29 +28,30 @@ use crate::stream::{Audience, Part, Stretch};
 pub enum Input<'a> {
     /// The connection that `Connect` asked for was made.
     Connected,
-    /// The connection could not be made, or has ended, for this reason. The driver does not report that after `Close`.
+    /// The connection to the master could not be made, or has ended, for the given reason. The driver does not report
+    /// that after `Close`.
     Closed(&'a str),
-    /// The payload could not be loaded; the driver has dropped the partly loaded data.
+    /// The master's snapshot could not be loaded; the driver has dropped the partly loaded data.
     LoadFailed,
 }
 
 /// An event for the driver, parsed from the master's bytes.
 #[derive(Debug, PartialEq, Eq)]
 pub enum MasterEvent<'a> {
-    /// The master continues our history; the link is up.
+    /// The master has accepted a partial sync; the link is up.
     Continued,
-    /// A payload begins.
+    /// The transfer of the master's snapshot begins.
     StartLoad {
-        /// How the payload's end is recognised.
+        /// How the end of the snapshot's transfer is recognised.
         framing: Framing,
-        /// The payload is a later state of the history that we hold, so our data may be served meanwhile.
+        /// The snapshot is a later state of the history that we hold, so our data may be served while it loads.
         same_history: bool,
     },
-    /// A part of the payload.
+    /// A part of the master's snapshot.
     Payload(Cow<'a, [u8]>),
-    /// The payload is complete.
+    /// The master's snapshot has arrived in full.
     PayloadEnd,
-    /// There may be commands: call [`Replication::next_command`] until it returns `None`.
+    /// The master's stream may have new commands: call [`Replication::next_command`] until it returns `None`.
     Stream,
 }
 
@@ -59,7 +60,7 @@ pub enum MasterEvent<'a> {
 pub struct Replication {
     /// The stream that we write or pass on, and the replicas that receive it.
     pub feed: Feed,
-    /// The bytes of the master's stream that the driver buffers while a snapshot arrives.
+    /// The number of bytes of the master's stream that the driver buffers while a snapshot arrives.
     pub ahead_bytes: u64,
     pub(super) link: Option<ReplicaLink>,
     pub(super) custody: Custody,
@@ -71,9 +72,9 @@ pub struct Replication {
     unit: Unit,
     /// The offset up to which the append-only file is on disk, if there is one.
     fsynced: Option<u64>,
-    /// The receipt that acknowledgements on the current connection vouch for.
+    /// The in-sync receipt (copy id and offset) that is sent with acknowledgements on the current connection.
     receipt: Option<Receipt>,
-    /// The data may differ from the master's, until they are copied anew.
+    /// This node's data may differ from its master's, until the next full sync.
     pub(super) may_differ: bool,
     /// The files that the node started with were written while it differed from its master.
     pub(super) files_differ: bool,
@@ -97,7 +98,7 @@ struct Unit {
 }
 
 impl Unit {
-    /// Adds a command. The unit began in database `from`.
+    /// Adds a command to the unit, which began in database `from`.
     fn add(&mut self, args: &[&[u8]], from: u32) {
         let is = |name: &[u8]| args[0].eq_ignore_ascii_case(name);
         if let ([_, db], true) = (args, is(b"select")) {
@@ -143,8 +144,9 @@ pub struct Directives {
 }
 
 impl Replication {
-    /// A node without history. One that is configured to follow a master is a replica from now on, and connects with
-    /// [`Replication::follow_from_start`]. The generator makes ids and marks that peers must not guess.
+    /// Creates a node without a replication history. One that is configured to follow a master is a replica from now
+    /// on, and connects with [`Replication::follow_from_start`]. The generator makes ids and marks that peers must not
+    /// guess.
     pub fn new(now_ms: u64, directives: Directives, rng: StdRng) -> Replication {
         let Directives { feed, link } = directives;
         let mut replication = Replication {
@@ -172,8 +174,8 @@ impl Replication {
         replication
     }
 
-    /// A replica was restarted, and its RDB file says what it held (`repl-id`, `repl-offset`,
-    /// `repl-stream-db`). To be called before [`Replication::follow_from_start`].
+    /// Restores a restarted replica's position from its RDB file (`repl-id`, `repl-offset`, `repl-stream-db`). To be
+    /// called before [`Replication::follow_from_start`].
     pub fn restore_replica(&mut self, replid: ReplId, offset: u64, db: u32) {
         self.feed.lineage.restore_replica(replid, offset);
         self.stream = StreamReader::at_db(db);
@@ -182,8 +184,8 @@ impl Replication {
         }
     }
 
-    /// A master was restarted, and its RDB file says what it held. To be called before anything is appended to the
-    /// stream (the deletion of keys that expired while it was down).
+    /// Restores a restarted master's position from its RDB file. To be called before anything is appended to the stream
+    /// (the deletion of keys that expired while it was down).
     pub fn restore_master(&mut self, replid: ReplId, offset: u64, db: u32) {
         if self.feed.is_restored() {
             return;
@@ -332,7 +334,7 @@ impl Replication {
         link.is_resumable()
     }
 
-    /// Updates the state that depends on the link's state.
+    /// Updates the replication state that depends on the state of the link to the master.
     fn settle(&mut self) {
         let state = self.link.as_ref().map(ReplicaLink::state);
         let upstream = match state {
@@ -369,7 +371,8 @@ impl Replication {
         self.settle();
     }
 
-    /// Takes in what happened to the link. Its bytes go to [`Replication::handle_master_bytes`], whose result borrows from them.
+    /// Handles an event on the link to the master. Its bytes go to [`Replication::handle_master_bytes`], whose result
+    /// borrows from them.
     pub fn handle(&mut self, now_ms: u64, input: Input<'_>) {
         self.with_link(|link| match input {
             Input::Connected => link.connected(now_ms),
@@ -378,7 +381,7 @@ impl Replication {
         });
     }
 
-    /// Bytes from the master; see [`ReplicaLink::handle_bytes`].
+    /// Handles bytes from the master; see [`ReplicaLink::handle_bytes`].
     pub fn handle_master_bytes<'i>(&mut self, now_ms: u64, input: &mut &'i [u8]) -> Option<MasterEvent<'i>> {
         let link = self.link.as_mut()?;
         let event = link.handle_bytes(now_ms, input);
@@ -421,8 +424,8 @@ impl Replication {
         }
     }
 
-    /// Loading begins. `replaces` says that the old data are dropped now; otherwise (swapdb) they are served until the
-    /// new are complete.
+    /// Records that loading the master's snapshot begins. `replaces` says that the old data are dropped now; otherwise
+    /// (swapdb) they are served until the new are complete.
     pub fn load_starting(&mut self, now_ms: u64, replaces: bool) {
         self.load_is_incomplete = false;
         if replaces {
@@ -440,8 +443,8 @@ impl Replication {
         self.feed.drop_history(now_ms);
     }
 
-    /// The payload is loaded; `db` is what its `repl-stream-db` says. Returns false if the link was given up meanwhile,
-    /// so that the loaded data belong to no master.
+    /// Records that the master's snapshot is loaded; `db` is what its `repl-stream-db` says. Returns false if the link
+    /// was given up meanwhile, so that the loaded data belong to no master.
     pub fn load_succeeded(&mut self, now_ms: u64, db: u32) -> bool {
         if self.link.as_ref().is_none_or(|link| !link.is_loading()) {
             return false;
@@ -451,7 +454,7 @@ impl Replication {
         let feed = &mut self.feed;
         match link.load_succeeded(now_ms) {
             Some((replid, offset)) => feed.lineage.adopt(replid, offset),
-            // A master without offsets: the data from it start a history of their own.
+            // Data from a master that has no offsets start a replication history of their own.
             None => feed.lineage.adopt(ReplId::random(&mut feed.rng), 0),
         }
         if self.load_is_incomplete {
@@ -504,7 +507,8 @@ impl Replication {
         self.fsynced = offset;
     }
 
-    /// Sets the receipt that the replica vouches for now. Each change is sent to the master at once.
+    /// Sets the in-sync receipt (copy id and offset) that the replica acknowledges now. Each change is sent to the
+    /// master at once.
     pub fn set_receipt(&mut self, receipt: Option<Receipt>) {
         let receipt = receipt.filter(|_| !self.may_differ());
         if self.receipt != receipt && self.feed.upstream == Upstream::Up {

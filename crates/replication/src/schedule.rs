@@ -58,8 +58,8 @@ struct Running {
 pub struct SnapshotStart {
     /// The snapshot's destination.
     pub target: SnapshotTarget,
-    /// The replicas that take part from the start. With a file, others may join later, and
-    /// `SendFile` names them all.
+    /// The replicas that receive the snapshot from its start. With a file, others may join later, and `SendFile` names
+    /// them all.
     pub replicas: Vec<ReplicaId>,
 }
 
@@ -201,7 +201,7 @@ impl Feed {
         Some(SnapshotStart { target, replicas })
     }
 
-    /// No snapshot could be started: the replicas that wait for one are notified and disconnected.
+    /// Records that no snapshot could be started: the replicas that wait for one are notified and disconnected.
     pub fn snapshot_failed(&mut self, now_ms: u64) {
         self.snapshot.phase = Phase::Idle;
         self.snapshot.failed(now_ms);
@@ -214,8 +214,8 @@ impl Feed {
         }
     }
 
-    /// The snapshot has ended. For sockets that means that all of it, end mark included, was given to every replica
-    /// that is still connected.
+    /// Records that the snapshot has ended. For sockets that means that all of it, end mark included, was given to
+    /// every replica that is still connected.
     pub fn snapshot_finished(&mut self, now_ms: u64, succeeded: bool) {
         let Phase::Running(running) = std::mem::take(&mut self.snapshot.phase) else { return };
         if succeeded {

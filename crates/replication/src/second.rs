@@ -16,13 +16,13 @@ use super::options::REPORTED_VERSION;
 /// One of the connections to the master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Channel {
-    /// The main connection, which stays open.
+    /// The main connection to the master, which stays open.
     First,
-    /// The connection for a snapshot.
+    /// The extra connection to the master, which carries only a snapshot.
     Second,
 }
 
-/// How the master has asked for a second connection.
+/// The protocol, Redis's or Valkey's, in which the master has asked for a second connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Dialect {
     Redis { ticket: u64 },
@@ -44,9 +44,10 @@ impl Dialect {
 pub(super) enum SecondStep {
     Auth,
     Options,
-    /// The replication id and offset of the snapshot.
+    /// Waiting for the replication id and offset of the snapshot.
     Offset,
-    /// This step and the next are Valkey's, and take place on the first connection.
+    /// Waiting for Valkey's reply to the ticket that pairs the two connections. This step and `Continue` take place on
+    /// the first connection.
     Ticket(ReplId, u64),
     Continue(ReplId, u64),
 }
@@ -118,7 +119,7 @@ impl ReplicaLink {
             (SecondStep::Offset, Dialect::Redis { .. }, ["+FULLRESYNC", replid, offset]) => {
                 self.await_snapshot(parse_place(replid, offset)?);
             }
-            // The snapshot itself says which database is selected.
+            // Ignore the database in `$ENDOFF`: the snapshot itself says which one is selected.
             (SecondStep::Offset, Dialect::Valkey, ["$ENDOFF", offset, replid, _, ticket]) => {
                 let (replid, offset) = parse_place(replid, offset)?;
                 self.send(&[b"REPLCONF", b"set-rdb-client-id", ticket.as_bytes()]);

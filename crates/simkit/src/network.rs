@@ -6,7 +6,7 @@ pub type Host = usize;
 /// The most hosts that a network has room for.
 pub const MAX_HOSTS: usize = u128::BITS as usize;
 
-/// The routes between all hosts. Each direction is cut by itself. By default all are open and none is slow.
+/// The routes between all hosts. Each direction can be cut separately. By default all are open and none is slow.
 #[derive(Debug)]
 pub struct Routes {
     /// For each sender, a bit for each receiver that it cannot reach.
@@ -95,7 +95,7 @@ impl InOrder {
         self.arrival(until);
     }
 
-    /// The latest arrival time so far.
+    /// The latest arrival time of any message on this connection so far.
     pub fn last(&self) -> u64 {
         self.last
     }

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
-/// Set in the order of an event that follows all ordinary events of its moment.
+/// A bit in an event's sort order that puts it after all ordinary events of the same time.
 const LAST: u64 = 1 << 63;
 
 /// The events to come, soonest first. Events of the same moment keep the order in which they were pushed.
@@ -18,7 +18,7 @@ pub struct Queue<E> {
 pub struct Entry<E> {
     /// When the event happens.
     pub at: u64,
-    /// The event.
+    /// The scheduled event.
     pub event: E,
     order: u64,
 }
@@ -67,7 +67,7 @@ impl<E> Queue<E> {
         chosen.into_iter().map(|entry| entry.event).collect()
     }
 
-    /// How many events were ever scheduled.
+    /// The number of events that were ever scheduled.
     pub fn pushed(&self) -> u64 {
         self.pushed
     }

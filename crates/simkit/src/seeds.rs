@@ -43,7 +43,7 @@ impl Seeds {
         Seeds { simulator, range, is_replay: one.is_some() }
     }
 
-    /// The number of seeds.
+    /// The number of seeds in the series.
     pub fn count(&self) -> u64 {
         self.range.end - self.range.start
     }
@@ -56,7 +56,8 @@ impl Seeds {
     /// Runs each seed. `run` returns the rule that the seed broke, if any.
     ///
     /// # Panics
-    /// After the last seed if any broke a rule, and at once if `run` panics. Both name the seeds and how to replay them.
+    /// Panics after the last seed if any broke a rule, and at once if `run` panics. The message names the seeds and how
+    /// to replay them.
     #[track_caller]
     pub fn run(&self, mut run: impl FnMut(u64) -> Option<String>) {
         let mut broken = Vec::new();
@@ -78,7 +79,7 @@ impl Seeds {
 /// A failed series lists at most this many seeds.
 const MOST_SHOWN: usize = 20;
 
-/// Names the seed under way if its run panics.
+/// A guard that prints the current seed if its run panics.
 struct Running<'a> {
     seeds: &'a Seeds,
     seed: u64,

@@ -13,7 +13,7 @@ pub const SECOND: Us = 1_000_000;
 /// The lead of a new clock over true time. It is large, so that no moment of the past falls before the clock's zero.
 const LEAD: Us = 1_000_000 * SECOND;
 
-/// The clock of one machine. Every `now` is true time.
+/// The clock of one simulated machine. Every `now` argument is the simulator's true time.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     /// When the clock was last set, and the microseconds that it showed then.
@@ -49,7 +49,7 @@ impl Clock {
         span * self.rate / SECOND
     }
 
-    /// Moves the clock forward by `micros`, or back.
+    /// Moves the clock forward by `micros`, or back if that is negative.
     pub fn jump(&mut self, now: Us, micros: i64) {
         self.showed = self.micros(now).saturating_add_signed(micros);
         self.set_at = now;

@@ -30,7 +30,7 @@ enum Repr {
     Chunked(Rope<Chunk>),
 }
 
-/// Bytes of a chunked string; the buffer of the last chunk has room for [`CHUNK`] bytes.
+/// One chunk of a long string; the buffer of the last chunk has room for [`CHUNK`] bytes.
 #[derive(Debug, Clone)]
 struct Chunk(Vec<u8>);
 
@@ -46,7 +46,7 @@ impl Blob {
         Blob { repr: Repr::Flat(Vec::new()) }
     }
 
-    /// Number of bytes.
+    /// The string's length in bytes.
     pub fn len(&self) -> usize {
         match &self.repr {
             Repr::Flat(bytes) => bytes.len(),
@@ -72,7 +72,7 @@ impl Blob {
         }
     }
 
-    /// Adds bytes at the end.
+    /// Appends bytes to the string.
     pub fn append(&mut self, bytes: &[u8]) {
         if let Repr::Flat(buffer) = &mut self.repr
             && buffer.len() + bytes.len() <= FLAT_MAX
@@ -141,12 +141,12 @@ impl Blob {
         Cow::Owned(bytes)
     }
 
-    /// All bytes in order, in pieces.
+    /// All of the string's bytes in order, chunk by chunk.
     pub fn chunks(&self) -> impl Iterator<Item = &[u8]> {
         self.chunks_in(0..self.len())
     }
 
-    /// The bytes of a range in order, in pieces. The range is clamped to the string.
+    /// The bytes of a range in order, chunk by chunk. The range is clamped to the string.
     pub fn chunks_in(&self, range: Range<usize>) -> impl Iterator<Item = &[u8]> {
         let Range { mut start, end } = range;
         let end = end.min(self.len());
@@ -203,7 +203,7 @@ impl Blob {
         }
     }
 
-    /// The rope, made from the flat buffer if need be.
+    /// The string's rope of chunks, converted from the flat buffer if need be.
     fn chunked(&mut self) -> &mut Rope<Chunk> {
         if let Repr::Flat(buffer) = &self.repr {
             let chunks = buffer.chunks(CHUNK).map(|piece| {
@@ -227,7 +227,7 @@ fn fill_last(rope: &mut Rope<Chunk>, count: usize, fill: impl FnOnce(&mut Vec<u8
     let taken = room.min(count);
     if taken > 0 {
         rope.update(rope.weight() - 1, |chunk, _| {
-            // A copy made by a write after a snapshot has no spare room.
+            // Reserve the chunk's full size: a copy made by a write after a snapshot has no spare room.
             chunk.0.reserve_exact(CHUNK - chunk.0.len());
             fill(&mut chunk.0, taken);
         });

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use ahash::RandomState;
 
-/// The number of tags that are compared at once.
+/// The number of hash tags (one byte each) that are compared at once.
 const TAGS: usize = 64;
 
 /// The hash of a string. Unlike `hash_one` it does not hash the length first: aHash mixes that in anyway.

@@ -12,7 +12,7 @@ use std::borrow::Cow;
 /// compare with [`Entry::matches`] where that matters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Entry<'a> {
-    /// Bytes as they were given.
+    /// An element that is stored as its bytes.
     Str(&'a [u8]),
     /// An integer whose decimal form is the element.
     Int(i64),
@@ -40,7 +40,7 @@ impl<'a> Entry<'a> {
         self.with_bytes(<[u8]>::len)
     }
 
-    /// Whether the element is the one searched for.
+    /// Whether the element equals `needle`.
     pub fn matches(self, needle: &Needle<'_>) -> bool {
         match self {
             Entry::Str(bytes) => bytes == needle.bytes,
@@ -62,7 +62,7 @@ impl<'a> Needle<'a> {
         Needle { bytes, int: canonical_int(bytes) }
     }
 
-    /// The bytes as given.
+    /// The bytes of the element to search for, as given.
     pub fn bytes(&self) -> &'a [u8] {
         self.bytes
     }

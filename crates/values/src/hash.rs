@@ -28,7 +28,7 @@ pub struct HashLimits {
 }
 
 impl HashLimits {
-    /// The default directives with a seed.
+    /// The default limits for hashes, with the given hash seed.
     pub fn with_seed(hash_seed: u64) -> Self {
         HashLimits { max_listpack_entries: 512, max_listpack_value: 64, hash_seed }
     }
@@ -41,7 +41,7 @@ pub struct Hash {
     repr: OneOf<ListPack, ThinBox<HashTrie<Fields>, 1>, ThinBox<Expiring, 2>>,
 }
 
-/// How the fields are kept.
+/// The encoding of a hash's fields.
 enum Repr<Pack, Table> {
     /// A listpack in which fields and values alternate.
     Packed(Pack),
@@ -98,7 +98,7 @@ impl Hash {
         Ok(hash)
     }
 
-    /// Number of fields.
+    /// The number of fields in the hash.
     pub fn len(&self) -> usize {
         match self.repr() {
             Repr::Packed(pack) => pack.len() / 2,
@@ -106,7 +106,7 @@ impl Hash {
         }
     }
 
-    /// Whether there is no field.
+    /// Whether the hash has no fields.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -140,8 +140,8 @@ impl Hash {
             }
     }
 
-    /// Called before a command sets `fields_and_values`: converts a listpack to a table at once if they are too many,
-    /// or one of them is too long for it.
+    /// Prepares for a command that sets `fields_and_values`: converts a listpack to a table at once if they are too
+    /// many, or one of them is too long for it.
     pub fn prepare_growth(&mut self, fields_and_values: &[&[u8]], limits: &HashLimits) {
         let Repr::Packed(pack) = self.repr() else { return };
         let bytes = fields_and_values.iter().map(|text| text.len()).sum();
@@ -213,7 +213,7 @@ impl Hash {
         }
     }
 
-    /// Whether there is such a field.
+    /// Whether the hash has the field.
     pub fn contains(&self, field: &[u8]) -> bool {
         match self.repr() {
             Repr::Table(table) => table.contains(field),

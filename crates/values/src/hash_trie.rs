@@ -107,7 +107,7 @@ impl Layout for Fields {
     }
 }
 
-/// A table of entries with constant-time `clone`.
+/// A hash table of entries with constant-time `clone`.
 #[derive(Debug)]
 pub struct HashTrie<L> {
     root: Child,
@@ -121,12 +121,12 @@ impl<L> Clone for HashTrie<L> {
     }
 }
 
-/// How many entries a table has, in how many leaves, and how many the largest of these has.
+/// Statistics on a hash table: its numbers of entries and of leaves, and the size of its largest leaf.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shape {
-    /// The total number of entries.
+    /// The number of entries in the table.
     pub entries: usize,
-    /// The total number of leaves.
+    /// The number of leaves in the table.
     pub leaves: usize,
     /// The number of entries in the largest leaf.
     pub largest: usize,
@@ -135,7 +135,7 @@ pub struct Shape {
 /// The change that is needed to give an entry a value.
 #[derive(Clone, Copy)]
 enum Change {
-    /// The entry already has that value.
+    /// The entry already has the wanted value, so nothing changes.
     Nothing,
     /// The entry at this index of its leaf is overwritten.
     InPlace(usize),
@@ -157,7 +157,7 @@ impl Change {
     }
 }
 
-/// The keyed hash of one table.
+/// The seeded hash function of one table.
 #[derive(Debug, Clone)]
 struct KeyHasher(RandomState);
 
@@ -201,7 +201,7 @@ fn slot_of(word: u64, level: u32) -> u32 {
     (word >> (u64::BITS - BITS * (level + 1))) as u32 & 0x3F
 }
 
-/// The bits of a hash that a leaf keeps.
+/// The bits of a key's hash that a leaf stores as the entry's tag.
 #[inline(always)]
 fn tag_of(word: u64) -> u8 {
     word as u8
@@ -216,12 +216,12 @@ impl<L: Layout> HashTrie<L> {
         HashTrie { root: Child::leaf(Leaf::new()), hasher, layout: PhantomData }
     }
 
-    /// Number of entries.
+    /// The number of entries in the table.
     pub fn len(&self) -> usize {
         self.root.count
     }
 
-    /// Whether there is no entry.
+    /// Whether the table has no entries.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -237,7 +237,7 @@ impl<L: Layout> HashTrie<L> {
         Some(L::split(leaf.entry(index)).1)
     }
 
-    /// Starts loading the entries of `keys`, for lookups that will follow.
+    /// Prefetches the entries of `keys`, for lookups that will follow.
     pub fn prefetch(&self, keys: &[&[u8]]) {
         ahead::look(&self.root, &self.hasher, keys);
     }
@@ -270,7 +270,7 @@ impl<L: Layout> HashTrie<L> {
         found
     }
 
-    /// The entry of a rank in hash order; a uniform rank gives a uniform entry.
+    /// The entry at index `rank` in hash order; a uniformly random rank gives a uniformly random entry.
     pub fn entry_at(&self, rank: usize) -> Option<(&[u8], &[u8])> {
         (rank < self.len()).then(|| L::split(self.root.entry_at(rank)))
     }

@@ -15,7 +15,7 @@ use rand::Rng;
 use super::Corrupt;
 use super::thin::{Head, Thin};
 
-/// The size of the header before the first member, in bytes.
+/// The size of an intset's header, which precedes the first member, in bytes.
 const HEADER: usize = 8;
 
 /// A sorted array of distinct integers. It is one machine word, and its allocation is always as large as the members
@@ -26,7 +26,7 @@ pub struct IntSet {
     bytes: Thin<Header>,
 }
 
-/// An intset's header: the width and the count, which give its length.
+/// An intset's header: the members' width and their count, from which its length in bytes follows.
 #[derive(Debug)]
 pub struct Header;
 
@@ -58,7 +58,7 @@ impl Head for Header {
 }
 
 impl IntSet {
-    /// An empty set of the narrowest width.
+    /// An empty intset with the narrowest member width.
     pub fn new() -> Self {
         IntSet { bytes: Thin::new(&Header::of(2, 0)) }
     }
@@ -89,17 +89,17 @@ impl IntSet {
         Ok(set)
     }
 
-    /// The bytes as an RDB file holds them.
+    /// The intset's bytes, as an RDB file holds them.
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// Number of members.
+    /// The number of members in the intset.
     pub fn len(&self) -> usize {
         Header::count(&self.bytes)
     }
 
-    /// Whether there is no member.
+    /// Whether the intset has no members.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -109,7 +109,7 @@ impl IntSet {
         "intset"
     }
 
-    /// The size of the allocation in bytes.
+    /// The size of the intset's allocation in bytes.
     pub fn memory_usage(&self) -> usize {
         self.bytes.capacity()
     }
@@ -128,7 +128,7 @@ impl IntSet {
         true
     }
 
-    /// Removes a member; says whether it was there. The width stays as it is.
+    /// Removes a member, and returns whether it was there. The members' width stays as it is.
     pub fn remove(&mut self, value: i64) -> bool {
         let Ok(index) = self.search(value) else { return false };
         let (width, count) = (self.width(), self.len());
@@ -136,7 +136,7 @@ impl IntSet {
         true
     }
 
-    /// Whether `value` is a member.
+    /// Whether `value` is a member of the intset.
     pub fn contains(&self, value: i64) -> bool {
         self.search(value).is_ok()
     }
@@ -146,17 +146,17 @@ impl IntSet {
         (index < self.len()).then(|| self.at(index))
     }
 
-    /// The least member.
+    /// The smallest member of the intset.
     pub fn min(&self) -> Option<i64> {
         self.get(0)
     }
 
-    /// The greatest member.
+    /// The greatest member of the intset.
     pub fn max(&self) -> Option<i64> {
         self.len().checked_sub(1).map(|index| self.at(index))
     }
 
-    /// A member drawn uniformly.
+    /// A uniformly random member of the intset.
     pub fn random(&self, rng: &mut (impl Rng + ?Sized)) -> Option<i64> {
         (!self.is_empty()).then(|| self.at(rng.random_range(0..self.len())))
     }

@@ -38,7 +38,7 @@ pub use set::{Set, SetLimits};
 pub use sorted_set::{SortedSet, SortedSetLimits};
 pub use stream::Stream;
 
-/// Why bytes that claim to be a packed structure were refused.
+/// The reason why the bytes of a packed structure, such as a listpack, were refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("corrupt {structure} at byte {at}: {what}")]
 pub struct Corrupt {
@@ -46,7 +46,7 @@ pub struct Corrupt {
     pub structure: &'static str,
     /// Offset of the first byte that is wrong.
     pub at: usize,
-    /// A description of the fault.
+    /// A description of what is wrong with the bytes.
     pub what: &'static str,
 }
 

@@ -62,7 +62,7 @@ impl List {
         List { repr: OneOf::first(ListPack::new()) }
     }
 
-    /// Number of elements.
+    /// The number of elements in the list.
     #[inline]
     pub fn len(&self) -> usize {
         match self.repr() {
@@ -71,7 +71,7 @@ impl List {
         }
     }
 
-    /// Whether there is no element.
+    /// Whether the list has no elements.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -286,7 +286,7 @@ impl List {
     /// Calls `visit` for the elements of `range`, which must lie within the list, until it fails.
     ///
     /// # Errors
-    /// The first error of `visit`.
+    /// Returns the first error from `visit`.
     #[inline]
     pub fn try_for_each<E>(
         &self,
@@ -355,23 +355,23 @@ impl Default for List {
 pub struct Removed(Rope<ListNode>);
 
 impl Removed {
-    /// Number of elements whose memory is still held.
+    /// The number of removed elements whose memory is still held.
     pub fn len(&self) -> usize {
         self.0.weight()
     }
 
-    /// Whether nothing is left to free.
+    /// Whether no removed nodes are left to free.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The elements as a list, to be freed like one.
+    /// Converts the removed elements into a list, so that they can be freed like one.
     pub fn into_list(self) -> List {
         List { repr: OneOf::second(ThinBox::new(self.0)) }
     }
 }
 
-/// A node of a list as it is read: what goes into an RDB file as one string.
+/// A borrowed node of a list: the bytes that go into an RDB file as one string.
 #[derive(Debug, Clone, Copy)]
 pub struct NodeRef<'a> {
     /// The node's bytes as they are stored.
@@ -387,7 +387,7 @@ impl<'a> NodeRef<'a> {
         NodeRef { bytes, len: bytes.len(), is_packed }
     }
 
-    /// Whether the bytes are LZF-compressed.
+    /// Whether the node's bytes are LZF-compressed.
     pub fn is_compressed(&self) -> bool {
         self.bytes.len() < self.len
     }

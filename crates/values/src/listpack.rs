@@ -27,11 +27,11 @@ use super::Corrupt;
 use super::entry::{Entry, Needle};
 use super::thin::{Head, Thin};
 
-/// The size of the header before the first entry, in bytes.
+/// The size of a listpack's header, which precedes the first entry, in bytes.
 const HEADER: usize = 6;
-/// The size of the header's total-length field, in bytes.
+/// The size of the total-length field in a listpack's header, in bytes.
 const TOTAL: usize = 4;
-/// The byte after the last entry.
+/// The terminator byte after a listpack's last entry.
 const END: u8 = 0xFF;
 /// The header's count for a listpack with too many entries to count there.
 const COUNT_UNKNOWN: u16 = u16::MAX;
@@ -57,7 +57,7 @@ impl Head for Total {
     }
 }
 
-/// Where an entry starts, in bytes; valid until the listpack changes.
+/// The byte offset at which a listpack entry starts; valid until the listpack changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Position(usize);
 
@@ -77,7 +77,7 @@ impl ListPack {
         Ok(ListPack { bytes: Thin::new(bytes) })
     }
 
-    /// A listpack of these entries, which are written one after the other and then moved once.
+    /// Builds a listpack of `entries`, which are written one after the other and then moved once.
     pub fn from_entries<'a>(entries: impl IntoIterator<Item = Entry<'a>>) -> Self {
         let mut bytes = vec![0; HEADER];
         let mut count = 0;
@@ -100,7 +100,7 @@ impl ListPack {
         ListPack { bytes: Thin::new(&bytes) }
     }
 
-    /// The bytes as an RDB file holds them.
+    /// The listpack's bytes, as an RDB file holds them.
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes
     }
@@ -123,7 +123,7 @@ impl ListPack {
         count
     }
 
-    /// Whether there is no entry.
+    /// Whether the listpack has no entries.
     pub fn is_empty(&self) -> bool {
         self.bytes.len() == HEADER + 1
     }
@@ -133,7 +133,7 @@ impl ListPack {
         "listpack"
     }
 
-    /// The size of the allocation in bytes.
+    /// The size of the listpack's allocation in bytes.
     pub fn memory_usage(&self) -> usize {
         self.bytes.capacity()
     }
@@ -264,12 +264,12 @@ impl ListPack {
         (index < self.len()).then(|| decode(&self.bytes, self.offset_of(index)))
     }
 
-    /// The first element.
+    /// The listpack's first element.
     pub fn first(&self) -> Option<Entry<'_>> {
         self.get(0)
     }
 
-    /// The last element.
+    /// The listpack's last element.
     pub fn last(&self) -> Option<Entry<'_>> {
         self.len().checked_sub(1).and_then(|index| self.get(index))
     }
@@ -317,7 +317,7 @@ impl ListPack {
         self.iter().filter(|entry| entry.matches(needle)).count()
     }
 
-    /// All elements, from either end.
+    /// Iterates over all elements of the listpack, from either end.
     pub fn iter(&self) -> Iter<'_> {
         Iter { bytes: &self.bytes, front: HEADER, back: self.bytes.len() - 1, left: self.len() }
     }
@@ -397,7 +397,7 @@ impl std::fmt::Debug for ListPack {
     }
 }
 
-/// The elements of a listpack, from either end.
+/// An iterator over the elements of a listpack, from either end.
 #[derive(Debug, Clone)]
 pub struct Iter<'a> {
     bytes: &'a [u8],

@@ -21,16 +21,16 @@ const MAX_DISTANCE: usize = 1 << 13;
 const MAX_COPY: usize = 264;
 const MIN_COPY: usize = 3;
 
-/// Compression that saves less than this many bytes is not worth it (the limit Redis uses).
+/// The minimum number of bytes that compression must save to be worth it (the limit Redis uses).
 const MIN_SAVED: usize = 4;
 
-/// The best ratio the format can reach: a three-byte instruction yields at most 264 bytes.
+/// The best compression ratio that LZF can reach: a three-byte instruction yields at most 264 bytes.
 const MAX_RATIO: usize = MAX_COPY / 3;
 
 /// The initial allocation for decompressed output. After that it grows by as much as has been produced.
 const FIRST_BYTES: usize = 1 << 20;
 
-/// A compressor with its buffers, meant to be reused.
+/// An LZF compressor with its buffers, meant to be reused.
 pub struct Compressor {
     /// For each hashed prefix, where it was last seen: the `base` at that time plus the index, or zero if never.
     last_seen: Box<[u32; 1 << HASH_BITS]>,
@@ -46,7 +46,7 @@ impl Default for Compressor {
 }
 
 impl Compressor {
-    /// A compressor that has seen nothing yet. It takes 64 KiB.
+    /// Creates a compressor with an empty table. It takes 64 KiB.
     pub fn new() -> Self {
         Compressor { last_seen: Box::new([0; 1 << HASH_BITS]), base: 1, out: Vec::new() }
     }
@@ -75,7 +75,7 @@ impl Compressor {
         let mut misses = 0;
         while at + 4 <= input.len() {
             let Some((from, length)) = self.find(input, at) else {
-                // Where nothing repeats, check fewer and fewer positions.
+                // Where the input has no repetitions, check fewer and fewer positions for a match.
                 misses += 1;
                 at += 1 + (misses >> 6);
                 continue;
@@ -86,7 +86,7 @@ impl Compressor {
             if out.len() > limit {
                 break;
             }
-            // The prefixes inside the copy are worth remembering only near its end, where the next match may
+            // Of the three-byte prefixes inside a match, remember only those near its end, where the next match may
             // start.
             let end = at + length;
             for seen in end - 2..end {
@@ -154,7 +154,7 @@ fn word(input: &[u8], at: usize) -> u32 {
     u32::from_le_bytes([input[at], input[at + 1], input[at + 2], input[at + 3]])
 }
 
-/// In how many leading bytes `a` and `b` agree. `a` may run into `b`: it is only read.
+/// The number of leading bytes in which `a` and `b` agree. `a` may overlap `b`: both are only read.
 fn common_prefix(a: &[u8], b: &[u8]) -> usize {
     let mut agree = 0;
     for (x, y) in a.chunks_exact(8).zip(b.chunks_exact(8)) {
@@ -220,7 +220,8 @@ impl Copy {
         if self.length > limit - out.len() {
             return None;
         }
-        // A copy that overlaps itself repeats what is there, which doubles with every step.
+        // A back-reference that overlaps its own output repeats what is there, so the copied length doubles with every
+        // step.
         let mut left = self.length;
         while left > 0 {
             let step = left.min(out.len() - from);

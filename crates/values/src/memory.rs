@@ -29,7 +29,7 @@ use std::sync::atomic::{AtomicBool, AtomicIsize};
 use tikv_jemalloc_ctl::{background_thread, epoch, stats};
 use tikv_jemallocator::Jemalloc;
 
-/// How far a thread's count may run ahead of the global one before it is published.
+/// How far a thread's count of allocated bytes may run ahead of the global one before it is published.
 const BATCH_BYTES: usize = 16 * 1024;
 
 static USED: AtomicIsize = AtomicIsize::new(0);
@@ -43,7 +43,7 @@ thread_local! {
     static ON_EXIT: FlushOnExit = const { FlushOnExit };
 }
 
-/// Publishes the rest of a thread's count when the thread ends.
+/// A guard that publishes the rest of a thread's count of allocated bytes when the thread ends.
 struct FlushOnExit;
 
 impl Drop for FlushOnExit {
@@ -151,7 +151,7 @@ fn publish() {
     }
 }
 
-/// Publishes what the calling thread has counted.
+/// Adds the calling thread's count of allocated bytes to the global one.
 pub fn flush() {
     let delta = UNPUBLISHED.replace(0);
     let used = USED.fetch_add(delta, Relaxed) + delta;
@@ -173,7 +173,7 @@ pub fn peak() -> usize {
     PEAK.load(Relaxed).max(0) as usize
 }
 
-/// Forgets the peak: it becomes what is in use now.
+/// Resets the peak memory usage to the current usage.
 pub fn reset_peak() {
     flush();
     PEAK.store(USED.load(Relaxed), Relaxed);
@@ -182,7 +182,7 @@ pub fn reset_peak() {
 /// The bytes that jemalloc sets aside for `layout`.
 #[inline]
 pub fn usable_bytes(layout: Layout) -> usize {
-    /// Up to this alignment, a size class is naturally aligned.
+    /// The largest alignment that jemalloc's size classes have by themselves.
     const NATURAL_ALIGN: usize = 16;
     if layout.align() <= NATURAL_ALIGN {
         size_class(layout.size().max(layout.align()))
@@ -236,9 +236,9 @@ pub const fn class_size(index: u32) -> usize {
 /// jemalloc's own figures, in bytes, for INFO memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AllocatorFigures {
-    /// Bytes handed out to the program.
+    /// The bytes that jemalloc has handed out to the program.
     pub allocated: usize,
-    /// Bytes in pages of which at least a part is handed out.
+    /// The bytes in pages of which jemalloc has handed out at least a part.
     pub active: usize,
     /// Bytes in physical memory, including jemalloc's own data and unreturned pages.
     pub resident: usize,
@@ -251,7 +251,7 @@ pub struct AllocatorFigures {
 /// Reads jemalloc's figures as of now.
 ///
 /// # Errors
-/// jemalloc's error if it was built without statistics.
+/// Returns jemalloc's error if it was built without statistics.
 pub fn allocator_figures() -> Result<AllocatorFigures, tikv_jemalloc_ctl::Error> {
     epoch::advance()?;
     Ok(AllocatorFigures {
@@ -267,7 +267,7 @@ pub fn allocator_figures() -> Result<AllocatorFigures, tikv_jemalloc_ctl::Error>
 /// but a process that daemonizes loses its threads, and has to request this one again.
 ///
 /// # Errors
-/// jemalloc's error if it cannot start threads.
+/// Returns jemalloc's error if it cannot start threads.
 pub fn set_background_purging(on: bool) -> Result<(), tikv_jemalloc_ctl::Error> {
     background_thread::write(on)
 }
@@ -276,14 +276,14 @@ pub fn set_background_purging(on: bool) -> Result<(), tikv_jemalloc_ctl::Error> 
 /// caller may hold a lock that others wait for. So a separate thread does it, one at a time.
 ///
 /// # Errors
-/// The system's error if no thread can be started.
+/// Returns the system's error if no thread can be started.
 pub fn purge() -> Result<(), std::io::Error> {
     static UNDER_WAY: AtomicBool = AtomicBool::new(false);
     if UNDER_WAY.swap(true, Relaxed) {
         return Ok(());
     }
     let work = || {
-        // jemalloc refuses only names that it does not know, which the tests would show.
+        // Ignore the result: jemalloc refuses only control names that it does not know, which the tests would show.
         let _ = purge_now();
         UNDER_WAY.store(false, Relaxed);
     };
@@ -357,7 +357,7 @@ mod tests {
 
     use super::*;
 
-    /// The counters are global: one test at a time.
+    /// Serialises the tests, because the memory counters are global.
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
     #[test]

@@ -28,7 +28,7 @@ use super::unshared;
 
 /// The maximum number of children of a branch.
 const FANOUT: usize = 32;
-/// A branch with fewer children than this tries to merge with a neighbour.
+/// The number of children below which a branch tries to merge with a neighbour.
 const SPARSE: usize = FANOUT / 4;
 
 /// The leaf type of a rope.
@@ -87,7 +87,7 @@ impl<L: Leaf> Rope<L> {
         if self.height == 0 { self.first() } else { None }
     }
 
-    /// Whether there is no leaf.
+    /// Whether the rope has no leaves.
     pub fn is_empty(&self) -> bool {
         self.root.is_none()
     }
@@ -107,12 +107,12 @@ impl<L: Leaf> Rope<L> {
         }
     }
 
-    /// The first leaf.
+    /// The rope's first leaf.
     pub fn first(&self) -> Option<&L> {
         self.outermost(<[_]>::first)
     }
 
-    /// The last leaf.
+    /// The rope's last leaf.
     pub fn last(&self) -> Option<&L> {
         self.outermost(<[_]>::last)
     }
@@ -147,7 +147,7 @@ impl<L: Leaf> Rope<L> {
     /// for [`Rope::update`]: the weights are updated on the way down.
     ///
     /// # Panics
-    /// Panics if there is no leaf.
+    /// Panics if the rope has no leaves.
     #[inline(always)]
     pub fn first_mut(&mut self, gain: isize) -> &mut L {
         self.outermost_mut(<[_]>::first_mut, gain)
@@ -290,7 +290,7 @@ impl<L: Leaf> Rope<L> {
         })
     }
 
-    /// All leaves in order.
+    /// All of the rope's leaves, in order.
     pub fn leaves(&self) -> impl Iterator<Item = &L> {
         self.leaves_from(0).map(|(_, leaf)| leaf)
     }
@@ -314,7 +314,7 @@ impl<L: Leaf> Rope<L> {
         }
     }
 
-    /// Puts a new root above the present one and what was split off it.
+    /// Grows the tree by a level: puts a new root above the present one and `rest`, which was split off it.
     fn grow_root(&mut self, rest: Child<L>) {
         let mut children = vec![self.root.take().expect("only a root is split"), rest];
         settle(&mut children, 0);
@@ -375,7 +375,7 @@ impl<L: Leaf> Child<L> {
         matches!(*self.node, Node::Leaf(_))
     }
 
-    /// Number of children; 0 for a leaf.
+    /// The number of this node's children; 0 for a leaf.
     fn width(&self) -> usize {
         match &*self.node {
             Node::Leaf(_) => 0,
@@ -462,7 +462,7 @@ impl<L: Leaf> Child<L> {
         Some(rest)
     }
 
-    /// Adds a lower subtree at the end of a branch. Returns what no longer fits.
+    /// Adds a subtree of lower height at the end of a branch. Returns the children that no longer fit, as a branch.
     fn attach_back(&mut self, height: usize, child: Child<L>, child_height: usize) -> Option<Child<L>> {
         self.weight += child.weight;
         let children = self.children_mut();
@@ -477,7 +477,7 @@ impl<L: Leaf> Child<L> {
         self.split_if_wide(keep)
     }
 
-    /// Adds a lower subtree at the start of a branch. Returns what no longer fits.
+    /// Adds a subtree of lower height at the start of a branch. Returns the children that no longer fit, as a branch.
     fn attach_front(&mut self, height: usize, child: Child<L>, child_height: usize) -> Option<Child<L>> {
         self.weight += child.weight;
         let children = self.children_mut();
@@ -491,7 +491,7 @@ impl<L: Leaf> Child<L> {
         self.split_if_wide(1)
     }
 
-    /// Cuts a subtree of `height` in two.
+    /// Splits a subtree of `height` into two ropes at `offset`.
     fn split(mut self, height: usize, offset: usize) -> (Rope<L>, Rope<L>) {
         if offset == 0 || offset == self.weight {
             let mut whole = Rope { root: Some(self), height };
@@ -527,8 +527,8 @@ impl<L: Leaf> Child<L> {
     }
 }
 
-/// After the child at `index` lost something: drops it if it is empty, and merges it with a neighbour if
-/// it is a sparse branch.
+/// Rebalances after the child at `index` has shrunk: drops it if it is empty, and merges it with a neighbour if it is a
+/// sparse branch.
 fn settle<L: Leaf>(children: &mut Vec<Child<L>>, index: usize) {
     if children[index].weight == 0 {
         children.remove(index);

@@ -14,17 +14,17 @@ pub const LATEST_MS: i64 = (1 << 48) - 1;
 pub struct Schedule(SortedSet);
 
 impl Schedule {
-    /// Number of names.
+    /// The number of names in the schedule.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there is no name.
+    /// Whether the schedule has no names.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The time of a name.
+    /// The time for which a name is scheduled, in Unix ms.
     pub fn get(&self, name: &[u8]) -> Option<i64> {
         self.0.score(name).map(|at_ms| at_ms as i64)
     }

@@ -15,7 +15,7 @@ use super::intset::IntSet;
 use super::listpack::ListPack;
 use super::thin::{OneOf, ThinBox, Which};
 
-/// The directives that shape sets, and the seed that keys the hash of new tables.
+/// The directives that decide the encoding of sets, and the seed that keys the hash of new tables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SetLimits {
     /// `set-max-intset-entries`: the most members of an intset. Default 512.
@@ -29,12 +29,12 @@ pub struct SetLimits {
 }
 
 impl SetLimits {
-    /// The default directives with a seed.
+    /// The default limits for sets, with the given hash seed.
     pub fn with_seed(hash_seed: u64) -> Self {
         SetLimits { max_intset_entries: 512, max_listpack_entries: 128, max_listpack_value: 64, hash_seed }
     }
 
-    /// The format of intsets allows no more than 2^30 members, whatever the directive says.
+    /// The maximum number of members of an intset. Its format allows no more than 2^30, whatever the directive says.
     fn intset_entries(&self) -> usize {
         self.max_intset_entries.min(1 << 30)
     }
@@ -58,7 +58,7 @@ fn table(limits: &SetLimits) -> ThinBox<HashTrie<Members>, 1> {
 }
 
 impl Set {
-    /// An empty set in the form that suits a first member and an expected number of them.
+    /// An empty set in the encoding that suits the member `first` and `expected` members in all.
     pub fn for_member(first: &[u8], expected: usize, limits: &SetLimits) -> Self {
         let repr = if Needle::new(first).int().is_some() && expected <= limits.max_intset_entries {
             OneOf::third(IntSet::new())
@@ -104,7 +104,7 @@ impl Set {
         Ok(set)
     }
 
-    /// Number of members.
+    /// The number of members in the set.
     pub fn len(&self) -> usize {
         match self.repr.get() {
             Ints(ints) => ints.len(),
@@ -113,7 +113,7 @@ impl Set {
         }
     }
 
-    /// Whether there is no member.
+    /// Whether the set has no members.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -216,7 +216,7 @@ impl Set {
         small.chain(table.into_iter().flatten())
     }
 
-    /// A member drawn uniformly.
+    /// A uniformly random member of the set.
     pub fn random(&self, rng: &mut (impl Rng + ?Sized)) -> Option<Entry<'_>> {
         if self.is_empty() { None } else { self.member_at(rng.random_range(0..self.len())) }
     }

@@ -10,7 +10,7 @@ thread_local! {
     static STEPS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
 }
 
-/// Counts one step.
+/// Counts one step of work.
 #[inline(always)]
 pub fn step() {
     steps(1);

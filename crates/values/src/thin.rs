@@ -41,13 +41,13 @@ const TAG_BITS: usize = 3;
 pub trait Head {
     /// Distinguishes the structure from others in a [`OneOf`]: 0 to 3.
     const TAG: usize;
-    /// The size of the head in bytes. No structure is shorter.
+    /// The size of the header in bytes. No structure is shorter.
     const BYTES: usize;
     /// The length of the whole structure, in bytes.
     fn len(head: &[u8]) -> usize;
 }
 
-/// Packed bytes that begin with a head.
+/// Packed bytes behind one thin pointer. They begin with a header that gives their length.
 #[repr(C, packed)]
 pub struct Thin<H: Head> {
     word: NonNull<u8>,
@@ -66,10 +66,10 @@ fn address(word: NonNull<u8>) -> *mut u8 {
 }
 
 impl<H: Head> Thin<H> {
-    /// A copy of a whole structure.
+    /// Allocates a copy of `bytes`, which are a whole packed structure.
     ///
     /// # Panics
-    /// Panics if the head of `bytes` gives a length other than theirs.
+    /// Panics if the header of `bytes` gives a length other than theirs.
     pub fn new(bytes: &[u8]) -> Self {
         assert_eq!(H::len(&bytes[..H::BYTES]), bytes.len(), "the head tells the length");
         let layout = Self::layout(bytes.len());
@@ -86,7 +86,7 @@ impl<H: Head> Thin<H> {
         Layout::from_size_align(size_class(len), 8).expect("no structure is half the address space long")
     }
 
-    /// The bytes after the head, to be changed in place.
+    /// The bytes after the header, to be changed in place.
     pub fn body_mut(&mut self) -> &mut [u8] {
         let len = self.len();
         // SAFETY: these bytes are initialised and belong to this value alone, and none of them gives the length.
@@ -313,7 +313,7 @@ impl<A: Word, B: Word, C: Word> OneOf<A, B, C> {
     }
 
     fn of<T: Word>(value: T) -> Self {
-        // `Never`, of which there is no value, has no size.
+        // Allow a size of zero for `Never`, which has no values.
         const { assert!(size_of::<T>() == size_of::<Self>() || size_of::<T>() == 0) };
         const { assert!(align_of::<T>() == 1) };
         const { assert!(A::TAG != B::TAG && B::TAG != C::TAG && A::TAG != C::TAG) };

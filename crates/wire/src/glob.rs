@@ -16,7 +16,7 @@ const MAX_STARS: usize = 1000;
 /// Whether `pattern` matches all of `text`; with `nocase`, ASCII letters match in either case.
 pub fn glob_match(pattern: &[u8], text: &[u8], nocase: bool) -> bool {
     let (mut pattern, mut text) = (pattern, text);
-    // The pattern after the last `*`, and the text that is left where the run of that `*` ends.
+    // The backtracking point: the pattern after the last `*`, and the text that this `*` has not consumed.
     let mut last_star: Option<(&[u8], &[u8])> = None;
     let mut stars = 0;
     loop {

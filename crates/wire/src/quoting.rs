@@ -23,7 +23,7 @@ pub struct Span {
 }
 
 impl Span {
-    /// The word itself, out of the bytes that the span was taken from.
+    /// The word that this span covers in `bytes`.
     #[inline]
     pub fn of<'a>(&self, bytes: &'a [u8]) -> &'a [u8] {
         &bytes[self.start..self.start + self.len]
@@ -67,7 +67,7 @@ fn take_word<'a>(mut rest: &'a [u8], out: &mut Vec<u8>) -> Result<&'a [u8], Unba
     Ok(rest)
 }
 
-/// A closing quote must be followed by a blank or by nothing.
+/// Checks that a closing quote is followed by a blank or by nothing.
 fn end_of_word(rest: &[u8]) -> Result<&[u8], UnbalancedQuotes> {
     match rest.first() {
         Some(&byte) if !is_space(byte) => Err(UnbalancedQuotes),

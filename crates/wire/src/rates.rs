@@ -1,9 +1,9 @@
 //! Rates out of running totals, as INFO's `instantaneous_…` fields show them.
 
-/// Rates are averages over this many samples, as in Redis.
+/// The number of samples that a rate is averaged over, as in Redis.
 const SAMPLES: usize = 16;
 
-/// Turns `N` running totals into rates a second.
+/// Turns `N` running totals into rates per second.
 #[derive(Debug)]
 pub struct RateMeter<const N: usize> {
     last: Option<(u64, [u64; N])>,

@@ -18,9 +18,9 @@ use tempfile::NamedTempFile;
 /// The way in which a file's text was replaced.
 #[derive(Debug)]
 pub enum Replaced {
-    /// Atomically, by renaming a new file over the old.
+    /// The text was replaced atomically, by renaming a new file over the old.
     Renamed,
-    /// In place, since this error kept the file from being renamed over.
+    /// The text was written in place, since this error kept the file from being renamed over.
     InPlace(io::Error),
 }
 
@@ -89,7 +89,7 @@ pub fn refuse_devices(path: &Path) -> io::Result<()> {
     }
 }
 
-/// A flushed file of the same folder, mode and owner that holds `text`.
+/// Writes `text` to a flushed temporary file with the same folder, mode and owner as `path`.
 fn write_beside(path: &Path, text: &[u8]) -> io::Result<NamedTempFile> {
     let mut temporary =
         tempfile::Builder::new().prefix(".rewrite-").suffix(".tmp").tempfile_in(folder(path))?;

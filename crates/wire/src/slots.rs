@@ -73,7 +73,7 @@ pub fn hash_tag(key: &[u8]) -> Option<&[u8]> {
 pub fn crc16(bytes: &[u8]) -> u16 {
     let step =
         |word: u64| (0..8).fold(0, |sum, at| sum ^ CRC16_SLICES[at][usize::from((word >> (8 * at)) as u8)]);
-    // Leading zeros do not change the checksum, so the odd bytes go first, as one word.
+    // Leading zeros do not change the checksum, so the leftover bytes go first, padded to one 64-bit word.
     let (odd, words) = bytes.as_rchunks::<8>();
     let first = match bytes.first_chunk() {
         _ if odd.is_empty() => 0,

@@ -1,4 +1,4 @@
-//! What an exchange costs without a server: a loop that reads, counts requests, and writes constants.
+//! The cost of a request and its reply without a server: a loop that reads, counts requests, and writes constants.
 //!
 //! `redoubt-lab bench speed --floor` measures it beside the servers. It reads no key and keeps no data, so what it
 //! spends is the kernel's part of each request (and of nearly every server's, since all read and write the same
@@ -68,7 +68,7 @@ pub fn run(args: &[String]) -> io::Result<()> {
     }
 }
 
-/// The constant that answers requests like the first one in `bytes`.
+/// The constant reply for requests like the first one in `bytes`.
 fn answer(bytes: &[u8]) -> &'static [u8] {
     const VALUE: &[u8] = b"$64\r\nxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx\r\n";
     static RANGES: LazyLock<[String; 2]> = LazyLock::new(|| {

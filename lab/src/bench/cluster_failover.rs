@@ -18,7 +18,8 @@ use crate::traffic::Profile;
 pub struct Options {
     /// The programs, each with its number of rounds per fault.
     pub contestants: Vec<(Contestant, usize)>,
-    /// The faults. With SIGKILL among them, two masters are killed at once as well, in a quarter as many rounds.
+    /// The faults to inject. With SIGKILL among them, two masters are killed at once as well, in a quarter as many
+    /// rounds.
     pub faults: Vec<Fault>,
     /// `cluster-node-timeout`.
     pub node_timeout_ms: u64,
@@ -93,7 +94,7 @@ async fn on_one_cluster(
     Ok(results)
 }
 
-/// Medians and worst rounds, in milliseconds.
+/// The table of medians and worst rounds, in milliseconds.
 pub fn table(results: &[FaultRounds]) -> Table {
     let mut table = Table::new(&[
         "server",

@@ -18,7 +18,7 @@ use crate::scratch::Scratch;
 pub struct Options {
     /// The shape of both deployments. In one of them, all replicas are in the in-sync set.
     pub shape: Shape,
-    /// Connections, each with one request under way.
+    /// The number of connections, each with one request in flight.
     pub clients: usize,
     /// The number of rounds; each loads both deployments.
     pub rounds: usize,
@@ -83,7 +83,7 @@ async fn sample(options: &Options, deployment: &Deployment, target: usize) -> Re
     Ok(Sample { target_sync_replicas: target, per_second: seen.per_second(), p50_ms, p99_ms })
 }
 
-/// Medians over the rounds. Shares and differences are taken within each round.
+/// The table of medians over the rounds. Ratios and differences are computed within each round.
 pub fn table(rounds: &[[Sample; 2]]) -> Table {
     let mut table =
         Table::new(&["replication", "writes/s", "% of asynchronous", "p50 ms", "p50 ms more", "p99 ms"]);

@@ -18,7 +18,7 @@ use redoubt_net::blocking::Stream;
 use crate::client;
 use crate::error::{LabError, Result};
 
-/// Digits of a key's number, as in redis-benchmark.
+/// The number of digits in a key's number, as in redis-benchmark.
 const DIGITS: usize = 12;
 /// A server that is silent for this long is considered hung.
 const SILENCE_LIMIT_MS: u16 = 10_000;
@@ -37,13 +37,13 @@ pub struct Request<'a> {
 /// The requests to send, and how to send them.
 #[derive(Debug, Clone, Copy)]
 pub struct Workload {
-    /// The request.
+    /// The template of the request to send.
     pub request: Request<'static>,
-    /// The keys are numbered from 0 to this, exclusive.
+    /// The number of distinct keys, which are numbered from 0.
     pub keyspace: u64,
     /// The number of connections.
     pub connections: usize,
-    /// Requests in one write; the next batch goes out when all of them are answered.
+    /// The pipeline depth: the requests in one write. The next batch is sent when all of them are answered.
     pub pipeline: usize,
     /// The maximum number of requests. A batch that would exceed it is not sent.
     pub most: u64,
@@ -140,7 +140,7 @@ struct Connection {
 }
 
 impl Generator {
-    /// Opens the connections. With TLS that takes a server's time, so measure only [`Generator::run`].
+    /// Opens the connections. TLS handshakes take the server's time, so measure only [`Generator::run`].
     pub fn connect(addr: SocketAddr, workload: Workload, seed: u64) -> Result<Generator> {
         let epoll =
             Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC).map_err(LabError::errno("cannot use epoll"))?;
@@ -199,7 +199,7 @@ impl Generator {
         }
     }
 
-    /// Handles the replies that have arrived. Returns `false` once none is outstanding.
+    /// Handles the replies that have arrived. Returns `false` once no reply is outstanding.
     fn serve_ready(&mut self, mut go_on: impl FnMut() -> bool) -> Result<bool> {
         let ready = self
             .epoll

@@ -1,4 +1,5 @@
-//! What each setting of `target-sync-replicas` loses, beside other systems: three experiments made of a comparison's rounds.
+//! The writes lost with each setting of `target-sync-replicas`, beside other systems: three experiments made of a
+//! comparison's rounds.
 
 use serde::Serialize;
 
@@ -14,7 +15,7 @@ use crate::error::{LabError, Result};
 
 const PUBLISHED: &str = include_str!("../../../configs/lab/published.yaml");
 const RANDOM: &str = include_str!("../../../configs/lab/random.yaml");
-/// The numbers of data nodes, which take turns from round to round.
+/// The numbers of data nodes that successive rounds cycle through.
 const SIZES: [usize; 3] = [2, 3, 5];
 /// After a node dies, writes must resume within down-after plus this time.
 const GRACE_MS: u64 = 300;
@@ -68,7 +69,7 @@ struct Figures {
     lab_late_ms: f64,
 }
 
-/// Runs the experiments and prints a table for each. A promise that was not kept is a finding.
+/// Runs the experiments and prints a table for each. A violated guarantee is reported as a finding.
 pub async fn run(runner: &Runner, options: &Options) -> Result<()> {
     let (mut rows, mut orders) = (Vec::new(), Vec::new());
     for experiment in options.experiments.iter().copied() {
@@ -149,7 +150,7 @@ fn series(
             let usual_ms = std::mem::replace(&mut scenario.faults[0].for_ms, options.cut_ms);
             scenario.duration_ms = scenario.duration_ms - usual_ms + options.cut_ms;
         } else {
-            // The seed picks the size, so that the seed alone reproduces a round.
+            // The seed picks the number of nodes, so that the seed alone reproduces a round.
             let nodes = SIZES[(*seed % SIZES.len() as u64) as usize];
             (scenario.sentinel.replicas, scenario.sentinel.sentinels) = (nodes - 1, nodes.max(3));
         }
@@ -157,7 +158,7 @@ fn series(
     Ok(orders)
 }
 
-/// The rows of one experiment.
+/// The table of one experiment's results.
 fn table(rows: &[Row]) -> Table {
     let bound_ms = Scenario::default().down_after_ms + GRACE_MS;
     let (name, over) = (spelled(rows[0].experiment), format!("over {bound_ms}"));

@@ -98,7 +98,7 @@ async fn settle(server: &Server, counted_by: &[&str], keys: u64) -> Result<()> {
     crate::wait::until(&what, std::time::Duration::from_secs(60), async || {
         let size: u64 = server.ask(counted_by).await.map_err(|error| error.to_string())?;
         let (used, _) = memory(server).await.map_err(|error| error.to_string())?;
-        // A connection's buffers come and go with each probe.
+        // Tolerate small changes: each probe opens a connection, whose buffers count towards `used_memory`.
         quiet = if used.abs_diff(last) < 100_000 { quiet + 1 } else { 0 };
         last = used;
         if size == keys && quiet >= QUIET_PROBES { Ok(()) } else { Err(format!("{size} keys, {used} bytes")) }

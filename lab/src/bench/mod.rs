@@ -29,7 +29,7 @@ use serde::Serialize;
 
 use crate::error::{LabError, Result};
 
-/// A Redis-compatible server under the name that the report gives it.
+/// A Redis-compatible server to measure, with its name in the report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Contestant {
     /// The server's name in the report.
@@ -61,7 +61,7 @@ pub fn median(values: impl IntoIterator<Item = f64>) -> Option<f64> {
     if sorted.len() % 2 == 1 { Some(upper) } else { Some((sorted[sorted.len() / 2 - 1] + upper) / 2.0) }
 }
 
-/// Writes results for other programs to read.
+/// Writes results as JSON, for other programs to read.
 pub fn write_json(path: &Path, results: &impl Serialize) -> Result<()> {
     let text = serde_json::to_string_pretty(results)
         .map_err(|error| LabError::Other(format!("cannot put the results into JSON: {error}")))?;

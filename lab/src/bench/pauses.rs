@@ -34,17 +34,17 @@ const LIMIT_NS: u64 = 1_000_000;
 /// The options of `bench pauses`.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// The servers.
+    /// The servers to measure.
     pub contestants: Vec<Contestant>,
-    /// The table grows to this many keys.
+    /// The number of keys to which the server's hash table grows.
     pub keys: u64,
-    /// The number of commands in one turn.
+    /// The number of commands in one turn (one batch sent and answered).
     pub batch: usize,
     /// Keep the servers' directories.
     pub keep: bool,
 }
 
-/// The statistics of the turns of one phase.
+/// The statistics of the turns (batches of commands) of one phase.
 #[derive(Debug, Clone, Serialize)]
 pub struct Phase {
     /// The server's name.
@@ -61,7 +61,7 @@ pub struct Phase {
     pub worst_us: f64,
     /// The number of turns that took more than a millisecond.
     pub over_1ms: usize,
-    /// The number of keys at the longest turn.
+    /// The number of keys that the server held during its longest turn.
     pub worst_at_keys: u64,
 }
 
@@ -128,7 +128,7 @@ fn summary(server: &str, phase: &'static str, mut turns: Vec<(u64, u64)>, keys: 
     }
 }
 
-/// A connection with one batch under way at most.
+/// A connection with at most one batch in flight.
 pub(super) struct Client {
     addr: SocketAddr,
     stream: Stream,
@@ -176,7 +176,7 @@ impl ThreadClock {
     }
 }
 
-/// The thread of `pid` that works while `turn` runs again and again.
+/// Finds the thread of `pid` that is busiest while `turn` runs repeatedly.
 fn serving_thread(pid: u32, mut turn: impl FnMut() -> Result<()>) -> Result<ThreadClock> {
     let tasks = format!("/proc/{pid}/task");
     let mut clocks = Vec::new();

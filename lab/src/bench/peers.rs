@@ -13,7 +13,7 @@ pub fn installed() -> Vec<Contestant> {
         find_in_path("redis-server").map(|program| Contestant { name: "redis-debian".into(), program });
     let own = std::env::current_exe().unwrap_or_default();
     let packaged = ["valkey-9.1", "redis-8.8"].into_iter().filter_map(|name| {
-        // Our own executable lies in target/<profile>, a test's one deeper, and the peers in target/peers.
+        // The lab's executable is in target/<profile>, a test's is one level deeper, and the peers are in target/peers.
         let mut places = own.ancestors().skip(2).take(2).map(|target| target.join("peers").join(name));
         Some(Contestant { name: name.into(), program: places.find(|program| program.is_file())? })
     });

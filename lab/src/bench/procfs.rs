@@ -1,4 +1,4 @@
-//! What the kernel knows of a server: its processor time and its resident memory.
+//! A server's processor time and resident memory, as the kernel reports them.
 
 use std::fs;
 
@@ -25,7 +25,7 @@ fn cpu_ticks_ns(pid: u32) -> Result<u64> {
     const TICK_NS: u64 = 10_000_000;
     let path = format!("/proc/{pid}/stat");
     let text = fs::read_to_string(&path).map_err(LabError::io(format!("cannot read {path}")))?;
-    // The second field is the name in parentheses and may hold spaces; utime and stime are 14 and 15.
+    // The second field of `stat` is the name in parentheses and may hold spaces; utime and stime are fields 14 and 15.
     let ticks = text.rsplit_once(')').map(|(_, rest)| {
         rest.split_whitespace().skip(11).take(2).filter_map(|ticks| ticks.parse::<u64>().ok()).sum::<u64>()
     });

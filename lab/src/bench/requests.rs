@@ -1,6 +1,7 @@
 //! The requests that `bench speed` knows, each with the data that it needs.
 //!
-//! They are redis-benchmark's where that has them: strings under random keys, and one large key for each kind of collection.
+//! The requests are redis-benchmark's where that has them: strings under random keys, and one large key for each kind
+//! of collection.
 
 /// A kind of request. Its lines are those of a [`Request`](super::loadgen::Request).
 #[derive(Debug, PartialEq, Eq)]
@@ -45,6 +46,6 @@ pub static KINDS: [Kind; 14] = [
         SET,
     ),
     steady("EVAL", "EVAL redis.call('set',KEYS[1],ARGV[1]);return(redis.call('get',KEYS[1])) 1 key:# $", SET),
-    // The least that a server can spend on a command.
+    // PING shows the least that a server can spend on a command.
     Kind { name: "PING", line: "PING", fill: None, resizes: None },
 ];

@@ -24,23 +24,23 @@ use crate::traffic::{Profile, Traffic};
 const FILL_BATCH: usize = 2_000;
 const BATCHES_UNDER_WAY: usize = 4;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
-/// The load runs this long before the move, and after it while the source frees its keys.
+/// How long the load runs before the migration, and after it while the source frees its keys.
 const MARGIN: Duration = Duration::from_millis(300);
 
 /// The options of `bench reshard`.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// The programs; the first is compared with the others.
+    /// The programs to measure; the first is compared with the others.
     pub contestants: Vec<Contestant>,
     /// How many slots move, at most 8,192.
     pub slots: u16,
-    /// The number of keys in those slots.
+    /// The number of keys in the slots that move.
     pub keys: usize,
     /// A value's size in bytes.
     pub value_size: usize,
     /// Replicas of each master.
     pub replicas: usize,
-    /// Rounds of an atomic migration. A move key by key takes so long that it is measured once.
+    /// The number of rounds of an atomic migration. A key-by-key migration takes so long that it is measured once.
     pub rounds: usize,
     /// The load profile.
     pub profile: Profile,
@@ -54,7 +54,7 @@ pub struct Move {
     server: String,
     way: Way,
     seconds: f64,
-    /// The write pause as the source reports it, if it does.
+    /// The write pause as the source node reports it, if it reports one.
     own_pause_ms: Option<f64>,
     /// The clients' view of the migration, if it ran under load.
     noticed: Option<Noticed>,
@@ -71,7 +71,7 @@ struct Noticed {
     not_linearizable: usize,
     lost: usize,
     doubled: usize,
-    /// The longest wait of a redirected write. Every write that the source holds back ends as one.
+    /// The longest wait of a redirected write. Every write that the source holds back is redirected in the end.
     pause_ms: Option<f64>,
     p99_ms: Option<f64>,
     longest_ms: Option<f64>,
@@ -93,11 +93,11 @@ pub async fn run(options: &Options) -> Result<Vec<Move>> {
     Ok(moves)
 }
 
-/// Measures one move.
+/// Measures one slot migration.
 async fn measure(options: &Options, contestant: &Contestant, loaded: bool) -> Result<Move> {
     let label = format!("{}, {}", contestant.name, if loaded { "under load" } else { "idle" });
     eprintln!("{label}: starting a cluster with {} keys ...", options.keys);
-    // A master without slots would otherwise become a replica, and fetch all keys back.
+    // Turn replica migration off, or a master without slots would become a replica and fetch all keys back.
     let shape =
         Shape::of(&contestant.program, 2, options.replicas).line("cluster-allow-replica-migration no");
     let cluster =
@@ -148,7 +148,7 @@ fn batches(options: &Options) -> impl Iterator<Item = Vec<String>> {
 
 async fn fill(node: &Server, options: &Options) -> redis::RedisResult<()> {
     let connection = client::connect(node.addr(), LONG_TIMEOUT).await?;
-    // Random bytes, so that no program gains by compressing.
+    // Use random bytes as the value, so that no program gains by compressing.
     let value: Vec<u8> = (0..options.value_size).map(|_| rand::random()).collect();
     let send = |batch: Vec<String>| {
         let (mut connection, mut sets) = (connection.clone(), redis::pipe());
@@ -160,7 +160,7 @@ async fn fill(node: &Server, options: &Options) -> redis::RedisResult<()> {
     stream::iter(batches(options).map(Ok)).try_for_each_concurrent(BATCHES_UNDER_WAY, send).await
 }
 
-/// A fast move that drops keys must not pass for a result.
+/// Checks that the target has all keys: a fast migration that drops keys must not count as a result.
 async fn all_arrived(target: &Server, options: &Options) -> Result<()> {
     let of_the_load = target.ask::<Vec<String>>(&["KEYS", "lab:*"]).await?.len();
     match target.ask::<usize>(&["DBSIZE"]).await?.saturating_sub(of_the_load) {
@@ -217,7 +217,7 @@ fn percentile(values: impl Iterator<Item = f64>, percent: usize) -> Option<f64> 
     sorted.get((sorted.len() * percent).div_ceil(100).checked_sub(1)?).copied()
 }
 
-/// The median of the seconds, the worst round's latencies, the sums of the counts.
+/// The table of migrations: the median duration in seconds, the worst round's latencies, and the sums of the counts.
 pub fn table(moves: &[Move]) -> Table {
     let mut table = Table::new(&[
         "server",

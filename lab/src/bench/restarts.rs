@@ -1,4 +1,4 @@
-//! What clients notice of planned restarts of their master: one deployment for each kind of client, restarted many times.
+//! The effect of a master's planned restarts on clients: one deployment for each kind of client, restarted many times.
 //!
 //! In a rolling restart all hosts take their turns, once under load and once while the clients are idle.
 
@@ -17,7 +17,7 @@ use crate::compare::schedule::{Action, Fault, Target};
 use crate::error::{LabError, Result};
 use crate::traffic::Kind;
 
-/// A master serves for longer than down-after before its restart, so that it is not considered flapping.
+/// How long a master serves before its restart: longer than down-after, so that it is not considered flapping.
 const SERVICE_MS: u64 = 1_200;
 
 const ROLLING: &str = include_str!("../../../configs/lab/rolling-restart.yaml");
@@ -42,12 +42,12 @@ struct Row {
     acknowledged: usize,
     /// The number of lost writes; `None` if the keys could not be read.
     lost: Option<usize>,
-    /// Requests that met a connection that was closed or could not be made yet.
+    /// The number of requests whose connection was closed or could not be made yet.
     while_reconnecting: usize,
     /// Writes of which the client cannot know whether they took effect. Each also counts in `while_reconnecting` or
     /// `errors`.
     writes_in_doubt: usize,
-    /// Error replies and timeouts.
+    /// The counts of error replies and timeouts, by their text.
     errors: BTreeMap<String, usize>,
     full_syncs: usize,
     down_reports: usize,

@@ -31,11 +31,11 @@ const LARGE: Request<'_> = Request { line: "SET large:# $", value_size: 256 * 10
 /// The timeout for one save.
 const SAVE_LIMIT: Duration = Duration::from_secs(120);
 
-/// The datasets: keys of 1 KiB, and of 256 KiB.
+/// The two datasets: one with keys of 1 KiB, and one that also has keys of 256 KiB.
 const DATASETS: [(&str, u64, u64); 2] =
     [("100,000 of 1 KiB", 100_000, 0), ("50,000 of 1 KiB, 100 of 256 KiB", 50_000, 100)];
 
-/// The ways to save.
+/// The ways in which a server saves its dataset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
@@ -70,9 +70,9 @@ impl Kind {
 /// The options of `bench saves`.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// The servers.
+    /// The servers to measure.
     pub contestants: Vec<Contestant>,
-    /// Saves of each kind whose latencies are gathered.
+    /// The number of saves of each kind whose latencies are gathered.
     pub rounds: usize,
     /// Keep the servers' directories.
     pub keep: bool,
@@ -219,7 +219,8 @@ async fn during(
             let mut client = Client::connect(addr)?;
             let mut batch = Batch::new(SMALL, 1);
             let mut latencies = Vec::new();
-            // A stride that shares no factor with the number of keys reaches all of them in no order that a server could know.
+            // Step through the keys with a stride coprime to their number, which reaches all of them in an order that
+            // no server can predict.
             let mut next = 0;
             while !stopped.load(Ordering::Relaxed) {
                 next = (next + 7_919) % keys;
@@ -284,7 +285,7 @@ impl PlayedReplica {
         sent.map_err(self.lost())
     }
 
-    /// The next line that is not empty: a server that prepares a snapshot sends empty ones.
+    /// Reads the next line that is not empty: a server sends empty lines while it prepares a snapshot.
     fn line(&mut self) -> Result<String> {
         loop {
             let mut line = String::new();
@@ -299,7 +300,7 @@ impl PlayedReplica {
         }
     }
 
-    /// Takes in a whole dataset as a replica does, and drops it.
+    /// Receives a whole dataset as a replica does, and discards it.
     fn synchronise(&mut self) -> Result<()> {
         self.send("REPLCONF capa eof capa psync2")?;
         self.line()?;
@@ -363,7 +364,7 @@ fn tree_bytes(pid: u32) -> Result<u64> {
     let own = share_bytes(pid).ok_or_else(|| {
         LabError::Other(format!("/proc/{pid}/smaps_rollup has no Pss line: the kernel is too old"))
     })?;
-    // A child may have ended since.
+    // A child process may have exited since it was listed.
     let children = children.split_whitespace().filter_map(|child| share_bytes(child.parse().ok()?));
     Ok(own + children.sum::<u64>())
 }
@@ -375,7 +376,7 @@ fn share_bytes(pid: u32) -> Option<u64> {
     line.split_whitespace().next()?.parse::<u64>().ok().map(|kib| kib * 1024)
 }
 
-/// A row for each dataset, kind and server.
+/// The table of save costs, with a row for each dataset, kind of save and server.
 pub fn table(costs: &[Cost]) -> Table {
     let mut table = Table::new(&[
         "dataset",

@@ -25,19 +25,19 @@ use crate::server::{Server, ServerSpec};
 /// Options that every Redis-compatible server takes: no persistence, in the foreground.
 pub const PLAIN_OPTIONS: [&str; 6] = ["--save", "", "--appendonly", "no", "--daemonize", "no"];
 
-/// The name of the program that spends only what the kernel takes; it is no peer.
+/// The name of the bare loop, which costs only the kernel's share of a request. It does not count as a peer.
 pub const FLOOR: &str = "bare-loop";
 
 /// The options of `bench speed`.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// The servers; ratios are to the best of those after the first, [`FLOOR`] left out.
+    /// The servers to measure. Ratios compare the first with the best of the others, leaving out [`FLOOR`].
     pub contestants: Vec<Contestant>,
     /// Directives for every server.
     pub directives: Vec<String>,
-    /// The first server runs once more for each of these, with these directives as well (commas between them).
+    /// Variants of the first server, each measured as well: extra directives, separated by commas.
     pub variants: Vec<String>,
-    /// The requests.
+    /// The kinds of request to measure.
     pub kinds: Vec<&'static Kind>,
     /// Rounds of every workload and server.
     pub rounds: usize,
@@ -55,14 +55,14 @@ pub struct Options {
     pub keep: bool,
 }
 
-/// One measurement.
+/// One measurement of a server's speed.
 #[derive(Debug, Clone, Serialize)]
 pub struct Sample {
     /// The server's name.
     pub server: String,
     /// The kind of request.
     pub request: &'static str,
-    /// Requests in one write.
+    /// The pipeline depth: the number of requests in one write.
     pub pipeline: usize,
     /// Processor time of the server for one request, in microseconds.
     pub cpu_us: f64,

@@ -21,11 +21,11 @@ const SYNC_LIMIT: Duration = Duration::from_secs(600);
 /// The options of `bench sync`.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// The servers.
+    /// The servers to measure.
     pub contestants: Vec<Contestant>,
     /// Keys in each master.
     pub keys: u64,
-    /// Replicas that copy each master, one after the other.
+    /// The number of replicas that copy each master, one after the other.
     pub rounds: usize,
     /// Keep the servers' directories.
     pub keep: bool,

@@ -24,14 +24,14 @@ use crate::scratch::Scratch;
 use crate::server::{Server, ServerSpec};
 use crate::subscription::Subscription;
 
-/// Room for the connections and files besides the idle connections.
+/// The file descriptors needed besides those of the idle connections.
 const SPARE_FILES: usize = 200;
-/// Servers shrink the buffers of a connection that has been idle for two seconds.
+/// How long the connections stay idle. Servers shrink the buffers of a connection that has been idle for two seconds.
 const IDLE_TIME: Duration = Duration::from_secs(5);
-/// The most handshakes of a storm that are under way at once.
+/// The maximum number of concurrent handshakes in a storm.
 const DIALLERS: usize = 32;
 const PING_PAUSE: Duration = Duration::from_millis(10);
-/// The pause between two questions to a cluster's other masters.
+/// The pause between two polls of a cluster's other masters.
 const WATCH_PAUSE: Duration = Duration::from_millis(50);
 
 /// The options of `bench tls`.
@@ -39,13 +39,13 @@ const WATCH_PAUSE: Duration = Duration::from_millis(50);
 pub struct Options {
     /// The servers whose memory is measured.
     pub contestants: Vec<Contestant>,
-    /// The programs that meet the storms.
+    /// The programs that are exposed to the storms of handshakes.
     pub binaries: Binaries,
     /// The number of idle connections.
     pub connections: usize,
     /// Handshakes a second.
     pub rate: u32,
-    /// How long a storm lasts.
+    /// How long a storm of handshakes lasts.
     pub duration: Duration,
     /// `down-after-milliseconds` and `cluster-node-timeout`.
     pub down_after_ms: u64,
@@ -58,7 +58,7 @@ pub struct Options {
 pub struct Figures {
     /// The cost of an idle connection, server by server.
     pub idle: Vec<IdleCost>,
-    /// The storm in each mode.
+    /// The figures of the storm of handshakes in each mode.
     pub storms: Vec<Storm>,
 }
 
@@ -76,7 +76,7 @@ pub struct IdleCost {
 /// The figures of one storm of handshakes.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Storm {
-    /// `sentinel` or `cluster`.
+    /// The deployment's mode: `sentinel` or `cluster`.
     pub mode: &'static str,
     /// The idle connections that still answered after the storm.
     pub idle_connections: usize,
@@ -84,7 +84,7 @@ pub struct Storm {
     pub per_second: f64,
     /// New connections that got no PONG.
     pub failed: usize,
-    /// The longest PING on a connection that was open before, in milliseconds.
+    /// The longest PING on a connection that was opened before the storm, in milliseconds.
     pub longest_ping_ms: f64,
     /// The Sentinels that published `+sdown` of the master, or the other masters that flagged it `fail?` or `fail`.
     pub suspected_by: usize,
@@ -200,7 +200,7 @@ async fn storm(options: &Options, master: &Server) -> Result<Storm> {
                 let sent = Instant::now();
                 let is_answered = pinger.ask::<()>(&["PING"]).is_ok();
                 longest = longest.max(sent.elapsed());
-                // A failover closes the connection.
+                // Stop pinging if the connection was closed, as a failover does.
                 if !is_answered {
                     break;
                 }
@@ -225,7 +225,7 @@ async fn storm(options: &Options, master: &Server) -> Result<Storm> {
     .await
 }
 
-/// A connection that has had one PING answered.
+/// Opens a connection, and waits for the answer to one PING.
 fn open_one(addr: SocketAddr) -> Result<Blocking> {
     let opened = Blocking::connect(addr, LONG_TIMEOUT).and_then(|mut one| one.ask(&["PING"]).map(|()| one));
     opened.map_err(LabError::redis(format!("PING to {addr}")))
@@ -235,7 +235,7 @@ fn open_many(addr: SocketAddr, count: usize) -> Result<Vec<Blocking>> {
     (0..count).map(|_| open_one(addr)).collect()
 }
 
-/// The table of the memory, and that of the storms.
+/// The table of memory per idle connection, and the table of the storms of handshakes.
 pub fn tables(figures: &Figures) -> [Table; 2] {
     let mut idle =
         Table::new(&["server", "used_memory/connection", "resident/connection", "resident vs best peer"]);

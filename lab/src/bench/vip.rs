@@ -1,4 +1,5 @@
-//! `bench vip`: for how long a client that knows one address could not write, and whether two hosts answered for it.
+//! `bench vip`: how long a client that knows only the virtual IP could not write, and whether two hosts answered for
+//! that address.
 
 use serde::Serialize;
 

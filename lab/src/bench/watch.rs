@@ -33,7 +33,7 @@ const SETTLE: Duration = Duration::from_secs(3);
 pub struct Options {
     /// The Sentinels with the names that the report gives them.
     pub sentinels: Vec<(String, PathBuf)>,
-    /// How many masters, each with a replica; one is measured as well, for comparison.
+    /// The number of masters, each with a replica. A single master is measured as well, for comparison.
     pub masters: usize,
     /// `down-after-milliseconds`.
     pub down_after_ms: u64,
@@ -54,11 +54,11 @@ pub struct Watching {
     pub masters: usize,
     /// Processor time while nothing happened, in percent of one core.
     pub cpu_percent: f64,
-    /// From the moment a master hung until `+sdown` reached a subscriber, in milliseconds.
+    /// For each round, the time from the master's hang until `+sdown` reached a subscriber, in milliseconds.
     pub detections_ms: Vec<f64>,
 }
 
-/// Measures one Sentinel after the other, each with one master and with all.
+/// Measures one Sentinel after the other, each with one master and then with all masters.
 pub async fn run(options: &Options) -> Result<Vec<Watching>> {
     allow_many_connections()?;
     let mut results = Vec::new();
@@ -112,7 +112,7 @@ async fn watch(options: &Options, name: &str, program: &std::path::Path, masters
             .choose(&mut rand::rng())
             .copied()
             .ok_or_else(|| LabError::Other("there are no masters".into()))?;
-        // The hang falls anywhere between two probes.
+        // Wait a random time, so that the hang falls anywhere between two probes.
         tokio::time::sleep(Duration::from_millis(rand::random_range(0..1_000))).await;
         let hung_at = Instant::now();
         pair.set_hung(true);

@@ -143,7 +143,7 @@ impl ServersArgs {
     }
 }
 
-/// The peers that are there, with a hint on stderr if some are not.
+/// The peer servers that are installed. Prints a hint on stderr if some are missing.
 pub fn installed_peers() -> Vec<Contestant> {
     let installed = peers::installed();
     if installed.len() < 3 {

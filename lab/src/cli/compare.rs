@@ -86,7 +86,7 @@ pub fn distinct<T: Ord>(mut values: Vec<T>) -> Vec<T> {
     values
 }
 
-/// This call as a shell takes it, without the folder, which a second run could not use.
+/// This process's command line, quoted for a shell, without `--out`, whose folder a second run could not use.
 fn command_line() -> String {
     let mut words = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
     let mut line = String::from("redoubt-lab");

@@ -2,7 +2,8 @@
 
 use clap::Command;
 
-/// The verb whose help shows the example (none: the program's), what the example does, and the words after that verb.
+/// Each example: the verb whose help shows it (empty for the program's own help), what it does, and the arguments after
+/// that verb.
 const EXAMPLES: &[(&str, &str, &str)] = &[
     ("", "See one failover from start to end", "demo"),
     ("", "Get servers to try your application on", "up"),

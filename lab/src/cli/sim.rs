@@ -54,7 +54,7 @@ enum PlantedChoice {
 }
 
 impl SimArgs {
-    /// Replays one seed, or makes a campaign. It fails where a rule was broken.
+    /// Replays one seed, or runs a campaign of many. Fails if a rule was broken.
     pub fn run(self) -> ExitCode {
         if self.planted.is_some() && !redoubt_planted::ENABLED {
             eprintln!(

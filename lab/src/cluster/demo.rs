@@ -55,7 +55,7 @@ pub async fn up(shape: &Shape, scratch: Scratch) -> Result<()> {
     println!("  RedisCluster(\"127.0.0.1\", {}).set(\"greeting\", \"hello\")", first.port());
     if let Some(replica) = cluster.nodes.get(masters) {
         println!("Fail over by hand:\n  redis-cli -p {} CLUSTER FAILOVER", replica.port());
-        // With fewer masters, the survivors are no majority.
+        // Suggest a kill only with three masters or more: otherwise the survivors are no majority.
         if masters >= 3 {
             println!("Or by force:\n  kill -9 {}", first.pid()?);
         }

@@ -32,11 +32,12 @@ pub struct Plan {
 /// The measurements of one round.
 #[derive(Debug, Clone, Serialize)]
 pub struct Figures {
-    /// From the last write acknowledged by an old master to the first by its successor; the longest of the shards.
+    /// The time from the last write acknowledged by an old master to the first by its successor; the longest among the
+    /// shards.
     pub outage_ms: f64,
     /// The configured part of the outage: `cluster-node-timeout`.
     pub detection_ms: u64,
-    /// The rest of the outage.
+    /// The part of the outage beyond the detection time.
     pub beyond_ms: f64,
     /// Writes acknowledged in the whole round.
     pub acknowledged: usize,
@@ -71,7 +72,8 @@ pub async fn round(
 
     let fault_us = traffic.now_us();
     if plan.fault == Fault::Sigkill {
-        // `kill` waits for the end of one process, which would give the next victim that much longer to live.
+        // Signal all victims first: `kill` waits for one process to exit, which would let the next victim live that
+        // much longer.
         victims
             .iter()
             .try_for_each(|&(_, master, _)| cluster.nodes[master].running()?.signal(Signal::SIGKILL))?;

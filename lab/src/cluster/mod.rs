@@ -75,7 +75,7 @@ pub fn key_in(slot: u16) -> String {
     keys.find(|key| key_slot(key.as_bytes()) == slot % SLOTS).unwrap_or_default()
 }
 
-/// The running nodes.
+/// A running cluster.
 #[derive(Debug)]
 pub struct Cluster {
     /// The initial masters in slot order, then each shard's first replica, and so on.
@@ -149,13 +149,14 @@ impl Cluster {
         self.shape.lines.iter().fold(spec, ServerSpec::line)
     }
 
-    /// Introduces a node to the first one. Gossip does the rest.
+    /// Introduces a node to the first node. Gossip does the rest.
     pub async fn meet(&self, node: usize) -> Result<()> {
         let first = self.nodes[0].addr();
         self.nodes[node].ask(&["CLUSTER", "MEET", &first.ip().to_string(), &first.port().to_string()]).await
     }
 
-    /// Introduces every node to the first one. On a busy machine a handshake can time out, and no node repeats it.
+    /// Introduces every node to the first node, with retries: on a busy machine a handshake can time out, and no node
+    /// repeats it.
     async fn meet_all(&self) -> Result<()> {
         let (start, mut due) = (Instant::now(), Duration::ZERO);
         wait::calmly_until("the first node and all others have met", LIMIT, async || {

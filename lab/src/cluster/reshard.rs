@@ -11,7 +11,7 @@ use super::{Cluster, Topology};
 use crate::error::{LabError, Result};
 use crate::{tls, wait};
 
-/// Millions of keys take minutes when they move one by one.
+/// The timeout for a reshard. Millions of keys take minutes when they move one by one.
 const LIMIT: Duration = Duration::from_secs(900);
 
 /// How slots move.
@@ -45,7 +45,7 @@ impl Cluster {
             self.id(to).await?
         );
         let () = source.ask(&request.split(' ').collect::<Vec<_>>()).await?;
-        // The outer error means keep waiting; the inner one is final.
+        // The probe's outer error means keep waiting; its inner error is final.
         wait::until("the migration has ended", LIMIT, async || {
             let jobs: Vec<HashMap<String, redis::Value>> =
                 match source.ask(&["CLUSTER", "GETSLOTMIGRATIONS"]).await {

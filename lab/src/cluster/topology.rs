@@ -79,7 +79,7 @@ impl Topology {
         Ok(Topology(members))
     }
 
-    /// The member at that address.
+    /// The member at the address `addr`.
     pub fn at(&self, addr: SocketAddr) -> Option<&Member> {
         self.0.iter().find(|member| member.addr == Some(addr))
     }
@@ -89,8 +89,8 @@ impl Topology {
         self.0.iter().find(|member| member.slots.iter().any(|range| range.contains(&slot)))
     }
 
-    /// Whether both topologies have the same members with the same masters and slots, and the same epochs for the
-    /// slots.
+    /// Whether this topology and `other` have the same members with the same masters and slots, and the same epochs for
+    /// the slots.
     pub fn agrees_with(&self, other: &Topology) -> bool {
         let same = |(a, b): (&Member, &Member)| {
             (&a.id, &a.master, &a.slots) == (&b.id, &b.master, &b.slots)

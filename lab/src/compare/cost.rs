@@ -1,4 +1,5 @@
-//! The resources that an idle deployment uses. All figures are the kernel's, so they mean the same for every system.
+//! The resources that an idle deployment uses. All figures come from the kernel, so they mean the same for every
+//! system.
 
 use std::collections::HashMap;
 use std::process::Command;
@@ -39,7 +40,7 @@ fn sockets(stage: &Stage, pids: &[u32]) -> Result<Sockets> {
         Some(net) => net.hosts().iter().map(|host| list(host.command("ss"))).collect::<Result<String>>()?,
         None => list(Command::new("ss"))?,
     };
-    // `ss -p` would look into every process of the machine.
+    // Find the servers' sockets through /proc: `ss -p` would scan every process of the machine.
     let open = pids.iter().flat_map(|pid| std::fs::read_dir(format!("/proc/{pid}/fd"))).flatten().flatten();
     let open = Vec::from_iter(open.flat_map(|entry| entry.path().read_link()));
     let socket = |line: &str| {

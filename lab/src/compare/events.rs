@@ -11,7 +11,8 @@ use crate::server::Server;
 use crate::traffic::Traffic;
 
 const DAY_MS: f64 = 86_400_000.0;
-/// A log's times are whole milliseconds, and a planned failover has its vote just before its pause.
+/// The margin around an outage within which events count. Log times are whole milliseconds, and a planned failover
+/// votes just before its pause.
 const SLACK_MS: f64 = 50.0;
 /// Substrings of the nodes' log lines that report a change, in lower case. A Sentinel's events begin with + or -.
 const TELLING: [&str; 18] = [
@@ -34,7 +35,7 @@ const TELLING: [&str; 18] = [
     "address updated",
     "in-sync",
 ];
-/// Events that only accompany others.
+/// The Sentinel events that are left out, since they only accompany other events.
 const NOISE: [&str; 4] = ["+slave", "+failover-state", "+new-epoch", "+config-update"];
 
 /// The context needed to read the logs of a round.
@@ -93,7 +94,8 @@ impl Logs {
         events
     }
 
-    /// Only the time of day is read, so what came before `start_ms` seems to come nearly a day after it.
+    /// Reads a log's events. Only the time of day is parsed, so an event before `start_ms` seems to come nearly a day
+    /// after it.
     fn read(&self, source: &str, log: &str, start_ms: f64) -> Vec<Event> {
         let (mut events, mut place) = (Vec::new(), 0);
         for line in log.split_inclusive('\n') {
@@ -147,7 +149,8 @@ pub(super) fn phases(outage: Outage, events: &[Event], shard: &[&str]) -> Option
         .iter()
         .rposition(|event| says(event, &["Failover election won"]) && shard.contains(&event.source.as_str()));
     let (elected, promoted) = match won {
-        // The winner becomes master at once, but serves only once it finds the cluster healthy.
+        // In a cluster, the election's winner becomes master at once, but serves only once it finds the cluster
+        // healthy.
         Some(won) => {
             let serves = |event: &&Event| {
                 event.source == during[won].source && says(event, &["Cluster state changed: ok"])

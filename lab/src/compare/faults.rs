@@ -29,7 +29,7 @@ use crate::server::Server;
 use crate::traffic::Traffic;
 use crate::{tls, wait};
 
-/// How often each client of a storm connects.
+/// The interval at which each client of a reconnect storm connects.
 const STORM_PERIOD: Duration = Duration::from_millis(100);
 
 pub(super) struct Injector<'a> {
@@ -55,7 +55,8 @@ pub(super) struct Done {
 }
 
 impl Done {
-    /// A server that does not start again is a finding; any other error is the lab's.
+    /// Records the outcome of a server's start. A server that does not restart is a finding; any other error is a
+    /// failure of the lab.
     fn note_start(&mut self, outcome: Result<()>) -> Result<()> {
         match outcome {
             Err(error @ LabError::Start { .. }) => self.troubles.push(error.to_string()),
@@ -92,7 +93,7 @@ impl<'a> Injector<'a> {
         }
     }
 
-    /// Runs the faults. Returns when the scenario's time is over and all are healed.
+    /// Runs the faults. Returns when the scenario's time is over and all faults are healed.
     pub async fn run(mut self) -> Result<Done> {
         let scenario = &self.order.scenario;
         let mut random = schedule::generator(self.order.seed);
@@ -219,7 +220,8 @@ impl<'a> Injector<'a> {
         let mut storm = JoinSet::new();
         match action {
             Action::Kill | Action::KillHost | Action::PowerCut => {
-                // `kill` waits for the end of one process, which would give the next that much longer to live.
+                // Signal all victims first: `kill` waits for one process to exit, which would let the next victim live
+                // that much longer.
                 named(self.stage, &region.victims)
                     .try_for_each(|server| server.running()?.signal(Signal::SIGKILL))?;
                 self.stage.agents.retain(|host, _| action == Action::Kill || !hosts.contains(host));
@@ -325,7 +327,7 @@ impl<'a> Injector<'a> {
         }
     }
 
-    /// Restarts the machines in turn, each as soon as the servers of the last one answer.
+    /// Restarts the machines one after the other, each as soon as the servers of the previous machine answer.
     async fn roll(&mut self, fault: &Fault) -> Result<()> {
         let is_idle = fault.idle == Some(true);
         self.traffic.set_idle(is_idle);
@@ -363,7 +365,7 @@ impl<'a> Injector<'a> {
             && (scenario.has(Action::Restart) || scenario.has(Action::RollingRestart))
         {
             let how = if hand_over { "failover" } else { "default" };
-            // A Sentinel closes all connections when it changes a node's role.
+            // Retry, since a Sentinel closes all of a node's connections when it changes the node's role.
             let set = async || node.ask::<()>(&["CONFIG", "SET", "shutdown-on-sigterm", how]).await;
             if let Err(error) = wait::calmly_until("it takes CONFIG SET", ASK_LIMIT, set).await {
                 self.done.troubles.push(format!("{} before its stop: {error}", node.name()));
@@ -376,13 +378,14 @@ impl<'a> Injector<'a> {
         }
     }
 
-    /// Sends SIGTERM to these servers at once, and waits for their ends. One that takes too long is killed, as systemd would do.
+    /// Sends SIGTERM to the named servers at once, and waits until they exit. A server that takes too long is killed,
+    /// as systemd would do.
     async fn terminate(&mut self, names: &[String]) {
         let ends = named(self.stage, names)
             .map(async |server| (server.name().to_string(), server.terminate_with_status().await));
         for (name, end) in join_all(ends).await {
             match end {
-                // A server that has only just started does not catch the signal yet.
+                // Accept death by SIGTERM too: a server that has only just started does not catch the signal yet.
                 Ok(status) if status.success() || status.signal() == Some(libc::SIGTERM) => {}
                 Ok(status) => self.done.troubles.push(format!("{name} stopped with {}", describe(status))),
                 Err(error) => {
@@ -423,7 +426,7 @@ impl<'a> Injector<'a> {
         self.stage.servers_mut().for_each(|(host, server)| server.moved_to(addresses[host].into()));
         self.traffic.set_guides(&self.stage.guides());
         self.logs.learn_addresses(self.stage);
-        // New addresses undo one-way cuts, so apply those again.
+        // Changing addresses undoes one-way network cuts, so apply those cuts again.
         self.rewire(Action::CutOutgoing, &[]).map(drop)
     }
 
@@ -455,7 +458,7 @@ fn named<'a>(stage: &'a mut Stage, names: &[String]) -> impl Iterator<Item = &'a
         .filter(|server| names.iter().any(|name| name == server.name()))
 }
 
-/// One client of a storm. All of them connect at the same moments.
+/// Runs one client of a reconnect storm. All of the storm's clients connect at the same moments.
 async fn reconnect(node: SocketAddr) {
     let mut ticks = tokio::time::interval(STORM_PERIOD);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
@@ -463,12 +466,12 @@ async fn reconnect(node: SocketAddr) {
         ticks.tick().await;
         let visit = async {
             let mut link = dial::to_any([node], None, tls::certificates()).await?;
-            // Closing with a reset leaves no port waiting, so the machine does not run out of them.
+            // Close with a reset, which leaves no port in TIME_WAIT, so the machine does not run out of ports.
             setsockopt(&link, sockopt::Linger, &libc::linger { l_onoff: 1, l_linger: 0 })?;
             link.write_all(b"PING\r\n").await?;
             link.read_u8().await
         };
-        // The outcome is ignored: only the effect on the load's clients is measured.
+        // The attempt's outcome is ignored: only its effect on the load's clients is measured.
         let _ = tokio::time::timeout(10 * STORM_PERIOD, visit).await;
     }
 }

@@ -20,14 +20,14 @@ use crate::tool::output_of;
 
 /// The round's folder as its programs see it: short and without blanks, as a Unix socket and LD_PRELOAD need it.
 pub(super) const ROUND: &str = "/proc/self/cwd/..";
-/// The folder of a node's data, within the node's own, where it has a disk.
+/// The subfolder for a node's data, if the node has a disk of its own.
 pub(super) const DISK: &str = "disk";
 const DISK_BYTES: u64 = 1 << 30;
-/// A disk that shall be full shrinks until it has this much room, which is then filled.
+/// To fill a disk, the lab shrinks it until this many bytes are free, and then writes them.
 const FILLER_BYTES: u64 = 1 << 20;
 
 pub(super) struct Hosts {
-    /// The number of hosts with servers. A network has one more, for the clients that are cut off.
+    /// The number of hosts with servers. A network has one more host, for the clients that are cut off.
     pub count: usize,
     pub net: Option<Net>,
     pub have_disks: bool,
@@ -43,7 +43,7 @@ impl Hosts {
         let count = nodes.max(sentinels);
         let hosts = Hosts {
             count,
-            // This fails outside of the round's namespaces, before anything is mounted.
+            // Creating the network fails outside of the round's namespaces, before anything is mounted.
             net: order.has_hosts().then(|| Net::new(count + 1)).transpose()?,
             have_disks: scenario.memory_disks || scenario.has(Action::DiskFull),
             have_names: scenario.host_names,
@@ -72,14 +72,14 @@ impl Hosts {
         self.net.as_ref().ok_or_else(|| LabError::Other("this needs --netns".into()))
     }
 
-    /// The host of the clients that a partition takes with it.
+    /// The host of the clients that a partition cuts off.
     pub fn far(&self) -> Option<&Host> {
         self.net.as_ref().map(|net| net.host(self.count))
     }
 
-    /// The placement of a program on a host, at `port`. On the loopback it takes a free port instead.
+    /// The location of a program on a host, at `port`. On the loopback the program takes a free port instead.
     pub fn place(&self, host: usize, port: u16) -> Location {
-        // Events are read from the logs, which do not name their time zone.
+        // Force UTC: events are read from the logs, which do not name their time zone.
         let mut prefix = vec![
             "TZ=UTC0".into(),
             format!("REDOUBT_VIP_CONFIG={ROUND}/{}/vip-hook.yaml", agent_dir(host).display()),
@@ -115,7 +115,7 @@ impl Hosts {
 /// Sets a host's wall clock `ahead_ms` ahead of the machine's.
 pub(super) fn set_clock(host: usize, ahead_ms: i64) -> Result<()> {
     let path = clock_of(host);
-    // The servers have the file mapped, so it must never be empty.
+    // The servers have the clock file mapped, so it must never be truncated.
     let file = File::options().create(true).truncate(false).write(true).open(&path);
     file.and_then(|mut file| file.write_all(&ahead_ms.to_ne_bytes())).map_err(LabError::file("write", &path))
 }

@@ -143,7 +143,7 @@ impl Run<'_> {
         self.progress.outcomes.iter().map(|outcomes| outcomes.measured.len()).sum()
     }
 
-    /// Moves the outcomes into a `results.json` for each scenario that has some, unless no round was measured.
+    /// Moves the outcomes into a `results.json` for each scenario that has outcomes, unless no round was measured.
     fn save(&mut self) -> Result<Vec<Comparison>> {
         let Run { scenarios, runner, command, started_unix_s, .. } = *self;
         let (rounds, mut comparisons) = (self.rounds(), Vec::new());

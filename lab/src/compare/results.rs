@@ -1,4 +1,4 @@
-//! What a comparison measured, as plain data: the runner fills it, the report reads it.
+//! The measurements of a comparison, as plain data: the runner fills them in, and the report reads them.
 //!
 //! Times of a round are milliseconds since the start of its load. Nothing here is a median: rounds are listed one by
 //! one.
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::history::{Op, Outcome};
 
-/// One scenario on all systems and modes.
+/// The results of one scenario on all systems and modes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Comparison {
     /// The version of the lab.
@@ -88,17 +88,17 @@ pub struct Series {
     pub system: String,
     /// The system's version, such as `7.0.15`.
     pub version: String,
-    /// The mode.
+    /// The mode in which the system ran: Sentinel or cluster.
     pub mode: Mode,
     /// A description of the deployment, such as `1 master, 2 replicas, 3 Sentinels`.
     pub deployment: String,
-    /// The rounds that were measured; may be none.
+    /// The rounds that were measured; may be empty.
     pub rounds: Vec<Round>,
     /// The errors of the rounds that were not measured. These are failures of the lab and say nothing about the system.
     pub lab_failures: Vec<String>,
 }
 
-/// A fresh deployment, taken through the scenario once.
+/// The results of one round: a fresh deployment, taken through the scenario once.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Round {
     /// The round's number, from 1.
@@ -119,13 +119,14 @@ pub struct Round {
     pub outages: Vec<Outage>,
     /// The longest wait of a key range for an acknowledgement, however short: "the outage" of the round.
     pub outage: Outage,
-    /// The parts of that outage, if a failover ended it.
+    /// The phases of the round's longest outage, if a failover ended it.
     pub phases: Option<Phases>,
     /// The figures for each kind of client.
     pub clients: Vec<ClientFigures>,
     /// The problem that remained when the lab gave up waiting after the last fault. A finding about the system.
     pub not_recovered: Option<String>,
-    /// The keys could not be read in the end, so losses and stale reads are unknown, and show as 0 in `findings`.
+    /// Whether the keys could not be read in the end. Losses and stale reads are then unknown, and show as 0 in
+    /// `findings`.
     pub unchecked: bool,
     /// The lab's own longest delay in sending a request or injecting a fault.
     #[serde(default)]
@@ -164,7 +165,7 @@ impl Round {
     }
 }
 
-/// A warning for the reader if the lab ran late in some of these rounds.
+/// A warning for the reader if the lab ran late in any of `rounds`.
 pub(crate) fn late_warning<'a>(rounds: impl Iterator<Item = &'a Round>) -> Option<String> {
     let late = Vec::from_iter(rounds.filter(|round| round.lab_ran_late()));
     let worst = late.iter().max_by(|a, b| a.lab_late_ms.total_cmp(&b.lab_late_ms))?;
@@ -209,20 +210,20 @@ pub struct Counts {
     pub misapplied: usize,
     /// Reads that missed an acknowledged write.
     pub stale_reads: usize,
-    /// Reads that went back in time.
+    /// Reads that returned an older value than an earlier read.
     pub backward_reads: usize,
     /// Reads of a value that was lost later.
     pub reads_of_lost: usize,
     /// Keys with any anomaly.
     pub keys_not_linearizable: usize,
-    /// For how long two masters took writes to the same key range.
+    /// The time during which two masters took writes to the same key range.
     pub two_masters_ms: f64,
 }
 
 /// A period in which a key range acknowledged no write.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct Outage {
-    /// The key range.
+    /// The key range that had the outage.
     pub range: usize,
     /// The time of the last acknowledgement before the outage.
     pub from_ms: f64,
@@ -255,13 +256,14 @@ pub struct Phases {
 /// The figures of the clients of one kind.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ClientFigures {
-    /// `sentinel`, `cluster`, `virtual-address` or `plain`; with `, cut off` for those behind a partition.
+    /// The kind of client: `sentinel`, `cluster`, `virtual-address` or `plain`; with `, cut off` for clients behind a
+    /// partition.
     pub kind: String,
-    /// The number of requests that these clients sent.
+    /// The number of requests that the clients of this kind sent.
     pub requests: usize,
     /// The number of requests that failed or were not answered.
     pub errors: usize,
-    /// These clients' longest wait for an acknowledgement in one key range.
+    /// The longest wait of this kind of client for an acknowledgement in one key range.
     pub outage_ms: f64,
 }
 
@@ -291,7 +293,7 @@ pub struct Event {
     pub text: String,
 }
 
-/// One request.
+/// One request of the load, as the report plots it.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Point {
     /// The time at which the request was due.

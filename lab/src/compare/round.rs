@@ -96,7 +96,7 @@ async fn measure(order: &Order, folder: &Path) -> Result<Measured> {
     let whole = stage.whole(limit.saturating_sub(healed.elapsed()).max(Duration::from_secs(1))).await;
     if whole.is_err() && order.mode == Mode::Cluster {
         for node in stage.nodes() {
-            // If this fails, reading the keys back fails too, and that is reported.
+            // Ignore an error: if CONFIG SET fails, reading the keys back fails too, and that is reported.
             let _ = node.ask::<()>(&["CONFIG", "SET", "cluster-allow-reads-when-down", "yes"]).await;
         }
     }
@@ -122,7 +122,8 @@ fn reckon(
     groups: &[Clients],
     stage: &Stage,
 ) -> Measured {
-    // A master behind a partition may acknowledge writes; that ends no outage of the others.
+    // Leave out the clients that are cut off: a master behind a partition may acknowledge their writes, which ends no
+    // outage for the other clients.
     let waits =
         waits_of(history.requests.iter().filter(|request| !groups[request.client].cut_off), resumed_us);
     round.ranges = stage.masters.len();
@@ -154,7 +155,7 @@ fn reckon(
     Measured { pauses_ms: pauses(&round.faults, &waits), round, errors }
 }
 
-/// The gaps between acknowledgements. One that spans an idle time begins where the load resumed.
+/// The gaps between acknowledgements. A gap that spans an idle period begins where the load resumed.
 fn waits_of<'a>(requests: impl Iterator<Item = &'a Request>, resumed_us: &[u64]) -> Vec<Gap> {
     let mut waits = gaps(requests);
     for Gap { period, .. } in &mut waits {

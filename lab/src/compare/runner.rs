@@ -22,9 +22,9 @@ use crate::view::View;
 /// The default parent folder of runs.
 const RUNS: &str = "lab-runs";
 const LOG_FILE: &str = "lab.log";
-/// Debian leaves these out of a user's search path, and `tc` is there.
+/// The folders of system tools such as `tc`, which Debian leaves out of a user's search path.
 const SYSTEM_TOOLS: &str = "/usr/sbin:/sbin";
-/// At most one round starts in this time, since starting is what takes most of the processor.
+/// The minimum interval between the starts of two rounds, since starting takes most of the processor.
 const TICK: Duration = Duration::from_millis(250);
 const SHOWN_ROUNDS: usize = 8;
 
@@ -48,7 +48,7 @@ pub struct Runner {
 /// The outcomes of the rounds of one series.
 #[derive(Debug, Default)]
 pub(crate) struct Outcomes {
-    /// Each round with its number and its folder.
+    /// The rounds that were measured, each with its number and its folder.
     pub measured: Vec<Measured>,
     pub lab_failures: Vec<String>,
 }
@@ -90,7 +90,8 @@ impl Runner {
         }))
     }
 
-    /// Runs the series in turns, so that a change in the machine's load hits all alike. Returns the run's folder too.
+    /// Runs the series interleaved, so that a change in the machine's load affects all alike. Also returns the run's
+    /// folder.
     pub(crate) async fn run(&self, verb: &str, series: &[Vec<Order>]) -> Result<(PathBuf, Vec<Outcomes>)> {
         let mut progress = Progress::default();
         self.run_into(verb, series, &mut progress).await?;
@@ -217,7 +218,7 @@ impl Outcomes {
         }
     }
 
-    /// The warning, if the lab ran late in any round.
+    /// A warning for the reader if the lab ran late in any round.
     pub fn late_warning(all: &[Outcomes]) -> Option<String> {
         late_warning(all.iter().flat_map(|outcomes| &outcomes.measured).map(|measured| &measured.round))
     }

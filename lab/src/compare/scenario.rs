@@ -81,7 +81,7 @@ pub(crate) struct Load {
     pub timeout_ms: u64,
 }
 
-/// A number, or the two ends between which one is drawn.
+/// A number, or the two bounds between which a number is drawn at random.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(untagged, expecting = "a size or a time is one whole number, or two as in `[100, 500]`")]
 pub(crate) enum Span {
@@ -325,7 +325,7 @@ impl Scenario {
             within(key, value, least, most)?;
         }
         load.value_bytes.check("load.value-bytes", VALUE_BYTES as u64, 1 << 20)?;
-        // The lab keeps every request in memory, and the nodes every value.
+        // Limit the size of a round: the lab keeps every request in memory, and the nodes keep every value.
         let requests = load.rate * self.duration_ms * self.repeat / 1_000;
         within("the requests of a round (load.rate, duration-ms, repeat)", requests, 1, 2_000_000)?;
         within(

@@ -1,4 +1,4 @@
-//! Which fault comes when: those that a scenario lists, and those that a seed draws.
+//! The schedule of faults: those that a scenario lists, and those that are drawn from a seed.
 
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
@@ -180,7 +180,7 @@ impl Random {
     }
 }
 
-/// The generator of a round's faults. Its numbers differ from those of the load, which has the same seed.
+/// The random generator of a round's faults. Its numbers differ from those of the load, which has the same seed.
 pub(super) fn generator(seed: u64) -> impl Rng {
     Xoshiro256PlusPlus::seed_from_u64(!seed)
 }
@@ -206,7 +206,7 @@ pub(super) fn draw(scenario: &Scenario, random: &mut impl Rng) -> Vec<Fault> {
     faults
 }
 
-/// Reads a word or a list of words. An untagged enum would not say which words there are.
+/// Reads a word or a list of words. An untagged enum's error would not list the valid words.
 fn one_or_more<'de, D: Deserializer<'de>, T: Deserialize<'de>>(input: D) -> Result<Vec<T>, D::Error> {
     struct Words<T>(std::marker::PhantomData<T>);
 

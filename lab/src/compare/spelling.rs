@@ -8,14 +8,15 @@ use serde_yaml::{Mapping, Value};
 const TEXTS: [&str; 4] = ["description", "node-config", "redoubt-config", "sentinel-config"];
 const LISTS: [&str; 6] = ["modes", "faults", "clients", "node-config", "redoubt-config", "sentinel-config"];
 
-/// Reads YAML in any of these spellings.
+/// Reads a scenario's YAML, and accepts numbers in quotes, capitals, `yes`, and one value for a list.
 pub(super) fn read<T: DeserializeOwned>(yaml: &str) -> Result<T, String> {
     let written: Value = from_yaml(yaml)?;
     let plain = respell(written.clone())?;
     if plain == written {
         return from_yaml(yaml);
     }
-    // A line number in the respelled text would mislead, so it is dropped. The error still names the key.
+    // Drop the error's line number, which refers to the normalised text and would mislead. The error still names the
+    // key.
     let text = serde_yaml::to_string(&plain).map_err(|error| error.to_string())?;
     from_yaml(&text).map_err(|error| error.rsplit_once(" at line ").map_or(&*error, |(what, _)| what).into())
 }

@@ -32,7 +32,7 @@ pub(super) struct Stage {
     pub agents: HashMap<usize, Process>,
     /// The agent's program, if there is a virtual address.
     hook: Option<PathBuf>,
-    /// By shard, the node that was last seen as its master.
+    /// For each shard, the node that was last seen as its master.
     pub masters: Vec<usize>,
     pub hosts: Hosts,
 }
@@ -43,7 +43,7 @@ enum Servers {
 }
 
 impl Stage {
-    /// Starts everything and waits until the deployment is healthy.
+    /// Starts all servers and waits until the deployment is healthy.
     pub async fn start(order: &Order, folder: &Path) -> Result<Stage> {
         let (scenario, hosts) = (&order.scenario, Hosts::new(order)?);
         let (binaries, scratch) = (order.system.binaries(folder)?, Scratch::at(folder));

@@ -10,10 +10,10 @@ use crate::binaries::{Binaries, is_ours};
 use crate::error::{LabError, Result};
 use crate::tool::output_of;
 
-/// The nodes that a folder may hold, in the order in which they are looked for.
+/// The node programs that a folder may hold, in the order in which they are looked for.
 const NODES: [&str; 3] = ["redis-server", "valkey-server", "redoubt-node"];
 
-/// A node and a Sentinel under one name.
+/// A system to compare: a node program and a Sentinel program under one name.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct System {
     /// The system's name in the report.
@@ -21,7 +21,7 @@ pub struct System {
     /// The version that the system's node prints for `--version`.
     pub version: String,
     node: PathBuf,
-    /// The Sentinel's program; `None` if the node's program acts as one when it is called `redis-sentinel`.
+    /// The Sentinel's program; `None` if the node's program acts as a Sentinel when it is called `redis-sentinel`.
     sentinel: Option<PathBuf>,
 }
 
@@ -73,7 +73,7 @@ impl std::str::FromStr for System {
             );
         }
         let path = std::path::absolute(path).map_err(|error| error.to_string())?;
-        // One folder may hold several systems; the name then says which is meant.
+        // One folder may hold several systems; the system's name then says which is meant.
         let mut nodes = NODES;
         nodes.sort_by_key(|node| !node.split('-').next().is_some_and(|stem| name.starts_with(stem)));
         let node = nodes.iter().map(|node| path.join(node)).chain([path.clone()]).find(|node| node.is_file());

@@ -12,10 +12,10 @@ use std::net::SocketAddr;
 use super::periods::{self, Period};
 use super::{History, Op, Outcome, Request, ms};
 
-/// How many cases of each anomaly are spelled out, unless the alternate format asks for all.
+/// How many cases of each anomaly are printed, unless the alternate format asks for all.
 const EXAMPLES: usize = 3;
 
-/// Something that a single server would never do.
+/// A behaviour that a single server would never show.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Anomaly {
     /// An acknowledged write is missing in the end.
@@ -155,7 +155,8 @@ impl Findings {
         ranked
     }
 
-    /// A read of a lost write has no rank. It is stale as well if a kept write came wholly between the two.
+    /// Checks the reads of lost writes, which have no rank. Such a read is also stale if a kept write came wholly
+    /// between the lost write and the read.
     fn check_reads_of_lost(&mut self, writes_and_reads: &[(&Request, &Request)], ranked: &[Ranked<'_>]) {
         let kept = ranked.iter().map(|(_, request)| request).filter(|request| request.is_acknowledged());
         let mut kept = Vec::from_iter(kept.map(|write| (write.done_us, write.sent_us)));

@@ -11,7 +11,7 @@ use super::{History, Op, Request};
 use crate::error::{LabError, Result};
 use crate::scratch::Scratch;
 
-/// Enough for a key that took millions of writes.
+/// The maximum length of a line, enough for a key that took millions of writes.
 const LINE_LIMIT_BYTES: u64 = 64 << 20;
 
 #[derive(Serialize, Deserialize)]
@@ -43,7 +43,7 @@ impl History {
         write().map_err(LabError::file("write", path))
     }
 
-    /// Reads a file, and refuses one on which a check would say something wrong.
+    /// Reads a history file, and refuses a file on which the check would give a wrong result.
     pub fn load(path: &Path) -> Result<History> {
         if path.is_dir() {
             return Err(LabError::Other(format!(

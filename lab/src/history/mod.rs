@@ -1,4 +1,4 @@
-//! What clients did and saw: every request with its times and its outcome, and what each key held in the end.
+//! The history of a load: every request with its times and its outcome, and what each key held in the end.
 //!
 //! A write appends a number of its own to a key; a read returns the key's last number. The final content of a key
 //! therefore shows every write that was kept, and their order. [`check()`] needs no search for that order.
@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 pub struct History {
     /// The requests, in any order.
     pub requests: Vec<Request>,
-    /// By key, the numbers that it held in the end.
+    /// For each key, the numbers that it held in the end.
     pub finals: BTreeMap<u32, Vec<u64>>,
 }
 
@@ -61,9 +61,9 @@ pub struct Request {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Op {
-    /// Append a number.
+    /// Append a number to the key.
     Write,
-    /// Return the last number.
+    /// Return the key's last number.
     Read,
 }
 
@@ -92,7 +92,7 @@ impl Request {
     }
 }
 
-/// Microseconds as milliseconds.
+/// Converts microseconds to milliseconds.
 pub fn ms(us: u64) -> f64 {
     us as f64 / 1_000.0
 }

@@ -4,17 +4,17 @@ use std::ops::Range;
 
 use super::{Op, Request, ms};
 
-/// A shorter wait for an acknowledgement is latency, not an outage.
+/// The minimum length of an outage. A shorter wait for an acknowledgement is latency.
 const OUTAGE_US: u64 = 100_000;
-/// A node that is silent for longer may have lost its role and won it back.
+/// The silence beyond which a node may have lost its role as master and won it back.
 const SILENCE_US: u64 = 500_000;
-/// Where writes are rare, a silence is this many times the usual interval between writes.
+/// Where writes are rare, the limit of a node's silence is this many times the usual interval between writes.
 const SILENT_GAPS: u64 = 4;
 
-/// A stretch of time of one key range.
+/// A period of time for one key range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Period {
-    /// The key range.
+    /// The key range that the period concerns.
     pub range: usize,
     /// The start of the period.
     pub from_us: u64,
@@ -51,7 +51,7 @@ pub(super) fn outages(range: usize, writes: &[&Request]) -> Vec<Period> {
 pub struct Gap {
     /// The period from the first acknowledgement to the second.
     pub period: Period,
-    /// The part of the gap in which a write was wanted.
+    /// The part of the gap in which a write was waiting.
     pub wanted_us: u64,
     /// Whether the load ended before the second acknowledgement came.
     pub is_open: bool,
@@ -64,14 +64,15 @@ impl Gap {
     }
 }
 
-/// All gaps that the senders of these requests saw, however short.
+/// All gaps between acknowledgements that the senders of `requests` saw, however short.
 pub fn gaps<'a>(requests: impl Iterator<Item = &'a Request>) -> Vec<Gap> {
     let mut writes: Vec<_> = requests.filter(|request| request.op == Op::Write).collect();
     writes.sort_by_key(|write| (write.range, write.done_us));
     writes.chunk_by(|a, b| a.range == b.range).flat_map(|writes| gaps_of(writes[0].range, writes)).collect()
 }
 
-/// The time from the last acknowledged write of its key range until `first`; from when it was due, if there was none.
+/// The period from the last acknowledged write in the key range of `first` until `first` ended. Without such a write,
+/// it begins when `first` was due.
 pub fn gap_before(requests: &[Request], first: &Request) -> Period {
     let earlier = requests.iter().filter(|write| {
         write.is_acknowledged() && write.range == first.range && write.done_us < first.done_us

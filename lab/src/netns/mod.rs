@@ -31,7 +31,7 @@ use redoubt_vip_hook::platform::frames::Mac;
 use crate::error::{LabError, Result};
 use crate::tool::output_of;
 
-/// Set in the environment of a test that runs inside its namespaces.
+/// The environment variable that is set for a test that runs inside its namespaces.
 const INSIDE: &str = "REDOUBT_TEST_ISOLATED";
 /// A link-layer address that no host has.
 const NOBODY: &str = "02:ff:ff:ff:ff:ff";
@@ -41,8 +41,8 @@ pub const INTERFACE: &str = "eth0";
 /// Runs the body of the test of this name (as `cargo test -- --exact` takes it) in namespaces of its own.
 ///
 /// # Panics
-/// If the test fails there, or if namespaces are not available; `tests/run` leaves such tests out by their names, which
-/// begin with `with_netns`.
+/// Panics if the test fails in its namespaces, or if namespaces are not available; `tests/run` leaves such tests out by
+/// their names, which begin with `with_netns`.
 pub fn isolated(test: &str, body: impl FnOnce()) {
     isolated_by(&["--map-root-user", "--net"], test, body);
 }
@@ -50,7 +50,7 @@ pub fn isolated(test: &str, body: impl FnOnce()) {
 /// Like `isolated`, for what root of a user namespace may not do, such as booting a systemd. Must be called as root.
 ///
 /// # Panics
-/// If the test fails there, or if it may not make namespaces.
+/// Panics if the test fails in its namespaces, or if it may not create namespaces.
 pub fn isolated_as_root(test: &str, body: impl FnOnce()) {
     isolated_by(&["--net"], test, body);
 }
@@ -59,10 +59,10 @@ pub fn isolated_as_root(test: &str, body: impl FnOnce()) {
 /// arguments, and returns that exit status.
 ///
 /// # Errors
-/// If namespaces are not available.
+/// Fails if namespaces are not available.
 pub fn isolated_program() -> Result<Option<ExitStatus>> {
     if std::env::var_os(INSIDE).is_some() {
-        // SIGTERM lets the inner process shut down cleanly, as the outer one does.
+        // SIGTERM lets the process inside the namespaces shut down cleanly, as the outer process does.
         set_pdeathsig(Signal::SIGTERM)
             .map_err(LabError::errno("cannot ask for a signal at the parent's death"))?;
         return Ok(None);
@@ -85,7 +85,7 @@ pub fn isolated_program() -> Result<Option<ExitStatus>> {
 /// The command prefix, as for `env`, that gives a program its own network and mounts.
 ///
 /// # Errors
-/// If namespaces are not available.
+/// Fails if namespaces are not available.
 pub fn isolating_prefix() -> Result<Vec<String>> {
     let namespaces = ["--map-root-user", "--net", "--mount"];
     allowed(&namespaces)?;
@@ -106,7 +106,7 @@ fn allowed(namespaces: &[&str]) -> Result<()> {
 
 fn isolated_by(namespaces: &[&str], test: &str, body: impl FnOnce()) {
     if std::env::var_os(INSIDE).is_some() {
-        // The outer process waits for this one in the thread that started it.
+        // Die with the outer process, which waits for this process in the thread that started it.
         set_pdeathsig(Signal::SIGKILL).expect("a process can ask for a signal at its parent's death");
         return body();
     }
@@ -126,7 +126,7 @@ fn isolated_by(namespaces: &[&str], test: &str, body: impl FnOnce()) {
     );
 }
 
-/// Hosts on a switch.
+/// A network of hosts on one switch.
 #[derive(Debug)]
 pub struct Net {
     hosts: Vec<Host>,
@@ -195,7 +195,7 @@ pub struct Host {
 }
 
 impl Net {
-    /// A switch with that many hosts plugged in (at most 250). To be called inside of [`isolated`].
+    /// Creates a switch with `hosts` hosts plugged in (at most 250). Must be called inside of [`isolated`].
     pub fn new(hosts: usize) -> Result<Net> {
         if std::env::var_os(INSIDE).is_none() {
             return Err(LabError::Other("a Net is made inside of netns::isolated alone".into()));
@@ -220,7 +220,7 @@ impl Net {
     /// A host by its number.
     ///
     /// # Panics
-    /// If there is no such host.
+    /// Panics if there is no host with this number.
     pub fn host(&self, number: usize) -> &Host {
         &self.hosts[number]
     }
@@ -230,7 +230,7 @@ impl Net {
         &self.hosts
     }
 
-    /// Cuts the network: only hosts of the same group reach each other. Hosts in no group are one more group.
+    /// Partitions the network: only hosts of the same group reach each other. Hosts in no group form one more group.
     pub fn partition(&self, groups: &[&[usize]]) -> Result<()> {
         for number in 0..=groups.len() {
             let bridge = format!("br{number}");
@@ -261,8 +261,8 @@ impl Net {
         self.switch.ip(&["link", "set", &self.hosts[number].port, "up"]).map(|_| ())
     }
 
-    /// A guest behind a host, as a container is: its `eth0` is a cable to the host's `guest0`, its way out is the host.
-    /// Both addresses are given with their prefix.
+    /// Creates a guest behind a host, like a container: its `eth0` is wired to the host's `guest0`, and the host is its
+    /// gateway. Both addresses are given with their prefix.
     pub fn guest(&self, host: usize, host_address: &str, guest_address: &str) -> Result<Host> {
         let (host, namespace) = (&self.hosts[host], Namespace::new()?);
         let address = guest_address.split('/').next().and_then(|address| address.parse().ok());
@@ -289,8 +289,8 @@ impl Net {
         Ok(guest)
     }
 
-    /// Two hosts no longer reach each other's own IPv4 addresses; virtual ones and ARP are as before. Each is given a
-    /// link-layer address for the other that nobody has, so packets are lost without an error.
+    /// Keeps two hosts from reaching each other's own IPv4 addresses; virtual IPs and ARP still work. Each gets a bogus
+    /// link-layer address for the other, so packets are lost without an error.
     pub fn silence(&self, a: usize, b: usize) -> Result<()> {
         for (host, other) in [(a, b), (b, a)] {
             let address = self.hosts[other].address.to_string();
@@ -312,8 +312,8 @@ impl Net {
 
 impl Drop for Net {
     fn drop(&mut self) {
-        // The kernel removes a namespace and its veth pairs once it is closed, but not at once. Delete them now, since
-        // the next network uses the same names.
+        // The kernel removes a closed namespace and its veth pairs, but not at once. Delete the pairs now, since the
+        // next network uses the same names.
         for host in &self.hosts {
             let _ = self.switch.ip(&["link", "del", &host.port]);
         }
@@ -349,7 +349,7 @@ impl Host {
     /// opens (sockets, runtimes) belongs to this host for good.
     ///
     /// # Panics
-    /// If the code panics.
+    /// Panics if `code` panics.
     pub fn run<T: Send>(&self, code: impl FnOnce() -> T + Send) -> T {
         std::thread::scope(|scope| {
             let thread = scope.spawn(|| {
@@ -361,7 +361,7 @@ impl Host {
         })
     }
 
-    /// Starts a thread of this host.
+    /// Starts a thread in this host's network namespace.
     pub fn spawn<T: Send + 'static>(&self, code: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
         let enter = self.door();
         std::thread::spawn(move || {
@@ -395,15 +395,15 @@ impl Host {
         self.namespace.ip(args)
     }
 
-    /// Which link-layer address this host has for another address, if any.
+    /// The link-layer address that this host's neighbour table has for `address`, if any.
     pub fn neighbour(&self, address: IpAddr) -> Result<Option<Mac>> {
         let text = self.ip(&["neigh", "show", "to", &address.to_string(), "dev", INTERFACE])?;
         let mut words = text.split_whitespace();
         Ok(words.find(|word| *word == "lladdr").and_then(|_| words.next()).and_then(mac_of))
     }
 
-    /// Asks for an address (ARP or neighbour discovery) in every period until dropped, and records who answers. The
-    /// answers come to this host alone, so that no other host's neighbour table is refreshed by them.
+    /// Probes for an address (ARP or neighbour discovery) in every period until dropped, and records which host
+    /// answers. The answers come to this host alone, so they refresh no other host's neighbour table.
     pub fn prober(&self, address: IpAddr, period: Duration) -> Prober {
         Prober::start(self, address, period)
     }

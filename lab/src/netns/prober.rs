@@ -1,4 +1,4 @@
-//! Asks for an address again and again, and records which host answers.
+//! Probes for an IP address again and again, and records which host answers.
 //!
 //! On a busy machine the prober's thread may read an answer long after it came. Each answer therefore carries two
 //! times, and it was given between them. A check that picks the right one of the two cannot fail for lateness.
@@ -13,23 +13,23 @@ use redoubt_vip_hook::platform::packet::PacketSocket;
 
 use super::{Host, INTERFACE};
 
-/// An address counts as silent once this many questions in a row got no answer.
+/// An address counts as silent once this many probes in a row got no answer.
 const SILENT_QUESTIONS: usize = 20;
-/// The time that the prober's own thread may take to ask `SILENT_QUESTIONS` questions.
+/// The time that the prober's own thread may take to send `SILENT_QUESTIONS` probes.
 const ASK_LIMIT: Duration = Duration::from_secs(60);
 
-/// An answer, or an announcement that came between two questions.
+/// An answer to a probe, or an announcement that came between two probes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Heard {
-    /// When the latest question was asked: the answer was given no earlier.
+    /// When the latest probe was sent: the answer was given no earlier.
     pub asked: Instant,
     /// When the answer was read: it was given no later.
     pub at: Instant,
-    /// The link-layer address of the host that sent it.
+    /// The link-layer address of the host that sent the answer.
     pub by: Mac,
 }
 
-/// A thread in a host, which ends when this is dropped; see [`Host::prober`].
+/// A probing thread in a host, which ends when this value is dropped; see [`Host::prober`].
 #[derive(Debug)]
 pub struct Prober {
     record: Arc<Mutex<Record>>,
@@ -85,7 +85,7 @@ impl Prober {
         prober
     }
 
-    /// The answers and announcements heard so far.
+    /// The answers and announcements received so far.
     pub fn heard(&self) -> Vec<Heard> {
         self.record.lock().heard.clone()
     }
@@ -100,13 +100,13 @@ impl Prober {
         self.poll(limit, |record| record.heard.iter().copied().rfind(&which))
     }
 
-    /// Waits for some more questions, and tells whether no question since `since` was answered.
+    /// Waits for some more probes, and returns whether no probe since `since` was answered.
     pub fn is_silent_since(&self, since: Instant) -> bool {
         self.wait_for_questions(since.max(Instant::now()));
         self.last().is_none_or(|heard| heard.asked < since)
     }
 
-    /// How many of the questions from `since` until now get no answer.
+    /// How many of the probes from `since` until now get no answer.
     pub fn unanswered_since(&self, since: Instant) -> usize {
         let period = since..Instant::now();
         self.wait_for_questions(period.end);

@@ -24,7 +24,7 @@ impl Net {
         (0..self.hosts.len()).try_for_each(|host| self.mute(host, |_| false))
     }
 
-    /// From now on, a host's packets to these hosts are lost without an error, and those to the others arrive.
+    /// From now on, silently drops a host's packets to the hosts that `towards` selects. Its other packets arrive.
     pub fn mute(&self, host: usize, towards: impl Fn(usize) -> bool) -> Result<()> {
         let others = self.hosts.iter().enumerate().filter(|(number, _)| *number != host);
         self.hosts[host].namespace.ip_batch(others.map(|(number, other)| {

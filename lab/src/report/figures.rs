@@ -33,7 +33,7 @@ pub struct Report<'a> {
     pub series: Vec<Column<'a>>,
 }
 
-/// One system in one mode.
+/// A column of the report: one system in one mode.
 #[derive(Serialize)]
 pub struct Column<'a> {
     pub system: &'a str,
@@ -42,17 +42,17 @@ pub struct Column<'a> {
     pub deployment: &'a str,
     pub rounds: usize,
     pub rounds_not_recovered: usize,
-    /// Rounds whose keys could not be read in the end. What they lost is unknown.
+    /// The number of rounds whose keys could not be read in the end, so that their losses are unknown.
     pub rounds_unchecked: usize,
     pub writes_lost_in_all_rounds: usize,
     figures: BTreeMap<&'static str, Spread>,
     pub outage_ms_by_client: BTreeMap<&'a str, Spread>,
-    /// Each percentile that the rounds have enough requests for.
+    /// The latency at each percentile that the rounds have enough requests for.
     pub latency_ms_by_percentile: Vec<(f64, Spread)>,
     pub shown_round: Option<Shown<'a>>,
 }
 
-/// A figure over the rounds that measured it.
+/// The spread of a figure over the rounds that measured it.
 #[derive(Serialize)]
 pub struct Spread {
     pub median: f64,
@@ -100,7 +100,7 @@ impl Report<'_> {
             if let Some(why) = measured.rounds.iter().find_map(|round| round.not_recovered.as_ref()) {
                 findings.push(format!("{name} {}: {why}", verdict::not_recovered(column)));
             }
-            // These anomalies show in no headline figure.
+            // Report the anomalies that show in no headline figure as findings.
             if measured.rounds.iter().any(|round| round.findings.misapplied > 0) {
                 findings.push(format!("{name}: some writes were applied twice, out of order, or although refused; `redoubt-lab history check` on a round's history names them."));
             } else if measured.rounds.iter().any(|Round { findings: found, .. }| {
@@ -290,7 +290,8 @@ pub fn has_peers(series: &[Column<'_>]) -> bool {
     series.iter().any(|column| column.system != series[0].system)
 }
 
-/// Rounds to a whole number from ten up, and to two significant digits below. So nothing above zero becomes zero.
+/// Rounds to a whole number from ten up, and to two significant digits below ten, so that no positive value becomes
+/// zero.
 fn rounded(value: f64) -> f64 {
     if value == 0.0 {
         return 0.0;

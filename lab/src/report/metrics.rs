@@ -1,14 +1,14 @@
-//! What is reported: each figure's name, its unit, and how it is read from one round.
+//! The metrics of a report: each figure's name, its unit, and how it is read from one round.
 
 use crate::compare::results::{Outcome, Round};
 
-/// One kind of figure.
+/// A metric: one kind of figure in the report.
 pub struct Metric {
     /// The metric's name in `report.json`.
     pub key: &'static str,
     pub label: &'static str,
     pub unit: &'static str,
-    /// Whether anything above zero means that clients got wrong answers.
+    /// Whether any value above zero means that clients got wrong answers.
     pub is_harm: bool,
     read: fn(&Round) -> Option<f64>,
 }

@@ -123,7 +123,8 @@ fn table<'a>(
     }
 }
 
-/// With one kind of client, these rows would repeat the longest outage.
+/// The outage rows for each kind of client. They are left out if there is only one kind, since they would repeat the
+/// longest outage.
 fn client_rows(series: &[Column<'_>]) -> Option<Markup> {
     let kinds = BTreeSet::from_iter(series.iter().flat_map(|column| column.outage_ms_by_client.keys()));
     let rows = html! {

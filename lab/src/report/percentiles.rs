@@ -5,7 +5,7 @@ use maud::{Markup, html};
 use super::figures::{Column, Spread};
 use super::scale::{CANVAS, LatencyScale, axis, canvas};
 
-/// The colour tells the mode, and the dashes tell the system.
+/// The dash patterns of the lines. The colour shows the mode, and the dashes show the system.
 const DASHES: [&str; 4] = ["none", "6 4", "2 3", "9 3 2 3"];
 
 pub fn render(series: &[Column<'_>]) -> Markup {

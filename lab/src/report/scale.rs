@@ -1,4 +1,4 @@
-//! What the plots share: the logarithmic scale of latency, and a canvas that stretches.
+//! The parts that the plots share: the logarithmic scale of latency, and a canvas that stretches.
 //!
 //! A plot has no fixed size. Its labels are placed at percentages, so they are as legible on a phone as on a desktop.
 //! Only the canvas with the data is stretched, and its strokes keep their width.

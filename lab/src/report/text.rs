@@ -29,7 +29,7 @@ pub fn summary(report: &Report<'_>) -> String {
     parts.join("\n")
 }
 
-/// The scenarios, a table for each headline figure, the cost, and how it was measured.
+/// The Markdown report: the scenarios, a table for each headline figure, the cost, and how it was measured.
 pub fn markdown(reports: &[Report<'_>]) -> String {
     let columns = || reports.iter().flat_map(|report| &report.series);
     let names = distinct(columns().map(Column::name));
@@ -69,7 +69,7 @@ pub fn markdown(reports: &[Report<'_>]) -> String {
     }
     let costs =
         |report: &Report<'_>| report.series.iter().filter_map(|column| column.figure(&COST[0])).count();
-    // The default scenario has the plainest deployments.
+    // Prefer the default scenario for the cost table, since it has the plainest deployments.
     if let Some(report) = reports.iter().max_by_key(|report| (costs(report), report.scenario.name == "kill"))
     {
         let mut table = table(&format!("scenario {}", report.scenario.name), names.iter().cloned());

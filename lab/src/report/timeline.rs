@@ -14,7 +14,7 @@ use crate::compare::results::Outcome;
 
 /// The maximum number of dots of all timelines together; each takes 12 bytes.
 const DOTS: usize = 40_000;
-/// The share of a phone's plot that a letter takes.
+/// The share of a plot's width that one letter takes on a phone.
 const LETTER: f64 = 0.03;
 
 struct Axes {
@@ -83,7 +83,8 @@ impl Timeline<'_> {
                 svg.requests role="img" aria-label="The latency of each request over time" {
                     (self.axes.latency.grid())
                     (canvas(&html! { path.region d=(faults) {} path.start d=(starts) {} path.dots d=(self.dots(dots)) {} }))
-                    // Beside a longer round, the empty rest of the plot would look like an outage.
+                    // Mark the round's end: beside a longer round, the empty rest of the plot would look like an
+                    // outage.
                     @let end = self.place(round.duration_ms);
                     @if end < 0.95 {
                         line.end x1=(percent(end)) x2=(percent(end)) y2="100%" {}
@@ -110,7 +111,7 @@ impl Timeline<'_> {
         let mut dots = Vec::from_iter(places.map(|dot| dot.map(|share| (share * CANVAS) as u32)));
         for size in 1..CANVAS as u32 {
             let mut taken = BTreeSet::new();
-            // A plot is about five times as wide as it is high.
+            // Thin the dots on a grid of square cells: a plot is about five times as wide as it is high.
             dots.retain(|[x, y]| taken.insert((x / size, y / (5 * size))));
             if dots.len() <= limit {
                 break;
@@ -119,7 +120,7 @@ impl Timeline<'_> {
         dots.iter().map(|[x, y]| format!("M{x} {y}h.01")).collect()
     }
 
-    /// A path of bars over these times. Bars that touch become one, and none is too thin to see.
+    /// An SVG path of bars over these periods. Bars that touch are merged, and no bar is too thin to see.
     fn bars(&self, times_ms: impl Iterator<Item = (f64, f64)>) -> String {
         let unit = |ms| ((self.place(ms) * CANVAS) as u32).min(CANVAS as u32 - 2);
         let covered =
@@ -145,7 +146,8 @@ impl Timeline<'_> {
         }
     }
 
-    /// A single fault has its name above it. Several have letters, as far as there is room, which the legend explains.
+    /// The labels of the faults. A single fault has its name above it; several get letters, as far as there is room,
+    /// which the legend explains.
     fn fault_names(&self) -> Markup {
         let faults = &self.shown.round.faults;
         if let [fault] = &faults[..] {
@@ -175,7 +177,7 @@ fn legend(shown: &Shown<'_>) -> Markup {
             @for (phase, ms) in PHASES.iter().zip(&shown.phases_ms) {
                 span { i.(phase.key) {} (phase.label) " " (number(*ms)) " ms" }
             }
-            // Detection usually takes nearly all of the bar in the plot.
+            // Show the later phases enlarged as well, since detection usually takes nearly all of the bar in the plot.
             @if shown.phases_ms.iter().skip(1).any(|ms| *ms > 0.0) {
                 span.enlarged {
                     "After detection, enlarged"

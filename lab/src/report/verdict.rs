@@ -1,4 +1,4 @@
-//! The one sentence at the top: how the two modes of the first system did.
+//! The verdict at the top of a report: one sentence on how the two modes of the first system did.
 //!
 //! A mode has the shorter outage only if each of its rounds beats each round of the other mode, and the medians are a tenth
 //! apart. If neither has, the same rule is tried on the failed requests.

@@ -1,4 +1,5 @@
-//! Agents of virtual IPs, as far as Sentinels hear of them: at random moments they ask who vouches for which node.
+//! Simulated agents of virtual IPs, as Sentinels see them: at random moments they ask which node each Sentinel vouches
+//! for.
 //!
 //! What they rely on is checked with every answer. A Sentinel that vouches reports how long ago it last did so for
 //! another node of the same master, and never overstates that by its own clock, restarts included. It vouches only for
@@ -24,7 +25,7 @@ const AGENT_STREAM: u64 = 0x6167_656e_7473;
 #[derive(Debug)]
 pub struct Agents {
     rng: Xoshiro256PlusPlus,
-    /// When the next question is asked.
+    /// The time of the agents' next query.
     pub(super) asks_at: Us,
     /// By Sentinel and master: when each node was last vouched for, by the Sentinel's clock.
     vouched: BTreeMap<(usize, usize), BTreeMap<usize, Ms>>,
@@ -37,7 +38,7 @@ impl Agents {
         Agents { rng, asks_at: world.now, vouched: BTreeMap::new() }
     }
 
-    /// The agent of one node asks all Sentinels.
+    /// Makes the agent of one node ask all Sentinels whether they vouch for it.
     pub(super) fn ask(&mut self, world: &mut World) {
         let longest = (world.plan.down_after_ms * MS / 4).max(2);
         self.asks_at = world.now + self.rng.random_range(1..longest);
@@ -58,7 +59,7 @@ impl Agents {
     fn ask_one(&mut self, world: &mut World, s: usize, m: usize, n: usize) {
         let (name, ip, port) = (format!("m{m}"), world.node_ip(n), NODE_PORT.to_string());
         let client = world.command(s, &["SENTINEL", "VOUCH", &name, &ip, &port]);
-        // The Sentinel may have crashed while answering, at a write that was due.
+        // There may be no reply: the Sentinel may have crashed while answering, at a disk write that was due.
         let Some(answer) = world.replies.remove(&client) else { return };
         let (epoch, figure) = match answer.as_slice() {
             Some([Value::Bulk(word), Value::Integer(epoch), Value::Integer(ms)]) if word == b"vouched" => {

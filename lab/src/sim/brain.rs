@@ -13,7 +13,7 @@ use super::plan::{Kind, Plan};
 /// The state machine of a simulated Sentinel.
 #[derive(Debug)]
 pub enum Brain {
-    /// The state machine of this project.
+    /// Redoubt's state machine.
     Redoubt(Box<Core>),
     /// The model of redis-sentinel.
     Classic(Box<Classic>),

@@ -26,7 +26,7 @@ pub struct Campaign {
     pub jobs: usize,
     /// Stop after this many violations.
     pub violations: usize,
-    /// The deliberate mistake.
+    /// The mistake that is planted on purpose, if any.
     pub planted: Planted<Flaw>,
 }
 
@@ -55,7 +55,7 @@ pub struct Summary {
     pub failovers: u64,
     /// The simulated time of all runs, in milliseconds.
     pub virtual_ms: u64,
-    /// The real time taken.
+    /// The wall-clock time that the campaign took.
     pub took: Duration,
     /// The run that came closest to its agreement bound: its seed, the time it took, and the bound.
     pub slowest: Option<(u64, u64, u64)>,
@@ -82,7 +82,7 @@ impl Summary {
     }
 }
 
-/// Runs one seed, with its own scenario unless one is given.
+/// Runs one seed, with the seed's own scenario unless `scenario` is given.
 pub fn run_seed(seed: u64, scenario: Option<Scenario>, planted: Planted<Flaw>, trace: Trace) -> Outcome {
     let scenario = scenario.unwrap_or(Scenario::of_seed(seed));
     let mut plan = Plan::draw(seed, scenario);

@@ -46,13 +46,13 @@ pub enum Rule {
     Vouched,
     /// No node gives up its data for a master that forgot them.
     LastCopy,
-    /// With an in-sync set, no write is lost that a client knows of.
+    /// With an in-sync set, no write that a client knows of is lost.
     Kept,
     /// With an in-sync set, no read is stale.
     Fresh,
     /// An epoch has one record of the in-sync set, and a majority has it on disk before a master receives it.
     Recorded,
-    /// After the faults everybody agrees within the bound, and stays so.
+    /// After the faults, all Sentinels and nodes agree within the time bound, and keep agreeing.
     Agreement,
     /// Not a rule: redis-sentinel may end up with its own master for an epoch. It counts votes of its newest epoch
     /// while it leads in the one in which it ran, an operator's command replaces all votes, and it may adopt an epoch
@@ -69,7 +69,7 @@ pub struct Violation {
     pub at_ms: u64,
     /// The rule that was broken.
     pub rule: Rule,
-    /// A description of who broke the rule and how.
+    /// A description of which server broke the rule and how.
     pub text: String,
 }
 
@@ -138,7 +138,7 @@ impl Checks {
 }
 
 impl World {
-    /// An operator asks a Sentinel for a failover.
+    /// Records that an operator asks a Sentinel for a failover.
     pub fn fail_over(&mut self, s: usize, m: usize, coordinated: bool) {
         let name = format!("m{m}");
         let words: &[&str] = if coordinated { &["COORDINATED"] } else { &[] };
@@ -150,7 +150,7 @@ impl World {
         }
     }
 
-    /// A Sentinel restarts: its memory is gone, but its votes and reports still bind it.
+    /// Records a Sentinel's restart: its memory is gone, but its votes and reports still bind it.
     pub(super) fn check_restart(&mut self, s: usize) {
         self.checks.epochs[s] = 0;
         let unsaved = std::mem::take(&mut self.checks.unsaved[s]);
@@ -161,12 +161,12 @@ impl World {
         }
     }
 
-    /// A Sentinel could not write its file. If it dies now, it may forget the unsaved state.
+    /// Records that a Sentinel could not write its file. If it dies now, it may forget the unsaved state.
     pub(super) fn check_unsaved(&mut self, s: usize) {
         self.checks.unsaved[s] = true;
     }
 
-    /// A Sentinel's state has reached its disk.
+    /// Checks a Sentinel's state when it has reached the disk.
     pub(super) fn check_written(&mut self, s: usize, lines: &[StateLine]) {
         self.checks.unsaved[s] = false;
         for line in lines {
@@ -180,7 +180,7 @@ impl World {
         }
     }
 
-    /// A Sentinel sends commands.
+    /// Checks the commands that a Sentinel sends.
     pub(super) fn check_sent(&mut self, s: usize, to: Host, commands: &[Command]) {
         if let Some([.., order]) = commands
             .iter()
@@ -230,7 +230,7 @@ impl World {
         self.note_told(s, m, n, epoch);
     }
 
-    /// A Sentinel reports which node is the master, and in which epoch it became that.
+    /// Records which node a Sentinel reports as the master, and in which config epoch.
     pub(super) fn note_told(&mut self, s: usize, m: usize, n: usize, epoch: u64) {
         let told = self.checks.seen[s][m].told;
         let announced = self.checks.seen[s][m].announced.take();
@@ -263,7 +263,7 @@ impl World {
         }
     }
 
-    /// A Sentinel orders a promotion.
+    /// Checks a promotion that a Sentinel orders.
     fn check_promotion_sent(&mut self, s: usize, n: usize) {
         self.critical = Some((s, n));
         let m = self.nodes[n].group;
@@ -279,7 +279,7 @@ impl World {
         }
     }
 
-    /// A node shows a Sentinel that it holds back.
+    /// Records that a replica has shown a Sentinel that it holds back.
     pub(super) fn note_hold_shown(&mut self, s: usize, n: usize) {
         self.checks.seen[s][self.nodes[n].group].holders.insert(n, self.now);
     }
@@ -289,7 +289,7 @@ impl World {
         self.checks.seen[s][self.nodes[n].group].holders.get(&n).is_some_and(|at| *at >= since)
     }
 
-    /// A node refuses to change its role: a promotion that was ordered will not happen.
+    /// Records that a node refuses to change its role, so a promotion that was ordered will not happen.
     pub(super) fn check_refused(&mut self, s: usize, n: usize) {
         let m = self.nodes[n].group;
         if let Some(epoch) = self.checks.seen[s][m].leads_in
@@ -299,11 +299,11 @@ impl World {
         }
     }
 
-    /// A Sentinel asks another about a master, perhaps for its vote.
+    /// Checks a Sentinel's query to another Sentinel about a master, which may request a vote.
     pub(super) fn check_asked(&mut self, from: usize, about: Option<usize>, command: &[Vec<u8>]) {
         let (Some(m), Some(run_id)) = (about, command.get(5)) else { return };
         let epoch = command.get(4).and_then(|w| std::str::from_utf8(w).ok()).and_then(|t| t.parse().ok());
-        // redis-sentinel asks for votes before it has voted itself, perhaps for another.
+        // redis-sentinel asks for votes before it has cast its own, which may go to another Sentinel.
         if let Some(epoch) = epoch
             && run_id == self.sentinels[from].id.as_bytes()
             && self.sentinels[from].kind == Kind::Redoubt
@@ -312,7 +312,7 @@ impl World {
         }
     }
 
-    /// A Sentinel answers, perhaps with its vote.
+    /// Checks a Sentinel's answer to IS-MASTER-DOWN-BY-ADDR, which may carry its vote.
     pub(super) fn check_vote(&mut self, s: usize, m: usize, answer: &Value) {
         let Some([_, Value::Bulk(leader), Value::Integer(epoch)]) = answer.as_slice() else { return };
         if leader == b"*" {
@@ -340,7 +340,7 @@ impl World {
         }
     }
 
-    /// An answer arrives: whether another Sentinel sees the master down.
+    /// Records another Sentinel's answer on whether it sees the master down.
     pub(super) fn check_answer(&mut self, s: usize, m: usize, peer: usize, answer: &Value) {
         let now = self.now;
         if let Some([Value::Integer(down), ..]) = answer.as_slice() {
@@ -349,7 +349,7 @@ impl World {
         }
     }
 
-    /// A Sentinel publishes an event.
+    /// Checks an event that a Sentinel publishes.
     pub(super) fn check_event(&mut self, s: usize, event: &str, text: &str) {
         if event == "+new-epoch" {
             self.checks.epochs[s] = text.parse().unwrap_or(0);
@@ -367,7 +367,7 @@ impl World {
                 // redis-sentinel keeps counting the answers that it got about the old master.
                 seen.says_down.clear();
             }
-            // redis-sentinel publishes this event only when its whole failover is over.
+            // redis-sentinel publishes `+switch-master` only when its whole failover is over.
             seen.asked_for &= ours && seen.leads_in.is_some();
             // redis-sentinel's events leave its process only after its next write.
             let announced = words.nth(2).and_then(|host| self.node_at(host)).filter(|_| ours);
@@ -404,7 +404,7 @@ impl World {
         let agreeing = u32::from(seen.s_down) + say_down as u32;
         let was_guarded = |n: &Node| n.group == m && (n.guarded || n.guarded_until + 3 * SECOND > self.now);
         let overtaken = !classic && (!seen.holders.is_empty() || self.nodes.iter().any(was_guarded));
-        // Nodes with a store ask for failovers themselves.
+        // Skip the quorum rule if the nodes have an in-sync set, since such nodes ask for failovers themselves.
         if !seen.asked_for
             && !overtaken
             && self.stores.is_empty()
@@ -432,7 +432,8 @@ impl World {
             let voted = |v: &usize| self.checks.votes.get(&(*v, m, counted)) == Some(&s);
             usize::from(classic) + (0..all).filter(|v| !(classic && *v == s) && voted(v)).count()
         };
-        // redis-sentinel counts the others' votes if they are of the newest epoch, whether or not that is its own.
+        // redis-sentinel counts the other Sentinels' votes if they are of the newest epoch, even if it ran in an older
+        // epoch.
         let counted = if classic { self.checks.epochs[s] } else { epoch };
         let (own, counted) = (votes(epoch), votes(counted));
         if classic && own < needed {
@@ -450,15 +451,15 @@ impl World {
         }
     }
 
-    /// Reports a broken rule about an epoch. It is blamed on redis-sentinel alone if that led the epoch without the
-    /// votes for it.
+    /// Reports a broken rule about an epoch. If a redis-sentinel led that epoch without the votes for it, only
+    /// redis-sentinel is blamed.
     fn violated_in(&mut self, m: usize, epoch: u64, rule: Rule, text: String) {
         let usurped = self.checks.usurped.contains(&(m, epoch));
         self.violated(if usurped { Rule::OriginalsOwn } else { rule }, text);
     }
 }
 
-/// The number in a master's name: `m3`.
+/// The number in a master's name, such as 3 in `m3`.
 fn master_number(name: &str) -> Option<usize> {
     name.strip_prefix('m')?.parse().ok()
 }

@@ -1,4 +1,4 @@
-//! Faults at random, each with its end.
+//! Random faults, and the actions that end them.
 //!
 //! A round breaks one to three things, masters more often than others, waits, and goes on to the next round; each fault
 //! ends after a time of its own. In most runs at most half of the Sentinels are missing at a time, since a deployment
@@ -41,7 +41,7 @@ pub struct Nemesis {
     cures: Vec<(Us, Cure)>,
     /// The agents, which query the Sentinels during the faults.
     agents: Agents,
-    /// The unit in which the length of a fault is measured.
+    /// The unit of time in which the length of a fault is measured.
     unit: Us,
     /// Whether faults may leave the deployment without a majority.
     ruthless: bool,
@@ -59,13 +59,13 @@ impl Nemesis {
         Nemesis { rng, cures: Vec::new(), agents: Agents::new(world), unit, ruthless }
     }
 
-    /// One round of faults and the time until the next.
+    /// Injects one round of faults, and lets time pass until the next round.
     pub fn round(&mut self, world: &mut World, scenario: Scenario) {
         if scenario == Scenario::Outage {
             self.outage(world);
         }
         if world.plan.insync.is_some() {
-            // A lone master is not replaced, so most rounds let a replica join first.
+            // A master that is alone in its in-sync set is not replaced, so most rounds let a replica join first.
             for _ in 0..self.rng.random_range(0..30) {
                 if world.members().len() < 2 {
                     self.let_pass(world, self.unit / 3);
@@ -119,7 +119,7 @@ impl Nemesis {
         }
     }
 
-    /// Starts a node. It may have lost its data, if another node of the set has not.
+    /// Starts a node. It may come back without its data, as long as another node of the in-sync set still has them.
     fn start_node(&mut self, world: &mut World, n: usize) {
         if world.members().iter().any(|member| *member != n) {
             world.stores[n].disk = [Disk::Whole, Disk::Older, Disk::Empty][self.rng.random_range(0..3)];
@@ -130,7 +130,7 @@ impl Nemesis {
         world.start_node(n);
     }
 
-    /// A folder other than the one that the node left.
+    /// Picks random contents for a node's folder, other than what the node left there.
     fn some_folder(&mut self, world: &World, n: usize) -> Folder {
         let per_group = world.plan.replicas + 1;
         let sibling = n - n % per_group + self.rng.random_range(0..per_group);
@@ -172,7 +172,7 @@ impl Nemesis {
         }
     }
 
-    /// A span from `least` to `most` tenths of the unit.
+    /// A random duration from `least` to `most` tenths of the faults' unit of time.
     fn span(&mut self, least: Us, most: Us) -> Us {
         self.rng.random_range(least * self.unit / 10..=most * self.unit / 10)
     }
@@ -199,7 +199,7 @@ impl Nemesis {
         }
     }
 
-    /// While a promotion is in flight, sometimes injects a fault into it, its leader or its node.
+    /// While a promotion is in flight, sometimes injects a fault into the promotion, its leader or the promoted node.
     fn ambush(&mut self, world: &mut World) {
         let Some((s, n)) = world.critical.take().filter(|_| self.rng.random_ratio(1, 8)) else { return };
         let long = self.rng.random_range(1..=3) * world.plan.failover_timeout_ms * MS;
@@ -230,7 +230,8 @@ impl Nemesis {
         while let Some((_, cure)) = self.cures.pop() {
             self.cure(world, cure);
         }
-        // From now on only the Sentinels end a hold, so that those which fail to do it are found.
+        // From now on only the Sentinels can stop a replica from holding back, so that Sentinels which fail to do so
+        // are found.
         world.plan.hold_timeout_ms = u64::MAX;
         world.nodes.iter_mut().for_each(|node| node.fails_next_sync = false);
         for s in 0..world.sentinels.len() {
@@ -401,7 +402,7 @@ impl Nemesis {
                 let classic = world.sentinels[s].kind == Kind::Classic;
                 let by = self.rng.random_range(10..1500);
                 let by = if self.rng.random_ratio(1, 8) { by * 4 } else { by };
-                // redis-sentinel reads the wall clock, which may be set back.
+                // redis-sentinel reads the wall clock, so its clock may also jump backwards.
                 world.jump_clock(s, if classic && self.rng.random() { -by } else { by });
             }
         }

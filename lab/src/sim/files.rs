@@ -5,7 +5,7 @@
 
 use super::world::World;
 
-/// The history that all nodes of the first master hold at first; those of the other masters follow.
+/// The id of the history that all nodes of the first master start with; the other masters get the following ids.
 const FIRST: u64 = 1;
 
 /// The contents of a node's folder at its next start.
@@ -22,9 +22,9 @@ pub enum Folder {
     FilesOf(usize),
     /// The configuration and the data of the given node, which makes this one a clone.
     CloneOf(usize),
-    /// The configuration and the data of a master of another deployment, which has got this address.
+    /// The configuration and the data of another deployment's master, which has taken over the node's address.
     Stranger,
-    /// An old backup, which a person has declared a restore.
+    /// An old backup, which an operator has declared a restore.
     Restore,
 }
 
@@ -80,7 +80,7 @@ impl Histories {
         part.1 == 0 || (part.1 <= whole.1 && self.origin(whole.0, part.1) == self.origin(part.0, part.1))
     }
 
-    /// Like `contains`, but only as far as nodes can tell, which know two history ids each.
+    /// Like `contains`, but only as far as nodes can tell: each node knows just two history ids.
     pub(super) fn is_known_to_contain(&self, whole: (u64, u64), part: (u64, u64)) -> bool {
         [Some(whole), self.before(whole.0)]
             .into_iter()
@@ -121,10 +121,12 @@ impl World {
         offset
     }
 
-    /// A node is promoted, or started as a master, at `offset`. Nodes with a store keep their histories in their logs.
+    /// Begins a new history for a node that is promoted, or started as a master, at `offset`. Nodes with a store keep
+    /// their histories in their logs.
     pub(super) fn begin_history(&mut self, n: usize, offset: u64) {
         let history = self.nodes[n].files.history;
-        // A history to which nothing was written is taken back.
+        // If nothing was written to the node's current history, the new history continues that history's predecessor
+        // instead.
         let unused = self.histories.before(history).filter(|(_, end)| *end == offset);
         if self.stores.is_empty() {
             let before = unused.or(Some((history, offset))).filter(|_| offset > 0);

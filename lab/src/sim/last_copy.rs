@@ -41,7 +41,7 @@ impl World {
         }
     }
 
-    /// Takes the step of a node's replication that is due now, if one still is.
+    /// Takes the step of a node's replication that is due now, if any.
     pub(super) fn replicate(&mut self, n: usize) {
         let node = &self.nodes[n];
         if node.held_since.is_some_and(|since| self.now >= since.saturating_add(self.hold_timeout())) {
@@ -62,7 +62,7 @@ impl World {
         self.plan.hold_timeout_ms.saturating_mul(MS)
     }
 
-    /// Whether a replica is one that may hold back against `of`.
+    /// Whether replica `n` is allowed to hold back against the master `of`.
     fn is_custodian(&self, n: usize, of: usize) -> bool {
         let node = &self.nodes[n];
         node.files.lost_master == Some(of)
@@ -116,7 +116,7 @@ impl World {
         }
     }
 
-    /// Ends a master's guard if the time for which a replica told it to wait is over.
+    /// Lets a master take writes again once the time for which a replica told it to wait is over.
     pub(super) fn end_told_guard(&mut self, n: usize) {
         let node = &mut self.nodes[n];
         if node.told_until.take_if(|until| *until <= self.now).is_some() && !node.waits {
@@ -161,7 +161,7 @@ impl World {
         }
     }
 
-    /// A master is about to die: the replicas that are linked to it are witnesses of what it had.
+    /// Records which replicas are linked to a master that is about to die: they are witnesses of the data that it had.
     pub(super) fn note_witnesses(&mut self, n: usize) {
         for r in 0..self.nodes.len() {
             if self.nodes[r].of == Some(n) && self.nodes[r].link.flows && self.link_up(r) {
@@ -170,7 +170,8 @@ impl World {
         }
     }
 
-    /// A node was started: its replicas get their claims, unless a person has chosen its data.
+    /// Gives a restarted node's replicas their claims to keep their data, unless an operator has chosen the node's
+    /// data.
     pub(super) fn note_claims(&mut self, n: usize) {
         if self.nodes[n].of.is_none() {
             self.nodes[n].claim = None;
@@ -191,7 +192,8 @@ impl World {
         }
     }
 
-    /// Sentinel `s` gives a node a master, or none. A promoted replica keeps its claim: it must not be demoted again.
+    /// Records that Sentinel `s` gives a node a master, or promotes it. A promoted replica keeps its claim: it must not
+    /// be demoted again.
     pub(super) fn note_order(&mut self, s: usize, n: usize, of: Option<usize>) {
         self.end_hold(n);
         self.end_claims(n);
@@ -205,7 +207,8 @@ impl World {
         self.nodes[n].claim = self.nodes[n].claim.filter(knows_better);
     }
 
-    /// A Sentinel confirms a master. That ends the claims only if it has given the replicas time to report.
+    /// Records that a Sentinel confirms a master. That ends the replicas' claims only if they were given time to
+    /// report.
     pub(super) fn check_confirmation(&mut self, n: usize) {
         let least = (3 * self.plan.timers.ping_period).min(self.plan.failover_timeout_ms) * MS * 9 / 10;
         let is_early =

@@ -1,4 +1,4 @@
-//! The network: who reaches whom, connections, and how what is sent arrives.
+//! The simulated network: routes between hosts, connections, and the delivery of messages.
 //!
 //! A connection behaves as TCP does. What is sent arrives in order and once, or the connection ends; a lost packet
 //! delays what follows it. Where the path is cut, packets wait to be sent again; neither end is notified. A process
@@ -31,12 +31,12 @@ pub struct ConnKey {
 }
 
 impl ConnKey {
-    /// The key as one number.
+    /// The connection's key as one number.
     pub fn number(self) -> u64 {
         u64::from(self.generation) << 32 | u64::from(self.index)
     }
 
-    /// The inverse of `number`.
+    /// Rebuilds a connection's key from what `number` returned.
     pub fn of_number(number: u64) -> Self {
         ConnKey { index: number as u32, generation: (number >> 32) as u32 }
     }
@@ -45,9 +45,9 @@ impl ConnKey {
 /// A direction of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
-    /// From the Sentinel that connected.
+    /// The direction away from the Sentinel that connected.
     Out,
-    /// To the Sentinel that connected.
+    /// The direction back to the Sentinel that connected.
     Back,
 }
 
@@ -62,7 +62,7 @@ pub enum Message {
     Refused,
     /// A reply or a published message.
     Reply(Value),
-    /// The answer to the question whether that master is down.
+    /// The answer to IS-MASTER-DOWN-BY-ADDR about the master with this number.
     Answer(usize, Value),
     /// The connection has ended.
     End,
@@ -112,20 +112,20 @@ pub struct Conn {
 pub struct Session {
     /// The commands of an open MULTI.
     pub queued: Option<Vec<Command>>,
-    /// Whether a queued command was refused, so that none will be executed.
+    /// Whether a command in MULTI was refused, so that the transaction will not be executed.
     pub aborted: bool,
-    /// Subscribed to the hello channel.
+    /// Whether the client is subscribed to the hello channel.
     pub subscribed: bool,
     /// The command to which a Sentinel still owes a reply; later commands wait.
     pub asked: Option<Asked>,
-    /// Commands that wait for that reply.
+    /// The commands that wait for the reply that the Sentinel still owes.
     pub waiting: VecDeque<Command>,
 }
 
 /// A command that a Sentinel is busy with.
 #[derive(Clone, Copy, Debug)]
 pub struct Asked {
-    /// The master of an IS-MASTER-DOWN-BY-ADDR.
+    /// The master that the command asks about, if it is IS-MASTER-DOWN-BY-ADDR.
     pub about: Option<usize>,
 }
 
@@ -142,7 +142,7 @@ impl Conns {
         self.slots.get(key.index as usize).filter(|c| c.generation == key.generation)
     }
 
-    /// A connection to change, unless it is gone.
+    /// A mutable reference to a connection, unless it is gone.
     pub fn get_mut(&mut self, key: ConnKey) -> Option<&mut Conn> {
         self.slots.get_mut(key.index as usize).filter(|c| c.generation == key.generation)
     }
@@ -193,7 +193,7 @@ impl World {
         delay
     }
 
-    /// A Sentinel connects to a host.
+    /// Starts a Sentinel's attempt to connect to a host.
     pub(super) fn connect_to(&mut self, s: usize, id: ConnId, to: Host) {
         let key = self.conns.add(s, id, to);
         self.sentinels[s].conns.insert(id, key);
@@ -201,14 +201,14 @@ impl World {
         self.queue.push(at, Event::Syn(key));
     }
 
-    /// A Sentinel's attempt to connect fails before anything is sent.
+    /// Fails a Sentinel's attempt to connect before anything is sent.
     pub(super) fn fail_to_connect(&mut self, s: usize, id: ConnId) {
         let key = self.conns.add(s, id, s);
         self.sentinels[s].conns.insert(id, key);
         self.transmit(key, Way::Back, Message::End);
     }
 
-    /// An attempt to connect arrives, or its packet is lost and will be sent again.
+    /// Delivers a connection's SYN, or loses it so that it is sent again.
     pub(super) fn syn(&mut self, key: ConnKey) {
         let Some(conn) = self.conns.get(key) else { return };
         let (from, to) = (conn.sentinel, conn.to);
@@ -226,7 +226,7 @@ impl World {
         }
     }
 
-    /// Puts a message on its way.
+    /// Sends a message in one direction of a connection.
     pub(super) fn transmit(&mut self, key: ConnKey, way: Way, message: Message) {
         let Some(conn) = self.conns.get(key) else { return };
         let (from, to) = match way {
@@ -241,7 +241,7 @@ impl World {
         self.queue.push(pipe.order.arrival(at), Event::Deliver(key, way));
     }
 
-    /// The oldest message of a direction arrives.
+    /// Delivers the oldest message in one direction of a connection.
     pub(super) fn deliver(&mut self, key: ConnKey, way: Way) {
         let Some(conn) = self.conns.get(key) else { return };
         let (from, to) = match way {
@@ -252,7 +252,7 @@ impl World {
         let Some(conn) = self.conns.get_mut(key) else { return };
         let pipe = if way == Way::Out { &mut conn.out } else { &mut conn.back };
         if pipe.queue.len() <= pipe.stalled + pipe.arrived {
-            // Closing the connection has cleared the pipe.
+            // Nothing is left to deliver: closing the connection has cleared its queue.
             return;
         }
         if way == Way::Out && !conn.server {
@@ -267,7 +267,7 @@ impl World {
         }
     }
 
-    /// A process takes the oldest message of a direction out of its kernel.
+    /// Passes the oldest message in one direction of a connection from the kernel to the process.
     fn receive(&mut self, key: ConnKey, way: Way) {
         let Some(conn) = self.conns.get_mut(key) else { return };
         match way {
@@ -310,7 +310,7 @@ impl World {
         }
     }
 
-    /// A Sentinel closes a connection. Messages in flight may still arrive.
+    /// Closes the Sentinel's end of a connection. Messages in flight may still arrive.
     pub(super) fn close_client(&mut self, key: ConnKey) {
         let Some(conn) = self.conns.get_mut(key) else { return };
         conn.client = false;
@@ -323,7 +323,7 @@ impl World {
         }
     }
 
-    /// A process drops a connection that it had accepted, or its kernel does.
+    /// Drops the server's end of a connection, as the accepting process or its kernel does.
     pub(super) fn drop_server(&mut self, key: ConnKey) {
         let Some(conn) = self.conns.get_mut(key).filter(|c| c.server) else { return };
         conn.server = false;
@@ -364,7 +364,7 @@ impl World {
         }
     }
 
-    /// Routes may have opened: what waited is sent again, or the connection did not survive.
+    /// Handles a change of routes: stalled messages are sent again, or their connection does not survive.
     pub fn routes_changed(&mut self) {
         for key in self.conns.keys() {
             let Some(conn) = self.conns.get(key) else { continue };

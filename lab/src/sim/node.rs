@@ -16,7 +16,7 @@ use super::world::World;
 /// The port of every node.
 pub const NODE_PORT: u16 = 6379;
 
-/// Whether a process runs.
+/// The state of a process: running, stopped or dead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Life {
     /// The process is running.
@@ -36,7 +36,7 @@ pub struct Node {
     pub life: Life,
     /// The node's replica priority.
     pub priority: u32,
-    /// The node that this one replicates; `None` for a master.
+    /// The master that this node replicates; `None` if it is a master itself.
     pub of: Option<usize>,
     /// The node's master according to its configuration file.
     pub(super) of_on_disk: Option<usize>,
@@ -56,7 +56,7 @@ pub struct Node {
     pub guarded: bool,
     /// Whether `master-rejoin-guard` makes the node wait until the Sentinels confirm it.
     pub(super) waits: bool,
-    /// The time until which a replica has told this master that it holds back.
+    /// The end of the time for which a replica has told this master that it holds back.
     pub(super) told_until: Option<Us>,
     /// The end of the node's last guarded period.
     pub(super) guarded_until: Us,
@@ -82,7 +82,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// A node that has been in its role for long.
+    /// Creates a node that has had its role for a long time.
     pub fn new(group: usize, of: Option<usize>, lag: Us, number: u64) -> Self {
         Node {
             group,
@@ -128,7 +128,7 @@ fn is(command: &[Vec<u8>], nth: usize, word: &str) -> bool {
 }
 
 impl World {
-    /// The process of a node dies.
+    /// Kills a node's process.
     pub fn kill_node(&mut self, n: usize) {
         self.trace(|w| format!("{} dies", w.node_name(n)));
         self.note_witnesses(n);
@@ -138,7 +138,7 @@ impl World {
         self.replication_changed();
     }
 
-    /// A node's process is started, with what its files hold.
+    /// Starts a node's process with the contents of its files.
     pub fn start_node(&mut self, n: usize) {
         self.trace(|w| format!("{} starts", w.node_name(n)));
         let folder = std::mem::take(&mut self.nodes[n].folder);
@@ -172,7 +172,7 @@ impl World {
         self.replication_changed();
     }
 
-    /// SIGSTOP.
+    /// Stops a node's process, as SIGSTOP does.
     pub fn stop_node(&mut self, n: usize) {
         if self.nodes[n].life == Life::Running {
             self.trace(|w| format!("{} is stopped", w.node_name(n)));
@@ -181,7 +181,7 @@ impl World {
         }
     }
 
-    /// SIGCONT.
+    /// Resumes a node's process, as SIGCONT does.
     pub fn continue_node(&mut self, n: usize) {
         if self.nodes[n].life == Life::Stopped {
             self.trace(|w| format!("{} goes on", w.node_name(n)));
@@ -191,7 +191,7 @@ impl World {
         }
     }
 
-    /// A node's machine vanishes with all that ran on it: nobody resets its connections.
+    /// Makes a node's machine vanish with all that ran on it, so that nobody resets its connections.
     pub fn lose_node(&mut self, n: usize) {
         self.trace(|w| format!("the machine of {} is gone", w.node_name(n)));
         self.note_witnesses(n);
@@ -200,7 +200,7 @@ impl World {
         self.replication_changed();
     }
 
-    /// A node's machine is back, its process is not.
+    /// Brings a node's machine back, but not its process.
     pub fn return_node(&mut self, n: usize) {
         self.trace(|w| format!("the machine of {} is back", w.node_name(n)));
         let host = self.host_of_node(n);
@@ -209,7 +209,7 @@ impl World {
         self.routes_changed();
     }
 
-    /// Commands arrive at a node.
+    /// Runs the commands that have arrived at a node.
     pub(super) fn serve_node(&mut self, n: usize, key: ConnKey, commands: Vec<Command>) {
         for command in commands {
             let Some(conn) = self.conns.get_mut(key).filter(|c| c.server) else { return };

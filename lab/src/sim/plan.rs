@@ -1,5 +1,4 @@
-//! What a run consists of: the deployment, its settings, its network, and which faults it meets.
-//! All of it follows from the seed.
+//! The plan of a run: the deployment, its settings, its network, and its faults. All of it follows from the seed.
 
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
@@ -13,7 +12,7 @@ use super::time::{MS, SECOND, Us};
 /// The implementation that a simulated Sentinel runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// The state machine of this project.
+    /// Redoubt's state machine.
     Redoubt,
     /// The model of redis-sentinel.
     Classic,
@@ -39,7 +38,7 @@ impl Scenario {
     pub const ALL: [Scenario; 5] =
         [Scenario::Storm, Scenario::Mixed, Scenario::Outage, Scenario::InSync, Scenario::BoundedLoss];
 
-    /// The scenario of a seed if none was asked for: mostly storms.
+    /// The scenario of a seed if none was asked for; mostly `Storm`.
     pub fn of_seed(seed: u64) -> Scenario {
         match seed % 8 {
             2 | 5 => Scenario::Mixed,
@@ -53,11 +52,11 @@ impl Scenario {
 /// A mistake that is planted to see whether the simulator notices it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flaw {
-    /// In the Sentinels of this project.
+    /// A mistake in Redoubt's Sentinels.
     Sentinel(SentinelMistake),
-    /// In the nodes of an in-sync set.
+    /// A mistake in the nodes of an in-sync set.
     Node(Mistake),
-    /// In the other nodes: a replica copies whoever answers at its master's address.
+    /// A mistake in nodes without an in-sync set: a replica copies any node that answers at its master's address.
     CopiesAnyMaster,
 }
 
@@ -80,7 +79,7 @@ pub struct Plan {
     pub failover_timeout_ms: Ms,
     /// `down-on-refused` of every master, for Sentinels of this project; 0 is off.
     pub down_on_refused_ms: Ms,
-    /// Nodes have `master-rejoin-guard yes`.
+    /// Whether the nodes have `master-rejoin-guard yes`.
     pub rejoin_guard: bool,
     /// `repl-hold-timeout` of every node.
     pub hold_timeout_ms: Ms,
@@ -98,7 +97,7 @@ pub struct Plan {
     pub strict_trust: bool,
     /// The minimum and maximum delay of a message.
     pub delay: (Us, Us),
-    /// Of 10,000 messages, how many are lost and sent again by TCP.
+    /// The number of messages in 10,000 that are lost and sent again by TCP.
     pub loss: u32,
     /// TCP's initial retransmission timeout.
     pub retransmit: Us,
@@ -152,7 +151,7 @@ impl Plan {
         }
     }
 
-    /// The plan of a seed.
+    /// Draws the plan for a seed.
     pub fn draw(seed: u64, scenario: Scenario) -> Plan {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed ^ PLAN_STREAM);
         let outage = scenario == Scenario::Outage;
@@ -166,7 +165,8 @@ impl Plan {
         let replicas = if outage { 1 + usize::from(rng.random_ratio(1, 3)) } else { rng.random_range(1..=5) };
         let mut plan = Plan::calm(seed, count, replicas + 1);
         plan.masters = masters;
-        // A Sentinel that knows no other is a majority by itself; the rules are about complete deployments.
+        // Let the Sentinels know each other from the start: a Sentinel that knows no other is a majority by itself, and
+        // the rules are about complete deployments.
         plan.introduced = true;
         plan.quorum = match rng.random_range(0..8) {
             0 => 1,

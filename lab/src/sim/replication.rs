@@ -15,13 +15,13 @@ use super::world::World;
 
 /// Bytes that the clients of one master write in a second.
 const WRITES: u64 = 100_000;
-/// A replica whose master fell silent gives the connection up after this, as `repl-timeout` says.
+/// The silence after which a replica drops the connection to its master (`repl-timeout`).
 const SILENCE: Us = 10 * SECOND;
 /// The interval between a replica's attempts to connect.
 pub(super) const RETRY: Us = SECOND;
-/// The maximum depth of replicas of replicas, so that a cycle of them terminates.
+/// The maximum depth of a chain of replicas, so that following a cycle terminates.
 const DEEPEST: usize = 4;
-/// The number of pieces of a stream that are remembered; older ones are beyond any lag.
+/// The number of linear pieces that a stream remembers; older pieces are beyond any replica's lag.
 const PIECES: usize = 16;
 
 /// The offset of a master's stream over time.
@@ -78,7 +78,7 @@ pub struct Link {
 }
 
 impl Link {
-    /// A link that has been up for long.
+    /// Creates a replication link that has been up for a long time.
     pub fn settled(held: u64) -> Self {
         Link {
             held,
@@ -116,7 +116,7 @@ impl World {
         if link.stale { now } else { now.max(link.held) }
     }
 
-    /// Whether a replica's link to its master is up, as it sees it.
+    /// Whether a replica considers its link to its master up.
     pub fn link_up(&self, n: usize) -> bool {
         self.stores.get(n).map_or_else(|| self.link_up_within(n, 0), Store::is_linked)
     }
@@ -201,7 +201,7 @@ impl World {
         self.rng.random_range(most / 10..=most)
     }
 
-    /// A node becomes the replica of another, or a master.
+    /// Makes a node the replica of another node, or a master.
     pub(super) fn set_role(&mut self, n: usize, of: Option<usize>) {
         if self.nodes[n].of == of {
             self.stores.get_mut(n).into_iter().for_each(Store::hurry);
@@ -228,7 +228,7 @@ impl World {
         self.replication_changed();
     }
 
-    /// The replicas of a node lose it for a moment, and ask for its new history.
+    /// Makes a node's replicas lose their link for a moment, and ask for the node's new history.
     pub(super) fn resync_replicas(&mut self, n: usize) {
         for r in 0..self.nodes.len() {
             if self.nodes[r].of == Some(n) {
@@ -237,7 +237,7 @@ impl World {
         }
     }
 
-    /// A replica's connection is closed, and it makes a new one.
+    /// Closes a replica's connection to its master, so that it reconnects.
     pub fn resync(&mut self, n: usize) {
         let held = self.offset(n);
         let asks_at = self.now + self.rng.random_range(MS..10 * MS);

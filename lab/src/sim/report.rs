@@ -1,4 +1,4 @@
-//! What `redoubt-lab sim` prints.
+//! The output of `redoubt-lab sim`.
 
 use std::io::{IsTerminal, Write, stderr, stdout};
 use std::sync::Mutex;
@@ -49,7 +49,7 @@ fn describe(plan: &Plan) -> String {
 
 /// Runs a campaign, and prints its progress and totals. Returns whether no rule was broken.
 pub fn campaign(campaign: &Campaign) -> bool {
-    // A panic in a run is a finding; its text comes with the others.
+    // Silence the panic hook: a panic in a run is a finding, and is printed with the other findings.
     std::panic::set_hook(Box::new(|_| {}));
     let shown = Mutex::new(Instant::now());
     let terminal = stderr().is_terminal();

@@ -16,9 +16,9 @@ pub struct Outcome {
     pub scenario: Scenario,
     /// Failovers that were completed.
     pub failovers: u64,
-    /// The time that passed in the world, in milliseconds.
+    /// The simulated time that passed, in milliseconds.
     pub virtual_ms: u64,
-    /// The time until everybody agreed, and the bound for that time, in milliseconds.
+    /// The time until all Sentinels and nodes agreed, and the bound for that time, in milliseconds.
     pub agreed_in_ms: (u64, u64),
     /// The behaviour of redis-sentinel itself that ended the run early, if any.
     pub by_original: Option<Violation>,
@@ -73,7 +73,8 @@ pub fn run(plan: Plan, scenario: Scenario, trace: Trace) -> Outcome {
     outcome
 }
 
-/// Settles the deployment, injects faults and ends them. Returns the time from then until everybody agreed.
+/// Settles the deployment, injects faults and ends them. Returns the time from their end until all Sentinels and nodes
+/// agreed.
 fn story(world: &mut World, scenario: Scenario) -> Us {
     world.start();
     settle(world);
@@ -98,7 +99,7 @@ fn story(world: &mut World, scenario: Scenario) -> Us {
     agreed_in
 }
 
-/// Lets Sentinels connect to everybody and learn the nodes' roles.
+/// Lets the Sentinels connect to all instances and learn the nodes' roles.
 fn settle(world: &mut World) {
     world.run(4 * world.plan.down_after_ms * MS + 20 * world.plan.delay.1);
     if !world.stores.is_empty() {

@@ -26,7 +26,7 @@ use super::world::{Event, World};
 /// The port of every Sentinel.
 pub const SENTINEL_PORT: u16 = 26379;
 
-/// Marks the ids of the test's own clients, as opposed to simulated connections.
+/// The bit that marks the ids of the test's own clients, as opposed to simulated connections.
 const EXTERNAL: u64 = 1 << 63;
 
 /// A simulated Sentinel with its process and machine.
@@ -177,7 +177,7 @@ impl World {
         lines
     }
 
-    /// The program looks names up before it starts.
+    /// The addresses of the configured host names, which the real program looks up before it starts.
     fn resolved_at_start(&self, config: &Config) -> BTreeMap<String, String> {
         let mut resolved = BTreeMap::new();
         for master in &config.masters {
@@ -190,7 +190,7 @@ impl World {
         resolved
     }
 
-    /// SENTINEL DEBUG with the plan's periods, which no file keeps.
+    /// Sets the plan's timer periods with SENTINEL DEBUG, since no configuration file keeps them.
     fn set_periods(&mut self, s: usize) {
         let mut timers = self.plan.timers.clone();
         let mut words = vec!["SENTINEL".to_string(), "DEBUG".to_string()];
@@ -201,7 +201,7 @@ impl World {
         self.command(s, &words);
     }
 
-    /// A Sentinel dies. A write under way may or may not have reached the disk.
+    /// Crashes a Sentinel. A disk write under way may or may not have reached the disk.
     pub fn crash_sentinel(&mut self, s: usize) {
         if let Some((_, lines)) = self.sentinels[s].writing.take()
             && self.rng.random()
@@ -212,7 +212,7 @@ impl World {
         self.end_sentinel(s);
     }
 
-    /// A Sentinel dies, and its next start finds the file that it was first given.
+    /// Crashes a Sentinel and resets its file, so that its next start finds its initial configuration.
     pub fn lose_file(&mut self, s: usize) {
         self.trace(|w| format!("{} loses its file", w.sentinel_name(s)));
         self.end_sentinel(s);
@@ -235,7 +235,7 @@ impl World {
         self.drop_all_servers(s);
     }
 
-    /// SIGSTOP.
+    /// Stops a Sentinel's process, as SIGSTOP does.
     pub fn stop_sentinel(&mut self, s: usize) {
         if self.sentinels[s].life == Life::Running {
             self.trace(|w| format!("{} is stopped", w.sentinel_name(s)));
@@ -244,7 +244,7 @@ impl World {
         }
     }
 
-    /// SIGCONT.
+    /// Resumes a Sentinel's process, as SIGCONT does.
     pub fn continue_sentinel(&mut self, s: usize) {
         if self.sentinels[s].life == Life::Stopped {
             self.trace(|w| format!("{} goes on", w.sentinel_name(s)));
@@ -253,7 +253,7 @@ impl World {
         }
     }
 
-    /// A Sentinel's clock jumps.
+    /// Makes a Sentinel's clock jump by `by_ms`.
     pub fn jump_clock(&mut self, s: usize, by_ms: i64) {
         self.trace(|w| format!("the clock of {} jumps by {by_ms} ms", w.sentinel_name(s)));
         let now = self.now;
@@ -370,7 +370,7 @@ impl World {
         self.transmit(key, Way::Out, Message::Commands(commands));
     }
 
-    /// Something arrives on a connection that a Sentinel made.
+    /// Passes a message to a Sentinel that arrived on a connection which it made.
     pub(super) fn hand_in(&mut self, key: ConnKey, message: Message) {
         let Some((s, id, to)) = self.conns.get(key).map(|c| (c.sentinel, c.id, c.to)) else { return };
         let input = match message {
@@ -393,7 +393,7 @@ impl World {
         self.input(s, input);
     }
 
-    /// Commands arrive at a Sentinel. Each waits for the reply of the one before it.
+    /// Passes commands to a Sentinel. Each command waits for the reply to the previous command.
     pub(super) fn serve_sentinel(&mut self, s: usize, key: ConnKey, commands: Vec<Command>) {
         let Some(conn) = self.conns.get_mut(key) else { return };
         conn.session.waiting.extend(commands);
@@ -508,7 +508,7 @@ impl World {
     /// Sends a command as a client, lets as much time pass as the reply needs, and returns it.
     ///
     /// # Panics
-    /// If there is no reply within a second.
+    /// Panics if there is no reply within a second.
     pub fn ask(&mut self, s: usize, words: &[&str]) -> Value {
         let client = self.command(s, words);
         self.run_until(1000 * MS, |w| w.replies.contains_key(&client));

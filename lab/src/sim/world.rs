@@ -31,7 +31,7 @@ pub(super) enum Event {
     Syn(ConnKey),
     /// A message arrives.
     Deliver(ConnKey, Way),
-    /// A Sentinel's write ends.
+    /// A Sentinel's disk write ends.
     Written { sentinel: usize, life: u32 },
     /// A node with a store runs its timers and clients.
     Tick(usize),
@@ -39,7 +39,7 @@ pub(super) enum Event {
     Work(usize),
     /// A replica without a store asks for its master's stream, or has synchronised.
     Replicate(usize),
-    /// A master may have waited for as long as its replicas hold back.
+    /// The time for which a replica told this master to wait may be over.
     GuardEnds(usize),
     /// The name server answers.
     LookedUp { sentinel: usize, life: u32, host: String, node: Option<usize> },
@@ -75,7 +75,7 @@ pub struct World {
     pub sentinels: Vec<Sentinel>,
     /// Which routes are open. Call [`World::routes_changed`] after a change.
     pub routes: Routes,
-    /// Of 10,000 messages, how many TCP has to send again.
+    /// The number of messages in 10,000 that TCP has to send again.
     pub loss: u32,
     /// The protocol in which [`World::ask`] is answered.
     pub protocol: Protocol,
@@ -94,7 +94,8 @@ pub struct World {
     pub lost_writes: u64,
     /// The first rule that was broken.
     pub violation: Option<Violation>,
-    /// A moment at which a fault would hurt most: this Sentinel has just sent this node its promotion.
+    /// The Sentinel that has just sent a promotion, and the node that it promotes: the moment at which a fault would
+    /// hurt most.
     pub critical: Option<(usize, usize)>,
     pub(super) histories: Histories,
     pub(super) conns: Conns,
@@ -110,10 +111,10 @@ pub struct World {
 const BEGIN: Us = 3600 * SECOND;
 
 impl World {
-    /// The deployment of a plan, all of it just started.
+    /// Creates the deployment of a plan, with everything just started.
     ///
     /// # Panics
-    /// If the plan has more hosts than [`MAX_HOSTS`].
+    /// Panics if the plan has more hosts than [`MAX_HOSTS`].
     pub fn new(plan: Plan) -> World {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(plan.seed);
         let hosts = plan.sentinels.len() + plan.nodes();
@@ -237,7 +238,7 @@ impl World {
         }
     }
 
-    /// Whether a host accepts connections: its process may be stopped, but there is one.
+    /// Whether a host accepts connections: it has a process, even if that is stopped.
     pub(super) fn listens(&self, host: Host) -> bool {
         let life = match self.sentinels.get(host) {
             Some(sentinel) => sentinel.life,
@@ -246,7 +247,7 @@ impl World {
         life != Life::Dead
     }
 
-    /// Commands arrive at a process that runs.
+    /// Passes commands to a process that is running.
     pub(super) fn serve(&mut self, key: ConnKey, commands: Vec<Command>) {
         let Some(to) = self.conns.get(key).map(|c| c.to) else { return };
         match to.checked_sub(self.sentinels.len()) {
@@ -316,13 +317,13 @@ impl World {
         if self.tracing {
             let line = format!("{:>12.3} ms  {}", (self.now - BEGIN) as f64 / MS as f64, line(self));
             if writeln!(std::io::stdout(), "{line}").is_err() {
-                // The reader of stdout has gone.
+                // Exit quietly if the reader of stdout has closed the pipe.
                 std::process::exit(0);
             }
         }
     }
 
-    /// A rule was broken: the world stops.
+    /// Records that a rule was broken, which stops the simulation.
     pub(super) fn violated(&mut self, rule: Rule, text: String) {
         if self.violation.is_none() {
             self.trace(|_| format!("BROKEN {rule:?}: {text}"));
@@ -335,7 +336,7 @@ impl World {
         self.now - BEGIN
     }
 
-    /// A Sentinel published an event.
+    /// Records an event that a Sentinel published.
     pub(super) fn published(&mut self, s: usize, event: &str, text: String) {
         self.trace(|w| format!("{} {event} {text}", w.sentinel_name(s)));
         self.check_event(s, event, &text);
@@ -373,7 +374,7 @@ impl World {
     /// Checks that every Sentinel reports the same master for each name, and every node has its proper role.
     ///
     /// # Errors
-    /// A description of the disagreement.
+    /// Fails with a description of the disagreement.
     pub fn agreed(&mut self) -> Result<(), String> {
         let per_group = self.plan.replicas + 1;
         for m in 0..self.plan.masters {

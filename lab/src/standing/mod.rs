@@ -34,7 +34,7 @@ struct Record {
     sentinels: Vec<(String, SocketAddr)>,
 }
 
-/// A deployment of `up`.
+/// A deployment that the verb `up` keeps running.
 #[derive(Debug)]
 pub struct Standing {
     record: Record,
@@ -54,7 +54,8 @@ impl Standing {
             sentinels: list(sentinels),
         };
         let path = scratch.path().join(FILE);
-        // Others skip the file while it is empty, so they never see a record without its lock.
+        // Lock before writing: other processes skip the file while it is empty, so they never see a record without its
+        // lock.
         let file = File::create(&path).map_err(LabError::file("create", &path))?;
         file.lock().map_err(LabError::file("lock", &path))?;
         write_json(&path, &record)?;

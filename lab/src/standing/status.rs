@@ -1,4 +1,4 @@
-//! `redoubt-lab status`: what each server of a deployment says of itself.
+//! `redoubt-lab status`: the state that each server of a deployment reports.
 //!
 //! On a terminal the table is redrawn in place, and each change of a server's state leaves a line above it.
 
@@ -22,7 +22,7 @@ const ONCE_LIMIT: Duration = Duration::from_secs(2);
 
 type Fields = HashMap<String, String>;
 
-/// One server's line.
+/// One server's row in the status table.
 struct Row {
     name: String,
     addr: SocketAddr,
@@ -104,12 +104,12 @@ fn lines(standing: &Standing, rows: &[Row]) -> Vec<String> {
     lines
 }
 
-/// One part of a field such as `keys=3,expires=0`.
+/// One part of an INFO field such as `keys=3,expires=0`.
 fn part<'a>(field: &'a str, name: &str) -> Option<&'a str> {
     field.split(',').find_map(|part| part.strip_prefix(name)?.strip_prefix('='))
 }
 
-/// Asks all servers at once, so that several hung ones cost only one timeout.
+/// Asks all servers at once, so that several hung servers cost only one timeout.
 async fn survey(record: &Record, limit: Duration) -> Vec<Row> {
     join_all(record.nodes.iter().chain(&record.sentinels).map(async |(name, addr)| {
         let mut info = Fields::new();

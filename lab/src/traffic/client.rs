@@ -32,7 +32,7 @@ pub(super) struct Client {
 pub(super) struct Answer {
     pub node: SocketAddr,
     pub redirected: bool,
-    /// The reply if it is a string, else nothing.
+    /// The reply if it is a string and otherwise empty, or the outcome and text of an error.
     pub result: Result<Vec<u8>, (Outcome, String)>,
 }
 
@@ -41,7 +41,7 @@ impl Client {
         Client { directory: directory.clone(), links: Links::new(directory.kind, limit) }
     }
 
-    /// As `send`, but gives the request up when the Sentinels name another master: the old one may hang.
+    /// Like `send`, but gives the request up when the Sentinels name another master, since the old master may hang.
     pub async fn send_until_switch(&self, slot: u16, command: &Cmd) -> Answer {
         let (switched, node) = (self.directory.switched.notified(), self.directory.node(slot));
         tokio::select! {
@@ -69,7 +69,8 @@ impl Client {
                     (node, asking, hops) = (to, error.code() == Some("ASK"), hops + 1)
                 }
                 _ => {
-                    // Requests to a hung node fail in bursts, one timeout apart.
+                    // Keep asking for the current masters for two timeouts: requests to a hung node fail in bursts, one
+                    // timeout apart.
                     directory.doubt(2 * self.links.limit);
                     break Err((outcome, error.code().map_or_else(|| error.to_string(), String::from)));
                 }
@@ -107,7 +108,7 @@ impl Links {
         Links { kind, limit, links: Mutex::default() }
     }
 
-    /// A server's answer, if it gives one.
+    /// Sends a command to a server and returns its answer, if there is one.
     pub async fn ask<T: FromRedisValue>(&self, server: SocketAddr, words: &[&str]) -> Option<T> {
         T::from_redis_value(self.send(server, &client::cmd(words), false).await.1.ok()?).ok()
     }
@@ -122,7 +123,8 @@ impl Links {
                     return Err((ErrorKind::Client, "not the master").into());
                 }
             }
-            // The history names the node behind the address, or the checker could not tell two masters apart.
+            // Ask which node is behind the virtual IP: the history has to name it, or the checker could not tell two
+            // masters apart.
             Kind::VirtualAddress => {
                 let question = client::cmd(&["CONFIG", "GET", "replica-announce-ip"]);
                 let (_, host): (String, String) = question.query_async(&mut connection).await?;

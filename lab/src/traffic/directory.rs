@@ -1,4 +1,4 @@
-//! Which node a client asks for a slot, and how it learns of a change.
+//! A client's map from slots to nodes, and how it learns of a change.
 //!
 //! While requests fail, the clients ask their guides in turn: the nodes of a cluster, or the Sentinels. They ask for
 //! epochs too, so a guide that is late cannot send them back to an old master. They ask at a fixed short interval, since
@@ -34,16 +34,17 @@ pub(super) struct Directory {
 #[derive(Debug)]
 struct Table {
     guides: Vec<SocketAddr>,
-    /// By slot, the node and the epoch of its claim.
+    /// For each slot, the node that owns it and the epoch of that claim.
     nodes: Vec<(SocketAddr, u64)>,
-    /// The last answer; most of the next ones say the same.
+    /// The last topology that a node reported; most later answers are the same.
     learned: Topology,
     doubted_until: Instant,
     redirected: bool,
 }
 
 impl Directory {
-    /// The masters have equal shares of the slots, until a guide says otherwise.
+    /// Creates a directory in which the masters have equal shares of the slots, until a node or Sentinel reports
+    /// otherwise.
     pub fn new(kind: Kind, masters: &[SocketAddr]) -> Arc<Directory> {
         let slots = usize::from(SLOTS);
         let table = Mutex::new(Table {
@@ -98,7 +99,7 @@ impl Directory {
         }
     }
 
-    /// Keeps the table up to date, but asks no more often than requests fall due; never returns.
+    /// Keeps the slot table up to date, but asks no more often than requests fall due. Never returns.
     pub async fn follow(self: Arc<Self>, between_requests: Duration) {
         let (links, mut asked, mut turn) =
             (Arc::new(Links::new(Kind::Plain, ANSWER_LIMIT)), Instant::now(), 0);
@@ -109,13 +110,13 @@ impl Directory {
             if due || self.is_doubted() {
                 (asked, turn) = (Instant::now(), turn + 1);
                 let guides = &self.table.lock().guides;
-                // A server that hangs must not delay the query to the next.
+                // Ask in a separate task: a server that hangs must not delay the query to the next server.
                 tokio::spawn(self.clone().consult(links.clone(), guides[turn % guides.len()]));
             }
         }
     }
 
-    /// Asks each Sentinel that announces a new master at once, and not at its turn.
+    /// Asks a Sentinel as soon as it announces a new master, instead of waiting until it is next in the rotation.
     pub async fn follow_switches(self: Arc<Self>, mut switches: watch::Receiver<SocketAddr>) {
         let links = Arc::new(Links::new(Kind::Plain, ANSWER_LIMIT));
         while switches.changed().await.is_ok() {
@@ -131,10 +132,10 @@ impl Directory {
         let master = named_by(&links, guide).await.filter(|master| *master != self.node(0))?;
         let fields: HashMap<String, String> = links.ask(guide, &["SENTINEL", "MASTER", MASTER_NAME]).await?;
         let epoch = fields.get("config-epoch")?.parse().ok()?;
-        // The epoch belongs to that address only if no failover came between the questions.
+        // Ask for the address again: the epoch belongs to it only if no failover came between the two queries.
         named_by(&links, guide).await.filter(|again| *again == master)?;
         let nodes = &mut self.table.lock().nodes;
-        // Another Sentinel's answer may have come first.
+        // Another Sentinel's answer may have named the new master already.
         let is_news = nodes[0].0 != master;
         (epoch >= nodes[0].1).then(|| nodes.fill((master, epoch)))?;
         is_news.then(|| self.switched.notify_waiters())

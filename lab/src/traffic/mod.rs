@@ -38,10 +38,10 @@ const READ_BACK_BATCH: usize = 200;
 /// In a closed loop, the pause after a request that failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(1);
 
-/// Clients of one kind in one place. They share what they know of the masters.
+/// A group of clients of one kind on one host. They share what they know of the masters.
 #[derive(Debug)]
 pub struct Group<'a> {
-    /// The way these clients find a master.
+    /// The way in which the group's clients find a master.
     pub kind: Kind,
     /// The number of clients.
     pub clients: usize,
@@ -69,7 +69,7 @@ struct Shared {
     stopped: AtomicBool,
     /// While this is set, requests that fall due are skipped.
     idle: AtomicBool,
-    /// Requests under way, and one for each thread or task that starts requests.
+    /// The number of requests in flight, plus one for each thread or task that starts requests.
     busy: AtomicUsize,
     acknowledged: AtomicU64,
     ended: Mutex<Vec<Request>>,
@@ -85,7 +85,8 @@ impl Traffic {
         Traffic::begin(&[group], &nodes, profile, |directory| directory.learn(&view))
     }
 
-    /// Starts writers on the node `master` of a deployment. They follow the Sentinels, and hear of a failover at once.
+    /// Starts writers on the node `master` of a deployment. They follow the Sentinels, and are notified of a failover
+    /// at once.
     pub fn of_writers(
         deployment: &Deployment,
         master: usize,
@@ -177,7 +178,8 @@ impl Traffic {
         self.shared.now_us()
     }
 
-    /// The milliseconds without an acknowledged write of its key range before `first`: the outage, if a new master took it.
+    /// The milliseconds before `first` in which its key range acknowledged no write: the outage, if a new master took
+    /// `first`.
     pub fn outage_before(&self, first: &Request) -> f64 {
         gap_before(&self.shared.ended.lock(), first).length_ms()
     }
@@ -253,7 +255,7 @@ impl Traffic {
         Ok(History { requests: std::mem::take(&mut self.shared.ended.lock()), ..History::default() })
     }
 
-    /// Stops, and reads every key that was used back from its master.
+    /// Stops the load, and reads every key that was used back from its master.
     pub async fn finish(self, cluster: &Cluster) -> Result<History> {
         let mut history = self.stop().await?;
         let directory = Directory::new(Kind::Cluster, &[cluster.nodes[0].addr()]);
@@ -358,7 +360,7 @@ impl Shared {
                 }
             }
             if !pause.is_zero() {
-                // A late client does not catch up.
+                // A client that is behind schedule does not send faster to catch up.
                 due = (due + pause).max(tokio::time::Instant::now());
                 tokio::time::sleep_until(due).await;
             }

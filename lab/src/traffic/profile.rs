@@ -1,4 +1,4 @@
-//! What a load asks for. The same profile gives the same requests in the same order.
+//! The profile of a load. The same profile gives the same requests in the same order.
 
 use std::time::Duration;
 
@@ -28,14 +28,14 @@ pub struct Profile {
     pub pipeline: u64,
     /// How long a client waits for a connection, and for an answer.
     pub timeout: Duration,
-    /// How many clients take turns, where no groups are given.
+    /// The number of clients that share the requests, where no groups are given.
     pub clients: usize,
-    /// The maximum number of requests in flight; further ones wait.
+    /// The maximum number of requests in flight; further requests wait.
     pub window: usize,
-    /// Closes the loop: a client sends its next request once the last has ended, and one in this time at most. `rate`,
-    /// `pipeline` and `window` do not apply then.
+    /// If set, the load is a closed loop: a client sends its next request once the last has ended, at most one per this
+    /// interval. `rate`, `pipeline` and `window` do not apply then.
     pub closed_loop: Option<Duration>,
-    /// Decides the requests and the keys' names. Two loads on one deployment need different seeds.
+    /// The seed that decides the requests and the keys' names. Two loads on one deployment need different seeds.
     pub seed: u64,
 }
 
@@ -57,17 +57,17 @@ impl Default for Profile {
     }
 }
 
-/// Writers that each wait for their answers.
+/// The number and pace of writers that each wait for their answers.
 #[derive(Debug, Clone, Copy)]
 pub struct Pace {
     /// How many connections write.
     pub writers: usize,
-    /// The least time between two writes of one writer; zero: as fast as they are acknowledged.
+    /// The minimum time between two writes of one writer; zero: as fast as they are acknowledged.
     pub interval: Duration,
 }
 
 impl Pace {
-    /// The load of these writers, with keys of its own.
+    /// The load profile of the writers, with keys of its own.
     pub fn profile(self) -> Profile {
         Profile {
             read_percent: 0,
@@ -85,7 +85,7 @@ impl Pace {
 pub enum Distribution {
     /// All keys are equally likely.
     Uniform,
-    /// The n-th key gets 1/n of what the first gets.
+    /// The n-th key gets 1/n of the requests that the first key gets.
     Zipf,
     /// A tenth of the keys gets nine tenths of the requests.
     Hot,

@@ -1,11 +1,12 @@
-//! From answers to the times during which each host held an address.
+//! Computes from the answers to probes when each host held a virtual IP.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use redoubt_vip_hook::platform::frames::Mac;
 
-/// Answers of one host that are further apart than this belong to separate holdings. It is several probe periods.
+/// The gap beyond which two answers of one host belong to separate periods of holding the address. It is several probe
+/// periods.
 const APART: Duration = Duration::from_millis(60);
 
 /// A host's answer to a probe.
@@ -13,7 +14,7 @@ const APART: Duration = Duration::from_millis(60);
 pub struct Answer {
     /// When the answer was read.
     pub at: Instant,
-    /// When the question was asked.
+    /// When the probe was sent.
     pub asked: Instant,
     /// The address that was probed.
     pub address: IpAddr,
@@ -21,7 +22,7 @@ pub struct Answer {
     pub by: Mac,
 }
 
-/// Times during which one host answered for one address.
+/// The periods during which one host answered for one address.
 #[derive(Debug)]
 pub struct Holders(Vec<Holding>);
 
@@ -29,14 +30,14 @@ pub struct Holders(Vec<Holding>);
 struct Holding {
     address: IpAddr,
     by: Mac,
-    /// When the first answer was read: the holding began no later.
+    /// When the first answer was read: the host began to hold the address no later.
     first: Instant,
-    /// When the last answered question was asked: the holding ended no earlier.
+    /// When the last answered probe was sent: the host held the address at least until then.
     last: Instant,
 }
 
 impl Holders {
-    /// Computes the holdings from answers in any order.
+    /// Computes the periods of holding from answers in any order.
     pub fn new(mut heard: Vec<Answer>) -> Holders {
         heard.sort();
         let mut holdings: Vec<Holding> = Vec::new();
@@ -50,7 +51,7 @@ impl Holders {
         Holders(holdings)
     }
 
-    /// For how long two hosts held one address; a single answer within another host's time counts as a millisecond.
+    /// How long two hosts held the same address. A single answer within another host's period counts as a millisecond.
     pub fn dual(&self) -> Duration {
         let mut dual = Duration::ZERO;
         for (i, a) in self.0.iter().enumerate() {
@@ -64,7 +65,7 @@ impl Holders {
         dual
     }
 
-    /// The time of the last question that the host `by` answered.
+    /// The time of the last probe that the host `by` answered.
     pub fn last_of(&self, by: Mac) -> Option<Instant> {
         self.0.iter().filter(|holding| holding.by == by).map(|holding| holding.last).max()
     }

@@ -58,11 +58,11 @@ pub struct Cost {
     pub fault: Fault,
     /// The host that was the master, by its number.
     pub from: usize,
-    /// The host that answers for the address now.
+    /// The host that answers for the virtual IP after the fault.
     pub to: usize,
-    /// From the last acknowledged write before the fault to the first after it, in ms.
+    /// The time from the last acknowledged write before the fault to the first after it, in ms.
     pub outage_ms: f64,
-    /// For how long two hosts answered for the address until the fault was healed, in ms; the probes are
+    /// How long two hosts answered for the address until the fault was healed, in ms; the probes are
     /// [`site::PROBE_PERIOD`] apart.
     pub dual_ms: f64,
     /// Whether the client's neighbour table named the new host as soon as it could write again.

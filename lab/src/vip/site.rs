@@ -38,9 +38,9 @@ pub const SENTINEL_PORT: u16 = 26379;
 /// The number of hosts with a node, a Sentinel and the program that moves the addresses.
 const SERVERS: usize = 3;
 const CLIENT: usize = 3;
-/// An observer on the client's side of a cut.
+/// The observer host on the client's side of a partition.
 const NEAR: usize = 4;
-/// An observer on the far side of a cut from the client.
+/// The observer host on the side of a partition that the client cannot reach.
 const FAR: usize = 5;
 const LIMIT: Duration = Duration::from_secs(40);
 /// The timeout for a command over the network.
@@ -72,7 +72,7 @@ pub enum Mover {
 /// The programs and settings of the hosts.
 #[derive(Clone, Debug)]
 pub struct Shape {
-    /// Nodes and Sentinels.
+    /// The programs of the nodes and Sentinels.
     pub binaries: Binaries,
     /// The mechanism that moves the virtual address.
     pub mover: Mover,
@@ -80,7 +80,7 @@ pub struct Shape {
     pub addresses: Vec<IpAddr>,
     /// `down-after-milliseconds`.
     pub down_after_ms: u64,
-    /// The client's pause between two writes, and so the error of a measured outage.
+    /// The client's pause between two writes, which is also the error of a measured outage.
     pub write_pause: Duration,
 }
 
@@ -126,9 +126,9 @@ struct Running {
 /// The whole deployment.
 pub struct Site {
     running: Vec<Running>,
-    /// The probers of each address, the near side's first.
+    /// The probers of each address, those on the client's side of a partition first.
     probers: Vec<(IpAddr, Prober)>,
-    /// The client, which writes through the first address.
+    /// The client, which writes through the first virtual address.
     pub writer: Writer,
     shape: Shape,
     dirs: Vec<PathBuf>,
@@ -167,15 +167,15 @@ impl Site {
         Ok(site)
     }
 
-    /// The first address as `ip` takes it.
+    /// The first virtual address with its prefix length, as `ip` takes it.
     fn prefixed(&self) -> String {
         format!("{}/32", self.shape.addresses[0])
     }
 
     /// Makes Redoubt's Sentinels correct a returning master sooner. This does not affect the measurement.
     async fn hasten(&self) -> Result<()> {
-        // A Sentinel that was cut off waits four of these periods for news, before it makes the new master a replica. That has to
-        // outlast its reconnecting, which takes seconds after a cut.
+        // A Sentinel that was cut off waits four hello periods for news before it makes the new master a replica. That
+        // wait has to outlast its reconnecting, which takes seconds after a partition.
         let periods = ["SENTINEL", "DEBUG", "publish-period", "1000", "info-period", "1000"];
         for host in (0..SERVERS).filter(|_| is_ours(&self.shape.binaries.sentinel)) {
             let ask = async || self.ask::<String>(host, SENTINEL_PORT, &periods);
@@ -269,7 +269,7 @@ impl Site {
     /// A host's node.
     ///
     /// # Panics
-    /// If the node was not started.
+    /// Panics if the host's node was not started.
     pub fn node(&mut self, host: usize) -> &mut Process {
         self.running[host].node.as_mut().expect("the node was started")
     }
@@ -277,7 +277,7 @@ impl Site {
     /// A host's agent.
     ///
     /// # Panics
-    /// If the deployment has no agents.
+    /// Panics if the deployment has no agents.
     pub fn agent(&mut self, host: usize) -> &mut Process {
         self.running[host].agent.as_mut().expect("the agent was started")
     }
@@ -341,14 +341,14 @@ impl Site {
         )))
     }
 
-    /// Asks a host's Sentinel for a failover that nothing made necessary.
+    /// Asks a host's Sentinel for a manual failover.
     async fn fail_over(&self, through: usize) -> Result<()> {
         let words = ["SENTINEL", "FAILOVER", MASTER_NAME];
         let ask = async || self.ask::<Value>(through, SENTINEL_PORT, &words);
         wait::until("a failover can be asked for", LIMIT, ask).await.map(|_| ())
     }
 
-    /// The host that the Sentinels name as master, if all agree and see all nodes healthy.
+    /// The host that the Sentinels name as master, if they all agree and see all nodes healthy.
     fn agreed(&self) -> Result<usize> {
         let mut named = None;
         for host in 0..SERVERS {
@@ -383,8 +383,8 @@ impl Site {
         }
     }
 
-    /// Waits until everything is well: all agree, the address is with the master alone, and writes go through it.
-    /// Returns the master's host.
+    /// Waits until the Sentinels agree, the master's host alone holds the address, and writes go through it. Returns
+    /// the master's host.
     pub async fn settled(&self) -> Result<usize> {
         wait::until("the deployment settles", LIMIT, async || {
             let host = self.agreed().map_err(|error| error.to_string())?;
@@ -404,7 +404,8 @@ impl Site {
         .await
     }
 
-    /// Waits for a holder other than `old` whose writes are acknowledged, and then for late answers to probes.
+    /// Waits until a host other than `old` holds the address and acknowledges writes, and then for late answers to
+    /// probes.
     pub async fn taken_over(&self, start: Instant, old: Option<usize>) -> Result<usize> {
         let holder = wait::until("another host answers, and writes go through", LIMIT, async || {
             let last = self.probers[0].1.last().filter(|heard| heard.at > start).ok_or("nobody answers")?;
@@ -419,7 +420,7 @@ impl Site {
         Ok(holder)
     }
 
-    /// The hosts that have answered probes since `since`, seen from both sides of a cut.
+    /// The hosts that have answered probes since `since`, seen from both sides of a partition.
     pub fn holders(&self, since: Instant) -> Holders {
         Holders::new(self.answers(since).collect())
     }

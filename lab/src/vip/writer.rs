@@ -11,7 +11,7 @@ use crate::netns::Host;
 /// The reply timeout, after which the connection is given up, as a client with a deadline would.
 const TIMEOUT: Duration = Duration::from_millis(50);
 
-/// A thread of the client's host, which ends when this is dropped.
+/// A writing thread in the client's host, which ends when this value is dropped.
 #[derive(Debug)]
 pub struct Writer {
     acks: Arc<Mutex<Vec<Instant>>>,
@@ -19,7 +19,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Starts it in a host. It pauses after each write, and twice as long after a failure.
+    /// Starts the writer in a host. It pauses after each write, and twice as long after a failure.
     pub fn start(host: &Host, address: SocketAddr, pause: Duration) -> Writer {
         let writer = Writer { acks: Arc::default(), stop: Arc::default() };
         let (acks, stop) = (writer.acks.clone(), writer.stop.clone());
@@ -45,7 +45,7 @@ impl Writer {
         acks.get(acks.partition_point(|at| *at <= start)).copied()
     }
 
-    /// The longest time between two acknowledgements since `start`; the last one before it counts.
+    /// The longest time between two acknowledgements since `start`, counting from the last acknowledgement before it.
     pub fn longest_gap_since(&self, start: Instant) -> Duration {
         let acks = self.acks.lock().unwrap();
         let first = acks.partition_point(|at| *at <= start).saturating_sub(1);

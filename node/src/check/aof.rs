@@ -1,7 +1,7 @@
-//! Reads an append-only file to its end, all parts of it, and cuts the last one back if that is asked for.
+//! Reads all parts of an append-only file to their end, and truncates the last one if that is asked for.
 //!
-//! Only the last part that is not empty was being written when a node ended, so only that one may be cut: later parts
-//! build on whatever the others have lost.
+//! Only the last part that is not empty was being written when a node ended, so only that one may be truncated: later
+//! parts build on whatever the others have lost.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -18,9 +18,9 @@ use crate::replication::insync;
 /// The changes that the check may make to the file.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Order {
-    /// Cut off everything after the last whole unit.
+    /// Truncate the file after its last complete command or transaction.
     pub(super) fix: bool,
-    /// Cut off everything written after this Unix time, in seconds.
+    /// Truncate everything that was written after this Unix time, in seconds.
     pub(super) until: Option<i64>,
 }
 
@@ -101,7 +101,7 @@ struct Part<'a> {
     is_last: bool,
 }
 
-/// How far a file was read.
+/// The result of reading a file: how far it is valid.
 struct Extent {
     ending: Result<Ending, Damage>,
     whole: u64,

@@ -21,7 +21,7 @@ pub(super) fn check(terminal: &mut Terminal<'_>, path: &Path, fix: bool) -> Resu
     let opened = Folder::open(dir.into(), stem.into());
     let history = opened.as_ref().map_or(Vec::new(), |folder| folder.manifest().history().to_vec());
     match opened.and_then(|folder| folder.check_complete()) {
-        // A file that cannot be opened is the caller's to report.
+        // Leave a file that cannot be opened for the caller to report.
         Ok(()) | Err(FolderError::Io { .. }) => return Ok(()),
         Err(FolderError::Manifest { error, .. }) => {
             terminal.say(format_args!("*** FATAL AOF MANIFEST FILE ERROR ***\n{error}"));

@@ -1,8 +1,8 @@
 //! `redoubt-node check-rdb` and `redoubt-node check-aof`: check the files of a node that is not running, and fix what a
 //! crash left.
 //!
-//! They do what redis-check-rdb and redis-check-aof do, in their words, since scripts match on those, and they answer to these names as
-//! well, where a package links them to this program.
+//! They do what redis-check-rdb and redis-check-aof do, with the same messages, since scripts match on those, and they
+//! answer to these names as well, where a package links them to this program.
 
 mod aof;
 mod manifest;

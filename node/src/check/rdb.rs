@@ -14,7 +14,7 @@ use super::{Failed, Terminal};
 
 const CHUNK_BYTES: u64 = 1 << 20;
 
-/// Counts of what was read so far.
+/// The counts of the RDB's items that were read so far.
 #[derive(Default)]
 struct Figures {
     keys: u64,

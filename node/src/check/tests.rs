@@ -218,7 +218,7 @@ fn a_snapshot_is_checked_to_its_end() {
     bytes[last] ^= 1;
     let damaged = disk.put("damaged.rdb", &bytes);
     assert!(run(check_rdb, &[damaged.to_str().unwrap()], "").1.contains("RDB CRC error"));
-    // The same RDB is valid as the base of an append-only file.
+    // An RDB that passes its own check is also valid as the preamble of an append-only file.
     let preamble = disk.put("appendonly.aof", &[fs::read(&stored).unwrap(), commands(&["SET a 1"])].concat());
     let (ok, said) = run(check_aof, &[preamble.to_str().unwrap()], "");
     assert!(ok, "{said}");

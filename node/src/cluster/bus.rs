@@ -1,7 +1,7 @@
-//! The state machine of the cluster behind its lock, and the way from its outputs to connections, disk and engine.
+//! The cluster's state machine behind its lock, and the routing of its outputs to connections, disk and engine.
 //!
-//! The thread that hands something in also passes the outputs on, still under the lock, so they keep their order. Nothing under the
-//! lock waits: each output goes into a queue.
+//! The thread that gives the state machine an input also passes its outputs on, still under the lock, so they keep
+//! their order. Nothing under the lock waits: each output goes into a queue.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -138,13 +138,13 @@ impl ClusterBus {
         Ok(())
     }
 
-    /// Begins to accept other nodes.
+    /// Begins to accept connections from other nodes.
     pub(super) fn accept(self: &Arc<Self>) {
         let bus = self.clone();
         self.ports.lock().start(move |accepted| bus.accepted(accepted));
     }
 
-    /// Closes the links that are plain or encrypted against the directives in force. Each node opens its own again.
+    /// Closes the links whose use of TLS contradicts the current directives. Each node opens its own again.
     pub fn close_links_of_other_kind(&self) {
         self.turn(|state, now| {
             let fits = |conn: &ConnId, link: &Link| match conn {
@@ -195,7 +195,7 @@ impl ClusterBus {
         let Ok(local) = accepted.tcp().local_addr() else { return };
         let ip = |address: SocketAddr| Text::from(address.ip().to_canonical().to_string());
         self.turn(|state, now| {
-            // The directives may have changed since the connection came in.
+            // Check the link's kind again: the TLS directives may have changed since the connection came in.
             if !state.settings.allows(is_tls) {
                 return;
             }
@@ -219,7 +219,8 @@ impl ClusterBus {
         let obeyed = self.obeyed.notified();
         let is_publish = matches!(message.body, Body::Publish { .. });
         let is_full = self.turn(|state, now| {
-            // A node dials as its `tls-cluster` says, and names the port of that kind first.
+            // A peer dials as its own `tls-cluster` says, and names the client port of that kind first. Swap the ports
+            // if that differs from ours.
             if matches!(conn, ConnId::In(_))
                 && state.links.get(&conn).is_some_and(|link| link.is_tls != state.settings.machine.tls)
             {

@@ -1,4 +1,4 @@
-//! `nodes.conf` on disk: one node's alone, and replaced as a whole.
+//! `nodes.conf` on disk: locked by one node, and replaced as a whole.
 //!
 //! A node that mistakes an unreadable file for none takes a new id, and its cluster loses a member. So only a file that is not
 //! found, or is empty as Redis leaves it before its first write, makes a new node.
@@ -37,7 +37,8 @@ impl NodesFile {
             Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
             other => other.map_err(unreadable)?,
         };
-        // Redis takes a node's name in any encoding. Elsewhere in the file such bytes are refused by the parser.
+        // Redis takes a node's name in any encoding. Elsewhere in the file, the parser refuses bytes that are not
+        // UTF-8.
         let text = String::from_utf8_lossy(&bytes);
         let conf = (!text.is_empty()).then(|| NodesConf::parse(text.trim_start_matches('\u{feff}'), tls));
         let conf = conf.transpose().map_err(|error| {

@@ -26,8 +26,8 @@ use crate::connection::workspace::KEEP_BYTES;
 const READ_BYTES: usize = 4096;
 /// The maximum number of messages in one write.
 const PER_WRITE: usize = 64;
-/// The timeout for a connection's first message. Nodes speak as soon as they have connected, so only other programs
-/// reach it.
+/// The timeout for a connection's first message. Nodes send one as soon as they have connected, so only other programs
+/// time out.
 const FIRST_MESSAGE: Duration = Duration::from_secs(30);
 /// The TCP keepalive time, after which the kernel finds out that the host of a silent peer is gone.
 const KEEPALIVE_S: u64 = 30;
@@ -72,7 +72,7 @@ impl Link {
                     bus.handle(Input::Connected { conn });
                 }
                 let peer = socket.tcp().peer_addr()?;
-                // Until the event loop has looked at a new socket, it would seem stalled.
+                // Wait for writability first: until the event loop has polled a new socket, it would seem stalled.
                 socket.tcp().writable().await?;
                 let (from, to) = tokio::io::split(socket);
                 tokio::select! {
@@ -94,7 +94,7 @@ impl Link {
         let _ = self.frames.send(frame);
     }
 
-    /// Bytes that are not written yet.
+    /// The number of bytes that are queued on the link and not written yet.
     pub fn waiting(&self) -> usize {
         self.backlog.bytes.load(Relaxed)
     }

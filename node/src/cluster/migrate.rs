@@ -18,7 +18,7 @@ use crate::clock;
 use crate::connection::tasks::blocking;
 use crate::shared::Shared;
 
-/// How many connections are kept, and for how long: Redis's numbers.
+/// The number of MIGRATE connections that are cached, and for how long, as in Redis.
 const KEPT: usize = 64;
 const KEPT_FOR: Duration = Duration::from_secs(10);
 
@@ -56,7 +56,8 @@ impl Shared {
                 // Delete the keys only outside of a pause: a failover relies on the stream not advancing.
                 if core.engine.clients.pauses.holds(core.engine.running.now_ms).is_none() {
                     core.engine.end_migrate(client, &parcel, receipt, reply);
-                    // The parcel may hold the last reference to a large value.
+                    // Free the sent objects through the engine: the parcel may hold the last reference to a large
+                    // value.
                     for object in Arc::into_inner(parcel).into_iter().flat_map(|parcel| parcel.objects) {
                         core.engine.free_object(object);
                     }
@@ -110,7 +111,7 @@ impl Courier for Connections {
 }
 
 impl Connections {
-    /// No connections yet. Those with TLS will use `certificates`.
+    /// Creates an empty connection cache. Connections with TLS will use `certificates`.
     pub fn new(certificates: Certificates) -> Connections {
         Connections { idle: Mutex::default(), certificates }
     }
@@ -157,7 +158,8 @@ impl Connection {
         }
         self.db = parcel.to_db;
         let mut unsent: Vec<usize> = (0..parcel.objects.len()).collect();
-        // Valkey refuses Redis's payloads of expiring fields by their version. It gets those keys again in its own.
+        // Valkey refuses Redis's payloads of expiring fields because of their version, so those keys are sent again in
+        // Valkey's version.
         for version in [parcel.encode.version, VALKEY_VERSION] {
             let encode = EncodeOptions { version, ..parcel.encode.clone() };
             for object in unsent.iter().map(|at| &parcel.objects[*at]) {

@@ -11,10 +11,10 @@ use redoubt_net::tls::Certificates;
 use redoubt_net::values::{Limits, ReadError};
 use redoubt_wire::resp::value::{Value, ValueLimits, encode_command};
 
-/// Every expected reply is one line: a status or an error.
+/// The limits for a peer's replies, each of which is expected to be one line: a status or an error.
 const LIMITS: Limits =
     Limits::of_parts(ValueLimits { max_blob_len: 0, max_line_len: 64 * 1024, max_elements: 0, max_depth: 0 });
-/// Commands are sent when this many bytes are buffered.
+/// The number of buffered bytes at which commands are sent.
 const SEND_BYTES: usize = 32 * 1024;
 /// The buffer capacity that is kept for the next commands.
 const KEPT_BYTES: usize = 1024 * 1024;

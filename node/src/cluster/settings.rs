@@ -17,14 +17,14 @@ pub(super) struct Settings {
     /// The kinds of link that other nodes may open.
     pub takes: Takes,
     pub source: Option<IpAddr>,
-    /// `cluster-link-sendbuf-limit`; 0 for none.
+    /// The value of `cluster-link-sendbuf-limit`; 0 for no limit.
     pub most_waiting: usize,
     /// The maximum message size: a PUBLISH with two of the longest arguments, or gossip about the most nodes.
     pub longest_message: usize,
 }
 
 impl Settings {
-    /// Whether another node may open a link of this kind.
+    /// Whether another node may open a link with TLS, or without, as `is_tls` says.
     pub fn allows(&self, is_tls: bool) -> bool {
         self.takes != if is_tls { Takes::Plain } else { Takes::Tls }
     }

@@ -45,9 +45,9 @@ const TURN: Duration = Duration::from_millis(20);
 #[derive(Debug, Default)]
 pub struct BusyScript {
     is_open: AtomicBool,
-    /// Holds an empty engine while the script has the real one.
+    /// The second core, which holds an empty engine while the script has the real one.
     room: OnceLock<Box<Mutex<Core>>>,
-    /// Notified when the engine has been moved here, or the script is no longer busy.
+    /// Notified when the engine has been moved into the second core, or the script is no longer busy.
     changed: Condvar,
     waiting: AtomicUsize,
     /// Clients whose connections ended while the script was busy.
@@ -106,7 +106,8 @@ impl BusyScript {
             let (went_round, round) = mpsc::channel();
             worker::step_aside(|| {
                 worker.spawn(async move { went_round.send(()) });
-                // A worker with much to do continues the next time the script lends the engine.
+                // Stop waiting after the timeout: a worker with much to do continues the next time the script lends the
+                // engine.
                 let _ = round.recv_timeout(TURN);
             });
         }

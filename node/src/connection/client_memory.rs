@@ -46,7 +46,7 @@ impl Core {
 
     /// Measures all clients, and closes the largest until the rest is within the limit.
     pub(crate) fn evict_clients(&mut self) {
-        // During a busy script the outboxes are out of reach.
+        // Evict no client during a busy script, since the outboxes cannot be reached then.
         if self.engine.scripts.is_busy() {
             return;
         }

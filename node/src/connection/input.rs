@@ -14,7 +14,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::workspace::{KEEP_BYTES, READ_BYTES};
 
-/// An owner keeps a buffer up to this size, while its requests fill a quarter of it.
+/// The maximum size of an input buffer that a connection keeps as its own, while its requests fill a quarter of it.
 const OWNED_BYTES: usize = 2 * 1024 * 1024;
 
 thread_local! {
@@ -30,7 +30,7 @@ pub struct Input {
     start: usize,
     /// The offset up to which input has arrived.
     end: usize,
-    /// The permit to own the buffer.
+    /// The permit that lets this connection keep an input buffer of its own.
     ownership: Option<OwnedSemaphorePermit>,
     /// Bytes that have arrived since [`Input::rest`] was last called.
     arrived: usize,
@@ -116,7 +116,7 @@ impl Input {
         }
     }
 
-    /// One read, with room for `wanted` bytes at least.
+    /// Reads once from the socket, with room for at least `wanted` bytes.
     pub fn poll_read(
         &mut self,
         wanted: usize,

@@ -1,4 +1,4 @@
-//! New connections of clients: accept, refuse politely, hand over to a worker.
+//! New connections of clients: accepts them, refuses them with an error, or hands them to a worker.
 
 use std::io;
 use std::os::fd::AsRawFd;
@@ -39,7 +39,7 @@ impl Shared {
     /// connection.
     pub(crate) fn stop_accepting(&self) {
         let timeout = std::time::Duration::from_millis(CLOSING_MS);
-        // A CONFIG SET may hold the listeners while it waits for the engine.
+        // Lock with a timeout: a CONFIG SET may hold the listeners while it waits for the engine.
         if let Some(mut ports) = self.ports.try_lock_for(timeout) {
             ports.take();
         }
@@ -59,7 +59,7 @@ struct Newcomer {
     fd: i32,
     is_local: bool,
     is_tls: bool,
-    /// The users that its certificate names.
+    /// The users that the client's certificate names.
     users: Vec<String>,
 }
 
@@ -130,7 +130,7 @@ fn admit<S: Socket>(
         core.engine.log_in_by_certificate(id, &users);
     }
     if place == Admission::OnTrial {
-        // Another client may have lost its place to this one.
+        // Deliver the outputs: the new client may have displaced another from a reserved connection slot.
         let _ = shared.deliver(&mut core);
     }
     drop(core);
@@ -145,7 +145,7 @@ fn admit<S: Socket>(
     });
 }
 
-/// A place for a new client, or the error that refuses it.
+/// Finds a connection slot for a new client, or returns the error that refuses it.
 fn find_place(engine: &mut Engine, fd: i32, is_local: bool) -> Result<Admission, &'static str> {
     if redoubt_net::open_files::is_among_last(fd) {
         return Err(TOO_MANY_CLIENTS);

@@ -4,8 +4,8 @@
 //! bounded in commands, so that no pipeline holds the others up. When a command leaves a hole in its replies, nothing
 //! after the hole is sent and nothing more is executed until the hole's task is done.
 //!
-//! Replies that have to wait for the disk (`appendfsync always`) or for the in-sync set hold up nobody: the connection goes on with the client's next
-//! commands, until `HELD_BYTES` of replies wait.
+//! Replies that have to wait for the disk (`appendfsync always`) or for the in-sync set block nobody: the connection
+//! continues with the client's next commands, until `HELD_BYTES` of replies wait.
 //!
 //! A client's commands are carried out even if it does not stay to read the answers: the end of its input comes after
 //! its last command, and a socket that takes no more bytes ends the writing, not the reading. Only a client that waits
@@ -53,7 +53,7 @@ use crate::connection::outbox::{Close, Mail, Outbox, Overrun, Verdict};
 use crate::connection::traffic::Traffic;
 use crate::connection::workspace::{READ_BYTES, Workspace};
 
-/// A batch ends after this many commands, so that other clients get to run.
+/// The maximum number of commands in one batch, so that other clients get to run.
 const COMMANDS_PER_TURN: usize = 256;
 /// The maximum input that is read while a client waits for anything but keys; the rest waits in the socket.
 const AHEAD_BYTES: usize = 1024 * 1024;
@@ -64,7 +64,7 @@ const UNAUTHENTICATED_BYTES: usize = 64 * 1024;
 
 /// A socket of any kind.
 pub trait Socket: AsyncRead + AsyncWrite + AsFd + Unpin + Send + 'static {
-    /// A way to write to the socket from any thread.
+    /// A handle for writing to the socket from any thread.
     fn sender(&self) -> io::Result<Sender>;
 }
 
@@ -85,7 +85,7 @@ impl Socket for tokio::net::UnixStream {
 pub struct ClientHandle {
     /// The node that the client is registered with.
     pub shared: Arc<Shared>,
-    /// The client's number.
+    /// The client's id.
     pub id: ClientId,
 }
 
@@ -97,7 +97,7 @@ impl Drop for ClientHandle {
 
 /// The event that woke a connection's loop.
 enum Event {
-    /// Bytes arrived.
+    /// Bytes have arrived from the client.
     Read,
     /// The outbox had bytes, or output was sent.
     Progress,
@@ -113,11 +113,11 @@ enum Event {
 
 /// How a connection's batch ended.
 enum TurnEnd {
-    /// All complete requests are executed. The next read needs this much room.
+    /// All complete requests are executed. The value is the room that the next read needs, in bytes.
     Idle(usize),
-    /// There is more to execute, after other clients have run.
+    /// More requests wait to be executed, after other clients have run.
     More,
-    /// The reply has holes that must be filled first. Boxed, since every connection's task has room for a `Turn`.
+    /// The reply has holes that must be filled first. Boxed, since every connection's task has room for a `TurnEnd`.
     Holes(Box<Holes>),
     /// A pause holds the next command back.
     Paused,
@@ -327,16 +327,16 @@ impl<S: Socket> Connection<S> {
             }
             Poll::Ready(Mail::Answer) => {
                 self.outbox.bar(&mut work.replies, end, 1, self.client.shared.on_disk.reached());
-                // Like any other reply, this one is sent only after the replicas have been sent the changes that it
-                // reports.
+                // Like any other reply, a blocked command's reply is sent only after the replicas have been sent the
+                // changes that it reports.
                 self.client.shared.flush_replicas();
                 return Poll::Ready(Event::Answer);
             }
             Poll::Ready(Mail::Unblock(how)) => return Poll::Ready(Event::Unblock(how)),
             Poll::Ready(Mail::Close(close)) => {
                 if work.replies.is_barred() {
-                    // A Sentinel closes all clients as it demotes the node. They still learn the outcome of their
-                    // commands.
+                    // A Sentinel closes all clients as it demotes the node. Send their replies first, so that they
+                    // learn the outcome of their commands.
                     self.send();
                 }
                 return Poll::Ready(Event::Close(close));
@@ -377,7 +377,7 @@ impl<S: Socket> Connection<S> {
             return Poll::Pending;
         }
         if self.input_ended {
-            // Report the end again, for a caller that begins to wait only now.
+            // Report the end of the input again, for a caller that begins to wait only now.
             return Poll::Ready(Event::InputEnded);
         }
         match work.input.poll_read(wanted, &mut self.socket, cx) {
@@ -385,7 +385,8 @@ impl<S: Socket> Connection<S> {
                 self.traffic.read(n);
                 Poll::Ready(Event::Read)
             }
-            // Keep waiting for input only while the client reads: one that reads nothing more will send nothing more.
+            // Keep waiting for input only while the client reads its replies: a client that has stopped reading will
+            // send nothing more.
             Poll::Pending if !self.output_ended => Poll::Pending,
             Poll::Ready(_) | Poll::Pending => {
                 self.input_ended = true;
@@ -409,7 +410,7 @@ impl<S: Socket> Connection<S> {
         // One batch must not use up the memory limit of all clients.
         let most_output = config.clients_limit().map_or(usize::MAX, |limit| limit / 8);
         self.is_slow &= input.pending().len() < READ_BYTES;
-        // If memory is limited, none is spent on owned buffers for speed.
+        // Under a memory limit, no connection gets an input buffer of its own just for speed.
         let may_own = !self.is_slow && config.maxmemory == 0 && config.clients_limit().is_none();
         let owners = &self.client.shared.owners;
         if may_own != input.is_owned() && (!may_own || owners.available_permits() > 0) {
@@ -509,9 +510,9 @@ impl<S: Socket> Connection<S> {
         let buffers = &mut batch.session().buffers;
         buffers.input = input.pending().len();
         buffers.input_free = match turn {
-            // The workspace is given back unless there is more to do.
+            // Report no free input room: a connection with nothing to do gives its workspace back.
             _ if buffers.input == 0 && !input.is_owned() => 0,
-            // The next read allocates its room at once.
+            // Count the room that the next read is about to allocate.
             TurnEnd::Idle(missing) => input.free().max(missing).max(READ_BYTES),
             _ => input.free(),
         };
@@ -540,7 +541,7 @@ impl<S: Socket> Connection<S> {
         let Some(writer) = &self.replica else { return Err(io::ErrorKind::NotConnected.into()) };
         let shared = &self.client.shared;
         if shared.visit().engine.settings.config.repl_disable_tcp_nodelay {
-            // This fails on a socket that is not TCP, which has no packets to combine anyway.
+            // Ignore the error of a socket that is not TCP: it has no packets to combine anyway.
             let _ = SockRef::from(&self.socket.as_fd()).set_tcp_nodelay(false);
         }
         writer.join(self.socket.sender()?);

@@ -30,7 +30,7 @@ struct State {
     unsent: usize,
     overrun: Overrun,
     unblock: Option<Unblock>,
-    /// The bytes include the reply that ends a wait for keys.
+    /// The queued bytes include the reply that ends a wait for keys.
     answered: bool,
     /// The in-sync hold that the newest bytes about keys wait for. It stays until it is confirmed, since it is set
     /// before they are appended.
@@ -89,7 +89,7 @@ pub enum Close {
 pub enum Mail {
     /// Bytes were appended to the buffer that the connection passed.
     Bytes,
-    /// Like `Bytes`, and they include the reply that ends the client's wait for keys.
+    /// Bytes were appended, including the reply that ends the client's wait for keys.
     Answer,
     /// CLIENT UNBLOCK has ended the client's wait.
     Unblock(Unblock),
@@ -201,7 +201,7 @@ impl Outbox {
         Poll::Pending
     }
 
-    /// Ready when the connection has to close at once; leaves everything else where it is.
+    /// Polls whether the connection has to close at once, and takes nothing out of the outbox.
     pub fn poll_kill(&self, cx: &mut Context<'_>) -> Poll<()> {
         let mut state = self.state.lock();
         if state.close == Some(Close::Now) {

@@ -53,7 +53,7 @@ pub struct Replies {
     held: Option<Held>,
     /// The barriers, in the order of their positions.
     barriers: VecDeque<Barrier>,
-    /// Unsent bytes before this position were released by a barrier, all at once.
+    /// The position up to which unsent bytes were released by a barrier, all at once.
     lifted: usize,
     /// Set when the in-sync set has failed to confirm a reply: this many bytes are still to be sent, and nothing after
     /// them.
@@ -72,7 +72,7 @@ struct Barrier {
 enum Until {
     /// Wait until the append-only file has reached this position in the stream.
     OnDisk(u64),
-    /// Wait until the in-sync set has the changes that this many replies report.
+    /// Wait until the in-sync set has the changes that the given number of replies report.
     Kept(Hold, usize),
 }
 
@@ -88,7 +88,7 @@ struct Held {
     bytes: Vec<u8>,
     /// The offset at which the bytes began in the buffer that the engine wrote.
     start: usize,
-    /// The number of these bytes that are already released.
+    /// The number of the held bytes that are already released.
     released: usize,
     /// The hole is in the middle of a reply, as in one of EXEC.
     in_reply: bool,
@@ -126,7 +126,7 @@ impl Replies {
         self.reply.buf.len()
     }
 
-    /// Bytes that wait, for the socket or for a hole to be filled.
+    /// The number of bytes that wait, for the socket or for a hole to be filled.
     #[inline]
     pub fn waiting(&self) -> usize {
         let held = self.held.as_ref().map_or(0, |held| held.bytes.len() - held.released);
@@ -162,7 +162,7 @@ impl Replies {
             && !self.has_failed()
     }
 
-    /// The size of the buffer.
+    /// The capacity of the reply buffer, in bytes.
     pub fn capacity(&self) -> usize {
         self.reply.buf.capacity()
     }
@@ -190,7 +190,7 @@ impl Replies {
                 *buf = Vec::new();
             }
         } else if self.sent >= KEEP_BYTES && self.sent >= buf.len() / 2 {
-            // This moves no more bytes than were sent since the last compaction.
+            // Compact the buffer. That moves no more bytes than were sent since the last compaction.
             buf.drain(..self.sent);
             self.barriers.iter_mut().for_each(|barrier| barrier.from -= self.sent);
             self.lifted = self.lifted.saturating_sub(self.sent);
@@ -303,7 +303,7 @@ impl Replies {
         }
     }
 
-    /// Fills the hole.
+    /// Fills the current hole in the replies with `bytes`.
     pub fn fill(&mut self, bytes: &[u8]) {
         self.reply.buf.extend_from_slice(bytes);
     }

@@ -69,7 +69,7 @@ impl<S: Socket> Connection<S> {
 
     /// Writes as much output as it can without waiting.
     pub(super) fn send(&mut self) {
-        // `wait` polls again with the task's own waker.
+        // A no-op waker is enough: `wait` polls again with the task's own waker.
         let _ = self.poll_write(&mut Context::from_waker(std::task::Waker::noop()));
     }
 

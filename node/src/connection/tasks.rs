@@ -38,7 +38,7 @@ impl Shared {
             },
             Task::SaveFlushed => {
                 let shared = self.clone();
-                // If this save fails, or finds a snapshot in progress, it stays scheduled.
+                // If the scheduled save fails, or finds a snapshot in progress, it stays scheduled.
                 let _ = blocking(move || shared.save(true)).await;
             }
             Task::Bgsave { schedule } => match self.background_save() {

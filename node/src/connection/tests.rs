@@ -1,4 +1,4 @@
-//! A connection between a real engine and a client that the test plays.
+//! Tests of a connection between a real engine and a client that the test plays.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -190,7 +190,7 @@ async fn more_replies_at_once_than_the_limit_end_a_normal_client() {
     stage.run(&format!("SET k {}", "x".repeat(60_000)));
     client.write_all(b"GET k\r\n").await.unwrap();
     reads(&mut client, "$60000\r\n").await;
-    // These replies together exceed the limit, although one alone does not.
+    // The replies of 50 GETs together exceed the output limit, although one alone does not.
     let _ = client.write_all(&b"GET k\r\n".repeat(50)).await;
     ends(served).await;
 }

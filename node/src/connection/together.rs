@@ -4,7 +4,8 @@
 
 use super::worker::others_ready;
 
-/// With fewer other connections ready, going through the queue twice costs more than it spares.
+/// The minimum number of other ready connections for which replies are deferred. With fewer, going through the queue
+/// twice costs more than it saves.
 const LEAST_OTHERS: usize = 3;
 
 /// Called after a connection has executed. Returns whether it should let the others execute before it writes.

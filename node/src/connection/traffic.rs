@@ -5,7 +5,8 @@
 
 use redoubt_engine::stats::Stats;
 
-/// A subscriber runs no commands, so it takes the lock just to update the counters once it was sent this many bytes.
+/// The number of sent bytes after which a subscriber, which runs no commands, takes the lock just to update the
+/// counters.
 const UNCOUNTED_BYTES: u64 = 64 * 1024;
 
 /// One connection's traffic that is not counted yet.

@@ -63,7 +63,7 @@ impl<S: Socket> Connection<S> {
             let bytes = match (self.while_waiting(done.as_mut(), AHEAD_BYTES).await, ends_early) {
                 (Ok(bytes), _) => bytes,
                 (Err(Interrupt::Unblock(Unblock::Timeout)), Some(wait)) => {
-                    // Repeat the wait with a timeout that expires at once.
+                    // CLIENT UNBLOCK has ended a WAIT: repeat it with a timeout that expires at once, to get its reply.
                     let task = Task::Wait(Wait { timeout_ms: 1, ..wait });
                     shared.perform(self.client.id, task, protocol).await
                 }
@@ -154,7 +154,8 @@ impl<S: Socket> Connection<S> {
                 Ok(()) => return true,
                 Err(Interrupt::Unblock(_) | Interrupt::Answer) => {}
                 Err(Interrupt::Killed) => return false,
-                // The client's commands are still carried out, once there is room for their replies.
+                // A client that has ended its input still has its commands carried out, once there is room for their
+                // replies.
                 Err(Interrupt::InputEnded) => {
                     over.await;
                     return true;

@@ -42,7 +42,7 @@ impl Workers {
         Ok(Workers { handles, next: AtomicUsize::new(0) })
     }
 
-    /// The first worker.
+    /// The runtime of the first worker thread.
     pub fn first(&self) -> &Handle {
         &self.handles[0]
     }
@@ -68,7 +68,7 @@ pub fn step_aside<T>(work: impl FnOnce() -> T) -> T {
 thread_local! {
     /// The address of the [`Noting`] that this thread has woken last, until its task has run.
     static LAST_WOKEN: Cell<usize> = const { Cell::new(0) };
-    /// About how many tasks this thread has woken that have not run yet.
+    /// The approximate number of tasks that this thread has woken and that have not run yet.
     static READY: Cell<usize> = const { Cell::new(0) };
 }
 
@@ -106,7 +106,7 @@ pub fn in_order<F: Future>(mut work: Pin<&mut F>) -> impl Future<Output = F::Out
     })
 }
 
-/// About how many other connections of this worker have something to do.
+/// The approximate number of this worker's other connections that have something to do.
 pub fn others_ready() -> usize {
     READY.get()
 }

@@ -17,14 +17,15 @@ use crate::persistence::watermark::Ticket;
 
 /// The minimum buffer space that a read offers.
 pub const READ_BYTES: usize = 16 * 1024;
-/// Buffers larger than this are freed when they are empty.
+/// The size above which an empty buffer is freed.
 pub const KEEP_BYTES: usize = 64 * 1024;
-/// The number of unused workspaces that a thread keeps: of any size, and small ones.
+/// A thread keeps an unused workspace if it has fewer than `KEPT` of them, or fewer than `KEPT_SMALL` if the workspace
+/// is small.
 const KEPT: usize = 16;
 const KEPT_SMALL: usize = 128;
 const SMALL_BYTES: usize = 8 * 1024;
 
-/// Smaller buffers are left out of [`spare_bytes`], so that a small request costs no atomic operation.
+/// The minimum size of a buffer that counts in [`spare_bytes`], so that a small request costs no atomic operation.
 const LEAST_SPARE_BYTES: usize = 4 * 1024;
 
 static SPARE_BYTES: AtomicUsize = AtomicUsize::new(0);
@@ -35,7 +36,8 @@ pub fn spare_bytes() -> usize {
 }
 
 thread_local! {
-    // A pool of boxes, so that only a pointer moves between it and the connections.
+    // This thread's pool of unused workspaces. They are boxed, so that only a pointer moves between it and the
+    // connections.
     #[expect(clippy::vec_box)]
     static UNUSED: RefCell<Vec<Box<Workspace>>> = const { RefCell::new(Vec::new()) };
 }
@@ -57,7 +59,7 @@ pub struct Workspace {
     spare: Option<Spare>,
 }
 
-/// Bytes that count as spare until this is dropped.
+/// A number of bytes that count as spare memory until this value is dropped.
 #[derive(Debug)]
 struct Spare(usize);
 

@@ -33,7 +33,7 @@ use crate::clock;
 use crate::fault::Vital;
 use crate::shared::{Core, Shared};
 
-/// How often the node checks whether the set-aside file that INFO shows still exists.
+/// The interval at which the node checks whether the set-aside file that INFO shows still exists.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The driver's state for data that are being set aside, and its record of its own files.
@@ -132,7 +132,7 @@ impl Shared {
         };
         let (queue, of_thread) = (self.aside.queue.clone(), figures.clone());
         let started = std::thread::Builder::new().name("aside".into()).spawn(move || {
-            // After a panic here every save would wait for ever.
+            // A panic in this thread must end the process, since every save would wait for it for ever.
             let _vital = Vital::new("setting data aside");
             queue.wait_for(earlier);
             let written = job.write();

@@ -19,7 +19,7 @@ use redoubt_engine::config::Config;
 use redoubt_persist::rdb::is_being_written;
 use redoubt_wire::notice;
 
-/// A temporary configuration file older than this will never be renamed into place.
+/// The age after which a temporary configuration file will never be renamed into place.
 const REWRITE_DEAD: Duration = Duration::from_secs(60);
 
 /// Clears snapshots that never became the RDB file or a base. To be called before this process writes any: a file with

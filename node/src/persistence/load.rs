@@ -27,12 +27,12 @@ use super::save::rdb_file;
 use crate::clock;
 use crate::shared::{Core, Shared};
 
-/// A file's announced key count is trusted only as far as the file has this many bytes for each key.
+/// The minimum number of bytes per key: a file's announced key count is trusted only as far as its size allows.
 const LEAST_KEY_BYTES: u64 = 8;
 /// The number of keys for which a table grows each time the lock is held.
 const KEYS_PER_TURN: usize = 16 * 1024;
 
-/// How often the progress of a long load is logged.
+/// The interval at which the progress of a long load is logged.
 const REPORT_EVERY: Duration = Duration::from_secs(5);
 
 /// The options for reading an RDB, from the configuration.
@@ -50,9 +50,9 @@ pub fn read_options(core: &Core) -> ReadOptions {
 pub enum Dataset {
     /// No file: the node starts empty.
     None,
-    /// The RDB file.
+    /// The node starts from the RDB file.
     Snapshot,
-    /// The append-only file.
+    /// The node starts from the append-only file.
     AppendOnly,
     /// There is an RDB file and, although `appendonly` is set, no append-only file: it was not set before. Redis starts with an
     /// empty dataset then, and writes that over the RDB file later.
@@ -139,14 +139,16 @@ impl Shared {
         let file = rdb_file(&config);
         self.find_aside();
         let damaged = |error| LoadError::Snapshot { file: file.display().to_string(), error };
-        // CONFIG SET may turn the append-only file on meanwhile, and an old one holds another dataset.
+        // Mark the append-only file as stale: CONFIG SET may turn it on meanwhile, and an old one holds another
+        // dataset.
         self.lock().engine.figures.facts.persistence.file.stale =
             matches!(dataset, Dataset::None | Dataset::Snapshot);
         match dataset {
             Dataset::None => Ok(()),
             Dataset::Snapshot => self.load_file(true).map_err(damaged),
             Dataset::AppendOnly => {
-                // Check before loading, which may truncate the last file and so make it the newer one.
+                // Compare the files' ages before loading, which may truncate the last increment and so make it newer
+                // than the snapshot.
                 if config.aof_folder().is_ok_and(|folder| !folder.manifest().is_empty()) {
                     self.aside.keep_newer_snapshot(&file, &config.dir.join(&config.appenddirname));
                 }
@@ -327,16 +329,16 @@ struct Put {
     keys: Keys,
     /// The node continues the replication history that the RDB records.
     restore: bool,
-    /// Bytes of the same load that were read before.
+    /// The number of bytes that this load has read from earlier files.
     before: u64,
 }
 
 /// Which keys of an RDB are loaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Keys {
-    /// On a master, only keys that have not expired.
+    /// A master loads only the keys that have not expired.
     Alive,
-    /// All keys, even expired ones: the commands that follow were written while they existed.
+    /// All keys are loaded, even expired ones: the commands that follow were written while they existed.
     Base,
 }
 
@@ -381,11 +383,11 @@ pub struct LoadFigures {
     pub kept: u64,
     /// The number of keys skipped because they had expired.
     pub expired: u64,
-    /// `repl-id` of the file.
+    /// The RDB's aux field `repl-id`.
     pub repl_id: Option<String>,
-    /// `repl-offset` of the file.
+    /// The RDB's aux field `repl-offset`.
     pub repl_offset: Option<i64>,
-    /// `repl-stream-db` of the file.
+    /// The RDB's aux field `repl-stream-db`.
     pub stream_db: Option<i64>,
 }
 

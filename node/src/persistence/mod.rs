@@ -17,7 +17,7 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-/// Syncs the folder that has `path`.
+/// Syncs the folder that contains `path`.
 pub(crate) fn sync_beside(path: &Path) -> io::Result<()> {
     File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
 }

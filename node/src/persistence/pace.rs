@@ -36,7 +36,7 @@ impl Cancel {
 
 /// The sleep that background work owes for each client command, in ns: the busier the node, the slower the work.
 const REST_PER_COMMAND_NS: u64 = 100_000;
-/// The longest sleep, in ns.
+/// The longest sleep of background work, in ns.
 const MOST_OWED_NS: i64 = 2_000_000;
 
 /// Makes background work yield to clients. A thread that never sleeps keeps its processor for milliseconds, even when a
@@ -52,9 +52,9 @@ pub struct Courtesy {
 }
 
 impl Courtesy {
-    /// For work that nobody waits for: it takes a sixteenth of a busy node's time.
+    /// The pace of work that nobody waits for: it takes a sixteenth of a busy node's time.
     pub const UNHURRIED: Courtesy = Courtesy { rest_per_work: 15, commands: 0, owed_ns: 0 };
-    /// For work during which writes pile up for another node: it takes a third.
+    /// The pace of work during which writes pile up for another node: it takes a third of a busy node's time.
     pub const PRESSED: Courtesy = Courtesy { rest_per_work: 2, commands: 0, owed_ns: 0 };
 
     /// Called after a step that took `worked_ns`, with the node's total of executed `commands`. If a sleep is due, this
@@ -72,7 +72,7 @@ impl Courtesy {
 /// The per-key delay of `key-load-delay` or `rdb-key-save-delay`.
 #[derive(Debug, Default)]
 pub struct Delay {
-    /// Keys that did not yet add up to a delay.
+    /// The number of keys that have not yet added up to a delay.
     keys: u64,
 }
 

@@ -23,13 +23,13 @@ use crate::clock;
 use crate::fault::Vital;
 use crate::shared::{Core, Shared};
 
-/// After a failed save, save points wait this long.
+/// The time for which save points wait after a failed save, in seconds.
 const RETRY_SECS: i64 = 5;
 
 /// The interval at which a delayed save checks whether the delay still applies, in µs.
 const DELAY_US: u64 = 50_000;
 
-/// A save was called off.
+/// The error of a save that was called off.
 #[derive(Debug)]
 pub struct Cancelled;
 
@@ -39,7 +39,7 @@ impl From<Cancelled> for SaveError {
     }
 }
 
-/// Why a save did not happen.
+/// The reason why a save did not happen.
 #[derive(Debug, thiserror::Error)]
 pub enum SaveError {
     /// Another snapshot is in progress.
@@ -78,7 +78,7 @@ struct Save {
     options: FileOptions,
     /// The dataset's count of changes at the snapshot point.
     dirty: u64,
-    /// This is the save that was scheduled.
+    /// The save was started because it was scheduled.
     scheduled: bool,
     cancel: Arc<Cancel>,
 }
@@ -128,7 +128,7 @@ impl Shared {
                 Ok(())
             }
             Err(SaveError::Cancelled) => {
-                // Nothing is wrong with the disk, and the result of the last attempted save still counts.
+                // A cancelled save is no disk failure, so the result of the last attempted save still counts.
                 warning!("Background saving was called off");
                 Err(SaveError::Cancelled)
             }
@@ -165,7 +165,7 @@ impl Shared {
         cancel: &Cancel,
         write: &mut impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        // After a panic here nobody could ever take a snapshot again.
+        // A panic during the walk must end the process, since no snapshot could ever be taken again.
         let _vital = Vital::new("a snapshot");
         let (mut delay, mut keys) = (Delay::default(), 0);
         let is_for_file = |purpose| self.lock().engine.figures.facts.persistence.cuts_for(purpose);
@@ -215,7 +215,7 @@ impl Shared {
         }
     }
 
-    /// Steps an unwanted snapshot to its end.
+    /// Steps through an unwanted snapshot to its end.
     pub fn abandon_snapshot(&self) {
         self.lock().engine.abort_snapshot();
         while self.lock().engine.wind_down_snapshot() {}
@@ -297,7 +297,8 @@ impl Core {
         let now_ms = clock::unix_ms();
         let snapshot = begin(self, now_ms, false).ok_or(SaveError::Busy)?;
         let cancel = self.take_snapshot_point(Purpose::Save, now_ms);
-        // A save that is scheduled from now on must hold changes after this snapshot point, such as a FLUSHALL.
+        // Clear the schedule now: a save that is scheduled later must hold changes after this snapshot point, such as a
+        // FLUSHALL.
         let scheduled = std::mem::take(&mut self.snapshot_points.save_waits);
         let config = &self.engine.settings.config;
         Ok(Save {
@@ -330,7 +331,7 @@ impl Core {
             // A replica continues in the database that its master's stream had selected.
             Some(link) if link.is_resumable() => i64::from(replication.stream_db()),
             Some(_) => return None,
-            // If no database is selected the next effect selects one, so any will do.
+            // If no database is selected, the next effect selects one, so any database will do.
             None => {
                 replication.feed.backlog()?;
                 match lineage.is_unused() {
@@ -373,7 +374,7 @@ mod tests {
         let (now_ms, dirty) = (clock::unix_ms(), save.dirty);
         stage.run("FLUSHALL");
         stage.shared.lock().save_succeeded(now_ms, dirty);
-        // A panic under the lock would end all tests.
+        // Assert outside of the engine's lock: a panic under it would end all tests.
         let scheduled = stage.shared.lock().snapshot_points.save_waits;
         assert!(scheduled, "after a crash the deleted keys would be back");
         stage.shared.abandon_snapshot();

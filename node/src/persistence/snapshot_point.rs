@@ -4,7 +4,7 @@
 //! keep it until their output is written. The part that INFO shows is in the engine's facts (`RunningSnapshot`); here
 //! is what the driver needs besides.
 //!
-//! Waiting jobs get it in this order, as far as each is due:
+//! Waiting jobs get the snapshot point in this order, as far as each is due:
 //!
 //! ```text
 //! the last save of a shutdown      cancels the snapshot that is running

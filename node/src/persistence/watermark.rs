@@ -19,7 +19,7 @@ use crate::connection::worker;
 /// The number of times that a worker polls the kernel for the next commands of clients that were released.
 const GATHER_ROUNDS: usize = 12;
 
-/// The mark and its waiters.
+/// A watermark: a position that only rises, and the waiters for it.
 #[derive(Debug, Default)]
 pub struct Watermark {
     reached: AtomicU64,
@@ -60,8 +60,9 @@ impl Watermark {
         self.raise_and_gather(place, Duration::ZERO);
     }
 
-    /// Like [`Watermark::raise`]; then waits, for `limit` at most, until the waiters' worker has answered them and read
-    /// their next input. Without that, clients split into two alternating groups, and each write waits for two syncs.
+    /// Raises the mark like [`Watermark::raise`]; then waits, for `limit` at most, until the waiters' worker has
+    /// answered them and read their next input. Without that, clients split into two alternating groups, and each write
+    /// waits for two syncs.
     pub fn raise_and_gather(&self, place: u64, limit: Duration) {
         if self.reached.fetch_max(place, Ordering::AcqRel) >= place {
             return;

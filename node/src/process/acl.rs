@@ -15,7 +15,7 @@ use redoubt_wire::warning;
 
 use crate::shared::Shared;
 
-/// Where the users of a node come from, given the `user` lines of its configuration.
+/// The sources of a node's ACL users, given the `user` lines of its configuration.
 pub(crate) fn origin<'a>(config: &'a Config, lines: &'a [Directive]) -> Origin<'a> {
     Origin {
         lines,
@@ -26,7 +26,7 @@ pub(crate) fn origin<'a>(config: &'a Config, lines: &'a [Directive]) -> Origin<'
 }
 
 impl Shared {
-    /// ACL LOAD by `client`.
+    /// Carries out ACL LOAD for `client`.
     ///
     /// # Errors
     /// The reason why nothing was loaded.
@@ -34,7 +34,7 @@ impl Shared {
         let text = file::read(file)?;
         let mut core = self.lock();
         let result = core.engine.load_users(client, &text, &file.to_string_lossy());
-        // Delivering closes the connections of deleted users; nothing is in the stream.
+        // Deliver the outputs, which closes the connections of deleted users. ACL LOAD has no effects to flush.
         let _ = self.deliver(&mut core);
         result
     }

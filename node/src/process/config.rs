@@ -87,7 +87,7 @@ impl Shared {
         if changed.contains(&"loglevel") {
             log::set_level(log_level(config.loglevel));
         }
-        // The timers of replication may be due at another time now.
+        // Wake the replication task: its timers may be due at another time now.
         self.replication.notify_one();
         Ok(())
     }
@@ -102,7 +102,7 @@ impl Shared {
     }
 }
 
-/// Writes `config`, and users with these lines, into the file.
+/// Writes `config` and the given `user` lines into the configuration file.
 fn rewrite_file(file: &Path, config: &Config, in_force: Vec<Vec<u8>>) -> Result<(), String> {
     let old = match std::fs::read(file) {
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
@@ -130,7 +130,7 @@ fn rewrite_file(file: &Path, config: &Config, in_force: Vec<Vec<u8>>) -> Result<
     replace(file, &new).map(drop).map_err(|error| error.to_string())
 }
 
-/// The log's name of a format.
+/// Converts the directive's log format to that of the `log` module.
 pub fn log_format(format: LogFormat) -> log::Format {
     match format {
         LogFormat::Redis => log::Format::Redis,
@@ -138,7 +138,7 @@ pub fn log_format(format: LogFormat) -> log::Format {
     }
 }
 
-/// The log's name of a level.
+/// Converts the directive's log level to that of the `log` module.
 pub fn log_level(level: LogLevel) -> log::Level {
     match level {
         LogLevel::Debug => log::Level::Debug,
@@ -161,7 +161,7 @@ mod tests {
     async fn a_directive_that_fails_leaves_the_working_directory_where_it_is() {
         let before = std::env::current_dir().expect("it has a name");
         let dir = tempfile::tempdir().expect("a folder");
-        // No system allows this many open files.
+        // No system allows as many open files as a `maxclients` of `u32::MAX` needs.
         let config = Config { dir: dir.path().to_path_buf(), maxclients: u32::MAX, ..Config::default() };
         let (name, _) = Stage::new(config)
             .shared
@@ -182,7 +182,7 @@ mod tests {
         let other = stage.shared.rewriting.lock();
         let shared = stage.shared.clone();
         let waiting = std::thread::spawn(move || shared.rewrite_config());
-        // If the rewrite did not have to wait, it would have finished by then.
+        // Sleep long enough that a rewrite which did not wait for the lock would have finished.
         std::thread::sleep(Duration::from_millis(50));
         stage.run("REPLICAOF NO ONE");
         drop(other);

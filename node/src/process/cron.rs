@@ -17,11 +17,12 @@ use crate::shared::{Core, Shared};
 
 /// The longest time slice under the lock, in ns.
 const TURN_NS: u64 = 250_000;
-/// The active expiry cycle continues while this percentage of sampled keys has expired, less twice the effort.
+/// The percentage of expired keys in a sample above which the active expiry cycle continues; one less for each level of
+/// effort above 1.
 const STALE_PERCENT: usize = 10;
 /// The number of buckets checked in one step of the active expiry cycle.
 const BUCKETS_PER_STEP: usize = 64;
-/// Buckets rehashed in one step.
+/// The number of buckets rehashed in one step.
 const REHASH_BUCKETS: usize = 256;
 
 /// Runs the timer for ever.

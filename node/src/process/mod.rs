@@ -1,4 +1,4 @@
-//! The life of the process: its start and shutdown, timers, limits, and what systemd hears of it.
+//! The life of the process: its start and shutdown, timers, limits, and its notifications to systemd.
 
 pub mod acl;
 mod check_config;

@@ -32,7 +32,7 @@ use crate::shared::{Control, Core, Shared};
 
 /// The reply of SHUTDOWN if the node keeps running.
 const FAILED: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
-/// How often a shutdown checks whether DEBUG PAUSE-CRON or a save that was called off is over.
+/// The interval at which a shutdown checks whether DEBUG PAUSE-CRON or a cancelled save is over.
 const POLL: Duration = Duration::from_millis(10);
 
 /// Shuts down on SIGTERM and SIGINT; a second SIGINT meanwhile ends the process at once. A lost terminal ends nothing.
@@ -99,7 +99,7 @@ impl Shared {
     fn request_shutdown(&self, options: Shutdown, by_signal: bool) -> oneshot::Receiver<String> {
         self.lock().engine.figures.facts.process.shutdown.get_or_insert(ShutdownPhase::Requested);
         let (answer, over) = oneshot::channel();
-        // The control thread serves requests until the process ends.
+        // The send cannot fail: the control thread serves requests until the process ends.
         let _ = self.control.send(Control::Shutdown { options, by_signal, answer });
         over
     }
@@ -127,7 +127,7 @@ impl Shared {
         }
     }
 
-    /// The last steps of a shutdown.
+    /// Runs the last steps of a shutdown, and ends the process.
     pub(crate) fn exit(&self) -> ! {
         self.service.stopping();
         self.stop_accepting();
@@ -144,7 +144,7 @@ impl Shared {
         if let Some(pidfile) = &self.pidfile {
             pidfile.remove();
         }
-        // Usually there is no such file. A save and a snapshot from a master have names of their own.
+        // Remove temporary snapshots, if there are any. A save and a snapshot from a master have different names.
         let ours = format!("{}.rdb", std::process::id());
         let (save, received) = (format!("temp-{ours}"), format!(".{ours}"));
         let dir = self.visit().engine.settings.config.dir.clone();
@@ -161,7 +161,7 @@ impl Shared {
 struct Attempt<'a> {
     shared: &'a Arc<Shared>,
     requests: &'a mut UnboundedReceiver<Control>,
-    /// The reply channels of those that asked for the shutdown.
+    /// The reply channels of all who asked for the shutdown.
     answers: Vec<oneshot::Sender<String>>,
 }
 
@@ -182,7 +182,7 @@ impl Attempt<'_> {
         core.engine.unpause(Reason::Shutdown);
         let _ = shared.deliver(&mut core);
         drop(core);
-        // The link to the master was suspended during the save.
+        // Wake the link to the master, which was suspended during the save.
         shared.replication.notify_one();
         shared.tell_status();
         for answer in self.answers {
@@ -262,7 +262,7 @@ impl Attempt<'_> {
         let _ = shared.deliver(&mut core);
         drop(core);
         shared.flush_replicas();
-        // A replica tells its master not to wait for it.
+        // Wake the replication link, so that a replica tells its master not to wait for it.
         shared.replication.notify_one();
         notice!("Waiting for replicas before shutting down.");
         shared.tell_status();
@@ -276,7 +276,7 @@ impl Attempt<'_> {
             let mut core = shared.lock();
             core.engine.running.now_ms = clock::unix_ms();
             core.engine.figures.facts.process.shutdown = Some(ShutdownPhase::Saves);
-            // The stream does not advance from here on, and a replica tells its master not to wait for it.
+            // The stream stops advancing now, so a replica tells its master not to wait for it.
             core.engine.replication.feed.insync.stand_down();
             shared.replication.notify_one();
             core.engine.pause(Reason::Shutdown, Pause::WRITES);
@@ -285,7 +285,7 @@ impl Attempt<'_> {
             let persistence = &core.engine.figures.facts.persistence;
             let rewrites = persistence.cuts_for(Purpose::Rewrite);
             if persistence.file.mode == FileMode::Starting {
-                // Nothing on disk holds the dataset yet.
+                // The append-only file has no base yet, so nothing on disk holds the dataset.
                 if !options.force {
                     warning!("Writing initial AOF, can't exit.");
                     warning!("Errors trying to shut down the server. Check the logs for more information.");

@@ -137,7 +137,7 @@ fn start(mut args: Vec<OsString>) -> Result<ExitCode, String> {
     }
     super::crash::set_enabled(config.crash_log_enabled);
     super::crash::log_signals(&config.logfile);
-    // This starts a thread, so it comes after the fork.
+    // Background purging starts a thread, so it comes after the fork.
     let purges = redoubt_values::memory::set_background_purging(true);
     notice!("Redoubt node {} starting, PID: {}", env!("CARGO_PKG_VERSION"), std::process::id());
     match &config_file {
@@ -217,7 +217,7 @@ fn open_log(config: &Config, directives: &[Directive]) -> Result<(), String> {
     })
 }
 
-/// The message of an error that the last directive of that name is to blame for.
+/// The message for the error `why`, blaming the last directive called `name`.
 fn blame(name: &str, directives: &[Directive], why: String) -> String {
     match directives.iter().rfind(|directive| directive.name == name) {
         Some(directive) => format!("\n{}", directive.error(why)),
@@ -305,7 +305,7 @@ async fn run(
         true => Some(cluster::open(&mut config, &certificates, &journal).await?),
         false => None,
     };
-    // In a cluster the node knows its role only now.
+    // Inspect the stored files only now: in a cluster the node learns its role from `nodes.conf`.
     let stored = Stored::look(&config, restores);
     leftovers::clear_snapshots(&config);
     let rewrites = leftovers::clear_rewrites(config.clone(), config_file.clone());
@@ -443,7 +443,7 @@ mod tests {
         std::fs::write(dir.path().join("appendonlydir/appendonly.aof.manifest"), manifest).unwrap();
         let next = Stored::look(&config, false).unwrap();
         assert_eq!((next.dataset, next.copy, next.insync.terms.epoch), (Dataset::AppendOnly, None, 1));
-        // A true in-sync claim survives any number of such starts.
+        // An in-sync claim that is true survives any number of starts.
         std::fs::write(dir.path().join("dump.rdb.insync"), claim).unwrap();
         Stored::look(&config, false).unwrap().prepare(&config).unwrap();
         assert!(Stored::look(&config, false).unwrap().copy.is_some());

@@ -1,10 +1,9 @@
 //! The watchdog: tells systemd a node's status, and that it is alive, while it starts, runs and ends.
 //!
-//! A node is alive if the control thread comes round and the engine can be had: the sign of life is
-//! given on that thread, after a look at the engine under its lock. So it stays away where either
-//! hangs, for as long as it hangs, and no other thread can speak for them. While a dataset is loaded, or a
-//! shutdown goes on, systemd is asked for more time in the same breath: what takes its time is not
-//! taken for hung, however long the unit allows a start or an end to take.
+//! A node is alive if the control thread runs and can take the engine's lock: the watchdog signal is sent from that
+//! thread, after it has had the lock. So the signal stops while either hangs, and no other thread can send it in their
+//! place. During a load or a shutdown, each signal also asks systemd for more time, so that slow work is not taken for
+//! a hang, whatever timeouts the unit has.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,7 +54,7 @@ fn is_busy(core: &Core) -> bool {
     core.engine.dataset.loading != Loading::No || process.shutdown.is_some() || process.cannot_exit
 }
 
-/// The status line for systemd, in Redis's words where it has some.
+/// The status line for systemd, in Redis's wording where there is one.
 pub fn status(core: &Core) -> String {
     let engine = &core.engine;
     if engine.dataset.loading == Loading::Exclusive {

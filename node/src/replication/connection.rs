@@ -78,12 +78,12 @@ impl Connection {
         }
     }
 
-    /// Bytes that were read ahead and wait.
+    /// The number of bytes that were read ahead and are still buffered.
     pub(super) fn ahead_bytes(&self) -> u64 {
         self.ahead_bytes
     }
 
-    /// Connects and writes; adds to `input` if it `reads`.
+    /// Polls the connection: connects, writes pending output, and appends to `input` if `reads` is set.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>, reads: bool) -> Poll<Event> {
         if let Socket::Connecting(dial) = &mut self.socket {
             let event;

@@ -1,6 +1,6 @@
-//! Carries out the outputs of the replication feed, and keeps the output sides of all replicas.
+//! Carries out the outputs of the replication feed, and keeps the writers of all replicas.
 //!
-//! All of it happens under the engine's lock and waits for nothing: slow work becomes a `Job` that the task of the
+//! The outputs are carried out under the engine's lock, without waiting: slow work becomes a `Job` that the task of the
 //! control thread starts.
 
 use std::collections::HashMap;
@@ -20,7 +20,7 @@ use super::writer::ReplicaWriter;
 use crate::clock;
 use crate::persistence::pace::Cancel;
 
-/// The driver's side of feeding. Guarded by the engine's lock.
+/// The driver's state for feeding replicas. Guarded by the engine's lock.
 #[derive(Debug, Default)]
 pub struct Feeding {
     replicas: HashMap<ReplicaId, Fed>,
@@ -30,7 +30,7 @@ pub struct Feeding {
     pub(super) file: Option<Arc<File>>,
     /// The jobs that are to be started.
     pub(super) jobs: Vec<Job>,
-    /// Whether the feed was last told that another job has the snapshot point.
+    /// Whether the feed was last notified that another job has the snapshot point.
     busy: bool,
 }
 
@@ -49,7 +49,7 @@ pub(super) enum Job {
     SendFile {
         /// The replica that gets the file.
         replica: ReplicaId,
-        /// The writer for that replica's socket.
+        /// The writer for the socket of the replica that gets the file.
         writer: Arc<ReplicaWriter>,
         /// The file to send. Use positioned reads only: other jobs read it too.
         file: Arc<File>,
@@ -62,7 +62,7 @@ impl Feeding {
         self.replicas.insert(replica, Fed { client, writer: Arc::default() });
     }
 
-    /// The output side of a replica.
+    /// The writer of a replica's socket.
     pub fn writer(&self, replica: ReplicaId) -> Option<Arc<ReplicaWriter>> {
         self.replicas.get(&replica).map(|fed| fed.writer.clone())
     }
@@ -169,9 +169,9 @@ impl Core {
         let engine = &self.engine;
         let turn = self.snapshot_points.last_for_replicas_ms > self.snapshot_points.last_save_ms
             && !engine.settings.debug.cron_paused;
-        // A snapshot that goes to a file is a save itself.
+        // A save can only compete with a diskless sync: a snapshot that goes to a file is a save itself.
         let apart = engine.settings.config.repl_diskless_sync;
-        // A rewrite that has failed may be delayed for an hour, so it does not count.
+        // A waiting rewrite goes first, unless it has failed: it may then be delayed for an hour.
         let file = &engine.figures.facts.persistence.file;
         engine.figures.facts.process.shutdown == Some(ShutdownPhase::Saves)
             || (file.rewrite_waits && file.rewrite_failures == 0)

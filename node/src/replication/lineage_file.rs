@@ -26,7 +26,8 @@ fn path(config: &Config) -> PathBuf {
 /// Whether the lineage file exists.
 ///
 /// # Errors
-/// Its existence cannot be determined. A node that took this for a no could take writes although another is the master.
+/// It cannot be determined whether the file exists. A node that assumed that it does not could take writes although
+/// another is the master.
 pub fn exists(config: &Config) -> Result<bool, String> {
     let path = path(config);
     path.try_exists().map_err(|error| {

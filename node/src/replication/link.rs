@@ -35,7 +35,7 @@ use crate::clock;
 use crate::connection::outbox::{Mail, Outbox};
 use crate::fault::Vital;
 
-/// A step ends after this many commands of the stream, so that clients get to run.
+/// The maximum number of the stream's commands in one step, so that clients get to run.
 const COMMANDS_PER_TURN: usize = 256;
 
 /// Drives replication for ever; follows the configured master first of all.
@@ -60,7 +60,7 @@ struct Driver {
     /// The snapshot is complete, so the master closes the second connection.
     second_is_spent: bool,
     loader: Option<Loader>,
-    /// The beginning of a payload that is not yet known to be readable.
+    /// The first bytes of a snapshot payload that is not yet known to be readable.
     beginning: Option<Vec<u8>>,
     /// The payload that arrives is a later state of our own history.
     same_history: bool,
@@ -86,7 +86,7 @@ struct Driver {
     told: Told,
 }
 
-/// A copy of a command, since executing it changes what holds the original.
+/// A copy of a command from the master, since executing it changes the state that holds the original.
 #[derive(Debug, Default)]
 struct Command {
     bytes: Vec<u8>,
@@ -374,7 +374,7 @@ impl Driver {
         }
     }
 
-    /// The stream's commands run as a client of their own for as long as the link is up.
+    /// Keeps a client that runs the master's commands, for as long as the link is up.
     fn keep_client(&mut self, core: &mut Core) {
         let up = core.engine.replication.link().is_some_and(|link| link.state() == LinkState::Connected);
         match (up, self.first.stream()) {
@@ -430,7 +430,7 @@ impl Driver {
                 self.check_reply(core, now_ms);
             }
             self.reply.buf.clear();
-            // Nobody waits for what would fill a hole.
+            // Drop the holes: the master's commands get no replies, so nobody waits for them to be filled.
             drop(core.engine.take_holes());
             if ends_unit {
                 core.engine.replication.finish_unit(now_ms);
@@ -439,7 +439,8 @@ impl Driver {
         true
     }
 
-    /// Replies to the master are dropped; an error among them means that the two differ from now on.
+    /// Checks a reply to the master, which is then dropped: an error in it means that replica and master differ from
+    /// now on.
     fn check_reply(&mut self, core: &Core, now_ms: u64) {
         // A transaction's error is among its other replies, so search all lines.
         if let Some(error) =

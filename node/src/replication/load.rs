@@ -31,9 +31,9 @@ use crate::persistence::load::{LoadFigures, read_options};
 use crate::persistence::pace::Cancel;
 use crate::persistence::save::rdb_file;
 
-/// With more than this much of the payload pending the socket is not read.
+/// The number of pending payload bytes above which the socket is not read.
 const PENDING_BYTES: usize = 4 << 20;
-/// How often to check whether a save that was called off is over.
+/// The interval for checking whether a cancelled save is over.
 const POLL: Duration = Duration::from_millis(10);
 
 /// The handle to the thread that loads a master's snapshot.
@@ -73,7 +73,7 @@ enum LoadError {
     Refused(RdbError),
     #[error("{doing} {path}: {source}", path = .path.display())]
     File { doing: &'static str, path: PathBuf, source: io::Error },
-    /// The link was lost before the end.
+    /// The link to the master was lost before the payload ended.
     #[error("the link to the master was lost")]
     Lost,
     /// The payload is complete, and nobody waits for it any more.
@@ -99,7 +99,8 @@ pub(super) fn check_beginning(core: &Core, bytes: &[u8]) -> Option<Result<(), Rd
     }
 }
 
-/// How far into a payload its first database is looked for, in bytes. Only aux fields and functions come before it.
+/// The number of bytes of a payload in which its first database is searched for. Only aux fields and functions come
+/// before it.
 const FIRST_DATABASE_BYTES: usize = 4 << 20;
 
 /// The keys that the beginning of a payload announces for its first database, and those that this node has up to that database.
@@ -140,7 +141,7 @@ impl Loader {
         if plan.direct {
             core.call_off_save();
             if plan.gives_up && !plan.swaps {
-                // There are no keys, but there may be functions.
+                // The old dataset has no keys to set aside, but it may have functions.
                 core.engine.give_up_data();
             }
             core.engine.begin_loading(true, same_history);
@@ -276,7 +277,7 @@ fn load(shared: &Shared, plan: Plan, source: Source, cancel: &Cancel) -> Result<
     let figures = load_items(RdbLoader::open(&received.path, &options)?)?;
     let file = target.display();
     if let Err(error) = shared.replace_snapshot(&target, || std::fs::rename(&received.path, &target)) {
-        // The dataset is loaded all the same, and counts as one that no file holds.
+        // The dataset is loaded despite the failed rename, and counts as one that no file holds.
         warning!(
             "Failed trying to rename the temp DB into {file} in MASTER <-> REPLICA synchronization: {error}"
         );
@@ -286,7 +287,8 @@ fn load(shared: &Shared, plan: Plan, source: Source, cancel: &Cancel) -> Result<
         );
         let _ = std::fs::remove_file(&target);
     } else if aside::why_off(&shared.lock().engine.settings.config).is_none() {
-        // The link may have been lost meanwhile, and then the memory is emptied again.
+        // Record that the file holds this history: the link may have been lost meanwhile, and then the memory is
+        // emptied again.
         shared.aside.only_in_files.lock().clone_from(&figures.repl_id);
     }
     Ok(figures)
@@ -322,8 +324,8 @@ fn give_up_the_old(shared: &Shared, plan: Plan, cancel: &Cancel) -> Result<(), L
 /// would keep the node from starting again. Dropping this removes what is left of it.
 struct Received {
     path: PathBuf,
-    /// The file is locked, so that a node that is started in the same folder does not clear it as a dead node's
-    /// leftover.
+    /// The open file, which is locked so that a node that is started in the same folder does not clear it as a dead
+    /// node's leftover.
     _locked: Option<File>,
 }
 

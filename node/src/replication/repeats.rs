@@ -21,8 +21,8 @@ const INTERVAL_MS: std::ops::RangeInclusive<u64> = 10_000..=3_600_000;
 /// The number of different lines that are remembered; the oldest is dropped first.
 const MOST_LINES: usize = 64;
 
-/// After this many links in a row that came up and were lost within `SHORT_MS`, their log lines are limited like those
-/// of attempts.
+/// The number of links in a row that must be lost within `SHORT_MS` before their log lines are limited like those of
+/// attempts.
 const SHORT_LINKS: u32 = 10;
 const SHORT_MS: u64 = 10_000;
 
@@ -31,7 +31,7 @@ const SHORT_MS: u64 = 10_000;
 pub(super) struct Told {
     /// The lines about connection attempts since the link was last up.
     attempts: Repeats,
-    /// The lines about the master's commands that failed here.
+    /// The log lines about the master's commands that failed on this replica.
     pub(super) failures: Repeats,
     /// The time since which the link is up, if it is.
     up_since_ms: Option<u64>,

@@ -24,7 +24,7 @@ pub(super) struct Consequences {
     pub(super) unremoved: &'static str,
 }
 
-/// The writer of one file.
+/// The writer of one side file.
 #[derive(Debug, Default)]
 pub(super) struct SideFile {
     written: Option<Contents>,

@@ -25,7 +25,7 @@ use crate::persistence::pace::Cancel;
 use crate::persistence::save;
 use crate::persistence::save::Cancelled;
 
-/// How long a chunk waits for a replica before the feed is told that the replica has stalled.
+/// The time for which a chunk waits for a replica before the feed is notified that the replica has stalled.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 const CHUNK_BYTES: usize = 64 * 1024;
 
@@ -50,7 +50,7 @@ enum Payload {
 struct Taker {
     replica: ReplicaId,
     writer: Arc<ReplicaWriter>,
-    /// The feed was told that this replica has stalled.
+    /// The feed was notified that this replica has stalled.
     stuck: bool,
 }
 
@@ -60,7 +60,7 @@ impl std::fmt::Debug for Job {
     }
 }
 
-/// Why a snapshot was not completed.
+/// The reason why a snapshot for replicas was not completed.
 #[derive(Debug, thiserror::Error)]
 enum Failed {
     /// No replica takes the snapshot any more, or the node is shutting down.
@@ -115,7 +115,7 @@ pub(super) fn cut(core: &mut Core, filter: RdbFilter) {
 }
 
 impl Job {
-    /// Carries the snapshot out. Blocks.
+    /// Walks the snapshot, and sends it or writes it to a file. Blocks.
     pub(super) fn run(mut self, shared: &Shared) {
         let result = match self.target {
             SnapshotTarget::Sockets { eof_mark } => self.send_to_sockets(shared, &eof_mark).map(|()| None),
@@ -125,7 +125,7 @@ impl Job {
         core.feeding.transfer = None;
         core.release_snapshot_point();
         if self.target == SnapshotTarget::Disk {
-            // The file replaces the RDB file, so this counts as a save like any other.
+            // The snapshot's file replaces the RDB file, so it counts as a save like any other.
             match result {
                 Ok(_) => core.save_succeeded(clock::unix_ms(), self.dirty),
                 Err(Failed::Unwanted) => {}
@@ -143,7 +143,7 @@ impl Job {
             }
         };
         core.engine.running.now_ms = clock::unix_ms();
-        // A save that has waited for this snapshot comes before the next.
+        // A save that has waited for this snapshot goes before the next snapshot for replicas.
         core.tell_busy();
         let now_ms = core.engine.monotonic_ms();
         core.engine.replication.feed.snapshot_finished(now_ms, succeeded);

@@ -1,4 +1,4 @@
-//! What is written to one replica's socket, and by whom.
+//! The writer of one replica's socket, which several threads share.
 //!
 //! Three sources follow one another: lines of the protocol, a payload, the stream. The thread that adds something
 //! writes it at once, as far as the socket takes it without waiting: a connection that is about to acknowledge a write
@@ -28,7 +28,7 @@ use tokio::io::AsyncWrite;
 const SLICE_BYTES: usize = 256 * 1024;
 /// The maximum bytes written in one go; then the replica's own task continues, in steps of the same size.
 const TURN_BYTES: u64 = 1 << 20;
-/// A payload's chunks wait for room when this much is queued.
+/// The number of queued bytes from which a payload's chunks wait for room.
 const QUEUE_BYTES: usize = 512 * 1024;
 
 /// The output side of one replica's connection.
@@ -41,7 +41,7 @@ pub struct ReplicaWriter {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The way into the connection's socket; absent until the connection has joined.
+    /// The handle for writing to the connection's socket; absent until the connection has joined.
     socket: Option<Sender>,
     queue: VecDeque<Vec<u8>>,
     queued: usize,
@@ -240,7 +240,7 @@ impl ReplicaWriter {
         self.room.notify_all();
     }
 
-    /// Bytes written so far.
+    /// The number of bytes written to the replica so far.
     pub fn written(&self) -> u64 {
         self.state.lock().written
     }

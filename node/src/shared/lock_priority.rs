@@ -11,15 +11,16 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::clock::nap;
 
-/// Before it locks again, background work sleeps at most this many times, for this many ns each, while workers wait.
+/// The maximum number and the length in ns of the sleeps that background work takes before it locks again, while
+/// workers wait.
 const NAPS: usize = 20;
 const NAP_NS: u64 = 50_000;
 
 /// Gives workers priority over background work for the engine's lock.
 #[derive(Debug, Default)]
 pub struct LockPriority {
-    /// Held during a step of background work. It is taken after the engine's lock, so nobody waits here for a slow
-    /// script.
+    /// A lock that is held during a step of background work. It is taken after the engine's lock, so nobody waits on it
+    /// for a slow script.
     turn: Mutex<()>,
     /// The number of workers that wait for the end of a background step.
     waiting: AtomicUsize,

@@ -24,11 +24,11 @@ use redoubt_values::memory::CountingAllocator;
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-/// The peak of memory is the whole process's, so the tests run one at a time.
+/// A lock that makes the tests run one at a time, since peak memory is measured for the whole process.
 static ALONE: Mutex<()> = Mutex::new(());
 
 const SEEDS: u64 = 500;
-/// A reader counts as hung if one input takes this long.
+/// The time for one input after which a reader counts as hung.
 const HANG: Duration = Duration::from_secs(60);
 /// Byte patterns that turn a length into a huge one, in an RDB or in RESP.
 const LENGTHS: [&[u8]; 7] = [

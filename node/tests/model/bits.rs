@@ -2,7 +2,7 @@
 
 use crate::dice::{Dice, words};
 
-/// A command on one of a few strings, now and then a wrong one.
+/// A random command on one of a few strings, now and then an invalid one.
 pub fn command(dice: &mut Dice) -> Vec<Vec<u8>> {
     let key = key(dice);
     let mut command = words([dice.pick(&[

@@ -35,7 +35,7 @@ fn compare(peer: Program, kept: &[u64], draw: impl Fn(&mut Dice) -> Vec<Words>) 
     run(Twins::start(peer), kept, draw);
 }
 
-/// As [`compare`], for commands that Redis 7 lacks.
+/// Compares like [`compare`], for commands that Redis 7 lacks.
 fn compare_newer(peer: Program, types: &[templates::Type]) {
     run(Twins::start_for_newer_commands(peer), &[], |dice| templates::commands(dice, types));
 }

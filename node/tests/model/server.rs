@@ -28,14 +28,14 @@ impl Program {
         match self {
             Program::Ours => std::env::var_os("REDOUBT_NODE_BIN").map_or(ours.into(), PathBuf::from),
             Program::Redis7 => "redis-server".into(),
-            // `tests/peers` installs these peer programs.
+            // `tests/peers` installs the programs of Redis 8 and Valkey 9.
             Program::Redis8 => ours.with_file_name("../peers/redis-8.8"),
             Program::Valkey9 => ours.with_file_name("../peers/valkey-9.1"),
         }
     }
 }
 
-/// A process that ends when this is dropped.
+/// A child process that is ended when this value is dropped.
 struct Process(Child);
 
 impl Drop for Process {

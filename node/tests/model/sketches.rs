@@ -18,7 +18,7 @@ fn command(dice: &mut Dice) -> Vec<Vec<u8>> {
     let kinds = if dice.one_in(4) { 20 } else { 10 };
     match dice.below(kinds) {
         0..10 => {
-            // The larger the key's share of the elements, the sooner it is dense.
+            // The key `large` gets more elements, so that its sketch becomes dense sooner.
             let most = if key == "large" { 60 } else { 3 };
             let mut command = words(["PFADD", key]);
             command.extend((0..dice.below(most)).map(|_| dice.below(60_000).to_string().into_bytes()));

@@ -1,4 +1,4 @@
-//! Random commands on sorted sets and positions.
+//! Random commands on sorted sets and geo indexes.
 
 use rand::Rng;
 
@@ -15,7 +15,7 @@ fn some(rng: &mut Dice, options: &[&str]) -> String {
 }
 
 fn key(rng: &mut Dice) -> &'static str {
-    // The keys include a string and a set.
+    // The keys to draw from, which include a string and a set.
     const KEYS: [&str; 12] = ["a", "b", "c", "d", "a", "b", "c", "d", "a", "missing", "set", "string"];
     KEYS[rng.random_range(0..KEYS.len())]
 }
@@ -56,7 +56,8 @@ fn keys(rng: &mut Dice) -> String {
 }
 
 fn weights(rng: &mut Dice, keys: &str) -> String {
-    // No weight makes a negative zero. Its sign is lost in a listpack, and versions differ in which sets become one.
+    // The weights to draw from. None makes a negative zero: its sign is lost in a listpack, and versions differ in
+    // which sets become one.
     const WEIGHTS: [&str; 6] = [" 1", " 0.5", " 2", " 3", " inf", " -inf"];
     let count = keys.split(' ').count() - 1;
     let weights = match rng.random_ratio(1, 3) {
@@ -96,8 +97,8 @@ pub fn sorted_set_command(rng: &mut Dice) -> String {
     const BY_SCORE: [&str; 5] = ["WITHSCORES", "LIMIT 0 2", "LIMIT 2 10", "LIMIT 1 -1", "x"];
     let key = key(rng);
     match rng.random_range(0..46) {
-        // Enough members for the large encoding. (Since 7.2 the number of arguments alone triggers it, even if nothing
-        // is added.)
+        // Add enough members for the large encoding. (Since 7.2 the number of arguments alone triggers it, even if
+        // nothing is added.)
         0 if rng.random_ratio(1, 5) => {
             format!("ZADD {key}{}", (0..30).map(|_| pairs(rng)).collect::<String>())
         }

@@ -71,7 +71,7 @@ pub fn last_entry_command(dice: &mut Dice) -> Vec<Vec<u8>> {
     }
 }
 
-/// A single command, now and then a wrong one.
+/// A single random stream command, now and then an invalid one.
 fn command(dice: &mut Dice) -> Vec<Vec<u8>> {
     let (key, group, consumer) = (dice.pick(&["s", "s", "t", "u"]), group(dice), consumer(dice));
     let name = dice.pick(&NAMES);
@@ -148,7 +148,7 @@ fn command(dice: &mut Dice) -> Vec<Vec<u8>> {
         "XPENDING" => {
             command.extend(words([key, group]));
             if dice.one_in(2) {
-                // No entry has been idle for this long, except those claimed with an explicit time.
+                // The IDLE filter is so large that only entries claimed with an explicit time pass it.
                 command.extend(words(["IDLE", "3600000000000000", "-", &end(dice), "10", consumer]));
             }
         }
@@ -157,7 +157,8 @@ fn command(dice: &mut Dice) -> Vec<Vec<u8>> {
             1 => command.extend(words(["CREATECONSUMER", key, group, consumer])),
             2 if dice.one_in(3) => command.extend(words(["DESTROY", key, group])),
             3 => command.extend(words(["SETID", key, group, &id(dice)])),
-            // Redis 7.0 accepts a count beyond the entries that were added, and later versions do not.
+            // Use ENTRIESREAD 0: Redis 7.0 accepts a count beyond the entries that were added, and later versions do
+            // not.
             4 => command.extend(words(["CREATE", key, group, &id(dice), "ENTRIESREAD", "0"])),
             _ => command.extend(words(["CREATE", key, group, dice.pick(&["0", "$"]), "MKSTREAM"])),
         },

@@ -155,7 +155,7 @@ pub const TYPES: &[Type] = &[
     },
 ];
 
-/// Hashes whose fields expire long ago or in a far future, so that no clock decides.
+/// Templates for hashes whose fields expire long ago or in the far future, so that the clock does not matter.
 pub const EXPIRING: &[Type] = &[Type {
     name: "expiring",
     commands: &[
@@ -238,7 +238,8 @@ pub const GROUPS: &[Type] = &[Type {
         "XDELEX key IDS|x index id id|x",
         "XRANGE key - +",
         "XLEN key ; DEL key|x|x|x",
-        // Entries that are deleted stop being pending first, and those that are released are claimed at the end.
+        // The first XAUTOCLAIM drops deleted entries from the pending list; the last one claims the entries that XNACK
+        // has released.
         "XAUTOCLAIM groups:0 g a 9000000000000 0 ; XNACK groups:0 g SILENT|FAIL|FATAL|x ids FORCE| ; \
          XPENDING groups:0 g ; XAUTOCLAIM groups:0 g b 1000000000000 0 JUSTID|",
     ],

@@ -12,8 +12,8 @@ const MARK: &str = "end-of-round";
 
 /// Limits of the small encodings, which seeds cycle through. Low ones let values take their large encodings.
 const LIMITS: [(&str, [&str; 3]); 6] = [
-    // The limit is no lower than the pairs of one HSET: since 7.2 their number alone makes a table, even if fields
-    // repeat.
+    // The limit is no lower than the pairs of one HSET: since 7.2 their number alone converts a hash to a table, even
+    // if fields repeat.
     ("hash-max-listpack-entries", ["512", "6", "4"]),
     ("zset-max-listpack-entries", ["24", "24", "6"]),
     ("list-max-listpack-size", ["-2", "6", "2"]),
@@ -41,7 +41,8 @@ impl Twins {
         Twins::with_replica(peer, peer)
     }
 
-    /// Twins for commands that Redis 7 lacks: it must still understand our effects, and a node must follow the peer.
+    /// Starts the servers for commands that Redis 7 lacks: it must still understand our effects, and a node must follow
+    /// the peer.
     pub fn start_for_newer_commands(peer: Program) -> Twins {
         let mut twins = Twins::with_replica(peer, Program::Redis7);
         twins.followers = Some([peer, Program::Ours].map(|program| twins.servers[0].start_replica(program)));
@@ -100,7 +101,7 @@ impl Twins {
         self.compare_followers();
     }
 
-    /// Each side restores what the other has dumped, and they must be equal again.
+    /// Makes each server restore what the other has dumped, and checks that they are equal again.
     pub fn exchange(&mut self) {
         // Redis 8.8 counts a group's `entries-read` across a trim, which Redis 7 and a node do not.
         let progress = |server: &mut Server, key: &[u8]| {
@@ -114,7 +115,7 @@ impl Twins {
             self.servers[1].restore(&key, &theirs);
             let after =
                 self.servers.each_mut().map(|server| progress(server, &key) + &contents(server, &key));
-            // A sorted set may come back as a listpack, which has no negative zero.
+            // Skip most sorted sets: one may be restored as a listpack, which has no negative zero.
             if key == FRACTIONS || self.servers[0].bytes("TYPE", &[&key]) != b"zset" {
                 self.expect_same("a restored value", &[key], [before.concat(), after.concat()]);
             }

@@ -19,13 +19,14 @@ use super::{forms, vip};
 /// Settings of one monitored master.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MasterConfig {
-    /// The name clients ask for.
+    /// The master's name, which clients ask for.
     pub name: String,
     /// How many Sentinels must agree that the master is down.
     pub quorum: u32,
-    /// Silence after which an instance counts as down.
+    /// The silence after which an instance counts as down.
     pub down_after_ms: Ms,
-    /// A master whose host refuses connections this long counts as down; 0: refusal is silence like any other.
+    /// How long a master's host may refuse connections before the master counts as down; 0: a refusal counts like any
+    /// other silence.
     pub down_on_refused_ms: Ms,
     /// The timeout for the steps of a failover, and the base of the pause between failed attempts.
     pub failover_timeout_ms: Ms,
@@ -50,7 +51,7 @@ pub struct MasterConfig {
 }
 
 impl MasterConfig {
-    /// Defaults for a master of that name.
+    /// The default settings for a master called `name`.
     pub fn new(name: &str, quorum: u32, timers: &Timers) -> Self {
         MasterConfig {
             name: name.to_string(),
@@ -81,9 +82,9 @@ impl MasterConfig {
 pub struct MasterEntry {
     /// The master's settings.
     pub cfg: MasterConfig,
-    /// Host name or IP.
+    /// The master's host name or IP.
     pub host: String,
-    /// TCP port.
+    /// The master's TCP port.
     pub port: u16,
     /// The epoch of the master's current address.
     pub config_epoch: u64,
@@ -93,7 +94,7 @@ pub struct MasterEntry {
     pub replicas: Vec<(String, u16)>,
     /// Address and id of the other Sentinels.
     pub sentinels: Vec<(String, u16, String)>,
-    /// The id under which records of the master's in-sync set name us.
+    /// The id under which records of the master's in-sync set name this Sentinel.
     pub insync_id: Option<u64>,
     /// The newest record of the master's in-sync set.
     pub insync_record: Option<Record>,
@@ -102,19 +103,19 @@ pub struct MasterEntry {
 /// The settings and state that concern all masters.
 #[derive(Clone, Debug, Default)]
 pub struct Globals {
-    /// Our id; made when the file has none.
+    /// This Sentinel's id; generated if the file has none.
     pub my_id: Option<String>,
     /// The highest epoch seen.
     pub current_epoch: u64,
     /// The address to announce instead of the socket's.
     pub announce_ip: Option<String>,
-    /// The port to announce instead of the listening one.
+    /// The port to announce instead of the listening port.
     pub announce_port: Option<u16>,
     /// Whether SENTINEL SET may change scripts; false unless configured.
     pub allow_scripts_reconfig: bool,
-    /// User for the other Sentinels.
+    /// The user for logging in to the other Sentinels.
     pub sentinel_user: Option<String>,
-    /// Password for the other Sentinels; `requirepass` if absent.
+    /// The password for logging in to the other Sentinels; `requirepass` if absent.
     pub sentinel_pass: Option<String>,
     /// Whether only Sentinels that prove themselves are spoken to and counted.
     pub strict_trust: bool,
@@ -143,7 +144,7 @@ impl Globals {
     /// Checks that strict trust, if it is on, leaves peers a way to prove themselves.
     ///
     /// # Errors
-    /// The settings that are missing.
+    /// Fails with a message that names the missing settings.
     pub fn check_trust(&self) -> Result<(), &'static str> {
         if self.strict_trust && self.trust_secret.is_none() && !self.expects_peer_names {
             return Err(
@@ -158,10 +159,10 @@ impl Globals {
 /// The minimum length of `trust-secret`. Anybody may send a challenge, and then try guesses against the answer.
 const MIN_SECRET_LEN: usize = 32;
 
-/// Reads the value of `trust-secret`; the empty one means none.
+/// Reads the value of `trust-secret`; an empty value means no secret.
 ///
 /// # Errors
-/// The secret is too short.
+/// Fails if the secret is too short.
 pub(super) fn trust_secret(text: &str) -> Result<Option<String>, String> {
     if (1..MIN_SECRET_LEN).contains(&text.len()) {
         return Err(format!(
@@ -171,7 +172,7 @@ pub(super) fn trust_secret(text: &str) -> Result<Option<String>, String> {
     Ok(non_empty(text))
 }
 
-/// All that the file says about what to monitor.
+/// The configuration file's settings and state for monitoring.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The settings and state that concern all masters.
@@ -182,7 +183,7 @@ pub struct Config {
     pub scripts: Vec<ScriptCall>,
     /// Checks whether a script exists and may be run. The driver supplies it, since the core does no I/O.
     pub executable: fn(&str) -> bool,
-    /// A mistake that a simulator plants, to show that it would be found. No file can ask for it.
+    /// A mistake that a simulator plants, to show that it would be found. No configuration file can set it.
     #[doc(hidden)]
     pub planted: Planted,
 }
@@ -202,7 +203,7 @@ const PRE_MONITOR: [&str; 10] = [
     "resolve-hostnames",
 ];
 
-/// The options of one master, and how many values follow its name.
+/// The options of one master, each with the number of values that follow the master's name.
 const OF_MASTERS: [(&str, RangeInclusive<usize>); 19] = [
     ("down-after-milliseconds", 1..=1),
     ("failover-timeout", 1..=1),
@@ -225,7 +226,7 @@ const OF_MASTERS: [(&str, RangeInclusive<usize>); 19] = [
     ("insync-record", 1..=usize::MAX),
 ];
 
-/// The error for an unknown option, or one with the wrong arguments.
+/// The error for an option that is unknown or has the wrong arguments.
 fn unrecognized(option: &str) -> String {
     let why = "Unrecognized sentinel configuration statement.";
     let others = ["monitor", "announce-hostnames", "vip"];
@@ -247,7 +248,7 @@ fn turn(option: &str) -> usize {
 }
 
 impl Config {
-    /// A configuration that names nothing yet.
+    /// An empty configuration, without masters.
     pub fn new(executable: fn(&str) -> bool) -> Self {
         Config {
             globals: Globals::default(),
@@ -261,7 +262,7 @@ impl Config {
     /// Reads the arguments of `sentinel` directives, each with its tag (a line's position in the file, say).
     ///
     /// # Errors
-    /// All invalid directives, each with its tag and Redis's error text.
+    /// Fails with all invalid directives, each with its tag and Redis's error text.
     pub fn load<T: Clone>(&mut self, directives: &[(T, Vec<String>)]) -> Result<(), Vec<(T, String)>> {
         let mut errors = Vec::new();
         // The masters whose `monitor` line is invalid. Other lines about them may still be right.
@@ -362,7 +363,7 @@ impl Config {
     /// Checks that no monitored host name resolves to a virtual IP, given the addresses of names.
     ///
     /// # Errors
-    /// A message that names the host and says what to do.
+    /// Fails with a message that names the host and says what to do.
     pub fn refuse_virtual_masters(&self, resolved: &BTreeMap<String, String>) -> Result<(), String> {
         for master in &self.masters {
             let ip = resolved.get(&master.host).and_then(|ip| ip.parse::<IpAddr>().ok());

@@ -13,7 +13,7 @@ use super::vip::Entry;
 use super::{Core, Level};
 
 impl Core {
-    /// The chosen replica says that it is a master.
+    /// Handles the chosen replica reporting that it has become a master.
     pub(super) fn promotion_proven(&mut self, m: usize, name: &str, now: Ms) {
         let master = &self.masters[m];
         let Some(epoch) = master.failover.as_ref().map(|f| f.epoch) else { return };
@@ -21,7 +21,7 @@ impl Core {
             return;
         }
         if master.newest_config_epoch() >= epoch {
-            // Others have agreed on a newer configuration meanwhile: ours is void.
+            // The other Sentinels have agreed on a newer configuration meanwhile, so our promotion is void.
             return self.abort_failover(m, "-failover-abort-not-elected", now);
         }
         let Some(addr) = master.replicas.get(name).map(|r| r.me.addr.clone()) else { return };
@@ -45,7 +45,7 @@ impl Core {
         self.defer(seq, what);
     }
 
-    /// The newer configuration is on disk, or cannot be put there.
+    /// Acts on a newer configuration once it is on disk, or its write has failed.
     pub(super) fn configuration_written(&mut self, id: MasterId, epoch: u64, now: Ms) {
         let Some(m) = self.index(id) else { return };
         let Some(coming) = self.masters[m].coming.take_if(|c| c.epoch == epoch) else { return };
@@ -56,7 +56,7 @@ impl Core {
         self.evaluate(id, now);
     }
 
-    /// Our promotion takes effect: it is announced, and the other replicas are pointed at the new master.
+    /// Puts our promotion into effect: announces it, and points the other replicas at the new master.
     fn complete_promotion(&mut self, m: usize, epoch: u64, now: Ms) {
         let promoted = self.masters[m].failover.as_ref().filter(|f| f.epoch == epoch);
         let cause = promoted.map(|f| f.cause);
@@ -106,7 +106,7 @@ impl Core {
             self.switch_address(m, addr.clone(), now);
         } else {
             if self.masters[m].failover.is_some() {
-                // The agreed master is the one our failover meant to replace.
+                // The agreed master is the node that our failover meant to replace, so abort the failover.
                 self.abort_failover(m, "-failover-abort-not-elected", now);
             }
             // The same node was promoted again, so earlier verdicts about its failure no longer count.
@@ -120,7 +120,7 @@ impl Core {
 }
 
 impl Master {
-    /// The highest config epoch that we know of, be it in effect or about to be.
+    /// The highest config epoch that we know of, whether it is in effect or about to be.
     pub(super) fn newest_config_epoch(&self) -> u64 {
         self.coming.as_ref().map_or(self.config_epoch, |coming| coming.epoch.max(self.config_epoch))
     }

@@ -1,4 +1,4 @@
-//! Whether the other Sentinels stand by the configuration that we have, and what rests on it.
+//! Whether the other Sentinels confirm our configuration, and the actions that depend on that.
 //!
 //! A node that reports itself a master and is not ours may be a stray of the past, or have been promoted a moment ago
 //! without our knowing. Redis's Sentinel waits 8 s for such news before it demotes the node. There is no need to wait
@@ -29,7 +29,7 @@ use super::timers::{Due, LEADER_TIMEOUT_MS, Ms};
 /// The channel on which a guarded master is confirmed:
 /// `<run id of the node>,<config epoch>,<master name>,<our id>`.
 const CONFIRM_CHANNEL: &str = "__sentinel__:confirm";
-/// The interval at which a confirmation that shows no effect is repeated.
+/// The interval at which a master's confirmation is repeated while it shows no effect.
 const CONFIRM_AGAIN_MS: Ms = 1000;
 
 impl Core {
@@ -43,7 +43,7 @@ impl Core {
         self.no_later_election(m, now) && self.is_majority(m, |peer| peer.epochs.is_some_and(agrees))
     }
 
-    /// Whether a replica that says it is a master is known not to have been promoted.
+    /// Whether a replica that reports being a master is known not to have been promoted by any leader.
     pub(super) fn is_surely_stray(&self, m: usize, replica: &Replica, now: Ms) -> bool {
         let mut links = self.masters[m].peers.values().filter_map(|peer| self.links.get(&peer.me.link));
         let was_replica = replica.master_host.is_some();
@@ -51,7 +51,7 @@ impl Core {
             && self.configuration_confirmed(m, replica.me.role_reported_at, now)
     }
 
-    /// Whether a majority has reported our config epoch since `since`, whatever their current epochs.
+    /// Whether a majority of the Sentinels has reported our config epoch since `since`, whatever their current epochs.
     fn told_of_configuration(&self, m: usize, since: Ms, now: Ms) -> bool {
         let config_epoch = self.masters[m].config_epoch;
         let agrees = |h: OwnHello| self.is_recent(h.at, since, now) && h.config_epoch == config_epoch;
@@ -119,8 +119,8 @@ impl Core {
         self.look_at_strays(m, now);
     }
 
-    /// Whether no leader can be at work as far as we know: the newest epoch is that of this configuration, or is so old
-    /// that we would know of a promotion in it.
+    /// Whether no leader can be running a failover as far as we know: the newest epoch is that of this configuration,
+    /// or is so old that we would know of a promotion in it.
     fn no_later_election(&self, m: usize, now: Ms) -> bool {
         let master = &self.masters[m];
         let settled = now - self.epoch_moved_at >= 4 * self.timers.publish_period;
@@ -131,8 +131,8 @@ impl Core {
         master.failover.is_none() && !voted && (self.epoch == master.config_epoch || settled)
     }
 
-    /// After news from a Sentinel, checks the nodes that wrongly report being masters: they may be demoted now if they
-    /// still are, or else it is time to ask.
+    /// After news from a Sentinel, checks the nodes that wrongly report being masters: they may be demoted now, or it
+    /// may be time to ask the peers.
     pub(super) fn look_at_strays(&mut self, m: usize, now: Ms) {
         if self.has_set(m) {
             return;
@@ -183,7 +183,8 @@ impl Core {
         }
     }
 
-    /// Confirms a guarded master when a majority agrees on it and no replica holds more.
+    /// Confirms a restarted master that waits for confirmation, when a majority agrees on it and no replica holds more
+    /// data.
     pub(super) fn confirm_guarded(&mut self, m: usize, now: Ms, due: &mut Due) {
         let Some(guard) = self.masters[m].guard.clone().filter(|_| !self.has_set(m)) else { return };
         if self.objection(m, now, due) != Objection::None {

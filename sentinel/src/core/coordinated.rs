@@ -28,7 +28,7 @@ const CATCH_UP_MS: Ms = 750;
 const POLL_MS: Ms = 2;
 
 impl Core {
-    /// Whether the master can be told to pause.
+    /// Whether the master can be told to pause its writes.
     pub(super) fn can_hand_over(&self, m: usize) -> bool {
         self.connected_to(m, &Target::Master).is_some() && !self.masters[m].me.s_down()
     }
@@ -54,7 +54,7 @@ impl Core {
         if self.is_asked_for_by_master(m) { most } else { most.min(CATCH_UP_MS) }
     }
 
-    /// For a failover that paused the writes of its master: how long its promotion may take.
+    /// The time that the promotion may take in a failover that has paused its master's writes.
     pub(super) fn handover_limit(&self, m: usize) -> Option<Ms> {
         let f = self.masters[m].failover.as_ref()?;
         let (Handover::Pausing(since) | Handover::CatchingUp(since, _)) = f.handover?;
@@ -71,7 +71,8 @@ impl Core {
             || master.instance(target).is_some_and(|node| master.insync.paused_link() == Some(node.link))
     }
 
-    /// Whether the chosen replica has all that the master ever acknowledged; if not, does what brings that about.
+    /// Whether the chosen replica has all writes that the master ever acknowledged. If not, takes the next step towards
+    /// that.
     pub(super) fn writes_handed_over(&mut self, m: usize, now: Ms, due: &mut Due) -> bool {
         let handover = self.masters[m].failover.as_ref().and_then(|f| f.handover);
         let Some(Handover::Pausing(since) | Handover::CatchingUp(since, _)) = handover else {
@@ -132,7 +133,7 @@ impl Core {
         due.at(now + self.catch_up_ms(m));
     }
 
-    /// The reply to CLIENT PAUSE.
+    /// Handles the master's reply to CLIENT PAUSE.
     pub(super) fn pause_answered(&mut self, id: MasterId, value: &Value, now: Ms) {
         let (Some(m), Value::Error(text)) = (self.index(id), value) else { return };
         let paused = self.masters[m].failover.as_mut().filter(|f| f.handover.is_some());
@@ -144,7 +145,7 @@ impl Core {
         self.abort_failover(m, "-failover-abort-slave-timeout", now);
     }
 
-    /// Notes the master's offset. It counts only if it was reported after the pause, whose reply comes first.
+    /// Notes the master's offset. It counts only if it was reported after the reply to CLIENT PAUSE.
     pub(super) fn note_master_offset(&mut self, m: usize, info: &Info, now: Ms) {
         let id = self.master_id(m);
         let link = self.links.get(&self.masters[m].me.link);
@@ -164,8 +165,8 @@ impl Core {
         }
     }
 
-    /// Undoes a promotion that came too late, by an order behind it on the same connection. The master must not be left
-    /// without a replica.
+    /// Undoes a promotion that came too late, with an order that follows it on the same connection. The master must not
+    /// be left without a replica.
     pub(super) fn undo_promotion(&mut self, m: usize) {
         let was_sent = self.masters[m].failover.as_ref().is_some_and(|f| f.sent && f.handover.is_some());
         if let Some(target) = self.promoted_target(m).filter(|_| was_sent && self.can_hand_over(m)) {

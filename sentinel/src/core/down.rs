@@ -120,7 +120,7 @@ impl Core {
         self.masters[m].peers = peers;
     }
 
-    /// Asks again those peers whose answer is older than the ask period.
+    /// Asks the peers again whether they see the master down, if their answer is older than the ask period.
     pub(super) fn ask_peers(&mut self, m: usize, forced: bool, now: Ms, due: &mut Due) {
         let period = self.timers.ask_period;
         for peer in self.masters[m].peers.values().filter(|p| p.says_down || p.leader.is_some()) {
@@ -135,7 +135,7 @@ impl Core {
         }
     }
 
-    /// Asks peers again when one asks us about this master: it may have changed its mind since it answered.
+    /// Asks the peers again when a peer asks us about this master: it may have changed its view since it answered.
     pub(super) fn ask_back(&mut self, m: usize, now: Ms) {
         if !self.may_ask(&self.masters[m]) || self.tilt.active() {
             return;
@@ -155,7 +155,7 @@ impl Core {
         master.me.s_down() || electing
     }
 
-    /// Asks every connected peer for which `wanted` accepts the time of our last question.
+    /// Sends IS-MASTER-DOWN-BY-ADDR to every connected peer for which `wanted` accepts the time of our last query.
     pub(super) fn ask_all(&mut self, m: usize, wanted: impl Fn(Option<Ms>) -> bool, now: Ms) {
         let ids: Vec<String> = self.masters[m]
             .peers
@@ -166,8 +166,8 @@ impl Core {
         ids.iter().for_each(|id| self.ask(m, id, now));
     }
 
-    /// Asks another Sentinel on a new connection, and again while it refuses: whether it answers, and which questions it
-    /// knows, has to be known before an election depends on it.
+    /// Queries another Sentinel on a new connection, and again while it refuses. Whether it answers, and which
+    /// subcommands it knows, has to be known before an election depends on it.
     pub(super) fn try_question(&mut self, key: LinkKey, now: Ms) {
         if let Some((id, Target::Peer(run_id))) = self.sole_user(key)
             && let Some(m) = self.index(id)
@@ -202,7 +202,8 @@ impl Core {
         }
     }
 
-    /// A peer's answer: what it sees, and whom it votes for. `asked` is the epoch in which we asked for its vote.
+    /// Handles a peer's answer: whether it sees the master down, and whom it votes for. `asked` is the epoch in which
+    /// we asked for its vote.
     pub(super) fn peer_answered(&mut self, id: MasterId, asked: u64, key: LinkKey, value: &Value, now: Ms) {
         let Some(m) = self.index(id) else { return };
         self.note_answer(key, "SENTINEL", value, now);

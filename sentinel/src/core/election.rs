@@ -25,16 +25,17 @@ use super::timers::{
 };
 use super::{Core, Level};
 
-/// The longest disk write that the spacing of candidates allows for. A slower one is an anomaly.
+/// The longest disk write that the delay between candidates allows for. A slower write is an anomaly.
 const MAX_WRITE_MS: Ms = 500;
-/// How far an epoch without votes lies beyond the others, and the width of the range it is drawn from.
+/// How far the epoch of a failover without votes lies beyond the other epochs, and the width of the range that it is
+/// drawn from.
 const FAR_EPOCHS: u64 = 1 << 20;
 /// The time allowed for a vote request, not counting the disk write before it.
 const REQUEST_MS: Ms = 5;
 
 impl Core {
-    /// Gives our vote to `candidate` in `epoch` if it is still free. Returns who has our vote and its epoch, which may
-    /// be sent once the master's write `vote_seq` is done.
+    /// Gives our vote to `candidate` in `epoch` if it is still free. Returns the Sentinel that has our vote and the
+    /// vote's epoch, which may be sent once the disk write `vote_seq` is done.
     pub(super) fn vote(&mut self, m: usize, epoch: u64, candidate: &str, now: Ms) -> (Option<String>, u64) {
         if epoch > self.epoch {
             self.adopt_epoch(m, epoch, now);
@@ -48,7 +49,8 @@ impl Core {
             if candidate != self.id {
                 self.withdraw(m);
                 if !self.masters[m].me.s_down() {
-                    // If a replica holds back, we have to see that before it is promoted: its leader may fail just then.
+                    // Ask the replicas for INFO now: we have to see that a replica holds back before it is promoted, in
+                    // case the leader fails just then.
                     self.refresh_replicas(m, now);
                 }
                 let pause = self.limited_pause(m, self.masters[m].candidacy.failures);
@@ -82,7 +84,7 @@ impl Core {
             || master.candidacy.voted_other.as_ref().is_some_and(voted)
     }
 
-    /// Ends a candidacy of ours: we are about to vote for another, or the master is back.
+    /// Ends our candidacy, because we are about to vote for another Sentinel or the master is back.
     fn withdraw(&mut self, m: usize) {
         if self.masters[m].failover_state() == Some(FailoverState::WaitStart) {
             self.masters[m].failover = None;
@@ -142,8 +144,8 @@ impl Core {
         self.pause(failures).min(2 * self.masters[m].cfg.failover_timeout_ms)
     }
 
-    /// Runs for election if the master is objectively down, or a replica holds more than it came back with, and nothing
-    /// bars it.
+    /// Runs for election if the master is objectively down, or came back with less data than a replica holds, and
+    /// nothing bars our candidacy.
     pub(super) fn stand_if_due(&mut self, m: usize, now: Ms, due: &mut Due) {
         let master = &self.masters[m];
         if master.failover.is_some() || master.coming.is_some() || self.has_set(m) {
@@ -160,8 +162,8 @@ impl Core {
             return;
         };
         let master = &self.masters[m];
-        // Recompute our turn: a Sentinel before us may turn out to be gone while we wait, and those after us see that
-        // too.
+        // Recompute when our candidacy is due: a Sentinel before us in the order may turn out to be gone while we wait,
+        // and those after us see that too.
         let turn_at = turns_from + self.turn_delay(m);
         if !due.passed(now, master.candidacy.not_before.max(turn_at)) {
             return;
@@ -200,7 +202,7 @@ impl Core {
                 let text =
                     format!("{master} waits for {name}, which loads its dataset: there is no other replica");
                 self.log(Level::Warning, text);
-                // Nothing was tried, so no pause has to follow.
+                // No election was held, so the next candidacy needs no pause.
                 self.masters[m].candidacy.nobody_since = Some(now.saturating_sub(CANDIDACY_PAUSE_MS));
                 false
             }
@@ -215,7 +217,7 @@ impl Core {
         }
     }
 
-    /// A replica in reach that loads its dataset, and could be promoted after that.
+    /// A reachable replica that is loading its dataset, and could be promoted afterwards.
     fn replica_that_loads(&self, m: usize) -> Option<String> {
         let loads = |(name, r): &(&String, &Replica)| {
             r.priority != 0 && !r.me.s_down() && self.is_loading(m, &Target::Replica(name.to_string()))
@@ -223,7 +225,8 @@ impl Core {
         self.masters[m].replicas.iter().find(loads).map(|(name, _)| name.clone())
     }
 
-    /// Gives a failover up for want of a replica. If there is none, the next attempt waits for one, and not longer.
+    /// Aborts a failover for lack of a replica. If there is no replica to promote, the next attempt waits for one,
+    /// without a further pause.
     pub(super) fn abort_without_replica(&mut self, m: usize, cause: Cause, now: Ms) {
         let candidacy = &self.masters[m].candidacy;
         let (failures, not_before) = (candidacy.failures, candidacy.not_before);
@@ -251,8 +254,8 @@ impl Core {
         self.stand(m, epoch, now);
     }
 
-    /// The epoch for a candidacy: the current one if it may be joined and nobody is known to have voted in it
-    /// for this master, else a new one.
+    /// The epoch for a candidacy: the current epoch if it may be joined and nobody is known to have voted in it for
+    /// this master, else a new epoch.
     fn epoch_to_stand_in(&mut self, m: usize, may_join: bool, now: Ms) -> u64 {
         let master = &self.masters[m];
         let fresh = self.epoch > master.leader_epoch.max(master.newest_config_epoch())
@@ -263,7 +266,7 @@ impl Core {
         self.epoch
     }
 
-    /// Votes for ourselves and, when that is on disk, asks the others to.
+    /// Votes for ourselves and, once that vote is on disk, asks the other Sentinels for theirs.
     fn stand(&mut self, m: usize, epoch: u64, now: Ms) {
         let own = self.id.clone();
         self.vote(m, epoch, &own, now);
@@ -272,7 +275,7 @@ impl Core {
         self.masters[m].due = now;
     }
 
-    /// Continues a candidacy in the newer epoch that voided its own.
+    /// Continues our candidacy in the newer epoch that has voided its previous epoch.
     fn stand_again(&mut self, m: usize, now: Ms) {
         let epoch = self.epoch_to_stand_in(m, true, now);
         let Some(f) = self.masters[m].failover.as_mut() else { return };
@@ -281,8 +284,8 @@ impl Core {
         self.stand(m, epoch, now);
     }
 
-    /// An operator's failover goes on without a majority. The others may elect a leader meanwhile, and no two
-    /// masters may share an epoch, so it takes one far beyond those that elections, which count up, will reach.
+    /// Continues an operator's failover without a majority. The other Sentinels may elect a leader meanwhile, and no
+    /// two masters may share an epoch, so it takes an epoch far beyond those that elections will reach.
     fn stand_alone(&mut self, m: usize, now: Ms) {
         let epoch = self.epoch + FAR_EPOCHS + self.random(FAR_EPOCHS);
         self.adopt_epoch(m, epoch, now);
@@ -293,7 +296,7 @@ impl Core {
         self.stand(m, epoch, now);
     }
 
-    /// Our candidacy is on disk: the others are asked for their votes.
+    /// Asks the other Sentinels for their votes, once our candidacy is on disk.
     pub(super) fn candidacy_durable(&mut self, id: MasterId, epoch: u64, now: Ms) {
         let Some(m) = self.index(id) else { return };
         let Some(f) = self.masters[m].failover.as_mut().filter(|f| f.epoch == epoch) else { return };
@@ -304,7 +307,7 @@ impl Core {
         self.evaluate(id, now);
     }
 
-    /// Votes for us in the epoch of our failover, ours among them.
+    /// The number of votes for us in the epoch of our failover, including our own.
     fn votes(&self, m: usize, epoch: u64) -> usize {
         let master = &self.masters[m];
         let valid = |e: u64| e == epoch || self.planted.is(Mistake::OldVotesCount);
@@ -377,7 +380,7 @@ impl Core {
         self.abort_failover(m, "-failover-abort-not-elected", now);
     }
 
-    /// Gives a failover up; the next attempt waits.
+    /// Aborts a failover. The next attempt follows after a pause.
     pub(super) fn abort_failover(&mut self, m: usize, event: &str, now: Ms) {
         self.end_handover(m);
         self.event(Level::Warning, event, m, &Target::Master, "");

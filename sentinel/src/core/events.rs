@@ -9,13 +9,13 @@ use super::{Core, Output};
 /// The severity of a log line or event, as `loglevel` orders them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// Only logged, never published.
+    /// The event is only logged, never published.
     Debug,
-    /// Logged at `verbose`, and published.
+    /// The event is logged at `verbose`, and published.
     Verbose,
-    /// Logged at `notice`, and published.
+    /// The event is logged at `notice`, and published.
     Notice,
-    /// Logged at `warning`, published, and passed to the notification script.
+    /// The event is logged at `warning`, published, and passed to the notification script.
     Warning,
 }
 
@@ -24,7 +24,7 @@ impl Core {
         self.out.push_back(Output::Log { level, text });
     }
 
-    /// An event about an instance: its description, then `tail`.
+    /// Emits an event about an instance. Its text is the instance's description, then `tail`.
     pub(super) fn event(&mut self, level: Level, name: &str, m: usize, target: &Target, tail: &str) {
         let text = format!("{}{tail}", self.describe(m, target));
         self.event_text(level, name, Some(self.masters[m].id), text);
@@ -61,7 +61,8 @@ impl Core {
     }
 }
 
-/// Formats a directive as a line of the file. Arguments that would not be read back as one are quoted.
+/// Formats a directive as a line of the configuration file. An argument that would not be read back as a single
+/// argument is quoted.
 pub fn format_directive(words: &[&str]) -> String {
     let quoted: Vec<String> = words.iter().map(|w| quote(w.as_bytes())).collect();
     quoted.join(" ")

@@ -65,7 +65,7 @@ impl Core {
         self.event(Level::Warning, "+failover-state-select-slave", m, &Target::Master, "");
     }
 
-    /// Begins the choice of a replica, which rests on what the replicas say from now on.
+    /// Begins to choose the replica to promote, based on what the replicas report from now on.
     pub(super) fn select_replica(&mut self, m: usize, now: Ms) {
         self.enter(m, FailoverState::SelectSlave, now);
         self.refresh_replicas(m, now);
@@ -157,7 +157,8 @@ impl Core {
         self.abort_if_late(m, since, now, due)
     }
 
-    /// Gives up when the time is over, or when the replica died with the outcome unknown.
+    /// Aborts the failover when its time is over, or when the chosen replica died and the promotion's outcome is
+    /// unknown.
     fn abort_if_late(&mut self, m: usize, since: Ms, now: Ms, due: &mut Due) -> bool {
         let master = &self.masters[m];
         let sent = master.failover.as_ref().is_some_and(|f| f.sent);
@@ -209,7 +210,8 @@ impl Core {
                 && self.may_be_ordered(m, r.me.link, now)
                 && !self.is_loading(m, &Target::Replica(name.clone()))
         });
-        // A promoted replica that died is a matter for the next failover, which this one must not hold up.
+        // Do not wait if the promoted replica has died: the next failover deals with that, and this failover must not
+        // delay it.
         if waiting && !late && !gone {
             return false;
         }

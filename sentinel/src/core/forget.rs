@@ -43,7 +43,7 @@ impl Core {
             self.event(Level::Notice, event, m, target, "");
             self.forget(m, target);
             self.save();
-            // Forget one at a time: the next is judged by the Sentinels that remain.
+            // Forget one instance at a time: the next is judged by the Sentinels that remain.
             due.at(now);
         }
     }

@@ -33,15 +33,15 @@ fn form(option: &str) -> Option<&'static str> {
     })
 }
 
-/// The line that an option should have been, as the fix of an error.
+/// The correct syntax of an option's line, which an error message suggests as the fix.
 pub(super) fn fix(option: &str) -> Option<String> {
     form(option).map(|form| format!("Write 'sentinel {option} {form}'."))
 }
 
-/// Reads a time above zero.
+/// Parses a positive time in milliseconds.
 ///
 /// # Errors
-/// Redis's error text, and what to write instead.
+/// Fails with Redis's error text, and a hint on what to write instead.
 pub(super) fn milliseconds(word: &str) -> Result<Ms, String> {
     let why = "negative or zero time parameter.";
     match word.parse::<Ms>() {

@@ -18,12 +18,12 @@ use super::{Core, Level};
 
 /// The maximum length of a hello, not counting the master's name.
 const MAX_LEN: usize = 1024;
-/// The most by which one hello raises our epoch, so that a forged one cannot use the epochs up.
+/// The most by which one hello can raise our epoch, so that a forged hello cannot exhaust the epochs.
 pub(super) const MAX_EPOCH_STEP: u64 = 1 << 32;
 /// The minimum interval between warnings about hellos that name an unknown master.
 const WARN_EVERY_MS: Ms = 60_000;
 
-/// A hello message in its parts.
+/// A parsed hello message.
 #[derive(Debug, PartialEq, Eq)]
 struct Hello<'a> {
     host: &'a str,
@@ -46,13 +46,13 @@ impl<'a> Hello<'a> {
         if run_id.is_empty() || run_id.len() > 64 || !run_id.bytes().all(|b| b.is_ascii_alphanumeric()) {
             return None;
         }
-        // Hosts appear in the log.
+        // Reject overlong hellos, and hosts with control characters, since hosts appear in the log.
         if text.len() - master.len() > MAX_LEN
             || [host, master_host].iter().any(|h| h.contains(char::is_control))
         {
             return None;
         }
-        // Epochs are signed integers in replies, and there has to be a next one.
+        // Reject epochs from `i64::MAX` up: replies carry epochs as signed integers, and there has to be a next epoch.
         let as_epoch = |text: &str| text.parse().ok().filter(|epoch| *epoch < i64::MAX as u64);
         Some(Hello {
             host,
@@ -87,7 +87,7 @@ impl Core {
         }
     }
 
-    /// Our hello about a master, for a connection whose end has `local_ip`. There is none while we have no port.
+    /// Our hello about a master, for a connection whose local end has `local_ip`. `None` while we have no port.
     pub(super) fn own_hello(&mut self, m: usize, local_ip: Option<String>) -> Option<String> {
         let (own, own_port) = self.own_address(local_ip).filter(|(_, port)| *port != 0)?;
         let master = &self.masters[m];
@@ -103,7 +103,7 @@ impl Core {
         ))
     }
 
-    /// Sends our hello about a master to everybody at once.
+    /// Sends our hello about a master to all of its instances at once.
     pub(super) fn publish_to_all(&mut self, m: usize, now: Ms) {
         for target in self.masters[m].targets() {
             if self.connected_to(m, &target).is_some() {
@@ -112,10 +112,11 @@ impl Core {
         }
     }
 
-    /// Takes in a hello message that came through the node behind `key`.
+    /// Handles a hello message that came through the node behind `key`.
     pub(super) fn relayed_hello(&mut self, key: LinkKey, text: &str, now: Ms) {
         if let Some(hello) = Hello::parse(text) {
-            // This holds for a hint too: it can only keep us from overwriting data of an unknown history.
+            // Note the sender even if the hello is an unproven hint: that can only keep us from overwriting data of an
+            // unknown history.
             self.note_watcher(key, hello.master, hello.master_host, hello.master_port);
         }
         self.hello(text, false, now);
@@ -125,7 +126,8 @@ impl Core {
     pub(super) fn hello(&mut self, text: &str, direct: bool, now: Ms) {
         let Some(hello) = Hello::parse(text) else { return };
         let is_hint = self.globals.strict_trust && !direct;
-        // A hint with our id and another address leads to an introduction, in which a real twin hears of us directly.
+        // An unproven hello with our id and another address leads to an introduction, in which a real Sentinel with our
+        // id receives our hello directly.
         if hello.run_id == self.id && (!is_hint || self.has_announced(hello.host, hello.port)) {
             return self.hear_own_id(hello.host, hello.port, now);
         }
@@ -164,7 +166,7 @@ impl Core {
             news = true;
         }
         if hello.epoch.max(hello.config_epoch) > furthest {
-            // A real Sentinel repeats its hello, so we catch up step by step.
+            // The hello's epoch is too far ahead. A real Sentinel repeats its hello, so we catch up step by step.
             return self.evaluate(id, now);
         }
         if self.masters[m].insync.in_force().is_some() {
@@ -201,7 +203,7 @@ impl Core {
         }
     }
 
-    /// Tells the operator of a relayed hello whose master is no node that we know.
+    /// Warns the operator of a relayed hello whose master is not a node that we know.
     fn doubt_master(&mut self, m: usize, hello: &Hello<'_>, now: Ms) {
         if self.doubted_at.is_none_or(|at| now >= at + WARN_EVERY_MS) {
             self.doubted_at = Some(now);
@@ -215,7 +217,7 @@ impl Core {
         }
     }
 
-    /// Registers a Sentinel not known at this address: a new one, one that moved, or one that replaces another.
+    /// Registers a Sentinel that is not known at this address: it is new, has moved, or replaces another Sentinel.
     fn meet(&mut self, m: usize, hello: &Hello<'_>, addr: Addr, now: Ms) {
         let moved = self.remove_peer(m, hello.run_id);
         if moved {
@@ -239,7 +241,7 @@ impl Core {
         self.save();
     }
 
-    /// A Sentinel that moved has moved for all masters it watches with us.
+    /// Updates a moved Sentinel's address for all other masters that it watches with us.
     fn move_peer_elsewhere(&mut self, m: usize, run_id: &str, addr: &Addr, now: Ms) {
         let mut moved = 0;
         for other in 0..self.masters.len() {

@@ -1,4 +1,4 @@
-//! Reads what a Sentinel wants to know out of an INFO reply.
+//! Parses the fields that a Sentinel needs out of an INFO reply.
 
 use redoubt_insync::Status;
 
@@ -19,35 +19,35 @@ pub struct ReplicaLine {
 /// The fields of one INFO. `None` where a field was absent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Info {
-    /// `run_id`
+    /// The node's `run_id`.
     pub run_id: Option<String>,
     /// `uptime_in_seconds`, in milliseconds.
     pub uptime_ms: Ms,
-    /// `loading:1`
+    /// Whether the node is loading its dataset (`loading:1`).
     pub loading: bool,
-    /// Whether it has keys or functions, if the reply has the keyspace section.
+    /// Whether the node has keys or functions, if the reply has the keyspace section.
     pub has_keys: Option<bool>,
-    /// `role`
+    /// The node's `role`.
     pub role: Option<Role>,
-    /// `slave<N>` lines.
+    /// The replicas that a master lists in its `slave<N>` lines.
     pub replicas: Vec<ReplicaLine>,
     /// `master_link_down_since_seconds`, in milliseconds.
     pub link_down_ms: Ms,
-    /// `master_host`
+    /// The host of a replica's master (`master_host`).
     pub master_host: Option<String>,
-    /// `master_port`
+    /// The port of a replica's master (`master_port`).
     pub master_port: Option<u16>,
-    /// `master_link_status:up`
+    /// Whether a replica's link to its master is up (`master_link_status:up`).
     pub link_up: Option<bool>,
-    /// `slave_priority`
+    /// A replica's priority (`slave_priority`).
     pub priority: Option<i64>,
-    /// `slave_repl_offset`
+    /// A replica's replication offset (`slave_repl_offset`).
     pub offset: Option<u64>,
-    /// `replica_announced`
+    /// Whether a replica is to be shown to clients (`replica_announced`).
     pub announced: Option<bool>,
-    /// `master_repl_offset`
+    /// The node's `master_repl_offset`.
     pub master_offset: Option<u64>,
-    /// `master_replid`
+    /// The node's replication id (`master_replid`).
     pub replid: Option<String>,
     /// `master_replid2`; none if it is all zeros.
     pub replid2: Option<String>,
@@ -59,7 +59,7 @@ pub struct Info {
     pub forgot: bool,
     /// `master_sync_in_progress:1`: this replica is receiving a snapshot.
     pub syncing: bool,
-    /// `master_restored:1` (redoubt-node only): a person has chosen this master's data.
+    /// `master_restored:1` (redoubt-node only): an operator has declared this master's data a restore.
     pub restored: bool,
     /// `master_sync_held:master-forgot` (redoubt-node only): this replica keeps its data and does not copy its master,
     /// which was restarted with less.
@@ -91,7 +91,7 @@ impl Info {
             Role::Master => self.master_offset,
             Role::Slave => self.offset.filter(|offset| *offset > 1),
         };
-        // The second offset is that of the first byte that is not common to both.
+        // `second_repl_offset` is the offset of the first byte that the two histories do not share.
         let before =
             self.replid2.clone().zip(self.second_offset).map(|(id, next)| (id, next.saturating_sub(1)));
         Some(Position { replid: self.replid.clone()?, offset: offset?, before })
@@ -140,7 +140,7 @@ impl Info {
     }
 }
 
-/// `ip=10.0.0.1,port=6379,state=…`, or `10.0.0.1,6379,online` of old versions.
+/// Parses a replica's line in INFO: `ip=10.0.0.1,port=6379,state=…`, or `10.0.0.1,6379,online` of old versions.
 fn replica_line(value: &str) -> Option<ReplicaLine> {
     let mut parts = value.split(',');
     if value.contains("ip=") {

@@ -18,11 +18,12 @@ use super::trust::Handshake;
 use super::value::Value;
 use super::{Core, Input, Level, Output};
 
-/// The number of introductions at a time. Further hints are dropped; a real Sentinel repeats its hello.
+/// The maximum number of concurrent introductions. Further hints are dropped; a real Sentinel repeats its hello.
 pub(super) const MAX_INTRODUCTIONS: usize = 32;
-/// The number of host names in hints that are looked up at a time. It leaves threads of the resolver for known instances.
+/// The maximum number of concurrent lookups of host names in hints. It leaves resolver threads free for known
+/// instances.
 pub(super) const MAX_LOOKUPS: usize = 8;
-/// How long an introduction lasts.
+/// How long an introduction (a call to a Sentinel that an unproven hello names) lasts.
 pub(super) const INTRODUCTION_MS: Ms = 4000;
 /// The minimum interval between warnings about hints that led to no Sentinel of ours.
 const WARN_EVERY_MS: Ms = 60_000;
@@ -31,7 +32,8 @@ const WARN_EVERY_MS: Ms = 60_000;
 #[derive(Debug, Default)]
 pub(super) struct Introductions {
     all: Vec<Introduction>,
-    /// The host names that were looked up for hints, each with the time until which it keeps its place at least.
+    /// The host names that were looked up for hints, each with the earliest time at which it stops counting against the
+    /// limit.
     lookups: Vec<(String, Ms)>,
     warned_at: Option<Ms>,
 }
@@ -40,7 +42,7 @@ pub(super) struct Introductions {
 struct Introduction {
     conn: ConnId,
     addr: Addr,
-    /// The masters that hints from this address have named.
+    /// The masters that unproven hellos from this address have named.
     masters: Vec<MasterId>,
     stage: Stage,
     ends_at: Ms,
@@ -65,7 +67,7 @@ impl Introductions {
         self.lookups.iter().any(|(name, _)| name == host)
     }
 
-    /// Whether a warning about a hint may be logged now. If so, the next one has to wait.
+    /// Whether a warning about a hint may be logged now. If so, the next warning has to wait.
     pub(super) fn takes_warning(&mut self, now: Ms) -> bool {
         let is_due = self.warned_at.is_none_or(|at| now >= at + WARN_EVERY_MS);
         if is_due {
@@ -93,8 +95,8 @@ impl Core {
         self.introductions.all.iter().any(|introduction| introduction.conn == conn)
     }
 
-    /// Whether the host in a hint may be resolved. A name without an address takes a place, which it keeps for the time
-    /// of an introduction and until its lookup has ended.
+    /// Whether the host in a hint may be resolved. A name without an address counts against the limit of lookups for
+    /// the time of an introduction, and until its lookup has ended.
     pub(super) fn admits_hinted_host(&mut self, host: &str, now: Ms) -> bool {
         if !self.needs_lookup(host) {
             return true;
@@ -108,7 +110,7 @@ impl Core {
         has_place
     }
 
-    /// Introduces us to the Sentinel that is said to watch a master at `addr`, if there is one.
+    /// Starts an introduction to the Sentinel that a hint says watches a master at `addr`, if such a Sentinel exists.
     pub(super) fn introduce(&mut self, m: usize, addr: Addr, now: Ms) {
         let id = self.master_id(m);
         let all = &mut self.introductions.all;

@@ -21,16 +21,16 @@ use super::trust::{Handshake, Proof};
 pub struct LinkKey(pub u64);
 
 /// The id of a connection attempt and the resulting connection. It is never reused, so that late input from a closed
-/// one is recognised.
+/// connection is recognised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnId(pub u64);
 
 /// One of a link's two connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Channel {
-    /// Commands and replies.
+    /// The connection for commands and replies.
     Commands,
-    /// The hello subscription.
+    /// The connection for the subscription to the hello channel.
     PubSub,
 }
 
@@ -39,7 +39,7 @@ pub enum Channel {
 pub enum ConnState {
     /// There is no connection.
     Down {
-        /// When to try again.
+        /// The time of the next attempt to connect.
         retry_at: Ms,
     },
     /// A connection attempt is under way.
@@ -59,7 +59,7 @@ pub enum ConnState {
 }
 
 impl ConnState {
-    /// The attempt or connection, if there is one.
+    /// The id of the attempt or connection, if there is one.
     pub fn id(self) -> Option<ConnId> {
         match self {
             ConnState::Down { .. } => None,
@@ -71,46 +71,46 @@ impl ConnState {
 /// A command whose reply is awaited, and what the reply means.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Pending {
-    /// Only an error is of interest, for the log: the command's name.
+    /// A command whose reply matters only if it is an error, which is logged under this command name.
     Ignored(&'static str),
-    /// PING.
+    /// A PING that probes the process.
     Ping,
     /// SENTINEL MYID, to a peer that has shown a certificate.
     Id,
     /// The message that tells a node that it is supervised.
     Watch,
-    /// INFO; `full` when without a section.
+    /// An INFO request; `full` if it names no section.
     Info {
-        /// Whether it is the whole INFO, which is worth caching.
+        /// Whether the request is for the whole INFO, which is worth caching.
         full: bool,
     },
     /// A step of a transaction that changes a role: the command's name.
     Order(&'static str),
     /// EXEC of a transaction that changes a role.
     Exec,
-    /// CLIENT PAUSE for the coordinated failover of that master.
+    /// CLIENT PAUSE for the coordinated failover of the master with this id.
     Pause(MasterId),
-    /// SENTINEL IS-MASTER-DOWN-BY-ADDR about that master.
+    /// SENTINEL IS-MASTER-DOWN-BY-ADDR about a master.
     Ask {
-        /// The master.
+        /// The master that the query is about.
         master: MasterId,
         /// The epoch in which we asked for a vote; 0 if we did not.
         epoch: u64,
     },
-    /// INFO for that step of a change of the in-sync set.
+    /// INFO for the step with this number in a change of the in-sync set.
     Survey(u64),
     /// An order in a step of a change of the in-sync set: the command's name, and the step.
     Step(&'static str, u64),
-    /// SENTINEL INSYNC about that master.
+    /// SENTINEL INSYNC about a master.
     Report {
-        /// The master.
+        /// The master that the query is about.
         master: MasterId,
-        /// The step that waits for the answer, or 0.
+        /// The number of the in-sync step that waits for the answer, or 0.
         step: u64,
     },
-    /// SENTINEL EPOCHS about that master.
+    /// SENTINEL EPOCHS about a master.
     Epochs {
-        /// The master.
+        /// The master that the query is about.
         master: MasterId,
         /// The time at which the request was sent.
         at: Ms,
@@ -138,7 +138,7 @@ pub struct Link {
     pub unanswered_since: Option<Ms>,
     /// When the last PING was sent.
     pub pinged_at: Option<Ms>,
-    /// Since when every attempt to connect was refused.
+    /// The time since which every attempt to connect has been refused.
     pub refused_since: Option<Ms>,
     /// When the subscription last received anything.
     pub pubsub_heard_at: Ms,
@@ -149,19 +149,19 @@ pub struct Link {
     /// Whether the process is a Sentinel that does not know SENTINEL EPOCHS: one of Redis's, which seeks no votes for
     /// an operator's failover.
     pub promotes_alone: bool,
-    /// The node was told on this connection that it is supervised.
+    /// Whether the node was told on this connection that it is supervised.
     pub knows_of_us: bool,
     /// The state of the role orders sent to the node.
     pub orders: Orders,
     /// The evidence of which deployment the node belongs to.
     pub process: Process,
-    /// The commands that the process refuses us.
+    /// The commands that the process has refused to run for us.
     pub refusals: Refusals,
     /// The unanswered commands that opened the subscription, oldest first.
     pub greeting: VecDeque<Pending>,
     /// The node's last report about its copy on this connection.
     pub seen: Option<Seen>,
-    /// The last survey that the node has answered on this connection.
+    /// The number of the last in-sync survey (a round of INFO) that the node has answered on this connection.
     pub surveyed: u64,
     /// Set while the command connection waits for the answer to its challenge.
     pub handshake: Option<Handshake>,
@@ -214,7 +214,7 @@ impl Link {
             && !matches!(self.pubsub, Some(ConnState::Down { .. } | ConnState::Connecting { .. }))
     }
 
-    /// One of the two connections.
+    /// The mutable state of one of the link's two connections.
     pub fn state_mut(&mut self, channel: Channel) -> Option<&mut ConnState> {
         match channel {
             Channel::Commands => Some(&mut self.commands),
@@ -248,7 +248,7 @@ impl Link {
         }
     }
 
-    /// Takes `late_ms`, during which this process itself did not run, out of every count.
+    /// Moves all of the link's timestamps forward by `late_ms`, the time during which the Sentinel itself did not run.
     pub fn postpone(&mut self, late_ms: Ms, now: Ms) {
         for at in [&mut self.available_at, &mut self.pong_at, &mut self.pubsub_heard_at] {
             *at = (*at + late_ms).min(now);

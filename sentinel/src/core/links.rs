@@ -15,10 +15,10 @@ use super::timers::{Due, Ms, PING_INTERVAL_MS};
 use super::trust::{Accepted, Handshake, Proof};
 use super::{Core, Level, Output};
 
-/// After this long out of reach, a process is retried only once per full PING period.
+/// The time out of reach after which a process is retried only once per full PING period.
 const LONG_SILENCE_MS: Ms = 10_000;
 
-/// The bounds of the connect timeout; within them it is a quarter of down-after. The lower one leaves room for a
+/// The bounds of the connect timeout; within them it is a quarter of down-after. The lower bound leaves room for a
 /// handshake around the world.
 const CONNECT_TIMEOUT_MS: std::ops::RangeInclusive<Ms> = 300..=5000;
 
@@ -79,7 +79,7 @@ impl Core {
         let id = ConnId(self.fresh_id());
         let Some(link) = self.links.get_mut(&key) else { return };
         if !is_ip(&addr.ip) {
-            // The name has no address yet; when one is found, the connection is made at once.
+            // The host name has no address yet; once an address is found, the connection is made at once.
             if let Some(state) = link.state_mut(channel) {
                 *state = ConnState::Down { retry_at };
             }
@@ -129,7 +129,7 @@ impl Core {
                         peer.asking = false;
                     }
                 }
-                // Whether the promotion was carried out is unknown: it is sent again, to the same replica.
+                // It is unknown whether the promotion was carried out, so it is sent again, to the same replica.
                 Target::Replica(name) if pending.contains(&Pending::Exec) => {
                     if let Some(f) = master.failover.as_mut()
                         && f.state == FailoverState::WaitPromotion
@@ -147,7 +147,7 @@ impl Core {
     pub(super) fn connected(&mut self, conn: ConnId, local_ip: Option<String>, now: Ms) {
         let is_certified = self.trust.certified.remove(&conn);
         let Some(&(key, channel)) = self.conns.get(&conn) else { return };
-        // Peers may challenge us for this address before we could send a hello.
+        // Record our local address now: peers may challenge us for it before we have sent a hello.
         self.own_address(local_ip.clone());
         let asks_for_proof = self.asks_for_proof();
         let Some(link) = self.links.get_mut(&key) else { return };
@@ -237,7 +237,7 @@ impl Core {
         let Some((key, channel)) = self.conns.remove(&conn) else { return };
         let mut interval = self.probe_interval(key);
         if let Some(limit) = self.refusal_limit(key) {
-            // A process that is back within the limit must be seen in time.
+            // Retry often enough that a process which is back within the `down-on-refused` limit is seen in time.
             interval = interval.min((limit / 4).max(*PING_INTERVAL_MS.start()));
         }
         let Some(link) = self.links.get_mut(&key) else { return };
@@ -245,7 +245,7 @@ impl Core {
             link.refused_since = refused_since;
         }
         if link.silent_ms(now) > LONG_SILENCE_MS {
-            // Nothing waits for this process any more, so retry less often.
+            // The process has been silent for so long that nothing waits for it any more, so retry less often.
             interval = interval.max(self.timers.ping_period);
         }
         let Some(state) = link.state_mut(channel) else { return };
@@ -287,7 +287,7 @@ impl Core {
         }
     }
 
-    /// User and password for the other end, if it wants one.
+    /// The user and password for the other end of a link, if it needs a login.
     pub(super) fn credentials(&self, key: LinkKey) -> Option<(Option<String>, String)> {
         match self.first_user(key)? {
             (_, Target::Peer(_)) => self.peer_credentials(),
@@ -306,7 +306,8 @@ impl Core {
         }
     }
 
-    /// The name that we give a connection of that kind. A full Sentinel knows its peers by it.
+    /// The client name that we give a connection of this kind. A Sentinel that is at `maxclients` recognises its peers
+    /// by that name.
     pub(super) fn client_name(&self, kind: &str) -> String {
         format!("sentinel-{}-{kind}", &self.id[..8])
     }
@@ -344,7 +345,7 @@ impl Core {
         self.out.push_back(Output::Send { conn, commands });
     }
 
-    /// Sends one command to an instance under the name it knows it by.
+    /// Sends one command to an instance, under the name that `rename-command` gives it there.
     pub(super) fn send_to(&mut self, m: usize, target: &Target, parts: &[&str], pending: Pending) {
         let Some(key) = self.instance(m, target).map(|i| i.link) else { return };
         let mut command = words(parts);

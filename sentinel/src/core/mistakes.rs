@@ -1,6 +1,6 @@
 //! Mistakes that the simulator must notice: each takes a rule out of the Sentinel. Only tests can plant one.
 
-/// A rule left out.
+/// A deliberate mistake: one rule that the Sentinel leaves out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mistake {
     /// A vote is sent before it is on disk.

@@ -76,7 +76,7 @@ pub use scripts::{JobId, ScriptCall, ScriptEnd, ScriptKind};
 use timers::{Due, HEARTBEAT_MS, Ms, Timers};
 use value::Value;
 
-/// A client connection, as the driver numbers them.
+/// The id that the driver gives a client connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId(pub u64);
 
@@ -89,14 +89,14 @@ pub enum Input {
         /// The attempt's id.
         conn: ConnId,
     },
-    /// A client has shown such a certificate.
+    /// A client has shown a verified certificate with one of the names of `tls-expected-peer-name`.
     ClientCertified {
-        /// The client.
+        /// The client that gets the reply.
         client: ClientId,
     },
     /// A client's connection has ended.
     ClientGone {
-        /// The client.
+        /// The client that gets the reply.
         client: ClientId,
     },
     /// A connection requested with [`Output::Connect`] is established.
@@ -110,17 +110,17 @@ pub enum Input {
     Disconnected {
         /// The id of the attempt or connection.
         conn: ConnId,
-        /// The reason, for the log.
+        /// The reason for the failure, for the log.
         reason: String,
     },
-    /// A connection could not be made because the host refused it: it is there, and nobody listens.
+    /// A connection could not be made because the host refused it: the host is up, but nothing listens on the port.
     Refused {
         /// The attempt's id.
         conn: ConnId,
     },
     /// A reply or push arrived.
     Reply {
-        /// The connection.
+        /// The connection to send on.
         conn: ConnId,
         /// The reply or push.
         value: Value,
@@ -128,7 +128,7 @@ pub enum Input {
     /// A client sent SENTINEL, PUBLISH or ROLE. Exactly one [`Output::Reply`] or [`Output::ShowHistory`] answers it,
     /// perhaps later: the driver hands over the client's next command only then.
     Command {
-        /// The client.
+        /// The client that gets the reply.
         client: ClientId,
         /// The command and its arguments.
         argv: Vec<Vec<u8>>,
@@ -149,12 +149,12 @@ pub enum Input {
         /// The way the script ended.
         end: ScriptEnd,
     },
-    /// A write of the queue of scripts ended.
+    /// A disk write of the queue of scripts has ended.
     ScriptsPersisted {
         /// The error's text if the write failed.
         result: Result<(), String>,
     },
-    /// A write of the state ended.
+    /// A disk write of the Sentinel's state has ended.
     Persisted {
         /// The number given with [`Output::Persist`].
         seq: u64,
@@ -163,7 +163,7 @@ pub enum Input {
     },
     /// A host name was looked up.
     Resolved {
-        /// The host name.
+        /// The host name to look up.
         host: String,
         /// The name's address, if it has one.
         ip: Option<String>,
@@ -173,7 +173,7 @@ pub enum Input {
 /// An action that the state machine asks the driver to carry out.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Connect; answer with `Connected` or `Disconnected`.
+    /// Open a connection; the driver answers with `Connected` or `Disconnected`.
     Connect {
         /// The id of the attempt and of the resulting connection.
         conn: ConnId,
@@ -182,19 +182,19 @@ pub enum Output {
     },
     /// Close a connection. No input from it may be passed in afterwards.
     Close {
-        /// The connection.
+        /// The connection to send on.
         conn: ConnId,
     },
     /// Send commands, in one write.
     Send {
-        /// The connection.
+        /// The connection to send on.
         conn: ConnId,
         /// The commands with their arguments.
         commands: Vec<Vec<Vec<u8>>>,
     },
     /// Answer a client.
     Reply {
-        /// The client.
+        /// The client that gets the reply.
         client: ClientId,
         /// The encoded reply.
         bytes: Vec<u8>,
@@ -210,46 +210,46 @@ pub enum Output {
     Log {
         /// The line's log level.
         level: Level,
-        /// The line.
+        /// The text of the log line.
         text: String,
     },
     /// Add an event to the history.
     Record(redoubt_history::Event),
     /// Answer a client with the history.
     ShowHistory {
-        /// The client.
+        /// The client that gets the reply.
         client: ClientId,
         /// The protocol of the reply.
         protocol: Protocol,
     },
     /// Change the level of the log.
     SetLogLevel {
-        /// debug, verbose, notice, warning or nothing.
+        /// The new log level: debug, verbose, notice, warning or nothing.
         level: String,
     },
     /// Run a script; answer with `ScriptStarted` and `ScriptEnded`.
     RunScript {
         /// The id of the script's job.
         job: JobId,
-        /// The master that the call is about.
+        /// The master that the script call is about.
         master: String,
-        /// Program and arguments.
+        /// The script's path and arguments.
         argv: Vec<String>,
         /// The variables to add to the script's environment.
         env: Vec<(String, String)>,
     },
-    /// Kill a script and all that it started; its end is awaited all the same.
+    /// Kill a script and all that it started. The driver still reports the script's end.
     KillScript {
         /// The id of the script's job.
         job: JobId,
     },
-    /// Write the pending script calls to disk, replacing the previous ones; answer with `ScriptsPersisted`. One at a
-    /// time.
+    /// Write the pending script calls to disk, replacing the previous calls; answer with `ScriptsPersisted`. Only one
+    /// such write is under way at a time.
     PersistScripts {
         /// One line for each call, as [`ScriptCall::parse`] reads it.
         lines: Vec<String>,
     },
-    /// Write the state to disk; answer with `Persisted`. One at a time.
+    /// Write the state to disk; answer with `Persisted`. Only one such write is under way at a time.
     Persist {
         /// The number of this write.
         seq: u64,
@@ -258,7 +258,7 @@ pub enum Output {
     },
     /// Look up a host name; answer with `Resolved`, however long it takes.
     Resolve {
-        /// The host name.
+        /// The host name to look up.
         host: String,
     },
     /// End the process with this code at once.
@@ -290,7 +290,7 @@ pub struct Core {
     vips_told: vip::Told,
     twins: twin::Twins,
     trust: trust::Trust,
-    /// When the log last told of a hello that names an unknown master.
+    /// When we last logged a hello that names an unknown master.
     doubted_at: Option<Ms>,
     introductions: introductions::Introductions,
     crash_after_election: bool,
@@ -447,10 +447,11 @@ impl Core {
             self.confirm_guarded(m, now, &mut due);
             self.forget_stale(m, now, &mut due);
         }
-        // This runs in TILT too: clients wait for a change of the in-sync set, and it rests on no verdict of ours.
+        // The in-sync record is maintained in TILT too: clients wait for a change of the set, which depends on no
+        // verdict of ours.
         self.tend_record(m, now, &mut due);
         let master = &mut self.masters[m];
-        // A step makes probes of other instances due, so check them again at once.
+        // A failover step makes probes of other instances due, so check them again at once.
         if due.0 <= now || before != (master.failover_state(), master.o_down_since) {
             due.at(now + 1);
         }
@@ -543,7 +544,7 @@ impl Core {
         self.link_of(m, target)?.up()
     }
 
-    /// Whether the entry for a master reports itself a master and is not down.
+    /// Whether the node that we know as the master reports itself a master and is not down.
     fn looks_sane(&self, m: usize, now: Ms) -> bool {
         let master = &self.masters[m];
         master.me.role_reported == Role::Master

@@ -26,13 +26,13 @@ pub struct Addr {
 }
 
 impl Addr {
-    /// An address given by its IP, which is kept in its shortest spelling.
+    /// Creates an address from an IP, which is stored in its shortest spelling.
     pub fn of_ip(ip: &str, port: u16) -> Self {
         let ip = parse_ip(ip).map_or_else(|| ip.to_string(), |ip| ip.to_string());
         Addr { host: ip.clone(), ip, port }
     }
 
-    /// Whether both have the same port, and the same IP or host name.
+    /// Whether this address and `other` have the same port, and the same IP or host name.
     pub fn same(&self, other: &Addr) -> bool {
         self.is(&other.ip, other.port) || self.is(&other.host, other.port)
     }
@@ -40,7 +40,7 @@ impl Addr {
     /// Whether `host`, a name or an IP, and `port` denote this address.
     pub fn is(&self, host: &str, port: u16) -> bool {
         let is_host = || self.ip.eq_ignore_ascii_case(host) || self.host.eq_ignore_ascii_case(host);
-        // An IPv6 address has many spellings.
+        // An IPv6 address has many spellings, so compare the parsed addresses too.
         let is_ip = || host.contains(':') && parse_ip(host).is_some_and(|ip| parse_ip(&self.ip) == Some(ip));
         self.port == port && (is_host() || is_ip())
     }
@@ -65,9 +65,9 @@ fn parse_ip(text: &str) -> Option<IpAddr> {
 /// The role that a data node reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// `role:master`
+    /// The node reports `role:master`.
     Master,
-    /// `role:slave`
+    /// The node reports `role:slave`.
     Slave,
 }
 
@@ -84,11 +84,12 @@ impl Role {
 /// A node's replication position: the id of a history of writes, and an offset in it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Position {
-    /// `master_replid`
+    /// The id of the node's history (`master_replid`).
     pub replid: String,
     /// The offset that the node has reached.
     pub offset: u64,
-    /// `master_replid2`, the history that this one continues, and the offset up to which the two are the same.
+    /// The history that the current history continues (`master_replid2`), and the offset up to which the two are the
+    /// same.
     pub before: Option<(String, u64)>,
 }
 
@@ -114,17 +115,17 @@ pub struct Instance {
     pub addr: Addr,
     /// The instance's run id, once it is known.
     pub run_id: Option<String>,
-    /// The connections and the record of liveness; Sentinels share theirs among masters.
+    /// The instance's link: its connections and record of liveness. A peer Sentinel's link is shared among masters.
     pub link: LinkKey,
     /// The time since which the instance has been subjectively down.
     pub s_down_since: Option<Ms>,
     /// When the instance last became subjectively or objectively down.
     pub last_down_at: Option<Ms>,
-    /// A SCRIPT KILL was sent in this episode of SDOWN.
+    /// Whether a SCRIPT KILL was sent in this episode of SDOWN.
     pub script_kill_sent: bool,
     /// The role in the instance's last INFO.
     pub role_reported: Role,
-    /// The time since which the instance has reported that role.
+    /// The time since which the instance has reported its current role.
     pub role_reported_at: Ms,
     /// When the last INFO arrived.
     pub info_at: Option<Ms>,
@@ -134,7 +135,8 @@ pub struct Instance {
     pub full_info_asked_at: Option<Ms>,
     /// The last complete INFO.
     pub info_text: String,
-    /// The node's history and offset, if known. For a master that waits to be confirmed, those from before its restart.
+    /// The node's history and offset, if known. For a master that waits to be confirmed, they are from before its
+    /// restart.
     pub position: Option<Position>,
     /// When the last hello was sent to the instance.
     pub published_at: Option<Ms>,
@@ -143,7 +145,7 @@ pub struct Instance {
 }
 
 impl Instance {
-    /// An instance nothing is known of yet.
+    /// Creates an instance of which nothing is known yet.
     pub fn new(addr: Addr, link: LinkKey, role: Role, now: Ms) -> Self {
         Instance {
             addr,
@@ -170,12 +172,12 @@ impl Instance {
     }
 }
 
-/// A replica's progress in switching to the promoted one.
+/// A replica's progress in switching to the promoted replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reconf {
     /// SLAVEOF has not been sent yet.
     None,
-    /// SLAVEOF was sent at that time.
+    /// SLAVEOF was sent at the given time.
     Sent(Ms),
     /// The replica names the new master, but its link is not up yet.
     InProgress(Ms),
@@ -188,21 +190,21 @@ pub enum Reconf {
 pub struct Replica {
     /// The state common to all instances.
     pub me: Instance,
-    /// `slave_priority`; 0 is never promoted.
+    /// The replica's `slave_priority`; a replica with 0 is never promoted.
     pub priority: i64,
-    /// `slave_repl_offset`.
+    /// The replica's replication offset (`slave_repl_offset`).
     pub offset: u64,
-    /// `master_host`.
+    /// The host of the master that the replica follows (`master_host`).
     pub master_host: Option<String>,
-    /// `master_port`.
+    /// The port of the master that the replica follows (`master_port`).
     pub master_port: u16,
-    /// `master_link_status:up`
+    /// Whether the replica's link to its master is up (`master_link_status:up`).
     pub link_up: bool,
     /// Whether the replica is receiving a snapshot.
     pub syncing: bool,
     /// Whether the replica's data may not be what its offset says.
     pub may_differ: bool,
-    /// Set while the replica holds back: it keeps its data from a master that forgot them.
+    /// Set while the replica holds back: it keeps its data instead of copying a master that has lost them.
     pub hold: Option<Hold>,
     /// How long the replica reports having been without its master, in milliseconds.
     pub link_down_ms: Ms,
@@ -219,7 +221,7 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// A replica nothing is known of yet.
+    /// Creates a replica of which nothing is known yet.
     pub fn new(me: Instance, now: Ms) -> Self {
         Replica {
             me,
@@ -247,7 +249,7 @@ impl Replica {
     }
 }
 
-/// A newer configuration of a master that is being written.
+/// A master's newer configuration while it is being written to disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Coming {
     /// The new config epoch.
@@ -295,11 +297,11 @@ pub struct Peer {
     pub asked_at: Option<Ms>,
     /// Whether an IS-MASTER-DOWN-BY-ADDR to the peer is unanswered.
     pub asking: bool,
-    /// The epoch of the last vote request that the peer answered, whichever way.
+    /// The epoch of the last vote request that the peer answered, whether or not it gave us its vote.
     pub answered_epoch: u64,
     /// The peer's last hello that came directly, not through a data node, which may have delayed it.
     pub own_hello: Option<OwnHello>,
-    /// When the peer was sent SENTINEL EPOCHS, if it has not been heard from since.
+    /// When the peer was sent SENTINEL EPOCHS, if nothing has been received from it since.
     pub epochs_asked_at: Option<Ms>,
     /// The peer's last answer to SENTINEL EPOCHS.
     pub epochs: Option<Epochs>,
@@ -335,9 +337,9 @@ impl Peer {
 /// The steps of a failover, as the leader goes through them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FailoverState {
-    /// Collecting votes.
+    /// The candidate is collecting votes.
     WaitStart,
-    /// Elected; choosing the replica.
+    /// The leader is elected, and is choosing the replica to promote.
     SelectSlave,
     /// The replica is chosen; waiting for a connection to send the promotion.
     SendSlaveofNoOne,
@@ -345,7 +347,7 @@ pub enum FailoverState {
     WaitPromotion,
     /// The replica is promoted; reconfiguring the other replicas.
     ReconfSlaves,
-    /// Done; the entry takes the new address.
+    /// The failover is done, and the master's entry takes the new address.
     UpdateConfig,
 }
 
@@ -368,7 +370,7 @@ impl FailoverState {
 pub enum Cause {
     /// The master is objectively down.
     Down,
-    /// The master came back with less than a replica holds.
+    /// The master came back with less data than a replica holds.
     Overtaken,
     /// An operator asked for the failover: votes are sought, agreement is not required.
     Operator,
@@ -381,7 +383,7 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// Whether writes are paused until the successor has all of them.
+    /// Whether the failover pauses writes until the successor has all of them.
     pub fn is_coordinated(self) -> bool {
         matches!(self, Cause::Coordinated | Cause::Handover)
     }
@@ -390,9 +392,9 @@ impl Cause {
 /// How far a coordinated failover has come in handing the writes over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Handover {
-    /// The master was told to pause writes at that time; its final offset is not known yet.
+    /// The master was told to pause writes at the given time; its final offset is not known yet.
     Pausing(Ms),
-    /// Writes are paused since that time; the replica is to reach that offset.
+    /// Writes have been paused since the given time, and the replica has to reach the given offset.
     CatchingUp(Ms, u64),
 }
 
@@ -413,13 +415,13 @@ pub struct Failover {
     pub election_ends_at: Ms,
     /// Whether the epoch and our vote for ourselves are on disk, so that they may be sent.
     pub durable: bool,
-    /// Whether an operator's failover goes on without the votes, in an epoch that no election reaches.
+    /// Whether an operator's failover continues without the votes, in an epoch that no election reaches.
     pub alone: bool,
     /// The replica being promoted, by name.
     pub promoted: Option<String>,
-    /// The promotion went out and was not refused: no other replica is promoted in this epoch.
+    /// Whether the promotion was sent and not refused. If so, no other replica is promoted in this epoch.
     pub sent: bool,
-    /// The connection broke before the promotion was answered: the replica may be a master.
+    /// Whether the connection broke before the promotion was answered, so that the replica may be a master.
     pub unsure: bool,
     /// Replicas that refused to be promoted.
     pub refused: Vec<String>,
@@ -456,15 +458,15 @@ impl Failover {
 /// The state that decides when this Sentinel may run for election again.
 #[derive(Debug, Default)]
 pub struct Candidacy {
-    /// When the first Sentinel may run for election in this ODOWN; the others follow in turn.
+    /// When the first Sentinel may run for election in this ODOWN; the other Sentinels follow one after the other.
     pub turns_from: Ms,
-    /// The time until which a vote for another, or an election without result, bars our candidacy.
+    /// The time until which a vote for another Sentinel, or an election without result, bars our candidacy.
     pub not_before: Ms,
-    /// Consecutive elections that brought no new master that lasted; each doubles the pause.
+    /// The number of consecutive elections that brought no lasting new master; each doubles the pause before the next.
     pub failures: u32,
     /// The last Sentinel other than ourselves that we voted for, and when.
     pub voted_other: Option<(String, Ms)>,
-    /// The pause for the failed leader that `voted_other` names has been taken into account.
+    /// Whether the pause for the failed leader that `voted_other` names has been taken into account.
     pub counted: bool,
     /// The time since which there has been no replica to promote, in this ODOWN.
     pub nobody_since: Option<Ms>,
@@ -499,9 +501,9 @@ pub struct Master {
     pub leader: Option<String>,
     /// The epoch of our last vote; on disk before the vote is sent.
     pub leader_epoch: u64,
-    /// The write that holds our last vote; the vote is not sent before it is done.
+    /// The number of the disk write that holds our last vote. The vote is not sent before that write is done.
     pub vote_seq: u64,
-    /// The failover of our own, if one is under way.
+    /// Our own failover, if one is under way.
     pub failover: Option<Failover>,
     /// The replica that the operator's last coordinated failover named, if it named one.
     pub named_successor: Option<Addr>,
@@ -511,7 +513,7 @@ pub struct Master {
     pub rebooted_at: Option<Ms>,
     /// The time since which the master has served: its promotion or the end of its last ODOWN, if this process saw one.
     pub serves_since: Option<Ms>,
-    /// Set while the master refuses writes until a majority confirms it.
+    /// Set while the master refuses writes until a majority of the Sentinels confirms it.
     pub guard: Option<Guard>,
     /// The facts known about the master's last start.
     pub comeback: Comeback,
@@ -542,7 +544,7 @@ impl Master {
         }
     }
 
-    /// The instance that `target` names, to change it.
+    /// A mutable reference to the instance that `target` names.
     pub fn instance_mut(&mut self, target: &Target) -> Option<&mut Instance> {
         match target {
             Target::Master => Some(&mut self.me),

@@ -36,7 +36,8 @@ impl Core {
             if (!waiting || asked.is_none_or(|a| now - a >= INFO_PERIOD_FAST_MS)) && due.passed(now, at) {
                 // Frequent polls need not ask for the whole INFO.
                 let period = self.timers.info_period;
-                // An empty deployment's first keys decide whether an empty replica may be promoted.
+                // Keep asking an empty deployment for the whole INFO: its first keys decide whether an empty replica
+                // may be promoted.
                 let is_seldom = *target == Target::Master && !self.masters[m].deployment.is_empty();
                 let full_period = if is_seldom { period } else { INFO_PERIOD_FAST_MS.min(period) };
                 let full_asked = self.instance(m, target).and_then(|i| i.full_info_asked_at);
@@ -73,12 +74,13 @@ impl Core {
         }
     }
 
-    /// When the INFO after the one asked for at `asked` is due.
+    /// The time at which the next INFO is due, after an INFO that was requested at `asked`.
     fn info_due_at(&self, m: usize, target: &Target, asked: Ms) -> Ms {
         let master = &self.masters[m];
         let period = self.timers.info_period;
         let period = if self.has_just_returned(m, asked) { period.min(RETURN_POLL_MS) } else { period };
-        // The master names its replicas: one that has just joined must be known when the master dies.
+        // Poll the master often, since it lists its replicas: a replica that has just joined must be known when the
+        // master dies.
         let Target::Replica(name) = target else { return asked + INFO_PERIOD_FAST_MS.min(period) };
         let Some(replica) = master.replicas.get(name) else { return asked + period };
         let changing_since = match (replica.reconf, &master.failover) {
@@ -93,7 +95,8 @@ impl Core {
             || (replica.me.role_reported == Role::Slave && !replica.link_up)
             || master.insync.in_force().is_some();
         let interval = match changing_since {
-            // A role change takes milliseconds, a full synchronisation may take hours.
+            // Poll less often the longer a change takes: a role change takes milliseconds, a full synchronisation may
+            // take hours.
             Some(at) => (asked.saturating_sub(at) / 10).clamp(*ROLE_POLL_MS.start(), *ROLE_POLL_MS.end()),
             None if fast => INFO_PERIOD_FAST_MS.min(period),
             None => period,
@@ -156,8 +159,9 @@ impl Core {
                 self.note_answer(key, name, &value, now);
                 let Some(text) = value.error_text() else { return };
                 if text.starts_with(b"NOAUTH") {
-                    // A connection without rights is useless, so reconnect both in case the password changes. A wrong
-                    // password alone takes no rights away: a server that needs none lets everybody in.
+                    // A connection without rights is useless, so reconnect both of the link's connections in case the
+                    // password changes. A wrong password alone takes no rights away: a server that needs none lets
+                    // everybody in.
                     self.close_link(key, now + self.timers.ping_period);
                 } else if was_proven && text.starts_with(b"NOPROOF") {
                     // The peer has got a new secret, or asks for other certificates, since we connected.
@@ -299,7 +303,8 @@ impl Core {
             && !self.tilt.active()
         {
             if changed_role == Some(Role::Master) && self.masters[m].failover.is_none() {
-                // The other Sentinels know whether the node is a stray or we missed its promotion.
+                // Send hellos now: the other Sentinels know whether the node is a stray master or we missed its
+                // promotion.
                 self.publish_to_all(m, now);
             }
             self.act_on_replica(m, name, now);
@@ -309,7 +314,7 @@ impl Core {
     fn discover_replicas(&mut self, m: usize, info: &Info, full: bool, now: Ms) {
         for line in &info.replicas {
             let (host, port) = &line.addr;
-            // A name without an address is not looked up with every INFO.
+            // A host name without an address is not looked up again with every INFO.
             if full || !self.has_no_address(host) {
                 self.discover_replica(m, host, *port, now);
                 self.note_acknowledged(m, line, info);
@@ -367,7 +372,7 @@ impl Core {
         replica.may_differ = info.may_differ;
     }
 
-    /// Acts on a replica's reported role: a promotion is proven, a stray is corrected, a reconfiguration proceeds.
+    /// Acts on a replica's reported role: confirms a promotion, corrects a stray master, or advances a reconfiguration.
     fn act_on_replica(&mut self, m: usize, name: &str, now: Ms) {
         let state = self.masters[m].failover_state();
         let Some(replica) = self.masters[m].replicas.get(name) else { return };
@@ -389,7 +394,8 @@ impl Core {
             return;
         }
         let overdue = self.correction_due_at(m, replica).is_some_and(|at| now >= at);
-        // The grace period lets news of a newer configuration arrive. It ends early if a majority has none.
+        // The grace period lets news of a newer configuration arrive. It ends early if a majority knows of no newer
+        // configuration.
         let stray = role == Role::Master && !promoted;
         let since = replica.me.role_reported_at;
         let has_set = self.has_set(m);

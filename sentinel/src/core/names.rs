@@ -17,13 +17,13 @@ use super::{ClientId, Core, Level, Output};
 
 /// The maximum length of a DNS name.
 const MAX_NAME_LEN: usize = 253;
-/// The number of names remembered; beyond it, those that no link uses are forgotten.
+/// The maximum number of host names remembered; beyond it, names that no link uses are forgotten.
 pub(super) const MAX_NAMES: usize = 1024;
 /// The maximum number of items that wait for lookups. Beyond it, hellos and replicas are dropped; they will be
 /// announced again.
 pub(super) const MAX_WAITING: usize = 256;
 
-/// A host name.
+/// The lookup state of one host name.
 #[derive(Debug, Default)]
 pub(super) struct Name {
     /// The name's last address.
@@ -32,7 +32,7 @@ pub(super) struct Name {
     asked: bool,
     /// When the name was last looked up, with whatever outcome.
     answered_at: Option<Ms>,
-    /// Whether the last lookup found no address, which has been reported.
+    /// Whether the last lookup found no address, and that failure has been logged.
     failing: bool,
 }
 
@@ -43,12 +43,12 @@ pub(super) enum Waiting {
     Command { client: ClientId, argv: Vec<Vec<u8>>, protocol: Protocol },
     /// A hello message, and whether its sender sent it to us directly.
     Hello { text: String, direct: bool },
-    /// A replica that its master names.
+    /// A replica that its master lists in INFO.
     Replica { master: MasterId, port: u16 },
 }
 
 impl Waiting {
-    /// Whether `other` is the same replica, which its master names with every INFO.
+    /// Whether `other` is the same replica again, which its master lists in every INFO.
     fn repeats(&self, other: &Waiting) -> bool {
         match (self, other) {
             (Waiting::Replica { master, port }, Waiting::Replica { master: m, port: p }) => {
@@ -64,7 +64,7 @@ impl Waiting {
 pub(super) enum Unresolved {
     /// A lookup is under way.
     Pending,
-    /// The host is not an IP address, and names are not accepted or this one is unknown.
+    /// The host is not an IP address, and either host names are not accepted or this name is unknown.
     Invalid,
 }
 
@@ -112,7 +112,7 @@ impl Core {
         if self.look_up(host) { Err(Unresolved::Pending) } else { Err(Unresolved::Invalid) }
     }
 
-    /// As [`Core::resolve`], but an address that is not known stays a name until it is.
+    /// Like [`Core::resolve`], but a host name without a known address is kept as a name until it is resolved.
     pub(super) fn resolve_or_keep(&mut self, host: &str, port: u16) -> Addr {
         self.resolve(host, port).unwrap_or_else(|_| Addr::of_ip(host, port))
     }
@@ -139,7 +139,7 @@ impl Core {
         }
     }
 
-    /// Looks the name behind a connection up again, once a PING period at most: it may have moved.
+    /// Looks up a connection's host name again, at most once per PING period, since its address may have changed.
     pub(super) fn look_up_again(&mut self, host: &str, now: Ms) {
         let last = self.names.by_host.get(host).and_then(|name| name.answered_at);
         let due = last.is_none_or(|at| now >= at + self.timers.ping_period);

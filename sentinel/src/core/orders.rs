@@ -1,4 +1,4 @@
-//! Telling a node its role, and what becomes of that.
+//! Sending a node its role, and handling the outcome.
 //!
 //! A node is told in one transaction, and asked at once what became of it. Its answer may make the same order due again:
 //! a node that refuses to be a replica still says that it is a master. So an order that a node did not obey is repeated
@@ -25,19 +25,19 @@ const PAUSE_MS: std::ops::RangeInclusive<Ms> = 1000..=60_000;
 pub struct Orders {
     /// The earliest time for the next order.
     not_before: Ms,
-    /// The number of orders since the node last obeyed one.
+    /// The number of role orders sent since the node last obeyed an order.
     unheeded: u32,
     /// The masters that our failovers replaced while the node could not be reconfigured. If it follows one of them, we
-    /// must point it at the current one.
+    /// must point it at the current master.
     replaced: Vec<Addr>,
     /// The first error of the transaction that is being answered.
     error: Option<String>,
-    /// SLAVEOF was carried out outside of a transaction, since MULTI was refused.
+    /// Whether SLAVEOF was carried out outside of a transaction, since MULTI was refused.
     carried_out: bool,
 }
 
 impl Orders {
-    /// Records an order sent at `now`; the next one waits for a pause.
+    /// Records an order sent at `now`; the next order follows only after a pause.
     fn given(&mut self, now: Ms) {
         let pause = (*PAUSE_MS.start() << self.unheeded.min(10)).min(*PAUSE_MS.end());
         self.unheeded += 1;
@@ -58,7 +58,7 @@ impl Orders {
 }
 
 impl Core {
-    /// When the process behind a link may be told its role again; none while it loads, or if it is a stranger.
+    /// When the node behind a link may be sent its role again; `None` while it loads, or if it is a stranger.
     pub(super) fn order_due_at(&self, m: usize, key: LinkKey) -> Option<Ms> {
         let link = self.links.get(&key).filter(|link| !link.loading)?;
         Some(link.orders.not_before.max(self.may_be_ordered_at(m, key)?))
@@ -69,7 +69,8 @@ impl Core {
         self.link_of(m, target).is_some_and(|link| link.loading && link.up().is_some())
     }
 
-    /// Tells a node its master if it may be told now. Another order follows after a pause at the earliest.
+    /// Orders a node to follow `master`, if an order is allowed now. Another order follows after a pause at the
+    /// earliest.
     pub(super) fn order_to_follow(&mut self, m: usize, target: &Target, master: &Addr, now: Ms) -> bool {
         let Some(key) = self.instance(m, target).map(|i| i.link) else { return false };
         let host = master.announced(self.globals.announce_hostnames).to_string();
@@ -83,7 +84,7 @@ impl Core {
         true
     }
 
-    /// Changes a node's master, or makes it one, in one transaction, and asks at once what became of it.
+    /// Changes a node's master, or makes the node a master, in one transaction, and asks for its INFO at once.
     pub(super) fn send_slaveof(&mut self, m: usize, target: &Target, master: Option<(String, u16)>) -> bool {
         let Some(key) = self.instance(m, target).map(|i| i.link) else { return false };
         if self.connected_to(m, target).is_none() {
@@ -97,7 +98,7 @@ impl Core {
         true
     }
 
-    /// The transaction, with a SLAVEOF for each pair of arguments.
+    /// Sends the transaction that changes a node's role, with a SLAVEOF for each pair of arguments.
     pub(super) fn send_role(&mut self, m: usize, key: LinkKey, orders: &[[String; 2]]) {
         let cfg = &self.masters[m].cfg;
         let (client, slaveof) = (cfg.command("CLIENT"), cfg.command("SLAVEOF"));
@@ -144,7 +145,7 @@ impl Core {
             other => other.error_text(),
         };
         let Some(refusal) = refusal else { return link.refusals.lift("SLAVEOF") };
-        // EXEC says only that an earlier command was refused.
+        // Prefer the earlier error: EXEC's own error says only that an earlier command was refused.
         let text = earlier.unwrap_or_else(|| as_one_line(refusal));
         if std::mem::take(&mut link.orders.carried_out) {
             return self.refused_us(key, "SLAVEOF", "changed its role, but not in a transaction", &text, now);
@@ -176,7 +177,7 @@ impl Core {
         ended
     }
 
-    /// The replicas that do not follow the new master when a failover ends. We owe them its address.
+    /// The replicas that do not follow the new master when a failover ends. We still have to send them its address.
     pub(super) fn untold_replicas(&self, m: usize) -> Vec<LinkKey> {
         let new = self.masters[m].current_addr();
         let replicas = self.masters[m].replicas.values().filter(|r| !r.promoted && !r.follows(new));
@@ -200,7 +201,8 @@ impl Core {
         }
     }
 
-    /// A replica refused to be promoted: the next one is chosen, unless an earlier order may have reached it.
+    /// Handles a replica's refusal to be promoted: the next replica is chosen, unless an earlier order may have reached
+    /// this replica.
     fn promotion_refused(&mut self, m: usize, name: &str, now: Ms) {
         let promoting = self.masters[m]
             .failover

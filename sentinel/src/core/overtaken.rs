@@ -1,4 +1,4 @@
-//! A master that came back with less than one of its replicas holds.
+//! A master that came back with less data than one of its replicas holds.
 //!
 //! A master that is killed and started again within down-after returns to its last snapshot, or to nothing. If its
 //! replicas copied that, all writes since then would be lost. So the Sentinels fail over to a replica that holds more, by an
@@ -31,16 +31,17 @@ use super::{Core, Level};
 /// replica finds out what the master holds only at its next attempt to connect.
 pub(super) const RETURN_POLL_MS: Ms = 100;
 const RETURN_WATCH_MS: Ms = 5000;
-/// A replica tries to connect once a second. Within this many PING periods it has learned what its master holds, or
-/// that the master was confirmed.
+/// The number of PING periods within which a replica has learned what its master holds, or that the master was
+/// confirmed. A replica tries to connect once a second.
 const RECONNECT_PERIODS: Ms = 3;
-/// A hold that we no longer see counts for failover-timeout, and at least for as long as a replica holds back by default.
+/// The minimum time for which a replica's hold counts after we last saw it; failover-timeout if that is longer. A
+/// replica holds back this long by default.
 const HOLD_MS: Ms = 60_000;
 
 /// The state of a restarted master that waits to be confirmed as still the master.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Guard {
-    /// When we first saw the guard.
+    /// When we first saw that the master waits to be confirmed.
     pub since: Ms,
     /// When the master finished loading its dataset, as far as we know.
     pub loaded_at: Ms,
@@ -50,11 +51,12 @@ pub struct Guard {
     pub position: Position,
     /// Whether the master was loading its dataset when it reported its history and offset.
     pub was_loading: bool,
-    /// Whether a replica has told the master that it forgot writes. We may not know that replica.
+    /// Whether a replica has told the master that the master has lost writes. We may not know that replica.
     pub forgot: bool,
     /// The master's history and offset before its restart, if we know them.
     pub held: Option<Position>,
-    /// The last log message about a replica that holds more: whether it said that we wait for that replica.
+    /// Set once we have logged that a replica holds more than the master: whether the message said that we wait for
+    /// that replica.
     pub explained: Option<bool>,
 }
 
@@ -63,32 +65,32 @@ pub struct Guard {
 pub struct Comeback {
     /// When we saw that the master was restarted, or saw it loading after that.
     seen_at: Option<Ms>,
-    /// The master's history and offset before that restart.
+    /// The master's history and offset before its last restart.
     pub(super) held: Option<Position>,
-    /// Whether a person has chosen the master's data.
+    /// Whether an operator has declared the master's data a restore.
     restored: bool,
-    /// Holds that were last seen before this time do not count: the master was confirmed, and replicas learn of that
+    /// The time before which a replica's hold no longer counts: the master was confirmed, and replicas learn of that
     /// late.
     holds_count_from: Ms,
 }
 
-/// A replica's refusal to copy a master that forgot.
+/// A hold: a replica's refusal to copy a master that has lost data.
 #[derive(Clone, Copy, Debug)]
 pub struct Hold {
-    /// When we first saw the hold.
+    /// When we first saw the replica hold back.
     since: Ms,
-    /// When we last saw the hold.
+    /// When we last saw the replica hold back.
     seen_at: Ms,
 }
 
 /// The objection to confirming a master that came back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Objection {
-    /// No replica holds more than the master.
+    /// No replica holds more data than the master.
     None,
-    /// A replica holds more, or may do so, and cannot be promoted now.
+    /// A replica holds more data than the master, or may do so, and cannot be promoted now.
     Wait,
-    /// A replica holds more and can be promoted.
+    /// A replica holds more data than the master, and can be promoted.
     Promote,
 }
 
@@ -99,7 +101,7 @@ impl Position {
         if self.replid.eq_ignore_ascii_case(id) { Some(self.offset) } else { before.map(|(_, end)| *end) }
     }
 
-    /// Whether a node at this position holds all that a master has which came back, and more.
+    /// Whether a node at this position holds all the data of a restarted master, and more.
     fn is_beyond(&self, guard: &Guard) -> bool {
         if self.end_of(&guard.position.replid).is_some() {
             // The node has copied the master since its restart.
@@ -111,12 +113,12 @@ impl Position {
                 Some(reached) => reached >= *end && self.offset > *end,
                 None => lost,
             },
-            // The master came back without any history, so it holds nothing that others know.
+            // The master came back without any history, so it holds nothing that other nodes know.
             None => lost || self.offset > guard.position.offset,
         }
     }
 
-    /// Whether this is the history that the master named in its last INFO before the restart.
+    /// Whether this position is in the history that the master reported in its last INFO before the restart.
     fn is_of_lost_history(&self, guard: &Guard) -> bool {
         guard.held.as_ref().is_some_and(|held| held.replid.eq_ignore_ascii_case(&self.replid))
     }
@@ -128,10 +130,10 @@ impl Position {
 }
 
 impl Master {
-    /// The hold of a replica against this master, if it counts.
+    /// The hold (refusal to synchronise) of a replica against this master, if it still counts.
     ///
-    /// The hold of a replica that was promoted meanwhile counts too. Its leader may have failed before it told anybody, and
-    /// the node must then be elected again, not demoted.
+    /// The hold of a replica that was promoted meanwhile counts too. Its leader may have failed before announcing the
+    /// promotion, and the node must then be elected again, not demoted.
     fn hold_of(&self, replica: &Replica, now: Ms) -> Option<Hold> {
         let hold = replica.hold?;
         let counts = !self.comeback.restored
@@ -141,7 +143,7 @@ impl Master {
         counts.then_some(hold)
     }
 
-    /// The replicas whose holds count.
+    /// The replicas that count as holding back against this master.
     fn holders(&self, now: Ms) -> impl Iterator<Item = &Replica> {
         self.replicas.values().filter(move |replica| self.hold_of(replica, now).is_some())
     }
@@ -151,13 +153,13 @@ impl Master {
         self.holders(now).next().is_some()
     }
 
-    /// Whether a replica holds back, or has the same history as one that does.
+    /// Whether a replica holds back, or has the same history as a replica that does.
     pub(super) fn is_remembered_by(&self, replica: &Replica, now: Ms) -> bool {
         self.hold_of(replica, now).is_some()
             || self.holders(now).any(|holder| replica.lead_over(holder).is_some())
     }
 
-    /// The time since which this master has waited to be confirmed or replaced, if it does.
+    /// The time since which this master has waited to be confirmed or replaced; `None` if it is not waiting.
     pub(super) fn in_doubt_since(&self, now: Ms) -> Option<Ms> {
         let held_since = self.holders(now).filter_map(|replica| replica.hold).map(|hold| hold.since).min();
         held_since.or(self.guard.as_ref().filter(|_| !self.comeback.restored).map(|guard| guard.since))
@@ -192,7 +194,8 @@ impl Core {
         }
     }
 
-    /// Whether the master was restarted so shortly before `now` that its replicas may not have judged it yet.
+    /// Whether the master was restarted so shortly before `now` that its replicas may not have compared their data with
+    /// it yet.
     pub(super) fn has_just_returned(&self, m: usize, now: Ms) -> bool {
         self.masters[m].comeback.seen_at.is_some_and(|at| now < at + RETURN_WATCH_MS) && !self.has_set(m)
     }
@@ -240,13 +243,14 @@ impl Core {
         }
     }
 
-    /// Whether the master that came back cannot say yet what it holds: an append-only file tells that at its end.
+    /// Whether a restarted master cannot report its position yet: it learns that only at the end of its append-only
+    /// file.
     fn is_position_unknown(&self, m: usize) -> bool {
         let Some(guard) = &self.masters[m].guard else { return false };
         guard.position.before.is_none() && (guard.was_loading || self.is_loading(m, &Target::Master))
     }
 
-    /// Whether a replica is known to hold more than the master that came back.
+    /// Whether a replica is known to hold more data than the restarted master.
     pub(super) fn holds_more(&self, m: usize, name: &str, now: Ms) -> bool {
         let master = &self.masters[m];
         let Some(replica) = master.replicas.get(name).filter(|_| !master.comeback.restored) else {
@@ -265,8 +269,8 @@ impl Core {
                 position.is_of_lost_history(guard) && position.is_beyond(guard)
             });
         }
-        // The replica may not have tried to connect yet. One that is receiving a snapshot is about to lose what it
-        // holds.
+        // The replica may not have tried to connect yet. A replica that is receiving a snapshot is about to lose its
+        // data.
         let is_as_far = |holder| replica.lead_over(holder).is_some_and(Ordering::is_ge);
         !replica.syncing
             && (position.zip(guard).is_some_and(|(position, guard)| position.is_beyond(guard))
@@ -285,7 +289,7 @@ impl Core {
         let master = &self.masters[m];
         let can_take_over =
             |name: &String| self.holds_more(m, name, now) && self.can_be_promoted(m, name, now);
-        // Require a recent INFO: another Sentinel may have confirmed the master since the last one.
+        // Require a recent INFO: another Sentinel may have confirmed the master since an older INFO.
         let heard = master.me.info_at.is_some_and(|at| now - at < 2 * INFO_PERIOD_FAST_MS);
         master.in_doubt_since(now).is_some()
             && heard
@@ -293,7 +297,7 @@ impl Core {
             && master.replicas.keys().any(can_take_over)
     }
 
-    /// Rechecks, before an elected leader promotes a replica, whether the master still waits: a confirmed one takes
+    /// Rechecks, before an elected leader promotes a replica, whether the master still waits: a confirmed master takes
     /// writes. `None` while the answer is pending.
     pub(super) fn still_waits(&self, m: usize, since: Ms, now: Ms, due: &mut Due) -> Option<bool> {
         let master = &self.masters[m];
@@ -325,7 +329,7 @@ impl Core {
         if self.is_position_unknown(m) {
             return Objection::Wait;
         }
-        // The replicas' earlier INFO may be 10 s old, so wait for fresh ones.
+        // The replicas' earlier INFO may be 10 s old, so wait for fresh replies.
         if self.awaits_replica_info(m, guard.since) && !due.passed(now, guard.since + FRESH_INFO_MS) {
             return Objection::Wait;
         }
@@ -343,7 +347,8 @@ impl Core {
         let awaited = ahead.iter().find(|name| master.replicas[**name].priority != 0);
         let (name, is_eligible) = match (awaited, ahead.first()) {
             (Some(name), _) => (name.to_string(), true),
-            // Other Sentinels may know and reach the replica that told the master.
+            // A replica has told the master that it holds more. Other Sentinels may know and reach that replica, even
+            // if we do not.
             _ if guard.forgot => ("a replica".to_string(), true),
             (None, Some(name)) => (name.to_string(), false),
             (None, None) => {

@@ -1,4 +1,4 @@
-//! What must survive a restart, and what must not leave before it is on disk.
+//! The state that must survive a restart, and the messages that must wait until it is on disk.
 //!
 //! Any change asks for a write; writes go one at a time, each with the state of its moment,
 //! so that changes made while one is under way share the next. What depends on a write (the reply
@@ -12,20 +12,20 @@ use super::{ClientId, Core, Level, Output, format_directive};
 /// One directive of the state. It replaces a line of the file with the same `key`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateLine {
-    /// Directive and option, and the master's name where it has one: `sentinel monitor mymaster`.
+    /// The line's key: directive and option, and the master's name if it has one, such as `sentinel monitor mymaster`.
     pub key: String,
-    /// The line.
+    /// The whole text of the line.
     pub text: String,
-    /// Whether the line only replaces an existing one, because it states the default.
+    /// Whether the line is written only to replace an existing line, because it states the default.
     pub only_if_present: bool,
 }
 
 /// An action that waits for a disk write.
 #[derive(Debug)]
 pub(super) enum Deferred {
-    /// A client's reply, and the one to send instead if the write fails.
+    /// A client's reply, and the reply to send instead if the write fails.
     Reply { client: ClientId, done: Vec<u8>, failed: Vec<u8> },
-    /// Asking for votes.
+    /// Asking the other Sentinels for their votes.
     Candidacy { master: MasterId, epoch: u64 },
     /// Counting our own vote or record in a step of a change of the in-sync set.
     OwnWord { master: MasterId, step: u64 },
@@ -39,11 +39,11 @@ pub(super) struct Persist {
     wanted: u64,
     in_flight: Option<u64>,
     started_at: Ms,
-    /// The recent duration of writes: the longest, halved with each quicker one.
+    /// The recent duration of disk writes: the longest seen, halved with each quicker write.
     pub(super) usual_ms: Ms,
     durable: u64,
     retry_at: Option<Ms>,
-    /// How many writes have failed since the last one that did not.
+    /// The number of disk writes that have failed since the last successful write.
     failures: u32,
     deferred: Vec<(u64, Deferred)>,
 }
@@ -62,7 +62,7 @@ impl Persist {
 const MOST_DOUBLINGS: u32 = 4;
 
 impl Core {
-    /// Whether the last write of the state failed: until one succeeds, this Sentinel can neither vote nor lead.
+    /// Whether the last write of the state failed: until a write succeeds, this Sentinel can neither vote nor lead.
     pub fn fails_to_save(&self) -> bool {
         self.persist.failures > 0
     }
@@ -86,7 +86,7 @@ impl Core {
         self.persist.wanted
     }
 
-    /// Does `what` once the write `seq` is done; at once if it is.
+    /// Carries out `what` once the disk write `seq` is done, or at once if it is done already.
     pub(super) fn defer(&mut self, seq: u64, what: Deferred) {
         debug_assert!(seq <= self.persist.wanted, "nothing waits for a write that nobody has asked for");
         if seq > self.persist.durable {
@@ -130,7 +130,7 @@ impl Core {
                         "WARNING: Sentinel was not able to save the new configuration on disk!!!: {error}"
                     ),
                 );
-                // A write requested during the failed one, such as for a vote, has someone waiting for it, so it is
+                // A write that was requested during the failed write, such as for a vote, is being waited for, so it is
                 // tried at once.
                 let is_awaited = self.persist.wanted > seq;
                 // A later change must not be taken for part of the failed write.
@@ -154,7 +154,7 @@ impl Core {
                 self.out.push_back(Output::Reply { client, bytes: if done { ok } else { failed } });
             }
             Deferred::Candidacy { master, epoch } if done => self.candidacy_durable(master, epoch, now),
-            // The candidacy was never sent: the election times out and another follows.
+            // If the write failed, the candidacy is never sent: the election times out and another follows.
             Deferred::Candidacy { .. } => {}
             Deferred::OwnWord { master, step } => self.own_word_written(master, step, done, now),
             Deferred::Configuration { master, epoch } => self.configuration_written(master, epoch, now),

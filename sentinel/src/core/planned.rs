@@ -8,14 +8,14 @@ use super::Core;
 use super::model::{Cause, Target};
 use super::timers::{CANDIDACY_PAUSE_MS, Due, Ms, ROLE_POLL_MS};
 
-/// How often the delay between two Sentinels' turns is doubled at most.
+/// The maximum number of times that the delay between two Sentinels' candidacies is doubled.
 const MAX_TURN_DOUBLINGS: u32 = 4;
 
 /// The state of a master's request to be replaced.
 #[derive(Debug)]
 pub struct Leaving {
     since: Ms,
-    /// When the nodes are asked next.
+    /// When the nodes are next asked for INFO.
     poll_at: Ms,
     /// When the first Sentinel may run for election, once there is a replica to promote.
     turns_from: Option<Ms>,
@@ -29,7 +29,7 @@ impl Core {
         seen.is_some_and(|seen| seen.status.hands_over) && self.can_hand_over(m)
     }
 
-    /// Runs for election if the master asks to be replaced and our turn has come.
+    /// Runs for election if the master asks to be replaced and the Sentinels before us have had their time.
     pub(super) fn relieve_if_due(&mut self, m: usize, now: Ms, due: &mut Due) {
         let known = self.masters[m].candidacy.leaving.take();
         if !self.is_leaving(m) {
@@ -54,7 +54,8 @@ impl Core {
                 .is_none_or(|(_, at)| due.passed(now, at + CANDIDACY_PAUSE_MS))
             && !self.has_set(m)
             && self.best_replica(m, Cause::Handover, now).is_some();
-        // A vote is split when a candidacy takes longer than a turn to reach the disk, so turns grow with each failure.
+        // Votes split when a candidacy takes longer to reach the disk than the delay between candidates, so that delay
+        // grows with each failure.
         let delay = self.turn_delay(m) << leaving.failures.min(MAX_TURN_DOUBLINGS);
         let stands = is_free && due.passed(now, *leaving.turns_from.get_or_insert(now) + delay);
         self.masters[m].candidacy.leaving = Some(leaving);

@@ -1,4 +1,4 @@
-//! What other processes refuse us, and telling an operator of it.
+//! Commands that other processes refuse us, and warning the operator of them.
 //!
 //! A Sentinel whose user lacks a right, or whose connections are turned away, watches on and looks healthy until the
 //! failover that it cannot carry out. So a refusal that matters is a warning in the log, with the right that is
@@ -16,7 +16,7 @@ use super::{Core, Level};
 
 /// The minimum interval between warnings about a process whose refusals change with every answer.
 const TELL_EVERY_MS: Ms = 10_000;
-/// A refusal that has not recurred for this long may have been fixed: refused requests are retried sooner.
+/// The time after which a refusal that has not recurred counts as fixed. Refused requests are retried sooner than that.
 const STANDS_MS: Ms = 120_000;
 /// The maximum number of characters kept of another process's error text.
 const MAX_TEXT: usize = 500;
@@ -94,7 +94,7 @@ fn is_grave(command: &str, text: &str) -> bool {
         || (text.starts_with("NOPERM") && rights_for(command).is_some())
 }
 
-/// Whether an error concerns the connection and not the command that it happened to answer.
+/// Whether an error concerns the whole connection, and not the command that it happened to answer.
 fn turns_away(text: &str) -> bool {
     ["DENIED", "NOAUTH", "ERR max number of clients"].iter().any(|start| text.starts_with(start))
 }
@@ -116,7 +116,7 @@ impl Core {
         }
     }
 
-    /// Tells of a refusal, unless it is known: `<address> <what it did>: <its words> (<the fix>)`.
+    /// Logs a refusal, unless it is known already: `<address> <what it did>: <its words> (<the fix>)`.
     pub(super) fn refused_us(&mut self, key: LinkKey, command: &'static str, did: &str, text: &str, now: Ms) {
         let Some(link) = self.links.get_mut(&key) else { return };
         if link.refusals.note(command, text, now) {
@@ -126,7 +126,7 @@ impl Core {
         }
     }
 
-    /// The right that our user lacks at the other end, if that is why it refused.
+    /// The ACL right that our user lacks at the other end, if that is why the command was refused.
     fn missing_right(&self, key: LinkKey, command: &str, text: &str) -> Option<String> {
         let rights = rights_for(command).filter(|_| text.starts_with("NOPERM"))?;
         // A redoubt-node takes Sentinels' messages only from users who may change its role.
@@ -158,7 +158,7 @@ impl Core {
         told
     }
 
-    /// Whether another Sentinel tells us what it sees and whom it votes for, as far as we know.
+    /// Whether another Sentinel answers our queries about a master's state and its vote, as far as we know.
     pub(super) fn answers_questions(&self, master: &Master, id: &str, now: Ms) -> bool {
         let link = master.instance(&Target::Peer(id.to_string())).and_then(|peer| self.links.get(&peer.link));
         link.is_some_and(|link| !link.refusals.stands("SENTINEL", now))

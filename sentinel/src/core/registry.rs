@@ -13,7 +13,7 @@ use super::vouch::Vouched;
 use super::{Core, Level};
 
 impl Core {
-    /// Loads a master from the file. A name that has no address yet is looked up at every attempt to connect.
+    /// Loads a master from the file. A host name that has no address yet is looked up at every attempt to connect.
     pub(super) fn load_master(&mut self, entry: MasterEntry, now: Ms) {
         let addr = self.resolve_or_keep(&entry.host, entry.port);
         let m = self.add_master(entry.cfg, addr, now);
@@ -34,7 +34,7 @@ impl Core {
         }
     }
 
-    /// Begins to watch a master; +monitor.
+    /// Begins to watch a master, and emits +monitor.
     pub(super) fn add_master(&mut self, cfg: MasterConfig, addr: Addr, now: Ms) -> usize {
         let id = MasterId(self.fresh_id());
         let link = self.new_link(addr.clone(), true, now);
@@ -51,7 +51,8 @@ impl Core {
             config_epoch: 0,
             coming: None,
             leader: None,
-            // An entry may have been removed and made again within an epoch in which it had our vote.
+            // Count the current epoch as voted in: the master may have been removed and added again within an epoch in
+            // which we voted.
             leader_epoch: self.epoch,
             vote_seq: 0,
             failover: None,
@@ -83,7 +84,8 @@ impl Core {
         self.masters.retain(|master| master.id != id);
     }
 
-    /// Adds a replica; none if one of that name is known, or the address is a virtual IP.
+    /// Adds a replica at `addr`. Returns `None` if a replica with the same address or name is known, or the address is
+    /// a virtual IP.
     pub(super) fn add_replica(&mut self, m: usize, addr: Addr, now: Ms) -> Option<Target> {
         let name = addr.name(self.globals.announce_hostnames);
         let known = self.masters[m].replicas.values().any(|r| r.me.addr.same(&addr));
@@ -102,12 +104,12 @@ impl Core {
         Some(target)
     }
 
-    /// Adds a Sentinel; one that watches other masters too is reached over the link it has.
+    /// Adds a peer Sentinel. A peer that also watches other masters is reached over its existing link.
     pub(super) fn add_peer(&mut self, m: usize, run_id: &str, addr: Addr, now: Ms) -> Target {
         let shared = self.masters.iter().filter_map(|o| o.peers.get(run_id));
         let link = shared.filter(|p| p.me.addr.same(&addr)).map(|p| p.me.link).next();
         let link = link.unwrap_or_else(|| self.new_link(addr.clone(), false, now));
-        // The peer answers a challenge only for the host that it announces, so a shared link takes the newest.
+        // The peer answers a challenge only for the host that it announces, so a shared link takes the newest host.
         if let Some(shared) = self.links.get_mut(&link).filter(|shared| shared.addr.host != addr.host) {
             shared.addr = addr.clone();
             if shared.proof.is_none() && self.asks_for_proof() {
@@ -124,13 +126,13 @@ impl Core {
         target
     }
 
-    /// Forgets the replica of that name.
+    /// Forgets the replica `name` of master `m`.
     pub(super) fn remove_replica(&mut self, m: usize, name: &str) {
         self.detach_target(m, &Target::Replica(name.to_string()));
         self.masters[m].replicas.remove(name);
     }
 
-    /// Forgets the Sentinel of that id for this master.
+    /// Forgets the Sentinel `run_id` for master `m`.
     pub(super) fn remove_peer(&mut self, m: usize, run_id: &str) -> bool {
         self.detach_target(m, &Target::Peer(run_id.to_string()));
         self.masters[m].peers.remove(run_id).is_some()

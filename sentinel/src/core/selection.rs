@@ -1,4 +1,4 @@
-//! Which replica becomes the master.
+//! Choosing the replica that becomes the master.
 
 use std::cmp::Reverse;
 
@@ -7,15 +7,16 @@ use super::model::{Cause, Master, Replica, Role, Target};
 use super::timers::Ms;
 
 impl Core {
-    /// The best replica for a failover with that cause.
+    /// The best replica for a failover with the given `cause`.
     ///
-    /// It must be up, have its dataset loaded, have been heard of lately, and not have refused in this failover. In the place of a
-    /// master that came back with too little comes only a replica that holds more, else one that has not been without
-    /// its master for too long. A failover that promises to lose nothing needs a replica whose data are the master's.
-    /// Only an operator promotes a replica that has nothing, and nobody one with another deployment's data (`strangers.rs`).
+    /// The replica must be up, have its dataset loaded, have answered lately, and not have refused in this failover. A
+    /// master that came back with too little data is replaced only by a replica that holds more; any other master by a
+    /// replica that has not been without its master for too long. A failover that promises to lose nothing needs a
+    /// replica whose data are the master's. Only an operator promotes an empty replica, and a replica with another
+    /// deployment's data is never promoted (`strangers.rs`).
     ///
-    /// Data rank before settings: an empty replica comes last, and before it one whose data may differ. Then the lowest
-    /// priority wins, the highest offset, and the smallest run id.
+    /// Data rank before settings: an empty replica comes last, and before it a replica whose data may differ. Then the
+    /// lowest priority wins, the highest offset, and the smallest run id.
     pub(super) fn best_replica(&self, m: usize, cause: Cause, now: Ms) -> Option<String> {
         let master = &self.masters[m];
         let has_forgotten = cause == Cause::Overtaken || master.is_held_back(now);
@@ -25,7 +26,7 @@ impl Core {
             (data, r.priority, Reverse(r.offset), run_id.is_none(), run_id)
         };
         let refused = |name: &String| master.failover.as_ref().is_some_and(|f| f.refused.contains(name));
-        // A master that is leaving has no time for a replica that cannot catch up.
+        // A master that is shutting down has no time for a replica that cannot catch up.
         let can_catch_up = |r: &Replica| !self.is_leaving(m) || (r.link_up && r.follows(&master.me.addr));
         let eligible = master.replicas.iter().filter(|(name, r)| {
             let has_data = match has_forgotten {
@@ -51,7 +52,7 @@ impl Core {
         eligible.min_by_key(|(_, r)| rank(r)).map(|(name, _)| name.clone())
     }
 
-    /// Whether a replica is up and in reach, and may be a master.
+    /// Whether a replica is up and reachable, and is allowed to become a master.
     pub(super) fn can_be_promoted(&self, m: usize, name: &str, now: Ms) -> bool {
         let master = &self.masters[m];
         let Some(replica) = master.replicas.get(name) else { return false };
@@ -79,7 +80,7 @@ impl Core {
     }
 }
 
-/// Whether a replica followed its master until about the time when that failed.
+/// Whether a replica followed its master until about the time when the master failed.
 fn is_current(master: &Master, replica: &Replica, now: Ms) -> bool {
     // A master that became a replica has not served since then, even if it was marked down much later.
     let demoted_at = Some(master.me.role_reported_at).filter(|_| master.me.role_reported == Role::Slave);

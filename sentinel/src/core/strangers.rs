@@ -18,20 +18,20 @@ use super::{Core, Level};
 
 /// How many replication ids of a deployment are remembered.
 const KEPT_IDS: usize = 64;
-/// An uptime comes in whole seconds of another host's clock, so it counts only beyond this margin.
+/// The margin beyond which a node's uptime counts, since it comes in whole seconds of another host's clock.
 const UPTIME_MARGIN_MS: Ms = 3000;
 
 /// This Sentinel's record of a deployment's data. It outlives failovers.
 #[derive(Debug, Default)]
 pub struct Deployment {
-    /// Replication ids of its masters and of the replicas that followed them, the latest last.
+    /// The replication ids of the deployment's masters and of the replicas that followed them, the latest last.
     replids: VecDeque<String>,
-    /// Whether one of those nodes has ever shown keys; `None` until one has shown its keyspace.
+    /// Whether any node of the deployment has ever shown keys; `None` until a node has shown its keyspace.
     had_keys: Option<bool>,
 }
 
 impl Deployment {
-    /// Whether all its nodes were empty whenever they were asked.
+    /// Whether all of the deployment's nodes were empty whenever they were asked.
     pub(super) fn is_empty(&self) -> bool {
         self.had_keys == Some(false)
     }
@@ -59,7 +59,7 @@ enum Evidence {
     UnknownReplicas,
     /// Sentinels watch the process under another name.
     OtherName,
-    /// The process was already running while another one answered at its address.
+    /// The process was already running while another process answered at its address.
     RanBeside,
 }
 
@@ -82,22 +82,22 @@ pub struct Process {
     replids: Vec<String>,
     has_keys: Option<bool>,
     is_master: bool,
-    /// The master that it follows, if it is a replica.
+    /// The master that the process follows, if it is a replica.
     upstream: Option<(String, u16)>,
-    /// The process is a replica with an offset to continue from.
+    /// Whether the process is a replica with an offset to continue from.
     has_synchronised: bool,
-    /// The process has been a replica in this deployment, so it is ours wherever it is pointed later.
+    /// Whether the process has been a replica in this deployment, which makes it ours wherever it is pointed later.
     is_ours: bool,
     evidence: Option<Evidence>,
     /// When the process was first seen, last seen loading, or lost its unknown replicas.
     ready_at: Ms,
     /// When we sent the last INFO that the process answered.
     alive_at: Ms,
-    /// The log has said why the process is passed over.
+    /// Whether we have logged why the process is passed over.
     is_explained: bool,
-    /// The address was the master's, and no replica of ours has answered there since.
+    /// Whether the address was the master's, and no replica of ours has answered there since.
     pub(super) is_at_former_master: bool,
-    /// The address was the master's at some time, so the files of our own replicas may name it.
+    /// Whether the address was the master's at some time, so that the files of our own replicas may name it.
     address_was_master: bool,
 }
 
@@ -109,7 +109,7 @@ impl Master {
 }
 
 impl Core {
-    /// Takes in what a node's INFO says about the deployment that it belongs to.
+    /// Records what a node's INFO says about the deployment that it belongs to.
     pub(super) fn note_process(&mut self, m: usize, target: &Target, info: &Info, now: Ms) {
         let master = &mut self.masters[m];
         let Some(instance) = master.instance(target) else { return };
@@ -143,7 +143,7 @@ impl Core {
             (process.is_ours, process.is_at_former_master, process.evidence) = (true, false, None);
         }
         if *target == Target::Master {
-            // A stranger at the master's address counts once a replica has copied it.
+            // A stranger at the master's address counts as part of the deployment once a replica has copied it.
             if process.evidence != Some(Evidence::RanBeside) || master.deployment.shares_history_with(process)
             {
                 master.deployment.remember(process);
@@ -172,7 +172,7 @@ impl Core {
         process.evidence = process.evidence.or(found);
     }
 
-    /// Whether `addr` is a node of this master, or one of those reports that it follows `addr`.
+    /// Whether `addr` is a node of this master, or one of the master's nodes reports that it follows `addr`.
     pub(super) fn knows_node(&self, m: usize, addr: &Addr) -> bool {
         let master = &self.masters[m];
         std::iter::once(&master.me).chain(master.replicas.values().map(|replica| &replica.me)).any(|node| {
@@ -181,11 +181,12 @@ impl Core {
         })
     }
 
-    /// A Sentinel's hello, which names a master and its address, came through the node behind `key`.
+    /// Notes that a Sentinel's hello, which names a master and its address, came through the node behind `key`.
     pub(super) fn note_watcher(&mut self, key: LinkKey, name: &str, host: &str, port: u16) {
         let Some(m) = self.sole_user(key).and_then(|(id, _)| self.index(id)) else { return };
         let (master, Some(link)) = (&self.masters[m], self.links.get_mut(&key)) else { return };
-        // One deployment may be watched under two names.
+        // Another master name is no evidence if the hello names one of our nodes: one deployment may be watched under
+        // two names.
         let names_our_node = master.has_node_at(host, port) && !link.addr.is(host, port);
         if name != master.name() && key != master.me.link && !names_our_node && link.process.is_master {
             link.process.evidence.get_or_insert(Evidence::OtherName);
@@ -200,9 +201,10 @@ impl Core {
         (has_data && can_compare && !deployment.shares_history_with(process)).then_some(process)
     }
 
-    /// From when on the node behind a link may be told to follow our master; never if it is a stranger.
+    /// The earliest time at which the node behind a link may be told to follow our master; `None` if it is a stranger.
     ///
-    /// A master with unrelated data at a replica's address gets Redis's grace, in which its replicas and Sentinels can show up.
+    /// A master with unrelated data at a replica's address gets Redis's grace period, in which its replicas and
+    /// Sentinels can show up.
     pub(super) fn may_be_ordered_at(&self, m: usize, key: LinkKey) -> Option<Ms> {
         match self.unrelated(m, key).filter(|process| !process.is_ours) {
             Some(process) if process.evidence.is_some() => None,
@@ -224,7 +226,8 @@ impl Core {
             || !self.may_be_ordered(m, key, now)
     }
 
-    /// Whether the node behind a link has neither keys nor a part of this deployment's history, while others may have keys.
+    /// Whether the node behind a link has neither keys nor a part of this deployment's history, while other nodes may
+    /// have keys.
     pub(super) fn has_nothing(&self, m: usize, key: LinkKey) -> bool {
         let (deployment, Some(link)) = (&self.masters[m].deployment, self.links.get(&key)) else {
             return false;

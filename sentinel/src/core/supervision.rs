@@ -19,7 +19,7 @@ pub(super) const WATCH_COMMAND: &str = "PUBLISH __sentinel__:watch";
 impl Core {
     /// Tells a node that has just sent its whole INFO that we watch it, unless it was told on this connection.
     pub(super) fn announce_supervision(&mut self, m: usize, target: &Target, info: &Info) {
-        // A pause of writes holds PUBLISH back, and with it all that follows on the connection.
+        // A write pause blocks PUBLISH, and with it all later commands on the connection.
         let is_paused =
             info.insync.as_ref().is_some_and(|status| status.hands_over) || self.writes_are_paused(m, target);
         let key = self.instance(m, target).map(|instance| instance.link);

@@ -1,4 +1,4 @@
-//! A master's entry takes another address, or forgets what it learned.
+//! Switching a master's entry to another address, and resetting what it has learned.
 //!
 //! On a switch the connections move with the processes: the promoted replica's link becomes the
 //! master's, the old master's becomes a replica's. All clocks start anew, so that the silence
@@ -12,7 +12,7 @@ use super::timers::Ms;
 use super::{Core, Level};
 
 impl Core {
-    /// +switch-master, which tells clients where to go.
+    /// Emits +switch-master, which tells clients the new master's address.
     pub(super) fn announce_switch(&mut self, m: usize, old: &Addr, new: &Addr) {
         let hostnames = self.globals.announce_hostnames;
         let text = format!(
@@ -27,7 +27,7 @@ impl Core {
         self.event_text(Level::Warning, "+switch-master", Some(id), text);
     }
 
-    /// Gives the entry the address `new`; the address it had becomes a replica's.
+    /// Gives the master's entry the address `new`; its old address becomes a replica's.
     pub(super) fn switch_address(&mut self, m: usize, new: Addr, now: Ms) {
         self.end_handover(m);
         let id = self.master_id(m);
@@ -84,7 +84,8 @@ impl Core {
         std::iter::once((master.me.link, master.me.run_id.clone())).chain(replicas).collect()
     }
 
-    /// Drops verdicts, votes seen and any failover of our own. Our own vote stays: it was given.
+    /// Drops the down verdicts, the peers' votes and any failover of our own. Our own vote stays, since it has been
+    /// given.
     pub(super) fn clear_verdicts(&mut self, m: usize, now: Ms) {
         let master = &mut self.masters[m];
         master.o_down_since = None;
@@ -105,7 +106,8 @@ impl Core {
         }
     }
 
-    /// SENTINEL RESET: replicas and Sentinels are to be found anew; +reset-master.
+    /// Handles SENTINEL RESET: forgets the replicas and Sentinels so that they are discovered anew, and emits
+    /// +reset-master.
     pub(super) fn reset_master(&mut self, m: usize, now: Ms) {
         self.end_change(m);
         self.end_handover(m);

@@ -1,6 +1,5 @@
-//! Tests of the rules that need every message under control, with one Sentinel on a stage, and of what one Sentinel
-//! alone wants done. Whole deployments are simulated in the package of the lab, and the rules and commands that show
-//! themselves there are tested with them.
+//! Tests of the rules that need every message under the test's control, and of the outputs of a single Sentinel. Whole
+//! deployments are simulated in the lab's package, and the rules and commands that show there are tested with them.
 
 mod configuration;
 mod differing;

@@ -1,4 +1,4 @@
-//! This process's own lateness: what it does not hold against others, and TILT.
+//! The Sentinel's own stalls, which it does not count as other instances' silence, and TILT.
 //!
 //! The driver reads the clock at least every [`HEARTBEAT_MS`]. A longer gap means that this process did not run
 //! (stopped, swapped out, starved), and the silence of the others during it proves nothing: all records of liveness are
@@ -50,7 +50,7 @@ impl Core {
         }
     }
 
-    /// Takes our own lateness out of every silence that has not led to a verdict yet.
+    /// Subtracts the time that this Sentinel did not run from every silence that has not led to a verdict yet.
     fn postpone_silence(&mut self, late: Ms, now: Ms) {
         let judged = |master: &Master, target: &Target| master.instance(target).is_some_and(|i| i.s_down());
         for link in self.links.values_mut() {

@@ -13,21 +13,22 @@ pub const ROLE_POLL_MS: std::ops::RangeInclusive<Ms> = 20..=200;
 pub const PING_INTERVAL_MS: std::ops::RangeInclusive<Ms> = 20..=1000;
 /// The delay of a Sentinel's candidacy for each Sentinel with a smaller id.
 pub const CANDIDACY_STEP_MS: Ms = 25;
-/// A vote for another, or a lost election, bars our own candidacy for this long, plus up to half as much.
+/// The time for which a vote for another Sentinel, or a lost election, bars our own candidacy, plus up to half as much
+/// at random.
 pub const CANDIDACY_PAUSE_MS: Ms = 1000;
 /// How long a reachable leader that we voted for is trusted to carry out its failover.
 pub const LEADER_TIMEOUT_MS: Ms = 10_000;
-/// How long a failover asked for by an operator waits for votes before it goes on without.
+/// How long an operator's failover waits for votes before it continues without them.
 pub const FORCED_ELECTION_MS: Ms = 250;
-/// How long the choice of a replica waits for those that have not reported their offset since the election.
+/// How long the choice of a replica waits for replicas that have not reported their offset since the election.
 pub const FRESH_INFO_MS: Ms = 200;
 /// The maximum interval between a Sentinel's clock readings, so that it notices its own lateness.
 pub const HEARTBEAT_MS: Ms = 100;
-/// Lateness below this is scheduling noise and postpones nothing.
+/// The Sentinel's own lateness below which it counts as scheduling noise and postpones nothing.
 pub const LATENESS_SLACK_MS: Ms = 50;
 /// The delay before a failed write of the state is retried.
 pub const PERSIST_RETRY_MS: Ms = 1000;
-/// Commands awaiting their reply on one link, per master that uses it; beyond, probes are skipped.
+/// The maximum number of commands awaiting a reply on one link, per master that uses it. Beyond it, probes are skipped.
 pub const MAX_PENDING_COMMANDS: usize = 100;
 
 /// The adjustable periods, in milliseconds. Names and defaults are those of `SENTINEL DEBUG`.
@@ -49,11 +50,11 @@ pub struct Timers {
     pub tilt_trigger: Ms,
     /// Duration of TILT.
     pub tilt_period: Ms,
-    /// A replica that was told its new master and shows no progress counts as done after this.
+    /// The time after which a replica that was sent its new master and shows no progress counts as reconfigured.
     pub slave_reconf_timeout: Ms,
-    /// A connection younger than this is not closed for inactivity.
+    /// The age below which a connection is not closed for inactivity.
     pub min_link_reconnect_period: Ms,
-    /// Upper bound of one election.
+    /// The timeout for one election.
     pub election_timeout: Ms,
     /// The run time after which a script is killed.
     pub script_max_runtime: Ms,
@@ -82,7 +83,7 @@ impl Default for Timers {
 }
 
 impl Timers {
-    /// Each knob under the name that `SENTINEL DEBUG` gives it, in its order.
+    /// Each adjustable period under the name that `SENTINEL DEBUG` gives it, in that command's order.
     pub fn knobs(&mut self) -> [(&'static str, &mut Ms); 13] {
         [
             ("INFO-PERIOD", &mut self.info_period),

@@ -32,13 +32,13 @@ use super::timers::Ms;
 use super::value::Value;
 use super::{ClientId, Core, Output};
 
-/// The error for a client that speaks as a Sentinel and has not proved to be one.
+/// The error for a client that acts as a Sentinel and has not proved to be one.
 pub(super) const NO_PROOF: &str = "NOPROOF This Sentinel has 'strict-trust yes' and listens only to Sentinels that prove \
     themselves. Give all the same 'sentinel trust-secret', or certificates with a name in tls-expected-peer-name.";
-/// The error for a challenge that was meant for somebody else.
+/// The error for a challenge that was meant for a Sentinel at another address.
 const OTHER_ADDRESS: &str = "This Sentinel announces another address than the one that was called. If that one is \
     right, set 'sentinel announce-ip' and 'sentinel announce-port'";
-/// Why an answer with the wrong id proves nothing.
+/// The reason given when the answer to a challenge has the wrong Sentinel id.
 const OTHER_ID: &str = "it has another id than the Sentinel that is known there";
 /// The name under which a failed proof is recorded among a link's refusals.
 const TO_PROVE: &str = "to prove itself";
@@ -46,9 +46,9 @@ const TO_PROVE: &str = "to prove itself";
 /// The way in which the other end of a connection has proved itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Proof {
-    /// It has answered a challenge on `trust-secret`.
+    /// The other end has answered a challenge on `trust-secret`.
     Secret,
-    /// Its certificate has one of the names of `tls-expected-peer-name`.
+    /// The other end's certificate has one of the names of `tls-expected-peer-name`.
     Certificate,
 }
 
@@ -79,12 +79,12 @@ pub(super) struct Accepted {
     pub(super) own_proof: Option<Vec<Vec<u8>>>,
 }
 
-/// The proofs that belong to no link.
+/// The state of trust that belongs to no link: clients' proofs, and certificates of connections being made.
 #[derive(Debug)]
 pub(super) struct Trust {
-    /// Makes this process's nonces differ from those of any other.
+    /// The salt that makes this process's nonces differ from those of any other process.
     salt: u64,
-    /// The attempts that have shown a certificate, and are about to be reported as connected.
+    /// The connection attempts whose other end has shown a certificate, and that are about to be reported as connected.
     pub(super) certified: BTreeSet<ConnId>,
     /// The clients that have proved to be Sentinels.
     pub(super) clients: BTreeMap<ClientId, Proof>,
@@ -106,7 +106,7 @@ fn sign(secret: &str, parts: &[&str]) -> String {
     format!("{:x}", mac.finalize().into_bytes())
 }
 
-/// Whether `given` is the signature of `parts`. The time taken does not tell where the two differ.
+/// Whether `given` is the signature of `parts`. The time that the comparison takes does not reveal where they differ.
 fn is_signed(secret: &str, parts: &[&str], given: &str) -> bool {
     let right = sign(secret, parts);
     right.len() == given.len() && right.bytes().zip(given.bytes()).fold(0, |bits, (a, b)| bits | (a ^ b)) == 0
@@ -120,7 +120,7 @@ impl Core {
         self.drop_peer_links_where(now, |link| link.proof != Some(Proof::Secret));
     }
 
-    /// Whether a client's word counts as another Sentinel's.
+    /// Whether a client's messages count as another Sentinel's.
     pub(super) fn trusts_client(&self, client: ClientId) -> bool {
         !self.globals.strict_trust || self.trust.clients.contains_key(&client)
     }
@@ -130,7 +130,7 @@ impl Core {
         self.globals.strict_trust || self.globals.trust_secret.is_some()
     }
 
-    /// Our nonce for the outgoing or incoming connection of that number. It is signed, so that nobody can predict it.
+    /// Our nonce for the outgoing or incoming connection `number`. It is signed, so that nobody can predict it.
     fn nonce(&self, direction: &str, number: u64) -> String {
         let secret = self.globals.trust_secret.as_deref().unwrap_or_default();
         sign(secret, &["nonce", &self.trust.salt.to_string(), direction, &number.to_string()])
@@ -146,7 +146,7 @@ impl Core {
     /// Our id, nonce and signature for a client that has called us at `host` and `port`.
     ///
     /// # Errors
-    /// We have no secret, or that address is not ours.
+    /// Fails if we have no secret, or the address that was called is not ours.
     pub(super) fn answer_challenge(
         &self,
         client: ClientId,
@@ -162,10 +162,10 @@ impl Core {
         Ok([self.id.clone(), ours, signature])
     }
 
-    /// Judges the answer to our challenge. `expected` is the id of the Sentinel that we meant to call, if we know one.
+    /// Checks the answer to our challenge. `expected` is the id of the Sentinel that we meant to call, if we know it.
     ///
     /// # Errors
-    /// The reason why the answer proves nothing.
+    /// Fails with the reason why the answer proves nothing.
     pub(super) fn judge_answer(
         &self,
         conn: ConnId,
@@ -176,7 +176,8 @@ impl Core {
     ) -> Result<Accepted, String> {
         let by_certificate = Accepted { proof: Proof::Certificate, own_proof: None };
         if let Some(text) = answer.error_text() {
-            // A redis-sentinel lacks only the subcommand. A data node may have a good certificate too.
+            // A data node may have a valid certificate too, but it lacks the whole SENTINEL command, while a
+            // redis-sentinel lacks only TRUST.
             let is_sentinel = !text.starts_with(b"ERR unknown command");
             return if handshake.is_certified && is_sentinel && !text.ends_with(OTHER_ADDRESS.as_bytes()) {
                 Ok(by_certificate)
@@ -212,7 +213,7 @@ impl Core {
             return false;
         }
         self.trust.clients.entry(client).or_insert(Proof::Secret);
-        // The peer may have got the secret only after we connected to it.
+        // Reconnect to this peer: it may have got the secret only after we connected to it.
         let is_peer = |target: &Target| matches!(target, Target::Peer(peer) if peer == id);
         self.drop_peer_links_where(now, |link| {
             link.up().is_some()
@@ -222,7 +223,7 @@ impl Core {
         true
     }
 
-    /// Sends the challenge on a new connection to a peer. The time for the attempt begins anew.
+    /// Sends the challenge on a new connection to a peer, and restarts the connect timeout.
     pub(super) fn begin_handshake(&mut self, key: LinkKey, conn: ConnId, handshake: Handshake, now: Ms) {
         let Some(link) = self.links.get_mut(&key) else { return };
         link.commands = ConnState::Connecting { id: conn, since: now };

@@ -8,12 +8,13 @@ use super::model::Addr;
 use super::timers::Ms;
 use super::{Core, Level};
 
-/// The number of our own addresses that are remembered: one for each network that leads to a node, and earlier ones.
+/// The number of our own addresses that are remembered: one for each network that leads to a node, plus earlier
+/// addresses.
 const REMEMBERED: usize = 32;
-/// A Sentinel with our id that has been silent for this long counts as gone.
+/// The silence after which another Sentinel with our id counts as gone.
 const PRESENT_MS: Ms = 10_000;
 
-/// The addresses that we have announced, and the last other one that came with our id.
+/// The addresses that we have announced, and the last foreign address that came with our id.
 #[derive(Debug, Default)]
 pub(super) struct Twins {
     own: Vec<(String, u16)>,
@@ -48,8 +49,8 @@ impl Core {
         self.twins.own.iter().any(|(own, own_port)| own == host && *own_port == port)
     }
 
-    /// Handles a hello message with our id. If we did not send it, warns once. Further addresses are
-    /// ignored while that one is present, so forged messages cannot flood the log.
+    /// Handles a hello message with our id. If we did not send it, warns once. Further addresses are ignored while that
+    /// sender is present, so forged messages cannot flood the log.
     pub(super) fn hear_own_id(&mut self, host: &str, port: u16, now: Ms) {
         let sender = (host.to_string(), port);
         let has_other =

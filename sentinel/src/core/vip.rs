@@ -31,7 +31,7 @@ pub(super) enum Entry {
 #[derive(Debug, Default)]
 pub(super) struct Told(BTreeMap<(IpAddr, Entry), Ms>);
 
-/// Why a virtual IP is not monitored, and what to do.
+/// The message that says why a virtual IP is not monitored, and what to do.
 pub(super) fn not_to_be_monitored(ip: IpAddr, of: &str) -> String {
     format!(
         "{ip} is a virtual IP (sentinel vip {of} {ip}) and moves with the master, so it cannot be what is monitored: \
@@ -40,15 +40,15 @@ pub(super) fn not_to_be_monitored(ip: IpAddr, of: &str) -> String {
 }
 
 impl Core {
-    /// The master whose virtual IP this is; `None` for anything that is not an IP.
+    /// The master that has `ip` as a virtual IP; `None` also if `ip` is not an IP address.
     pub(super) fn owner_of_virtual_ip(&self, ip: &str) -> Option<(IpAddr, usize)> {
         let ip = ip.parse().ok()?;
         let owner = self.masters.iter().position(|m| m.cfg.vips.contains(&ip))?;
         Some((ip, owner))
     }
 
-    /// Whether an address about to be registered for a master is a virtual IP. If so, reports that, unless it did
-    /// lately.
+    /// Whether an address about to be registered for a master is a virtual IP. If so, reports the refusal, unless it
+    /// was reported lately.
     pub(super) fn refuses_virtual(&mut self, m: usize, as_what: Entry, addr: &Addr, now: Ms) -> bool {
         let Some((ip, owner)) = self.owner_of_virtual_ip(&addr.ip) else { return false };
         let lately = self.vips_told.0.get(&(ip, as_what)).is_some_and(|at| now < at + TELL_EVERY_MS);
@@ -103,7 +103,7 @@ impl Core {
     /// SENTINEL SET vip: replaces all virtual IPs of a master.
     ///
     /// # Errors
-    /// The reason why the list is refused.
+    /// Fails with the reason why the list is refused.
     pub(super) fn set_virtual_ips(&mut self, m: usize, list: &str, now: Ms) -> Result<(), String> {
         let mut ips = Vec::new();
         for word in list.split_whitespace() {

@@ -1,4 +1,4 @@
-//! For which address this Sentinel vouches, to the agents of virtual IPs (`SENTINEL VOUCH`).
+//! The address for which this Sentinel vouches to the agents of virtual IPs (`SENTINEL VOUCH`).
 //!
 //! An agent holds the address of a master only while a majority of the Sentinels vouches for its node, and each proof
 //! of that is worth a lease, counted from before the first question was sent. An agent that takes the address over has
@@ -41,11 +41,11 @@ use super::model::{Addr, FailoverState, Master};
 use super::timers::Ms;
 use super::{ClientId, Core};
 
-/// The number of a master's addresses that are remembered individually. Only an address that a Sentinel named as the
-/// master becomes one.
+/// The number of a master's addresses whose last vouch is remembered individually. Only addresses that a Sentinel named
+/// as the master are among them.
 const REMEMBERED: usize = 8;
 
-/// When a Sentinel last vouched for which address of a master.
+/// The times at which this Sentinel last vouched for each address of a master.
 #[derive(Debug)]
 pub struct Vouched {
     /// The last vouch for each address, at most [`REMEMBERED`].
@@ -60,7 +60,7 @@ struct Vouch {
     ip: String,
     port: u16,
     at: Ms,
-    /// The client that asked.
+    /// The client that asked for the vouch.
     client: ClientId,
 }
 
@@ -71,7 +71,7 @@ impl Vouch {
 }
 
 impl Vouched {
-    /// An empty record that knows nothing of the time before `now`.
+    /// An empty record of vouches, which knows nothing of the time before `now`.
     pub fn new(now: Ms) -> Self {
         Vouched { latest: Vec::new(), since: now }
     }
@@ -81,7 +81,7 @@ impl Vouched {
         self.latest.retain(|vouch| !vouch.is_for(addr));
         let other_at = self.latest.iter().map(|vouch| vouch.at).fold(self.since, Ms::max);
         if self.latest.len() == REMEMBERED {
-            // The oldest vouch is first, since each new one is appended.
+            // The oldest vouch is first, since each new vouch is appended.
             self.since = self.since.max(self.latest.remove(0).at);
         }
         self.latest.push(Vouch { ip: addr.ip.clone(), port: addr.port, at: now, client });
@@ -102,7 +102,7 @@ impl Core {
     /// Returns the milliseconds since we did so for another of its addresses.
     ///
     /// # Errors
-    /// The reason for refusing: a code for programs, its detail, and a sentence for people.
+    /// Fails with the reason for refusing: a code for programs, its detail, and a sentence for people.
     pub(super) fn vouch(
         &mut self,
         m: usize,
@@ -131,7 +131,8 @@ impl Core {
         Ok(self.masters[m].vouched.note(&addr, client, now))
     }
 
-    /// The host that has been vouched for has let go by itself: the next owner need not wait for a lease to be over.
+    /// Handles the release of the virtual IP by the host that we vouched for, so that the next owner need not wait for
+    /// a lease to expire.
     pub(super) fn released(&mut self, m: usize, host: &str, port: u16, client: ClientId) {
         self.masters[m].vouched.release(host, port, client);
     }
@@ -147,7 +148,7 @@ fn denotes(addr: &Addr, host: &str, port: u16) -> bool {
     addr.is(host, port) || (addr.port == port && same_ip(&addr.ip, host))
 }
 
-/// Whether both are spellings of one address.
+/// Whether `a` and `b` are spellings of the same IP address.
 fn same_ip(a: &str, b: &str) -> bool {
     let ip = |text: &str| text.parse::<IpAddr>().ok();
     ip(a).is_some_and(|a| ip(b) == Some(a))

@@ -18,7 +18,7 @@ pub(super) struct Caller<'d> {
     pub(super) driver: &'d mut Driver,
     pub(super) id: ClientId,
     pub(super) now: Ms,
-    /// The command has closed the caller's own connection, which takes effect after the reply.
+    /// Whether the command has closed the caller's own connection, which takes effect after the reply.
     closes: bool,
 }
 
@@ -27,7 +27,7 @@ impl<'d> Caller<'d> {
         Caller { driver, id, now, closes: false }
     }
 
-    /// The caller's own record.
+    /// The record of the client whose command runs.
     pub(super) fn own(&self) -> &Client {
         self.driver.clients.all.get(&self.id).expect(CONNECTED)
     }

@@ -49,7 +49,8 @@ impl ClientHost for Caller<'_> {
     }
 
     fn pause(&mut self, PauseRequest { until_ms, all }: PauseRequest) {
-        // A part of the present millisecond is over already, and no pause may be shorter than asked for.
+        // Add a millisecond: part of the current millisecond is over already, and no pause may be shorter than asked
+        // for.
         let until = until_ms as Ms + Ms::from(until_ms as Ms > self.now);
         self.driver.pause.begin(until, all, self.now);
     }

@@ -17,16 +17,16 @@ use super::settings::{OutputLimit, Settings};
 use crate::core::ClientId;
 use crate::core::timers::Ms;
 
-/// The interval of the check for idle clients, and for those that have not read for too long.
+/// The interval of the check for idle clients, and for clients that have not read their output for too long.
 const CHECK_MS: Ms = 1000;
 
-/// The error of a client for which there is no place.
+/// The error for a client that is refused because `maxclients` is reached.
 const FULL: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// The error that a remote client gets in protected mode.
 const PROTECTED: &[u8] = b"-DENIED Redis is running in protected mode because protected mode is enabled and no password is set for the default user. In this mode connections are only accepted from the loopback interface. To let others connect, set 'protected-mode no' or a password ('requirepass', or an ACL user) in the configuration file of this Sentinel, and restart it.\r\n";
 
-/// A client.
+/// A connected client.
 #[derive(Debug)]
 pub(crate) struct Client {
     pub(crate) id: ClientId,
@@ -72,7 +72,8 @@ impl Client {
     }
 }
 
-/// A deadline for some of the clients. It is the same time after each has connected, so the lowest id's comes first.
+/// The deadlines of some clients. Each is the same time after its client connected, so the lowest id's deadline comes
+/// first.
 #[derive(Debug, Default)]
 struct Deadlines(BTreeMap<ClientId, Ms>);
 
@@ -81,7 +82,7 @@ impl Deadlines {
         self.0.first_key_value().map_or(Ms::MAX, |(_, at)| *at)
     }
 
-    /// Takes out a client whose deadline has passed.
+    /// Removes and returns a client whose deadline has passed.
     fn pop_passed(&mut self, now: Ms) -> Option<ClientId> {
         Some(self.0.first_entry().filter(|first| *first.get() <= now)?.remove_entry().0)
     }
@@ -99,9 +100,9 @@ pub(crate) struct Clients {
     pub(super) tracking: BTreeSet<ClientId>,
     /// The clients whose output buffer exceeds their soft limit.
     over_limit: BTreeSet<ClientId>,
-    /// The clients that have a reserved place.
+    /// The clients that have a reserved place beyond `maxclients`.
     reserved: BTreeSet<ClientId>,
-    /// The clients that have yet to claim their reserved place.
+    /// The clients that have yet to claim their reserved place beyond `maxclients`, with their deadlines.
     on_trial: Deadlines,
     /// The clients that had to authenticate when they connected.
     unauthenticated: Deadlines,
@@ -158,7 +159,7 @@ impl Clients {
         if has_work { self.checked_at + CHECK_MS } else { Ms::MAX }
     }
 
-    /// Drops the clients whose time is up. `default` is the default user.
+    /// Drops the clients whose deadline or timeout has passed. `default` is the default user.
     pub(crate) fn check(&mut self, default: &User, now: Ms) {
         while let Some(id) = self.on_trial.pop_passed(now) {
             self.turn_away(id);
@@ -197,7 +198,7 @@ impl Clients {
         }
     }
 
-    /// Adds a client as the default user, or turns it away when there are too many.
+    /// Adds a client as the default user, or refuses it when there are too many clients.
     pub(crate) fn add(&mut self, new: NewClient, user: &Arc<User>, now: Ms) -> Option<&mut Client> {
         let is_full = self.all.len() - self.reserved.len() >= self.most;
         let displaces = is_full && self.reserved.len() >= self.most_reserved;
@@ -214,7 +215,8 @@ impl Clients {
             new.connection.close();
             return None;
         }
-        // Silent connections must not keep a Sentinel out, so the one that has been on trial longest gives way.
+        // Silent connections must not keep a Sentinel out, so drop the client that has held an unclaimed reserved place
+        // longest.
         if displaces && let Some((oldest, _)) = self.on_trial.0.pop_first() {
             self.turn_away(oldest);
         }
@@ -251,17 +253,17 @@ impl Clients {
         self.all.get_mut(&new.id)
     }
 
-    /// Whether a client has a reserved place that it has not claimed yet.
+    /// Whether a client has a reserved place beyond `maxclients` that it has not claimed yet.
     pub(super) fn is_on_trial(&self, id: ClientId) -> bool {
         self.on_trial.0.contains_key(&id)
     }
 
-    /// Lets a client keep its reserved place.
+    /// Lets a client keep its reserved place beyond `maxclients`.
     pub(super) fn end_trial(&mut self, id: ClientId) {
         self.on_trial.0.remove(&id);
     }
 
-    /// Takes its reserved place from a client, with the error that it would have got without such places.
+    /// Drops a client from its reserved place, with the error that it would have got if there were no reserved places.
     pub(super) fn turn_away(&mut self, id: ClientId) {
         if let Some(client) = self.all.get(&id) {
             client.connection.send(FULL);
@@ -286,7 +288,7 @@ impl Clients {
     /// Runs `change` on a client's tracking settings, and keeps the tables of prefixes and tracking clients in step.
     ///
     /// # Errors
-    /// The error of `change`.
+    /// Fails with the error that `change` returns.
     pub(super) fn change_tracking(
         &mut self,
         id: ClientId,
@@ -309,7 +311,8 @@ impl Clients {
         Ok(())
     }
 
-    /// Queues bytes; a client that lets too many pile up is dropped. A push counts against the limit of subscribers.
+    /// Queues bytes for a client, and drops the client if too many pile up. A push counts against the output limit of
+    /// subscribers.
     fn send(&mut self, id: ClientId, bytes: &[u8], is_push: bool, now: Ms) {
         let Some(client) = self.all.get_mut(&id) else { return };
         client.connection.send(bytes);
@@ -322,7 +325,7 @@ impl Clients {
         }
     }
 
-    /// Sends the reply to the request under way and lets the next one in.
+    /// Sends the reply to a client's current request, and lets its next request be read.
     pub(crate) fn finish_request(&mut self, id: ClientId, bytes: &[u8], now: Ms) {
         let Some(client) = self.all.get_mut(&id) else { return };
         self.error_replies += u64::from(bytes.first() == Some(&b'-'));

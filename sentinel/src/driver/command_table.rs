@@ -18,7 +18,7 @@ use redoubt_wire::resp::reply::Reply;
 
 use crate::core::SENTINEL;
 
-/// `CLIENT`, without what concerns keys.
+/// The spec of `CLIENT`, without the subcommands that concern keys.
 pub(super) static CLIENT: CommandSpec = command(
     "client",
     -2,
@@ -73,7 +73,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static CommandSpec> {
     TABLE.iter().flat_map(|spec| std::iter::once(*spec).chain(spec.subcommands.iter().copied()))
 }
 
-/// The command that a call means: of a container, the subcommand.
+/// The spec of the command that a call names; for a container command, the spec of the subcommand.
 pub(super) fn find(words: &[&[u8]]) -> Option<&'static CommandSpec> {
     CATALOGUE.resolve(words)
 }
@@ -89,7 +89,7 @@ impl Renames {
     /// Gives a command a new name.
     ///
     /// # Errors
-    /// There is no such command, or the new name is taken.
+    /// Fails if there is no such command, or the new name is taken.
     pub(super) fn add(&mut self, old: &str, new: &str) -> Result<(), String> {
         let Some(old) = self.original(old) else { return Err("No such command in rename-command".into()) };
         let old = old.to_string();
@@ -114,7 +114,7 @@ impl Renames {
     }
 }
 
-/// COMMAND and its subcommands.
+/// Answers COMMAND and its subcommands.
 pub(super) fn answer(spec: &CommandSpec, words: &[&[u8]], reply: &mut Reply) {
     match (spec.parent.map_or("", |_| spec.name), words.get(2..).unwrap_or_default()) {
         ("", _) | ("info", []) => CATALOGUE.info_of_all(reply),

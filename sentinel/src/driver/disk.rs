@@ -49,7 +49,7 @@ impl Disk {
         }
     }
 
-    /// Records that the disk can take the next state, and whether it is otherwise full.
+    /// Records that the disk has room for the next write of the state, and whether it is otherwise full.
     pub(super) fn found(&mut self, file: &StateFile, full: bool) {
         if full && !self.full {
             log::warning!(

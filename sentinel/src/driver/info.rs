@@ -37,7 +37,7 @@ impl Facts {
         Facts { run_id, traffic, rates: RateMeter::default(), sampled_at: 0 }
     }
 
-    /// Samples the totals if that is due.
+    /// Samples the totals behind INFO's rates, if a sample is due.
     pub(super) fn sample(&mut self, commands: u64, now: Ms) {
         if now >= self.sampled_at + SAMPLE_MS {
             if now / PEAK_PERIOD_MS != self.sampled_at / PEAK_PERIOD_MS {
@@ -109,7 +109,7 @@ fn server(driver: &Driver) -> String {
             ("lru_clock", &(since_1970.as_secs() & 0xff_ffff)),
             ("executable", &executable.display()),
             ("config_file", &driver.state_file.path().display()),
-            // This field is Redoubt's own, and therefore not in the section that clients read.
+            // `sentinel_state_save_status` is Redoubt's own field, and therefore not in the section that clients read.
             ("sentinel_state_save_status", &driver.disk.status(driver.core.fails_to_save())),
             ("io_threads_active", &0),
         ],

@@ -33,21 +33,21 @@ const LIMITS: ValueLimits =
 /// The limit for the first reply on a connection, which answers a challenge or a login. The other end may be anybody.
 const FIRST_REPLY_BYTES: u64 = 64 << 10;
 
-/// The pause between two links that move to the other kind of connection, so that their handshakes delay no PING.
+/// The pause between two links that switch between plain and TLS, so that their handshakes delay no PING.
 const SWITCH_PAUSE: Duration = Duration::from_millis(10);
 /// The time in which an instance has to answer in a [`Trial`].
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(3);
-/// The most instances that a [`Trial`] asks at once.
+/// The maximum number of instances that a [`Trial`] asks at once.
 const TRIED_AT_ONCE: usize = 8;
 
 struct Handle {
     outgoing: UnboundedSender<Vec<u8>>,
     task: AbortHandle,
-    /// The other end, once the connection is established.
+    /// The address of the other end, once the connection is established.
     peer: Arc<OnceLock<SocketAddr>>,
 }
 
-/// How connections are made.
+/// The settings with which outgoing connections are made.
 #[derive(Clone)]
 struct Dialler {
     source: Option<IpAddr>,
@@ -68,7 +68,8 @@ pub(crate) struct Links {
 }
 
 impl Links {
-    /// No connections yet. They will come from the address `source`, and are encrypted if there is `tls`.
+    /// Creates an empty set of connections. They will come from the address `source`, and are encrypted if there is
+    /// `tls`.
     pub(crate) fn new(events: Events, source: Option<IpAddr>, tls: Option<Certificates>) -> Self {
         Links { open: HashMap::new(), events, dialler: Dialler { source, tls } }
     }
@@ -111,7 +112,8 @@ impl Links {
         }
     }
 
-    /// A trial of the instances that are in reach now. `is_instance` picks the connections that lead to one.
+    /// Creates a check of the instances that are reachable now. `is_instance` picks the connections that lead to an
+    /// instance.
     pub(super) fn trial(&self, is_instance: impl Fn(ConnId) -> bool) -> Trial {
         let open =
             self.open.iter().filter(|(conn, handle)| is_instance(**conn) && !handle.task.is_finished());
@@ -119,7 +121,8 @@ impl Links {
         Trial { addresses, source: self.dialler.source }
     }
 
-    /// Makes new connections with `tls`, or plain. The open ones are ended one after the other, by [`Event::Redial`].
+    /// Makes new connections with `tls`, or plain. The open connections are closed one after the other, by
+    /// [`Event::Redial`].
     pub(super) fn switch(&mut self, tls: Option<Certificates>) {
         self.dialler.tls = tls;
         let (old, events): (BTreeSet<ConnId>, _) = (self.open.keys().copied().collect(), self.events.clone());
@@ -132,17 +135,17 @@ impl Links {
     }
 }
 
-/// A check that instances take the other kind of connection, before their links move to it.
+/// A check that instances accept the new kind of connection (plain or TLS), before their links switch to it.
 pub(super) struct Trial {
     addresses: BTreeSet<SocketAddr>,
     source: Option<IpAddr>,
 }
 
 impl Trial {
-    /// Asks each instance for a PING, with `tls` or plain. Any reply will do, also one that asks for a password.
+    /// Sends each instance a PING, with `tls` or plain. Any reply will do, even an error that asks for a password.
     ///
     /// # Errors
-    /// The first instance that gives none, why, and the fix.
+    /// Fails with the first instance that gives no reply, the reason, and the fix.
     pub(super) async fn run(self, tls: Option<Certificates>) -> Result<(), String> {
         let kind = if tls.is_some() { "with TLS" } else { "without TLS" };
         let dialler = Dialler { source: self.source, tls };

@@ -31,7 +31,7 @@ impl Sockets {
     }
 }
 
-/// The addresses to listen on. `network` is that of `settings`, or one that is to replace it.
+/// The addresses to listen on. `network` is that of `settings`, or its planned replacement.
 pub(crate) fn addresses<'a>(settings: &'a Settings, network: &'a Network) -> Addresses<'a> {
     Addresses {
         bind: &network.bind,
@@ -105,7 +105,7 @@ fn next(ids: &AtomicU64) -> ClientId {
     ClientId(ids.fetch_add(1, Ordering::Relaxed))
 }
 
-/// IPv4 addresses that came through an IPv6 socket, as IPv4.
+/// Converts an IPv4 address that came through an IPv6 socket back to IPv4.
 fn canonical(addr: SocketAddr) -> SocketAddr {
     SocketAddr::new(addr.ip().to_canonical(), addr.port())
 }

@@ -70,17 +70,17 @@ pub(crate) enum Event {
     Http(redoubt_net::http::Request),
     /// The ACL file was read or written.
     AclFile(acl::FileDone),
-    /// The write of the state with this number ended: how it went, or why it failed.
+    /// The disk write of the state with this number has ended: how the state was saved, or why the write failed.
     Saved(u64, Result<Saved, String>),
     /// The result of a disk check: whether the disk is full except for the reserve, or why the state cannot be saved.
     DiskTried(Result<bool, String>),
     /// A change of the ports or of TLS has been tried.
     ChangeTried(Box<reconfigure::Tried>),
-    /// A link's connection is of the kind that is no longer wanted.
+    /// A link's connection is of the kind (plain or TLS) that is no longer wanted, and has to be made again.
     Redial(ConnId),
     /// The other end of a link's new connection has shown this certificate, which is verified.
     Shown(ConnId, Box<Certificate>),
-    /// SIGTERM or SIGINT.
+    /// SIGTERM or SIGINT has arrived.
     Stop,
 }
 
@@ -99,7 +99,7 @@ pub(crate) struct Driver {
     changes: reconfigure::Changes,
     acl: Acl,
     pause: pause::Pause,
-    /// Decides which connections that spoke HTTP are logged.
+    /// The state that decides which connections that spoke HTTP are logged.
     http_warnings: resp::http::Warnings,
     facts: info::Facts,
     service: Service,
@@ -114,11 +114,11 @@ pub(crate) struct Driver {
     exit_code: Option<i32>,
 }
 
-/// The clock starts high enough that no moment of the past falls before it.
+/// The clock's value at the start, high enough that times in the past never fall below zero.
 const CLOCK_START_MS: Ms = 1_000_000_000;
 
 impl Driver {
-    /// Puts the parts together. `core` was made at the moment `started`, which is [`Driver::first_now`].
+    /// Creates the driver. `core` was made at the moment `started`, which is [`Driver::first_now`].
     pub(crate) fn new(
         core: Core,
         settings: Settings,
@@ -299,7 +299,7 @@ impl Driver {
         }
     }
 
-    /// Writes the queue of scripts on a thread that may block; its end comes back as an event.
+    /// Writes the queue of scripts on a thread that may block; the result comes back as an event.
     fn persist_scripts(&mut self, lines: Vec<String>) {
         self.scripts_writes += 1;
         let (file, number, events) = (self.scripts_file.clone(), self.scripts_writes, self.events.clone());
@@ -309,7 +309,7 @@ impl Driver {
         });
     }
 
-    /// Writes the queue of scripts for the next run of this program, which goes on with them.
+    /// Writes the queue of scripts for the next run of this program, which resumes those scripts.
     fn keep_scripts(&mut self) {
         self.scripts_writes += 1;
         let lines = self.core.script_lines();
@@ -318,14 +318,14 @@ impl Driver {
         }
     }
 
-    /// Writes the state on a thread that may block; its end comes back as an event.
+    /// Writes the state on a thread that may block; the result comes back as an event.
     fn persist(&self, seq: u64, mut lines: Vec<crate::core::StateLine>) {
         lines.extend(self.changes.lines(&self.settings.network));
         lines.extend(self.acl.state_lines());
         let (file, events) = (self.state_file.clone(), self.events.clone());
         tokio::task::spawn_blocking(move || {
             let result = file.save(&lines).map_err(|e| format!("{}: {e}", file.path().display()));
-            // The loop is gone only when the process ends.
+            // Ignore a failed send: the event loop is gone only when the process is exiting.
             drop(events.send(Event::Saved(seq, result)));
         });
     }

@@ -7,7 +7,7 @@ use redoubt_wire::commands::spec::{CommandSpec, Flags};
 use crate::core::ClientId;
 use crate::core::timers::Ms;
 
-/// A pause, and what it holds back. A client whose command waits sends no other.
+/// A CLIENT PAUSE, and the commands that it holds back. A client whose command waits sends no further command.
 #[derive(Debug, Default)]
 pub(super) struct Pause {
     until: Option<Ms>,
@@ -24,7 +24,7 @@ impl Pause {
         self.until = Some(old.map_or(until, |old| old.max(until)));
     }
 
-    /// Whether a command has to wait.
+    /// Whether a command has to wait until the pause ends.
     pub(super) fn holds(&self, spec: &CommandSpec, now: Ms) -> bool {
         let writes = spec.flags.has(Flags::WRITE) || spec.flags.has(Flags::MAY_REPLICATE);
         self.until.is_some_and(|until| now < until) && (self.all || writes)
@@ -35,7 +35,7 @@ impl Pause {
         self.held.push_back((client, argv));
     }
 
-    /// How many commands wait.
+    /// The number of commands that wait for the pause to end.
     pub(super) fn waiting(&self) -> usize {
         self.held.len()
     }

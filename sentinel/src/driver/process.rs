@@ -27,7 +27,7 @@ const NOT_EXECUTED: i32 = 2;
 const OURS_ALONE: [&str; 6] =
     ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC", "LISTEN_PID", "LISTEN_FDS", "LISTEN_FDNAMES"];
 
-/// The scripts that run.
+/// The scripts that are running.
 pub(crate) struct Scripts {
     running: HashMap<JobId, tokio::sync::oneshot::Sender<()>>,
     events: Events,
@@ -90,13 +90,13 @@ impl Scripts {
     /// Kills a script and its process group.
     pub(crate) fn kill(&mut self, job: JobId) {
         if let Some(killer) = self.running.remove(&job) {
-            // A script that has just ended needs no killing.
+            // Ignore a failed send: a script that has just ended needs no killing.
             let _ = killer.send(());
         }
     }
 }
 
-/// Why a script could not be executed, and what to do where that is not plain from the error.
+/// The reason why a script could not be executed, with a hint on what to do if the error does not make that plain.
 fn explained(path: &str, error: &io::Error) -> String {
     let hint = match error.raw_os_error().map(Errno::from_raw) {
         Some(Errno::ENOENT) if Path::new(path).exists() => {

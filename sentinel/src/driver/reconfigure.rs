@@ -18,12 +18,12 @@ use super::{Driver, Event, listener};
 use crate::core::timers::Ms;
 use crate::core::{ClientId, Input, StateLine};
 
-/// The changes that wait or are being tried, and those that were made.
+/// The configuration changes that are queued or being tried, and those that were made.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     waiting: VecDeque<Request>,
     is_trying: bool,
-    /// The directives that were changed. The lines of the others stay as the user wrote them.
+    /// The directives that were changed. The lines of all other directives stay as the user wrote them.
     made: BTreeSet<&'static str>,
 }
 
@@ -34,40 +34,40 @@ impl Changes {
     }
 }
 
-/// A SENTINEL CONFIG SET that names one of our directives.
+/// A SENTINEL CONFIG SET that names one of the driver's directives.
 struct Request {
     client: ClientId,
     protocol: Protocol,
     own: Vec<(&'static str, Vec<u8>)>,
-    /// The names and values that are the state machine's.
+    /// The names and values of the parameters that belong to the state machine.
     others: Vec<Vec<u8>>,
 }
 
 impl std::fmt::Debug for Request {
-    /// Leaves the values out, since some are passphrases.
+    /// Formats the request without its values, since some are passphrases.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_list().entries(self.own.iter().map(|(name, _)| name)).finish()
     }
 }
 
 impl Request {
-    /// Whether the files of TLS are read again. As in Redis, a value that has not changed does that too.
+    /// Whether the request makes the TLS files be read again. As in Redis, setting an unchanged value does that too.
     fn concerns_tls(&self) -> bool {
         self.own.iter().any(|(name, _)| name.starts_with("tls-") || *name == "http-tls")
     }
 }
 
-/// A change that has been tried.
+/// A configuration change that has been tried.
 #[derive(Debug)]
 pub(crate) struct Tried {
     request: Request,
     network: Network,
-    /// The files of TLS as they were read, or why the change is refused.
+    /// The TLS files as they were read, or the reason why the change is refused.
     outcome: Result<Option<Checked>, String>,
 }
 
 impl Driver {
-    /// Takes SENTINEL CONFIG with these `words` after it. Returns `None` if they concern only the state machine.
+    /// Handles SENTINEL CONFIG with the arguments `words`. Returns `None` if they concern only the state machine.
     pub(super) fn config(&mut self, client: ClientId, words: &[Vec<u8>], protocol: Protocol) -> Option<Then> {
         let (action, words) = words.split_first()?;
         if action.eq_ignore_ascii_case(b"get") {
@@ -112,7 +112,7 @@ impl Driver {
         Some(reply)
     }
 
-    /// Begins to try the first change that waits, unless one is being tried. The outcome comes back as an event.
+    /// Begins to try the first queued change, unless a change is being tried. The outcome comes back as an event.
     fn try_next_change(&mut self) {
         while !self.changes.is_trying
             && let Some(request) = self.changes.waiting.pop_front()
@@ -167,17 +167,17 @@ impl Driver {
         self.core.check_change(&texts(&request.others), network.announced_port(), network.proves_peers())
     }
 
-    /// Makes a change that has been tried, or tells the client why not.
+    /// Applies a change that has been tried, or tells the client why it is refused.
     pub(super) fn change_tried(&mut self, Tried { request, network, outcome }: Tried, now: Ms) {
         let Request { client, protocol, .. } = request;
-        // The state machine's parameters may have changed during the trial.
+        // Check again: the state machine's parameters may have changed while the change was tried.
         let made = self
             .check_with_core(&request, &network)
             .and(outcome)
             .and_then(|files| self.make(&request, network, files, now));
         match made {
             Ok(()) => {
-                // The state machine sets its own parameters, and answers once the file holds all.
+                // The state machine sets its own parameters, and answers once the file holds the whole change.
                 let command: &[&str] = match request.others.is_empty() {
                     true => &["sentinel", "flushconfig"],
                     false => &["sentinel", "config", "set"],
@@ -230,7 +230,7 @@ impl Driver {
     }
 }
 
-/// Checks that the Sentinel's file can take the change, and reads the files of TLS if it concerns them.
+/// Checks that the Sentinel's file can take the change, and reads the TLS files if the change concerns them.
 async fn check_files(
     request: &Request,
     network: &Network,

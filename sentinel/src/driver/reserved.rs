@@ -9,7 +9,7 @@ use super::acl;
 use super::clients::Client;
 use crate::core::timers::Ms;
 
-/// The time within which a client has to claim its place.
+/// The time within which a client has to claim its reserved place beyond `maxclients`.
 pub(super) const TRIAL_MS: Ms = 3000;
 
 /// The subcommands of SENTINEL with which applications find their nodes, although they count as administrative.
@@ -25,13 +25,13 @@ const DISCOVERY: [&str; 9] = [
     "slaves",
 ];
 
-/// Whether a client on trial may run this command without a claim.
+/// Whether a client may run this command while it has not claimed its reserved place yet.
 pub(super) fn is_introduction(spec: &CommandSpec) -> bool {
     spec.flags.has(Flags::NO_AUTH)
         || matches!((spec.parent, spec.name), (None, "info") | (Some("client"), "setname" | "setinfo"))
 }
 
-/// Whether this command, which the client's user may run, claims the place.
+/// Whether this command, which the client's user may run, claims a reserved place beyond `maxclients`.
 pub(super) fn is_claim(spec: &CommandSpec) -> bool {
     let is_discovery = spec.parent == Some("sentinel") && DISCOVERY.contains(&spec.name);
     spec.flags.has(Flags::ADMIN) && !is_discovery && !is_introduction(spec)

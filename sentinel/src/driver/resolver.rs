@@ -19,7 +19,7 @@ type LookUp = fn(&str) -> io::Result<IpAddr>;
 /// A callback that receives a name and its address.
 type Report = Arc<dyn Fn(String, Option<String>) + Send + Sync>;
 
-/// Takes names and reports their addresses.
+/// The resolver, which takes host names and reports their addresses.
 pub(crate) struct Resolver {
     look_up: LookUp,
     report: Report,
@@ -56,14 +56,15 @@ impl Resolver {
         });
         match thread {
             Ok(_) => work.threads += 1,
-            // The running threads will take the name. If there are none, it has no address for now.
+            // If no new thread starts, the running threads will take the name. If there are none, the name has no
+            // address for now.
             Err(_) if work.threads > 0 => {}
             Err(_) => work.queue.drain(..).for_each(|host| (self.report)(host, None)),
         }
     }
 }
 
-/// The next name of the queue; when it is empty the thread that asked ends.
+/// The next host name in the queue. When the queue is empty, the calling thread ends.
 fn next(work: &Mutex<Work>) -> Option<String> {
     let mut work = lock(work);
     let host = work.queue.pop_front();
@@ -77,7 +78,7 @@ fn lock(work: &Mutex<Work>) -> MutexGuard<'_, Work> {
     work.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The addresses of those `hosts` that have one and for which it is found within `limit`.
+/// The addresses of those `hosts` that can be resolved within `limit`.
 pub(crate) fn look_up_all(hosts: &[String], limit: Duration) -> BTreeMap<String, String> {
     let deadline = Instant::now() + limit;
     let (sender, answers) = mpsc::channel();

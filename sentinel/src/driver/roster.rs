@@ -70,7 +70,7 @@ impl Roster {
 pub(crate) struct Listeners(BTreeMap<Vec<u8>, BTreeSet<ClientId>>);
 
 impl Listeners {
-    /// How many names have a listener.
+    /// The number of channels, patterns or prefixes that have a listener.
     pub(super) fn names(&self) -> usize {
         self.0.len()
     }
@@ -85,12 +85,12 @@ impl Listeners {
         }
     }
 
-    /// The listeners of one name.
+    /// The clients that listen to one channel, pattern or prefix.
     pub(super) fn of(&self, name: &[u8]) -> impl Iterator<Item = ClientId> + use<'_> {
         self.0.get(name).into_iter().flatten().copied()
     }
 
-    /// Each name with its listeners.
+    /// Each channel, pattern or prefix with its listeners.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Vec<u8>, &BTreeSet<ClientId>)> {
         self.0.iter()
     }

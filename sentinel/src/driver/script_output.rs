@@ -1,4 +1,4 @@
-//! What scripts write, line by line in our log: their standard output at level notice, their errors at warning.
+//! Logging the output of scripts line by line: their standard output at level notice, their errors at warning.
 //!
 //! A script may write as much as it likes and never gets an error for it, but only so much of it is logged, and it is
 //! read no faster than leaves the loop to others. Reading goes on for as long as anything that the script started
@@ -11,12 +11,12 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// The maximum number of bytes logged of one line.
 const MAX_LINE: usize = 512;
-/// The maximum number of lines logged of one run.
+/// The maximum number of lines logged of one run of a script.
 const MAX_LINES: usize = 64;
-/// The pause after a full read: some megabytes a second are read at most.
+/// The pause after a read that filled the buffer, which limits reading to some megabytes a second.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Logs what comes out of `from` until it ends; `name` says who wrote it.
+/// Logs the output that `from` delivers until it ends; `name` identifies the script that wrote it.
 pub(super) async fn log(from: impl AsyncRead + Unpin, level: Level, name: String) {
     read_lines(from, |line| match level {
         Level::Warning => warning!("{name}: {line}"),
@@ -42,7 +42,7 @@ async fn read_lines(mut from: impl AsyncRead + Unpin, mut told: impl FnMut(&str)
     lines.end(&mut told);
 }
 
-/// The line that is being put together, and how many there were.
+/// The output line that is being assembled, and the number of lines so far.
 struct Lines {
     line: Vec<u8>,
     /// Whether the current line was truncated.

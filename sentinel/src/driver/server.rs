@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 use super::{Event, Events};
 use crate::core::ClientId;
 
-/// The longest request that makes sense here: no command takes large values.
+/// The size limits of a request, which are low since no Sentinel command takes large values.
 const LIMITS: Limits =
     Limits { max_bulk_len: 1 << 20, max_multibulk: 1024, max_inline: 64 * 1024, authenticated: true };
 /// The amount of unsent output above which a client's requests wait.
@@ -32,7 +32,7 @@ const FAREWELL: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 10 });
 /// How long a client that we close may go on sending before its connection is reset.
 const LINGER: Duration = Duration::from_millis(200);
 
-/// A connection, as the tasks around it share it.
+/// A client's connection, as the tasks around it share it.
 #[derive(Debug)]
 pub(crate) struct Connection {
     outgoing: UnboundedSender<Option<Vec<u8>>>,
@@ -104,7 +104,7 @@ impl Peak {
 }
 
 impl Connection {
-    /// Queues bytes.
+    /// Queues bytes to be sent to the client.
     pub(crate) fn send(&self, bytes: &[u8]) {
         let before = self.unsent.bytes.fetch_add(bytes.len(), Ordering::Relaxed);
         self.traffic.output_peak.note(before + bytes.len());
@@ -118,12 +118,12 @@ impl Connection {
         self.unsent.bytes.load(Ordering::Relaxed)
     }
 
-    /// Sets whether the client is logged in, or need not be. Other clients may send only small requests.
+    /// Sets whether the client is logged in, or needs no login. Otherwise it may send only small requests.
     pub(crate) fn set_may_command(&self, may: bool) {
         self.may_command.store(may, Ordering::Relaxed);
     }
 
-    /// Lets the next request be read; the first one too.
+    /// Lets the client's next request be read. The first request waits for this call too.
     pub(crate) fn next_request(&self) {
         self.answered.notify_one();
     }
@@ -168,7 +168,7 @@ pub(crate) struct NewClient {
 /// The settings and state that all client connections share.
 #[derive(Debug)]
 pub(crate) struct Terms {
-    /// Seconds until a silent client is probed; 0: never.
+    /// The seconds until a silent client gets a TCP keepalive probe; 0: never.
     pub(crate) keepalive_s: u64,
     /// The maximum size of a client's input buffer (`client-query-buffer-limit`).
     pub(crate) query_limit: usize,
@@ -195,7 +195,8 @@ where
     let closing = Arc::new(Notify::new());
     let (last, waiting, to_all, end) = (outgoing.clone(), unsent.clone(), terms.clone(), closing.clone());
     let task = tokio::spawn(async move {
-        // This guard is dropped also when the task is aborted, so that the loop is always notified of the end.
+        // The `Gone` guard is dropped also when the task is aborted, so that the event loop is always notified of the
+        // connection's end.
         let _gone = Gone { id, events: to_all.events.clone() };
         let (mut reader, mut writer) = tokio::io::split(stream);
         {
@@ -211,7 +212,8 @@ where
                 () = async { end.notified().await; sleep(FAREWELL).await } => return,
             }
         }
-        // Closing a socket that holds unread input resets the connection, and the last reply would be lost.
+        // Discard further input first: closing a socket that holds unread input resets the connection, and the last
+        // reply would be lost.
         drop(timeout(LINGER, async { writer.shutdown().await.is_ok() && discard(&mut reader).await }).await);
     });
     let connection = Connection {
@@ -342,10 +344,10 @@ mod tests {
     #[tokio::test]
     async fn the_first_request_waits_until_it_is_known_what_the_client_may_send() {
         let (mut other_end, ours) = tokio::io::duplex(1024);
-        // More arguments than a client may send before it logs in.
+        // Send more arguments than a client may send before it logs in.
         other_end.write_all(format!("*12\r\n{}", "$1\r\nx\r\n".repeat(12)).as_bytes()).await.unwrap();
         let (connection, mut heard) = client(ours, usize::MAX).await;
-        // The loop is busy with something else, and the bytes are there.
+        // Simulate an event loop that is busy with something else while the request has already arrived.
         for _ in 0..10 {
             tokio::task::yield_now().await;
         }
@@ -413,7 +415,7 @@ mod tests {
         let (connection, mut heard) = client(ours, usize::MAX).await;
         connection.next_request();
         assert!(matches!(heard.recv().await, Some(Event::Request(..))));
-        // The pipe has no room for these bytes, and none for the error after them.
+        // The pipe has no room for this reply, nor for the error that follows it.
         connection.send(&[b'x'; 100]);
         connection.next_request();
         let Some(Event::BadRequest(_, error)) = heard.recv().await else { panic!("it is no request") };

@@ -17,15 +17,15 @@ use crate::core::{ClientId, Input};
 
 /// The next action after a command that the driver answers itself.
 pub(super) enum Then {
-    /// The reply goes out.
+    /// The reply is sent.
     Reply(Reply),
     /// Like `Reply`, but CLIENT REPLY does not suppress it.
     Push(Reply),
-    /// The reply goes out and the connection is closed.
+    /// The reply is sent, and the connection is closed.
     Close(Reply),
-    /// No reply, and the next request may come.
+    /// No reply is sent, and the next request may be read.
     Silence,
-    /// The reply comes when something else is done.
+    /// The reply is sent later, when the work that it waits for is done.
     Later,
 }
 
@@ -90,7 +90,8 @@ impl Driver {
         }
         match spec.parent.unwrap_or(spec.name) {
             name @ ("sentinel" | "publish" | "role") => {
-                // The names may have changed since the client connected.
+                // Check the certificate on each call: `tls-expected-peer-name` may have changed since the client
+                // connected.
                 let names = self.settings.network.peer_names();
                 let shown = self.clients.all.get(&id).and_then(|client| client.remote.certificate.as_ref());
                 if shown.is_some_and(|certificate| certificate.has_name_in(names)) {
@@ -183,7 +184,7 @@ impl Driver {
         Then::Reply(reply)
     }
 
-    /// SHUTDOWN: there is nothing to save or to wait for, so that most options change nothing.
+    /// Handles SHUTDOWN. There is nothing to save or to wait for, so most options change nothing.
     fn shutdown(&mut self, id: ClientId, argv: &[Vec<u8>]) -> Then {
         let protocol = self.clients.all.get(&id).map_or(Protocol::Resp2, |client| client.protocol);
         let mut reply = Reply::new(protocol);
@@ -210,7 +211,7 @@ impl Driver {
 /// The command that these arguments call, if the client may call it now.
 ///
 /// # Errors
-/// The error that the client gets instead, in Redis's order: clients see which comes first.
+/// Fails with the error that the client gets, checked in Redis's order: clients see which error comes first.
 fn admit(
     client: &mut Client,
     argv: &[Vec<u8>],

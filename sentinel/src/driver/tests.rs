@@ -1,4 +1,4 @@
-//! What requests and events cost beside many clients, counted in clients visited, and what INFO says of clients.
+//! The cost of requests and events beside many clients, counted in clients visited, and what INFO says of clients.
 
 use std::sync::Arc;
 
@@ -49,7 +49,7 @@ impl Bench {
         self.driver.take(event);
     }
 
-    /// A client sends a request, and the loop runs once.
+    /// Sends a request as a client, and runs the event loop once.
     async fn request(&mut self, client: usize, line: &str) {
         self.ends[client].write_all(format!("{line}\r\n").as_bytes()).await.unwrap();
         self.take_event().await;

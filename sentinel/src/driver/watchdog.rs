@@ -1,5 +1,5 @@
-//! When the loop tells systemd that it is alive, and the Sentinel's status: often enough for the watchdog, and at once
-//! when something happened that an operator should see.
+//! When the event loop notifies systemd that it is alive, and of the Sentinel's status: often enough for the watchdog,
+//! and at once when something happened that an operator should see.
 
 use redoubt_wire::service::Service;
 

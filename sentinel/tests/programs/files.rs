@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use crate::support::{Client, OURS, Process, ask, field, free_port, text, texts, wait_for};
 
-/// Starts a Sentinel with these options behind its file, and waits until it answers.
+/// Starts a Sentinel with these options after its file name, and waits until it answers.
 fn start(file: &Path, port: u16, options: &[&str], password: Option<&str>) -> (Process, Client) {
     let log = fs::File::create(file.with_extension("log")).unwrap();
     let mut command = Command::new(OURS);
@@ -134,7 +134,7 @@ fn a_rewritten_file_has_the_lines_that_guides_speak_of() {
     let port = free_port();
     let options =
         ["--sentinel", "announce-ip", "10.0.0.7", "--sentinel", "monitor", "m", "127.0.0.1", "1", "2"];
-    // The second start repeats options that the file has held since the first.
+    // The second start repeats options that the file has held since the first start.
     for _ in 0..2 {
         let (_process, mut client) = start(&file, port, &options, None);
         assert_eq!(texts(&client.ask(&["SENTINEL", "CONFIG", "GET", "announce-ip"]).unwrap())[1], "10.0.0.7");
@@ -159,7 +159,7 @@ fn a_start_with_a_relative_folder_can_be_repeated() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("s.conf");
     fs::write(&file, "").unwrap();
-    // The tests run in the folder of their crate.
+    // `--dir src` is relative: the tests run in the folder of their crate.
     for _ in 0..2 {
         let (_process, mut client) = start(&file, free_port(), &["--dir", "src"], None);
         assert_eq!(text(&client.ask(&["SENTINEL", "FLUSHCONFIG"]).unwrap()), "OK");
@@ -177,7 +177,7 @@ fn masters_may_stand_in_an_included_file() {
     for _ in 0..2 {
         let (_process, mut client) = start(&file, free_port(), &[], None);
         assert_eq!(text(&client.ask(&["SENTINEL", "FLUSHCONFIG"]).unwrap()), "OK");
-        // A failover has moved the master since.
+        // Edit the file as if a failover had moved the master.
         let moved = fs::read_to_string(&file).unwrap().replace("127.0.0.1 1 2", "127.0.0.1 2 2");
         fs::write(&file, moved).unwrap();
     }

@@ -1,4 +1,4 @@
-//! The Sentinel as a process. The tests share one program, since each further one takes long to link.
+//! The Sentinel as a process. The tests share one test binary, since each further binary takes long to link.
 
 mod acl;
 mod failover;

@@ -5,7 +5,7 @@ use crate::support::{Client, wait_for};
 
 const FULL: &str = "ERR max number of clients reached";
 
-/// A client in an ordinary place, which the Sentinel has once the earlier clients have left.
+/// Connects a client within `maxclients`, waiting until the earlier clients have left.
 fn application(port: u16) -> Client {
     let mut client = None;
     wait_for("an ordinary place", || {

@@ -107,7 +107,7 @@ fn exchange(port: u16, text: &str) -> String {
     stream.write_all(text.as_bytes()).unwrap();
     stream.shutdown(Shutdown::Write).unwrap();
     let mut replies = Vec::new();
-    // After a reset nothing more will come, so the error is ignored.
+    // After a connection reset nothing more will come, so the error is ignored.
     let _ = stream.read_to_end(&mut replies);
     String::from_utf8(replies).unwrap()
 }
@@ -175,7 +175,7 @@ fn a_pause_holds_commands_back_until_it_ends() {
     assert!(before.elapsed().as_millis() >= 200, "{:?}", before.elapsed());
 }
 
-/// Runs in its own network, whose loopback interface has an address from outside 127/8.
+/// The test runs in its own network, whose loopback interface has an address from outside 127/8.
 #[test]
 fn with_netns_and_redis_cli_protected_mode_turns_away_who_comes_from_elsewhere() {
     let dir = tempfile::tempdir().unwrap();
@@ -219,7 +219,7 @@ fn events_reach_pattern_subscribers_and_settings_reach_the_file() {
 #[test]
 fn a_state_that_cannot_be_written_is_an_error_of_the_command() {
     let (s, _dir) = start("");
-    // The Sentinel may save its state between the two calls.
+    // Retry, since the Sentinel may save its state between removing the file and creating the folder.
     wait_for("a folder in the file's place", || {
         fs::remove_file(&s.file).and_then(|()| fs::create_dir(&s.file)).is_ok()
     });

@@ -1,7 +1,8 @@
-//! The same commands to redis-sentinel and to ours, in both protocols: the same replies, byte for byte.
+//! Sends the same commands to redis-sentinel and to Redoubt's, in both protocols, and expects the same replies, byte
+//! for byte.
 //!
-//! Left out are the commands that Redis 7.2 answers differently from the 7.0 that distributions have, and those that
-//! describe the process itself.
+//! The test leaves out the commands that Redis 7.2 answers differently from the 7.0 that distributions have, and those
+//! that describe the process itself.
 
 use std::fs;
 
@@ -11,7 +12,7 @@ use crate::support::{Client, OURS, Process, ask, free_port, wait_for};
 
 const REAL: &str = "redis-sentinel";
 
-/// One command a line; arguments are split at spaces, and `""` is an empty one.
+/// The commands to compare, one per line. Arguments are split at spaces, and `""` is an empty argument.
 const COMMANDS: &str = r#"
 PING
 PING a

@@ -22,7 +22,7 @@ impl Stage {
         Stage::start_with(script, "", |_| {})
     }
 
-    /// `lines` go into the file, `prepare` changes how the program is started.
+    /// Starts the Sentinel. `lines` go into its file, and `prepare` changes how the program is started.
     fn start_with(script: &str, lines: &str, prepare: impl Fn(&mut Command)) -> Stage {
         let dir = tempfile::tempdir().unwrap();
         let (port, node) = (free_port(), free_port());
@@ -48,7 +48,7 @@ impl Stage {
         text(&ask(self.sentinel.port, line).unwrap())
     }
 
-    /// An event calls the script: `+set master m 127.0.0.1 … quorum N`.
+    /// Triggers an event that calls the script: `+set master m 127.0.0.1 … quorum N`.
     fn call(&self, quorum: u32) {
         assert_eq!(self.say(&format!("SENTINEL SET m quorum {quorum}")), "OK");
     }
@@ -111,7 +111,7 @@ fn a_script_has_its_words_and_environment_and_nothing_of_ours() {
     let unexpected = fds.iter().filter(|fd| {
         let mut words = fd.split(' ').skip(1);
         let (number, target) = (words.next().unwrap(), words.next().unwrap_or_default());
-        // The shell itself has its script open, and its input once more.
+        // The shell itself has its script open, and a second descriptor for its input.
         let of_shell = target.ends_with("/script") || target == "/dev/null";
         !(matches!(number, "0" | "1" | "2") || of_shell || inherited(number, target))
     });

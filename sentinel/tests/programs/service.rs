@@ -64,7 +64,8 @@ fn yaml_that_cannot_be_rewritten_is_refused_at_the_start() {
     assert!(String::from_utf8_lossy(&output.stderr).contains("one top-level key a line"), "{output:?}");
 }
 
-/// As when a single file is given into a container. Needs the right to mount.
+/// The configuration file is a mount point, as when a single file is mounted into a container. The test needs the right
+/// to mount.
 #[test]
 fn as_root_a_file_that_is_a_mount_point_is_written_in_place() {
     let dir = tempfile::tempdir().unwrap();

@@ -29,7 +29,7 @@ pub fn free_port() -> u16 {
     panic!("no free port");
 }
 
-/// Waits until `done`.
+/// Waits until `done` returns true.
 pub fn wait_for(what: &str, mut done: impl FnMut() -> bool) {
     let end = Instant::now() + TIMEOUT;
     while !done() {
@@ -46,7 +46,7 @@ impl Client {
         Client::connect_with(port, None)
     }
 
-    /// With `tls`, the connection is encrypted.
+    /// Connects to `port`, with encryption if `tls` is given.
     pub fn connect_with(port: u16, tls: Option<&Certificates>) -> Option<Client> {
         Connection::open([([127, 0, 0, 1], port).into()], TIMEOUT, Limits::default(), tls).ok().map(Client)
     }
@@ -77,7 +77,7 @@ impl Client {
     }
 }
 
-/// One command on a connection of its own; none if nobody listens.
+/// Sends one command on a new connection. Returns `None` if nothing listens on the port.
 pub fn ask(port: u16, line: &str) -> Option<Value> {
     Client::connect(port)?.ask(&line.split(' ').collect::<Vec<_>>())
 }
@@ -113,7 +113,7 @@ impl Process {
         Process { port, file, program, child }
     }
 
-    /// A process started in a way of its own, which ends with the test all the same.
+    /// Wraps a process that the test started itself, so that it too ends with the test.
     pub fn adopt(child: Child, port: u16, file: PathBuf) -> Process {
         Process { port, file, program: PathBuf::new(), child }
     }
@@ -134,7 +134,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // Nothing more can be done where this fails.
+        // Ignore errors: nothing more can be done if killing the child fails.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -154,7 +154,8 @@ pub struct Deployment {
 }
 
 impl Deployment {
-    /// `programs` are the Sentinels' programs; `lines` go into their files. Returns when all know each other.
+    /// Starts a deployment, and returns when all servers know each other. `programs` are the Sentinels' programs;
+    /// `lines` go into their files.
     pub fn start(programs: &[&str], lines: &str) -> Deployment {
         let folder = tempfile::tempdir().expect("a folder");
         let mut nodes: Vec<Process> = Vec::new();
@@ -221,7 +222,7 @@ impl Deployment {
         texts(&addr).get(1)?.parse().ok()
     }
 
-    /// Waits until all Sentinels tell the same new master and it takes writes, and returns its index.
+    /// Waits until all Sentinels report the same new master and it takes writes, and returns its index.
     pub fn wait_for_new_master(&self, old: usize) -> usize {
         let old_port = self.nodes[old].port;
         let mut new = 0;

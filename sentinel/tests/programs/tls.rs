@@ -194,7 +194,7 @@ fn ports_and_files_change_all_or_nothing_and_outlast_a_restart() {
 #[test]
 fn links_move_to_tls_only_when_every_instance_takes_it() {
     let site = Site::new();
-    // A Sentinel stands in for the master: it answers PING, and one port of it can take both kinds.
+    // A Sentinel stands in for the master: it answers PING, and can accept plain and TLS connections on one port.
     let (master, port) = (free_port(), free_port());
     let _master = site.start(OURS, "master.conf", master, &format!("port {master}\n{}", site.files("\n")));
     let watch = format!("sentinel monitor m 127.0.0.1 {master} 1\nsentinel down-after-milliseconds m 5000");

@@ -7,7 +7,7 @@ use redoubt_lab::server::ServerSpec;
 
 use super::{LIMIT, answers, field, logs, refuses, say, shows};
 
-/// The set is turned on while the deployment runs. No node is ever down for `down-after-milliseconds`.
+/// A deployment whose in-sync set is turned on while it runs. No node is ever down for `down-after-milliseconds`.
 async fn deployment(line: &str) -> Deployment {
     let shape =
         Shape { replicas: 1, down_after_ms: 60_000, ..Shape::usual(Binaries::locate(None, None).unwrap()) };
@@ -89,7 +89,8 @@ async fn a_replica_that_syncs_each_write_joins_only_when_a_kill_would_not_cost_i
     let mut deployment = deployment("appendonly yes\nappendfsync always").await;
     let [master, replica] = &mut deployment.nodes[..] else { unreachable!() };
     answers(master, "EVAL for\ti=1,200\tdo\tredis.call('set',i,i)end 0", "").await;
-    // The replica's next AOF base takes 20 s, or until the delay is reset. A write of its own forces a full sync.
+    // The replica's next AOF base takes 20 s, or until the delay is reset. A write on the replica itself forces a full
+    // sync.
     let old = field(replica, "insync_copy").await;
     for line in ["rdb-key-save-delay 100000", "replica-read-only no", "replica-read-only yes"] {
         answers(replica, &format!("CONFIG SET {line}"), "OK").await;

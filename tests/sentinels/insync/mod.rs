@@ -12,7 +12,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 
 /// A field of INFO replication; empty if it is not there.
 async fn field(node: &Server, name: &str) -> String {
-    // A Sentinel closes all connections when it changes a node's role.
+    // Retry, since a Sentinel closes all of a node's connections when it changes the node's role.
     wait::until("INFO is answered", LIMIT, async || node.info("replication").await)
         .await
         .unwrap()

@@ -25,7 +25,7 @@ fn a_member_that_dropped_its_data_for_a_full_sync_is_not_promoted() {
 #[test]
 fn an_order_does_not_reach_another_copy_at_the_same_address() {
     tell(pair(), &[(Flaw::Node(Mistake::ObeysForAnother), Rule::Kept)], |w| {
-        // The Sentinels have lost A, but B has not. B takes a full sync while the order is on its way.
+        // The Sentinels are cut off from node A, but node B is not. B takes a full sync while the order is on its way.
         cut(w, w.host_of_node(A), &[0, 1, 2]);
         w.routes.set_slow(w.host_of_node(B), 150 * MS);
         until_asked(w);
@@ -83,13 +83,13 @@ fn a_loss_that_was_accepted_waits_for_a_member_that_begins_to_load() {
         restart(w, B, Disk::Empty);
         nothing_is_acknowledged(w);
         w.start_slowly(A, 2 * SECOND);
-        // The Sentinel does not know yet that A has started.
+        // The Sentinel does not know yet that node A has started.
         says(w, 0, "FAILOVER m0 ACCEPT-LOSS", "OK");
         takes_over(w, A);
     });
 }
 
-/// A goes on alone, and Sentinel 2 does not learn of it. Then A's host dies with Sentinel 0.
+/// Node A continues alone in the set, and Sentinel 2 does not learn of that. Then A's host dies with Sentinel 0.
 fn one_sentinel_sleeps_through_a_change(w: &mut World) {
     w.crash_sentinel(2);
     leave_out(w, B);
@@ -133,7 +133,7 @@ fn a_new_master_has_its_own_set_on_disk_before_it_serves() {
     });
 }
 
-/// B has joined A, and one Sentinel has that on disk when all of them die.
+/// Node B joins A in the set, and only one Sentinel has that record on disk when all Sentinels crash.
 fn a_minority_takes_a_replica_in(w: &mut World) {
     leave_out(w, B);
     w.partition(&[]);

@@ -1,4 +1,5 @@
-//! The in-sync set in the simulator. Clients write and read all the time, and the world stops when the promise is broken.
+//! The in-sync set in the simulator. Clients write and read all the time, and the simulation stops when a guarantee is
+//! violated.
 //!
 //! `losses` has the runs that lose a write without the ten rules, `service` those that stop the service or make a read stale, and
 //! `operations` what operators do. A story that names mistakes is told again with each of them planted, and must then break a rule.
@@ -16,7 +17,7 @@ use redoubt_lab::sim::time::{MS, SECOND, Us};
 use redoubt_lab::sim::world::World;
 use redoubt_planted::Planted;
 
-/// The nodes; A begins as the master. The hosts of the Sentinels are 0, 1 and 2.
+/// The indices of the nodes; A begins as the master. The hosts of the Sentinels are 0, 1 and 2.
 const A: usize = 0;
 const B: usize = 1;
 const C: usize = 2;
@@ -25,7 +26,7 @@ fn target(target: u32) -> Settings {
     Settings { target, ..Settings::default() }
 }
 
-/// Three Sentinels with a down-after of one second.
+/// A plan with three Sentinels and a down-after of one second.
 fn plan(nodes: usize, replicas_in_set: u32) -> Plan {
     Plan { introduced: true, insync: Some(target(replicas_in_set)), ..Plan::calm(1, 3, nodes) }
 }
@@ -41,7 +42,8 @@ fn begun(plan: Plan) -> World {
     world
 }
 
-/// Tells a story in a deployment that has run for a while. Service has to come back when all is healed.
+/// Runs the scenario `story` in a deployment that has run for a while. Service has to come back when all faults are
+/// healed.
 fn tell(plan: Plan, flaws: &[(Flaw, Rule)], story: impl Fn(&mut World)) {
     for flaw in std::iter::once(None).chain(flaws.iter().map(Some)) {
         let mut world = begun(Plan { planted: Planted::new(flaw.map(|f| f.0)), ..plan.clone() });
@@ -59,7 +61,7 @@ fn tell(plan: Plan, flaws: &[(Flaw, Rule)], story: impl Fn(&mut World)) {
     }
 }
 
-/// Asserts something of the product as it is, without a planted mistake.
+/// Asserts a condition, unless the run has a planted mistake.
 #[track_caller]
 fn expect(w: &World, holds: bool) {
     let is_flawed = w.plan.planted.get().is_some();
@@ -78,7 +80,7 @@ fn until(w: &mut World, done: impl Fn(&World) -> bool) {
     expect(w, is_done);
 }
 
-/// Heals every fault, and waits until everybody agrees and the set is whole.
+/// Heals every fault, and waits until all Sentinels and nodes agree and the in-sync set is complete.
 #[track_caller]
 fn heal(w: &mut World) {
     w.partition(&[]);
@@ -145,14 +147,14 @@ fn paused_at_most(w: &mut World, limit: Us) {
     expect(w, w.promise.longest_pause <= limit);
 }
 
-/// Cuts `n` off from A, which then acknowledges writes without it.
+/// Cuts node `n` off from node A, which then acknowledges writes without it.
 fn leave_out(w: &mut World, n: usize) {
     cut_nodes(w, A, n);
     until(w, |w| !w.members().contains(&n));
     writes_go_on(w);
 }
 
-/// Waits until a leader's question to a new master is on its way. Returns the leader.
+/// Waits until a leader's `ask` order to a new master is in flight. Returns the leader.
 #[track_caller]
 fn until_asked(w: &mut World) -> usize {
     w.promise.order = None;

@@ -1,4 +1,4 @@
-//! Starting and ending the mode, changing Sentinels, and planned restarts.
+//! Turning the in-sync set on and off, changing Sentinels, and planned restarts.
 
 use redoubt_lab::sim::brain::Brain;
 
@@ -299,7 +299,7 @@ fn a_restored_master_begins_the_set_anew_although_members_are_in_reach() {
             takes_over(w, A);
             heal(w);
             expect(w, w.nodes[A].of.is_none());
-            // The promise holds again, and the restore counts only once.
+            // The guarantee of no lost writes holds again, and the restore counts only once.
             w.promise.is_waived = false;
             w.partition(&[w.host_of_node(A)]);
             until(w, |w| !w.members().contains(&A));

@@ -94,7 +94,7 @@ fn a_new_master_waits_until_the_old_ones_proof_has_run_out() {
         cut(w, w.host_of_node(A), &[0, 1, 2]);
         (0..3).for_each(|s| drop(say(w, s, "SET m0 quorum 4")));
         w.run(1200 * MS);
-        // A's next beat would hold its reads back, so the failover comes right after one.
+        // Node A's next heartbeat would hold its reads back, so the failover comes right after a heartbeat.
         let offset = w.offset(B);
         until(w, |w| w.offset(B) > offset);
         says(w, 0, "FAILOVER m0", "OK");
@@ -112,7 +112,7 @@ fn a_proof_that_lay_in_the_socket_is_as_old_as_its_bytes() {
         w.stop_node(A);
         takes_over(w, B);
         w.continue_node(A);
-        // The client's command lay in a socket too, and runs before any timer.
+        // A client's command has waited in the stopped node's socket too, and runs before any timer.
         w.execute(A, false);
         w.run(SECOND);
     });

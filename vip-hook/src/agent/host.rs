@@ -7,19 +7,19 @@ use std::time::Duration;
 use crate::control::Fence;
 use crate::core::types::{Action, AddressState, VirtualAddress};
 
-/// Something that happened on the host.
+/// An event on the host that the agent reacts to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HostEvent {
-    /// An address or its interface changed.
+    /// A virtual address or its interface changed.
     Address {
-        /// The address that changed.
+        /// The virtual address that changed.
         address: VirtualAddress,
         /// The address's current state.
         state: AddressState,
     },
-    /// Another host said that it has an address.
+    /// Another host has claimed one of the virtual addresses.
     Claimed {
-        /// The claimed address.
+        /// The virtual address that the other host claims.
         address: VirtualAddress,
         /// The other host's link-layer address.
         by: [u8; 6],
@@ -32,34 +32,34 @@ pub trait Host {
     /// before.
     ///
     /// # Errors
-    /// The kernel's refusal.
+    /// Returns the kernel's error if it refuses.
     fn configure(&mut self, addresses: &[VirtualAddress]) -> Result<(), String>;
 
     /// Carries out an action on an address.
     ///
     /// # Errors
-    /// The kernel's refusal, or a [`Action::Hold`] whose time is over.
+    /// Fails if the kernel refuses, or if the lease of an [`Action::Hold`] has already ended.
     fn act(&mut self, address: &VirtualAddress, action: Action) -> Result<(), String>;
 
-    /// The current state of an address.
+    /// The current state of a virtual address on this host.
     ///
     /// # Errors
-    /// The kernel's refusal.
+    /// Returns the kernel's error if it refuses.
     fn state(&mut self, address: &VirtualAddress) -> Result<AddressState, String>;
 
-    /// Removes what a predecessor left on this host, other than the addresses to be kept. Returns one sentence for each
-    /// thing done.
+    /// Removes what a previous agent left on this host, other than the addresses in `keep`. Returns one message for
+    /// each thing done.
     fn remove_leftovers(&mut self, keep: &[VirtualAddress]) -> Vec<Result<String, String>>;
 
     /// The addresses of this host's interfaces, without loopback and link-local ones.
     ///
     /// # Errors
-    /// The kernel's refusal.
+    /// Returns the kernel's error if it refuses.
     fn own_addresses(&mut self) -> Result<Vec<IpAddr>, String>;
 
     /// The protection that the kernel gives if the agent dies.
     fn fence(&self, lease: Duration) -> Fence;
 
-    /// Waits for the next event. May be dropped while it waits; nothing is lost.
+    /// Waits for the host's next event. Cancel-safe: the future may be dropped without losing an event.
     fn next(&mut self) -> impl Future<Output = Result<HostEvent, String>>;
 }

@@ -11,7 +11,7 @@ use crate::control::Fence;
 use crate::core::types::{Action, AddressState, VirtualAddress};
 use crate::platform::{self, Event, Platform};
 
-/// This machine.
+/// The Linux host that the agent runs on.
 #[derive(Debug)]
 pub(super) struct Linux {
     platform: Platform,
@@ -81,7 +81,7 @@ impl Host for Linux {
     }
 }
 
-/// Describes the kernel's fence for `status`.
+/// Describes the kernel's fence (its nf_tables lease) for `status`.
 pub(crate) fn fence(fence: &platform::Fence) -> Fence {
     Fence { in_kernel: matches!(fence, platform::Fence::Kernel), text: fence.to_string() }
 }

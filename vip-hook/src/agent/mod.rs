@@ -46,14 +46,14 @@ type MasterId = u64;
 /// The id of the links to one Sentinel.
 type LinkId = u64;
 
-/// An event that a task sends to the loop.
+/// An event that a task sends to the agent's main loop.
 #[derive(Debug)]
 enum Event {
     /// An input for the state machine of a master.
     Input { master: MasterId, input: Input },
-    /// A Sentinel is connected anew.
+    /// The connection to a Sentinel was re-established.
     Reconnected { link: LinkId },
-    /// A Sentinel published something about a master of that name.
+    /// A Sentinel published an event about the master `name`.
     Hint { link: LinkId, name: String, hint: Hint },
     /// A request from a subcommand of the command line.
     Call(Call),
@@ -61,9 +61,9 @@ enum Event {
     Http(redoubt_net::http::Request),
     /// A write of a master's state file has ended.
     Stored { master: MasterId, result: Result<(), String> },
-    /// SIGHUP.
+    /// SIGHUP: reload the configuration.
     Reload,
-    /// SIGTERM or SIGINT.
+    /// SIGTERM or SIGINT: shut down.
     Stop,
 }
 
@@ -72,16 +72,16 @@ type Events = Sender<Event>;
 /// The capacity of the event queue.
 const QUEUE: usize = 1024;
 
-/// A request, and where its reply goes.
+/// A request to the agent, and the channel for its reply.
 #[derive(Debug)]
 struct Call {
     request: Request,
-    /// The caller, for the log.
+    /// A description of the caller, for the log.
     peer: String,
     reply: oneshot::Sender<Reply>,
 }
 
-/// The endpoint and login, which are the same for all masters that share a connection.
+/// The key of a Sentinel link: its endpoint and login, which are the same for all masters that share the connection.
 type LinkKey = (Endpoint, Login);
 
 /// The agent's state for one master.
@@ -90,18 +90,18 @@ struct Running {
     config: config::Master,
     holder: Holder,
     node: NodeLink,
-    /// The master's links, in the order of its Sentinels.
+    /// The ids of the master's Sentinel links, in the order of its Sentinels.
     links: Vec<LinkId>,
     store: Store,
     /// Whether the master is being removed; it ends when nothing of it is left on this host.
     leaving: bool,
-    /// The addresses that this host answers for, as far as the host has confirmed it.
+    /// The virtual addresses that this host answers for, as far as the platform has confirmed it.
     on: BTreeSet<usize>,
-    /// When `on` last changed.
+    /// When `on`, the set of addresses that this host answers for, last changed.
     changed: Option<Now>,
 }
 
-/// The whole agent.
+/// The state of the whole agent.
 struct Agent<H> {
     config: Config,
     config_file: PathBuf,
@@ -117,7 +117,7 @@ struct Agent<H> {
     queue: Receiver<Event>,
     service: Service,
     started: Now,
-    /// When the loop next notifies the watchdog and checks the things that raise no event.
+    /// When the loop next notifies the watchdog and checks the conditions that raise no event.
     pulse: Now,
     /// When reading the host's events may be retried after a failure.
     host_at: Now,
@@ -128,11 +128,11 @@ struct Agent<H> {
     stopping: Option<Now>,
 }
 
-/// The maximum interval at which the loop checks the things that raise no event.
+/// The maximum interval at which the loop checks the conditions that raise no event.
 const PULSE: Duration = Duration::from_secs(1);
 /// The duration above which a kernel operation is logged as slow.
 const SLOW: Duration = Duration::from_millis(50);
-/// The lateness above which the loop logs a warning: it costs a part of each lease.
+/// The lateness of the main loop above which it logs a warning, because the delay uses up a part of each lease.
 const LATE: Duration = Duration::from_millis(100);
 /// The timeout for shutting down. By then the kernel's lease has ended whatever could not be dropped.
 const STOP_LIMIT: Duration = Duration::from_secs(3);
@@ -172,7 +172,7 @@ impl<H: Host> Agent<H> {
         }
     }
 
-    /// Runs until told to stop and all addresses have been released.
+    /// Runs the agent until it was told to stop and has released all addresses.
     async fn run(mut self) {
         self.begin();
         let status = self.status_line();
@@ -281,7 +281,7 @@ impl<H: Host> Agent<H> {
         }
     }
 
-    /// Hands an input over to every master that has this address.
+    /// Passes an input to the state machine of every master that has `address`.
     fn about(&mut self, address: &VirtualAddress, input: impl Fn(usize) -> Input) {
         let index_in = |running: &Running| {
             let found = running.holder.addresses().find(|(_, own)| *own == address);
@@ -293,7 +293,7 @@ impl<H: Host> Agent<H> {
         }
     }
 
-    /// The masters that ask over a link, and which of their Sentinels it is.
+    /// The masters that use a Sentinel link, each with that Sentinel's index in its list.
     fn users_of(&self, link: LinkId) -> Vec<(MasterId, usize)> {
         let place = |running: &Running| {
             running.links.iter().position(|own| *own == link).map(|sentinel| (running.id, sentinel))
@@ -378,7 +378,8 @@ impl<H: Host> Agent<H> {
         self.masters.values().all(|running| running.holder.settled()) || clock::now() >= limit
     }
 
-    /// Makes sure that the Sentinels have received the release, and that the state is on disk.
+    /// Finishes the shutdown: makes sure that the Sentinels were notified of the released addresses, and that the state
+    /// is on disk.
     async fn end(mut self) {
         for running in self.masters.values_mut() {
             if !running.holder.settled() {
@@ -393,7 +394,7 @@ impl<H: Host> Agent<H> {
         if !in_time || !self.masters.values().all(|running| running.store.is_saved()) {
             log::warning!("The state is not on disk; the agent does not wait for it any longer");
         }
-        // Further events from the links are of no interest.
+        // Close the event queue: further events from the links are of no interest.
         self.queue.close();
         let mut closing = tokio::task::JoinSet::new();
         for link in std::mem::take(&mut self.links).into_values() {
@@ -410,7 +411,7 @@ impl<H: Host> Agent<H> {
         }
     }
 
-    /// Waits until nothing is being written any more.
+    /// Waits until no state file is being written any more.
     async fn save(&mut self) {
         while self.masters.values().any(|running| running.store.is_busy()) {
             if let Some(event @ Event::Stored { .. }) = self.queue.recv().await {
@@ -436,12 +437,12 @@ impl Running {
         }
     }
 
-    /// Whether this host answers for all addresses.
+    /// Whether this host answers for all of the master's addresses.
     fn is_on(&self) -> bool {
         self.holder.addresses().all(|(index, _)| self.on.contains(&index))
     }
 
-    /// Whether this host answers for none of the addresses.
+    /// Whether this host answers for none of the master's addresses.
     fn is_off(&self) -> bool {
         self.on.is_empty()
     }

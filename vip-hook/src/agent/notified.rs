@@ -1,7 +1,8 @@
-//! Calls of the verbs of the command line, and those calls of scripts that wait for their end.
+//! Handles calls from the command line's subcommands, including the calls of Sentinel's scripts, which wait for their
+//! outcome.
 //!
-//! A script call is a hint: it makes a round of questions due, and what the round proves is done. The call is answered
-//! when the host is as the call says that it should be, or when there is a reason that it never will be.
+//! A script call is only a hint: it triggers a round of queries, and the agent acts on what that round proves. The call
+//! is answered when the host is as the call says that it should be, or when there is a reason that it never will be.
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ pub(super) struct Waiting {
     master: MasterId,
     to_us: bool,
     since: Now,
-    /// The deadline at which the caller is asked to call again.
+    /// The deadline at which the calling script is told to call again.
     pub(super) until: Now,
     reply: oneshot::Sender<Reply>,
 }
@@ -44,7 +45,7 @@ impl<H: Host> Agent<H> {
                 })
             }
         };
-        // A caller that went away needs no reply.
+        // Ignore a failure to send: a caller that went away needs no reply.
         drop(reply.send(answer));
     }
 
@@ -201,7 +202,7 @@ impl Waiting {
     }
 }
 
-/// The age beyond which a change is not attributed to a call.
+/// The age beyond which a change of the addresses is not attributed to a script call.
 const LONG_AGO: Duration = Duration::from_secs(30);
 
 /// Whether the user has barred taking the addresses, so that there is nothing to wait for.
@@ -218,7 +219,7 @@ fn answer(master: &str, reply: oneshot::Sender<Reply>, outcome: Reply) {
         }
         Reply::Pong { .. } | Reply::Status(_) => {}
     }
-    // A script that was ended meanwhile needs no reply.
+    // Ignore a failure to send: a script that was ended meanwhile needs no reply.
     drop(reply.send(outcome));
 }
 

@@ -1,4 +1,4 @@
-//! Which masters, addresses and links there are: at the start, when the configuration is read again, and when the
+//! Sets up the agent's masters, addresses and links: at the start, when the configuration is reloaded, and when the
 //! host's own addresses change.
 
 use std::collections::BTreeSet;
@@ -20,8 +20,8 @@ use crate::core::types::{Input, VirtualAddress};
 impl<H: Host> Agent<H> {
     /// Starts serving the current configuration.
     pub(super) fn begin(&mut self) {
-        // Remove leftovers before the fence is narrowed to the configured addresses: they may still be on the host,
-        // behind it.
+        // Remove a previous agent's addresses before the fence is narrowed to the configured ones: they may still be on
+        // the host, behind the fence.
         let kept: Vec<VirtualAddress> = self.config.addresses().cloned().collect();
         for done in self.host.remove_leftovers(&kept) {
             match done {
@@ -79,7 +79,7 @@ impl<H: Host> Agent<H> {
                 ));
             }
         }
-        // A state file that cannot be read is found before anything is changed.
+        // Open the new masters' state files now, so that an unreadable one is found before anything is changed.
         for master in config.masters.iter().filter(|master| self.running(&master.name).is_none()) {
             Store::open(&config.state_dir, &master.name)?;
         }
@@ -118,7 +118,7 @@ impl<H: Host> Agent<H> {
         self.name_links();
     }
 
-    /// The master of that name, unless it is being removed.
+    /// The state of the master `name`, unless it is being removed.
     pub(super) fn running(&self, name: &str) -> Option<&Running> {
         self.masters.values().find(|running| running.config.name == name && !running.leaving)
     }
@@ -126,7 +126,7 @@ impl<H: Host> Agent<H> {
     fn add_master(&mut self, master: config::Master) {
         let store = match Store::open(&self.config.state_dir, &master.name) {
             Ok(store) => store,
-            // This is unlikely: the state file was readable a moment ago.
+            // A failure is unlikely: the state file was readable a moment ago.
             Err(error) => return log::warning!("Master {} is not served: {error}", master.name),
         };
         let id = self.new_id();
@@ -147,7 +147,7 @@ impl<H: Host> Agent<H> {
             changed: None,
         };
         self.masters.insert(id, running);
-        // Report the addresses first: what a predecessor left decides whether a release may be announced.
+        // Report the addresses' state first: what a previous agent left decides whether a release may be announced.
         self.tell_addresses(id, 0);
         if maintenance {
             self.input(id, Input::Maintenance(true));
@@ -181,7 +181,7 @@ impl<H: Host> Agent<H> {
             links.iter().map(|link| running.links.iter().position(|old| old == link)).collect();
         running.links = links;
         running.config = master;
-        // New addresses have new indices, above all that there were.
+        // Addresses that the reload adds get new indices, above all existing ones.
         let first = running.holder.addresses().map(|(index, _)| index + 1).max().unwrap_or_default();
         self.with_holder(id, |holder, now| holder.reload(now, settings, &kept));
         self.tell_addresses(id, first);
@@ -250,7 +250,7 @@ impl<H: Host> Agent<H> {
         keys.collect::<Vec<LinkKey>>().into_iter().map(|key| self.link(key)).collect()
     }
 
-    /// The link to a Sentinel, which is made if there is none.
+    /// Returns the link to a Sentinel, and creates it if there is none.
     fn link(&mut self, key: LinkKey) -> LinkId {
         if let Some(id) = self.link_ids.get(&key) {
             return *id;

@@ -28,11 +28,11 @@ use super::{Call, Event, Events};
 use crate::config::Config;
 use crate::control::{self, LONGEST_REQUEST, Reply};
 
-/// The maximum number of simultaneous connections; more have to wait.
+/// The maximum number of simultaneous connections to the agent's socket; more have to wait.
 const CONNECTIONS: usize = 64;
 /// The listen backlog; the kernel makes further connections wait.
 const BACKLOG: i32 = 128;
-/// The idle timeout of a connection.
+/// The idle timeout of a connection to the agent's socket.
 const IDLE_LIMIT: Duration = Duration::from_secs(10);
 /// The pause before accepting again when no file descriptor is free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -44,10 +44,10 @@ pub(super) struct OnlyOne {
 }
 
 impl OnlyOne {
-    /// Makes this process the one agent.
+    /// Takes the lock that makes this process the only agent of the state directory.
     ///
     /// # Errors
-    /// Another agent runs, or the directory cannot be written.
+    /// Fails if another agent runs, or the directory cannot be written.
     pub(super) fn claim(state_dir: &Path) -> Result<OnlyOne, String> {
         fs::create_dir_all(state_dir).map_err(|e| {
             format!("{}: {e}; it must be a directory that this user may write", state_dir.display())
@@ -83,19 +83,19 @@ impl OnlyOne {
     }
 }
 
-/// The socket, bound.
+/// The agent's bound Unix socket.
 #[derive(Debug)]
 pub(super) struct Socket {
     listener: UnixListener,
-    /// The file to remove at the end; systemd's stays.
+    /// The socket file to remove at exit; one that systemd created is left in place.
     made: Option<PathBuf>,
 }
 
 impl Socket {
-    /// Takes the socket from systemd, or makes it.
+    /// Takes the agent's socket from systemd, or creates it.
     ///
     /// # Errors
-    /// The reason why the socket cannot be created.
+    /// Returns the reason if the socket cannot be created.
     pub(super) fn open(config: &Config) -> Result<Socket, String> {
         let given =
             ListenFd::from_env().take_unix_listener(0).map_err(|e| format!("the socket of systemd: {e}"))?;
@@ -112,13 +112,13 @@ impl Socket {
         Ok(Socket { listener: listener.map_err(|e| format!("{}: {e}", path.display()))?, made })
     }
 
-    /// Takes connections until the agent ends.
+    /// Accepts connections on the socket until the agent ends.
     pub(super) fn serve(self, events: Events) -> Served {
         let Socket { listener, made } = self;
         let task = tokio::spawn(async move {
             let places = Arc::new(Semaphore::new(CONNECTIONS));
             loop {
-                // The semaphore is never closed.
+                // Acquiring a permit cannot fail: the semaphore is never closed.
                 let Ok(place) = Arc::clone(&places).acquire_owned().await else { return };
                 match listener.accept().await {
                     Ok((stream, _)) => {
@@ -150,7 +150,7 @@ impl Drop for Served {
     fn drop(&mut self) {
         self.task.abort();
         if let Some(path) = &self.made {
-            // Somebody else may have removed the socket file.
+            // Ignore errors: another process may have removed the socket file.
             let _ = fs::remove_file(path);
         }
     }
@@ -185,16 +185,16 @@ fn bind(path: &Path, group: Option<&str>) -> Result<StdListener, String> {
         .map_err(|e| format!("socket-group: {e}; the agent's user must be in that group"))
         .and_then(|()| fs::set_permissions(path, Permissions::from_mode(0o660)).map_err(text));
     if opened.is_err() {
-        // Remove the socket file: nobody could use it.
+        // Remove the socket file, which no client could use after the failure.
         let _ = fs::remove_file(path);
     }
     opened.map(|()| listener)
 }
 
-/// A socket that nobody but its owner can connect to yet, not even for a moment.
+/// Creates a listening socket to which only its owner can connect, from its very first moment.
 fn listen(path: &Path) -> io::Result<StdListener> {
     let socket = socket(AddressFamily::Unix, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
-    // The file is made with the mode that the socket has.
+    // Set the mode before binding: the socket file is created with the mode that the socket has.
     fchmod(&socket, Mode::S_IRUSR | Mode::S_IWUSR)?;
     nix::sys::socket::bind(socket.as_raw_fd(), &UnixAddr::new(path)?)?;
     nix::sys::socket::listen(&socket, Backlog::new(BACKLOG)?)?;
@@ -222,7 +222,7 @@ fn remove_stale(path: &Path) -> Result<(), String> {
     }
 }
 
-/// One connection: requests and replies, one after the other.
+/// Serves one connection to the agent's socket: requests and replies, one after the other.
 async fn serve(stream: UnixStream, events: Events) {
     let peer = match stream.peer_cred() {
         Ok(cred) => {

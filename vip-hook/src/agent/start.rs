@@ -1,4 +1,4 @@
-//! From a configuration to a running agent, or to one message that says what is wrong and what to do.
+//! Starts the agent from a configuration, or fails with one message that says what is wrong and what to do.
 
 use std::path::Path;
 
@@ -30,9 +30,9 @@ impl From<String> for StartError {
 /// Runs the agent on this host until SIGTERM or SIGINT.
 ///
 /// # Errors
-/// The reason why the agent cannot start.
+/// Returns the reason if the agent cannot start.
 pub fn run(config: Config, config_file: &Path) -> Result<(), StartError> {
-    // Capabilities belong to threads, and there is one so far.
+    // Capabilities belong to threads, and the process has only one thread so far.
     let missing = capabilities::missing().map_err(|e| e.to_string())?;
     if let Some(advice) = capabilities::advice(&missing) {
         return Err(StartError(advice));
@@ -46,7 +46,8 @@ pub fn run(config: Config, config_file: &Path) -> Result<(), StartError> {
         // Open the socket while the process may still change a file's group.
         let socket = Socket::open(&config)?;
         capabilities::keep_only_needed().map_err(|e| e.to_string())?;
-        // Only now, so that the thread that renews them has no more rights, and a file that it could not read is found at once.
+        // Load the certificates only after dropping capabilities, so that the thread that renews them has no extra
+        // rights, and a file that it could not read is found at once.
         config.load_certificates()?;
         let host = Linux::open()?;
         serve(config, config_file, host, socket).await

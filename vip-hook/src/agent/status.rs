@@ -1,4 +1,4 @@
-//! What `status` and systemd are told, from the state machines, the links and the host.
+//! Builds the reports for `status` and systemd, from the state machines, the links and the host.
 
 use std::time::Duration;
 
@@ -50,7 +50,7 @@ impl<H: Host> Agent<H> {
         line
     }
 
-    /// The kernel's protection, described for the longest lease.
+    /// Describes the protection that the kernel's fence gives, for the longest configured lease.
     pub(super) fn fence(&self) -> Fence {
         let longest = self.config.masters.iter().map(|master| master.lease).max();
         self.host.fence(longest.unwrap_or_default())

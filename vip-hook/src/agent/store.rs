@@ -1,7 +1,7 @@
 //! What must survive the agent, one small file a master: the highest configuration epoch, and maintenance.
 //!
-//! A file is written on a thread that may block. While it is, the newest wish waits; the ones between are not written.
-//! What a full disk refuses is tried again, once a second.
+//! A state file is written on a thread that may block. Meanwhile only the newest state waits; the ones in between are
+//! not written. A write that a full disk refuses is retried once a second.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ pub(super) struct Record {
     pub(super) maintenance: bool,
 }
 
-/// The file of one master.
+/// The state file of one master.
 #[derive(Debug)]
 pub(super) struct Store {
     path: PathBuf,
@@ -32,7 +32,7 @@ pub(super) struct Store {
 }
 
 impl Store {
-    /// Reads the file of a master; an empty record where there is none.
+    /// Reads the state file of a master. If there is none, the record is empty.
     pub(super) fn open(dir: &Path, master: &str) -> Result<Store, String> {
         let path = dir.join(format!("{master}.json"));
         let named = |what: String| format!("{}: {what}", path.display());
@@ -53,7 +53,7 @@ impl Store {
         &self.record
     }
 
-    /// Changes the record and sees to it that it gets on disk.
+    /// Changes the master's stored state, and makes sure that it is written to disk.
     pub(super) fn change(&mut self, master: MasterId, events: &Events, change: impl FnOnce(&mut Record)) {
         change(&mut self.record);
         self.changed = true;
@@ -83,17 +83,17 @@ impl Store {
         let (path, record, events) = (self.path.clone(), self.record.clone(), events.clone());
         tokio::task::spawn_blocking(move || {
             let result = write(&path, &record);
-            // The loop is gone only when the process ends.
+            // Sending fails only when the process is ending and the main loop is gone.
             drop(events.blocking_send(Event::Stored { master, result }));
         });
     }
 
-    /// Whether a write is under way.
+    /// Whether a write of the state file is in progress.
     pub(super) fn is_busy(&self) -> bool {
         self.writing
     }
 
-    /// Whether everything is on disk.
+    /// Whether all changes of the master's state are on disk.
     pub(super) fn is_saved(&self) -> bool {
         !self.writing && !self.changed
     }

@@ -1,6 +1,6 @@
 //! Asks nodes and Sentinels from the command line, one after the other and without an agent.
 //!
-//! Only questions that change nothing: VOUCH is not among them, since a Sentinel remembers for whom it vouched.
+//! Only queries that change nothing are sent. VOUCH is not among them, since a Sentinel remembers for whom it vouched.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -33,7 +33,7 @@ const LIMITS: Limits = Limits {
 pub(super) struct Peer(Connection);
 
 impl Peer {
-    /// Connects and logs in.
+    /// Connects to a node or a Sentinel, and logs in.
     pub(super) fn connect(to: &Endpoint, login: &Login) -> Result<Peer, String> {
         let addresses = (to.host.as_str(), to.port)
             .to_socket_addrs()
@@ -59,7 +59,7 @@ impl Peer {
     /// Sends a command and waits for its reply.
     pub(super) fn ask(&mut self, command: &[&str]) -> Result<Value, String> {
         self.0.send(command).map_err(|e| e.to_string())?;
-        // The arguments of AUTH are secret.
+        // Keep the arguments of AUTH out of error messages: they are secret.
         let shown = || if command[0] == "AUTH" { "AUTH".into() } else { command.join(" ") };
         self.0.receive().map_err(|error| match error {
             ReadError::TooLong => format!("the reply to {} is too long", shown()),

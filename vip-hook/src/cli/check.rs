@@ -21,11 +21,11 @@ use crate::config::{Config, Master, WithoutAgent};
 use crate::control::{self, CallError, Reply, Request, Status};
 use crate::platform::{self, capabilities, facts};
 
-/// How bad a finding is.
+/// The severity of a finding of `check`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 enum Severity {
-    /// A finding that is only worth knowing.
+    /// A finding that is only informational.
     Note,
     /// The setup works, but not in every case.
     Warning,
@@ -38,15 +38,16 @@ enum Severity {
 #[serde(rename_all = "kebab-case")]
 struct Finding {
     severity: Severity,
-    /// The finding's subject: a master's name, or empty for the whole.
+    /// The finding's subject: a master's name, or empty if it concerns the whole setup.
     about: String,
     text: String,
 }
 
-/// After this time the parts of a deployment know each other: a Sentinel asks a master for its replicas every ten seconds.
+/// The time after which the nodes and Sentinels of a deployment know each other: a Sentinel asks a master for its
+/// replicas every ten seconds.
 const ACQUAINTED: Duration = Duration::from_secs(11);
 
-/// All findings.
+/// All findings of a `check` run.
 #[derive(Debug, Default)]
 struct Findings {
     certain: Vec<Finding>,
@@ -64,7 +65,8 @@ impl Findings {
         self.unless_new.push(Finding { severity, about: about.into(), text: text.into() });
     }
 
-    /// Decides on a master's provisional findings, by the age of the youngest part of its deployment.
+    /// Decides whether a master's provisional findings count, by the age of the youngest node or Sentinel of its
+    /// deployment.
     fn judge(&mut self, about: &str, age: Option<Duration>) {
         let found = std::mem::take(&mut self.unless_new);
         match age.filter(|age| *age < ACQUAINTED) {
@@ -167,8 +169,8 @@ fn check_file(config: &Config, file: &Path, findings: &mut Findings) {
     }
 }
 
-/// Checks the agent, and returns its status. A running agent knows best what it can do; for one that is not running,
-/// this process stands in.
+/// Checks the agent, and returns its status. A running agent reports its own abilities; if none runs, those of this
+/// process are checked instead.
 fn check_agent(config: &Config, findings: &mut Findings) -> Option<Status> {
     match control::call(&config.socket, &Request::Status) {
         Ok(Reply::Status(status)) => {

@@ -2,7 +2,8 @@
 
 use clap::{Arg, ArgAction, Command};
 
-/// Wide enough to read well, and as narrow as the usual terminal, whose edge would otherwise break words.
+/// The width of the help text: wide enough to read well, and as narrow as the usual terminal, whose edge would
+/// otherwise break words.
 const WIDTH: usize = 80;
 
 /// Adds the version under `-V` and `-v`, as nodes and Sentinels have it, and bounds the width of the help.

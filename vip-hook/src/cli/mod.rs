@@ -1,4 +1,4 @@
-//! What the user types, and what Sentinel calls.
+//! The command line: the subcommands that the user types, and the one that Sentinel calls.
 
 mod ask;
 mod check;
@@ -191,7 +191,7 @@ fn run(args: Vec<OsString>) -> u8 {
     let cli = match parse(with_verb(args)) {
         Ok(cli) => cli,
         Err(error) => {
-            // Help and version are no errors, and clap says so by its exit code: 0, else 2.
+            // Help and version are not errors: clap's exit code is 0 for them, and 2 otherwise.
             let _ = error.print();
             return u8::try_from(error.exit_code()).unwrap_or(MISUSE);
         }
@@ -203,7 +203,8 @@ fn run(args: Vec<OsString>) -> u8 {
             return without_config(&cli).unwrap_or(MISUSE);
         }
     };
-    // `check` reports such an error among its findings. The agent reads the files again once it has dropped its privileges.
+    // Fail early on unusable TLS files, except for `check`, which reports that among its findings. The agent reads the
+    // files again once it has dropped its privileges.
     let tls_files = match cli.verb {
         Verb::Agent => config.read_tls_files().map(drop),
         Verb::Plan(_) => config.load_certificates(),
@@ -227,8 +228,9 @@ fn run(args: Vec<OsString>) -> u8 {
     }
 }
 
-/// With a file that is not valid any more, an agent that runs with what it was before is asked all the same: above all
-/// then somebody wants to see what is so, and a failover does not wait for the file to be fixed. `None`: it cannot be.
+/// Runs a subcommand although the configuration file has become invalid, by asking an agent that still runs with the
+/// earlier one. That is when the status is wanted most, and a failover does not wait for the file to be fixed. `None`
+/// if no agent can be asked.
 fn without_config(cli: &Cli) -> Option<u8> {
     let socket = &Config::socket_of(&cli.config)?;
     let asks =
@@ -251,10 +253,11 @@ fn without_config(cli: &Cli) -> Option<u8> {
     }
 }
 
-/// Puts in the verb that Sentinel cannot give: seven arguments, of which the second is a role, are a notification.
+/// Inserts the subcommand `notify`, which Sentinel cannot pass: seven arguments, of which the second is a role, are a
+/// notification.
 ///
-/// So are seven others that no verb takes, and a role after a word that is no verb: what is wrong is then said of a
-/// notification, since that is what was meant.
+/// Seven arguments that begin with no subcommand also count as a notification, as does a role after a word that is no
+/// subcommand. Errors then describe a notification, since that is what was meant.
 fn with_verb(mut args: Vec<OsString>) -> Vec<OsString> {
     let is_role = args.get(2).is_some_and(|arg| arg == "leader" || arg == "observer");
     let is_verb = |arg: &OsString| {
@@ -319,7 +322,7 @@ fn ask_agent(socket: &Path, request: &Request) -> u8 {
     }
 }
 
-/// Prints an outcome, and returns the exit code.
+/// Prints the agent's reply, and returns the exit code.
 fn say(reply: &Reply) -> u8 {
     match reply {
         Reply::Done { text } => {
@@ -385,7 +388,7 @@ mod tests {
                 ("mymaster", Role::Leader, "10.0.0.2", 6380)
             );
         }
-        // This also works for a master that has the name of a subcommand.
+        // A notification without `notify` must also work for a master that has the name of a subcommand.
         let mut status = SEVEN;
         (status[0], status[1]) = ("status", "observer");
         let Verb::Notify(args) = parse(&status).unwrap().verb else { panic!() };
@@ -409,7 +412,7 @@ mod tests {
             let error = parse(&args).expect_err(&format!("{args:?}")).to_string();
             assert!(error.contains(said), "{args:?}: {error}");
         }
-        // A master may have the name of a role.
+        // A master may be named like a Sentinel's role (`leader`) without making the call a notification.
         assert!(matches!(parse(&["release", "leader"]).unwrap().verb, Verb::Release(_)));
     }
 

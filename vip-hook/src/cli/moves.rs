@@ -1,6 +1,7 @@
 //! Moves addresses without an agent, as the commonly used scripts do: adds and announces, or removes.
 //!
-//! It has no proof and no lease, so it keeps none of the promises; it is done only where the configuration asks for it.
+//! Such a move has no proof and no lease, so it keeps none of the agent's guarantees. It is done only where the
+//! configuration asks for it.
 
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ const ANNOUNCEMENTS: [Duration; 3] =
 /// The lifetime of an address that no agent renews: ten years, so that it stays until another call removes it.
 const FOR_EVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
-/// Carries out an event on this host. Returns what was done, or why it could not be.
+/// Adds or removes the addresses on this host for a failover event. Returns what was done, or why it could not be.
 pub(super) fn run(config: &Config, master: &Master, args: &NotifyArgs) -> Result<String, String> {
     let missing = capabilities::missing().map_err(|e| e.to_string())?;
     if let Some(advice) = capabilities::advice(&missing) {

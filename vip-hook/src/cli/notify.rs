@@ -1,4 +1,4 @@
-//! `notify`: hands the event to the agent and says what came of it.
+//! `notify`: passes a failover event to the agent, and prints the outcome.
 
 use std::env;
 
@@ -6,7 +6,7 @@ use super::{DONE, MISUSE, NotifyArgs, RETRY, moves, say};
 use crate::config::{Config, WithoutAgent};
 use crate::control::{self, CallError, Notification, Request};
 
-/// The event as a request to the agent.
+/// Builds the request to the agent for a failover event.
 pub(super) fn request(args: &NotifyArgs) -> Request {
     let variable = |name: &str| env::var(name).ok().filter(|text| !text.is_empty());
     Request::Notify(Notification {
@@ -17,7 +17,7 @@ pub(super) fn request(args: &NotifyArgs) -> Request {
         from_port: args.from_port,
         to_ip: args.to_ip.clone(),
         to_port: args.to_port,
-        // An invalid epoch is ignored; the event counts without it.
+        // An invalid SENTINEL_CONFIG_EPOCH is ignored; the failover event counts without it.
         config_epoch: variable("SENTINEL_CONFIG_EPOCH").and_then(|text| text.parse().ok()),
         event_id: variable("SENTINEL_EVENT_ID"),
         reason: variable("SENTINEL_REASON"),

@@ -1,4 +1,4 @@
-//! `status`: what the agent says of itself, for people or for programs.
+//! `status`: prints the agent's report on itself, for people or for programs.
 
 use std::fmt::{self, Display};
 use std::path::Path;

@@ -80,7 +80,7 @@ struct FileAddress {
     interface: Word<Interface>,
 }
 
-/// The keys of a login, and their location in the file.
+/// The configuration keys of a login, and their location in the file.
 struct LoginKeys<'a> {
     place: &'a str,
     keys: [&'static str; 3],
@@ -243,7 +243,7 @@ impl LoginKeys<'_> {
     }
 }
 
-/// The first line of a file.
+/// Reads a password: the first line of a file.
 fn read_password(path: &Path) -> Result<String, String> {
     use std::io::Read;
     let mut text = String::new();

@@ -1,4 +1,4 @@
-//! What the user wants: `vip-hook.yaml`, read into values that are valid as they are.
+//! The user's configuration: `vip-hook.yaml`, read into validated values.
 //!
 //! An unknown key, a value that is not allowed and two keys that contradict each other are errors, and the file is then
 //! refused as a whole. An error in a single value is reported with line and column; a conflict between two keys, with
@@ -32,7 +32,7 @@ pub const DEFAULT_SOCKET: &str = "/run/redoubt/vip-agent.sock";
 /// The default directory for the agent's persistent state.
 pub const DEFAULT_STATE_DIR: &str = "/var/lib/redoubt-vip";
 
-/// A whole configuration.
+/// The agent's whole configuration.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Config {
     /// The agent's Unix socket.
@@ -75,7 +75,7 @@ impl Http {
     }
 }
 
-/// One master and its addresses.
+/// The configuration of one master and its virtual addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Master {
     /// The master's name in the Sentinels.
@@ -94,22 +94,22 @@ pub struct Master {
     pub sentinel_login: Login,
     /// The virtual addresses; at least one.
     pub addresses: Vec<VirtualAddress>,
-    /// How long a proof permits holding the addresses.
+    /// The lease: how long one confirmation by the Sentinels permits holding the addresses.
     pub lease: Duration,
     /// The policy for when no majority of the Sentinels can be reached.
     pub on_quorum_loss: OnQuorumLoss,
     /// The policy for when another host claims an address.
     pub on_conflict: OnConflict,
-    /// The period of announcements.
+    /// The interval at which a held address is announced to the neighbours.
     pub announce_interval: Duration,
 }
 
 /// User, password and certificates; none where the server wants none.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct Login {
-    /// The user; the default one where there is a password alone.
+    /// The user name; with only a password, the default user is used.
     pub user: Option<String>,
-    /// The password.
+    /// The password for AUTH.
     pub password: Option<String>,
     /// The certificates, if the link is encrypted.
     pub tls: Option<Shared>,
@@ -140,17 +140,17 @@ impl fmt::Debug for Login {
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {text}", file.display())]
 pub struct ConfigError {
-    /// The file.
+    /// The configuration file that has the error.
     pub file: PathBuf,
     /// The error's description.
     pub text: String,
 }
 
 impl Config {
-    /// Reads a file, and the password files that it names.
+    /// Reads a configuration file, and the password files that it names.
     ///
     /// # Errors
-    /// A file that cannot be read or is not valid.
+    /// Fails if a file cannot be read or is not valid.
     pub fn load(path: &Path) -> Result<Config, ConfigError> {
         let error = |text: String| ConfigError { file: path.into(), text };
         let bytes = std::fs::read(path).map_err(|e| {
@@ -180,10 +180,10 @@ impl Config {
         Some(only.and_then(|mut only| only.remove("socket")).unwrap_or_else(|| DEFAULT_SOCKET.into()))
     }
 
-    /// Reads the text of a file, and the password files that it names.
+    /// Parses the text of a configuration file, and reads the password files that it names.
     ///
     /// # Errors
-    /// What is wrong, where, and what is allowed.
+    /// Returns a message that says what is wrong, where, and what is allowed.
     pub fn parse(text: &str) -> Result<Config, String> {
         let mut config = from_yaml::<file::File>(text)?.into_config()?;
         config.share(Shared::default());
@@ -191,12 +191,12 @@ impl Config {
         Ok(config)
     }
 
-    /// The master of that name.
+    /// Looks up a master's configuration by name.
     pub fn master(&self, name: &str) -> Option<&Master> {
         self.masters.iter().find(|master| master.name == name)
     }
 
-    /// All virtual addresses.
+    /// The virtual addresses of all masters.
     pub fn addresses(&self) -> impl Iterator<Item = &VirtualAddress> {
         self.masters.iter().flat_map(|master| &master.addresses)
     }
@@ -274,10 +274,10 @@ impl Config {
     }
 }
 
-/// Reads YAML that a person wrote.
+/// Parses hand-written YAML.
 ///
 /// # Errors
-/// What is wrong and where, with the cause if it is invisible.
+/// Returns a message that says what is wrong and where, and names the cause if it is invisible.
 pub fn from_yaml<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, String> {
     serde_yaml::from_str(text).map_err(|error| {
         let error = located(&error, text);

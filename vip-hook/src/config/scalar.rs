@@ -10,12 +10,12 @@ use serde::de::{self, Deserialize, Deserializer, Visitor};
 
 use crate::core::types::{OnConflict, OnQuorumLoss, is_of_a_host};
 
-/// A value that is written as one word.
+/// A configuration value that is written as a single YAML scalar.
 pub(super) trait Scalar: Sized {
     /// A description of the allowed values, to follow "expected".
     const ALLOWED: &'static str;
 
-    /// Parses the value; `None` if the text is not one.
+    /// Parses the value; `None` if the text is not valid for it.
     fn parse(text: &str) -> Option<Self>;
 }
 
@@ -33,7 +33,7 @@ impl<'de, T: Scalar> Deserialize<'de> for Word<T> {
                 f.write_str(T::ALLOWED)
             }
 
-            // The error is raised in here and not later, since here the parser knows where it is.
+            // Validate while deserialising and not later, because only now does the parser know the line and column.
             fn visit_str<E: de::Error>(self, text: &str) -> Result<Word<T>, E> {
                 T::parse(text).map(Word).ok_or_else(|| E::invalid_value(de::Unexpected::Str(text), &self))
             }
@@ -46,14 +46,14 @@ impl<'de, T: Scalar> Deserialize<'de> for Word<T> {
 /// A server's host and port.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Endpoint {
-    /// An address, or a name that is looked up at each attempt to connect.
+    /// An IP address, or a host name that is looked up at each attempt to connect.
     pub host: String,
-    /// The TCP port.
+    /// The server's TCP port.
     pub port: u16,
 }
 
 impl Endpoint {
-    /// The address, where it was given as one.
+    /// The endpoint's IP address, if its host was given as one.
     pub fn ip(&self) -> Option<IpAddr> {
         self.host.parse().ok()
     }
@@ -250,9 +250,9 @@ impl Scalar for OnConflict {
 /// The behaviour of `notify` when no agent answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WithoutAgent {
-    /// Nothing: Sentinel is asked to call again.
+    /// `notify` changes nothing, and asks Sentinel to call again.
     Retry,
-    /// Moves the addresses itself, without any proof and without a lease.
+    /// `notify` moves the addresses itself, without any proof and without a lease.
     Move,
 }
 
@@ -268,7 +268,7 @@ impl Scalar for WithoutAgent {
     }
 }
 
-/// `lease-ms`.
+/// The value of `lease-ms`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LeaseMs(pub(super) Duration);
 
@@ -276,12 +276,13 @@ impl Scalar for LeaseMs {
     const ALLOWED: &'static str = "milliseconds from 200 to 10000";
 
     fn parse(text: &str) -> Option<Self> {
-        // Below this range one lost packet ends a lease; above it a failover has long happened.
+        // A lease must be 200 to 10,000 ms. With a shorter one a single lost packet ends it; a longer one outlasts a
+        // failover by far.
         text.parse().ok().filter(|ms| (200..=10_000).contains(ms)).map(Duration::from_millis).map(LeaseMs)
     }
 }
 
-/// `announce-interval`.
+/// The value of `announce-interval`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Interval(pub(super) Duration);
 

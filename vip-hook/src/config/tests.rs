@@ -1,4 +1,4 @@
-//! Files as users write them: the one that is shipped, and each mistake with the error it gets.
+//! Tests of configuration files as users write them: the one that is shipped, and each mistake with the error it gets.
 
 use super::*;
 
@@ -70,7 +70,7 @@ fn every_key_is_in_the_shipped_file_and_its_example_is_valid() {
         .collect();
     assert_ne!(spelt, SHIPPED);
     assert_eq!(Config::parse(&spelt).unwrap(), Config::parse(SHIPPED).unwrap());
-    // All keys of a master but one of the two that exclude each other.
+    // Uncomment all keys of a master, except one of the two that exclude each other.
     let all: String = SHIPPED
         .lines()
         .map(|line| match line.split_once('#') {
@@ -105,7 +105,7 @@ fn is_key(line: &str) -> bool {
     line.split_once(':').is_some_and(|(key, _)| key.bytes().all(|b| b.is_ascii_lowercase() || b == b'-'))
 }
 
-/// A socket of 108 bytes.
+/// A configuration line whose socket path has 108 bytes, one more than is allowed.
 const LONG_SOCKET: &str = "socket: /xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx\nmasters:";
 
 #[test]
@@ -337,7 +337,7 @@ fn a_network_and_its_broadcast_address_are_no_hosts() {
     );
 }
 
-/// A file that version 0.1.0 took, with every key.
+/// A configuration file that version 0.1.0 accepted, with every key, must still load.
 #[test]
 fn a_file_of_the_first_release_loads_whole() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/991e51f/vip-hook.yaml");

@@ -1,11 +1,11 @@
-//! The text of a file, in whichever encoding an editor saved it, and what looks right in it and is not.
+//! Decodes a configuration file in whichever encoding an editor saved it, and finds invisible causes of errors in it.
 
 use redoubt_wire::directives::{decoded, odd_character};
 
-/// Decodes a file.
+/// Decodes the bytes of a configuration file into text.
 ///
 /// # Errors
-/// The position at which the file is not valid text, and what to do.
+/// Returns a message with the position at which the file is not valid text, and what to do.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let text = decoded(bytes);
     if let Some(at) = text.iter().position(|byte| *byte == 0) {

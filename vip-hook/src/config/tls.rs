@@ -12,7 +12,7 @@ use serde::{Deserialize, Deserializer};
 use super::Config;
 use super::scalar::{Text, Word};
 
-/// The keys of the section. Each has the meaning of a node's directive with `tls-` before its name.
+/// The keys of the section `tls`. Each has the meaning of a node's directive with `tls-` before its name.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Section {
@@ -28,7 +28,7 @@ pub(super) struct Section {
 }
 
 impl Section {
-    /// Reads the section. An empty one still asks for TLS, and must not pass for a missing one.
+    /// Reads the section `tls`. An empty one still asks for TLS, and must not pass for a missing one.
     pub(super) fn even_if_empty<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Section>, D::Error> {
         Section::deserialize(from).map(Some)
     }
@@ -51,7 +51,8 @@ impl Section {
     }
 }
 
-/// The program's certificates, which all of its links share. All are equal, so that a reload with other files keeps the links.
+/// The program's certificates, which all of its links share. All values compare equal, so that a reload with other
+/// files keeps the links.
 #[derive(Clone, Debug, Default)]
 pub struct Shared(pub Certificates);
 
@@ -71,16 +72,16 @@ impl Config {
     /// Reads and checks the files that the section `tls` names, if there is one.
     ///
     /// # Errors
-    /// The key, the file, the cause and the fix.
+    /// Returns a message that names the key, the file, the cause and the fix.
     pub fn read_tls_files(&self) -> Result<Option<Checked>, String> {
         let purpose = if self.http.tls { Purpose::Member } else { Purpose::Client };
         self.tls.as_ref().map(|settings| Checked::read(settings, purpose)).transpose().map_err(in_keys)
     }
 
-    /// Puts those files in force, and starts the thread that renews them.
+    /// Loads the certificates that the section `tls` names, and starts the thread that renews them.
     ///
     /// # Errors
-    /// See [`Config::read_tls_files`].
+    /// Fails as [`Config::read_tls_files`] does.
     pub fn load_certificates(&self) -> Result<(), String> {
         self.certificates.0.replace(self.read_tls_files()?);
         Ok(())
@@ -97,7 +98,7 @@ impl Config {
     }
 }
 
-/// The text of an error, with the section's keys in the place of directives.
+/// The text of a TLS setup error, with the keys of the section `tls` instead of directive names.
 fn in_keys(error: SetupError) -> String {
     let key = |directive: &str| directive.replacen("tls-", "tls.", 1);
     Settings::DIRECTIVES

@@ -1,7 +1,7 @@
-//! When neighbours are told where an address is.
+//! The schedule on which a virtual address is announced to the neighbours.
 //!
-//! Five times in the first five seconds, since a frame can be lost and a switch's port can come up late; then now and
-//! then, for caches that were filled wrongly meanwhile.
+//! An address is announced five times in the first five seconds, since a frame can be lost and a switch's port can come
+//! up late; then now and then, for caches that were filled wrongly meanwhile.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use super::types::Now;
 /// The times of the announcements after an address is taken, in milliseconds.
 const SERIES_MS: [u64; 5] = [0, 200, 1000, 2000, 5000];
 
-/// The announcements of one address.
+/// The schedule of one address's announcements.
 #[derive(Debug, Default)]
 pub(super) struct Announcements {
     began: Now,
@@ -20,7 +20,7 @@ pub(super) struct Announcements {
 }
 
 impl Announcements {
-    /// Begins the series anew.
+    /// Restarts the series of announcements.
     pub(super) fn start(&mut self, now: Now) {
         *self = Announcements { began: now, step: 0, next: Some(now), failed: false };
     }
@@ -47,7 +47,7 @@ impl Announcements {
         true
     }
 
-    /// Notes a failed announcement: another is due with the next round.
+    /// Records a failed announcement: another is due with the next round of queries.
     pub(super) fn failed(&mut self) {
         self.failed = self.next.is_some();
     }

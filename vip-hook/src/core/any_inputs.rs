@@ -1,4 +1,5 @@
-//! Whatever comes in, in whatever order: a state machine that peers feed must not trip over any of it.
+//! A property test with arbitrary inputs in arbitrary order: a state machine that peers feed must cope with all of
+//! them.
 
 use std::net::SocketAddr;
 

@@ -17,10 +17,10 @@ use super::types::Now;
 /// How long all configured Sentinels must agree on a lower epoch.
 pub(super) const OVERRIDE_AFTER: Duration = Duration::from_secs(10);
 
-/// The maximum age of an answer that still counts towards an agreement on a lower epoch.
+/// The maximum age of a Sentinel's answer that still counts towards an agreement on a lower epoch.
 pub(super) const ANSWER_SPEAKS: Duration = Duration::from_secs(1);
 
-/// The highest epoch, and an agreement on a lower one.
+/// Tracks the highest configuration epoch seen, and whether the Sentinels agree on a lower one.
 #[derive(Debug)]
 pub(super) struct Epochs {
     highest: u64,

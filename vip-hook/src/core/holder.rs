@@ -20,29 +20,29 @@ use super::slot::Slot;
 use super::types::{Action, Hint, Input, Level, NodeRole, Now, Output, Settings, VirtualAddress};
 use super::votes::Votes;
 
-/// A host's part in one master's addresses.
+/// The state machine that decides whether this host holds one master's addresses.
 #[derive(Debug)]
 pub struct Holder {
     pub(super) settings: Settings,
     pub(super) slots: BTreeMap<usize, Slot>,
     next_index: usize,
     pub(super) rounds: Rounds,
-    /// When the Sentinels are next queried while no proof is being sought.
+    /// When the Sentinels are next queried for information only, while the host does not seek to hold the addresses.
     pub(super) next_look: Now,
     pub(super) votes: Votes,
     pub(super) epochs: Epochs,
     pub(super) probe: Probe,
     /// The node's last reported role, and when it came.
     pub(super) node: Option<(Now, NodeRole)>,
-    /// The time since which the node has reported that role.
+    /// The time since which the node has reported its current role.
     pub(super) node_since: Now,
-    /// The current proof.
+    /// The current permission to hold the addresses, if there is one.
     pub(super) proof: Option<Proof>,
-    /// Whether a majority names this host, though some of its votes may not count yet.
+    /// Whether a majority of the Sentinels names this host, though some of their votes may not count yet.
     pub(super) in_sight: bool,
-    /// The addresses are ours to answer for, by [`Holder::proof`].
+    /// Whether this host holds the addresses, on the strength of [`Holder::proof`].
     pub(super) held: bool,
-    /// A predecessor's addresses wait for the first round to decide on them.
+    /// Whether addresses that a previous agent left wait for the first round of queries to decide on them.
     pub(super) adopting: bool,
     pub(super) maintenance: bool,
     /// Whether the user has released the addresses; it lasts until this node has been a replica.
@@ -64,16 +64,16 @@ pub struct Holder {
 pub(super) struct Proof {
     /// The end of the lease.
     pub(super) until: Now,
-    /// The time since which there has been a proof without a gap.
+    /// The time since which the host has had the permission to hold without a gap.
     pub(super) since: Now,
     pub(super) epoch: u64,
-    /// The number of Sentinels that the proof rests on.
+    /// The number of Sentinels whose votes the permission to hold rests on.
     pub(super) votes: usize,
 }
 
 impl Holder {
-    /// Begins without holding anything; the first round is due at once. `stored_epoch`: what [`Output::Persist`] wrote
-    /// last.
+    /// Creates a holder that holds no address; its first round of queries is due at once. `stored_epoch`: what
+    /// [`Output::Persist`] wrote last.
     pub fn new(settings: Settings, stored_epoch: Option<u64>, now: Now) -> Self {
         let slots: BTreeMap<usize, Slot> =
             settings.addresses.iter().cloned().map(Slot::new).enumerate().collect();
@@ -110,7 +110,7 @@ impl Holder {
         self.slots.iter().map(|(index, slot)| (*index, &slot.address))
     }
 
-    /// The address that an index names.
+    /// The virtual address that has the given index.
     pub fn address(&self, index: usize) -> Option<&VirtualAddress> {
         self.slots.get(&index).map(|slot| &slot.address)
     }
@@ -120,8 +120,8 @@ impl Holder {
         &self.settings
     }
 
-    /// Whether nothing of ours is on this host any more and the Sentinels have been told: a process that ends after
-    /// [`Input::Leave`] may end now.
+    /// Whether none of our addresses is on this host any more and the Sentinels have been notified: a process that ends
+    /// after [`Input::Leave`] may end now.
     pub fn settled(&self) -> bool {
         !self.held && !self.releasing && self.slots.values().all(Slot::is_off) && self.out.is_empty()
     }
@@ -157,7 +157,7 @@ impl Holder {
     pub fn poll_output(&mut self) -> Option<Output> {
         loop {
             let output = self.out.pop_front()?;
-            // The address may have been released while earlier outputs were carried out.
+            // Skip the announcement of an address that was released while earlier outputs were carried out.
             let is_on = |index: &usize| self.slots.get(index).is_some_and(|slot| slot.on);
             match &output {
                 Output::Platform { index, action: Action::Announce } if !is_on(index) => {}
@@ -224,7 +224,7 @@ impl Holder {
         self.now
     }
 
-    /// Takes every step that is due.
+    /// Performs every action of the holder that is due.
     fn go_on(&mut self, now: Now) {
         self.go_on_with_round(now);
         self.go_on_with_slots(now);
@@ -272,7 +272,7 @@ impl Holder {
         self.let_go(now, Level::Notice, "the user asked for a release");
     }
 
-    /// Whether the user has nothing against holding.
+    /// Whether the operator permits holding the addresses.
     pub(super) fn permitted(&self) -> bool {
         !self.maintenance && !self.released
     }

@@ -1,4 +1,4 @@
-//! What becomes of the addresses on this host: the platform's answers, netlink's news, others' claims.
+//! Tracks the virtual addresses on this host: the platform's results, netlink's reports, and other hosts' claims.
 
 use super::holder::Holder;
 use super::probe::Claim;
@@ -33,7 +33,7 @@ impl Holder {
         }
     }
 
-    /// Tells the platform to remove an address, if it may be on.
+    /// Tells the platform to remove an address, if it may be on the interface.
     pub(super) fn drop_address(&mut self, index: usize) {
         let Some(slot) = self.slots.get_mut(&index) else { return };
         // Another program's address, which the platform refused to hold, is left alone.
@@ -48,7 +48,7 @@ impl Holder {
         }
     }
 
-    /// An address is no longer in the settings.
+    /// Gives up an address that is no longer in the settings.
     pub(super) fn leave(&mut self, index: usize) {
         if let Some(slot) = self.slots.get_mut(&index) {
             slot.leaving = true;
@@ -63,7 +63,7 @@ impl Holder {
         }
     }
 
-    /// Removes what a predecessor left, when there is no proof and nothing is held.
+    /// Removes the addresses that a previous agent left, when there is no proof and nothing is held.
     pub(super) fn drop_leftovers(&mut self) {
         let is_left = |slot: &Slot| slot.may_be_on && slot.drops_under_way == 0 && slot.retry_drop.is_none();
         let indices: Vec<usize> =
@@ -105,7 +105,8 @@ impl Holder {
             Action::Drop => {
                 slot.drops_failed = 0;
                 slot.drops_under_way = slot.drops_under_way.saturating_sub(1);
-                // Only the last of several removals shows the current state, and not if a new hold follows it.
+                // The address is gone only after the last of several pending removals, and not if a new hold follows
+                // it.
                 let gone = slot.drops_under_way == 0 && (!held || slot.leaving);
                 if gone {
                     slot.may_be_on = false;
@@ -122,7 +123,7 @@ impl Holder {
         let address = format!("{} on {}", slot.address.address, slot.address.interface);
         let text = match what {
             Action::Hold { .. } => {
-                // Holding is retried with each renewal.
+                // A failed hold needs no timer: it is retried with each renewal of the lease.
                 slot.on = false;
                 format!("{address} cannot be held: {error}")
             }
@@ -173,7 +174,7 @@ impl Holder {
                 }
             }
         } else if state.present && state.ours && slot.is_off() {
-            // The address is a predecessor's; it may stay if the first round proves that it should.
+            // A previous agent left the address; it may stay if the first round of queries proves that it should.
             slot.may_be_on = true;
             if !self.adopting {
                 self.drop_address(index);
@@ -209,7 +210,7 @@ impl Holder {
         }
     }
 
-    /// The addresses, for a log line.
+    /// The virtual addresses as text, for a log line.
     pub(super) fn names(&self) -> String {
         let addresses = self.slots.values().filter(|slot| !slot.leaving);
         let names: Vec<String> = addresses.map(|slot| slot.address.address.to_string()).collect();

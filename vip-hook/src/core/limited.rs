@@ -1,10 +1,10 @@
-//! A log line that can be due a thousand times a second, and is written now and then with a count.
+//! Rate limiting for a log line that can be due a thousand times a second: it is written now and then, with a count.
 
 use std::time::Duration;
 
 use super::types::Now;
 
-/// The minimum interval between two lines of one kind.
+/// The minimum interval between two log lines of one kind.
 const PERIOD: Duration = Duration::from_secs(10);
 
 /// The rate limiter for one kind of log line.
@@ -15,7 +15,7 @@ pub(super) struct Limited {
 }
 
 impl Limited {
-    /// Whether the line is to be written now, and what to append to it.
+    /// Returns whether the log line is to be written now, and if so the text to append to it.
     pub(super) fn permit(&mut self, now: Now) -> Option<String> {
         if self.next.is_some_and(|next| now < next) {
             self.left_out += 1;

@@ -3,20 +3,21 @@
 //! A simulator that finds nothing proves nothing until it is seen to find something. Outside of tests no mistake can
 //! be planted, and the questions about them are constants.
 
-/// A rule left out.
+/// A safety rule that is deliberately broken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mistake {
-    /// Votes count whatever their Sentinels named a moment before.
+    /// A Sentinel's vote counts even if it named another host a moment before.
     NoAge,
-    /// The age of a vote need not exceed the lease by the margin.
+    /// The time since a Sentinel named another host need not exceed the lease by the safety margin.
     NoMargin,
-    /// The lease is counted from the answers.
+    /// The lease is counted from the Sentinels' answers instead of from the start of the round.
     LeaseFromAnswer,
-    /// Only taking asks for the age of votes, going on does not.
+    /// The age of the Sentinels' votes is checked only when taking the addresses, not when renewing the lease.
     NoAgeOnRenewal,
-    /// The release is sent before the address is off, and the round that was under way still counts.
+    /// The Sentinels are notified of a release before the address is removed, and the round of queries that was under
+    /// way still counts.
     EarlyRelease,
 }
 
-/// Which mistake is planted.
+/// The planted mistake, if any.
 pub(super) type Planted = redoubt_planted::Planted<Mistake>;

@@ -1,4 +1,4 @@
-//! Whether somebody else answers for the addresses that are about to be taken.
+//! Probes whether another host answers for the addresses that are about to be taken.
 //!
 //! The proof decides who may hold them, so this finds what is outside of its reach: an old owner whose kernel does not
 //! fence, a move by a script, an address given twice. Asking begins before the proof where events tell that one may
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use super::types::{Now, OnConflict};
 
-/// The interval between probes.
+/// The interval between probes for other hosts that answer for an address.
 const PACE: Duration = Duration::from_millis(20);
 
 /// How long probes must have gone unanswered before an address is taken.
@@ -24,7 +24,7 @@ const QUIET: Duration = Duration::from_millis(100);
 /// How long probing goes on after an event that may lead to a takeover.
 const HINT_LASTS: Duration = Duration::from_secs(3);
 
-/// The interval between probes while another host answers, if conflicts prevent taking.
+/// The interval between probes while another host answers for an address, if conflicts prevent taking it.
 const BLOCKED_PERIOD: Duration = Duration::from_secs(1);
 
 /// Another host's answer to a probe, or other claim of an address.
@@ -35,14 +35,14 @@ pub(super) struct Claim {
     pub(super) by: [u8; 6],
 }
 
-/// The decision that the probes permit.
+/// The decision on taking the addresses that the probes permit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It is too early to take the addresses.
+    /// The probes have not gone unanswered for long enough to take the addresses.
     Wait,
-    /// Nobody answers, or it would not matter.
+    /// Take the addresses: no other host answers for them, or that would not matter.
     Take,
-    /// The host of this claim answers, and the settings say to wait until it stops.
+    /// Another host answers for an address, and the settings say to wait until it stops.
     Blocked(Claim),
 }
 
@@ -54,9 +54,9 @@ pub(super) struct Probe {
     running_since: Option<Now>,
     last_sent: Option<Now>,
     last_claim: Option<Claim>,
-    /// The time of the first probe after the proof.
+    /// The time of the first probe after the Sentinels confirmed this host.
     first_after_proof: Option<Now>,
-    /// Set while another host's answer prevents taking.
+    /// Set while another host's answer to a probe prevents taking the addresses.
     blocked: Option<Blocked>,
 }
 
@@ -86,7 +86,7 @@ impl Probe {
         self.blocked.is_some()
     }
 
-    /// Switches to slow probing, since another host answers for what was held until now.
+    /// Switches to slow probing, since another host answers for the addresses that this host held until now.
     pub(super) fn block(&mut self, now: Now) {
         self.blocked = Some(Blocked { next: now + BLOCKED_PERIOD, asked: None });
     }
@@ -101,7 +101,7 @@ impl Probe {
         *self = Probe { hinted_until: Some(now + QUIET), ..Probe::default() };
     }
 
-    /// Notes that there is no proof, or no longer one.
+    /// Records that this host has no permission to hold the addresses, or has lost it.
     pub(super) fn proof_gone(&mut self) {
         self.first_after_proof = None;
     }
@@ -117,7 +117,8 @@ impl Probe {
         if let Some(blocked) = &mut self.blocked {
             *blocked = Blocked { next: now + BLOCKED_PERIOD, asked: Some(now) };
         }
-        // A gap, say of a process that did not run, hides answers.
+        // After a gap in the probes, as when the process did not run, answers may have been missed, so the quiet period
+        // starts over.
         if self.running_since.is_none() || self.last_sent.is_none_or(|last| now > last + PACE * 3) {
             self.running_since = Some(now);
         }
@@ -138,7 +139,7 @@ impl Probe {
         }
     }
 
-    /// The decision now, for a proof that has existed since `proven_since`.
+    /// Decides whether the addresses may be taken now, given a proof that has existed since `proven_since`.
     pub(super) fn verdict(&mut self, now: Now, proven_since: Now, on_conflict: OnConflict) -> Verdict {
         if let Some(blocked) = self.blocked {
             let nobody = blocked.quiet_at(self.last_claim).is_some_and(|at| now >= at);
@@ -166,7 +167,7 @@ impl Probe {
         }
     }
 
-    /// When to check again. `proven_since` is set if there is a proof.
+    /// The time at which the probes next need attention. `proven_since` is set if there is a proof.
     pub(super) fn wake(&self, wanted: bool, proven_since: Option<Now>) -> Option<Now> {
         let verdict = proven_since.and_then(|since| match (self.blocked, self.last_claim) {
             (Some(blocked), claim) => blocked.quiet_at(claim),
@@ -181,7 +182,7 @@ impl Probe {
 }
 
 impl Blocked {
-    /// The time at which it is certain that nobody has answered the last probe, if nobody has.
+    /// The time at which it is certain that no host has answered the last probe, if none has so far.
     fn quiet_at(self, last_claim: Option<Claim>) -> Option<Now> {
         let asked = self.asked?;
         last_claim.is_none_or(|claim| claim.at < asked).then_some(asked + QUIET)
@@ -198,7 +199,7 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    /// Asks every millisecond in this span, with the claims of `claims` arriving in between.
+    /// Polls the probe every millisecond of `span`, with other hosts' claims arriving at the times in `claims`.
     fn run(probe: &mut Probe, span: std::ops::Range<u64>, proven: bool, claims: &[u64]) {
         for at in span {
             probe.take_due(ms(at), proven, proven);
@@ -253,7 +254,7 @@ mod tests {
         run(&mut probe, 100..250, true, &claims);
         assert_eq!(probe.verdict(ms(200), ms(150), OnConflict::Release), Verdict::Wait);
         assert_eq!(probe.verdict(ms(250), ms(150), OnConflict::Release), Verdict::Blocked(claim));
-        // From then on there is one probe a second, and one unanswered probe is enough.
+        // Once taking is blocked there is one probe a second, and one unanswered probe is enough to end that.
         run(&mut probe, 250..1300, true, &[1251]);
         assert_eq!(probe.last_sent, Some(ms(1250)));
         assert_eq!(probe.verdict(ms(1400), ms(150), OnConflict::Release), Verdict::Wait);

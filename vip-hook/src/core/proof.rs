@@ -1,4 +1,4 @@
-//! From answers to a proof, and from a proof to holding and letting go.
+//! Turns the Sentinels' answers into a proof, and a proof into holding and releasing the addresses.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use super::slot::Slot;
 use super::types::{Action, Answer, Level, NodeRole, Now, OnConflict, OnQuorumLoss, Output};
 use super::votes::{Tally, needed_age};
 
-/// How long before the end of its lease a holder lets go by itself, so that the kernel's lease is the second line of
-/// defence and not the first.
+/// How long before the end of its lease a holder releases the addresses by itself, so that the kernel's lease is the
+/// second line of defence and not the first.
 const EARLY: Duration = Duration::from_millis(15);
 
 /// The maximum interval between rounds while a majority names this host but another's lease has yet to end: the other
@@ -57,7 +57,7 @@ impl Holder {
                     format!("the local node is a {role}")
                 };
                 self.let_go(now, Level::Notice, &why);
-                // Nothing will be taken on the strength of what was vouched for until now.
+                // The Sentinels' vouches so far will not be used to take the addresses, so send them a release.
                 self.releasing = !self.asked_about.is_empty();
                 self.look_at_sentinels(now, round);
                 self.end_without_proof();
@@ -106,7 +106,7 @@ impl Holder {
         }
     }
 
-    /// Ends a round whose time is over, and begins one that is due.
+    /// Ends a round of queries whose time is over, and begins one that is due.
     pub(super) fn go_on_with_round(&mut self, now: Now) {
         if let Some(over) = self.rounds.over(now)
             && let Some(round) = self.rounds.current()
@@ -123,7 +123,7 @@ impl Holder {
         }
     }
 
-    /// Evaluates the answers of the round in flight. `over`: no more are waited for.
+    /// Evaluates the answers to the current round of queries. With `over`, no more are waited for.
     fn count(&mut self, now: Now, over: Option<Over>) {
         let Some(round) = self.rounds.current() else { return };
         let tally = self.votes.tally(&self.settings, round.id, self.epochs.highest(), self.age_of_votes());
@@ -134,12 +134,12 @@ impl Holder {
             self.adopting = false;
             self.rounds.end(self.idle_or_busy_period());
         } else if self.has_lost(&tally) {
-            // Nothing is gained by waiting for the end of the lease, and the new owner may be waiting for it.
+            // Release at once: nothing is gained by waiting for the end of the lease, and the new owner may be waiting.
             self.in_sight = false;
             self.let_go(now, Level::Notice, "the Sentinels name another host");
             self.end_without_proof();
         } else if over.is_some() || tally.answered == sentinels {
-            // A round that a hint cut short lacks some answers.
+            // A round that a hint cut short lacks some answers, so it cannot show that the majority was lost.
             let was = self.in_sight && over == Some(Over::Cut);
             self.in_sight = was || tally.ripe_at(majority).is_some();
             if over != Some(Over::Cut) {
@@ -195,7 +195,8 @@ impl Holder {
         let from = if self.planted.is(Mistake::LeaseFromAnswer) { now } else { began };
         let since = self.proof.map_or(now, |proof| proof.since);
         let proof = Proof { until: from + self.settings.lease, since, epoch: self.epochs.highest(), votes };
-        // Answers that this process read late, or that took almost the lease, permit nothing any more.
+        // Answers that this process read late, or that took almost the whole lease, no longer permit holding the
+        // addresses.
         if self.let_go_at(proof) <= now {
             return;
         }
@@ -232,7 +233,7 @@ impl Holder {
         }
     }
 
-    /// The addresses, except those that are being removed.
+    /// The indices of the addresses, except those that are being removed.
     fn in_settings(&self) -> Vec<usize> {
         self.slots.iter().filter(|(_, slot)| !slot.leaving).map(|(index, _)| *index).collect()
     }
@@ -256,7 +257,7 @@ impl Holder {
         }
     }
 
-    /// When the holder lets go by itself.
+    /// The time at which the holder releases the addresses by itself, unless the lease is renewed.
     pub(super) fn let_go_at(&self, proof: Proof) -> Now {
         proof.until.saturating_sub(EARLY)
     }
@@ -277,7 +278,8 @@ impl Holder {
         self.proof.filter(|_| !self.held && self.permitted()).map(|proof| proof.since)
     }
 
-    /// Whether it is worth asking whether others answer for the addresses. Events may make it so too.
+    /// Whether it is worth probing for other hosts that answer for the addresses. Sentinel events can start probing
+    /// too.
     pub(super) fn wants_probe(&self) -> bool {
         !self.held && self.permitted() && (self.proof.is_some() || self.in_sight)
     }
@@ -296,7 +298,7 @@ impl Holder {
 
     /// Takes the addresses if the proof, which has existed since `since`, may be acted on now.
     fn decide(&mut self, now: Now, since: Now) {
-        // Addresses that a predecessor held on this host until a moment ago need no probing.
+        // Addresses that a previous agent held on this host until a moment ago need no probing.
         let adopted = !self.probe.is_blocked() && self.slots.values().all(|slot| slot.may_be_on);
         let verdict =
             if adopted { Verdict::Take } else { self.probe.verdict(now, since, self.settings.on_conflict) };
@@ -355,13 +357,14 @@ impl Holder {
         }
     }
 
-    /// Announces the release to the Sentinels, once every address is certainly off.
+    /// Notifies the Sentinels of the release, once every address is certainly removed.
     ///
-    /// From here on no answer to an earlier question counts: a Sentinel that has read this forgets that it vouched for
-    /// this host, so another may hold at once.
+    /// After the notification no answer to an earlier query counts: a Sentinel that has read it forgets that it vouched
+    /// for this host, so another may hold the addresses at once.
     pub(super) fn tell_released(&mut self, now: Now) {
         let early = self.planted.is(Mistake::EarlyRelease);
-        // A killed predecessor may have left an address with some of its lease, so wait for netlink's report.
+        // A previous agent that was killed may have left an address with some of its lease, so wait for netlink's
+        // report.
         let heir = now < self.born + needed_age(&self.settings);
         let certainly_off = |slot: &Slot| slot.is_off() && (!heir || slot.state.is_some());
         let off = early || self.slots.values().all(certainly_off);
@@ -384,7 +387,7 @@ impl Holder {
         }
     }
 
-    /// Another host claims what we hold.
+    /// Handles another host's claim of an address that this host holds.
     pub(super) fn claimed_while_held(&mut self, now: Now, index: usize, by: [u8; 6]) {
         self.rounds.hint();
         match self.settings.on_conflict {

@@ -1,4 +1,4 @@
-//! When the node and the Sentinels are asked.
+//! Schedules the rounds of queries to the node and the Sentinels.
 //!
 //! One round is in flight at most. It ends as soon as its outcome is certain: a slow or dead Sentinel delays neither
 //! the proof nor the next round. A hint makes the next round follow at once, and cuts a round short that waits for
@@ -13,13 +13,13 @@ use super::types::{Now, QUESTION_LIMIT};
 /// unnoticed.
 pub(super) const IDLE_PERIOD: Duration = Duration::from_millis(200);
 
-/// The minimum interval between rounds, whatever hints come.
+/// The minimum interval between rounds of queries, however many events ask for one.
 const SPACING: Duration = Duration::from_millis(5);
 
-/// How long a round goes on after asking the Sentinels when it need not be awaited to its end.
+/// How long a round waits for the Sentinels' answers when it may be cut short.
 const CUT_AFTER: Duration = Duration::from_millis(20);
 
-/// The answers that a round waits for.
+/// The answers that a round of queries is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
     /// The round waits for the local node's answer.
@@ -28,7 +28,7 @@ pub(super) enum Stage {
     Sentinels { asked: Now },
 }
 
-/// A round in flight.
+/// A round of queries to the node and the Sentinels that is in progress.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Round {
     pub(super) id: u64,
@@ -36,11 +36,12 @@ pub(super) struct Round {
     pub(super) began: Now,
     pub(super) stage: Stage,
     cuttable: bool,
-    /// The time from which the round waits for no more answers: only age is missing, or a Sentinel that may be dead.
+    /// The time from which the round waits for no more answers: the votes only need to age, or the missing Sentinel may
+    /// be dead.
     enough_at: Option<Now>,
 }
 
-/// The round in flight and the next one.
+/// The schedule of the current round of queries and the next one.
 #[derive(Debug)]
 pub(super) struct Rounds {
     current: Option<Round>,
@@ -60,17 +61,17 @@ impl Rounds {
         self.current
     }
 
-    /// The last round that began; 0 if none has.
+    /// The number of the last round that began; 0 if none has.
     pub(super) fn last(&self) -> u64 {
         self.last_id
     }
 
-    /// Makes another round follow at once.
+    /// Makes another round of queries follow at once.
     pub(super) fn hint(&mut self) {
         self.hinted = true;
     }
 
-    /// Begins a round if one is due.
+    /// Begins a round of queries if one is due, and returns its number.
     pub(super) fn begin(&mut self, now: Now) -> Option<u64> {
         if self.current.is_some() || now < self.due() {
             return None;
@@ -90,7 +91,8 @@ impl Rounds {
         }
     }
 
-    /// Notes that the answers so far show when a round will bring a proof, so the other Sentinels get little more time.
+    /// Records that the answers so far show when a round will permit holding, so the remaining Sentinels get little
+    /// more time.
     pub(super) fn enough(&mut self) {
         if let Some(round) = &mut self.current
             && let Stage::Sentinels { asked } = round.stage
@@ -99,14 +101,14 @@ impl Rounds {
         }
     }
 
-    /// Ends the round in flight; the next is due `period` after it began.
+    /// Ends the current round of queries; the next is due `period` after it began.
     pub(super) fn end(&mut self, period: Duration) {
         if let Some(round) = self.current.take() {
             self.due = round.began + period;
         }
     }
 
-    /// No answer to a question asked until now counts any more. The next round is due at once.
+    /// Discards the answers to all queries sent so far. The next round is due at once.
     pub(super) fn void(&mut self) {
         self.current = None;
         self.hinted = true;
@@ -117,7 +119,7 @@ impl Rounds {
         self.due = self.due.min(at);
     }
 
-    /// Whether the round in flight is to end without the answers that are missing, and if so whether by a hint.
+    /// Returns the reason if the current round is to end without its missing answers.
     pub(super) fn over(&mut self, now: Now) -> Option<Over> {
         let round = self.current?;
         if now >= round.limit() {
@@ -147,7 +149,7 @@ impl Rounds {
         if self.hinted { soonest } else { self.due.max(soonest) }
     }
 
-    /// When to check again.
+    /// The time at which a round of queries next has to begin or end.
     pub(super) fn wake(&self) -> Now {
         match self.current {
             Some(round) => {
@@ -169,13 +171,13 @@ impl Round {
     }
 }
 
-/// Why a round ends without all its answers.
+/// The reason why a round of queries ends without all its answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Over {
-    /// The time limit has passed; no further answer counts.
+    /// The round's time limit has passed; no further answer counts.
     Limit,
-    /// A majority names this host, and only the age of its votes is missing.
+    /// A majority of the Sentinels names this host, and their votes only need to age.
     Enough,
-    /// A hint asks for the next round.
+    /// An event has asked for the next round at once.
     Cut,
 }

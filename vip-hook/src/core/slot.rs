@@ -18,13 +18,13 @@ pub(super) const DROP_RETRY: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(super) struct Slot {
     pub(super) address: VirtualAddress,
-    /// Whether the address is no longer in the settings; it is forgotten as soon as it is off.
+    /// Whether the address is no longer in the settings; it is forgotten as soon as it is off the interface.
     pub(super) leaving: bool,
-    /// Whether we may have put the address on the interface: the platform was told to, or a predecessor left it.
+    /// Whether we may have put the address on the interface: the platform was told to, or a previous agent left it.
     pub(super) may_be_on: bool,
-    /// Whether the platform has confirmed that the address is on.
+    /// Whether the platform has confirmed that this host answers for the address.
     pub(super) on: bool,
-    /// Removals that are not answered yet.
+    /// The number of removals of the address that the platform has not answered yet.
     pub(super) drops_under_way: usize,
     /// The number of failed removals since the last successful one.
     pub(super) drops_failed: usize,
@@ -33,13 +33,13 @@ pub(super) struct Slot {
     pub(super) state: Option<AddressState>,
     pub(super) restore: Option<Now>,
     pub(super) last_restore: Option<Now>,
-    /// Whether to announce the address once as soon as it is back.
+    /// Whether to announce the address once as soon as it is back on the interface.
     pub(super) announce_when_on: bool,
     pub(super) announcements: Announcements,
     pub(super) last_defence: Option<Now>,
-    /// The last failure of the platform, until the same thing succeeds.
+    /// The platform's last failure on this address, until the same action succeeds.
     pub(super) error: Option<(Discriminant<Action>, String)>,
-    /// Whether a failure was logged, and its end not yet.
+    /// Whether a failure was logged, but not yet the recovery from it.
     pub(super) failure_told: bool,
     pub(super) wiped_log: Limited,
     pub(super) claim_log: Limited,
@@ -71,17 +71,17 @@ impl Slot {
         }
     }
 
-    /// Whether the address is certainly off, as far as it is ours.
+    /// Whether the address is certainly off the interface, unless another program has put it there.
     pub(super) fn is_off(&self) -> bool {
         !self.may_be_on && self.drops_under_way == 0
     }
 
-    /// Whether the address is on the interface by another's doing.
+    /// Whether another program has put the address on the interface.
     pub(super) fn is_foreign(&self) -> bool {
         self.state.is_some_and(|state| state.present && !state.ours)
     }
 
-    /// Cancels the pending work of holding, once the address is no longer held.
+    /// Cancels the pending work for the address, once it is no longer held.
     pub(super) fn rest(&mut self) {
         self.on = false;
         self.restore = None;

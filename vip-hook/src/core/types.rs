@@ -1,4 +1,4 @@
-//! What goes into the state machine of a master's addresses and what comes out of it.
+//! The inputs and outputs of the state machine for a master's addresses.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -20,25 +20,25 @@ pub struct Settings {
     /// The virtual addresses; all move together. [`Holder`](super::Holder) names each by an index that stays the same
     /// while it lives: first their positions here, and new ones for what a reload adds.
     pub addresses: Vec<VirtualAddress>,
-    /// How long a proof permits holding, from the sending of its first request. The same on all hosts of a master:
-    /// each waits for the others' leases by its own figure.
+    /// How long a proof permits holding the addresses, from the sending of its first request. The same on all hosts of
+    /// a master: each waits for the others' leases by its own figure.
     pub lease: Duration,
     /// The policy for when no majority of the Sentinels can be reached.
     pub on_quorum_loss: OnQuorumLoss,
     /// The policy for when another host claims an address that is proven ours.
     pub on_conflict: OnConflict,
-    /// The period of announcements after the first five.
+    /// The interval between announcements of an address after the first five.
     pub announce_interval: Duration,
 }
 
 /// One virtual address on one interface.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct VirtualAddress {
-    /// The address.
+    /// The virtual IP address.
     pub address: IpAddr,
-    /// The prefix length; 32 or 128 unless the user asks for another. It brings no route.
+    /// The prefix length; 32 or 128 unless the user asks for another. No route is added for the prefix.
     pub prefix_len: u8,
-    /// The interface's name.
+    /// The name of the interface that gets the address.
     pub interface: String,
 }
 
@@ -62,86 +62,89 @@ pub fn is_of_a_host(address: IpAddr, prefix_len: u8) -> bool {
 /// A holder's policy for when it can no longer reach a majority of the Sentinels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnQuorumLoss {
-    /// Lets go before the lease ends. The only choice under which no two hosts hold the address.
+    /// Release the addresses before the lease ends. Only this choice guarantees that no two hosts hold an address.
     Release,
-    /// Goes on as long as the local node is a master and no majority names another host.
+    /// Keep the addresses as long as the local node is a master and no majority names another host.
     Hold,
 }
 
 /// The policy for when another host answers for an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnConflict {
-    /// The proof decides: log, take, and defend with an announcement, at most once in ten seconds (RFC 5227, 2.4 (c)).
+    /// Trust the Sentinels' confirmation: log the conflict, take the address, and defend it with an announcement, at
+    /// most once in ten seconds (RFC 5227, 2.4 (c)).
     Defend,
-    /// Let go, and take again only when nobody answers any more.
+    /// Release the addresses, and take them again only when no other host answers for them any more.
     Release,
 }
 
 /// An event that the driver passes to the state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// The local node's answer to [`Output::AskNode`], or that there was none within the bound.
+    /// The local node's answer to [`Output::AskNode`], or that none came in time.
     Node {
-        /// The round that asked.
+        /// The number of the round of queries that this answer belongs to.
         round: u64,
         /// The node's reported role.
         role: NodeRole,
     },
     /// A Sentinel's answer to [`Output::AskSentinel`] or [`Output::LookAtSentinel`], or that there was none.
     Sentinel {
-        /// The round that asked.
+        /// The number of the round of queries that this answer belongs to.
         round: u64,
-        /// The Sentinel's index.
+        /// The Sentinel's index in the configured list.
         sentinel: usize,
         /// The Sentinel's answer.
         answer: Answer,
     },
-    /// The connection to a Sentinel was made anew: what a classic one said before counts no more, nor does what it may
-    /// still say to a question from before.
+    /// The connection to a Sentinel was re-established: a classic one's earlier answers count no more, nor do late
+    /// answers to earlier queries.
     SentinelReconnected {
-        /// The Sentinel's index.
+        /// The Sentinel's index in the configured list.
         sentinel: usize,
     },
-    /// Something that makes a new round due: an event of a Sentinel, a call by a script, a change of an interface.
+    /// An event that triggers a new round of queries: a Sentinel's message, a call by a script, a change of an
+    /// interface.
     Hint(Hint),
-    /// An address or its interface changed under us, as netlink tells.
+    /// Netlink reports that an address or its interface has changed.
     Address {
-        /// The address's index.
+        /// The virtual address's index among the holder's addresses.
         index: usize,
         /// The address's current state.
         state: AddressState,
     },
     /// Another host claimed an address (ARP or neighbour advertisement), also in answer to a probe.
     Claimed {
-        /// The address's index.
+        /// The virtual address's index among the holder's addresses.
         index: usize,
         /// The other host's link-layer address.
         by: [u8; 6],
     },
-    /// The user's wish: nothing is taken while maintenance is on; what is held is let go.
+    /// The operator turns maintenance on or off. While it is on, held addresses are released and none are taken.
     Maintenance(bool),
-    /// This host has no part in the addresses from now on: they are let go of, and nothing is taken again.
+    /// This host gives the addresses up for good: they are released, and never taken again.
     Leave {
-        /// The reason, for the log.
+        /// The reason for giving the addresses up, for the log.
         why: &'static str,
     },
-    /// The user's wish, once: let go now, and do not take again before another host was master in between.
+    /// The operator asks to release the addresses now, and not to take them again until another host has been the
+    /// master.
     Release,
     /// An action of the platform was carried out. Every [`Output::Platform`] is answered by exactly one of this and
     /// [`Input::Failed`].
     Done {
-        /// The address's index.
+        /// The virtual address's index among the holder's addresses.
         index: usize,
         /// The action that was carried out.
         what: Action,
     },
     /// An action of the platform failed; the text says what and why.
     Failed {
-        /// The address's index.
+        /// The virtual address's index among the holder's addresses.
         index: usize,
         /// The action that failed.
         what: Action,
-        /// The error's text.
+        /// The text of the platform's error.
         error: String,
     },
 }
@@ -149,17 +152,17 @@ pub enum Input {
 /// The role that the local node reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeRole {
-    /// `ROLE` answered master.
+    /// The node's `ROLE` reply was `master`.
     Master,
     /// A master that refuses its clients until the Sentinels tell it its in-sync set.
     Waiting,
     /// A master that refuses its clients, since it reaches neither its in-sync set nor the Sentinels.
     Stalled,
-    /// `ROLE` answered slave.
+    /// The node's `ROLE` reply was `slave`.
     Replica,
-    /// The connection is refused: the process is gone.
+    /// The connection to the node is refused: its process is gone.
     Gone,
-    /// No answer within the bound, an error such as -LOADING, or no connection; the text says which.
+    /// The node's role is unknown: no answer in time, an error such as -LOADING, or no connection; the text says which.
     Unknown(String),
 }
 
@@ -177,35 +180,35 @@ pub enum Answer {
     Refused {
         /// The Sentinel's configuration epoch of the master.
         epoch: u64,
-        /// The Sentinel's reason, e.g. `other-master 10.0.0.3 6379`.
+        /// The Sentinel's reason for refusing, e.g. `other-master 10.0.0.3 6379`.
         reason: String,
     },
-    /// A classic Sentinel names this address.
+    /// A classic Sentinel names the given address as the master's.
     Names {
         /// The address and port from GET-MASTER-ADDR-BY-NAME.
         address: SocketAddr,
         /// The configuration epoch from SENTINEL MASTER.
         epoch: u64,
     },
-    /// No answer in time, no connection, or an error; the text says which.
+    /// The Sentinel gave no answer in time, has no connection, or replied with an error; the text says which.
     Nothing(String),
 }
 
-/// Why a round is due now.
+/// The reason why a round of queries is due at once.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Hint {
-    /// `+odown` of our master: a takeover may follow, so the probe starts.
+    /// `+odown` of our master: a takeover may follow, so probing for address conflicts starts.
     Odown,
-    /// `+try-failover` of our master: a takeover may follow, so the probe starts.
+    /// `+try-failover` of our master: a takeover may follow, so probing for address conflicts starts.
     TryFailover,
     /// `+switch-master` of our master.
     SwitchMaster,
     /// The client-reconfig script was called; `to_us`: with one of our addresses as the new master.
     Notified {
-        /// Whether the call named this host.
+        /// Whether the script call named this host as the new master.
         to_us: bool,
     },
-    /// Anything else, e.g. a link that came up.
+    /// Any other reason for a round of queries, e.g. a link that came up.
     Other,
 }
 
@@ -216,7 +219,7 @@ pub struct AddressState {
     pub link_up: bool,
     /// The address is on the interface.
     pub present: bool,
-    /// The address carries this program's mark, so it was added by this agent or a predecessor.
+    /// The address carries this program's mark, so it was added by this agent or a previous one.
     pub ours: bool,
 }
 
@@ -225,50 +228,50 @@ pub struct AddressState {
 pub enum Output {
     /// Send `ROLE` to the local node; answer with [`Input::Node`] within [`QUESTION_LIMIT`].
     AskNode {
-        /// The round's number, which comes back with the answer.
+        /// The number of the round of queries, which comes back with the answer.
         round: u64,
     },
     /// Ask a Sentinel, with `VOUCH` or as a classic one; answer with [`Input::Sentinel`] within [`QUESTION_LIMIT`].
     AskSentinel {
-        /// The round's number, which comes back with the answer.
+        /// The number of the round of queries, which comes back with the answer.
         round: u64,
-        /// The Sentinel's index.
+        /// The Sentinel's index in the configured list.
         sentinel: usize,
         /// Which of the host's addresses to ask about (a redoubt-sentinel is asked about one).
         address: IpAddr,
     },
-    /// Ask a Sentinel whom it names, with questions of which it remembers nothing; answer as to
+    /// Ask a Sentinel which master it names, with queries that it does not remember as a vouch; answer as to
     /// [`Output::AskSentinel`], or not at all.
     LookAtSentinel {
-        /// The round's number, which comes back with the answer.
+        /// The number of the round of queries, which comes back with the answer.
         round: u64,
-        /// The Sentinel's index.
+        /// The Sentinel's index in the configured list.
         sentinel: usize,
     },
     /// Tell every redoubt-sentinel that this host holds the addresses no more (`SENTINEL VOUCH … RELEASE`), on the
     /// connection on which it was asked: only so can no later vouch be taken back by it.
     TellReleased {
-        /// The host address under which this host held the addresses.
+        /// The host address under which the Sentinels knew this host while it held the virtual addresses.
         address: IpAddr,
     },
-    /// Do something on this host. The actions of one address are carried out in the order they came, and each is
-    /// answered by [`Input::Done`] or [`Input::Failed`].
+    /// Carry out an action on a virtual address. The actions of one address are carried out in the order they came, and
+    /// each is answered by [`Input::Done`] or [`Input::Failed`].
     Platform {
-        /// The address's index.
+        /// The virtual address's index among the holder's addresses.
         index: usize,
         /// The action to carry out.
         action: Action,
     },
     /// Write the highest configuration epoch to disk; a lower one than before if the deployment was rebuilt.
     Persist {
-        /// The epoch.
+        /// The configuration epoch to store.
         epoch: u64,
     },
     /// Write a log line.
     Log {
         /// The log level.
         level: Level,
-        /// The line's text, a whole sentence.
+        /// The log line's text, a whole sentence.
         text: String,
     },
 }
@@ -282,11 +285,11 @@ pub enum Action {
         /// The end of the lease, on the clock of [`Now`].
         until: Now,
     },
-    /// Stop answering at once (end the kernel's lease first), then remove the address.
+    /// Stop answering for the address at once (end the kernel's lease first), then remove it.
     Drop,
     /// Send one announcement: gratuitous ARP with both opcodes, or an unsolicited neighbour advertisement.
     Announce,
-    /// Send one question whether anybody else answers for the address (ARP probe, neighbour solicitation from ::).
+    /// Send one probe for other hosts that answer for the address (ARP probe, neighbour solicitation from ::).
     Probe,
 }
 
@@ -301,7 +304,7 @@ pub enum Level {
     Warning,
 }
 
-/// The timeout for an answer; a later one counts for nothing. The state machine enforces it itself.
+/// The timeout for an answer from the node or a Sentinel; a later one is ignored. The state machine enforces it itself.
 pub const QUESTION_LIMIT: Duration = Duration::from_millis(100);
 
 /// By how much the time since a Sentinel named another host must exceed the lease: what clocks, timers and the

@@ -1,4 +1,4 @@
-//! What the holder does and why, for people: `status` and `plan` show it, log lines quote it.
+//! Describes what the holder does and why, for people: `status` and `plan` show it, log lines quote it.
 
 use std::fmt;
 use std::time::Duration;
@@ -15,7 +15,8 @@ pub struct View {
     pub master: String,
     /// Whether this host holds the addresses.
     pub holds: bool,
-    /// How long the hold lasts without a new proof; `None` if there is no proof to begin with (`on-quorum-loss: hold`).
+    /// How long the addresses stay held without a new proof; `None` if they are held without one
+    /// (`on-quorum-loss: hold`).
     pub remaining: Option<Duration>,
     /// The highest configuration epoch seen.
     pub epoch: u64,
@@ -27,7 +28,7 @@ pub struct View {
     pub addresses: Vec<AddressView>,
     /// Whether maintenance is on.
     pub maintenance: bool,
-    /// Whether the user asked for a release that still counts.
+    /// Whether an operator's `release` is still in effect.
     pub released: bool,
     /// The reason why the host holds the addresses, or does not: one sentence that says what is missing.
     pub why: String,
@@ -40,11 +41,11 @@ pub struct View {
 pub struct SentinelView {
     /// The answer with its age; `None` if the Sentinel was never asked or never answered.
     pub answer: Option<(Duration, Answer)>,
-    /// Whether the answer counts for this host.
+    /// Whether the Sentinel's answer counts as a vote for this host.
     pub counts: bool,
 }
 
-/// One address on this host.
+/// The state of one virtual address on this host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddressView {
     /// The address's index, as in inputs and outputs.
@@ -139,7 +140,7 @@ impl Holder {
         }
     }
 
-    /// A description of what is missing for a proof.
+    /// Describes what is missing before this host may hold the addresses.
     pub(super) fn why_no_proof(&self, now: Now) -> String {
         match &self.node {
             None => return "the local node has not been asked yet".into(),

@@ -1,4 +1,4 @@
-//! What the Sentinels say, and what each answer counts for.
+//! Records the Sentinels' answers, and judges what each counts for.
 //!
 //! An answer counts for the round that asked for it and for no other: a proof is one round (see `core`). What is kept
 //! beyond that is only for display, except for two things: since when a classic Sentinel has named this host without a
@@ -19,28 +19,28 @@ pub(super) enum Vote {
     Young { old_at: Now },
     /// A vote for another host.
     Other,
-    /// An answer with an epoch below the highest seen.
+    /// An answer that does not count, because its epoch is below the highest seen.
     Stale,
     /// A refusal: the Sentinel votes for nobody at present.
     Refused,
-    /// No answer.
+    /// The Sentinel gave no answer.
     Nothing,
 }
 
-/// The counted answers of a round. Sentinels that have not answered yet are in none of the counts.
+/// The tally of the Sentinels' votes in a round. Sentinels that have not answered yet are in none of the counts.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     pub(super) good: usize,
     pub(super) other: usize,
     pub(super) answered: usize,
-    /// The times at which the votes that are too young become old enough; the earliest first.
+    /// The times at which the votes for this host that do not count yet will count; the earliest first.
     pub(super) young: Vec<Now>,
-    /// Whether one of the young votes comes from a Sentinel that accepts releases.
+    /// Whether a vote that does not count yet comes from a Sentinel that accepts releases, and so may count early.
     pub(super) young_may_ripen_early: bool,
 }
 
 impl Tally {
-    /// The time at which there would be a majority if nothing but time passed.
+    /// The time at which this host would have a majority of the votes if nothing but time passed.
     pub(super) fn ripe_at(&self, majority: usize) -> Option<Now> {
         let missing = majority.checked_sub(self.good + 1)?;
         self.young.get(missing).copied()
@@ -72,7 +72,7 @@ struct Agreement {
     since: Now,
 }
 
-/// All configured Sentinels, by their index.
+/// The state of all configured Sentinels, by their index.
 #[derive(Debug)]
 pub(super) struct Votes {
     voters: Vec<Voter>,
@@ -84,7 +84,7 @@ impl Votes {
         Votes { voters: (0..settings.sentinels).map(|_| Voter::new(settings, 0)).collect() }
     }
 
-    /// Goes on with other settings, and with the Sentinels that stay. `kept`: see
+    /// Switches to other settings, and keeps the state of the Sentinels that stay. `kept`: see
     /// [`Holder::reload`](super::Holder::reload); `last_round`: the last one that began.
     pub(super) fn change(&mut self, settings: &Settings, kept: &[Option<usize>], last_round: u64) {
         let mut old: Vec<Option<Voter>> = self.voters.drain(..).map(Some).collect();
@@ -97,7 +97,7 @@ impl Votes {
             .collect();
     }
 
-    /// More than half of the configured Sentinels.
+    /// The number of Sentinels that make a majority: more than half of those configured.
     pub(super) fn majority(&self) -> usize {
         self.voters.len() / 2 + 1
     }
@@ -132,12 +132,14 @@ impl Votes {
         let mut ask_again = false;
         voter.epoch = answer.epoch().map(|epoch| (now, epoch)).or(voter.epoch);
         match &answer {
-            // The answer may be another Sentinel's, or from before a restart, so it neither begins nor breaks a series.
+            // The answer may be another Sentinel's, or from before a restart, so it neither begins nor breaks a series
+            // of answers that name this host.
             Answer::Names { .. } if round <= voter.asked_before => {}
             Answer::Names { address, .. } if !is_ours(settings, *address) => voter.agreement = None,
             Answer::Names { address, epoch } => match &mut voter.agreement {
                 Some(agreement) if agreement.epoch == *epoch => agreement.address = *address,
-                // The epoch rose between two answers: another may have been master in between.
+                // The epoch rose between two answers: another host may have been the master in between, so the series
+                // starts over.
                 _ => voter.agreement = Some(Agreement { address: *address, epoch: *epoch, since: now }),
             },
             Answer::Vouched { .. } => voter.agreement = None,
@@ -150,7 +152,8 @@ impl Votes {
                     ask_again = true;
                 }
             }
-            // Silence ends no agreement: epochs only go up, so the next answer on this connection tells.
+            // A missing answer does not break a Sentinel's series: epochs only go up, so its next answer on this
+            // connection shows any change.
             Answer::Nothing(_) => {}
         }
         voter.last = Some((round, now, answer));
@@ -208,7 +211,7 @@ impl Votes {
         })
     }
 
-    /// The one epoch that all Sentinels say, by answers that are not old.
+    /// The epoch that all Sentinels report in recent answers, if they agree on one.
     pub(super) fn common_epoch(&self, now: Now) -> Option<u64> {
         let mut epochs = self.voters.iter().map(|voter| {
             let (at, epoch) = voter.epoch?;
@@ -267,7 +270,7 @@ pub(super) fn needed_age(settings: &Settings) -> Duration {
     settings.lease + MARGIN
 }
 
-/// Whether this is the local node, as the Sentinels know it.
+/// Whether `address` is the local node's, as the Sentinels know it.
 fn is_ours(settings: &Settings, address: SocketAddr) -> bool {
     address.port() == settings.port && settings.host_addresses.contains(&address.ip())
 }

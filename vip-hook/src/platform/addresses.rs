@@ -24,9 +24,9 @@ use crate::core::types::VirtualAddress;
 /// before Linux 5.18 it did not keep this.
 pub const PROTOCOL: u8 = 86;
 
-/// Event and answer: an address is there, or changed.
+/// The netlink message, as an event or a reply, that an address exists or has changed.
 pub const RTM_NEWADDR: u16 = 20;
-/// Event: an address was removed.
+/// The netlink event that an address was removed.
 pub const RTM_DELADDR: u16 = 21;
 const RTM_GETADDR: u16 = 22;
 
@@ -45,10 +45,10 @@ const RT_SCOPE_HOST: u8 = 254;
 const FIXED_BYTES: usize = 8;
 const FOREVER: u32 = u32::MAX;
 
-/// An address as the kernel has it.
+/// An address that is assigned to an interface, as the kernel reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assigned {
-    /// The address.
+    /// The assigned IP address.
     pub address: IpAddr,
     /// The address's prefix length.
     pub prefix_len: u8,
@@ -61,7 +61,7 @@ pub struct Assigned {
 }
 
 impl Assigned {
-    /// Reads RTM_NEWADDR and RTM_DELADDR. `None`: cut off, or of a family other than IPv4 and IPv6.
+    /// Parses RTM_NEWADDR and RTM_DELADDR. `None` if the message is truncated, or of a family other than IPv4 and IPv6.
     pub fn parse(payload: &[u8]) -> Option<Assigned> {
         let fixed = payload.first_chunk::<FIXED_BYTES>()?;
         let (mut local, mut peer, mut protocol, mut valid_s) = (None, None, 0, None);
@@ -75,7 +75,7 @@ impl Assigned {
             }
         }
         Some(Assigned {
-            // On a point-to-point link IFA_ADDRESS is the other end's.
+            // Prefer IFA_LOCAL: on a point-to-point link IFA_ADDRESS is the other end's address.
             address: local.or(peer)?,
             prefix_len: fixed[1],
             interface: u32_of(&fixed[4..])?,
@@ -137,7 +137,8 @@ impl Addresses {
         Ok(())
     }
 
-    /// Lets an address of ours stay for another `valid_s` seconds; adds it if it has just disappeared.
+    /// Extends the lifetime of one of our addresses by setting it to `valid_s` seconds; adds the address if it has just
+    /// disappeared.
     pub fn renew(&mut self, address: &VirtualAddress, interface: u32, valid_s: u32) -> Result<()> {
         self.set(address, interface, valid_s, NLM_F_CREATE | NLM_F_REPLACE)
             .map_err(PlatformError::kernel(format!("cannot renew {}", place(address))))
@@ -180,7 +181,7 @@ impl Addresses {
             (AF_INET, _) => (RT_SCOPE_UNIVERSE, IFA_F_NOPREFIXROUTE),
             _ => (RT_SCOPE_UNIVERSE, IFA_F_NOPREFIXROUTE | IFA_F_NODAD),
         };
-        // Preferred for 0 s: deprecated from the first moment.
+        // Leave the preferred lifetime at 0 s, so that the address is deprecated from the first moment.
         let mut lifetime = [0; 16];
         lifetime[4..8].copy_from_slice(&valid_s.to_ne_bytes());
         let fixed = fixed(family, address.prefix_len, scope, interface);
@@ -194,7 +195,7 @@ impl Addresses {
     }
 }
 
-/// An address with its prefix and interface, for messages.
+/// Formats an address with its prefix and interface, for messages.
 pub(super) fn place(address: &VirtualAddress) -> String {
     format!("{}/{} on {}", address.address, address.prefix_len, address.interface)
 }

@@ -1,4 +1,4 @@
-//! What this process may do, and giving up the rest.
+//! Checks this process's Linux capabilities, and gives up those that it does not need.
 //!
 //! Addresses and the fence need CAP_NET_ADMIN, packet sockets CAP_NET_RAW. Capabilities belong to threads: the ones
 //! that are not needed are given up before a second thread starts.
@@ -54,7 +54,7 @@ pub fn keep_only_needed() -> Result<()> {
     // below has the same end: nothing comes back by executing a program.
     if caps::has_cap(None, CapSet::Effective, Capability::CAP_SETPCAP).map_err(failed)? {
         for capability in caps::all().difference(&keep) {
-            // A capability that this kernel does not know cannot be given up.
+            // Ignore errors: a capability that this kernel does not know cannot be given up.
             let _ = caps::drop(None, CapSet::Bounding, *capability);
         }
     }
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn a_thread_keeps_at_most_the_needed_ones() {
-        // Capabilities are a thread's own, so the other tests keep theirs.
+        // Use a separate thread: capabilities belong to threads, so the other tests keep theirs.
         std::thread::spawn(|| {
             let lacked = missing().unwrap();
             keep_only_needed().unwrap();

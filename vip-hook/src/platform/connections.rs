@@ -25,7 +25,7 @@ type SocketId = [u8; 48];
 pub(super) fn reset(address: IpAddr) -> Result<(), Errno> {
     let deadline = Instant::now() + LIMIT;
     let mut kernel = Connection::open(Family::Sockets, 0)?;
-    // A socket of IPv6 takes clients of IPv4 too.
+    // For an IPv4 address, search IPv6 sockets too: they also accept IPv4 clients.
     for family in [AF_INET, AF_INET6].into_iter().skip(usize::from(address.is_ipv6())) {
         let request = |kind, id: &SocketId| {
             let fixed =
@@ -39,7 +39,7 @@ pub(super) fn reset(address: IpAddr) -> Result<(), Errno> {
         })?;
         for id in found.iter().take_while(|_| Instant::now() < deadline) {
             match kernel.request(request(SOCK_DESTROY, id)) {
-                // The connection has ended meanwhile.
+                // ENOENT means that the connection has ended meanwhile.
                 Ok(()) | Err(Errno::ENOENT) => {}
                 Err(errno) => return Err(errno),
             }

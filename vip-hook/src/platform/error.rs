@@ -4,10 +4,10 @@ use std::io;
 
 use nix::errno::Errno;
 
-/// The platform's result.
+/// The result type of the platform's operations.
 pub type Result<T, E = PlatformError> = std::result::Result<T, E>;
 
-/// Something that could not be done on this host.
+/// An operation that failed on this host.
 #[derive(Debug, thiserror::Error)]
 pub enum PlatformError {
     /// The kernel refused or a socket failed.
@@ -24,12 +24,12 @@ pub enum PlatformError {
 }
 
 impl PlatformError {
-    /// Wraps the answer of a system call, for `map_err`.
+    /// Wraps the error of a system call, for `map_err`.
     pub(super) fn kernel<E: Into<io::Error>>(what: impl Into<String>) -> impl FnOnce(E) -> PlatformError {
         move |source| PlatformError::Kernel { what: what.into(), source: source.into() }
     }
 
-    /// Whether this is the kernel's answer `errno`.
+    /// Whether this error is the kernel's `errno`.
     pub fn is(&self, errno: Errno) -> bool {
         matches!(self, PlatformError::Kernel { source, .. } if source.raw_os_error() == Some(errno as i32))
     }

@@ -1,4 +1,4 @@
-//! The facts about an interface that matter for a virtual address, and what is wrong with it: for `check`.
+//! Collects the facts about an interface that matter for a virtual address, and finds its problems, for `check`.
 
 use std::net::IpAddr;
 
@@ -8,10 +8,10 @@ use super::links::{self, Link};
 use super::netlink::{Connection, Family};
 use crate::core::types::{VirtualAddress, is_of_a_host};
 
-/// How bad a finding is.
+/// The severity of a finding about an interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// A finding that is only worth knowing.
+    /// A finding that is only informational.
     Note,
     /// The address may work, but not in every case.
     Warning,
@@ -31,7 +31,7 @@ pub struct Finding {
 /// The facts about one interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Facts {
-    /// The interface, if it is there.
+    /// The interface, if it exists.
     pub link: Option<Link>,
     /// The addresses on the interface.
     pub on_it: Vec<Assigned>,
@@ -48,11 +48,11 @@ pub struct Facts {
 pub struct Settings {
     /// `proxy_arp`: the host answers ARP for addresses it only knows a route to.
     pub proxy_arp: bool,
-    /// `arp_ignore`.
+    /// The kernel's `arp_ignore` setting.
     pub arp_ignore: u32,
-    /// `rp_filter`.
+    /// The kernel's `rp_filter` setting.
     pub rp_filter: u32,
-    /// IPv6 is off, or not there at all.
+    /// IPv6 is disabled on the interface, or missing from the kernel.
     pub ipv6_disabled: bool,
 }
 
@@ -95,7 +95,7 @@ impl Settings {
             let path = format!("/proc/sys/net/{family}/conf/{interface}/{name}");
             std::fs::read_to_string(path).ok()?.trim().parse().ok()
         };
-        // Documentation/networking/ip-sysctl: the larger of the two counts.
+        // Of the interface's value and the `all` value, the larger counts (Documentation/networking/ip-sysctl).
         let larger = |name: &str| {
             number("ipv4", interface, name).unwrap_or(0).max(number("ipv4", "all", name).unwrap_or(0))
         };
@@ -108,7 +108,7 @@ impl Settings {
     }
 }
 
-/// The findings about an address with these facts.
+/// The findings about a virtual address, given the `facts` about its interface.
 pub fn findings(address: &VirtualAddress, facts: &Facts) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut say = |severity, text: String| findings.push(Finding { severity, text });
@@ -298,7 +298,7 @@ mod tests {
             }),
             (Severity::Warning, "no address in a network", |f| f.on_it[0].prefix_len = 28),
             (Severity::Error, "no host's address", |f| {
-                // A network of four addresses, of which 10.0.0.100 is the first.
+                // Use a network of four addresses, whose own network address is the virtual one, 10.0.0.100.
                 f.on_it[0].address = "10.0.0.102".parse().unwrap();
                 f.on_it[0].prefix_len = 30;
             }),

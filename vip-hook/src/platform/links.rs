@@ -6,9 +6,9 @@ use super::frames::Mac;
 use super::netlink::Connection;
 use super::netlink::message::{Builder, Message, attributes, text, u32_of};
 
-/// Event and answer: an interface is there, or changed.
+/// The netlink message, as an event or a reply, that an interface exists or has changed.
 pub const RTM_NEWLINK: u16 = 16;
-/// Event: an interface was removed.
+/// The netlink event that an interface was removed.
 pub const RTM_DELLINK: u16 = 17;
 const RTM_GETLINK: u16 = 18;
 
@@ -18,7 +18,7 @@ const IFF_LOWER_UP: u32 = 0x1_0000;
 const FIXED_BYTES: usize = 16;
 const AF_UNSPEC: u8 = 0;
 
-/// An interface.
+/// A network interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Link {
     /// The kernel's index of the interface; one that is removed and created again gets another.
@@ -38,7 +38,8 @@ pub struct Link {
 }
 
 impl Link {
-    /// Reads RTM_NEWLINK and RTM_DELLINK. `None`: cut off, or about an interface's role in a bridge only.
+    /// Parses RTM_NEWLINK and RTM_DELLINK. `None` if the message is truncated, or only about an interface's role in a
+    /// bridge.
     pub fn parse(payload: &[u8]) -> Option<Link> {
         const IFLA_ADDRESS: u16 = 1;
         const IFLA_IFNAME: u16 = 3;
@@ -46,7 +47,7 @@ impl Link {
         const IFLA_LINKINFO: u16 = 18;
         const IFLA_INFO_SLAVE_KIND: u16 = 4;
         let fixed = payload.first_chunk::<FIXED_BYTES>()?;
-        // A port that leaves a bridge is reported as a deletion, in the bridges' family.
+        // Ignore messages of the bridge family: there, a port that leaves a bridge is reported as a deletion.
         if fixed[0] != AF_UNSPEC {
             return None;
         }
@@ -78,7 +79,7 @@ impl Link {
     }
 }
 
-/// All interfaces.
+/// Lists all network interfaces of the host.
 pub fn list(connection: &mut Connection) -> Result<Vec<Link>, Errno> {
     super::retry_interrupted(|| {
         let mut links = Vec::new();

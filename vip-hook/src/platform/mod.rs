@@ -49,7 +49,7 @@ const LIFETIME_DELAY_S: u32 = 1;
 /// The number of attempts to read a list that changes while it is read.
 const LIST_ATTEMPTS: usize = 10;
 
-/// This host, as far as virtual addresses go.
+/// This Linux host's operations on virtual addresses.
 #[derive(Debug)]
 pub struct Platform {
     watched: Vec<VirtualAddress>,
@@ -69,14 +69,14 @@ pub struct Platform {
 pub enum Event {
     /// An address or its interface changed; also reported once for each address after [`Platform::configure`].
     Address {
-        /// The address that changed.
+        /// The virtual address that changed.
         address: VirtualAddress,
         /// The address's current state.
         state: AddressState,
     },
-    /// Another host says that it has the address.
+    /// Another host has claimed one of the virtual addresses.
     Claimed {
-        /// The claimed address.
+        /// The virtual address that the other host claims.
         address: VirtualAddress,
         /// The other host's link-layer address.
         by: Mac,
@@ -161,7 +161,7 @@ impl Platform {
                 self.raise_fence()?;
             }
             match self.open_fence(address, until) {
-                // Somebody flushed the rules of the whole host.
+                // ENOENT means that another program flushed the host's nf_tables rules, so install the fence again.
                 Err(error) if error.is(Errno::ENOENT) => {
                     self.raise_fence()?;
                     self.open_fence(address, until)?;
@@ -171,7 +171,7 @@ impl Platform {
         }
         let kept = self.keep(address, interface, until);
         if kept.is_err() {
-            // The first failure is the one to report.
+            // Ignore an error from closing the fence: the first failure is the one to report.
             let _ = self.close_fence(address);
         }
         kept
@@ -182,7 +182,7 @@ impl Platform {
         let was_open = self.fence.as_ref().is_ok_and(|fence| fence.is_open(address.address));
         let closed = self.close_fence(address);
         if was_open {
-            // If the kernel cannot reset connections, clients find out by their timeouts.
+            // Ignore errors: if the kernel cannot reset connections, clients find out by their timeouts.
             let _ = connections::reset(address.address);
         }
         self.kept.remove(address);
@@ -211,7 +211,7 @@ impl Platform {
         self.send(address, interface, &frames::probe(address.address, mac), "probe")
     }
 
-    /// Waits for the next event. May be dropped while it waits; nothing is lost.
+    /// Waits for the host's next event. Cancel-safe: the future may be dropped without losing an event.
     pub async fn next(&mut self) -> Result<Event> {
         loop {
             let heard = tokio::select! {
@@ -237,19 +237,19 @@ impl Platform {
         }
     }
 
-    /// The current state of an address.
+    /// The current state of a virtual address on this host.
     pub fn state(&mut self, address: &VirtualAddress) -> Result<AddressState> {
         self.monitor.catch_up()?;
         Ok(self.marked(address, self.monitor.state(address)))
     }
 
-    /// A state in which what this process added counts as ours also on a kernel that keeps no mark.
+    /// Adjusts `state` so that an address which this process added counts as ours, even on a kernel that keeps no mark.
     fn marked(&self, address: &VirtualAddress, state: AddressState) -> AddressState {
         let ours = || self.monitor.assigned(address.address).any(|found| self.addresses.is_ours(found));
         AddressState { ours: state.ours || (state.present && ours()), ..state }
     }
 
-    /// The addresses that a predecessor left on this host, on whichever interface.
+    /// The addresses that a previous agent left on this host, on whichever interface.
     pub fn leftovers(&mut self) -> Result<Vec<Assigned>> {
         let mut connection = Connection::open(Family::Route, 0)
             .map_err(PlatformError::kernel("cannot open a netlink socket for addresses"))?;
@@ -259,7 +259,7 @@ impl Platform {
         Ok(all)
     }
 
-    /// Ends a leftover's traffic and removes it.
+    /// Ends the traffic of an address that a previous agent left, and removes the address.
     pub fn remove_leftover(&mut self, found: &Assigned) -> Result<()> {
         if let Ok(fence) = &mut self.fence {
             fence.close(found.address)?;
@@ -341,7 +341,7 @@ impl Platform {
         let link = self.link_of(address)?;
         let refused =
             |why| PlatformError::Refused(format!("cannot {what} {}: the interface {why}", place(address)));
-        // The kernel silently accepts frames that it cannot send.
+        // Check for a carrier first: the kernel silently accepts frames that it cannot send.
         if !link.carrier {
             return Err(refused(if link.up { "has no carrier" } else { "is down" }));
         }
@@ -386,7 +386,7 @@ async fn heard(socket: Option<&PacketSocket>) -> Result<Heard> {
     }
 }
 
-/// Reads a list again that changed while it was read.
+/// Retries reading a netlink list that changed while it was read.
 fn retry_interrupted<T>(mut read: impl FnMut() -> Result<T, Errno>) -> Result<T, Errno> {
     for _ in 1..LIST_ATTEMPTS {
         match read() {

@@ -1,4 +1,4 @@
-//! What the kernel reports of interfaces and of our addresses, as a picture that is kept up to date.
+//! Keeps an up-to-date copy of what the kernel reports about interfaces and our addresses.
 //!
 //! A netlink socket brings each change. When it overflowed (ENOBUFS), or the kernel's list changed while it was read,
 //! the picture is made anew; what is then different is reported as if each change had been received. News that comes
@@ -22,13 +22,13 @@ use crate::core::types::{AddressState, VirtualAddress};
 /// RTNLGRP_LINK, RTNLGRP_IPV4_IFADDR and RTNLGRP_IPV6_IFADDR.
 const GROUPS: u32 = 1 << 0 | 1 << 4 | 1 << 8;
 
-/// The current picture of interfaces and addresses, and the socket that brings its changes.
+/// The current copy of the host's interfaces and addresses, and the netlink socket that reports changes.
 #[derive(Debug)]
 pub struct Monitor {
     events: AsyncFd<Connection>,
     requests: Connection,
     links: HashMap<u32, Link>,
-    /// The watched addresses wherever they are on this host.
+    /// The assignments of the watched addresses, on whichever interface of this host.
     assigned: Vec<Assigned>,
     watched: Vec<VirtualAddress>,
     /// The last reported state of each watched address.
@@ -61,7 +61,7 @@ impl Monitor {
         self.look()
     }
 
-    /// Applies the pending changes, without waiting.
+    /// Applies the changes that netlink has reported, without waiting.
     pub fn catch_up(&mut self) -> Result<()> {
         loop {
             match self.events.get_mut().receive() {
@@ -90,8 +90,8 @@ impl Monitor {
         }
     }
 
-    /// Discards the messages still in a socket that overflowed: they are older than those lost, and so than the picture
-    /// that is made next.
+    /// Discards the messages still in a socket that overflowed: they are older than those lost, and so older than the
+    /// state that is read next.
     fn forget_unread(&mut self) {
         while matches!(self.events.get_mut().receive(), Ok(Some(_)) | Err(Errno::ENOBUFS)) {}
     }
@@ -112,12 +112,12 @@ impl Monitor {
                 .readable()
                 .await
                 .map_err(PlatformError::kernel("cannot wait for changes of interfaces and addresses"))?;
-            // Everything is read before the next wait.
+            // Clearing the readiness is safe: all messages are read before the next wait.
             ready.clear_ready();
         }
     }
 
-    /// The interface of that name.
+    /// Looks up an interface by name.
     pub fn link(&self, name: &str) -> Option<&Link> {
         self.links.values().find(|link| link.name == name)
     }
@@ -132,12 +132,12 @@ impl Monitor {
         self.assigned.iter().filter(move |found| found.address == address)
     }
 
-    /// The state of an address.
+    /// The state of a virtual address on this host.
     pub fn state(&self, address: &VirtualAddress) -> AddressState {
         state(&self.links, &self.assigned, address)
     }
 
-    /// Rebuilds the picture of interfaces and addresses from the kernel's lists.
+    /// Rebuilds the copy of interfaces and addresses from the kernel's lists.
     fn look(&mut self) -> Result<()> {
         let what = "cannot list interfaces and addresses";
         self.links = links::list(&mut self.requests)
@@ -154,7 +154,7 @@ impl Monitor {
     }
 }
 
-/// Changes the picture by one message.
+/// Applies one netlink message to the copy of interfaces and addresses.
 fn apply(
     links: &mut HashMap<u32, Link>,
     assigned: &mut Vec<Assigned>,

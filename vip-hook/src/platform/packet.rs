@@ -22,29 +22,29 @@ use super::sys::{self, link_addr};
 
 const ETHERTYPE_ARP: u16 = 0x0806;
 const ETHERTYPE_IPV6: u16 = 0x86dd;
-/// The maximum length of a claim; the rest of a longer frame is cut off.
+/// The maximum length of a frame that claims an address; the rest of a longer frame is cut off.
 const LONGEST_FRAME: usize = 512;
 /// The maximum number of addresses that the kernel's filter tells apart; its programs have 4096 instructions at most.
 const FILTERED_ADDRESSES: usize = 1000;
 
-/// A socket for one protocol.
+/// A packet socket for one protocol, ARP or IPv6.
 #[derive(Debug)]
 pub struct PacketSocket {
     socket: AsyncFd<Socket>,
     ethertype: u16,
 }
 
-/// A claim, and the interface on which it was received.
+/// Another host's claim of an address, and the interface on which it was received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Heard {
-    /// The index of the interface.
+    /// The index of the interface on which the claim was received.
     pub interface: u32,
-    /// The claim.
+    /// The other host's claim of an address.
     pub claim: Claim,
 }
 
 impl PacketSocket {
-    /// A socket that receives claims of those addresses that are of the same family as `like`. Needs CAP_NET_RAW, and a
+    /// A socket that receives claims of the `addresses` that are of the same family as `like`. Needs CAP_NET_RAW, and a
     /// tokio runtime.
     pub fn open(like: IpAddr, addresses: &[IpAddr]) -> Result<PacketSocket> {
         let (ethertype, name) = if like.is_ipv4() {
@@ -79,7 +79,7 @@ impl PacketSocket {
         }
     }
 
-    /// Waits for the next claim. May be dropped while it waits.
+    /// Waits for the next claim of a watched address. The future may be dropped while it waits.
     pub async fn heard(&self) -> Result<Heard> {
         loop {
             let failed = |source: std::io::Error| {
@@ -89,7 +89,7 @@ impl PacketSocket {
             match ready.try_io(|socket| Ok(self.receive(socket.get_ref())?)) {
                 Ok(Ok(Some(heard))) => return Ok(heard),
                 Ok(Ok(None)) => {}
-                // The interface went down: nothing is received until it is up again.
+                // ENETDOWN means that the interface went down: nothing is received until it is up again.
                 Ok(Err(error)) if error.raw_os_error() == Some(Errno::ENETDOWN as i32) => {}
                 Ok(Err(error)) => return Err(failed(error)),
                 Err(_would_block) => {}
@@ -109,7 +109,7 @@ impl PacketSocket {
     }
 }
 
-// Classic BPF (linux/filter.h): loads into the accumulator, jumps, returns.
+// Opcodes of classic BPF (linux/filter.h): loads into the accumulator, jumps, returns.
 const LOAD_WORD: u16 = 0x20;
 const LOAD_BYTE: u16 = 0x30;
 const JUMP_IF_EQUAL: u16 = 0x15;
@@ -130,7 +130,7 @@ fn filter(ethertype: u16, addresses: &[IpAddr]) -> Vec<SockFilter> {
         // Load the ARP sender's address.
         program.push(statement(LOAD_WORD, 14));
     } else {
-        // Next header ICMPv6, type neighbour advertisement, then the last four bytes of the target.
+        // Match next header ICMPv6 and type neighbour advertisement, then load the last four bytes of the target.
         for (at, value) in [(6, 58), (40, 136)] {
             program.push(statement(LOAD_BYTE, at));
             program.push(SockFilter::new(JUMP_IF_EQUAL, 1, 0, value));

@@ -37,7 +37,7 @@ pub(super) fn watch<T: OwnsDescriptor + AsRawFd>(socket: T) -> io::Result<AsyncF
     watched.map_err(io::Error::from)
 }
 
-/// The address for frames of a protocol on an interface (0: all) to a link-layer address.
+/// The socket address for sending frames of a protocol on an interface (0: all) to a link-layer address.
 pub(super) fn link_addr(ethertype: u16, interface: u32, mac: Mac) -> LinkAddr {
     let mut sll_addr = [0; 8];
     sll_addr[..6].copy_from_slice(&mac);
@@ -51,7 +51,7 @@ pub(super) fn link_addr(ethertype: u16, interface: u32, mac: Mac) -> LinkAddr {
         sll_addr,
     };
     let length = size_of::<libc::sockaddr_ll>() as libc::socklen_t;
-    // SAFETY: the pointer is to a live `sockaddr_ll` of that length; it is read and copied before it goes.
+    // SAFETY: the pointer is to a live `sockaddr_ll` of `length` bytes; it is read and copied before it is dropped.
     let made = unsafe { LinkAddr::from_raw((&raw const address).cast(), Some(length)) };
     made.expect("a sockaddr_ll with its family set is a link-layer address")
 }

@@ -1,4 +1,5 @@
-//! The agent and its verbs as processes. The tests share one program, since each further one takes long to link.
+//! Tests of the agent and its subcommands as processes. The tests share one program, since each further one takes long
+//! to link.
 
 mod program;
 mod real_agent;

@@ -1,4 +1,4 @@
-//! The program as a user and as a Sentinel see it: arguments, output and exit codes.
+//! Tests of the program as a user and a Sentinel see it: arguments, output and exit codes.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -195,7 +195,7 @@ fn a_socket_that_this_user_may_not_use_is_no_sign_of_no_agent() {
     }
     let output = match command.output() {
         Ok(output) => output,
-        // Other users may not be allowed to enter the build directory.
+        // The program may fail to start as another user, who may not be allowed to enter the build directory.
         Err(error) => return assert_eq!(error.kind(), std::io::ErrorKind::PermissionDenied),
     };
     assert_eq!(code(&output), 1);
@@ -224,7 +224,8 @@ fn an_agent_that_runs_is_asked_though_its_file_has_been_broken_since() {
         let requests = agent.join().unwrap();
         assert!(requests[0].contains("ping") && requests[1].contains(request), "{requests:?}");
     }
-    // Without an agent the file is what matters; and a file that is not there is a slip, not an accident.
+    // Without an agent, an invalid file is an error. A file that does not exist is a mistyped path, so no agent is
+    // asked.
     assert_eq!(code(&setup.run(&["status"])), 2);
     assert_eq!(code(&setup.run(&["check"])), 2);
     let output = setup.run(&["--config", "/nonexistent/vip-hook.yaml", "maintenance", "on"]);
@@ -412,7 +413,7 @@ fn play(replies: impl Fn(&str) -> Option<Vec<String>> + Send + Sync + 'static) -
     port
 }
 
-/// The words of a reply; a list of one instance begins with `*`, a text with `$`.
+/// Splits a mock reply into its parts; a list of one instance begins with `*`, a text with `$`.
 fn words(text: &str) -> Option<Vec<String>> {
     Some(text.split(' ').map(str::to_owned).collect())
 }

@@ -58,7 +58,7 @@ fn in_namespace(test: &str, inside: fn()) {
     assert!(status.success());
 }
 
-/// An interface with a neighbour, and the host's own address.
+/// Creates an interface with a neighbour, and gives it the host's own address.
 fn make_link() {
     ip("link set lo up");
     ip("link add vip0 type veth peer name vip1");
@@ -182,7 +182,7 @@ fn takes_keeps_and_lets_go() {
     hear("READY=1");
     until("the second is there", &log, || addresses().contains("10.99.0.101"));
 
-    // Only what the agent added is ever removed.
+    // Add a foreign address, which must survive: the agent removes only what it added.
     ip("addr add 10.99.0.50/32 dev vip0");
     is_master.store(false, Ordering::SeqCst);
     until("they are gone", &log, || !addresses().contains("10.99.0.10"));
@@ -190,7 +190,7 @@ fn takes_keeps_and_lets_go() {
 
     is_master.store(true, Ordering::SeqCst);
     until("they are back", &log, || addresses().contains(VIP));
-    // The next agent takes over what a killed one leaves.
+    // Kill the agent: the next one must take over the addresses that it leaves.
     agent.0.kill().unwrap();
     agent.0.wait().unwrap();
     assert!(addresses().contains(VIP));
@@ -211,7 +211,7 @@ fn takes_keeps_and_lets_go() {
     );
 }
 
-/// Two redis-servers of which one is this host's, and a redis-sentinel that calls the hook.
+/// Runs the agent with two redis-servers, of which one is this host's, and a redis-sentinel that calls the hook.
 fn follows_under_redis_sentinel() {
     make_link();
     let dir = tempfile::tempdir().unwrap();
@@ -226,7 +226,7 @@ fn follows_under_redis_sentinel() {
         ),
     )
     .unwrap();
-    // The ports are free: the namespace is our own.
+    // Fixed ports are safe, because the test has its own network namespace.
     let server = |port: &str, more: &[&str]| {
         let mut command = Command::new("redis-server");
         command.args(["--port", port, "--save", "", "--repl-diskless-sync-delay", "0"]).args(more);
@@ -280,7 +280,7 @@ struct Agent(Child);
 
 impl Drop for Agent {
     fn drop(&mut self) {
-        // The process may have exited already.
+        // Ignore errors: the process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use nix::unistd::{Gid, Group, geteuid};
 
-/// A user that has no entry anywhere: only its groups count.
+/// A user id that has no account: only its groups count.
 const USER: u32 = 54_321;
 /// The test user's own group, which has nothing to do with the socket.
 const OWN_GROUP: u32 = 54_321;
@@ -30,7 +30,7 @@ impl Setup {
         let groups = (1..1000).filter_map(|gid| Group::from_gid(Gid::from_raw(gid)).ok().flatten());
         let group = groups.into_iter().next().expect("a group has an id from 1 to 999");
         let setup = Setup { dir: tempfile::tempdir().unwrap(), group };
-        // Everybody can get at the program and the configuration, so that the socket alone decides.
+        // Let all users read the program and the configuration, so that the socket's permissions alone decide.
         open_to_all(setup.dir.path());
         fs::copy(env!("CARGO_BIN_EXE_redoubt-vip-hook"), setup.program()).unwrap();
         open_to_all(&setup.program());
@@ -64,7 +64,7 @@ impl Setup {
         open_to_all(&self.file());
     }
 
-    /// An agent in a network of its own, with the umask of its unit.
+    /// The command that starts an agent in a network namespace of its own, with the umask of its systemd unit.
     fn agent(&self, setpriv: &[&str]) -> Command {
         let mut command = Command::new("unshare");
         command.args(["--net", "sh", "-c", "umask 0077; exec \"$@\"", "sh", "setpriv"]).args(setpriv);
@@ -91,12 +91,12 @@ fn open_to_all(path: &Path) {
     fs::set_permissions(path, Permissions::from_mode(0o755)).unwrap();
 }
 
-/// An agent that ends with the test.
+/// An agent process that is killed when the test ends.
 struct Agent(Child);
 
 impl Drop for Agent {
     fn drop(&mut self) {
-        // The process may have exited already.
+        // Ignore errors: the process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -126,7 +126,8 @@ fn as_root_members_of_the_group_use_the_socket_and_others_are_told_of_it() {
         setup.socket().display(),
         setup.group.name
     );
-    // With `without-agent: move` the hook would move the addresses itself if there were no agent.
+    // Also test `without-agent: move`, with which the hook would move the addresses itself if it took the refusal for a
+    // missing agent.
     for top in ["", "without-agent: move"] {
         setup.configure(top);
         for args in [&["status"][..], &["plan"], &["maintenance", "on"], &["release"], &SEVEN] {

@@ -74,7 +74,7 @@ impl<'a> Receiver<'a> {
         if std::mem::replace(&mut self.db, key.db) != key.db {
             self.batch.push(&[b"SELECT", key.db.to_string().as_bytes()]);
         }
-        // 0 means that the key never expires.
+        // For RESTORE, an expiry of 0 means that the key never expires.
         let (expiry, payload) = (key.expiry_ms.map_or(0, |at| at.max(1)).to_string(), self.packer.pack(key));
         let command: [&[u8]; 6] = [b"RESTORE", &key.key, expiry.as_bytes(), &payload, b"ABSTTL", b"REPLACE"];
         self.batch.push(&command[..5 + usize::from(replace)]);

@@ -66,7 +66,8 @@ impl Source {
             return Err(bad(format!("there is no slot {slot}")));
         }
         let masters = || table.iter().filter(|entry| entry.replicate.is_none());
-        // A target that has failed over is a replica by now, or is missing: then any master may be its successor.
+        // A migration target that has failed over is a replica by now, or is missing: then any master may be its
+        // successor.
         let leads_to = |target: &String, entry: &Entry| {
             let target = table.iter().find(|other| other.name == *target);
             target.is_none_or(|target| *target.replicate.as_ref().unwrap_or(&target.name) == entry.name)

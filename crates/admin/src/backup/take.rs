@@ -78,7 +78,8 @@ fn have_same_masters(before: &[Entry], now: &[Entry]) -> bool {
 fn prepare(admin: &Admin, entry: &Entry) -> Result<Master> {
     let address = entry.address();
     let commands = admin.connect(&address)?;
-    // A node takes one snapshot at a time, and clients must not wait for the end of another one.
+    // A node takes one snapshot at a time. Wait for a running one before pausing writes, so that clients do not wait
+    // for it too.
     admin.wait_for_work(|| {
         let info = commands.info("INFO persistence")?;
         let busy = info.get("rdb_bgsave_in_progress") == "1" || info.get("aof_rewrite_in_progress") == "1";

@@ -38,7 +38,7 @@ impl Job {
         self.get("state") == "in-doubt"
     }
 
-    /// Advice to the operator for a job that makes no progress.
+    /// Advice to the operator for a migration job that makes no progress.
     fn advice(&self) -> String {
         match self.get("state") {
             "in-doubt" | "failover-paused" | "failover-granted" => format!(
@@ -50,7 +50,7 @@ impl Job {
         }
     }
 
-    /// The completed fraction of the job, from 0 to 1. Valkey does not report it.
+    /// The completed fraction of the migration job, from 0 to 1. Valkey does not report it.
     pub fn fraction(&self) -> f64 {
         let number = |field| self.get(field).parse().unwrap_or(0.0f64);
         (number("keys_done") / number("keys_total").max(1.0)).min(1.0)
@@ -77,15 +77,15 @@ impl fmt::Display for Job {
     }
 }
 
-/// Whether both nodes support the command and run the same server software. Implementations share the command, but not
-/// the protocol between the nodes.
+/// Whether both nodes support CLUSTER MIGRATESLOTS and run the same server software. Implementations share the command,
+/// but not the protocol between the nodes.
 pub(super) fn is_possible(source: &Node, target: &Node) -> Result<bool> {
     let is_redoubt =
         |node: &Node| node.link.info("INFO server").map(|info| !info.get("redoubt_version").is_empty());
     Ok(exports(source)?.is_some() && exports(target)?.is_some() && is_redoubt(source)? == is_redoubt(target)?)
 }
 
-/// Moves slots, and shows the job to `watch` while it runs.
+/// Moves slots atomically, and reports the migration job to `watch` while it runs.
 pub(super) fn move_slots(
     admin: &Admin,
     (source, target): (&Node, &Node),
@@ -118,12 +118,12 @@ fn begin(admin: &Admin, source: &Node, line: &str) -> Result {
     source.link.call(line).map(drop)
 }
 
-/// The running jobs that move slots away from the node.
+/// The running migration jobs that move slots away from the node.
 pub(super) fn running(node: &Node) -> Result<Vec<Job>> {
     Ok(exports(node)?.into_iter().flatten().filter(|job| !job.has_ended()).collect())
 }
 
-/// A sentence for each job of the node that keeps slots from being served.
+/// One message for each of the node's migration jobs that keeps slots from being served.
 pub(super) fn interrupted(survey: &Survey, node: &Node) -> Result<Vec<String>> {
     let lacks_target = |job: &Job| {
         matches!(job.get("state"), "failover-paused" | "failover-granted")
@@ -142,7 +142,7 @@ fn refusal(link: &Link, job: &Job) -> String {
     format!("Node {} does not serve the {job}. {}", link.address, job.advice())
 }
 
-/// Waits until the node's jobs have succeeded or failed. Returns whether there were any.
+/// Waits until the node's migration jobs have succeeded or failed. Returns whether there were any.
 pub(super) fn wait_for_all(admin: &Admin, survey: &Survey, node: &Node) -> Result<bool> {
     let jobs = running(node)?;
     for job in &jobs {
@@ -158,7 +158,7 @@ pub(super) fn wait_for_all(admin: &Admin, survey: &Survey, node: &Node) -> Resul
     Ok(!jobs.is_empty())
 }
 
-/// Waits for the end of a job, and returns it unless the node has dropped it from its list.
+/// Waits for the end of a migration job, and returns the job unless the node has dropped it from its list.
 fn follow(
     admin: &Admin,
     node: &Node,
@@ -185,13 +185,13 @@ fn follow(
     Ok(job)
 }
 
-/// The jobs in which the node is the source, ended or not.
+/// The migration jobs in which the node is the source, ended or not.
 fn exports(node: &Node) -> Result<Option<Vec<Job>>> {
     Ok(list(&node.link)?
         .map(|jobs| jobs.into_iter().filter(|job| job.get("operation") == "EXPORT").collect()))
 }
 
-/// The node's migration jobs, or `None` if it refuses the command.
+/// The node's migration jobs, or `None` if it refuses CLUSTER GETSLOTMIGRATIONS.
 fn list(link: &Link) -> Result<Option<Vec<Job>>> {
     let reply = link.try_call("CLUSTER GETSLOTMIGRATIONS")?;
     Ok(reply.as_slice().map(|entries| {

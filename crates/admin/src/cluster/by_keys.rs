@@ -1,4 +1,4 @@
-//! Moves slots key by key, which servers of every version can.
+//! Moves slots key by key, which works with servers of every version.
 //!
 //! The order of the steps keeps every key reachable, wherever a run stops. The target is marked IMPORTING before the
 //! source is marked MIGRATING, so that a redirected client is accepted. Then the keys move. Then the target is the
@@ -30,7 +30,7 @@ pub(super) struct Carrier<'a> {
     pub copy: bool,
 }
 
-/// Moves slots, and calls `moved` for each group that has arrived.
+/// Moves slots key by key, and calls `moved` for each group of slots that has arrived.
 pub(super) fn move_slots(
     admin: &Admin,
     survey: &Survey,
@@ -58,7 +58,8 @@ pub(super) fn move_slots(
     Ok(())
 }
 
-/// Tells all masters who owns the slots, and closes the slots. No other master may hold keys of them.
+/// Tells all masters that `owner` owns the slots, and clears their MIGRATING and IMPORTING marks. No other master may
+/// hold keys of them.
 pub(super) fn hand_over(survey: &Survey, slots: &[u16], owner: &Node) -> Result {
     let state = format!("NODE {}", owner.me.id);
     owner.set_slots(slots, &state)?;
@@ -91,7 +92,7 @@ impl<'a> Carrier<'a> {
         })
     }
 
-    /// Moves all keys of the slots, which must be open on the source.
+    /// Moves all keys of the slots, which must be marked MIGRATING or IMPORTING on the source.
     pub fn empty(&self, slots: &[u16]) -> Result {
         let mut left = slots.to_vec();
         while !left.is_empty() {
@@ -166,7 +167,7 @@ pub(super) fn way_for_migrate(
 ) -> Result<Address> {
     let setting = source.try_call("CONFIG GET tls-cluster")?;
     let uses_tls = strings(&setting).get(1).is_some_and(|value| *value == b"yes");
-    // A source that does not tell is taken to be like us.
+    // If the source does not reveal `tls-cluster`, assume that it uses TLS exactly when we do.
     if setting.error_text().is_some() || uses_tls == admin.tls.is_some() {
         return Ok(known.clone());
     }
@@ -197,7 +198,7 @@ fn field<'a>(map: &'a Value, name: &str) -> Option<&'a Value> {
 
 /// A key's value, in a form that is equal only for equal values. Servers encode a value differently, so it is encoded anew.
 fn value(link: &Link, key: &[u8]) -> Result<Option<Vec<u8>>> {
-    // A stand-alone server refuses ASKING, and needs none.
+    // A stand-alone server refuses ASKING and does not need it, so an error reply is ignored.
     link.try_call("ASKING")?;
     let reply = link.try_words(&[b"DUMP", key])?;
     if is_error(&reply, "ASK ") {

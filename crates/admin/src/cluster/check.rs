@@ -18,9 +18,10 @@ use crate::{Admin, Result};
 /// The level of cluster health that a verb requires. Each level includes those before it.
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
 pub(super) enum Demand {
-    /// All nodes agree on one owner for each slot, and no slot is open. Verbs that need service wait for it afterwards.
+    /// All nodes agree on one owner for each slot, and no slot is open. Verbs that need the slots to be served wait for
+    /// that afterwards.
     Slots,
-    /// No node refuses a slot.
+    /// No node refuses to serve a slot.
     Service,
     /// Every replica that answers is attached to its master.
     Replicas,
@@ -95,7 +96,7 @@ pub(super) fn first_unmet(
     Ok(unmet)
 }
 
-/// One message for each reason why clients are refused, regardless of the slot table.
+/// One message for each reason why nodes refuse clients' commands, regardless of the slot table.
 fn refusals(survey: &Survey) -> Result<Vec<String>> {
     let (mut refusals, mut down) = (Vec::new(), Vec::new());
     for node in &survey.nodes {
@@ -182,7 +183,7 @@ pub(super) fn shared_slots(survey: &Survey) -> Result<BTreeMap<u16, Vec<&Node>>>
     Ok(holders)
 }
 
-/// Prints every node, and the hosts and masters that the cluster cannot lose.
+/// Prints every node, and the hosts and masters whose loss the cluster would not survive.
 pub(super) fn show_nodes(admin: &Admin, survey: &Survey, findings: &[Finding]) {
     survey.nodes.iter().for_each(|node| admin.out.say(describe(survey, node, "")));
     let risks = record_with(admin, survey, findings);

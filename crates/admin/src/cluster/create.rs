@@ -15,7 +15,7 @@ use super::{check, shares};
 use crate::terminal::joined;
 use crate::{Admin, Result};
 
-/// With fewer masters, the survivors of a failure are not a majority.
+/// The minimum number of masters. With fewer, the survivors of a failure are not a majority.
 const MIN_MASTERS: usize = 3;
 
 /// A node's planned role and slots.
@@ -117,7 +117,7 @@ fn build(admin: &Admin, survey: &mut Survey, parts: &[Part]) -> Result {
     admin.out.say(">>> Nodes configuration updated");
     admin.out.say(">>> Assign a different config epoch to each node");
     for (at, node) in survey.nodes.iter().enumerate() {
-        // A node that already has an epoch refuses this command. That is harmless: nodes resolve epoch collisions
+        // A node that already has an epoch refuses SET-CONFIG-EPOCH. That is harmless: nodes resolve epoch collisions
         // themselves.
         node.link.try_call(format!("CLUSTER SET-CONFIG-EPOCH {}", at + 1))?;
     }

@@ -37,7 +37,7 @@ pub(super) struct Choices<'a> {
 
 pub(super) fn run(admin: &Admin, args: &Fix) -> Result {
     let mut survey = admin.survey(&args.check.entry.address()?)?;
-    // The slots that a running reshard has open are not broken.
+    // Fail if a reshard is running: the slots that it has open need no repair.
     Note::find(&survey)?;
     if !admin.dry_run {
         wait_for_migrations(admin, &mut survey)?;
@@ -74,7 +74,7 @@ pub(super) fn wait_for_migrations(admin: &Admin, survey: &mut Survey) -> Result 
     let waited =
         survey.masters().map(|node| atomic::wait_for_all(admin, survey, node)).collect::<Result<Vec<_>>>()?;
     survey.refresh()?;
-    // Nodes with open slots may disagree until those are closed.
+    // Nodes may disagree while slots are open, so wait for agreement only if none is.
     if waited.contains(&true) && survey.open_slots().is_empty() { admin.settle(survey) } else { Ok(()) }
 }
 
@@ -91,7 +91,8 @@ fn refuse_without_masters(survey: &Survey, args: &Fix) -> Result {
     ))
 }
 
-/// Gives each slot without an owner to the master with the most keys of it. Returns the slots that have keys elsewhere too.
+/// Gives each slot without an owner to the master that holds most of its keys. Returns the slots that have keys
+/// elsewhere too.
 fn cover(admin: &Admin, survey: &mut Survey) -> Result<SlotSet> {
     let uncovered = survey.uncovered_slots();
     if uncovered.is_empty() {
@@ -146,7 +147,8 @@ fn cover(admin: &Admin, survey: &mut Survey) -> Result<SlotSet> {
     Ok(scattered)
 }
 
-/// Has `owner` take slots under a new epoch, which gossip then spreads. Other masters hold keys of the `scattered` ones.
+/// Makes `owner` claim slots under a new epoch, which gossip then spreads. `scattered` are the slots of which other
+/// masters hold keys.
 fn claim(survey: &Survey, owner: &Node, slots: &SlotSet, scattered: &SlotSet) -> Result {
     let id = owner.me.id;
     for node in survey.masters().filter(|node| *node != owner) {
@@ -234,7 +236,7 @@ fn correct_views(admin: &Admin, survey: &Survey) -> Result {
             }
         }
         if survey.nodes.iter().any(|node| !node.unknown_slots(owner).is_empty()) {
-            // Replicas do not accept SETSLOT; they believe the claim with the higher epoch.
+            // Replicas do not accept SETSLOT; they adopt the slot claim with the higher epoch.
             admin.out.say(format_args!(">>> Telling all nodes the slots of {owner}"));
             owner.link.call("CLUSTER BUMPEPOCH")?;
         }
@@ -300,7 +302,7 @@ impl Repair<'_> {
             }
             Some(target) => {
                 bring_functions(self.admin, [keeper], target);
-                // Clients use the source's copy of a key as long as there is one. So that copy wins.
+                // Clients use the source's copy of a key as long as there is one, so that copy overwrites the target's.
                 let keys = Keys { replace: true, ..*self.keys };
                 Carrier::between(self.admin, &keys, keeper, target)?.empty(&[slot]).map_err(|error| {
                     format!(

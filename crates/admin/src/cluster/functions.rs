@@ -8,7 +8,7 @@ use redoubt_wire::resp::value::Value;
 use crate::link::{Link, is_error, text};
 use crate::{Admin, Result};
 
-/// A library on a server.
+/// A function library on a server.
 struct Library<'a> {
     server: &'a Link,
     name: String,
@@ -17,7 +17,7 @@ struct Library<'a> {
     code: Vec<u8>,
 }
 
-/// The libraries that a server lacks.
+/// The function libraries that a server lacks and is to be sent.
 pub(super) struct Delivery<'a> {
     target: &'a Link,
     missing: Vec<Library<'a>>,
@@ -26,11 +26,11 @@ pub(super) struct Delivery<'a> {
 }
 
 impl<'a> Delivery<'a> {
-    /// Compares the libraries without changing anything. With `replace`, the target's libraries are to be replaced by
-    /// others of the same name.
+    /// Compares the function libraries without changing anything. With `replace`, the plan overwrites the target's
+    /// libraries of the same name.
     ///
     /// # Errors
-    /// Two different libraries or functions would have the same name.
+    /// Fails if two different libraries or functions would have the same name.
     pub fn plan(
         admin: &Admin,
         sources: impl IntoIterator<Item = &'a Link>,

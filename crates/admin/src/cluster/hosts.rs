@@ -1,4 +1,5 @@
-//! Which host a cluster cannot lose, and how to place nodes so that it can lose any. No I/O.
+//! Finds the hosts whose loss a cluster would not survive, and places nodes so that it survives the loss of any host.
+//! No I/O.
 //!
 //! A cluster survives the loss of a host if two things hold. A majority of the masters is elsewhere, because only they
 //! vote. And every shard has a node elsewhere. The two are fixed separately: a failover changes only the first, and
@@ -27,7 +28,7 @@ impl Layout {
         layout
     }
 
-    /// A sentence for each way in which the loss of one host hurts.
+    /// One message for each way in which the loss of a single host would harm the cluster.
     pub fn risks(&self, name: impl Fn(usize) -> String) -> Vec<String> {
         let all = self.shards.len();
         let mut risks = Vec::new();
@@ -62,8 +63,8 @@ impl Layout {
         None
     }
 
-    /// Gives shard `a` the replica at index `at` of shard `b`, if that helps: in exchange for one of its own, if it has
-    /// any.
+    /// Gives shard `a` the replica at index `at` of shard `b`, if that spreads the shards better. `a` gives one of its
+    /// own replicas in exchange, if it has any.
     fn try_replica(&mut self, a: usize, b: usize, at: usize) -> Option<Vec<(usize, usize)>> {
         let (before, theirs) = (self.crowding(&[a, b]), self.shards[b][at]);
         if self.shards[a].len() == 1 && self.shards[b].len() > 2 {
@@ -137,8 +138,8 @@ impl Layout {
         shard.iter().all(|node| self.hosts[*node] == self.hosts[shard[0]])
     }
 
-    /// How many of these shards lie entirely on one host, and how many pairs of nodes within them share a host. Less is
-    /// better.
+    /// Counts the given shards that lie entirely on one host, and the pairs of nodes within them that share a host.
+    /// Less is better.
     fn crowding(&self, shards: &[usize]) -> (usize, usize) {
         let shards = || shards.iter().map(|shard| &self.shards[*shard]);
         let pairs =

@@ -17,7 +17,7 @@ pub(super) fn add(admin: &Admin, args: &AddNode) -> Result {
     if new == survey.nodes[0] {
         return Err(format!("{new} is named twice. Name the new node first, then a node of the cluster."));
     }
-    // An earlier run may have brought the node in already.
+    // An earlier run may already have added the new node to the cluster.
     survey.nodes.retain(|node| *node != new);
     check::demand_health(admin, &survey, "before adding a node")?;
     let master =
@@ -72,7 +72,7 @@ fn neediest_master<'a>(survey: &'a Survey, replica: &Node, except: Option<NodeId
         .ok_or_else(|| format!("No master is left for {replica}. Remove that node first."))
 }
 
-/// The libraries of all shards, which a new master gets before any slot.
+/// Plans the delivery of all shards' function libraries, which a new master gets before any slot.
 fn plan_functions<'a>(admin: &Admin, survey: &'a Survey, new: &'a Node) -> Result<Delivery<'a>> {
     admin.out.say(">>> Getting functions from cluster");
     let owners = survey.masters().filter(|node| !node.me.slots.is_empty());

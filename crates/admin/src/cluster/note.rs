@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::survey::Survey;
 use crate::{Admin, Result};
 
-/// The plan of a run, as recorded on disk.
+/// The plan of a `reshard` or `rebalance` run, as recorded on disk.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Note {
     /// The user's request, as text.
@@ -23,14 +23,14 @@ pub(super) struct Note {
     pub ranges: Vec<(u16, u16)>,
 }
 
-/// A note on disk, locked.
+/// The locked file that holds a run's `Note`.
 pub(super) struct Kept {
     path: PathBuf,
     _lock: File,
 }
 
 impl Note {
-    /// Loads the note that an interrupted run left, or an empty note if there is none.
+    /// Loads the note (the recorded plan) that an interrupted run left, or an empty note if there is none.
     pub fn find(survey: &Survey) -> Result<Note> {
         let Ok(file) = path(survey).and_then(File::open) else { return Ok(Note::default()) };
         lock(&file)?;
@@ -41,7 +41,7 @@ impl Note {
         self.ranges.iter().flat_map(|&(first, last)| first..=last.min(SLOT_COUNT - 1)).collect()
     }
 
-    /// Writes the note. A user without a writable home gets a warning, and the slots move all the same.
+    /// Writes the note to disk. A user without a writable home gets a warning, and the slots move anyway.
     pub fn keep(&self, admin: &Admin, survey: &Survey) -> Result<Option<Kept>> {
         let write = || -> io::Result<Result<Kept>> {
             let path = path(survey)?;
@@ -84,7 +84,7 @@ fn lock(file: &File) -> Result {
         Err(TryLockError::WouldBlock) => {
             Err("Another reshard or rebalance of this cluster is running. Wait for it, or end it.".into())
         }
-        // Some file systems have no locks.
+        // Some file systems have no locks, so continue without one.
         Ok(()) | Err(TryLockError::Error(_)) => Ok(()),
     }
 }

@@ -45,7 +45,7 @@ pub(super) fn run(admin: &Admin, args: &Rebalance) -> Result {
     Ok(())
 }
 
-/// The weight of each node of the survey.
+/// The rebalancing weight of each surveyed node.
 fn weights(survey: &Survey, args: &Rebalance) -> Result<Vec<f64>> {
     let takes_part = |node: &Node| node.is_master() && (args.use_empty || !node.me.slots.is_empty());
     let mut weights: Vec<f64> = survey.nodes.iter().map(|node| f64::from(takes_part(node))).collect();

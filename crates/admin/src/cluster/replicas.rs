@@ -1,4 +1,5 @@
-//! Whether the replicas could take over. CLUSTER NODES lists a replica whether or not it holds any data, so each is asked.
+//! Checks whether the replicas could take over. CLUSTER NODES lists a replica whether or not it holds any data, so each
+//! is asked.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -11,23 +12,23 @@ use crate::deployment::replica::Flaw;
 use crate::terminal::joined;
 use crate::{Admin, Result};
 
-/// A replica tries to connect once a second. One that has just been assigned its master, or lost its link, is given
-/// this long.
+/// The time that a replica gets to connect after it was assigned its master or lost its link. It tries once a second.
 const TIME_TO_CONNECT: Duration = Duration::from_secs(3);
-/// A replica that has asked for a snapshot seems to be copying until its master's refusal arrives. It counts as copying after this long.
+/// The time after which a replica that has asked for a snapshot counts as copying. Until then, its master's refusal may
+/// still arrive.
 const TIME_TO_BE_REFUSED: Duration = Duration::from_millis(500);
 
-/// A replica with a flaw.
+/// A replica together with the problem found in it.
 pub(super) struct Finding {
     pub id: NodeId,
     pub flaw: Flaw,
-    /// A description of the flaw and its fix.
+    /// A description of the replica's problem and its fix.
     pub text: String,
 }
 
 pub(super) fn examine(admin: &Admin, survey: &Survey) -> Vec<Finding> {
     let (mut findings, mut copying_since) = (Vec::<Finding>::new(), BTreeMap::new());
-    // On timeout, keep the last findings.
+    // On timeout, keep the problems found in the last round.
     let _ = admin.wait_at_most(TIME_TO_CONNECT, || {
         let mut earlier = std::mem::take(&mut findings);
         let mut may_pass = false;

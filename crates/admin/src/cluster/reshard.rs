@@ -1,4 +1,4 @@
-//! `reshard`: a number of slots to one master. Each source gives in proportion to what it has.
+//! `reshard`: moves a number of slots to one master. Each source gives in proportion to what it has.
 
 use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::SLOT_COUNT;

@@ -1,4 +1,4 @@
-//! How many slots go where: arithmetic without I/O.
+//! Computes how many slots each master gets: arithmetic without I/O.
 
 use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::SLOT_COUNT;
@@ -19,7 +19,8 @@ pub(super) fn first_range(master: usize, masters: usize) -> (u16, u16) {
 
 /// Divides `total` in proportion to the weights, at least one of which is above 0. The parts add up exactly.
 ///
-/// A part is rounded up rather than down where it `has` that much already, so that rounding alone never moves a slot.
+/// A part is rounded up rather than down if `has` shows that it already has that much, so that rounding alone never
+/// moves a slot.
 pub(super) fn divide(total: usize, weights: &[f64], has: &[usize]) -> Vec<usize> {
     let sum: f64 = weights.iter().sum();
     let exact: Vec<f64> = weights.iter().map(|weight| total as f64 * weight / sum).collect();

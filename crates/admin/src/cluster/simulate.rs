@@ -1,4 +1,4 @@
-//! `simulate`: what the bus of a cluster of some size will cost. It needs no node.
+//! `simulate`: estimates the cost of the cluster bus for a given cluster size. It needs no node.
 
 use redoubt_cluster::scale;
 use redoubt_cluster::scale::Figures;

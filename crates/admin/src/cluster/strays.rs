@@ -29,7 +29,7 @@ struct Strays<'a> {
     counts: Vec<(u16, u64)>,
 }
 
-/// Removes the possibly outdated stray keys of these slots from their nodes, if the user agrees.
+/// Sets aside the slots' stray keys that may be outdated, removing them from their nodes, if the user agrees.
 pub(super) fn set_aside(admin: &Admin, survey: &Survey, slots: &SlotSet) -> Result {
     let mut all =
         survey.masters().map(|node| Strays::find(survey, node, slots)).collect::<Result<Vec<_>>>()?;
@@ -94,7 +94,7 @@ impl<'a> Strays<'a> {
         let has_received_all = node.keys_received()? >= held.iter().map(|(_, keys)| keys).sum();
         for (slot, keys) in held {
             let owner = &survey.nodes[survey.owner(slot)?];
-            // If this node is the migration's target, the owner redirects its clients to these keys.
+            // If this node is the migration's target, the slot's owner redirects its clients to this node's keys.
             let is_target = survey.target_of(owner, slot) == Some(node);
             // A promoted Redis replica does not know that its master was moving the slot.
             let lost_its_source = match node.me.importing.iter().find(|open| open.0 == slot) {
@@ -114,7 +114,7 @@ impl<'a> Strays<'a> {
         self.counts.iter().map(|(slot, _)| *slot).collect()
     }
 
-    /// Writes the keys into an RDB file, and returns their names.
+    /// Writes the stray keys into an RDB file, and returns their names.
     fn save(&self, survey: &Survey, path: &Path) -> Result<Vec<Vec<u8>>> {
         let (node, mut names) = (self.node, Vec::new());
         for &(slot, count) in &self.counts {

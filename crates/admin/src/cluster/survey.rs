@@ -1,4 +1,4 @@
-//! What the nodes of a cluster say of themselves and of each other.
+//! A survey of a cluster: what its nodes report about themselves and each other.
 //!
 //! One node lists the others. Each node is then believed about its own role and slots only. Its view of the others
 //! shows whether changes have propagated.
@@ -23,7 +23,7 @@ pub(crate) struct Seen {
     pub failed: bool,
 }
 
-/// A node that answers.
+/// A cluster node that answers our queries.
 pub(super) struct Node {
     pub link: Link,
     /// The node's own line of CLUSTER NODES.
@@ -82,7 +82,7 @@ impl Node {
         Ok(())
     }
 
-    /// CLUSTER SETSLOT for each of the slots.
+    /// Sends CLUSTER SETSLOT for each of the slots.
     pub fn set_slots(&self, slots: &[u16], state: &str) -> Result {
         self.link
             .call_all(&slots.iter().map(|slot| format!("CLUSTER SETSLOT {slot} {state}")).collect())
@@ -140,7 +140,7 @@ impl PartialEq for Node {
     }
 }
 
-/// A member that does not answer.
+/// A cluster member that does not answer our queries.
 pub(super) struct Absent {
     pub id: NodeId,
     pub address: Address,
@@ -163,7 +163,7 @@ pub(super) fn name_of(id: NodeId, address: &Address) -> String {
 }
 
 pub(super) struct Survey {
-    /// The node that the user named comes first.
+    /// The nodes that answer. The one that the user named comes first.
     pub nodes: Vec<Node>,
     pub absent: Vec<Absent>,
 }
@@ -301,7 +301,7 @@ impl Survey {
         self.master_for(*id).filter(|target| *target != source)
     }
 
-    /// The master that has replaced an absent target.
+    /// The master that has replaced an unreachable migration target.
     fn find_successor(&self, id: NodeId) -> Result<Option<NodeId>> {
         let entry = &self.nodes[0];
         let shards = entry.link.try_call("CLUSTER SHARDS")?;
@@ -314,7 +314,8 @@ impl Survey {
         if let Some(node) = self.masters().find(is_in_shard) {
             return Ok(Some(node.me.id));
         }
-        // Before Redis 7.2 a failed master belongs to no shard. Its successor has the keys that were moved to it.
+        // Before Redis 7.2 a failed master belongs to no shard. Recognise its successor by the keys that were moved to
+        // it.
         let marks = self.masters().flat_map(|node| &node.me.migrating);
         let slots: SlotSet = marks.filter(|open| open.1 == id).map(|open| open.0).collect();
         for node in self.masters() {

@@ -1,4 +1,5 @@
-//! What `reshard` and `rebalance` share: picking up after an interrupted run, and carrying out moves in the best way that both ends know.
+//! Code shared by `reshard` and `rebalance`: resuming an interrupted run, and moving slots with the best method that
+//! both ends support.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -106,7 +107,7 @@ impl<'a> Plan<'a> {
         let tell = |slot: u16| admin.out.detail(format_args!("Moving slot {slot} {way}: "));
         let (before, count) = (bar.position(), step.slots.len() as u64);
         bar.set_message(way.clone());
-        // An atomic migration carries functions only between two nodes of this version.
+        // An atomic migration carries functions only between two nodes of this version, so deliver them beforehand.
         Delivery::plan(admin, [&ends.0.link], &ends.1.link, false)?.carry_out(admin)?;
         if is_atomic {
             atomic::move_slots(admin, ends, &step.slots, |job| {

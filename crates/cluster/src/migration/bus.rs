@@ -1,4 +1,5 @@
-//! What a migration reads from the membership, and the one thing that it changes there: it claims slots.
+//! The interface between slot migrations and the cluster membership: a migration reads from it, and changes it only by
+//! claiming slots.
 
 use redoubt_wire::slot_set::SlotSet;
 
@@ -56,7 +57,7 @@ impl Host<'_> {
         self.me().is_master()
     }
 
-    /// Whether this node may make decisions for its shard now.
+    /// Whether this node may make migration decisions for its shard now.
     pub(super) fn may_decide(&self) -> bool {
         self.is_master() && self.data.may_write() && !self.bus.is_in_doubt()
     }
@@ -121,8 +122,8 @@ impl Host<'_> {
         bus.finish();
     }
 
-    /// Whether our `nodes.conf` and our replicas agree with us on which of the slots are ours. Replicas that have not
-    /// confirmed it are asked.
+    /// Whether our `nodes.conf` and our replicas agree with us on which of the slots are ours. Asks the replicas that
+    /// have not confirmed that.
     pub(super) fn shard_agrees(&mut self, slots: &SlotSet) -> bool {
         let ours = self.own().common(slots);
         if self.bus.disk.told().slots.common(slots) != ours {

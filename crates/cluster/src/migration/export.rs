@@ -12,7 +12,7 @@ impl Migrations {
     /// Starts a migration for each target and its slots, either all or none. Returns their names.
     ///
     /// # Errors
-    /// The error message for the operator.
+    /// Returns the error message for the operator if the migrations cannot start.
     pub fn export(
         &mut self,
         host: &mut Host<'_>,
@@ -113,13 +113,13 @@ pub(super) fn step(job: &mut Job, records: &[Record], host: &mut Host<'_>) -> Op
         return step_before_handover(job, records, host);
     }
     let successor = host.successor(job.peer);
-    // TAKE must follow the keys on the same connection.
+    // TAKE must follow the keys on the same connection, so the peer must not change during `Holding`.
     if job.phase != Phase::Holding {
         job.peer = successor.unwrap_or(job.peer);
     }
     match job.phase {
         Phase::Closing => return Some(job.ask(host, Verb::Done)),
-        // A master that gives its last slot away becomes a replica too.
+        // A master also becomes a replica by giving its last slot away, so that is no failure.
         _ if !host.is_master() && host.is_with_shard_of(job.peer, &job.slots) => {
             job.enter(Phase::Closing, host.now)
         }
@@ -165,10 +165,10 @@ pub(super) fn answered(job: &mut Job, host: &Host<'_>, answer: Answer) {
         (Phase::Waiting, Answer::Ok) => job.enter(Phase::Copying, now),
         (Phase::Copying | Phase::Offering(_), Answer::Ok) => {}
         (phase, answer) if phase.can_stop() => job.fail(now, &answer.complaint()),
-        // Any answer ends the job: a target that missed DONE will ask us.
+        // In `Closing`, any answer ends the job: a target that missed DONE will ask us.
         (Phase::Closing, _) => job.end(now, Outcome::Success, ""),
         (Phase::Holding | Phase::InDoubt, Answer::Taken) => job.enter(Phase::Given, now),
-        // A successor that is not a Redoubt node has the slots only if the bus says so.
+        // A target's successor that is not a Redoubt node owns the slots only if the cluster bus says so.
         (Phase::Holding | Phase::InDoubt | Phase::Given, Answer::NotTaken | Answer::Foreign)
             if host.owns_any(&job.slots) =>
         {

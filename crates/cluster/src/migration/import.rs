@@ -11,10 +11,10 @@ use super::{
 use crate::mistakes::Mistake;
 
 impl Migrations {
-    /// Asks the owner of the slots to send them here. Returns the migration's name.
+    /// Asks the owner of the slots to migrate them to this node. Returns the migration's name.
     ///
     /// # Errors
-    /// The error message for the operator.
+    /// Returns the error message for the operator if the migration cannot start.
     pub fn import(&mut self, host: &mut Host<'_>, slots: SlotSet) -> Result<Name, String> {
         let source = self.source_of(host, &slots)?;
         if source == host.bus.id() {
@@ -25,10 +25,10 @@ impl Migrations {
         Ok(name)
     }
 
-    /// The job that stores what the source sends.
+    /// Looks up the migration job that stores what the source sends.
     ///
     /// # Errors
-    /// The answer for the source if there is no such job.
+    /// Returns the answer for the source if no job of this name is receiving.
     pub fn receiving(&mut self, name: Name) -> Result<&mut Job, Answer> {
         match self.jobs.iter().position(|job| job.name == name && job.phase == Phase::Receiving) {
             Some(at) => Ok(&mut self.jobs[at]),
@@ -92,7 +92,8 @@ impl Migrations {
     pub(super) fn take(&mut self, host: &mut Host<'_>, request: &Request) -> Result<Answer, Delay> {
         let name = request.name;
         if let Ok(job) = self.receiving(name) {
-            // The source sends TAKE without waiting to hear whether its last data were refused (BUSY, NOPERM).
+            // The source sends TAKE without waiting to learn whether its last data were refused (BUSY, NOPERM), so
+            // compare the byte counts.
             if job.progress.bytes_done != request.bytes_sent {
                 job.fail(host.now, "The target refused a part of the data");
                 return Ok(Answer::NotTaken);
@@ -194,7 +195,7 @@ pub(super) fn answered(job: &mut Job, host: &Host<'_>, answer: Answer) {
         (Phase::Requesting, answer) => job.fail(now, &answer.complaint()),
         (Phase::Serving, Answer::Taken | Answer::NotTaken | Answer::Foreign) => job.released = true,
         (Phase::Inherited, Answer::Open | Answer::Taken) => job.enter(Phase::Taking(None), now),
-        // The source knows nothing of the migration any more, so the bus decides.
+        // The source no longer knows of the migration, so the slots' owner on the cluster bus decides the outcome.
         (Phase::Inherited, Answer::NotTaken | Answer::Foreign) => {
             if host.is_with_shard_of(host.bus.id(), &job.slots) {
                 job.enter(Phase::Taking(None), now);

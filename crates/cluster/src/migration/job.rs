@@ -21,10 +21,10 @@ pub enum Side {
     Target,
 }
 
-/// The phase of a job. The module documentation shows the usual order.
+/// The phase of a migration job. The module documentation shows the usual order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// The source waits for the target to agree.
+    /// The source waits for the target to accept the migration.
     Waiting,
     /// The source sends keys and writes.
     Copying,
@@ -34,9 +34,9 @@ pub enum Phase {
     Holding,
     /// The source does not know whether the target has taken the slots.
     InDoubt,
-    /// The target has taken the slots; the source waits for the bus to confirm it.
+    /// The target has taken the slots; the source waits for the cluster bus to confirm the new owner.
     Given,
-    /// The source tells the target that it will ask nothing more.
+    /// The source tells the target that it will send no more requests.
     Closing,
     /// The target asks the source to send the slots.
     Requesting,
@@ -44,24 +44,24 @@ pub enum Phase {
     Expecting,
     /// The target stores what the source sends.
     Receiving,
-    /// The target found the record "taken" in its data, and asks the source whether that still counts.
+    /// The target found the record "taken" in its data, and asks the source whether that record is still valid.
     Inherited,
-    /// The record "taken" is on its way to the target's replicas, once it has a mark.
+    /// The record "taken" is on its way to the target's replicas. Holds its stream offset once it is written.
     Taking(Option<Mark>),
-    /// The target serves the slots, and waits for the bus to say so.
+    /// The target serves the slots, and waits for the cluster bus to show it as their owner.
     Serving,
-    /// The outcome is known; leftover keys are being deleted.
+    /// The migration's outcome is known; leftover keys are being deleted.
     Clearing,
 }
 
 impl Phase {
-    /// Whether this side may still give up by itself.
+    /// Whether this side may still abort the migration by itself.
     pub fn can_stop(self) -> bool {
         use Phase::{Copying, Expecting, Offering, Receiving, Requesting, Waiting};
         matches!(self, Waiting | Copying | Offering(_) | Requesting | Expecting | Receiving)
     }
 
-    /// Whether this side knows which node has the slots.
+    /// Whether this side of the migration knows which node has the slots.
     pub fn is_decided(self) -> bool {
         matches!(self, Phase::Given | Phase::Closing | Phase::Serving | Phase::Clearing)
     }
@@ -71,7 +71,7 @@ impl Phase {
     }
 }
 
-/// How a job ended.
+/// How a migration job ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The target owns the slots.
@@ -90,20 +90,20 @@ pub(super) enum Saving {
     Done,
 }
 
-/// Figures for operators, which the driver keeps.
+/// A migration's progress figures for operators, which the driver updates.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Progress {
-    /// The number of keys sent.
+    /// The number of keys that the migration has sent.
     pub keys_done: u64,
-    /// The number of keys in the slots.
+    /// The number of keys in the slots being moved.
     pub keys_total: u64,
     /// Bytes of keys and writes that were sent.
     pub bytes_done: u64,
     /// The estimated time for the remaining keys, at the current speed.
     pub eta_ms: Option<u64>,
-    /// An operator has paused the copy.
+    /// An operator has paused the copying of keys.
     pub paused: bool,
-    /// How long commands were held back.
+    /// How long commands were held back during the handover, in microseconds.
     pub write_pause_us: u64,
 }
 
@@ -122,23 +122,23 @@ pub struct Job {
     pub phase: Phase,
     /// The job's outcome, once it is known.
     pub outcome: Option<Outcome>,
-    /// The reason for the outcome, or the last error so far.
+    /// The reason for the migration's outcome, or the last error so far.
     pub message: String,
-    /// The number of times that the other side was asked for the outcome.
+    /// The number of times that the other node was asked for the migration's outcome.
     pub retries: u32,
     /// When the job began.
     pub created: Now,
     /// When the job entered its current phase.
     pub updated: Now,
-    /// When the other side last showed a sign of life.
+    /// When the other node of the migration last showed a sign of life.
     pub heard: Now,
     /// The job has been in its phase for longer than commands may wait.
     pub overdue: bool,
-    /// The progress of the copy.
+    /// The progress of copying the keys.
     pub progress: Progress,
     /// The time from which `overdue` is counted.
     pub(super) since: Ms,
-    /// The source has said that it will ask nothing more.
+    /// The source has said that it will send no more requests.
     pub(super) released: bool,
     pub(super) saving: Saving,
     ask_at: Ms,
@@ -190,18 +190,18 @@ impl Job {
         stops
     }
 
-    /// Pauses or resumes the source's copy. Returns whether that changed anything.
+    /// Pauses or resumes the source's copying of keys. Returns whether that changed anything.
     pub fn pause(&mut self, paused: bool) -> bool {
         let copies = matches!(self.phase, Phase::Waiting | Phase::Copying);
         copies && std::mem::replace(&mut self.progress.paused, paused) != paused
     }
 
-    /// Whether the target has the keys on its disk, as far as its settings ask for that.
+    /// Whether the target has saved the keys to its disk, if its settings require that.
     pub fn is_saved(&self) -> bool {
         self.saving == Saving::Done
     }
 
-    /// A request about this job, from the node `me`.
+    /// Builds a request about this job, with the node `me` as its sender.
     pub fn request(&self, verb: Verb, me: NodeId) -> Request {
         Request {
             verb,
@@ -221,10 +221,10 @@ impl Job {
     pub(super) fn enter(&mut self, phase: Phase, now: Now) {
         (self.phase, self.updated) = (phase, now);
         if phase == Phase::InDoubt {
-            // Keep `since` and ask at once: clients have been waiting since `Holding`.
+            // Keep `since` and query the other node at once: clients have been waiting since `Holding`.
             self.ask_at = now.ms;
         } else {
-            // Delay the first query: without a failure, none is needed.
+            // Delay the first query for the outcome: without a failure, none is needed.
             (self.since, self.overdue, self.ask_at) = (now.ms, false, now.ms + LAST_PAUSE_MS);
         }
     }
@@ -233,7 +233,7 @@ impl Job {
         Next::Ask(self.peer, self.request(verb, host.bus.id()))
     }
 
-    /// Repeats a request to the other side, with a growing delay.
+    /// Repeats a request to the other node of the migration, with a growing delay.
     pub(super) fn ask_again(&mut self, host: &Host<'_>, verb: Verb) -> Next {
         if host.now.ms < self.ask_at {
             return Next::Wait;

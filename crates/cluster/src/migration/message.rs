@@ -1,4 +1,4 @@
-//! What the two nodes of a migration say to each other, on the port for clients.
+//! The messages between the two nodes of a migration, sent on the client port.
 //!
 //! A request is `CLUSTER HANDOVER <verb> <name> <id of the sender> <slots> <bytes sent>`. An answer is a status of one word, or an error.
 
@@ -10,31 +10,31 @@ use super::Name;
 use super::record::{parse_ranges, ranges_text};
 use crate::id::NodeId;
 
-/// The reply of every version to a verb that it does not know.
+/// The error with which every version replies to a HANDOVER verb that it does not know.
 const SYNTAX_ERROR: &str = "ERR syntax error";
 
-/// The kind of a request between the two nodes.
+/// The kind of a request between the two nodes of a migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verb {
-    /// To the source: send me these slots.
+    /// Asks the source to send the slots.
     Export,
-    /// To the target: the slots' keys follow on this connection.
+    /// Tells the target that the slots' keys follow on this connection.
     Begin,
-    /// To the target: answer when your replicas have everything sent so far.
+    /// Asks the target to answer when its replicas have everything sent so far.
     Sync,
-    /// To the target: all data are sent, take the slots.
+    /// Tells the target that all data are sent, and that it is to take the slots.
     Take,
-    /// To the target: I will ask nothing more.
+    /// Tells the target that the source will send no more requests.
     Done,
-    /// To either: an operator has cancelled the migration.
+    /// Tells either node that an operator has cancelled the migration.
     Cancel,
-    /// To the target's shard: did you take the slots? If not, never take them.
+    /// Asks the target's shard whether it took the slots. If not, it must never take them.
     Outcome,
-    /// To the source's shard: is your offer still valid?
+    /// Asks the source's shard whether its offer of the slots is still valid.
     Offer,
-    /// To the target: do you accept functions and [`Verb::Save`]? The first release knows neither, nor this verb.
+    /// Asks whether the target accepts functions and [`Verb::Save`]. The first release knows neither, nor this verb.
     Hello,
-    /// To the target: you have all keys; are they on your disk yet?
+    /// Tells the target that it has all keys, and asks whether they are on its disk yet.
     Save,
 }
 
@@ -102,7 +102,8 @@ pub enum Answer {
     Taken,
     /// The target's shard does not have the slots, and will not get them by this migration.
     NotTaken,
-    /// The sender has not settled the migration yet. From the source: its offer is still valid. To SAVE: ask again.
+    /// The sender has not settled the migration yet. From the source this means that its offer is still valid; as an
+    /// answer to SAVE, "ask again".
     Open,
     /// As `NotTaken`, because an operator has cancelled the migration.
     Cancelled,
@@ -110,12 +111,12 @@ pub enum Answer {
     Foreign,
     /// The node is an older version, which does not know the verb.
     UnknownVerb,
-    /// The request failed, for this reason. That says nothing about the slots.
+    /// The request failed, for the given reason. This says nothing about who owns the slots.
     Refused(String),
 }
 
 impl Answer {
-    /// The status that is sent, or the error.
+    /// The answer as it is sent: a status, or an error.
     pub fn line(&self) -> Result<&'static str, String> {
         match self {
             Answer::Ok => Ok("OK"),
@@ -128,7 +129,7 @@ impl Answer {
         }
     }
 
-    /// Reads a status or an error that came from `sender`.
+    /// Parses an answer from a status or an error that came from `sender`.
     pub fn parse(line: Result<String, String>, sender: &str) -> Answer {
         let known = [Answer::Ok, Answer::Taken, Answer::NotTaken, Answer::Open, Answer::Cancelled];
         let refused =

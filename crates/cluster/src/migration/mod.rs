@@ -58,13 +58,15 @@ pub type Mark = u64;
 
 /// The interface through which migrations access a node's data.
 pub trait Data {
-    /// Whether the stream may grow: the node is a master that has loaded its data, and writes are not paused.
+    /// Whether the replication stream may grow: the node is a master that has loaded its data, and writes are not
+    /// paused.
     fn may_write(&self) -> bool;
-    /// Writes the records into the stream, replacing the earlier ones, and asks the replicas to acknowledge that.
+    /// Writes the migration records into the stream, replacing the earlier ones, and asks the replicas for an
+    /// acknowledgement.
     fn note(&mut self, records: &[Record]) -> Mark;
     /// Whether the given number of replicas have acknowledged the stream up to `mark`.
     fn is_kept(&self, mark: Mark, replicas: usize) -> bool;
-    /// The first of these slots that has keys here, hidden or not.
+    /// The first of `slots` that has keys on this node, hidden or not.
     fn first_with_keys(&self, slots: &SlotSet) -> Option<u16>;
 }
 
@@ -85,7 +87,7 @@ pub struct Host<'a> {
 /// An event that the driver of a migration reports.
 #[derive(Debug)]
 pub enum Input {
-    /// Handles the other side's answer to [`Next::Ask`]. `Answer::Refused` also represents a failed connection.
+    /// The other node's answer to [`Next::Ask`]. `Answer::Refused` also represents a failed connection.
     Answered(Answer),
     /// On either side: the target has written the keys to its disk, or has failed to for this reason.
     Saved(Result<(), String>),
@@ -93,7 +95,7 @@ pub enum Input {
     CaughtUp,
 }
 
-/// The next action for a job's driver.
+/// The next action for the driver of a migration job.
 #[derive(Debug)]
 pub enum Next {
     /// Send a request to a node, behind all writes that are still to be sent; then report [`Input::Answered`].
@@ -102,15 +104,15 @@ pub enum Next {
     Copy,
     /// Write the dataset to disk, if the node's settings ask for persistence; then report [`Input::Saved`].
     Save,
-    /// Delete some keys of these slots.
+    /// Delete some of the keys in the given slots.
     Delete(Arc<SlotSet>),
-    /// Poll again in a moment.
+    /// Poll the job again in a moment.
     Wait,
     /// The job is over; there is nothing to do.
     End,
 }
 
-/// Where slots are served, overriding what the bus says.
+/// Where migrating slots are served, overriding the owner that the cluster bus names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Service {
     /// The slots' owner is being decided: commands wait.
@@ -123,12 +125,12 @@ pub enum Service {
     At(NodeId),
 }
 
-/// A request of the other side that is not answered yet.
+/// A request from the other node of a migration that is not answered yet.
 #[derive(Clone, Debug)]
 pub struct Pending {
     /// The unanswered request.
     pub request: Request,
-    /// The answer, which is sent when the replicas have acknowledged the mark.
+    /// The answer, and the stream offset that the replicas must acknowledge before it is sent.
     decided: Option<(Answer, Mark)>,
 }
 
@@ -161,22 +163,22 @@ pub struct Migrations {
 }
 
 impl Migrations {
-    /// The records that belong to the data.
+    /// The migration records, which are stored with the data.
     pub fn records(&self) -> &[Record] {
         &self.records
     }
 
-    /// Takes the records that came with data: from our master's stream, or from a file.
+    /// Adopts the migration records that came with data: from our master's stream, or from a file.
     pub fn load(&mut self, records: Vec<Record>) {
         self.records = records;
     }
 
-    /// The jobs under way, oldest first.
+    /// The running migration jobs, oldest first.
     pub fn jobs(&self) -> &[Job] {
         &self.jobs
     }
 
-    /// All remembered jobs, running or finished.
+    /// All remembered migration jobs, running or finished.
     pub fn history(&self) -> impl DoubleEndedIterator<Item = &Job> {
         self.past.iter().chain(&self.jobs)
     }
@@ -212,7 +214,7 @@ impl Migrations {
         }
     }
 
-    /// The slots whose routing on a master overrides what the bus says.
+    /// The slots whose routing on a master overrides the owner that the cluster bus names.
     pub fn services(&self) -> impl Iterator<Item = (&Arc<SlotSet>, Service)> {
         self.jobs.iter().filter_map(|job| {
             let service = match job.phase {
@@ -226,7 +228,7 @@ impl Migrations {
         })
     }
 
-    /// Takes in what happened to a job.
+    /// Handles an event that the driver reports for a migration job.
     pub fn handle(&mut self, host: &mut Host<'_>, name: Name, input: Input) {
         match input {
             Input::Answered(answer) => self.answered(host, name, answer),
@@ -287,10 +289,10 @@ impl Migrations {
         }
     }
 
-    /// Answers a request of the other side.
+    /// Answers a request from the other node of a migration.
     ///
     /// # Errors
-    /// The reason why the answer must wait: call again in a moment.
+    /// Returns the reason why the answer must wait. The caller tries again in a moment.
     pub fn answer(&mut self, host: &mut Host<'_>, pending: &mut Pending) -> Result<Answer, Delay> {
         host.bus.look_at_clock(host.now);
         if !host.is_master() {
@@ -321,7 +323,7 @@ impl Migrations {
         if host.is_kept(*mark) { Ok(answer.clone()) } else { Err(FOR_REPLICAS) }
     }
 
-    /// The first of these slots that a job still moves.
+    /// The first of `slots` that a migration job still moves.
     fn first_moving(&self, slots: &SlotSet, except: Option<Name>) -> Option<u16> {
         let moves = |job: &&Job| !job.phase.is_decided() && Some(job.name) != except;
         self.jobs.iter().filter(moves).find_map(|job| job.slots.common(slots).iter().next())

@@ -38,7 +38,7 @@ pub struct Record {
 }
 
 impl Record {
-    /// Encodes all records as text.
+    /// Encodes all migration records as text.
     pub fn write_all(records: &[Record]) -> String {
         let line = |Record { name, stage, peer, slots }: &Record| {
             format!("{name} {} {peer} {}\n", STAGES[*stage as usize].1, ranges_text(slots))
@@ -46,7 +46,7 @@ impl Record {
         records.iter().map(line).collect()
     }
 
-    /// Parses records from text; `None` if the text is damaged.
+    /// Parses migration records from text; `None` if the text is damaged.
     pub fn parse_all(text: &[u8]) -> Option<Vec<Record>> {
         let record = |line: &str| {
             let [name, stage, peer, slots] = line.splitn(4, ' ').collect::<Vec<_>>()[..] else { return None };

@@ -27,7 +27,7 @@ pub(crate) struct Checks {
     votes: BTreeMap<(NodeId, u64), usize>,
     /// The epochs of won elections.
     won: BTreeSet<u64>,
-    /// Each master's last announced claim.
+    /// Each master's last announced epoch and slots.
     told: BTreeMap<NodeId, (u64, Arc<SlotSet>)>,
     /// The nodes that claimed slots under each epoch.
     claims: BTreeMap<u64, Vec<(NodeId, Arc<SlotSet>)>>,
@@ -134,7 +134,7 @@ impl Checks {
         }
     }
 
-    /// Two masters must not take writes for one slot for longer than it takes the old one to notice.
+    /// Checks that two masters do not take writes for one slot for longer than it takes the old one to notice.
     pub fn served(&mut self, now: Ms, hosts: &[Host]) {
         let mut broken = None;
         for (slot, since) in &mut self.doubles {

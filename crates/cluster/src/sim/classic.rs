@@ -53,7 +53,7 @@ pub(super) struct Classic {
     pub id: NodeId,
     pub out: VecDeque<Output>,
     pub next_cron: Ms,
-    /// All nodes, ourselves among them.
+    /// All nodes of the cluster, including this one.
     peers: BTreeMap<NodeId, Peer>,
     conns: BTreeMap<ConnId, Option<NodeId>>,
     rng: Xoshiro256PlusPlus,
@@ -260,7 +260,7 @@ impl Classic {
         self.out.push_back(Output::Send { conn, message });
     }
 
-    /// Broadcasts go over the connections that the node opened.
+    /// Sends a message to all nodes, over the connections that this node opened.
     fn broadcast(&mut self, body: &Body) {
         let links: Vec<_> = self.peers.values().filter_map(|p| p.link.filter(|link| link.1)).collect();
         for (conn, ..) in links {
@@ -509,7 +509,7 @@ impl Classic {
         }
     }
 
-    /// Whether clients could write to a slot here.
+    /// Whether clients could write to a slot on this node.
     pub fn serves(&self, slot: u16) -> bool {
         self.ok && self.me().slots.contains(slot)
     }

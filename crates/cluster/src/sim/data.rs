@@ -23,7 +23,7 @@ pub(super) struct Data {
     pub keys: Arc<BTreeMap<u32, u16>>,
     pub offset: u64,
     history: u32,
-    /// The histories that this one continues, each with the offset at which it ended.
+    /// The replication histories that the dataset continues, each with the offset at which it ended.
     earlier: Vec<(u32, u64)>,
     /// The master that the dataset was last copied from, and the incarnation of that process.
     pub source: Option<(NodeId, u32)>,
@@ -86,7 +86,7 @@ impl World {
         Arc::make_mut(&mut self.hosts[host].data.keys).insert(self.numbers, slot);
     }
 
-    /// Begins a new history on a host that has become a master, by a start or a promotion.
+    /// Begins a new replication history on a host that has become a master, by a start or a promotion.
     pub(super) fn begin_history(&mut self, host: usize) {
         self.numbers += 1;
         let data = &mut self.hosts[host].data;

@@ -1,4 +1,4 @@
-//! What goes wrong in a run, and what operators do meanwhile.
+//! The faults of a simulated run, and the operators' commands during it.
 
 use rand::Rng;
 
@@ -17,9 +17,9 @@ pub(super) enum Fault {
     Kill { host: usize },
     /// A process is started again.
     Start { host: usize },
-    /// The host that runs on other files gets its own files back.
+    /// The host that runs on foreign files gets its own files back.
     Unmask,
-    /// A script with a stale address has one host meet another.
+    /// A script with a stale address sends one host a CLUSTER MEET for another.
     Meet { host: usize, with: usize },
     /// The network partition ends.
     Heal,
@@ -85,7 +85,7 @@ impl World {
 
     pub(super) fn suffer(&mut self, fault: Fault) {
         match fault {
-            // Nothing new, but what is broken is healed in time.
+            // With `faults_ms` at 0, inject no new faults; scheduled recoveries still happen.
             Fault::Any | Fault::Kill { .. } | Fault::Unmask | Fault::Meet { .. }
                 if self.plan.faults_ms == 0 => {}
             Fault::Any => {
@@ -97,7 +97,7 @@ impl World {
             Fault::Start { host } => self.start(host),
             Fault::Unmask => self.unmask(),
             Fault::Meet { host, with } => {
-                // Only meet a host that serves slots from other files: a new, empty node would rightly be let in.
+                // Only meet a host that serves slots from foreign files: a new, empty node would rightly be let in.
                 if self.hosts[with].own.is_some() && self.hosts[with].serves(0) {
                     let meet = Command::Meet { ip: self.plan.ip(with).into(), port: 7000, bus_port: None };
                     let done = self.command(host, meet);
@@ -118,7 +118,7 @@ impl World {
         match self.rng.random_range(0..12) {
             0..=1 => self.kill_for_a_while(host),
             2 => {
-                // A rack goes down: some machines at the same moment.
+                // Simulate a rack failure: several machines go down at the same moment.
                 for host in 0..self.hosts.len() {
                     if self.rng.random_bool(0.4) {
                         self.kill_for_a_while(host);

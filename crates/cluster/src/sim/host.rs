@@ -33,15 +33,15 @@ pub(super) struct Host {
     pub wall_ahead_ms: u64,
     /// When the most recently set timer fires.
     pub timer_at: Option<Ms>,
-    /// The node's data. Unless a fault says otherwise, the disk has all of them.
+    /// The node's data. Unless a fault says otherwise, all of them are on its disk.
     pub data: Data,
     /// An older snapshot of the node's data.
     pub snapshot: Data,
-    /// The host's own files, while it runs on other ones.
+    /// The host's own files, kept while it runs on foreign ones.
     pub own: Option<Files>,
     pub master_ip: Text,
     pub upstream: Option<Upstream>,
-    /// The replica keeps its data against a master that forgot them.
+    /// The replica holds back: it keeps its data rather than copy a master that has lost them.
     pub holds: bool,
     pub failing_syncs_until: Ms,
     pub master_heard_at: Ms,
@@ -83,7 +83,7 @@ impl Host {
         Now { ms: now, unix_ms: now + self.wall_ahead_ms }
     }
 
-    /// Whether clients could write to this slot here.
+    /// Whether clients could write to this slot on this host.
     pub fn serves(&self, slot: u16) -> bool {
         match &self.machine {
             _ if self.held => false,

@@ -1,4 +1,4 @@
-//! What runs on a host: the real state machine, or the model of a classic Redis node.
+//! The program that runs on a simulated host: the real state machine, or the model of a classic Redis node.
 
 use std::fmt;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ impl fmt::Debug for Machine {
     }
 }
 
-/// How a node sees the cluster.
+/// One node's view of the cluster.
 #[derive(Debug)]
 pub(super) struct View {
     pub ok: bool,
@@ -35,7 +35,7 @@ pub(super) struct View {
     pub nodes: Vec<Seen>,
 }
 
-/// How a node sees another one, or itself.
+/// One node's view of a member, which may be itself.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Seen {
     pub id: NodeId,

@@ -28,14 +28,14 @@ mod world;
 
 pub(super) use world::World;
 
-/// The result of a run.
+/// The result of a simulated run.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Outcome {
     /// The first rule that was broken, and when.
     pub broken: Option<String>,
-    /// How many elections were won.
+    /// The number of elections won during the run.
     pub elections: usize,
-    /// How many messages were sent.
+    /// The number of bus messages sent during the run.
     pub messages: u64,
     /// How long the nodes took to agree after the faults ended, in milliseconds.
     pub agreed_after_ms: u64,

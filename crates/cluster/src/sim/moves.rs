@@ -1,13 +1,14 @@
-//! Stories of clusters whose machines all lose power and come back with other addresses.
+//! Test scenarios in which all machines of a cluster lose power and come back with other addresses.
 
 use super::World;
 use super::plan::{Plan, name};
 use crate::nodes_conf::NodesConf;
 use crate::{Config, Ms};
 
-/// A timeout longer than any story takes, so that none passes only because nodes were given up.
+/// A node timeout longer than any scenario takes, so that none passes only because nodes were given up.
 const TIMEOUT: Ms = 15_000;
-/// The distances by which addresses shift: to unused addresses, and to those of other members.
+/// Two distances by which the hosts' addresses shift: the first leads to unused addresses, the second to those of other
+/// members.
 const SHIFTS: [usize; 2] = [100, 1];
 
 fn after_power_cut(seed: u64, shift: usize, tune: fn(usize, &mut Config)) -> World {

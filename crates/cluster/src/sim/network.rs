@@ -1,4 +1,4 @@
-//! Connections between hosts: in order, late, cut for a while, or broken off.
+//! Simulated connections between hosts: ordered, but delayed, cut for a while, or broken off.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -43,7 +43,7 @@ pub(super) struct Network {
 }
 
 impl Network {
-    /// Joins two hosts. The caller names the end that connected; the other one gets a number.
+    /// Connects two hosts. The caller names the end that connected; the accepting end is assigned a connection number.
     pub fn join(&mut self, from: End, (host, life): (usize, u32)) -> End {
         self.next += 1;
         self.next_inbound += 1;

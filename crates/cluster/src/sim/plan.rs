@@ -22,17 +22,17 @@ pub(crate) struct Plan {
     pub latency_ms: Ms,
     /// Every n-th node is a model of a classic Redis node; 0 for none.
     pub classic: usize,
-    /// The nodes know nothing when they start, not even each other.
+    /// The nodes start with no cluster configuration, and do not know each other.
     pub fresh: bool,
     /// All masters begin with the same epoch.
     pub one_epoch: bool,
-    /// How long the faults last.
+    /// The duration of the run's fault phase.
     pub faults_ms: Ms,
-    /// Each host has the address that the host this many positions after it had at first.
+    /// The shift of addresses: each host has the initial address of the host this many positions after it.
     pub shift: usize,
-    /// The pairs of hosts that have swapped their addresses, in that order.
+    /// The pairs of hosts that have swapped their addresses, in the order of the swaps.
     pub swaps: Vec<(usize, usize)>,
-    /// Nodes also return with less data, on other files, or at other addresses.
+    /// Whether nodes also restart with less data, on foreign files, or at other addresses.
     pub returns: bool,
     /// Changes a host's settings.
     pub tune: fn(usize, &mut Config),
@@ -57,7 +57,7 @@ impl Plan {
         }
     }
 
-    /// A cluster in which nothing goes wrong by itself.
+    /// The plan for a cluster in which no fault occurs by itself.
     pub fn small(masters: usize, replicas: usize) -> Plan {
         Plan {
             masters,
@@ -103,7 +103,7 @@ impl Plan {
             announce_ip: self.ip(host).into(),
             tcp_port: 7000,
             bus_port: 17000,
-            // The checks of runs with `returns` expect every shard to keep its nodes.
+            // Disable replica migration in runs with `returns`: their checks expect every shard to keep its nodes.
             allow_replica_migration: !self.returns,
             ..Config::default()
         };

@@ -57,12 +57,13 @@ impl World {
         self.plan.faults_ms = faults_ms;
     }
 
-    /// The model of a classic node takes no commands, and follows no change of address.
+    /// Whether slots move in this run. The model of a classic Redis node takes no commands, and follows no change of
+    /// address.
     fn moves_slots(&self) -> bool {
         self.plan.returns && self.plan.classic == 0
     }
 
-    /// Injects a random one of this module's faults.
+    /// Injects one of this module's faults, chosen at random.
     pub(super) fn something_returns(&mut self, host: usize) {
         let other = self.rng.random_range(0..self.hosts.len());
         let long = 4 * self.plan.node_timeout_ms;
@@ -118,14 +119,14 @@ impl World {
         self.note(host, "loses data");
     }
 
-    /// Kills a node, and replaces its files with other ones.
+    /// Kills a node, and replaces its configuration and data files with `files`.
     pub(super) fn pose(&mut self, host: usize, files: Files) {
         self.kill(host, true);
         self.hosts[host].own = Some(self.swap_files(host, files));
         self.note(host, "gets files that are not its own");
     }
 
-    /// The impostor gets its own files back.
+    /// Gives the host that runs on foreign files its own files back.
     pub(super) fn unmask(&mut self) {
         for host in 0..self.hosts.len() {
             let Some(own) = self.hosts[host].own.take() else { continue };
@@ -144,8 +145,8 @@ impl World {
         }
     }
 
-    /// While an impostor runs, all nodes must have replaced the node whose address it has, or know that this node has
-    /// failed.
+    /// Checks that, while a host runs on foreign files, all nodes have replaced the node whose address it has, or know
+    /// that this node has failed.
     pub(super) fn absence_is_known(&self) -> Result<(), String> {
         let Some(own) = self.hosts.iter().find_map(|host| host.own.as_ref()) else { return Ok(()) };
         let absent = owner_of(&own.conf);
@@ -160,7 +161,7 @@ impl World {
         Ok(())
     }
 
-    /// Clients must find the keys of the open slot at both ends, whichever nodes are the masters by now.
+    /// Checks that clients find the keys of the open slot at both ends, whichever nodes are the masters by now.
     pub(super) fn slot_is_open(&self) -> Result<(), String> {
         if !self.moves_slots() {
             return Ok(());

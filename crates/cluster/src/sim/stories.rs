@@ -1,4 +1,4 @@
-//! Single things that happen to a cluster, one at a time: what follows, and how soon.
+//! Test scenarios with one event each: how the cluster reacts, and how soon.
 
 use redoubt_wire::slot_set::SlotSet;
 
@@ -85,7 +85,7 @@ fn a_master_that_stands_still_is_replaced_and_follows_when_it_goes_on() {
     world.hosts[0].stopped_until = world.now + 3 * TIMEOUT;
     let others = |world: &World| world.hosts[1..].iter().any(|host| host.serves(0));
     assert!(world.run_until(world.now + TIMEOUT + 150, others));
-    // The old master must not serve even briefly when it wakes up; `checks` verifies that too.
+    // The old master must not serve even briefly when its process resumes; `checks` verifies that too.
     let woke = world.hosts[0].stopped_until;
     world.run_until(woke + 1, |_| false);
     assert!(!world.hosts[0].serves(0));
@@ -361,8 +361,8 @@ fn a_master_that_returns_with_an_empty_folder_fails_and_its_replica_takes_over_w
 
 #[test]
 fn a_master_that_restarts_empty_is_replaced_although_it_never_failed() {
-    // When every second node is classic, the restarted master, a voter and a sibling that copies that master are Redis
-    // nodes.
+    // When every second node is a classic Redis node, that includes the restarted master, a voter, and a sibling that
+    // copies that master.
     for (replicas, classic) in [(1, 0), (2, 0), (2, 2)] {
         let plan = Plan { classic, ..Plan::small(3, replicas) };
         a_replica_saves_the_keys(plan, |world| world.lose_data(0, Data::default()));

@@ -1,4 +1,4 @@
-//! Runs of the simulator.
+//! Tests that run the cluster simulator over series of seeds.
 
 use redoubt_simkit::seeds::{Seeds, replayed};
 
@@ -6,14 +6,15 @@ use super::{Outcome, World};
 use crate::mistakes::Mistake;
 use crate::sim::plan::Plan;
 
-/// The plan for a seed. In a mixed run every second or third node is a classic one.
+/// The simulation plan for a seed. In a mixed run every second or third node is a classic Redis node.
 fn plan_of(seed: u64, mixed: bool, returns: bool) -> Plan {
     let mut rng = rand::SeedableRng::seed_from_u64(seed);
     let classic = if mixed { 2 + seed as usize % 2 } else { 0 };
     Plan { classic, returns, ..Plan::random(&mut rng) }
 }
 
-/// The mistakes, each with the seed to try first, which saves time as long as that seed still finds the mistake.
+/// The planted mistakes, each with the seed to try first, which saves time as long as that seed still finds the
+/// mistake.
 const MISTAKES: [(Mistake, u64); 7] = [
     (Mistake::VoteBeforeDisk, 0),
     (Mistake::VoteTwice, 36),
@@ -49,7 +50,8 @@ fn one_seed() {
     }
 }
 
-/// Runs a series of seeds. None may break a rule, and together they must hold more elections than `too_few` of their number.
+/// Runs a series of seeds. None may break a rule, and their total of elections must exceed `too_few` applied to the
+/// number of seeds.
 fn campaign(mixed: bool, returns: bool, seeds: Seeds, too_few: fn(u64) -> u64) {
     let mut total = Outcome::default();
     seeds.run(|seed| {
@@ -89,7 +91,7 @@ fn a_seed_replays_exactly() {
     assert_eq!(run(), run());
 }
 
-/// A simulator that finds nothing proves nothing.
+/// The simulator must find every planted mistake; otherwise its passing runs prove nothing.
 #[test]
 fn each_planted_mistake_is_found() {
     for (mistake, first) in MISTAKES {

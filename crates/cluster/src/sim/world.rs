@@ -1,4 +1,4 @@
-//! The world in which the machines run: events in the order of their time.
+//! The simulated world in which the hosts run: it processes events in time order.
 
 use std::sync::Arc;
 
@@ -23,12 +23,12 @@ use crate::{Cluster, Command, ConnId, Done, Input, Ms, NEVER, Now, Output};
 const TICK_MS: Ms = 100;
 /// The timeout for an unanswered connection attempt.
 const DIAL_TIMEOUT_MS: Ms = 3000;
-/// The delay before an undeliverable item is sent again.
+/// The delay before an undeliverable item on a connection is sent again.
 const RESEND_MS: Ms = 200;
 
 #[derive(Debug)]
 enum Event {
-    /// A machine's timer fires.
+    /// A host's timer fires.
     Timer {
         host: usize,
     },
@@ -49,7 +49,7 @@ enum Event {
         wire: u64,
         side: usize,
     },
-    /// A write reaches the disk.
+    /// A write of `nodes.conf` reaches the disk.
     Written {
         host: usize,
         life: u32,
@@ -73,7 +73,7 @@ pub(crate) struct World {
     events: Queue<Event>,
     seed: u64,
     pub(super) planted: Option<Mistake>,
-    /// The last number that a key or a history was given.
+    /// The last number given to a key or a replication history.
     pub(super) numbers: u32,
     /// The maximum extra latency of messages.
     pub(super) jitter_ms: Ms,
@@ -81,7 +81,7 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// A cluster as `plan` says, whose nodes start now.
+    /// Creates a cluster according to `plan`, and starts its nodes.
     pub fn new(seed: u64, plan: Plan, planted: Option<Mistake>) -> World {
         let mut world = World {
             now: 1000,
@@ -247,7 +247,7 @@ impl World {
         result
     }
 
-    /// The host that has an address or a name.
+    /// The host that has the given address or host name.
     pub(super) fn host_at(&self, place: &str) -> Option<usize> {
         (0..self.hosts.len()).find(|host| self.plan.ip(*host) == place || name(*host) == place)
     }
@@ -297,7 +297,8 @@ impl World {
                 let delay = if slow { self.rng.random_range(50..3000) } else { self.rng.random_range(1..5) };
                 self.hosts[host].writing = Some(text);
                 let error = self.hosts[host].bad_disk_until > self.now;
-                // Sometimes kill the process during its write, to expose anything that it announced too early.
+                // Sometimes kill the process while it writes `nodes.conf`, to expose anything that it announced too
+                // early.
                 if self.rng.random_bool(0.02) {
                     let within = self.rng.random_range(0..=delay);
                     self.schedule(within, Fault::Kill { host });
@@ -309,7 +310,8 @@ impl World {
                 if replica.following.replace(node) != Some(node) {
                     (replica.upstream, replica.holds) = (None, false);
                 }
-                // If the data came from another master, forget their source: a newer epoch has decided against them.
+                // If the replica's data came from another master, forget their source: a newer epoch has decided
+                // against them.
                 replica.data.source.take_if(|(source, _)| *source != node);
                 replica.master_ip = ip;
             }

@@ -59,7 +59,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Refuses a command of a script whose keys are not here. With `one_slot` they have to lie in the slot of the script's other keys.
+    /// Refuses a script's command whose keys this node does not serve. With `one_slot` they have to lie in the slot of
+    /// the script's other keys.
     pub(crate) fn route_in_script(
         &mut self,
         session: &Session,
@@ -109,7 +110,7 @@ impl Engine {
             writes: flags.has(Flags::WRITE),
             sharded_pubsub: command.has(Flags::PUBSUB),
             migrates: command.spec.name == "migrate",
-            // A blocked client that is being served was already admitted.
+            // A blocked client that is being served was already admitted, so it needs no new ASKING.
             asking: session.asking || flags.has(Flags::ASKING) || self.running.is_serving,
             reads_replicas: session.reads_replicas,
         };
@@ -117,7 +118,8 @@ impl Engine {
             reads: self.settings.config.cluster_allow_reads_when_down,
             sharded_pubsub: self.settings.config.cluster_allow_pubsubshard_when_down,
         };
-        // The source of a slot that moves key by key answers CLUSTERSCAN, although the cursor is no key of it.
+        // While a slot migrates key by key, its source answers CLUSTERSCAN, although the cursor is not a key that it
+        // holds.
         let holds = |key: &[u8]| command.spec.name == "clusterscan" || self.live_kind(0, key).is_some();
         member.map.route(keys.iter().copied(), request, when_down, holds)
     }
@@ -132,7 +134,7 @@ impl Engine {
         began_ns: u64,
     ) {
         let Some(member) = &mut self.cluster else { return };
-        // ASKING counts for the next command, or for a whole transaction.
+        // ASKING applies to the next command, or to a whole transaction.
         if session.asking && !session.tx.open {
             session.asking = session.last_command.is_some_and(|command| command.spec.name == "asking");
         }
@@ -143,7 +145,7 @@ impl Engine {
         }
     }
 
-    /// Ends the waits for keys that nobody will write here any more.
+    /// Unblocks the clients that wait for keys which nobody will write on this node any more.
     pub(super) fn redirect_waiting(&mut self, map: &SlotMap) {
         let endpoints = self.settings.config.cluster_preferred_endpoint_type;
         self.refuse_waits(|session, command, key| {
@@ -165,7 +167,7 @@ impl Engine {
 /// Appends the keys of a call, or its shard channels.
 fn gather_keys<'a>(command: &Command, args: &[&'a [u8]], keys: &mut Keys<'a>) {
     match command.spec.name {
-        // The first cursor names no slot.
+        // CLUSTERSCAN is routed by its cursor, except for the initial cursor `0`, which names no slot.
         "clusterscan" if args[1] != b"0" => keys.push(args[1]),
         "spublish" => keys.push(args[1]),
         "ssubscribe" | "sunsubscribe" => keys.extend_from_slice(&args[1..]),

@@ -71,7 +71,7 @@ pub struct LinkFigures {
 pub struct Member {
     /// The interface to the cluster's state machine.
     pub bus: Arc<dyn Bus>,
-    /// The map that commands are routed by.
+    /// The slot map by which commands are routed.
     pub map: Arc<SlotMap>,
     /// Blocked clients and subscribers have not been checked against the new slot map yet.
     map_is_new: bool,
@@ -79,16 +79,16 @@ pub struct Member {
     pub stats: SlotStats,
     /// The slot of the running command, if it has keys.
     slot: Option<u16>,
-    /// Slots that another master has taken, and whose keys are still to be deleted here.
+    /// Slots that another master has taken, and whose keys this node still has to delete.
     lost: SlotSet,
-    /// Writes are held back for a successor, which has not been sent the offset yet.
+    /// Writes are paused for a replica that takes over, and it has not been sent the final offset yet.
     owes_offset: bool,
     /// The last report to the state machine said that a dataset is being loaded.
     loads: bool,
     /// The last report to the state machine: whether our master lost its data, and whether our data may differ from the
     /// master's.
     standing: (bool, bool),
-    /// Messages of this batch for subscribers on other nodes.
+    /// This batch's Pub/Sub messages for subscribers on other nodes.
     published: Vec<Published>,
 }
 
@@ -100,7 +100,7 @@ struct Published {
 }
 
 impl Member {
-    /// Calls `act` with the state machine. Orders that follow from it wait for the next batch.
+    /// Calls `act` with the cluster's state machine. The resulting orders wait for the next batch.
     pub fn visit<R>(&self, act: impl FnOnce(&mut Cluster, Now) -> R) -> R {
         let (mut act, mut result) = (Some(act), None);
         self.bus.visit(&mut |cluster, now| result = act.take().map(|act| act(cluster, now)));
@@ -144,19 +144,19 @@ impl Engine {
         self.take_orders();
     }
 
-    /// The node as a member, or the error of a command that needs a cluster.
+    /// The node's cluster state, or an error if cluster mode is off.
     pub fn member(&self) -> Result<&Member, CommandError> {
         self.cluster
             .as_deref()
             .ok_or_else(|| CommandError::new("ERR This instance has cluster support disabled"))
     }
 
-    /// Fails with `text` in a cluster.
+    /// Fails with the error `text` if the node is in cluster mode.
     pub fn not_in_cluster(&self, text: &str) -> Handled {
         if self.cluster.is_some() { Err(CommandError::new(text)) } else { Ok(()) }
     }
 
-    /// Calls `act` with the state machine, and obeys the orders that follow from it.
+    /// Calls `act` with the cluster's state machine, and carries out the resulting orders.
     pub fn with_cluster<R>(&mut self, act: impl FnOnce(&mut Cluster, Now) -> R) -> Result<R, CommandError> {
         let result = self.member()?.visit(act);
         self.take_orders();
@@ -197,8 +197,8 @@ impl Engine {
                 self.replication.set_master_node(node.to_string());
             }
             cluster::Output::Promote => {
-                // A replica that was never in sync holds the data of its own files, from which no master has deleted
-                // anything.
+                // A replica that was never in sync still holds the data of its own files, from which no master has
+                // deleted keys of other shards.
                 let is_from_files =
                     self.replication.link().is_some_and(|link| link.in_sync_until().is_none());
                 if self.promote() {
@@ -287,8 +287,8 @@ impl Engine {
         self.remove_keys(slot, most, None)
     }
 
-    /// Deletes keys of a slot, here and on the replicas, and returns how many. Their values are moved to `kept`, or
-    /// freed.
+    /// Deletes keys of a slot, on this node and its replicas, and returns how many. Their values are moved to `kept`,
+    /// or freed.
     fn remove_keys(&mut self, slot: u16, most: usize, mut kept: Option<&mut Keyspace>) -> usize {
         let keys = self.dataset.keyspace.table(0).stored_keys(slot, most, rand::Rng::random(&mut self.rng));
         for key in &keys {
@@ -318,13 +318,14 @@ impl Engine {
             None => member.bus.set_progress(offset, NEVER),
             Some(Some(heard_at)) => member.bus.set_progress(offset, heard_at),
             Some(None) if forgot => member.bus.set_progress(offset, NEVER),
-            // This replica's data did not come from its master.
+            // This replica's data did not come from its master, so report offset 0.
             Some(None) => member.bus.set_progress(0, NEVER),
         }
         let standing = (forgot, self.replication.may_differ());
         if std::mem::replace(&mut member.standing, standing) != standing {
             member.visit(|cluster, now| {
-                // The cluster may have chosen another master, in an order that still waits.
+                // The cluster may already have chosen another master, in an order that the engine has not carried out
+                // yet.
                 let master = cluster.master_id().map(|id| id.to_string());
                 cluster.set_master_forgot(now, forgot && master.as_deref() == self.replication.master_node());
                 cluster.set_may_differ(now, standing.1);

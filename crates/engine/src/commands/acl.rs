@@ -11,7 +11,7 @@ use super::{Cx, Row, table};
 use crate::error::{CommandError, Handled};
 use crate::request::Task;
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::ACL, container),
     (&table::ACL_CAT, run),
@@ -29,7 +29,7 @@ pub const ROWS: &[Row] = &[
     (&table::ACL_WHOAMI, run),
 ];
 
-/// Every subcommand of ACL.
+/// Handles every subcommand of ACL.
 fn run(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let spec = cx.command.spec;
     match acl::run(cx, spec, args, reply).map_err(CommandError::new)? {

@@ -4,12 +4,12 @@ use redoubt_wire::resp::number::parse_integer;
 
 use crate::error::{CommandError, NOT_FLOAT, NOT_INTEGER};
 
-/// A 64-bit integer in its canonical decimal form.
+/// Parses a 64-bit integer in its canonical decimal form.
 pub fn int(arg: &[u8]) -> Result<i64, CommandError> {
     parse_integer(arg).ok_or(NOT_INTEGER)
 }
 
-/// A floating point number as strtold reads it, without surrounding space; not a NaN.
+/// Parses a floating point number as strtold does, but refuses surrounding space and NaN.
 pub fn float(arg: &[u8]) -> Result<f64, CommandError> {
     if let Some(whole) = whole_float(arg) {
         return Ok(whole);
@@ -30,7 +30,7 @@ pub fn whole_float(arg: &[u8]) -> Option<f64> {
     matches!(arg.len(), 1..=15).then(|| arg.iter().try_fold(0, digit))?.map(|whole| whole as f64)
 }
 
-/// An integer within `range`.
+/// Parses an integer that must lie within `range`.
 pub fn int_within(arg: &[u8], range: std::ops::RangeInclusive<i64>) -> Result<i64, CommandError> {
     let (least, most) = (range.start(), range.end());
     let outside =
@@ -73,7 +73,7 @@ impl Expire {
         matches!(self, Expire::Ex | Expire::Px)
     }
 
-    /// Unix time in ms, or `None` if the time does not fit.
+    /// Converts the expiry argument `n` to Unix time in ms; `None` on overflow.
     pub fn at_ms(self, n: i64, now_ms: i64) -> Option<i64> {
         let ms = match self {
             Expire::Ex | Expire::ExAt => n.checked_mul(1000)?,

@@ -19,7 +19,7 @@ use super::{Cx, Row, table};
 use crate::config::KeyspaceEvents;
 use crate::error::{CommandError, Handled, SYNTAX};
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::BITCOUNT, bitcount),
     (&table::BITFIELD, |cx, args, reply| field::bitfield(cx, args, false, reply)),
@@ -123,7 +123,7 @@ fn bitcount(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         2 => range(0, -1, false, &text),
         4 | 5 => {
             let (start, end) = (args::int(args[2])?, args::int(args[3])?);
-            // Redis answers this case before it checks the unit.
+            // Redis answers a reversed range of negative offsets with 0 before it checks the unit.
             if start < 0 && end < 0 && start > end {
                 reply.integer(0);
                 return Ok(());

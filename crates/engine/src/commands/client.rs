@@ -14,7 +14,7 @@ use crate::Engine;
 use crate::error::{CommandError, Handled};
 use crate::session::{Class, ClientId, Session};
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::CLIENT, container),
     (&table::CLIENT_CACHING, run),
@@ -37,7 +37,7 @@ pub const ROWS: &[Row] = &[
     (&table::CLIENT_UNPAUSE, run),
 ];
 
-/// Every subcommand that a Sentinel has too.
+/// Handles the CLIENT subcommands that a Sentinel has too.
 fn run(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let spec = cx.command.spec;
     client::run(cx, spec, args, reply).map_err(CommandError::new)
@@ -50,7 +50,7 @@ fn no_touch(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// One line of CLIENT LIST, as log lines name a client.
+/// The client's line of CLIENT LIST, by which log messages also name a client.
 pub fn line(session: &Session, now_ms: i64) -> String {
     let s = session;
     let seconds = |since_ms: i64| (now_ms - since_ms).max(0) as u64 / 1000;

@@ -36,7 +36,7 @@ pub fn empty(reply: &mut Reply) -> Handled {
 /// The state of one SSCAN, HSCAN or ZSCAN call.
 #[derive(Debug)]
 pub struct Scan<'a> {
-    /// How many elements to visit. A small value is visited whole.
+    /// The number of elements to visit (COUNT). A small value is visited whole.
     pub count: usize,
     pattern: Option<&'a [u8]>,
     /// The number of strings in the reply so far.
@@ -67,7 +67,7 @@ impl<'a> Scan<'a> {
     pub fn parse_with(options: &[&'a [u8]], no_values: &str) -> Result<(Scan<'a>, bool), CommandError> {
         let mut others = Vec::new();
         for &word in options {
-            // After MATCH the word is a pattern, and not the option.
+            // After MATCH, an argument like NOVALUES is the pattern and not the option.
             if !(others.len().is_multiple_of(2) && is(word, no_values)) {
                 others.push(word);
             }

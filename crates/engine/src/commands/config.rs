@@ -9,7 +9,7 @@ use crate::error::{CommandError, Handled};
 use crate::load::Loading;
 use crate::request::Task;
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::CONFIG, container),
     (&table::CONFIG_GET, get),
@@ -63,7 +63,8 @@ fn set(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         let why = "a replica takes the in-sync set's directives from its master: change them there";
         return Err(CommandError::new(ChangeError::failed(changed[0], why).to_string()));
     }
-    // Other nodes would hear of a new port or of TLS at once, so those directives count only when the driver has applied them.
+    // Other nodes would be told of a new port or of TLS at once, so network directives take effect only when the driver
+    // has applied them.
     let of_network: Vec<&str> =
         changed.iter().copied().filter(|name| crate::config::is_of_network(name)).collect();
     let wanted = (!of_network.is_empty()).then(|| Box::new(change.config.clone()));

@@ -11,7 +11,7 @@ use super::{Cx, Row, table};
 use crate::error::{CommandError, Handled, wrong_arity};
 use crate::session::{Class, ReplyMode};
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::AUTH, |cx, args, reply| login::auth(cx, args, reply).map_err(CommandError::new)),
     (&table::ECHO, echo),
@@ -53,7 +53,7 @@ fn quit(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// RESET: as if the client had just connected.
+/// RESET: returns the connection to the state of a new client.
 fn reset(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     if cx.session.class != Class::Normal {
         return Err(CommandError::new("ERR can only reset normal client connections"));

@@ -28,7 +28,7 @@ pub struct Cx<'e> {
     engine: &'e mut Engine,
     /// The session whose command runs.
     pub session: &'e mut Session,
-    /// The row of the table.
+    /// The running command's row in the command table.
     pub command: &'static Command,
     /// The command must not block, since it is part of an atomic step: see
     /// `Caller::may_wait` of its caller.
@@ -36,7 +36,7 @@ pub struct Cx<'e> {
 }
 
 impl<'e> Cx<'e> {
-    /// The context of one call of `command`. The session is out of the engine's registry.
+    /// Creates the context for one call of `command`. The session must have been taken out of the engine's registry.
     #[inline(always)]
     pub(crate) fn new(
         engine: &'e mut Engine,
@@ -68,18 +68,19 @@ impl<'e> Cx<'e> {
         &self.engine.settings.config
     }
 
-    /// The directives with what follows from them, such as the limits of packed values.
+    /// The configuration and the values derived from it, such as the limits of compact encodings.
     #[inline]
     pub(crate) fn settings(&self) -> &Settings {
         &self.engine.settings
     }
 
-    /// The engine's generator: every random choice has to follow from its seed.
+    /// The engine's random number generator: every random choice has to follow from its seed.
     pub(crate) fn rng(&mut self) -> &mut Xoshiro256PlusPlus {
         &mut self.engine.rng
     }
 
-    /// Whether the command comes from our master's stream or from the append-only file. Limits for clients do not hold for it.
+    /// Whether the command comes from our master's stream or from the append-only file. Limits for clients do not apply
+    /// to it.
     #[inline]
     pub(crate) fn is_replayed(&self) -> bool {
         self.engine.running.applying
@@ -90,7 +91,7 @@ impl<'e> Cx<'e> {
         self.engine.scripts.is_calling
     }
 
-    /// Fails with `text` in a cluster.
+    /// Fails with the error `text` if the node is in cluster mode.
     pub(crate) fn not_in_cluster(&self, text: &str) -> Handled {
         self.engine.not_in_cluster(text)
     }
@@ -101,7 +102,7 @@ impl<'e> Cx<'e> {
         self.engine.running.holes.push(Hole { at: reply.buf.len(), task });
     }
 
-    /// Gives `work` one turn. Returns whether it needs another.
+    /// Runs one step of `work`. Returns whether it needs another.
     pub(crate) fn advance(&self, work: &mut Work) -> bool {
         work.turn(self.engine)
     }

@@ -15,7 +15,7 @@ use crate::config::ProtectedAction;
 use crate::error::{CommandError, Handled, NO_SUCH_KEY, NOT_POSITIVE};
 use crate::request::{Output, Task};
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[(&table::DEBUG, debug)];
 
 const HELP: &[&str] = &[
@@ -142,7 +142,7 @@ fn debug(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// Sets a switch by a number: 0 is off.
+/// Sets a DEBUG switch from a numeric argument: 0 is off.
 fn switch(switch: &mut bool, arg: &[u8], reply: &mut Reply) {
     *switch = args::int(arg).is_ok_and(|n| n != 0);
     reply.ok();
@@ -264,7 +264,7 @@ fn packed_threshold(cx: &mut Cx<'_>, size: &[u8], reply: &mut Reply) -> Handled 
     Ok(())
 }
 
-/// A number of bytes with a unit: `b`, `k`, `kb`, `m`, `mb`, `g`, `gb`.
+/// Parses a number of bytes with a unit: `b`, `k`, `kb`, `m`, `mb`, `g`, `gb`.
 fn memory_size(text: &[u8]) -> Option<u64> {
     let text = std::str::from_utf8(text).ok()?.to_ascii_lowercase();
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
@@ -287,7 +287,7 @@ fn reload(cx: &mut Cx<'_>, options: &[&[u8]], reply: &mut Reply) -> Handled {
     let (mut no_flush, mut no_save) = (false, false);
     for option in options {
         match option.to_ascii_lowercase().as_slice() {
-            // Existing keys are never an error here, so MERGE changes nothing.
+            // A reload never fails on keys that already exist, so MERGE changes nothing.
             b"merge" => {}
             b"noflush" => no_flush = true,
             b"nosave" => no_save = true,

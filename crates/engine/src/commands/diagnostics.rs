@@ -9,7 +9,7 @@ use super::{COMMANDS, Command, Cx, Row, args, table};
 use crate::error::{CommandError, Handled};
 use crate::slowlog::Measure;
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::COMMANDLOG, container),
     (&table::COMMANDLOG_GET, |cx, args, reply| log_get(cx, count(args[2])?, measure(args[3])?, reply)),
@@ -79,7 +79,7 @@ fn measure(word: &[u8]) -> Result<Measure, CommandError> {
     }
 }
 
-/// The number of entries to show; -1 stands for all.
+/// Parses the number of log entries to show; -1 stands for all.
 fn count(word: &[u8]) -> Result<usize, CommandError> {
     let count = args::int_within(word, -1..=i64::MAX)
         .map_err(|_| CommandError::new("ERR count should be greater than or equal to -1"))?;

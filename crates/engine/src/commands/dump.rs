@@ -1,4 +1,4 @@
-//! DUMP and RESTORE: a value by itself, in the form that RDB files hold it in.
+//! DUMP and RESTORE: a single value, serialized as in RDB files.
 
 use redoubt_keyspace::object::{Object, Value};
 use redoubt_persist::rdb::{
@@ -12,7 +12,7 @@ use super::{Cx, Row, table};
 use crate::config::{Config, KeyspaceEvents};
 use crate::error::{CommandError, Handled, SYNTAX};
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] =
     &[(&table::DUMP, dump), (&table::RESTORE, restore), (&table::RESTORE_ASKING, restore)];
 
@@ -92,7 +92,7 @@ fn restore(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         max_string: cx.config().proto_max_bulk_len as usize,
         ..ReadOptions::with_limits(cx.settings().value_limits())
     };
-    // Every payload is checked. As in Redis, those of a master or a migration are not counted.
+    // Every RESTORE payload is validated. As in Redis, the statistics leave out those from a master or a migration.
     if !cx.is_replayed() && cx.command.spec.name == "restore" {
         cx.count_checked_payload();
     }

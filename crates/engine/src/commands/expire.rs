@@ -7,7 +7,7 @@ use super::{Cx, Row, table};
 use crate::config::KeyspaceEvents;
 use crate::error::{CommandError, Handled};
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::EXPIRE, |cx, args, reply| expire(cx, args, Expire::Ex, reply)),
     (&table::EXPIREAT, |cx, args, reply| expire(cx, args, Expire::ExAt, reply)),
@@ -20,7 +20,7 @@ pub const ROWS: &[Row] = &[
     (&table::TTL, |cx, args, reply| time_left(cx, args, Expire::Ex, reply)),
 ];
 
-/// The conditions NX, XX, GT and LT.
+/// The conditions of EXPIRE and its relatives: NX, XX, GT and LT.
 #[derive(Default)]
 pub(super) struct Conditions {
     nx: bool,

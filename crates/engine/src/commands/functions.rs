@@ -13,7 +13,7 @@ use crate::error::{CommandError, Handled};
 use crate::scripts::functions::{Library, LoadError, Policy};
 use crate::scripts::run::Family;
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::FCALL, fcall),
     (&table::FCALL_RO, fcall),

@@ -12,7 +12,7 @@ use crate::request::{Output, Task};
 use crate::snapshot::Replaced;
 use crate::{Engine, error};
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::COPY, copy),
     (&table::DBSIZE, dbsize),
@@ -33,7 +33,7 @@ pub const ROWS: &[Row] = &[
     (&table::UNLINK, delete),
 ];
 
-/// A database index below `databases`.
+/// Parses a database index, which must be below `databases`.
 fn db_index(cx: &Cx<'_>, arg: &[u8], not_a_number: CommandError) -> Result<usize, CommandError> {
     let index = args::int(arg).map_err(|_| not_a_number)?;
     let databases = cx.keyspace().databases();
@@ -90,7 +90,8 @@ fn dbsize(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
 
 /// RANDOMKEY: a live key, or a null.
 fn random_key(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    /// On a replica expired keys stay until the master's DEL; a database full of them ends the search.
+    /// The maximum number of draws on a replica, where expired keys stay until the master's DEL and may fill a
+    /// database.
     const TRIES: usize = 100;
     for attempt in 0.. {
         let Some(key) = cx.random_key() else { break };
@@ -188,7 +189,7 @@ fn rename(cx: &mut Cx<'_>, args: &[&[u8]], only_absent: bool, reply: &mut Reply)
     }
     let Some(object) = cx.take(from) else { return Err(error::NO_SUCH_KEY) };
     let lru = object.lru();
-    // As in Redis, the key counts as new even where it replaces another.
+    // As in Redis, the renamed key counts as new even if it replaces another.
     cx.delete(to);
     cx.put(object.renamed(to));
     cx.set_access_field(to, lru);

@@ -1,5 +1,5 @@
-//! Commands on positions. An index of positions is a sorted set whose scores are geohashes of 52 bits (`geo/cells.rs`), so
-//! that all other commands on sorted sets work on it as well.
+//! Geo commands. A geo index is a sorted set whose scores are geohashes of 52 bits (`geo/cells.rs`), so that all other
+//! commands on sorted sets work on it as well.
 
 mod cells;
 mod polygon;
@@ -16,7 +16,7 @@ use super::{Cx, Row, table};
 use crate::error::{CommandError, Handled, SYNTAX};
 use crate::typed::as_sorted_set;
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::GEOADD, geoadd),
     (&table::GEODIST, geodist),

@@ -20,7 +20,7 @@ use crate::error;
 use crate::error::{CommandError, Handled, NOT_FLOAT, OUT_OF_RANGE, OVERFLOW, SYNTAX};
 use crate::typed::{as_hash, as_hash_mut};
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::HDEL, hdel),
     (&table::HEXISTS, hexists),

@@ -5,13 +5,13 @@ use redoubt_wire::resp::reply::Reply;
 use super::Cx;
 use crate::error::{CommandError, Handled, wrong_arity};
 
-/// Writes the help of the container in `args[0]`.
+/// Writes the HELP reply of the container command that `args[0]` names.
 pub fn help(args: &[&[u8]], lines: &[&str], reply: &mut Reply) -> Handled {
     redoubt_wire::commands::help(&String::from_utf8_lossy(args[0]), lines.iter().copied(), reply);
     Ok(())
 }
 
-/// The handler of a container, which is only reached without a subcommand.
+/// The handler of a container command, which is only reached without a subcommand.
 pub fn container(cx: &mut Cx<'_>, _args: &[&[u8]], _reply: &mut Reply) -> Handled {
     Err(wrong_arity(&cx.command.full_name))
 }

@@ -17,7 +17,7 @@ use super::{Cx, Row, table};
 use crate::config::KeyspaceEvents;
 use crate::error::{CommandError, Handled, WRONG_TYPE};
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::PFADD, pfadd),
     (&table::PFCOUNT, pfcount),
@@ -31,12 +31,12 @@ const NOT_A_SKETCH: CommandError =
 const CORRUPT: CommandError =
     CommandError(std::borrow::Cow::Borrowed("INVALIDOBJ Corrupted HLL object detected"));
 
-/// The sketch in an object, copied.
+/// A copy of the HyperLogLog sketch in an object.
 fn sketch_in(object: &Object) -> Result<Sketch, CommandError> {
     if object.kind() != Kind::String {
         return Err(WRONG_TYPE);
     }
-    // A value stored as an integer cannot be a sketch.
+    // A value stored as an integer cannot be a HyperLogLog.
     let bytes = match object.value() {
         ValueRef::Bytes(bytes) => bytes.to_vec(),
         ValueRef::Blob(blob) if blob.len() <= Sketch::MAX_BYTES => blob.read(0..blob.len()).into_owned(),
@@ -284,7 +284,7 @@ fn pfselftest(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
         if a != b {
             return Err(failed("dense/sparse disagree".to_owned()));
         }
-        // Six times the standard error; among ten elements a single collision is likely enough.
+        // Allow six times the standard error. Among ten elements, allow for one collision, which is likely enough.
         let allowed = if number == 10 { 1 } else { (6.0 * 1.04 / 128.0 * number as f64).ceil() as u64 };
         let error = estimate(&a).abs_diff(number);
         if error > allowed {

@@ -21,10 +21,10 @@ use crate::facts::{
 use crate::load::Loading;
 use crate::session::Session;
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[(&table::INFO, info)];
 
-/// Writes a section's lines.
+/// A function that writes the lines of one INFO section.
 type Section = fn(&Cx<'_>, &mut Lines);
 
 /// INFO's sections in order: name, title, whether INFO without arguments shows it.
@@ -51,14 +51,14 @@ const SECTIONS: &[(&str, &str, bool, Section)] = &[
     ("debug", "Debug", false, debug),
 ];
 
-/// `field:value` lines under construction.
+/// The `field:value` lines of an INFO reply that is being built.
 #[derive(Debug, Default)]
 pub(super) struct Lines {
     text: String,
 }
 
 impl Lines {
-    /// Appends a line.
+    /// Appends a `field:value` line.
     pub(super) fn field(&mut self, name: &str, value: &dyn Display) {
         write_field(&mut self.text, name, value);
     }
@@ -330,7 +330,7 @@ fn stats(cx: &Cx<'_>, out: &mut Lines) {
 fn debug(cx: &Cx<'_>, out: &mut Lines) {
     let cycles = &cx.stats().cycles;
     out.fields(&[
-        // The append-only file is not written in any event loop cycle.
+        // The append-only file is written outside the event loop, so its share of the loop's time is 0.
         ("eventloop_duration_aof_sum", &0),
         ("eventloop_duration_cron_sum", &(cycles.timer_ns / 1000)),
         ("eventloop_duration_max", &(cycles.longest_ns / 1000)),
@@ -387,7 +387,7 @@ fn latency_stats(cx: &Cx<'_>, out: &mut Lines) {
 
 fn error_stats(cx: &Cx<'_>, out: &mut Lines) {
     for (code, count) in &cx.stats().errors {
-        // A colon would end the field's name.
+        // Replace colons in the error code: a colon would end the INFO field's name.
         let code = code.replace(':', "_");
         out.field(&format!("errorstat_{code}"), &format_args!("count={count}"));
     }
@@ -400,7 +400,8 @@ fn keyspace(cx: &Cx<'_>, out: &mut Lines) {
         let keys = table.visible_len();
         if keys > 0 {
             let (expires, avg_ttl) = (table.expiring().min(keys), keyspace.avg_ttl_ms(db));
-            // Tools that were made for Redis 7.2 expect three figures, and get no more unless fields expire.
+            // Tools made for Redis 7.2 expect three figures per database, so `subexpiry` appears only if hash fields
+            // expire.
             let hashes = keyspace.expiring_hashes(db).len();
             let more = if hashes > 0 { format!(",subexpiry={hashes}") } else { String::new() };
             out.field(
@@ -430,7 +431,7 @@ impl Engine {
         };
         let offset = self.effects.offset();
         let info = self.replication.info(self.monotonic_ms(), settings);
-        // Within a batch the effects are ahead of the stream.
+        // Report the effects' offset: within a batch it is ahead of the stream's.
         ReplicationInfo { offset, ..info }
     }
 }

@@ -1,4 +1,4 @@
-//! Finds the keys of calls that no key spec can describe, by reading the call.
+//! Finds the keys of calls that no key spec can describe, by parsing their arguments.
 
 use smallvec::smallvec;
 

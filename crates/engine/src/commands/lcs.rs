@@ -12,7 +12,7 @@ use super::work::Work;
 use super::{Cx, Row, table};
 use crate::error::{CommandError, Handled, SYNTAX};
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[(&table::LCS, lcs)];
 
 /// The options of LCS.
@@ -85,7 +85,7 @@ impl Lengths {
         self.cells[i * self.width + j]
     }
 
-    /// The runs that make the sequence up, last to first.
+    /// The matching runs that make up the common subsequence, last to first.
     fn matches(&self, a: &[u8], b: &[u8]) -> Vec<Match> {
         let mut matches: Vec<Match> = Vec::new();
         let (mut i, mut j) = (a.len(), b.len());
@@ -136,7 +136,7 @@ pub struct Lcs {
 }
 
 impl Lcs {
-    /// How many pairs of bytes are compared.
+    /// The number of pairs of bytes that are compared.
     pub fn steps(&self) -> usize {
         self.a.len().saturating_mul(self.b.len())
     }

@@ -17,7 +17,7 @@ use crate::parts::Settings;
 mod tests;
 mod waiting;
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::BLMOVE, waiting::blmove),
     (&table::BLMPOP, waiting::blmpop),
@@ -72,7 +72,7 @@ impl End {
         if self == End::Left { "lpop" } else { "rpop" }
     }
 
-    /// The command that takes elements from this end, as effects name it.
+    /// The name of the command that pops from this end, for effects.
     fn pop_command(self) -> &'static [u8] {
         if self == End::Left { b"LPOP" } else { b"RPOP" }
     }
@@ -227,7 +227,7 @@ impl Cx<'_> {
         }
     }
 
-    /// Frees removed list elements; many of them in the background.
+    /// Frees removed list elements, in the background if there are many.
     fn free_elements(&mut self, removed: Removed) {
         if !removed.is_empty() {
             let list = Value::List(Box::new(removed.into_list()));
@@ -472,7 +472,7 @@ fn ltrim(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let list = as_list_mut(&mut object)?;
     let kept = range(start, stop, list.len());
     let trimmed = list.len() - kept.len();
-    // A list that is trimmed to nothing is deleted below, which is fast for any length.
+    // A list that is trimmed to nothing is deleted as a whole afterwards, which is fast for any length.
     let removed = (trimmed > 0 && !kept.is_empty()).then(|| list.trim(kept.start, kept.len(), &limits));
     drop(object);
     if trimmed > 0 {

@@ -1,4 +1,4 @@
-//! LOLWUT: a random picture, and the version. Here it is the wall of a redoubt.
+//! LOLWUT: a random picture, and the version. The picture shows the wall of a redoubt.
 
 use rand::Rng;
 use redoubt_wire::REDIS_VERSION;
@@ -9,7 +9,7 @@ use super::{Cx, Row, table};
 use crate::error::Handled;
 use crate::facts::REDOUBT_VERSION;
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[(&table::LOLWUT, lolwut)];
 
 /// The maximum columns and rows of stones, so that the picture is drawn quickly.

@@ -11,13 +11,13 @@
 use std::cmp::Ordering;
 use std::fmt;
 
-/// The longest text that is read, in bytes.
+/// The maximum length of a number's text, in bytes.
 const MAX_TEXT: usize = 5 * 1024 - 1;
 /// The exponent of the last bit of the smallest and of the largest numbers.
 const MIN_EXPONENT: i32 = -16_445;
 const MAX_EXPONENT: i32 = 16_383 - 63;
-/// A decimal number with more digits than this before the point is too large, and one with more zeros after it too
-/// small.
+/// The limit on a decimal number's digits before the point, and on its leading zeros after it; beyond it the number is
+/// too large or too small.
 const MAX_PLACES: i64 = 5000;
 /// The exponent of the largest power of five that fits in 64 bits.
 const FIVES: u32 = 27;
@@ -32,12 +32,12 @@ struct Finite {
     exponent: i32,
 }
 
-/// A number that is not a NaN.
+/// An 80-bit floating point number that is not a NaN.
 #[derive(Clone, Copy, Debug)]
 pub struct LongDouble(Option<Finite>);
 
 impl LongDouble {
-    /// Zero.
+    /// The number zero.
     pub const ZERO: LongDouble =
         LongDouble(Some(Finite { negative: false, mantissa: 0, exponent: MIN_EXPONENT }));
 
@@ -50,7 +50,7 @@ impl LongDouble {
         self.0.is_some()
     }
 
-    /// The number with the other sign.
+    /// The number with the opposite sign.
     pub const fn negated(self) -> LongDouble {
         match self.0 {
             Some(number) => LongDouble(Some(Finite { negative: !number.negative, ..number })),
@@ -81,15 +81,15 @@ impl LongDouble {
     /// The nearest double; `None` for an infinity.
     pub fn to_f64(self) -> Option<f64> {
         let Finite { negative, mantissa, exponent } = self.0?;
-        // In two steps, since the power of two alone may lie outside of a double's range.
+        // Scale in two steps, since the power of two alone may lie outside of a double's range.
         let size = mantissa as f64 * 2f64.powi(exponent / 2) * 2f64.powi(exponent - exponent / 2);
         Some(if negative { -size } else { size })
     }
 
-    /// The sum; `None` if it is infinite or not a number.
+    /// The sum of two numbers; `None` if it is infinite or not a number.
     pub fn plus(self, other: LongDouble) -> Option<LongDouble> {
-        /// The larger number is shifted up by this many bits, so that the bits that the smaller one loses cannot
-        /// matter.
+        /// The number of bits by which the larger operand is shifted up, so that the bits that the smaller one loses
+        /// cannot matter.
         const ROOM: i32 = 63;
         let (mut a, mut b) = (self.0?, other.0?);
         if a.exponent < b.exponent {
@@ -120,7 +120,8 @@ impl PartialEq for LongDouble {
 }
 
 impl PartialOrd for LongDouble {
-    /// Both zeros are equal. An infinity has no sign here, so it has no place among the finite numbers.
+    /// Positive and negative zero are equal. An infinity is stored without a sign, so it does not compare with finite
+    /// numbers.
     fn partial_cmp(&self, other: &LongDouble) -> Option<Ordering> {
         let rank = |Finite { negative, mantissa, exponent }| {
             let size = i128::from(exponent - MIN_EXPONENT) << 64 | i128::from(mantissa);
@@ -222,7 +223,7 @@ fn decimal(text: &[u8]) -> Option<Finite> {
     }
     let mut number = Natural::default();
     digits.iter().for_each(|digit| number.multiply_add(10, u64::from(digit - b'0')));
-    // The bounds above hold the exponent within 32 bits.
+    // The earlier range checks keep the exponent within 32 bits.
     let exponent = exponent as i32;
     let fives = exponent.unsigned_abs();
     let powers = || (0..fives).step_by(FIVES as usize).map(move |from| 5u64.pow((fives - from).min(FIVES)));
@@ -249,7 +250,7 @@ fn hexadecimal(text: &[u8]) -> Option<Finite> {
     if number.0.is_empty() {
         return LongDouble::ZERO.0;
     }
-    // An exponent beyond this range is too large or too small, however many digits there are.
+    // An exponent of 2^20 or more in either direction is out of range, however many digits there are.
     let exponent = i32::try_from(exponent - 4 * behind).ok().filter(|exponent| exponent.abs() < 1 << 20)?;
     number.rounded(exponent, false)
 }
@@ -290,7 +291,7 @@ impl Natural {
         self.0.splice(0..0, std::iter::repeat_n(0, words));
     }
 
-    /// The number nearest to `self · 2^exponent`, rounded as by [`round`]. It must not be too small, either.
+    /// The number nearest to `self · 2^exponent`, rounded as by [`round`]; `None` if it is too large or too small.
     fn rounded(&self, exponent: i32, more: bool) -> Option<Finite> {
         // If there are words below the two highest, those two have more than 64 bits.
         let (low, high) = self.0.split_at(self.0.len().saturating_sub(2));

@@ -1,4 +1,4 @@
-//! MEMORY, and the section of INFO that shows the same figures.
+//! MEMORY, and INFO's memory section, which shows the same figures.
 
 use std::sync::atomic::Ordering;
 
@@ -13,7 +13,7 @@ use crate::config;
 use crate::error::{CommandError, Handled, SYNTAX};
 use crate::facts::{FileMode, Memory};
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::MEMORY, container),
     (&table::MEMORY_DOCTOR, doctor),
@@ -38,7 +38,7 @@ const HELP: &[&str] = &[
     "    its parts (5 by default, 0 for all).",
 ];
 
-/// Below this memory use, a node is too empty for its memory ratios to mean anything.
+/// The memory use below which a node is too empty for its memory ratios to mean anything.
 const MEANINGFUL_BYTES: usize = 5 << 20;
 
 /// The node's memory use by category, in bytes.
@@ -50,7 +50,7 @@ struct Breakdown {
     /// The memory of replicas' connections, and of the stream beyond the backlog size.
     replicas: usize,
     normal: usize,
-    /// The texts of scripts and libraries.
+    /// The memory of the sources of scripts and function libraries.
     scripts: usize,
     /// The overhead of each database's hash table.
     tables: Vec<usize>,
@@ -106,7 +106,7 @@ fn ratio(a: usize, b: usize) -> f64 {
     if b == 0 { 0.0 } else { a as f64 / b as f64 }
 }
 
-/// A number of bytes in the unit that suits it, as `1.50M`.
+/// Formats a number of bytes with a suitable unit, as `1.50M`.
 fn human(bytes: usize) -> String {
     const UNITS: [char; 5] = ['K', 'M', 'G', 'T', 'P'];
     if bytes < 1024 {

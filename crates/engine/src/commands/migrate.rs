@@ -21,7 +21,7 @@ use crate::error::{CommandError, Handled, READ_ONLY, SYNTAX};
 use crate::request::Task;
 use crate::session::ClientId;
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[(&table::MIGRATE, migrate)];
 
 /// The timeout that MIGRATE uses when the given one is not positive.
@@ -30,7 +30,7 @@ const DEFAULT_TIMEOUT_MS: u64 = 1000;
 /// The error for a target that cannot be reached.
 pub const UNREACHABLE: &str = "IOERR error or timeout connecting to the client";
 
-/// Carries keys to another server. The driver gives the engine one.
+/// Sends the keys of MIGRATE to another server. The driver supplies the implementation.
 pub trait Courier: std::fmt::Debug + Send + Sync {
     /// Sends the keys and waits for the answers.
     fn carry(&self, parcel: &Parcel) -> Receipt;
@@ -40,7 +40,7 @@ pub trait Courier: std::fmt::Debug + Send + Sync {
     fn close_idle(&self);
 }
 
-/// A server, and how to log in there.
+/// The target server of a MIGRATE, and how to log in there.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Destination {
     /// The target's host name or address.
@@ -62,13 +62,13 @@ pub struct Parcel {
     pub to_db: i64,
     /// The timeout for a silent target, in ms.
     pub timeout_ms: u64,
-    /// RESTORE, or in a cluster RESTORE-ASKING.
+    /// The command that is sent for each key: RESTORE, or in a cluster RESTORE-ASKING.
     pub verb: &'static [u8],
-    /// Keys that the target has already are overwritten.
+    /// REPLACE: keys that already exist on the target are overwritten.
     pub replace: bool,
-    /// Keys with values and expiries. Large values are shared with the keyspace.
+    /// The keys to send, with their values and expiries. Large values are shared with the keyspace.
     pub objects: Vec<Object>,
-    /// How to write the values.
+    /// The options for serializing the values.
     pub encode: EncodeOptions,
     /// The Unix time from which times to live are counted, in ms.
     pub now_ms: i64,
@@ -76,7 +76,7 @@ pub struct Parcel {
     copy: bool,
 }
 
-/// The outcome of sending a parcel to the target.
+/// The outcome of sending a MIGRATE's keys to the target.
 #[derive(Debug, Default)]
 pub struct Receipt {
     /// The indexes in [`Parcel::objects`] of the keys that the target has confirmed.
@@ -171,7 +171,7 @@ impl Engine {
         self.release_keys(client);
     }
 
-    /// Deletes the keys that the target has confirmed.
+    /// Deletes the keys that the target of a MIGRATE has confirmed.
     pub(super) fn take_receipt(&mut self, parcel: &Parcel, receipt: Receipt) -> Handled {
         let mut effect: Vec<&[u8]> = vec![b"DEL"];
         for key in receipt.confirmed.iter().map(|at| parcel.objects[*at].key()) {
@@ -195,7 +195,7 @@ mod tests {
     use crate::execute::Executed;
     use crate::testing::Harness;
 
-    /// A target that takes all keys but `busy`.
+    /// A mock target that accepts all keys except `busy`.
     #[derive(Debug)]
     struct Target;
 

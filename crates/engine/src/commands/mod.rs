@@ -1,4 +1,4 @@
-//! The command table: one row a command.
+//! The command table: one row per command.
 //!
 //! A row pairs a command's description (`spec`: name, arity, flags, keys, documentation) with the function that carries
 //! it out. Everything that asks about commands (the gates, COMMAND, COMMAND DOCS, ACL, cluster routing) asks the row.
@@ -80,9 +80,9 @@ pub struct Command {
     pub handler: Handler,
     /// The row's index in the table, for statistics.
     pub index: usize,
-    /// `container|subcommand` for a subcommand, else the name.
+    /// The command's full name: `container|subcommand` for a subcommand, else just the name.
     pub full_name: String,
-    /// A cached verdict of the gates may cover it (`execute/verdict.rs`).
+    /// The command only reads or writes its keys, so a cached verdict of the gates may cover it (`execute/verdict.rs`).
     pub is_plain: bool,
 }
 
@@ -106,7 +106,7 @@ pub struct CommandTable {
     renames: OnceLock<Renames>,
 }
 
-/// The table of this program.
+/// The node's command table.
 pub static COMMANDS: LazyLock<CommandTable> = LazyLock::new(|| CommandTable::new(rows()));
 
 impl CommandTable {
@@ -134,7 +134,7 @@ impl CommandTable {
     /// Applies `rename-command` renames to the table. May be called only once, at startup.
     pub fn call_by(&self, renames: Renames) {
         if renames == Renames::default() {
-            // Without renames a pipeline of one command needs no lookup.
+            // Leave the renames unset if there are none: a pipeline that repeats one command then needs no lookup.
             return;
         }
         let first = self.renames.set(renames).is_ok();
@@ -217,7 +217,7 @@ impl CommandTable {
     }
 }
 
-/// Every row: the families' tables one after the other.
+/// All rows of the command table, one command family after the other.
 fn rows() -> Vec<Row> {
     [
         acl::ROWS,

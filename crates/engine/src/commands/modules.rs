@@ -6,7 +6,7 @@ use super::help::{container, help};
 use super::{Cx, Row, table};
 use crate::error::Handled;
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::MODULE, container),
     (&table::MODULE_HELP, |_, args, reply| help(args, HELP, reply)),

@@ -1,8 +1,8 @@
 //! The names by which clients call commands: those of the table, except for the changes by `rename-command`.
 //!
-//! Only the first word of a call is renamed. ACL rules, statistics and the rows themselves keep the table's names, as
-//! in Redis. The stream has the names that clients typed, as in Redis too, so a replica needs the same `rename-command`
-//! lines as its master; it also accepts the table's names in the stream.
+//! Only the command's name is renamed, not a subcommand's. ACL rules, statistics and the rows themselves keep the
+//! table's names, as in Redis. The stream has the names that clients typed, as in Redis too, so a replica needs the
+//! same `rename-command` lines as its master; it also accepts the table's names in the stream.
 
 use super::{Command, CommandTable};
 
@@ -17,7 +17,7 @@ impl Renames {
     /// Renames a command of `table` from `old` to `new`; an empty `new` disables it.
     ///
     /// # Errors
-    /// Says which of the two names is wrong, in Redis's words.
+    /// The error says which of the two names is wrong, in Redis's wording.
     pub fn rename(&mut self, table: &CommandTable, old: &[u8], new: &[u8]) -> Result<(), String> {
         let shown = |name: &[u8]| name.escape_ascii().to_string();
         let Some(row) = self.find(table, old).map(|command| command.index) else {

@@ -1,4 +1,4 @@
-//! OBJECT: how a value is kept.
+//! OBJECT: reports how a value is stored.
 
 use redoubt_keyspace::object::{Object, ValueRef};
 use redoubt_wire::resp::reply::Reply;
@@ -10,7 +10,7 @@ use crate::config::MaxmemoryPolicy;
 use crate::error::{CommandError, Handled};
 use crate::lru::lfu_decayed;
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::OBJECT, container),
     (&table::OBJECT_ENCODING, encoding),
@@ -37,7 +37,7 @@ fn encoding(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// In Redis, each integer from 0 up to this bound is one object shared by all keys.
+/// The bound below which Redis shares one object among all keys for each integer from 0 on.
 const SHARED_INTEGERS: i64 = 10_000;
 /// The reference count that Redis reports for shared integers.
 const SHARED_REFCOUNT: i64 = i32::MAX as i64;

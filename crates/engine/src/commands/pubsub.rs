@@ -11,7 +11,7 @@ use crate::error::Handled;
 use crate::pubsub::{PubSub, Subscriptions};
 use crate::session::Class;
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::PSUBSCRIBE, |cx, args, reply| subscribe(cx, Kind::Pattern, args, reply)),
     (&table::PUBLISH, publish),
@@ -30,7 +30,7 @@ pub const ROWS: &[Row] = &[
     (&table::UNSUBSCRIBE, |cx, args, reply| unsubscribe(cx, Kind::Channel, args, reply)),
 ];
 
-/// On this channel a Sentinel confirms a former master; see [`crate::Engine::confirm_master`].
+/// The channel on which a Sentinel confirms a former master; see [`crate::Engine::confirm_master`].
 pub(crate) const SENTINEL_CONFIRMS: &[u8] = b"__sentinel__:confirm";
 
 const HELP: &[&str] = &[
@@ -51,7 +51,7 @@ const HELP: &[&str] = &[
 enum Kind {
     Channel,
     Pattern,
-    /// A channel that belongs to a slot.
+    /// A shard channel, which belongs to a slot.
     Shard,
 }
 
@@ -141,8 +141,8 @@ fn pass_on(cx: &mut Cx<'_>, sharded: bool, args: &[&[u8]]) {
     if let Some(member) = cx.member_mut() {
         return member.publish(sharded, args[1], args[2]);
     }
-    // A history that no other node knows has no readers. Keeping Sentinels' messages out of it lets it be taken back,
-    // should this node not stay the master.
+    // A replication history that no other node knows has no readers. Keep Sentinels' messages out of it, so that it can
+    // be undone if this node does not stay the master.
     let heard = !cx.replication().feed.lineage().is_unused();
     if heard && cx.is_master() && cx.session.class != Class::Master {
         cx.replicate(args);

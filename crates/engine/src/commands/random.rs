@@ -1,4 +1,4 @@
-//! SRANDMEMBER, HRANDFIELD and ZRANDMEMBER: what their counts mean.
+//! The count argument of SRANDMEMBER, HRANDFIELD and ZRANDMEMBER.
 
 use redoubt_wire::resp::reply::Reply;
 

@@ -4,7 +4,7 @@
 //! ACL rules may name any of them: real configurations and ACL files do. A rule on a command that this node lacks is
 //! kept, for Redis to read and for the day when the command is added.
 
-/// The full names of all these commands, in order.
+/// The full names of all commands and subcommands of Redis and Valkey, in order.
 #[rustfmt::skip]
 pub static NAMES: &[&str] = &[
     "acl", "acl|cat", "acl|deluser", "acl|dryrun", "acl|genpass", "acl|getuser", "acl|help", "acl|list",

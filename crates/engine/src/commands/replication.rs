@@ -22,7 +22,7 @@ use crate::request::{Output, Task};
 use crate::session::Class;
 use crate::wait::{Done, Wait};
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::BGREWRITEAOF, persistence::bgrewriteaof),
     (&table::FAILOVER, failover),
@@ -78,7 +78,7 @@ fn replicaof(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
             return Ok(());
         }
         if cx.replication().feed.insync.is_on() {
-            // The master has just received its in-sync set, and its replies wait for this replica.
+            // Hurry the link: the master has just received its in-sync set, and its replies wait for this replica.
             cx.replication_mut().hurry(now_ms);
         }
         let text = "REPLICAOF would result into synchronization with the master we are already connected with. No operation performed.";
@@ -156,7 +156,7 @@ fn role(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
         info::Role::Master { replicas, .. } => {
             reply.array(3);
             reply.bulk(b"master");
-            // Within a batch the effects are ahead of the stream.
+            // Report the effects' offset: within a batch it is ahead of the stream's.
             reply.integer(cx.effects_offset() as i64);
             reply.array(replicas.len());
             for (ip, port, acknowledged) in replicas {
@@ -210,7 +210,7 @@ fn replconf(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
             reply.ok();
         }
         Replconf::Error(text) => return Err(CommandError::new(text)),
-        // GETACK needs nothing here: the reader of the master's stream has already handled it.
+        // GETACK needs no action: the reader of the master's stream has already handled it.
         Replconf::Silent | Replconf::GetAck => {}
         Replconf::Ack { offset, fsynced } => {
             let now_ms = cx.monotonic_ms();
@@ -238,7 +238,7 @@ fn psync(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     if args.len() > 3 && is(args[3], "failover") {
         cx.not_in_cluster(NO_FAILOVER)?;
         cx.not_in_sync_mode()?;
-        // Check for anything that would prevent the synchronization before this node becomes a master for it.
+        // PSYNC FAILOVER promotes this node, so first check for anything that would prevent the synchronization.
         args::int(args[2])?;
         if !reply.buf.is_empty() {
             return Err(CommandError::new("ERR SYNC and PSYNC are invalid with pending output"));
@@ -285,7 +285,7 @@ fn attach(cx: &mut Cx<'_>, psync: Option<(&[u8], &[u8])>, reply: &mut Reply) -> 
     Ok(())
 }
 
-/// Reads a timeout in ms; 0 is for ever.
+/// Parses a timeout in ms; 0 is no limit.
 fn timeout_ms(arg: &[u8], now_ms: i64) -> Result<u64, CommandError> {
     let timeout =
         args::int(arg).map_err(|_| CommandError::new("ERR timeout is not an integer or out of range"))?;

@@ -8,7 +8,7 @@ use super::{Cx, Row, table};
 use crate::error::{CommandError, Handled};
 use crate::scripts::run::Family;
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::EVAL, eval),
     (&table::EVAL_RO, eval),
@@ -50,7 +50,7 @@ fn eval(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     {
         let started = outside.start_debugger(cx.session.id);
         started.map_err(|why| CommandError::new(format!("ERR Can't start the debugger's thread: {why}")))?;
-        // The debugger sends the reply.
+        // The debugger's thread runs the script and sends its reply.
         cx.session.debugger.iter_mut().for_each(|inbox| inbox.has_begun = true);
         cx.session.tell_debugger(args);
         return Ok(());
@@ -117,7 +117,7 @@ fn flush(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// Whether the options of a FLUSH say ASYNC; `None` if they are wrong.
+/// Whether the options of SCRIPT FLUSH or FUNCTION FLUSH say ASYNC; `None` if they are invalid.
 pub(super) fn frees_later(options: &[&[u8]]) -> Option<bool> {
     match options {
         [] => Some(false),

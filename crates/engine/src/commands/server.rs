@@ -13,7 +13,7 @@ use crate::error::{CommandError, Handled, SYNTAX};
 use crate::request::{Output, Shutdown, Task};
 use crate::session::Class;
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::BGSAVE, bgsave),
     (&table::COMMAND, |_, _, reply| {

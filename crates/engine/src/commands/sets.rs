@@ -20,7 +20,7 @@ mod combine;
 #[cfg(test)]
 mod tests;
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::SADD, sadd),
     (&table::SCARD, scard),

@@ -17,7 +17,7 @@ use crate::config::KeyspaceEvents;
 use crate::error::{CommandError, Handled, SYNTAX, WRONG_TYPE};
 use crate::typed::as_hash;
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::SORT, |cx, args, reply| sort(cx, args, true, reply)),
     (&table::SORT_RO, |cx, args, reply| sort(cx, args, false, reply)),
@@ -103,15 +103,15 @@ fn not_permitted(option: &str) -> CommandError {
 /// The sort key of an element.
 #[derive(Debug, PartialEq)]
 enum Weight {
-    /// A number; a key of BY that does not exist counts as 0.
+    /// A numeric sort key; a BY key that does not exist counts as 0.
     Number(f64),
-    /// The bytes at a key of BY; a key that does not exist sorts first.
+    /// The bytes at a BY key; a key that does not exist sorts first.
     Text(Option<Vec<u8>>),
     /// The element is its own sort key.
     Itself,
 }
 
-/// An element with its weight.
+/// An element with its sort key.
 #[derive(Debug)]
 struct Item {
     element: Vec<u8>,
@@ -134,7 +134,7 @@ impl Item {
 fn sort(cx: &mut Cx<'_>, args: &[&[u8]], may_store: bool, reply: &mut Reply) -> Handled {
     let may_follow = cx.may_read_all_keys(args);
     let mut options = Options::parse(&args[2..], may_store, may_follow)?;
-    // Patterns can refer to keys of any slot.
+    // A BY or GET pattern can refer to keys of any slot, so cluster mode refuses it.
     if options.by.is_some_and(|pattern| pattern.contains(&b'*')) {
         cx.not_in_cluster("ERR BY option of SORT denied in Cluster mode.")?;
     }
@@ -227,7 +227,7 @@ impl Sort {
         }
     }
 
-    /// Sorts, and writes the reply.
+    /// Sorts the elements, and writes the reply.
     pub fn answer(self, reply: &mut Reply) {
         match sorted(self.source.elements(), self.order, |element| own_weight(element, self.order)) {
             Ok(elements) => {

@@ -1,4 +1,4 @@
-//! The commands that wait where there is no sorted set: BZPOPMIN, BZPOPMAX, BZMPOP.
+//! The blocking sorted set commands: BZPOPMIN, BZPOPMAX, BZMPOP.
 
 use redoubt_keyspace::object::Kind;
 use redoubt_wire::resp::reply::Reply;
@@ -9,7 +9,7 @@ use super::{Cx, Row, table};
 use crate::blocking::{WaitForKeys, deadline_in_seconds};
 use crate::error::{CommandError, Handled};
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::BZMPOP, bzmpop),
     (&table::BZPOPMAX, |cx, args, reply| bzpop(cx, args, End::Max, reply)),

@@ -22,7 +22,7 @@ use crate::config::KeyspaceEvents;
 use crate::error::{CommandError, Handled, NOT_FLOAT, SYNTAX, wrong_arity};
 use crate::typed::{as_sorted_set, as_sorted_set_mut};
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::ZADD, |cx, args, reply| zadd(cx, args, false, reply)),
     (&table::ZCARD, zcard),
@@ -88,15 +88,15 @@ fn is_zero(arg: &[u8]) -> bool {
 /// The options of ZADD.
 #[derive(Clone, Copy, Default)]
 struct Options {
-    /// NX: only new members.
+    /// NX: only add new members.
     new: bool,
-    /// XX: only existing members.
+    /// XX: only update existing members.
     known: bool,
-    /// GT: only to a higher score.
+    /// GT: only update to a higher score.
     higher: bool,
-    /// LT: only to a lower score.
+    /// LT: only update to a lower score.
     lower: bool,
-    /// CH: count changed scores as well.
+    /// CH: the reply counts changed members as well as new ones.
     count_changes: bool,
     /// INCR: add to the existing score.
     add: bool,
@@ -366,7 +366,8 @@ impl Cx<'_> {
         }
     }
 
-    /// As [`Cx::store_sorted_set`], for a call with an option that Redis 7.2 lacks: replicas get the members.
+    /// Stores a result like [`Cx::store_sorted_set`], for a call with an option that Redis 7.2 lacks: replicas get the
+    /// members.
     pub(super) fn store_sorted_set_by_members(
         &mut self,
         key: &[u8],
@@ -374,7 +375,7 @@ impl Cx<'_> {
         event: &str,
         reply: &mut Reply,
     ) {
-        /// The number of members in one ZADD.
+        /// The maximum number of members in one replicated ZADD.
         const BATCH: usize = 512;
         self.store_sorted_set(key, set.clone(), event, &[b"DEL", key], reply);
         let mut members = set.iter().flat_map(SortedSet::iter).peekable();

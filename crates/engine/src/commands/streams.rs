@@ -24,7 +24,7 @@ use super::lists::reply_entry;
 use super::{Row, table};
 use crate::error::CommandError;
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::XACK, groups::xack),
     (&table::XACKDEL, remove::xackdel),
@@ -101,7 +101,7 @@ fn reply_stream_entry(entry: &StreamEntry<'_>, reply: &mut Reply) {
     reply_id_and_fields(entry, reply);
 }
 
-/// Writes the first two elements of an entry's array.
+/// Writes a stream entry's ID and fields, the first two elements of its array.
 fn reply_id_and_fields(entry: &StreamEntry<'_>, reply: &mut Reply) {
     reply.bulk(&entry.id.text());
     reply.array(2 * entry.len());

@@ -18,7 +18,7 @@ use crate::config::KeyspaceEvents;
 use crate::error;
 use crate::error::{CommandError, Handled, NOT_FLOAT, SYNTAX, WRONG_TYPE};
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::APPEND, append),
     (&table::DECR, |cx, args, reply| add_integer(cx, args, -1, reply)),
@@ -341,7 +341,7 @@ fn integer_of(object: &Object) -> Result<i64, CommandError> {
     match object.value() {
         ValueRef::Int(n) => Ok(n),
         ValueRef::Bytes(bytes) => parse_integer(bytes).ok_or(error::NOT_INTEGER),
-        // Two bytes more than the longest integer are enough to see that the value is not one.
+        // Reading two bytes more than the longest integer is enough to see that a long value is not an integer.
         ValueRef::Blob(blob) => parse_integer(&blob.read(0..blob.len().min(22))).ok_or(error::NOT_INTEGER),
         _ => Err(WRONG_TYPE),
     }

@@ -9,7 +9,7 @@ use crate::session::Session;
 use crate::transaction::Transaction;
 use crate::{Engine, error};
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::DISCARD, discard),
     (&table::EXEC, exec),
@@ -47,7 +47,7 @@ fn exec(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
         cx.discard_transaction();
         return Err(error::EXEC_ABORT);
     }
-    // The timer may have deleted a watched key since the last command of any client.
+    // Mark watchers first: the timer may have deleted a watched key since the last command of any client.
     cx.tell_watchers();
     if cx.session.tx.dirty || cx.watched_key_expired() {
         cx.discard_transaction();

@@ -50,7 +50,7 @@ impl Filter {
 #[derive(Clone, Debug)]
 pub struct Walk {
     db: usize,
-    /// Identifies the database from the first step on, even if SWAPDB changes its number.
+    /// The identity of the walked database, from the first step on, even if SWAPDB changes its number.
     identity: Option<usize>,
     filter: Filter,
     /// The scan position of the first keys that are still to be visited.
@@ -66,13 +66,13 @@ pub struct Walk {
 }
 
 impl Walk {
-    /// KEYS: all keys of `db` that `filter` lets through.
+    /// Begins a walk for KEYS: all keys of `db` that pass `filter`.
     pub fn keys(db: usize, filter: Filter) -> Walk {
         let (from, left, found) = (0, usize::MAX, Vec::new());
         Walk { db, identity: None, filter, from, left, done: false, with_cursor: false, found, count: 0 }
     }
 
-    /// SCAN: like KEYS, but starts at `cursor` and ends after `count` keys.
+    /// Begins a walk for SCAN, which starts at `cursor` and ends after `count` keys.
     pub fn scan(db: usize, filter: Filter, cursor: u64, count: usize) -> Walk {
         Walk { from: cursor.reverse_bits(), left: count, with_cursor: true, ..Walk::keys(db, filter) }
     }
@@ -100,7 +100,7 @@ impl Walk {
                     *count += 1;
                 }
             });
-            // An empty bucket costs a visit as well.
+            // An empty bucket counts as one visited key.
             visited += seen.max(1);
             self.from = next.reverse_bits();
             self.done = next == 0;
@@ -113,7 +113,7 @@ impl Walk {
         !self.done
     }
 
-    /// Writes the reply.
+    /// Writes the reply of KEYS or SCAN.
     pub fn answer(self, reply: &mut Reply) {
         if self.with_cursor {
             reply.array(2);
@@ -130,7 +130,7 @@ mod tests {
     use super::*;
     use crate::testing::Harness;
 
-    /// The names in a reply of KEYS or SCAN, in order.
+    /// The key names in a reply of KEYS or SCAN, sorted.
     fn names(walk: Walk) -> Vec<String> {
         let mut reply = Reply::new(Protocol::Resp2);
         walk.answer(&mut reply);

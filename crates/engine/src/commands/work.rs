@@ -19,13 +19,13 @@ use crate::request::Task;
 /// A slow command in progress.
 #[derive(Clone, Debug)]
 pub enum Work {
-    /// KEYS and SCAN.
+    /// A KEYS or SCAN in progress.
     Walk(Walk),
-    /// LCS.
+    /// An LCS in progress.
     Lcs(Lcs),
-    /// SORT.
+    /// A SORT in progress.
     Sort(Sort),
-    /// SMEMBERS, HGETALL and the like.
+    /// A large read in progress, such as SMEMBERS or HGETALL.
     Read(Reading),
 }
 
@@ -50,7 +50,7 @@ impl std::fmt::Debug for Reading {
     }
 }
 
-/// A read of more elements than this runs without the engine's lock.
+/// The maximum number of elements that are read under the engine's lock; a larger read runs without it.
 pub const READ_AT_ONCE: usize = 4096;
 
 impl Work {
@@ -72,7 +72,7 @@ impl Work {
         }
     }
 
-    /// Does the rest, which may take long, and writes the reply.
+    /// Does the work that needs no engine, which may take long, and writes the reply.
     pub fn answer(self, reply: &mut Reply) {
         match self {
             Work::Walk(walk) => walk.answer(reply),

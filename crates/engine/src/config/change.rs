@@ -1,4 +1,4 @@
-//! `CONFIG SET`: a new configuration as a whole, or none.
+//! `CONFIG SET`: applies all of its values, or none.
 //!
 //! All pairs are applied to a copy, which replaces the current configuration. If the server then cannot apply them
 //! (there is no such folder), the directives of this command go back to what they were, one by one: other clients may
@@ -21,18 +21,18 @@ pub struct Circumstances {
 pub struct Change {
     /// The new configuration, with all values applied.
     pub config: Config,
-    /// The rows whose values differ from before, in the order of the command; and `dir` and the files of TLS, which
-    /// may be other ones of the same name.
+    /// The rows whose values have changed, in the order of the command. `dir` and the TLS files count too if unchanged,
+    /// since the same path may name another file now.
     pub rows: Vec<&'static Row>,
 }
 
 /// Why a `CONFIG SET` changes nothing. Displays as the error reply, code included.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// Names and values do not pair up.
+    /// CONFIG SET has an odd number of arguments.
     #[error("ERR syntax error")]
     Syntax,
-    /// There is no such directive.
+    /// No directive has this name.
     #[error("ERR Unknown option or number of arguments for CONFIG SET - '{0}'")]
     Unknown(String),
     /// The directive can't be changed while a dataset is being loaded.
@@ -61,7 +61,7 @@ fn names_tls_file(row: &Row) -> bool {
 }
 
 impl Config {
-    /// This configuration with the values of `pairs` (name, value, name, value, …).
+    /// Returns this configuration with the values of `pairs` (name, value, name, value, …) applied.
     ///
     /// # Errors
     /// The first name that is unknown, not changeable now, or given twice; else the first bad value.

@@ -19,15 +19,15 @@ macro_rules! choices {
 }
 
 choices! {
-    /// How much the log says; each level includes those below it in this list.
+    /// The verbosity of the log; each level includes those below it in this list.
     LogLevel {
-        /// Everything, for developers of the node itself.
+        /// Logs everything, for developers of the node itself.
         Debug = "debug",
-        /// Detail that is rarely wanted but not overwhelming.
+        /// Logs detail that is rarely wanted but not overwhelming.
         Verbose = "verbose",
-        /// Messages that an operator wants to see.
+        /// Logs the messages that an operator wants to see.
         Notice = "notice",
-        /// Only messages about problems.
+        /// Logs only messages about problems.
         Warning = "warning",
         /// No log output at all.
         Nothing = "nothing",
@@ -55,49 +55,49 @@ choices! {
 
     /// The form of log lines.
     LogFormat {
-        /// `pid:role date level message`, as Redis writes them.
+        /// Log lines are `pid:role date level message`, as Redis writes them.
         Redis = "redis",
-        /// One JSON object a line.
+        /// Each log line is one JSON object.
         Json = "json",
     }
 
-    /// When the append-only file is forced to the disk.
+    /// The policy for syncing the append-only file to disk.
     AppendFsync {
-        /// Before the reply to a write leaves.
+        /// The file is synced before the reply to a write is sent.
         Always = "always",
-        /// About once a second.
+        /// The file is synced about once a second.
         EverySec = "everysec",
-        /// When the operating system decides to.
+        /// The operating system decides when the file is synced.
         No = "no",
     }
 
     /// How a replica loads a snapshot that its master sends.
     DisklessLoad {
-        /// Into a file first, which is then loaded.
+        /// The snapshot is written to a file first, which is then loaded.
         Disabled = "disabled",
-        /// Straight from the socket if the replica holds no keys, else through a file.
+        /// The snapshot is loaded straight from the socket if the replica holds no keys, else through a file.
         OnEmptyDb = "on-empty-db",
-        /// The old dataset serves until the new one has arrived straight from the socket.
+        /// The snapshot is loaded straight from the socket, and the old dataset is served until it is complete.
         SwapDb = "swapdb",
     }
 
     /// Whether a full synchronisation uses a second connection where the other side can.
     RdbChannel {
-        /// Like yes, unless this node as a master has no output buffer limit for its replicas.
+        /// Use a second connection, unless this node as a master has no output buffer limit for its replicas.
         Auto = "auto",
-        /// Use a second connection.
+        /// Use a second connection for the snapshot.
         Yes = "yes",
-        /// Use a single connection.
+        /// Send the snapshot and the stream on a single connection.
         No = "no",
     }
 
     /// The reaction when a command of the master or of the append-only file fails.
     PropagationErrors {
-        /// The failure is only logged.
+        /// The failure of a replayed command is only logged.
         Ignore = "ignore",
-        /// A read-only replica exits, and a node does not start from such a file.
+        /// If a replayed command fails, a read-only replica exits, and a node does not start from the append-only file.
         Panic = "panic",
-        /// A read-only replica exits.
+        /// If a replayed command fails, a read-only replica exits.
         PanicOnReplicas = "panic-on-replicas",
     }
 
@@ -123,19 +123,19 @@ choices! {
 
     /// Which channels a new user may use.
     AclPubsubDefault {
-        /// All channels.
+        /// A new user may use all channels.
         AllChannels = "allchannels",
-        /// No channels, until a rule grants some.
+        /// A new user may use no channels, until a rule grants some.
         ResetChannels = "resetchannels",
     }
 
     /// Which clients may use a dangerous facility.
     ProtectedAction {
-        /// No client.
+        /// No client may perform the protected action.
         No = "no",
-        /// Every client.
+        /// Every client may perform the protected action.
         Yes = "yes",
-        /// Connections from this host.
+        /// Only connections from this host may perform the protected action.
         Local = "local",
     }
 }

@@ -45,7 +45,8 @@ impl Codec<String> for Announced {
 }
 
 impl Config {
-    /// In cluster mode: keeps database 0 alone, and refuses those of `directives` that would give the node a role.
+    /// Adapts the configuration to cluster mode: keeps only database 0, and refuses those of `directives` that would
+    /// give the node a role.
     pub fn fit_to_cluster(&mut self, directives: &[Directive]) -> Result<(), ConfigError> {
         if !self.cluster_enabled {
             return Ok(());

@@ -13,7 +13,7 @@ use redoubt_wire::secret::Secret;
 
 use super::row::{Codec, Source, ValueError, WRONG_NUMBER};
 
-/// The one argument of a directive that takes one.
+/// The only argument of a directive that takes exactly one.
 pub(super) fn single<'a>(args: &[&'a [u8]]) -> Result<&'a [u8], ValueError> {
     match args {
         [one] => Ok(one),
@@ -21,7 +21,7 @@ pub(super) fn single<'a>(args: &[&'a [u8]]) -> Result<&'a [u8], ValueError> {
     }
 }
 
-/// `yes` or `no`.
+/// The codec of a boolean: `yes` or `no`.
 pub(super) struct YesNo;
 
 impl Codec<bool> for YesNo {
@@ -41,7 +41,7 @@ impl Codec<bool> for YesNo {
     }
 }
 
-/// The integer types that fields have. `i128` holds all of their values.
+/// The integer types of the configuration's fields. `i128` holds all of their values.
 pub(super) trait Number: Copy + PartialEq + TryFrom<i128> + Into<i128> {}
 
 impl<T: Copy + PartialEq + TryFrom<i128> + Into<i128>> Number for T {}
@@ -75,7 +75,7 @@ pub(super) fn decimal(text: &[u8]) -> Option<i64> {
     canonical.then(|| std::str::from_utf8(text).ok()?.parse().ok())?
 }
 
-/// A decimal integer within a range.
+/// The codec of a decimal integer within a range.
 pub(super) struct Integer(pub Range);
 
 impl<T: Number> Codec<T> for Integer {
@@ -112,7 +112,7 @@ impl Codec<Option<u32>> for UnixSeconds {
     }
 }
 
-/// An integer that is brought into its narrower range instead of being refused.
+/// The codec of an integer that is clamped to a narrower range instead of being refused.
 pub(super) struct Clamped {
     pub accepted: Range,
     pub kept: Range,
@@ -129,7 +129,7 @@ impl Codec<u32> for Clamped {
     }
 }
 
-/// An amount of memory within a range of bytes.
+/// The codec of an amount of memory within a range of bytes.
 pub(super) struct Memory(pub Range);
 
 impl Codec<u64> for Memory {
@@ -149,7 +149,7 @@ impl Codec<u64> for Memory {
     }
 }
 
-/// Permission bits in octal.
+/// The codec of permission bits in octal.
 pub(super) struct Octal {
     pub max: u32,
 }
@@ -211,7 +211,7 @@ impl Bytes for Secret {
     }
 }
 
-/// Plain text. On an optional field, empty text means none.
+/// The codec of plain text. On an optional field, empty text means none.
 pub(super) struct Text;
 
 impl<T: Bytes> Codec<T> for Text {
@@ -245,7 +245,7 @@ impl<T: Bytes> Codec<Option<T>> for Text {
     }
 }
 
-/// The name of a file in the data directory: text without a path.
+/// The codec of a file name in the data directory: text without a path.
 pub(super) struct FileName {
     pub path_error: &'static str,
 }
@@ -268,7 +268,7 @@ impl Codec<String> for FileName {
     }
 }
 
-/// The path of the working directory.
+/// The codec of the working directory's path.
 pub(super) struct WorkingDirectory;
 
 impl Codec<PathBuf> for WorkingDirectory {
@@ -292,22 +292,22 @@ impl Codec<PathBuf> for WorkingDirectory {
     }
 }
 
-/// A type whose values are words of a list.
+/// An enum whose values a directive names by keywords.
 pub trait Choice: Copy + PartialEq + Sync + 'static {
-    /// The words, in the order in which errors list them, and what they mean.
+    /// The keywords with their values, in the order in which errors list them.
     const WORDS: &'static [(&'static str, Self)];
 
-    /// The word for this value.
+    /// The keyword for this value.
     fn word(self) -> &'static str {
-        // Every variant has its word by construction of `choices!`.
+        // `choices!` gives every variant a keyword, so the fallback is never used.
         Self::WORDS.iter().find(|(_, v)| *v == self).map_or("unknown", |(word, _)| word)
     }
 }
 
-/// The codec of a value that is one word of a list.
+/// The codec of a value that is one keyword of a list.
 pub(super) struct OneOf;
 
-/// The error that lists the words of `T`.
+/// The error that lists the keywords of `T`.
 pub(super) fn not_a_choice<T: Choice>() -> ValueError {
     let words: Vec<_> = T::WORDS.iter().map(|(word, _)| *word).collect();
     format!("argument(s) must be one of the following: {}", words.join(", ")).into()

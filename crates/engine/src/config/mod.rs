@@ -78,7 +78,7 @@ pub const CONFIG_HELP: &[&str] = &[
 /// A loaded configuration, with warnings for the operator.
 #[derive(Debug)]
 pub struct Loaded {
-    /// The configuration.
+    /// The configuration that was loaded.
     pub config: Config,
     /// The `user` lines, left for the ACL code to parse.
     pub users: Vec<Directive>,
@@ -109,7 +109,7 @@ fn unknown(name: &str) -> ValueError {
 }
 
 impl Config {
-    /// The folder of the append-only file, with its manifest read.
+    /// Opens the folder of the append-only file, and reads its manifest.
     ///
     /// # Errors
     /// The manifest exists but cannot be read or parsed.

@@ -8,13 +8,13 @@ use super::Config;
 use super::codec::{Text, decimal, single};
 use super::row::{Codec, ValueError};
 
-/// A value of a newer server that a file may give, and the value that holds for it here.
+/// A directive value that only a newer Redis or Valkey has, and the value that this node uses instead.
 pub(super) struct Substitute {
     directive: &'static str,
     theirs: &'static str,
-    /// The value that holds.
+    /// The value that this node uses instead.
     pub ours: &'static str,
-    /// The two values mean the same, so there is no warning.
+    /// The newer value and its substitute mean the same, so there is no warning.
     pub is_synonym: bool,
 }
 
@@ -95,7 +95,7 @@ impl Codec<String> for Zone {
 }
 
 impl Config {
-    /// How to log to the system's logger; `None` if the node does not.
+    /// The syslog settings; `None` if the node does not log to syslog.
     pub fn syslog(&self) -> Option<syslog::Config> {
         let facility = Facility::from_name(&self.syslog_facility).filter(|_| self.syslog_enabled)?;
         Some(syslog::Config { ident: self.syslog_ident.clone(), facility })

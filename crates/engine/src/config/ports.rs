@@ -1,4 +1,4 @@
-//! Which of `port` and `tls-port` counts for what, and where the cluster bus listens.
+//! Which of `port` and `tls-port` is used for what, and where the cluster bus listens.
 
 use redoubt_cluster::nodes_conf::BUS_PORT_OFFSET;
 
@@ -23,7 +23,7 @@ impl Config {
     /// The port that the bus listens on.
     ///
     /// # Errors
-    /// The directives give none.
+    /// The directives give no usable bus port.
     pub fn bus_port(&self) -> Result<u16, &'static str> {
         match (if self.tls_cluster { self.tls_port } else { self.port }, self.cluster_port) {
             (0, _) if self.tls_cluster => Err("'tls-cluster yes' needs a TLS port for clients and replicas: set 'tls-port'."),
@@ -40,7 +40,7 @@ impl Config {
     /// find the bus where it was, also after a restart. Returns whether `cluster-port` was set.
     ///
     /// # Errors
-    /// The node could no longer be a member, or the others would lose track of it.
+    /// The node could no longer be a cluster member, or the other nodes would lose track of it.
     pub fn keep_bus_port(&mut self, before: &Config) -> Result<bool, &'static str> {
         let Some(port) = before.bus_port().ok().filter(|_| self.cluster_enabled) else { return Ok(false) };
         if self.bind.is_empty() {

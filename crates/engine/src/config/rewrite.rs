@@ -37,7 +37,7 @@ pub struct UserLines<'a> {
     pub written: &'a Written<'a>,
 }
 
-/// The text of a file in which the lines that mean nothing have become comments. YAML stays as it is.
+/// The text of a configuration file, with its meaningless lines commented out. YAML stays as it is.
 pub fn set_aside(path: &Path, text: &[u8]) -> Vec<u8> {
     let text = decoded(text);
     if is_yaml(path) || text.is_empty() {
@@ -205,8 +205,8 @@ impl UserLines<'_> {
             }
         }
         for (key, (places, written)) in said {
-            // Included files cannot be changed. So write a line that disables this user, or that resets the default
-            // user to what it would be without them.
+            // Included files cannot be changed. So write a line that disables the deleted user, or that resets the
+            // default user to its initial rules.
             let name = key.strip_prefix("user ").unwrap_or_default();
             let is_default = name == "default";
             let instead = if is_default { self.plain.clone() } else { format!("{name} off").into_bytes() };

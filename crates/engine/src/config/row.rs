@@ -19,11 +19,11 @@ pub enum Source {
         /// Whether this is the first line of this directive.
         first: bool,
     },
-    /// `CONFIG SET`.
+    /// The arguments come from `CONFIG SET`.
     Command,
 }
 
-/// Why a value was refused, in Redis's words where it has some.
+/// The reason why a value was refused, in Redis's wording where there is one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ValueError(pub Cow<'static, str>);
@@ -76,7 +76,7 @@ pub trait Binding: Sync {
     fn show(&self, config: &Config) -> Vec<u8>;
     /// The text after the name on the field's lines in a file: see `Codec::lines`.
     fn lines(&self, config: &Config) -> Vec<Vec<u8>>;
-    /// See `Codec::anew`.
+    /// The argument of a line that discards the directive's earlier lines: see `Codec::anew`.
     fn anew(&self) -> Option<&'static [u8]>;
     /// Gives the field of `to` the value that it has in `from`.
     fn copy(&self, from: &Config, to: &mut Config);
@@ -120,22 +120,22 @@ impl<T: Clone + PartialEq, C: Codec<T>> Binding for Bound<T, C> {
 bits! {
     /// The rules of a directive, as a set. Without any: one argument, changeable at run time, shown by any pattern.
     pub struct Rules(u8) {
-        /// Set at start only.
+        /// The directive can be set only at startup.
         IMMUTABLE = 0,
-        /// Holds a secret: kept out of SLOWLOG and MONITOR.
+        /// The directive holds a secret, which is kept out of SLOWLOG and MONITOR.
         SENSITIVE = 1,
-        /// Takes several arguments; `CONFIG SET` splits its one argument at spaces.
+        /// The directive takes several arguments; `CONFIG SET` splits its one argument at spaces.
         MULTI_ARG = 2,
-        /// Left out of `CONFIG GET` patterns: named exactly or not shown.
+        /// `CONFIG GET` shows the directive only by its exact name, not by a pattern.
         HIDDEN = 3,
-        /// Changeable at run time only as `enable-protected-configs` allows.
+        /// The directive can be changed at run time only as `enable-protected-configs` allows.
         PROTECTED = 4,
-        /// Not changeable while a dataset is being loaded.
+        /// The directive cannot be changed while a dataset is being loaded.
         DENY_LOADING = 5,
     }
 }
 
-/// How a file is treated that gives another value to a directive that this version does not act on.
+/// The reaction to a file that changes the value of a directive which this version does not act on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deviation {
     /// Another value is accepted with a warning: it tunes something that does not exist here.
@@ -154,16 +154,16 @@ pub enum Standing {
         value: &'static str,
         /// The reaction to a file that asks for another value.
         deviation: Deviation,
-        /// Why the directive has no effect, as the end of a sentence.
+        /// The reason why the directive has no effect, worded as the end of a sentence.
         why: &'static str,
     },
 }
 
-/// One row of the table.
+/// One row of the directive table.
 pub struct Row {
-    /// The name as files and commands spell it.
+    /// The directive's name, as files and commands spell it.
     pub name: &'static str,
-    /// An older name that still works.
+    /// An older name of the directive that still works.
     pub alias: Option<&'static str>,
     /// The rules for setting and showing the directive.
     pub rules: Rules,
@@ -198,7 +198,7 @@ impl Row {
         }
     }
 
-    /// The row as a paragraph of the reference: name, default, when it may change, what it does.
+    /// The directive's entry in the help: name, default, when it may change, what it does.
     pub fn help(&self) -> String {
         let older = self.alias.map_or(String::new(), |alias| format!(" (older name {alias})"));
         let default = String::from_utf8_lossy(&self.show(&Config::default())).into_owned();
@@ -225,7 +225,7 @@ impl Row {
         given.eq_ignore_ascii_case(value.as_bytes()) || (amount.is_some() && memory(&given) == amount)
     }
 
-    /// The error of a value that differs from a fixed directive's own.
+    /// The error for a value that differs from the one that a fixed directive has.
     pub(super) fn refusal(&self, why: &str) -> ValueError {
         format!("not available: {why}").into()
     }

@@ -11,12 +11,12 @@ use super::Config;
 use super::codec::{Choice, decimal, not_a_choice, single};
 use super::row::{Codec, Source, ValueError, WRONG_NUMBER};
 
-/// Arguments as text, in which invalid UTF-8 becomes the replacement character.
+/// An argument as text, in which invalid UTF-8 becomes the replacement character.
 fn text(arg: &[u8]) -> String {
     String::from_utf8_lossy(arg).into_owned()
 }
 
-/// `parts` with one space between them.
+/// Joins `parts` with one space between them.
 fn joined(parts: impl Iterator<Item = String>) -> Vec<u8> {
     parts.collect::<Vec<_>>().join(" ").into_bytes()
 }
@@ -32,7 +32,7 @@ pub enum Share {
     Percent(u64),
 }
 
-/// `64mb`, `5%` or `auto`.
+/// The codec of an amount of memory such as `64mb`, `5%` or `auto`.
 pub(super) struct BytesOrPercent;
 
 impl Codec<Share> for BytesOrPercent {
@@ -66,7 +66,7 @@ impl Config {
     pub fn clients_limit(&self) -> Option<usize> {
         let bytes = match self.maxmemory_clients {
             Share::Auto if self.maxmemory == 0 => 0,
-            // Ordinary requests must still pass under a tiny `maxmemory`.
+            // The limit has a minimum, so that ordinary requests still pass under a tiny `maxmemory`.
             Share::Auto => (self.maxmemory / 10).max(1536 * 1024),
             Share::Bytes(bytes) => bytes,
             Share::Percent(percent) => self.maxmemory.div_ceil(100).saturating_mul(percent),
@@ -83,11 +83,12 @@ const NONE: &[u8] = b"\"\"";
 pub struct SavePoint {
     /// Seconds since the last successful save, at least 1.
     pub seconds: u64,
-    /// Unsaved changes; 0 counts as always reached.
+    /// The number of unsaved changes that triggers a save; 0 counts as always reached.
     pub changes: u64,
 }
 
-/// Pairs of seconds and changes. Lines of a file accumulate; the first one replaces the defaults.
+/// The codec of save points: pairs of seconds and changes. Lines of a file accumulate; the first one replaces the
+/// defaults.
 pub(super) struct SavePoints;
 
 impl Codec<Vec<SavePoint>> for SavePoints {
@@ -132,7 +133,7 @@ impl Codec<Vec<SavePoint>> for SavePoints {
     }
 }
 
-/// Addresses to listen on. A leading `-` marks one that may be missing; `*` is every IPv4 address.
+/// The codec of addresses to listen on. A leading `-` marks one that may be missing; `*` is every IPv4 address.
 pub(super) struct Addresses {
     pub max: usize,
 }
@@ -160,7 +161,7 @@ impl Codec<Vec<String>> for Addresses {
     }
 }
 
-/// Numbers from 0 to 100, or empty for none.
+/// The codec of percentiles: numbers from 0 to 100, or empty for none.
 pub(super) struct Percentiles;
 
 impl Codec<Vec<f64>> for Percentiles {
@@ -184,7 +185,7 @@ impl Codec<Vec<f64>> for Percentiles {
     }
 }
 
-/// One IP address, or empty for none.
+/// The codec of a source address: one IP address, or empty for none.
 pub(super) struct SourceAddress;
 
 impl Codec<Option<IpAddr>> for SourceAddress {
@@ -207,12 +208,12 @@ impl Codec<Option<IpAddr>> for SourceAddress {
     }
 }
 
-/// How much unsent output one class of clients may hold.
+/// The output buffer limits of one class of clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OutputLimit {
-    /// Beyond this many bytes the client is closed at once; 0 is no limit.
+    /// The hard limit in bytes, beyond which the client is closed at once; 0 is no limit.
     pub hard_bytes: u64,
-    /// Beyond this many bytes for `soft_secs` the client is closed; 0 is no limit.
+    /// The soft limit in bytes: a client that exceeds it for `soft_secs` is closed; 0 is no limit.
     pub soft_bytes: u64,
     /// Seconds that the soft limit may be exceeded without a break.
     pub soft_secs: u64,
@@ -229,11 +230,11 @@ impl OutputLimit {
 /// The output limits of every class of clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutputLimits {
-    /// Clients that send commands.
+    /// The output limits of ordinary clients.
     pub normal: OutputLimit,
-    /// Replicas.
+    /// The output limits of replicas.
     pub replica: OutputLimit,
-    /// Subscribers to at least one channel.
+    /// The output limits of Pub/Sub subscribers.
     pub pubsub: OutputLimit,
 }
 
@@ -249,7 +250,7 @@ impl Default for OutputLimits {
 }
 
 impl OutputLimits {
-    /// The class that `name` means, in any case.
+    /// The limits of the client class that `name` means, in any case.
     fn class_mut(&mut self, name: &[u8]) -> Option<&mut OutputLimit> {
         match name.to_ascii_lowercase().as_slice() {
             b"normal" => Some(&mut self.normal),
@@ -260,7 +261,8 @@ impl OutputLimits {
     }
 }
 
-/// Groups of class, hard limit, soft limit and seconds. A class that is not named keeps its limits.
+/// The codec of output buffer limits: groups of class, hard limit, soft limit and seconds. A class that is not named
+/// keeps its limits.
 pub(super) struct ClassLimits;
 
 impl Codec<OutputLimits> for ClassLimits {
@@ -347,7 +349,7 @@ bits! {
 }
 
 impl KeyspaceEvents {
-    /// `A`: `g$lshzxetd`.
+    /// `A`: an alias for the event classes `g$lshzxetd`.
     pub const ALL: KeyspaceEvents = Self::GENERIC
         .with(Self::STRING)
         .with(Self::LIST)
@@ -359,7 +361,7 @@ impl KeyspaceEvents {
         .with(Self::STREAM)
         .with(Self::MODULE);
 
-    /// Letters in the order in which they are printed.
+    /// The letters of the event classes, in the order in which they are printed.
     const LETTERS: [(u8, KeyspaceEvents); 14] = [
         (b'g', Self::GENERIC),
         (b'$', Self::STRING),
@@ -421,13 +423,13 @@ impl Codec<KeyspaceEvents> for EventLetters {
 /// The address of a replica's master.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MasterAddress {
-    /// Host name or address.
+    /// The master's host name or address.
     pub host: String,
-    /// TCP port.
+    /// The master's TCP port.
     pub port: u16,
 }
 
-/// `<host> <port>`, or `no one`.
+/// The codec of a master's address: `<host> <port>`, or `no one`.
 pub(super) struct HostPort;
 
 impl Codec<Option<MasterAddress>> for HostPort {
@@ -472,7 +474,7 @@ pub struct ShutdownOptions {
     pub failover: bool,
 }
 
-/// The words of shutdown options.
+/// The keywords of shutdown options.
 #[derive(Clone, Copy, PartialEq)]
 enum ShutdownWord {
     Default,
@@ -494,7 +496,7 @@ impl Choice for ShutdownWord {
     ];
 }
 
-/// Any of the words of shutdown options; `default` is none.
+/// The codec of a list of shutdown options; `default` stands for none.
 pub(super) struct ShutdownWords;
 
 impl Codec<ShutdownOptions> for ShutdownWords {

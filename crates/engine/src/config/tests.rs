@@ -1,4 +1,4 @@
-//! Tests over the whole table and over files.
+//! Tests of the whole directive table, and of configuration files.
 
 mod manual;
 mod newer;
@@ -92,7 +92,7 @@ fn every_default_reads_back_as_itself() {
             let value = row.show(&default);
             let change = default.change(&[row.name.as_bytes(), &value], Circumstances::default()).unwrap();
             assert_eq!(change.config, default, "{}", row.name);
-            // The files of TLS are read again, although their names stay.
+            // The TLS files are read again even if their names are unchanged.
             assert!(change.rows.is_empty() || row.name.starts_with("tls-"), "{}", row.name);
         }
     }
@@ -309,7 +309,7 @@ fn every_live_row_round_trips_another_value() {
         let class_lines = text.contains(&format!("\n{line}\n"));
         assert!(class_lines, "{line} not in:\n{text}");
         assert_eq!(config(&text), changed, "{name}");
-        // Rewriting in place works too: the text's first line stays the directive's own.
+        // Rewriting in place works too: the directive stays on the file's first line.
         let in_place = rewritten(&changed, &format!("{line}\n# the end\n"));
         assert_eq!(config(&in_place), changed, "{name}");
         assert!(in_place.starts_with(name), "{in_place}");
@@ -572,7 +572,7 @@ fn only_what_a_command_changed_is_taken_back() {
     let before = config("timeout 1\nhz 20");
     let changed = set(&before, &["timeout", "5", "dir", "."]).unwrap();
     assert_eq!(changed.rows.iter().map(|row| row.name).collect::<Vec<_>>(), ["timeout", "dir"]);
-    // Another client has changed another directive since.
+    // Meanwhile another client changes `hz`, which the rollback must keep.
     let mut now = set(&changed.config, &["hz", "30"]).unwrap().config;
     now.take_back(&["timeout", "dir"], &before);
     assert_eq!((now.timeout_secs, now.hz), (1, 30));

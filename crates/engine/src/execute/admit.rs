@@ -1,6 +1,7 @@
-//! All checks before a client's command runs: finds its row, holds it against the gates, and queues it in an open transaction.
+//! All checks before a client's command runs: finds its row, checks it against the gates, and queues it in an open
+//! transaction.
 //!
-//! A command that a gate (`gates.rs`) refuses while a MULTI is open spoils the transaction.
+//! A command that a gate (`gates.rs`) refuses while a MULTI is open aborts the transaction.
 
 use redoubt_wire::resp::http::is_http;
 use redoubt_wire::resp::reply::Reply;
@@ -16,8 +17,8 @@ use crate::session::{Class, Session};
 use crate::transaction::Queued;
 
 impl Engine {
-    /// Finds the command that `args` call, and returns it if it is to run now. Otherwise says what became of it: it is refused,
-    /// queued or held back.
+    /// Finds the command that `args` call, and returns it if it is to run now. Otherwise returns its outcome: it is
+    /// refused, queued or held back.
     #[inline(never)]
     pub(super) fn admit(
         &mut self,
@@ -62,7 +63,7 @@ impl Engine {
             return Err(Executed::Done);
         }
         if self.clients.pauses.any() && self.held_back(session, command, args) {
-            // The paused command has read nothing yet, so it needs no proof from the in-sync set.
+            // A paused command has read nothing yet, so it need not wait for the in-sync set.
             self.running.saw_keys = saw_keys;
             session.blocked = true;
             return Err(Executed::Paused);

@@ -68,7 +68,7 @@ impl Engine {
         Executed::Done
     }
 
-    /// Counts a call that took `ns`.
+    /// Records a call that took `ns` nanoseconds in the command's statistics.
     #[inline(always)]
     fn count_call(&mut self, command: &Command, ns: u64) {
         self.figures.stats.commands += 1;

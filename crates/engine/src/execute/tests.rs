@@ -1,4 +1,4 @@
-//! Single commands through a batch: time, reply modes, transactions and HTTP.
+//! Tests of single commands in a batch: time, reply modes, transactions and HTTP.
 
 use crate::request::Output;
 use crate::testing::Harness;

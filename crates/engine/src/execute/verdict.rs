@@ -42,7 +42,7 @@ pub(super) struct VerdictCache<'a> {
 }
 
 impl<'a> VerdictCache<'a> {
-    /// An empty cache.
+    /// An empty verdict cache.
     pub(super) fn new() -> Self {
         VerdictCache { is_enabled: true, verdict: None }
     }

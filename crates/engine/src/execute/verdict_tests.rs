@@ -1,4 +1,4 @@
-//! A pipeline with a cached verdict against the same commands one by one, each through all gates.
+//! Compares a pipeline that uses a cached verdict with the same commands run one by one, each through all gates.
 
 use proptest::prelude::*;
 use redoubt_wire::resp::reply::Protocol;
@@ -8,7 +8,7 @@ use super::*;
 use crate::commands::COMMANDS;
 use crate::testing::Harness;
 
-/// Plain commands, and some that fail.
+/// Commands that a cached verdict covers, including some that fail.
 const PLAIN: &[&str] = &[
     "SET k v",
     "set k 1 PX 100",
@@ -26,7 +26,7 @@ const PLAIN: &[&str] = &[
     "DEL k 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 l",
 ];
 
-/// Commands that a bulk load or a queue repeats on one key. An element comes for the `#`.
+/// Commands that a bulk load or a queue repeats on one key. `#` is replaced by an element.
 const REPEATED: &[&str] = &[
     "LPUSH l #",
     "lpush l #",
@@ -43,7 +43,7 @@ const REPEATED: &[&str] = &[
     "LPUSH k #",
     "LPUSHX l #",
 ];
-/// Commands that change how the repeated ones store their elements.
+/// Commands that change how the commands of `REPEATED` store their elements.
 const AROUND_REPEATED: &[&str] = &[
     "OBJECT FREQ l",
     "PEXPIRE l 5",
@@ -122,7 +122,8 @@ fn run(h: &mut Harness, lines: &[&str], room: Option<usize>) -> (String, Vec<usi
     (String::from_utf8_lossy(&reply.buf).into_owned(), runs)
 }
 
-/// All that the lines show to anybody, and the data that they leave. They come twice, and what has a short life expires between.
+/// Runs the lines twice, with time for short expiries in between. Returns all that any client sees of them, and the
+/// data that they leave.
 fn outcome(lines: &[&str], others: &str, room: Option<usize>) -> [String; 6] {
     let mut h = Harness::new();
     h.engine.effects.set_wanted(true);

@@ -7,7 +7,7 @@ use crate::testing::Harness;
 
 const SAVED: &str = "5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a";
 
-/// With a password, PING does not tell a replica that its master still loads.
+/// A master refuses the introduction while it loads: with a password set, PING does not reveal the load to a replica.
 #[test]
 fn a_master_introduces_itself_only_when_it_knows_what_it_holds() {
     let mut h = Harness::new();
@@ -146,7 +146,7 @@ fn a_node_that_loads_its_own_file_takes_the_role_that_it_is_told() {
     h.engine.follow_from_start();
     assert_eq!(h.run("SET k v"), "+OK\r\n", "who was told to be the master needs no other word");
 
-    // Loading a master's snapshot is different: that node is busy with its link, and refuses REPLICAOF.
+    // A node that loads a master's snapshot is busy with its link, and refuses REPLICAOF.
     h.engine.dataset.loading = Loading::Exclusive;
     assert!(h.run("REPLICAOF 10.0.0.1 6379").starts_with("-LOADING"));
 }

@@ -32,14 +32,14 @@ const KEYS_PER_TURN: u64 = 1024;
 /// A value larger than this is sent as many commands, so that it holds up neither the target nor its replicas.
 const WHOLE_BYTES: usize = 64 * 1024;
 
-/// How far the slots of one migration have been sent.
+/// The source's progress in sending the slots of one migration.
 #[derive(Debug)]
 pub(super) struct Export {
     slots: Arc<SlotSet>,
     /// The walker's position; `None` when it has finished.
     from: Option<u64>,
     spoiled: BTreeSet<Box<[u8]>>,
-    /// Writes that wait to be sent.
+    /// The encoded writes that wait to be sent to the target.
     writes: Vec<u8>,
 }
 
@@ -50,7 +50,7 @@ pub struct Batch {
     pub keys: u64,
     /// The commands for short strings, which are encoded at once.
     commands: Vec<u8>,
-    /// Names and values of the next MSET, and how many pairs they are.
+    /// The keys and values of the next MSET, and the number of pairs.
     pairs: Vec<u8>,
     pair_count: usize,
     /// The values other than short strings, which are encoded outside of the lock.
@@ -152,7 +152,7 @@ impl Engine {
         keys
     }
 
-    /// One step of a job: the writes since the last step, followed by further keys of about `most_bytes`.
+    /// Reads one step of an export: the writes since the last step, followed by further keys of about `most_bytes`.
     pub fn read_export(&mut self, name: Name, most_bytes: usize) -> (Vec<u8>, Batch) {
         let mut batch = Batch { version: self.settings.config.rdb_version, ..Batch::default() };
         let Some(export) = self.resharding.exports.get_mut(&name) else { return (Vec::new(), batch) };
@@ -165,8 +165,8 @@ impl Engine {
             });
         }
         batch.end_slot();
-        // Resend the spoiled keys together, whatever their size: a key that is left over would spoil its partners
-        // again.
+        // Resend all spoiled keys together, whatever their size: a write that touches a leftover key would spoil the
+        // others again.
         let resends = batch.has_room(most_bytes);
         while resends
             && batch.has_room(usize::MAX)
@@ -206,7 +206,7 @@ impl Engine {
         for (name, export) in &mut self.resharding.exports {
             let sent: SmallVec<[&[u8]; 8]> =
                 named.iter().map(|key| args[key.position]).filter(|key| export.has_sent(keys, key)).collect();
-            // SORT reads keys that it does not name.
+            // SORT reads keys that it does not name, so the target cannot replay it.
             if sent.len() < named.len() || command.spec.name == "sort" {
                 export.spoiled.extend(sent.into_iter().map(Box::from));
             } else if !sent.is_empty() {

@@ -48,7 +48,7 @@ impl Engine {
         }
     }
 
-    /// Notes the state of a migration in Redis's form.
+    /// Records the state of a migration, given in Redis's format.
     pub fn note_redis_task(&mut self, task: &[u8]) {
         let task = String::from_utf8_lossy(task);
         let [name, source, _, "import", state, slots, ..] = task.split(':').collect::<Vec<_>>()[..] else {

@@ -25,7 +25,7 @@ const FOREIGN: &str = "it is no write to the slots of the migration";
 pub struct Piece {
     /// The name of the migration.
     pub name: Name,
-    /// The source's progress.
+    /// The source's progress in the migration.
     pub progress: Progress,
     /// The next bytes of the source's commands.
     pub bytes: Vec<u8>,
@@ -34,7 +34,7 @@ pub struct Piece {
 /// The target's state of an import between two pieces.
 #[derive(Debug)]
 pub(super) struct Import {
-    /// The source's connection.
+    /// The source node's client connection.
     pub client: ClientId,
     /// The incomplete command at the end of the last piece.
     rest: Vec<u8>,
@@ -69,7 +69,7 @@ impl Engine {
         self.resharding.imports.insert(name, import);
     }
 
-    /// Stores a piece. To be called between batches.
+    /// Stores a piece of the source's data. To be called between batches.
     pub fn import_piece(&mut self, client: ClientId, piece: Piece) -> Answer {
         let (Piece { name, progress, bytes }, now) = (piece, self.migration_time());
         let job = match self.resharding.migrations.receiving(name) {
@@ -125,7 +125,7 @@ impl Engine {
         if import.rest.len() as u64 > self.settings.config.client_query_buffer_limit {
             return Err("A value is larger than the target's client-query-buffer-limit".into());
         }
-        // The source has published the events of these writes.
+        // Suppress keyspace events: the source has already published those of the imported writes.
         let events = std::mem::take(&mut self.settings.config.notify_keyspace_events);
         self.dataset.loading = Loading::Async;
         let before = (self.driver.memory_used)();

@@ -15,9 +15,9 @@ use crate::scripts::functions::{Policy, library_name};
 /// The action that a migration's target is to take on a function library.
 #[derive(Clone, Copy, Debug)]
 pub enum Purpose {
-    /// Refuse the migration if the target has different code under that name.
+    /// Refuse the migration if the target has different code under the library's name.
     Check,
-    /// Like `Check`, and load the library if it is missing.
+    /// Check for a conflict like `Check`, and load the library if it is missing.
     Load,
 }
 

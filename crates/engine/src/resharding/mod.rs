@@ -46,17 +46,17 @@ pub fn records_command(text: &[u8]) -> [&[u8]; 5] {
 /// The engine's part in the migrations of its node.
 #[derive(Debug, Default)]
 pub struct Resharding {
-    /// The state machine. Change it through [`Engine::with_migrations`].
+    /// The state machine of migrations. Change it through [`Engine::with_migrations`].
     pub migrations: Migrations,
     /// The arguments of AUTH that an operator gave for a job, until its driver takes them.
     pub logins: BTreeMap<Name, Vec<Secret>>,
-    /// Role, records or dataset have changed since routing last followed them.
+    /// The role, the records or the dataset have changed since routing was last updated.
     pub(super) stale: bool,
     /// The migration records of a dataset that is loaded beside the present one.
     pub(super) incoming: Vec<Record>,
     exports: BTreeMap<Name, Export>,
     imports: BTreeMap<Name, Import>,
-    /// The jobs that have a driver.
+    /// The migration jobs that have a driver.
     driven: BTreeSet<Name>,
     /// The inputs from which the present routing was built.
     bus_map: Arc<SlotMap>,
@@ -71,7 +71,7 @@ impl Resharding {
         Some(Record::write_all(self.migrations.records())).filter(|text| !text.is_empty())
     }
 
-    /// The jobs that have no driver yet. The caller gives each of them one.
+    /// Takes the migration jobs that have no driver yet. The caller starts a driver for each.
     pub fn take_new_jobs(&mut self) -> Vec<Name> {
         self.migrations.jobs().iter().map(|job| job.name).filter(|name| self.driven.insert(*name)).collect()
     }
@@ -173,7 +173,7 @@ impl Engine {
         {
             member.visit(|bus, _| self.resharding.migrations.defend(bus));
         }
-        // Stay stale during a load: the records being loaded are inherited afterwards.
+        // Routing stays stale during a load: the migration records being loaded are inherited afterwards.
         if std::mem::replace(&mut self.resharding.stale, !is_loaded) || services != self.resharding.services {
             self.resharding.services = services;
             self.route_around_migrations();
@@ -202,7 +202,7 @@ impl Engine {
         self.hold_slots(held);
     }
 
-    /// Notes for how long commands were held back.
+    /// Records for how long each migration job held commands back.
     fn time_holds(&mut self) {
         let now_ns = (self.driver.ticks)();
         let Resharding { migrations, held_since_ns, .. } = &mut self.resharding;

@@ -1,4 +1,4 @@
-//! Two engines with an export and an import between them, and no protocol around it.
+//! Tests of an export and an import between two engines, without the migration protocol.
 
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};

@@ -29,7 +29,7 @@ pub struct Busy {
     pub duration_ms: u64,
     /// SHUTDOWN NOSAVE was asked for.
     pub ends_process: bool,
-    /// The error for SCRIPT KILL, if there is one.
+    /// The error that SCRIPT KILL gets, if the script cannot be killed.
     unkillable: Option<&'static str>,
     is_killed: bool,
     /// The script comes from an append-only file that is being loaded.
@@ -55,7 +55,7 @@ impl Busy {
         ))
     }
 
-    /// SCRIPT KILL or FUNCTION KILL.
+    /// Handles SCRIPT KILL or FUNCTION KILL for the busy script.
     pub fn kill(&mut self, family: Family) -> Handled {
         match self.unkillable {
             Some(why) => return Err(CommandError::new(why)),
@@ -123,7 +123,7 @@ impl Run<'_> {
             "Slow script detected: still in execution after {duration_ms} milliseconds. You can try killing the script using the {kill} command. Script name is: {name}."
         );
         self.engine.scripts.log(Level::Warning, &line);
-        // This output is delivered only when the script's batch is over.
+        // `NoLongerBusy` is queued now, but delivered only when the script's batch is over.
         self.engine.outputs.insert(0, Output::NoLongerBusy);
         Box::new(busy)
     }
@@ -135,7 +135,7 @@ impl Engine {
         self.scripts.busy.as_ref().is_some_and(|busy| busy.ends_process)
     }
 
-    /// Lets other batches run in the middle of this one.
+    /// Lets other clients' batches run in the middle of the script's batch.
     fn lend(&mut self) {
         let Some(outside) = self.scripts.outside.clone() else {
             return;

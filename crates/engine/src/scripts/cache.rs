@@ -41,7 +41,7 @@ struct Script {
     is_pinned: bool,
 }
 
-/// The scripts and their interpreter.
+/// The cache of compiled scripts, with their interpreter.
 #[derive(Debug, Default)]
 pub struct Cache {
     pub(super) vm: Option<Box<Vm>>,

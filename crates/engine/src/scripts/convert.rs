@@ -5,11 +5,11 @@ use redoubt_wire::resp::reply::{Protocol, Reply};
 
 use super::lua::{Kind, Raise, Stack};
 
-/// Marks the table of an error that the statistics have counted.
+/// The field that marks an error table as already counted in the statistics.
 const COUNTED: &str = "ignore_error_stats_update";
 const TOO_DEEP: &str = "ERR reached lua stack limit";
 
-/// Pushes the first value of `rest`, which a handler has encoded.
+/// Pushes the first RESP value of `rest`, a command's reply, onto the Lua stack.
 pub fn push_reply(lua: &mut Stack<'_>, rest: &mut &[u8]) -> Result<(), Raise> {
     if !lua.may_nest(0) {
         return Err(Raise::Reply(TOO_DEEP));
@@ -43,7 +43,7 @@ pub fn push_reply(lua: &mut Stack<'_>, rest: &mut &[u8]) -> Result<(), Raise> {
         b'#' => lua.push_bool(line == b"t"),
         b'(' => lua.push_tagged("big_number", line),
         b'|' => {
-            // Scripts see no attributes.
+            // Scripts do not see RESP3 attributes.
             push_pairs(lua, rest, len(), true)?;
             lua.pop();
             return push_reply(lua, rest);
@@ -189,7 +189,7 @@ impl Writer<'_> {
     }
 }
 
-/// A string with blanks for its line breaks.
+/// The bytes of a Lua string, with blanks in place of its line breaks.
 fn one_line(lua: &Stack<'_>, at: usize) -> impl Iterator<Item = u8> {
     lua.bytes(at)
         .unwrap_or_default()

@@ -34,7 +34,7 @@ const NAMES: [(&str, ScriptFlags); 5] = [
 ];
 
 impl ScriptFlags {
-    /// The flag of this name.
+    /// The script flag with this name.
     pub fn named(name: &[u8]) -> Option<ScriptFlags> {
         NAMES.iter().find(|(known, _)| known.as_bytes() == name).map(|(_, flag)| *flag)
     }
@@ -67,7 +67,8 @@ impl ScriptFlags {
     }
 }
 
-/// The words of a first line that begins with `#!`, and the rest. The rest begins with the line's end, so lines keep their numbers.
+/// Splits a script that begins with `#!` into the words of its first line and the rest. The rest begins with the line's
+/// end, so lines keep their numbers.
 pub(super) fn shebang(text: &[u8]) -> Option<(Vec<String>, &[u8])> {
     let (line, code) = text.split_at(memchr::memchr(b'\n', text)?);
     let words = quoting::split(line).ok()?;

@@ -189,7 +189,7 @@ pub(super) fn is_name(name: &[u8]) -> bool {
 /// The name in a library's first line (`#!lua name=mine`), and its code.
 ///
 /// # Errors
-/// The error reply.
+/// The text of the error reply, if the first line is invalid.
 pub fn library_name(source: &[u8]) -> Result<(String, &[u8]), String> {
     if !source.starts_with(b"#!") {
         return Err("ERR Missing library metadata".into());

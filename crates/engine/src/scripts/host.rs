@@ -20,7 +20,7 @@ pub struct Fixtures {
     pub random: Rand48,
     /// The reply of the last command, in the protocol that the script has chosen.
     pub reply: Reply,
-    /// Source and line of the error that ends the script.
+    /// The source name and line of the error that ends the script.
     pub failed_at: Option<String>,
 }
 
@@ -39,7 +39,7 @@ pub enum Job<'h> {
 
 pub struct Load<'h> {
     pub engine: &'h Engine,
-    /// The deadline of the load, on the engine's monotonic counter.
+    /// The deadline for loading the library, on the engine's monotonic counter.
     pub deadline_ns: u64,
     /// The functions registered so far, by name.
     pub functions: &'h mut BTreeMap<Vec<u8>, Function>,
@@ -62,7 +62,7 @@ impl<'h> Job<'h> {
 }
 
 impl Host<'_> {
-    /// Called again and again while Lua code runs; an error ends the code.
+    /// The periodic check while Lua code runs; an error ends the code.
     pub fn check(&mut self) -> Result<(), Raise> {
         match &mut self.job {
             Job::Run(run) => {

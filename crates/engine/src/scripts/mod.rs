@@ -100,7 +100,8 @@ impl Scripts {
 }
 
 impl Engine {
-    /// `lua-memory-limit` in bytes. A script from our master or from a file has run before, and must run here too.
+    /// `lua-memory-limit` in bytes. It does not apply to a script from our master or from a file, which has run before
+    /// and must run again.
     fn lua_limit(&self) -> usize {
         match self.settings.config.lua_memory_limit {
             limit if limit == 0 || self.running.is_repeating() => usize::MAX,

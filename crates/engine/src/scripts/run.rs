@@ -86,11 +86,11 @@ impl Engine {
         *self.scripts.vm(code.family) = Some(vm);
         self.scripts.is_calling = false;
         self.effects.reach = Reach::All;
-        // The time of the script's commands also counts as the script's own.
+        // Reset the tick, so that the time of the script's commands also counts as the script's own.
         self.running.last_tick = start_ns;
         session.db = db;
         if self.effects.offset() != offset {
-            // `redis.set_repl` may have ended the unit already.
+            // Record the client's write offset now, since `redis.set_repl` may have ended the unit of effects already.
             session.write_offset = self.effects.offset();
         }
         handled
@@ -204,7 +204,7 @@ impl Run<'_> {
                     outside.sleep(us);
                     reply.ok();
                 }
-                // The change is made; a script does not wait for the disk.
+                // CLUSTER has made its change, and a script does not wait for `nodes.conf` to be saved.
                 (Task::SaveCluster { answer }, _) => reply.simple(&answer),
                 _ => reply.error(NOT_ALLOWED),
             }

@@ -10,7 +10,7 @@ use super::lua::{Kept, Kind, Raise, Stack};
 use super::vm::Family;
 
 const READ_ONLY: &str = "Attempt to modify a readonly table";
-/// Lua's matcher recurses for each repetition in a pattern, and has no limit of its own.
+/// The maximum number of repetitions in a pattern: Lua's matcher recurses for each, and has no limit of its own.
 const MOST_REPETITIONS: usize = 5000;
 /// The maximum number of values that a C function of Lua's can return.
 const MOST_RESULTS: i64 = 8000;
@@ -34,7 +34,7 @@ const STRING_GUARDS: Natives = &[
     ("gsub", bound_pattern),
 ];
 
-/// Each library's name, what is added to it, and its guards.
+/// Each Lua library's name, the functions that are added to it, and its guards.
 const LIBRARIES: &[(&str, Natives, Natives)] = &[
     ("coroutine", &[], &[]),
     ("table", &[], &[("insert", refuse_view)]),
@@ -114,7 +114,7 @@ impl Sandbox {
         Sandbox { globals, load_globals, views, plain_next, guarded_next }
     }
 
-    /// Puts one of the two tables of globals behind `_G`.
+    /// Makes `_G` read from one of the two real tables of globals.
     pub fn show(&self, lua: &mut Stack<'_>, globals: Kept) {
         let view = lua.push_globals();
         let metatable = lua.push_metatable(view).expect("no script can take the view away");
@@ -197,7 +197,7 @@ fn look_through(lua: &mut Stack<'_>, host: &mut Host<'_>) -> Result<usize, Raise
     Ok(0)
 }
 
-/// `setfenv(0, …)` would change the globals of all scripts that are compiled later.
+/// The guard of `setfenv`: level 0 would change the globals of all scripts that are compiled later.
 fn spare_thread(lua: &mut Stack<'_>, _: &mut Host<'_>) -> Result<usize, Raise> {
     match lua.number(1) {
         Some(level) if !(1.0..i32::MAX.into()).contains(&level) => Err(READ_ONLY.into()),
@@ -205,7 +205,7 @@ fn spare_thread(lua: &mut Stack<'_>, _: &mut Host<'_>) -> Result<usize, Raise> {
     }
 }
 
-/// A script may change the collector's pace for itself alone.
+/// The guard of `collectgarbage`: a script may change the collector's pace only for its own run.
 fn spare_collector(lua: &mut Stack<'_>, _: &mut Host<'_>) -> Result<usize, Raise> {
     if !matches!(lua.bytes(1), None | Some(b"collect" | b"count" | b"step")) {
         lua.reset_collector_afterwards();
@@ -213,7 +213,7 @@ fn spare_collector(lua: &mut Stack<'_>, _: &mut Host<'_>) -> Result<usize, Raise
     Ok(0)
 }
 
-/// `unpack` counts its results in 32 bits, which can overflow (CVE-2025-46817).
+/// The guard of `unpack`, which counts its results in 32 bits and can overflow (CVE-2025-46817).
 fn bound_range(lua: &mut Stack<'_>, _: &mut Host<'_>) -> Result<usize, Raise> {
     let (first, last) = (lua.optional_integer(2)?.unwrap_or(1), lua.optional_integer(3)?.unwrap_or(0));
     let fit = [first, last].iter().all(|index| index.unsigned_abs() < i32::MAX as u64);
@@ -307,7 +307,7 @@ fn load(lua: &mut Stack<'_>, host: &mut Host<'_>) -> Result<usize, Raise> {
     }
 }
 
-/// Returns the function, or nil and the compiler's message.
+/// Compiles `source` and returns the function to Lua, or nil and the compiler's message.
 fn return_compiled(lua: &mut Stack<'_>, source: &[u8], default_name: &[u8]) -> usize {
     let Err(message) = lua.compile(source, lua.arg_bytes(2).unwrap_or(default_name)) else { return 1 };
     lua.push_nil();

@@ -1,4 +1,5 @@
-//! Scripts through commands: sandbox, effects, gates, the cache, libraries. The lab compares results with Redis's.
+//! Tests of scripts through commands: sandbox, effects, gates, the cache, libraries. The lab compares results with
+//! Redis's.
 
 use redoubt_replication::stream::Audience;
 

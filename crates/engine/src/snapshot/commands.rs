@@ -8,10 +8,10 @@ use redoubt_wire::resp::value::encode_command;
 
 /// The maximum number of elements that one command adds, as in Redis.
 const ELEMENTS: usize = 64;
-/// A command ends early once its elements total this many bytes.
+/// The total size of elements, in bytes, at which a command ends early.
 const COMMAND_BYTES: usize = 64 * 1024;
 
-/// Commands under construction.
+/// An encoder that writes objects as the commands that recreate them.
 #[derive(Debug, Default)]
 pub(crate) struct Commands {
     pub(crate) out: Vec<u8>,
@@ -19,7 +19,7 @@ pub(crate) struct Commands {
     db: Option<usize>,
 }
 
-/// Appends one argument.
+/// Appends one argument of a command, in RESP.
 pub(crate) fn argument(out: &mut Vec<u8>, bytes: &[u8]) {
     let mut digits = itoa::Buffer::new();
     out.push(b'$');
@@ -113,7 +113,8 @@ impl Commands {
         // Create an empty stream whose last ID is still 0-0.
         encode_command(out, &[b"XGROUP", b"CREATE", key, b"", b"0", b"MKSTREAM"]);
         encode_command(out, &[&b"XGROUP"[..], b"DESTROY", key, b""]);
-        // Only an entry that exists can be claimed. So those that are pending but deleted get a temporary placeholder.
+        // Only an entry that exists can be claimed, so entries that are pending but deleted get a temporary
+        // placeholder.
         let pending =
             stream.groups().iter().flat_map(|group| group.pending().iter().map(|pending| pending.id));
         let deleted: std::collections::BTreeSet<StreamId> =

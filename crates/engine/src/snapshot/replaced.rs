@@ -10,7 +10,7 @@ use crate::lru::AccessNotes;
 /// The keys and functions that a node held until they were replaced.
 #[derive(Debug)]
 pub struct Replaced {
-    /// All databases.
+    /// The keys of all databases.
     pub keyspace: Keyspace,
     /// The source of each library of functions.
     pub libraries: Vec<Vec<u8>>,

@@ -11,14 +11,14 @@ const STEPS: usize = 128;
 /// The first level of LATENCY HISTOGRAM, in ns; each further level doubles it.
 const FIRST_LEVEL_NS: u64 = 1024;
 
-/// The class that a time belongs to.
+/// The histogram class that a time belongs to.
 #[inline]
 fn class_of(ns: u64) -> usize {
     let doublings = ns.checked_ilog2().unwrap_or(0).saturating_sub(STEPS.ilog2());
     doublings as usize * STEPS + (ns >> doublings) as usize
 }
 
-/// The longest time of a class.
+/// The longest time of a histogram class.
 fn longest_of(class: usize) -> u64 {
     let doublings = (class / STEPS).saturating_sub(1);
     (((class - doublings * STEPS + 1) as u64) << doublings) - 1
@@ -35,7 +35,7 @@ impl Latency {
     /// Counts a call that took `ns`.
     #[inline(always)]
     pub fn record(&mut self, ns: u64) {
-        // Times come in whole µs, and most commands take less than one.
+        // Count a time of 0 as 1 ns: times come in whole µs, and most commands take less than one.
         let class = if ns == 0 { class_of(1) } else { class_of(ns.min(MAX_NS)) };
         match self.counts.get_mut(class) {
             Some(count) => *count += 1,
@@ -50,7 +50,7 @@ impl Latency {
         self.counts[class] = 1;
     }
 
-    /// How many calls were counted.
+    /// The number of calls in the histogram.
     pub fn calls(&self) -> u64 {
         self.total
     }

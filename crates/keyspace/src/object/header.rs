@@ -11,11 +11,11 @@
 //! | 25–39  | length of the key, or [`Header::LONG_KEY`] if it stands in eight bytes after the header   |
 //! | 40–63  | the LRU clock or LFU counter of the last access                                           |
 //!
-//! One load of this word and of the key behind it decides a lookup.
+//! A lookup needs only one memory load: the header word and the key behind it.
 
 use super::value::Form;
 
-/// The header word. Changing a field changes this copy only.
+/// An object's header word. Changing a field changes this copy only, not the object.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Header(u64);
 
@@ -26,7 +26,7 @@ impl Header {
     pub const LONG_KEY: usize = (1 << 15) - 1;
     const VALUE_LEN_MAX: usize = (1 << 15) - 1;
 
-    /// The header of an object just made: unmarked, without slack, its access field 0.
+    /// The header of a new object: no snapshot mark, no slack in its allocation, and an access field of 0.
     #[inline]
     pub fn new(form: Form, key_len: usize, value_len: usize, expires: bool) -> Header {
         let key_field = key_len.min(Self::LONG_KEY) as u64;
@@ -120,14 +120,14 @@ impl Header {
         self.set_field(10, 15, len as u64);
     }
 
-    /// The length of the key, unless it is long.
+    /// The length of the key, or `None` if it is too long for the header's field.
     #[inline]
     pub fn short_key_len(self) -> Option<usize> {
         let len = self.field(25, 15) as usize;
         (len != Self::LONG_KEY).then_some(len)
     }
 
-    /// The offset at which the key starts.
+    /// The offset in the object at which the key starts.
     #[inline]
     pub fn key_start(self) -> usize {
         if self.short_key_len().is_some() { Self::BYTES } else { Self::BYTES + size_of::<usize>() }

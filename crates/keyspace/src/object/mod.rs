@@ -51,8 +51,8 @@ pub const EMBEDDED_MAX: usize = 1024;
 /// The longest string, in bytes, that OBJECT ENCODING calls `embstr`.
 const EMBSTR_MAX: usize = 44;
 
-/// An allocation up to this many times as large as its contents need is kept. A factor of two is four size classes
-/// or fewer, which the header can count.
+/// An allocation is not shrunk while it is at most this many times as large as its contents need. A factor of two is
+/// four size classes or fewer, which the header can count.
 const WASTE_KEPT: usize = 2;
 
 /// An owned key with its value, expiry and access field. Eight bytes.
@@ -70,7 +70,7 @@ unsafe impl Send for Object {}
 unsafe impl Sync for Object {}
 
 impl Object {
-    /// A string, stored as an integer if it is the text of one.
+    /// Creates a string object. The value is stored as an integer if it is the text of one.
     pub fn new_string(key: &[u8], value: &[u8], expiry_ms: Option<i64>) -> Object {
         match parse_int(value) {
             Some(n) => Self::new_int(key, n, expiry_ms),
@@ -78,14 +78,14 @@ impl Object {
         }
     }
 
-    /// A string that is kept as bytes and called `raw`, as after APPEND.
+    /// Creates a string object that is stored as bytes and has the encoding `raw`, as after APPEND.
     pub fn new_raw_string(key: &[u8], value: &[u8], expiry_ms: Option<i64>) -> Object {
         let mut object = Self::new_bytes(key, value, expiry_ms);
         object.set_raw(true);
         object
     }
 
-    /// An integer string.
+    /// Creates a string object that is stored as an integer.
     pub fn new_int(key: &[u8], n: i64, expiry_ms: Option<i64>) -> Object {
         let mut object = Self::allocate(key, expiry_ms, Form::Int, size_of::<i64>());
         object.write_word(n);
@@ -124,23 +124,23 @@ impl Object {
         }
     }
 
-    /// The same object under another name: value, expiry, mark and access field stay.
+    /// Moves the object to another key; its value, expiry, snapshot mark and access field stay.
     #[must_use]
     pub fn renamed(self, new_key: &[u8]) -> Object {
         let old = ManuallyDrop::new(self);
         // SAFETY: `old` will not be used again except to release its allocation, so the new object takes over what its value
         // owns.
         let new = unsafe { old.copied_to(new_key) };
-        // SAFETY: the allocation is `old`'s, of that capacity, and `old` is never dropped.
+        // SAFETY: the allocation is `old`'s, with the size `old.capacity()`, and `old` is never dropped.
         unsafe { dealloc(old.0.as_ptr().cast(), Self::layout(old.capacity())) };
         new
     }
 
-    /// A copy under another name: value, expiry and access field are the same; unmarked.
+    /// Copies the object to another key, with the same value, expiry and access field, but no snapshot mark.
     #[must_use]
     pub fn duplicate(&self, new_key: &[u8]) -> Object {
         let mut new = match self.value() {
-            // SAFETY: integers and bytes own nothing.
+            // SAFETY: integer and inline byte values own no other memory, so a bitwise copy is sound.
             ValueRef::Int(_) | ValueRef::Bytes(_) => unsafe { self.copied_to(new_key) },
             boxed => Self::new(new_key, boxed.to_value(), self.expiry_ms()),
         };
@@ -178,7 +178,7 @@ impl Object {
         }
     }
 
-    /// The value, to be changed in place.
+    /// The object's value, to be changed in place.
     #[inline]
     pub fn value_mut(&mut self) -> ValueMut<'_> {
         // SAFETY: as in `value`; the exclusive borrow of `self` covers what it owns.
@@ -200,7 +200,7 @@ impl Object {
         }
     }
 
-    /// Replaces the value by a string that is kept as bytes and called `raw`.
+    /// Replaces the value by a string that is stored as bytes and has the encoding `raw`.
     pub fn set_raw_string(&mut self, value: &[u8]) {
         self.set_bytes(value);
         self.set_raw(true);
@@ -273,7 +273,7 @@ impl Object {
         self.expires().then(|| unsafe { self.at(self.expiry_start()).cast::<i64>().read_unaligned() })
     }
 
-    /// Whether the key ever expires.
+    /// Whether the key has an expiry.
     #[inline]
     pub fn expires(&self) -> bool {
         self.header().expires()
@@ -361,8 +361,8 @@ impl Object {
     }
 }
 
-/// The bytes of a short string in its object. A string whose bytes are changed in place is called `raw` from then on;
-/// reading them changes nothing.
+/// The bytes of a short string, stored in its object. Changing them in place makes the encoding `raw`; reading them
+/// changes nothing.
 #[repr(transparent)]
 pub struct ShortText(Object);
 
@@ -381,7 +381,7 @@ impl DerefMut for ShortText {
     fn deref_mut(&mut self) -> &mut [u8] {
         self.0.set_raw(true);
         let len = self.len();
-        // SAFETY: these are the bytes that `deref` gives; the exclusive borrow covers them.
+        // SAFETY: the slice covers the same bytes that `deref` gives; the exclusive borrow covers them.
         unsafe { std::slice::from_raw_parts_mut(self.0.at(self.0.value_start()), len) }
     }
 }
@@ -394,7 +394,7 @@ impl fmt::Debug for ShortText {
 
 /// The memory layout: the offsets of an object's parts, and the resizing of its allocation.
 impl Object {
-    /// An object whose value, of `value_len` bytes, is still to be written.
+    /// Allocates an object whose value, of `value_len` bytes, is still to be written.
     fn allocate(key: &[u8], expiry_ms: Option<i64>, form: Form, value_len: usize) -> Object {
         let header = Header::new(form, key.len(), value_len, expiry_ms.is_some());
         let layout = Self::layout(size_class(Self::size(header, key.len())));
@@ -418,7 +418,7 @@ impl Object {
         object
     }
 
-    /// An object with another key and all else equal, the value copied bit by bit.
+    /// Copies the object to another key, with all else equal. The value is copied bit by bit.
     ///
     /// # Safety
     /// If the value is boxed, only one of the two objects may go on owning it.
@@ -530,7 +530,7 @@ impl Object {
         self.fit(header, held);
     }
 
-    /// Takes a boxed value out, leaving an integer of no meaning; `None` if the value is not boxed.
+    /// Takes a boxed value out, leaving a placeholder integer; `None` if the value is not boxed.
     fn take_boxed(&mut self) -> Option<Value> {
         let form = self.header().form();
         if matches!(form, Form::Int | Form::Bytes) {
@@ -547,7 +547,7 @@ impl Object {
     /// The value's eight bytes as a `T`.
     ///
     /// # Safety
-    /// The form must be one whose value is a `T`.
+    /// The object's `Form` must be one whose value is a `T`.
     #[inline]
     unsafe fn read_word<T: Copy>(&self) -> T {
         const { assert!(size_of::<T>() == 8) };

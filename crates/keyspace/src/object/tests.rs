@@ -1,5 +1,5 @@
-//! The object against a model of it: any sequence of changes leaves what was put in, in an allocation of the
-//! size it claims.
+//! Tests of the object against a model: any sequence of changes leaves what was put in, in an allocation of the size it
+//! claims.
 
 use proptest::prelude::*;
 use redoubt_values::{Set, SetLimits, Stream};
@@ -148,7 +148,7 @@ enum Op {
     ThroughValue,
 }
 
-/// Keys of all sizes, those around the limit of the short form included.
+/// Generates keys of all sizes, including those around the limit of the header's length field.
 fn key() -> impl Strategy<Value = Vec<u8>> {
     let near_limit = Header::LONG_KEY - 2..Header::LONG_KEY + 3;
     prop_oneof![

@@ -23,21 +23,21 @@ use super::ShortText;
 macro_rules! value_types {
     ($generate:ident) => {
         $generate! {
-            /// A list.
+            /// A list value.
             List = 1, "list", as_list, as_list_mut;
-            /// A set.
+            /// A set value.
             Set = 2, "set", as_set, as_set_mut;
-            /// A sorted set.
+            /// A sorted set value.
             SortedSet = 3, "zset", as_sorted_set, as_sorted_set_mut;
-            /// A hash.
+            /// A hash value.
             Hash = 4, "hash", as_hash, as_hash_mut;
-            /// A stream.
+            /// A stream value.
             Stream = 6, "stream", as_stream, as_stream_mut;
         }
     };
 }
 
-/// Whether a value of this type is stored directly in its word, without a box.
+/// Whether a value of type `T` is stored directly in the object's pointer-sized word, without a box.
 const fn is_word<T>() -> bool {
     size_of::<T>() == size_of::<*mut ()>() && align_of::<T>() == 1
 }
@@ -67,7 +67,7 @@ unsafe fn from_word<T>(word: *mut ()) -> Box<T> {
     }
 }
 
-/// A pointer to the value that the word at `place` represents.
+/// A pointer to the value that the untyped word stored at `place` represents.
 ///
 /// # Safety
 /// The word must come from `into_word` for this type, and still be live.
@@ -183,7 +183,7 @@ macro_rules! values {
         }
 
         impl<'a> ValueRef<'a> {
-            /// Borrows the value that the word at `place` represents.
+            /// Borrows the value that the untyped word stored at `place` represents.
             ///
             /// # Safety
             /// The word must come from `into_raw` with this form. It and the value must stay alive and unchanged for as
@@ -255,7 +255,7 @@ macro_rules! values {
         }
 
         impl<'a> ValueMut<'a> {
-            /// Mutably borrows the value that the word at `place` represents.
+            /// Mutably borrows the value that the untyped word stored at `place` represents.
             ///
             /// # Safety
             /// The word must come from `into_raw` with this form, and nothing else may use it or the value for as long
@@ -278,7 +278,7 @@ macro_rules! values {
 value_types!(values);
 
 impl ValueRef<'_> {
-    /// Whether the value lies outside of its object.
+    /// Whether values of this form are stored outside of their object's allocation.
     pub fn is_outside(self) -> bool {
         !matches!(self, ValueRef::Int(_) | ValueRef::Bytes(_))
     }

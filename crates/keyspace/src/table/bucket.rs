@@ -36,7 +36,7 @@ const CHILD: u64 = 1 << 63;
 #[repr(C, align(64))]
 pub(super) struct Bucket {
     slots: [Slot; SLOTS],
-    /// Tags in the low seven bytes, slot 0's lowest; the meta byte above.
+    /// The slots' tags in the low seven bytes, slot 0's lowest, and the meta byte on top.
     control: u64,
 }
 
@@ -54,7 +54,7 @@ pub(super) const fn tag_of(hash: u64) -> u8 {
     if tag == 0 { 1 } else { tag }
 }
 
-/// A set of slots, as an iterator over their numbers: slot i is bit 7 of byte i.
+/// A set of a bucket's slots, as an iterator over their numbers: slot i is bit 7 of byte i.
 #[derive(Clone, Copy)]
 pub(super) struct SlotSet(u64);
 
@@ -120,7 +120,7 @@ impl Bucket {
         slot.is_some()
     }
 
-    /// The slots that hold an object.
+    /// The bucket's slots that hold an object.
     #[inline]
     pub fn occupied(&self) -> SlotSet {
         SlotSet(!Self::zero_bytes(self.control).0 & HIGH_BITS)
@@ -132,7 +132,7 @@ impl Bucket {
         slot < SLOTS && (self.control >> (8 * slot)) as u8 != 0
     }
 
-    /// The slots whose object has an expiry.
+    /// The bucket's slots whose object has an expiry.
     #[inline]
     pub fn expiring(&self) -> SlotSet {
         // Spreads the seven bits of the meta byte to bit 7 of a byte each: the product has the bitmap at every
@@ -142,7 +142,7 @@ impl Bucket {
         SlotSet(spread << 7)
     }
 
-    /// A slot without an object or a child.
+    /// Finds a slot of the bucket that holds neither an object nor a child pointer.
     #[inline]
     fn vacant(&self) -> Option<usize> {
         let mut empty = Self::zero_bytes(self.control);
@@ -182,7 +182,7 @@ impl Bucket {
         unsafe { &mut self.slots[slot].object }
     }
 
-    /// Whether `slot` is known to hold an object with an expiry.
+    /// Whether the bucket's expiry bit for `slot` is set.
     #[inline]
     pub fn expiry_noted(&self, slot: usize) -> bool {
         self.control >> (EXPIRY_SHIFT + slot as u32) & 1 != 0
@@ -281,7 +281,7 @@ impl Chain {
         }
     }
 
-    /// The buckets from the first to the last.
+    /// The chain's buckets, from the first to the last.
     #[inline]
     fn buckets(self) -> impl Iterator<Item = NonNull<Bucket>> {
         // SAFETY: the creator of the chain guaranteed that its buckets live while it is used.
@@ -299,7 +299,7 @@ impl Chain {
         })
     }
 
-    /// Adds an object at the end, in a new child if the last bucket is full.
+    /// Adds an object at the end of the chain, in a new child bucket if the last one is full.
     #[inline]
     pub fn append(&mut self, loose: Loose, children: &mut usize) {
         let mut bucket = self.head;

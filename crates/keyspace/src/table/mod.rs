@@ -79,7 +79,7 @@ const STEPS_PER_WRITE: usize = 2;
 #[repr(C, align(64))]
 pub struct Table {
     segments: Segments,
-    /// One less than the lowest power of two that is not below the number of buckets.
+    /// The mask for bucket indexes: the number of buckets, rounded up to a power of two, minus one.
     mask: usize,
     len: usize,
     expiring: usize,
@@ -327,7 +327,7 @@ impl Table {
             return self.expiring_buckets.insert(index);
         }
         self.expiring -= 1;
-        // SAFETY: `self` is borrowed.
+        // SAFETY: `self` stays borrowed while the chain is read.
         if unsafe { self.chain(index) }.places(Bucket::expiring).next().is_none() {
             self.expiring_buckets.remove(index);
         }
@@ -355,7 +355,7 @@ impl Table {
         self.segments.get(self.index_of(hash))
     }
 
-    /// The chain of a bucket.
+    /// The chain that starts at bucket `index`.
     ///
     /// # Safety
     /// As for [`Chain::new`]: `self` must stay borrowed while the chain is used.
@@ -379,7 +379,7 @@ impl Table {
         if loose.expires {
             self.expiring_buckets.insert(index);
         }
-        // SAFETY: `self` is borrowed exclusively.
+        // SAFETY: `self` stays borrowed exclusively while the chain is changed.
         unsafe { self.chain(index) }.append(loose, &mut self.children);
     }
 
@@ -458,7 +458,7 @@ impl Drop for Table {
 /// same.
 pub struct ObjectMut<'a> {
     table: &'a mut Table,
-    /// The chain that `place` lies in.
+    /// The index of the bucket whose chain `place` lies in.
     index: usize,
     place: BucketSlot,
     /// With per-slot tables: this table's hash slot, and the expiry counts of all slots.
@@ -506,7 +506,7 @@ impl Drop for ObjectMut<'_> {
     #[inline]
     fn drop(&mut self) {
         let expires = self.expires();
-        // SAFETY: the table is borrowed.
+        // SAFETY: the table is borrowed, so the object's bucket is still alive.
         if expires != unsafe { self.place.bucket.as_ref() }.expiry_noted(self.place.slot) {
             self.note_expiry(expires);
         }

@@ -22,7 +22,7 @@ pub(super) const SEGMENT_BUCKETS: usize = 1024;
 
 /// A sequence of buckets that grows and shrinks at its end.
 pub(super) struct Segments {
-    /// The pointer to a small table's only segment is stored inline, which saves its lookups a cache miss.
+    /// The pointers to the segments. A small table's only one is stored inline, which saves its lookups a cache miss.
     directory: SmallVec<[NonNull<Bucket>; 1]>,
     first_capacity: usize,
     len: usize,
@@ -46,7 +46,7 @@ impl Segments {
         buckets * size_of::<Bucket>() + places * size_of::<NonNull<Bucket>>()
     }
 
-    /// The bucket of this number.
+    /// A pointer to the bucket at `index`.
     #[inline]
     pub fn get(&self, index: usize) -> NonNull<Bucket> {
         assert!(index < self.len, "bucket {index} of {}", self.len);
@@ -85,7 +85,7 @@ impl Segments {
         }
     }
 
-    /// Moves the only segment to one of another capacity.
+    /// Reallocates the table's only segment with another capacity.
     fn resize_first(&mut self, capacity: usize) {
         debug_assert!(self.len <= capacity && self.directory.len() <= 1);
         let old = self.directory.pop();
@@ -127,7 +127,7 @@ fn new_segment(capacity: usize) -> NonNull<Bucket> {
     NonNull::new(unsafe { alloc_zeroed(layout) }.cast()).unwrap_or_else(|| handle_alloc_error(layout))
 }
 
-/// Releases a segment, without looking at what is in its buckets.
+/// Frees a segment, without checking what is in its buckets.
 ///
 /// # Safety
 /// `segment` must be from [`new_segment`] with this capacity, and not be used again.

@@ -1,4 +1,4 @@
-//! The table against a model of it, through every kind of interleaving that the keyspace will see.
+//! Tests of the table against a model, through every kind of interleaving that the keyspace will see.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -164,7 +164,7 @@ fn compare(table: &Table, model: &Model) {
     }
 }
 
-/// All keys by a whole scan; a key may come twice only if the table changed in between.
+/// Collects all keys with a full scan; a key may come twice only if the table changed in between.
 fn scan_all(table: &Table) -> Vec<Vec<u8>> {
     let (mut seen, mut cursor) = (Vec::new(), 0);
     loop {
@@ -387,7 +387,7 @@ proptest! {
                 1 => (n..n + 10).for_each(|n| drop(remove(&mut table, n))),
                 _ => {}
             }
-            // The second lookup uses the hint that the first has left.
+            // Open the same key twice: the second lookup uses the hint that the first has left.
             for key in [key(n / 20), key(n), key(n)] {
                 let expected = table.find(table.hash(&key), &key).map(std::ptr::from_ref);
                 prop_assert_eq!(table.open_again(&mut hint, &key).map(|object| std::ptr::from_ref(&*object)), expected);

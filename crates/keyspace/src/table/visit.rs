@@ -27,7 +27,7 @@ struct Range {
 /// Statistics on a table's shape, for DEBUG HTSTATS.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// The number of objects.
+    /// The number of objects in the table.
     pub len: usize,
     /// The number of objects with an expiry.
     pub expiring: usize,
@@ -126,7 +126,7 @@ impl Table {
         range.last.checked_add(1)
     }
 
-    /// An object at random: its bucket drawn by hash, then a slot of it; `None` if the table is empty.
+    /// A random object: first a bucket is drawn by hash, then one of its slots; `None` if the table is empty.
     pub fn random(&self, rng: &mut impl RngCore) -> Option<&Object> {
         if self.is_empty() {
             return None;
@@ -170,7 +170,7 @@ impl Table {
             objects_per_bucket: Vec::new(),
         };
         for index in 0..self.segments.len() {
-            // SAFETY: `self` is borrowed.
+            // SAFETY: `self` stays borrowed while the chain is read.
             let objects = unsafe { self.chain(index) }.places(Bucket::occupied).count();
             if stats.objects_per_bucket.len() <= objects {
                 stats.objects_per_bucket.resize(objects + 1, 0);
@@ -180,7 +180,7 @@ impl Table {
         stats
     }
 
-    /// The bucket in whose range a position lies. There must be a bucket.
+    /// The bucket in whose range a scan position lies. The table must have at least one bucket.
     #[inline]
     fn range_at(&self, position: u64) -> Range {
         let index = self.index_of(position.reverse_bits());

@@ -26,7 +26,7 @@ const INSTANCE_LABELS: [&str; 10] = [
 struct Fields<'a>(HashMap<&'a str, &'a str>);
 
 impl<'a> Fields<'a> {
-    /// The value of a field; empty if there is none.
+    /// The value of an INFO field; empty if there is none.
     fn get(&self, name: &str) -> &'a str {
         self.0.get(name).copied().unwrap_or_default()
     }

@@ -1,7 +1,8 @@
 //! The handshakes of a listener's new connections, on a thread of their own.
 //!
-//! A handshake takes about a millisecond of processor time, a hundred times a command. On its own thread, a storm of them delays no
-//! reply and no heartbeat. Each has a deadline, and only so many go on at once; the other connections wait in the kernel.
+//! A handshake takes about a millisecond of processor time, a hundred times a command. On its own thread, a storm of
+//! them delays no reply and no heartbeat. Each has a deadline, and the number of concurrent ones is limited; the other
+//! connections wait in the kernel.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -19,14 +20,15 @@ use crate::stream::advance;
 use crate::tls::session::Session;
 use crate::tls::{Audience, Certificates, HANDSHAKE_RECORD, failure};
 
-/// The time for a whole handshake.
+/// The timeout for a whole TLS handshake.
 const DEADLINE: Duration = Duration::from_secs(10);
-/// A peer that is silent this long loses its place if others wait for one. On a port for both kinds, it is taken for plain.
+/// The time after which a silent peer loses its handshake slot, if others wait for one. On a port for both TLS and
+/// plain connections, it then counts as plain.
 const SILENCE: Duration = Duration::from_secs(2);
-/// The most handshakes at once.
+/// The maximum number of concurrent TLS handshakes.
 pub const MOST_HANDSHAKES: u64 = 512;
 
-/// The thread for handshakes, which ends when this is dropped.
+/// A handle to the thread for TLS handshakes. Dropping it ends the thread.
 #[derive(Debug)]
 pub(super) struct Handshakes {
     runtime: Handle,
@@ -53,9 +55,11 @@ impl Handshakes {
         })
     }
 
-    /// Begins the handshake, and on a port only for TLS waits for a place first. `admit` gets the connection if all goes well.
+    /// Begins a TLS handshake; on a TLS-only port it first waits for a handshake slot. `admit` gets the connection if
+    /// all goes well.
     pub async fn begin(&self, accepted: Accepted, takes: Takes, admit: Admit) {
-        // A plain client may be silent for long, and must not keep a place from others meanwhile.
+        // Take a handshake slot now only on a TLS-only port: a plain client may be silent for long, and must not block
+        // others meanwhile.
         let place = if takes == Takes::Tls { self.places.take().await } else { None };
         let (certificates, audience, places) =
             (self.certificates.clone(), self.audience, self.places.clone());
@@ -71,7 +75,7 @@ impl Handshakes {
                         admit(Accepted { peer, socket, session });
                     }
                 }
-                // Health checks connect, and leave without a word.
+                // Log a failure only if the peer has sent something: health checks connect and leave at once.
                 Err(error) if handshake.has_spoken => failure::log(peer, &error),
                 Err(_) => {}
             }
@@ -79,11 +83,11 @@ impl Handshakes {
     }
 }
 
-/// The places for handshakes.
+/// The slots that limit the number of concurrent handshakes.
 #[derive(Debug)]
 struct Places {
     free: Arc<Semaphore>,
-    /// The number of connections that wait for one.
+    /// The number of connections that wait for a handshake slot.
     waiting: watch::Sender<usize>,
 }
 
@@ -112,7 +116,7 @@ struct Handshake<'a> {
 }
 
 impl Handshake<'_> {
-    /// Returns the session, or `None` for a plain connection that the port takes too.
+    /// Runs the handshake. Returns the TLS session, or `None` for a plain connection that the port accepts too.
     async fn run(
         &mut self,
         takes: Takes,
@@ -142,7 +146,7 @@ impl Handshake<'_> {
         Ok(Some(session))
     }
 
-    /// Waits for the peer, unless it stays silent while others wait for its place.
+    /// Waits for the peer, unless it stays silent while others wait for its handshake slot.
     async fn unless_displaced<T>(&self, wait: impl Future<Output = io::Result<T>>) -> io::Result<T> {
         let displaced = async {
             sleep(SILENCE).await;

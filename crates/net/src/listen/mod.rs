@@ -24,7 +24,7 @@ use crate::tls::{Audience, Certificates};
 /// Why a program cannot listen, with what to do about it.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
-    /// The address is in use or not ours.
+    /// A TCP address cannot be bound: it is in use, or does not belong to this host.
     #[error(
         "Could not create server TCP listening socket {host}:{port}: bind: {source}. Failed listening on port {port}. {}",
         hint(source)
@@ -57,15 +57,15 @@ pub enum ListenError {
 pub struct Addresses<'a> {
     /// The addresses of `bind`.
     pub bind: &'a [String],
-    /// `port`; 0 for no plain TCP.
+    /// The value of `port`; 0 for no plain TCP.
     pub port: u16,
-    /// `tls-port`; 0 for no TLS. If it equals `port`, that port takes both kinds.
+    /// The value of `tls-port`; 0 for no TLS. If it equals `port`, that port accepts both TLS and plain connections.
     pub tls_port: u16,
     /// The value of `tcp-backlog`.
     pub backlog: u32,
     /// The path of `unixsocket`, if any.
     pub unixsocket: Option<&'a Path>,
-    /// `unixsocketperm`; 0 leaves the mode to the umask.
+    /// The value of `unixsocketperm`; 0 leaves the mode to the umask.
     pub unixsocketperm: u32,
 }
 
@@ -138,7 +138,7 @@ pub async fn next<T, F: Future<Output = io::Result<T>>>(accept: impl Fn() -> F) 
 /// never).
 pub fn tune(stream: &impl AsFd, keepalive_s: u64) {
     let socket = SockRef::from(stream);
-    // Errors are ignored: a connection works without either option.
+    // Ignore errors: a connection also works without `TCP_NODELAY` and keepalive.
     let _ = socket.set_tcp_nodelay(true);
     if keepalive_s > 0 {
         let third = Duration::from_secs((keepalive_s / 3).max(1));
@@ -151,7 +151,7 @@ pub fn tune(stream: &impl AsFd, keepalive_s: u64) {
 }
 
 fn bind_unix(path: &Path, mode: u32) -> io::Result<UnixListener> {
-    // A socket left by an earlier run is removed. Any other file there means that the path is wrong.
+    // Remove a Unix socket left by an earlier run. Any other kind of file at its path means that the path is wrong.
     match fs::symlink_metadata(path) {
         Ok(found) if found.file_type().is_socket() => fs::remove_file(path)?,
         Ok(_) => {

@@ -20,21 +20,21 @@ use crate::stream::Stream;
 use crate::tls::session::Session;
 use crate::tls::{Audience, Certificate, Certificates};
 
-/// The kinds of connection that a port takes.
+/// The kinds of connection that a port accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Takes {
-    /// Only plain connections.
+    /// The port accepts only plain connections.
     Plain,
-    /// Only TLS connections.
+    /// The port accepts only TLS connections.
     Tls,
-    /// Plain and TLS connections, told apart by their first byte.
+    /// The port accepts plain and TLS connections, told apart by their first byte.
     Both,
 }
 
 /// A new connection whose handshake, if it has one, is complete. It belongs to no thread's event loop yet.
 #[derive(Debug)]
 pub struct Accepted {
-    /// The address that it comes from.
+    /// The address of the connection's peer.
     pub peer: SocketAddr,
     pub(super) socket: std::net::TcpStream,
     pub(super) session: Option<Arc<Mutex<Session>>>,
@@ -64,7 +64,7 @@ impl Accepted {
 
 pub(super) type Admit = Arc<dyn Fn(Accepted) + Send + Sync>;
 
-/// The TCP listeners for one audience. Dropping this closes them.
+/// The TCP listeners for one kind of peer: clients or members. Dropping this value closes them.
 pub struct Ports {
     runtime: Handle,
     certificates: Certificates,
@@ -74,7 +74,7 @@ pub struct Ports {
     open: Vec<Open>,
 }
 
-/// A listener as it is asked for: a word of `bind`, a port, and what that takes.
+/// A configured listener: an address of `bind`, a port, and the kinds of connection that it accepts.
 #[derive(Clone, Debug)]
 struct Wanted {
     host: String,
@@ -84,7 +84,7 @@ struct Wanted {
 
 struct Open {
     wanted: Wanted,
-    /// The socket is taken out to close it at once; its task may end later.
+    /// The listening socket, which is taken out to close it at once; its task may end later.
     socket: Arc<Mutex<Option<TcpListener>>>,
     task: AbortHandle,
 }
@@ -103,7 +103,7 @@ impl std::fmt::Debug for Ports {
 }
 
 impl Ports {
-    /// No listeners yet. They will accept on `runtime`.
+    /// Creates an empty set of listeners, which will accept on `runtime`.
     pub fn new(runtime: Handle, certificates: Certificates, audience: Audience) -> Ports {
         Ports {
             runtime,
@@ -137,7 +137,7 @@ impl Ports {
         })
     }
 
-    /// Begins to accept. `admit` is called with each connection, on the runtime's thread or on that of the handshakes.
+    /// Begins to accept connections. `admit` is called with each, on the runtime's thread or on that of the handshakes.
     pub fn start(&self, admit: impl Fn(Accepted) + Send + Sync + 'static) {
         self.admit.send_replace(Some(Arc::new(admit)));
     }
@@ -156,7 +156,7 @@ impl Ports {
         let runtime = self.runtime.clone();
         let _within = runtime.enter();
         let is_same = |a: &Wanted, b: &Wanted| a.host == b.host && a.port == b.port;
-        // Closed first, since a new address may overlap an old one.
+        // Close unwanted listeners first, since a new address may overlap an old one.
         self.open.retain(|open| wanted.iter().any(|wanted| is_same(wanted, &open.wanted)));
         for wanted in wanted {
             let (host, optional) =
@@ -198,7 +198,7 @@ async fn accept(
         |cx: &mut std::task::Context<'_>| socket.lock().as_ref().map_or(Poll::Pending, |s| s.poll_accept(cx));
     loop {
         let (stream, peer) = next(|| poll_fn(poll)).await;
-        // A handshake consists of small messages too.
+        // Set `TCP_NODELAY` before the TLS handshake, which consists of small messages too.
         let _ = stream.set_nodelay(true);
         let Ok(socket) = stream.into_std() else { continue };
         let accepted = Accepted { peer, socket, session: None };

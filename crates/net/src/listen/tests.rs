@@ -1,4 +1,4 @@
-//! Listeners on real sockets.
+//! Tests of listeners on real sockets.
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, TcpStream};
@@ -48,7 +48,7 @@ async fn an_address_that_may_be_missing_is_listened_on_before_it_is_there() {
     };
     let bound: Vec<IpAddr> = bind(&["127.0.0.1", "-192.0.2.1"]).unwrap().iter().map(SocketAddr::ip).collect();
     assert_eq!(bound, ["127.0.0.1".parse::<IpAddr>().unwrap(), "192.0.2.1".parse().unwrap()]);
-    // Where there is no IPv6 at all, there is nothing to wait for.
+    // An optional IPv6 address is accepted even on a host without IPv6.
     assert!(bind(&["127.0.0.1", "-2001:db8::1"]).is_ok());
     let error = bind(&["192.0.2.1"]).unwrap_err();
     assert!(error.to_string().contains("a leading '-'"), "{error}");
@@ -109,7 +109,7 @@ async fn another_thread_and_the_task_continue_each_others_writes() {
         client.read_to_end(&mut seen).map(|_| seen)
     });
     let mut server = accepted.recv().await.unwrap().register().unwrap();
-    // Reads that are smaller than a record lose nothing of it.
+    // Reads that are smaller than a TLS record lose none of its bytes.
     for byte in b"PSYNC" {
         assert_eq!(server.read_u8().await.unwrap(), *byte);
     }

@@ -13,10 +13,10 @@ use rcgen::{
 use super::Settings;
 
 const YEAR: Duration = Duration::from_secs(365 * 86_400);
-/// A certificate is valid from this long ago, since clocks differ.
+/// The time by which certificates are backdated, since clocks differ.
 const BACKDATED: Duration = Duration::from_secs(3600);
 
-/// An authority with a P-256 key, valid for ten years.
+/// A certificate authority with a P-256 key, valid for ten years.
 #[derive(Debug)]
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
@@ -28,7 +28,7 @@ pub struct Authority {
 pub struct Issued {
     /// The certificate, as PEM.
     pub certificate: String,
-    /// The key, as PEM.
+    /// The certificate's private key, as PEM.
     pub key: String,
 }
 
@@ -104,7 +104,7 @@ impl Issued {
     }
 }
 
-/// rcgen's default is P-384, with which a handshake takes many times as long.
+/// Generates a P-256 key. With rcgen's default, P-384, a handshake takes many times as long.
 fn new_key() -> Result<KeyPair, rcgen::Error> {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }

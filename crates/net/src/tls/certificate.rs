@@ -19,9 +19,9 @@ pub struct Certificate {
     pub uris: Vec<String>,
     /// The serial number, in hexadecimal as OpenSSL prints it.
     pub serial: String,
-    /// The start of its validity, as Unix time in seconds.
+    /// The start of the certificate's validity, as Unix time in seconds.
     pub not_before: i64,
-    /// The end of its validity, as Unix time in seconds.
+    /// The end of the certificate's validity, as Unix time in seconds.
     pub not_after: i64,
 }
 

@@ -9,7 +9,7 @@ use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 
 use super::SetupError;
 
-/// The names of groups that all ciphers of TLS 1.2 here belong to.
+/// The OpenSSL group names that cover all supported ciphers of TLS 1.2.
 const GROUPS_OF_ALL: &str = "ALL DEFAULT HIGH TLSv1.2 ECDHE EECDH ECDH kECDHE kEECDH";
 
 /// Each cipher of TLS 1.2 with its name and further groups, in OpenSSL's order. `RSA` means a key exchange there, and matches none.

@@ -1,4 +1,4 @@
-//! Says why a handshake failed, in words that lead to the fix, and logs that at a bounded rate.
+//! Explains why a handshake failed, with a hint at the fix, and logs that at a bounded rate.
 
 use std::io::{self, ErrorKind};
 
@@ -82,13 +82,13 @@ mod logging {
 
     use parking_lot::Mutex;
 
-    /// In each period, at most this many failures are logged, and each cause once for each host.
+    /// The rate limit of the log: at most `MOST_LINES` failures in each period, and each cause once for each host.
     const PERIOD: Duration = Duration::from_secs(60);
     const MOST_LINES: usize = 20;
 
     static LIMIT: Mutex<Limit> = Mutex::new(Limit { since: None, logged: Vec::new(), skipped: 0 });
 
-    /// Logs that TLS with `peer` has failed, unless too much of that has been logged lately.
+    /// Logs that TLS with `peer` has failed, unless too many failures have been logged lately.
     pub(crate) fn log(peer: SocketAddr, error: &std::io::Error) {
         let cause = error.to_string();
         let Some(skipped) = LIMIT.lock().admit(Instant::now(), peer.ip(), &cause) else { return };

@@ -1,4 +1,4 @@
-//! Reads PEM files as people have them, and names the cause when a file is something else.
+//! Reads PEM files in the forms found in practice, and names the cause when a file is something else.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -96,7 +96,8 @@ pub(super) fn entries(folder: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// The state of all files that some settings name. It changes when one is written, replaced, or a link to it is turned.
+/// A fingerprint of all files that the TLS settings name. It changes when one is written or replaced, or a link to it
+/// gets another target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Fingerprint(Vec<Option<(u64, u64, i64, i64)>>);
 

@@ -10,7 +10,7 @@ use rustls::pki_types::PrivateKeyDer;
 use super::SetupError;
 use super::files::File;
 
-/// The first key in the file.
+/// Reads the first private key in the file.
 pub(super) fn read(
     file: File<'_>,
     passphrase: Option<&Secret>,
@@ -41,7 +41,7 @@ pub(super) fn read(
         encrypted.decrypt(passphrase()?).map_err(|_| wrong())?.as_bytes().to_vec()
     } else if let Some(header) = block.headers().get("DEK-Info") {
         let der = decrypt_traditional(block, header, passphrase()?).ok_or_else(unsupported)?;
-        // One wrong passphrase in 256 yields valid padding.
+        // Check that the key parses: one wrong passphrase in 256 yields valid padding.
         der.filter(|der| PrivateKeyDer::try_from(der.as_slice()).is_ok()).ok_or_else(wrong)?
     } else {
         block.contents().to_vec()

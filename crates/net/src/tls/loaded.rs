@@ -1,4 +1,4 @@
-//! One reading of a program's files, checked and turned into rustls's configurations.
+//! A program's TLS files as read at one time, checked and turned into rustls's configurations.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use super::resumption::{Cache, Tickets};
 use super::verify::{Trusted, Verifier};
 use super::{AuthClients, Purpose, Settings, SetupError, ciphers, failure, keys};
 
-/// The files of a program as they were at one time.
+/// A program's TLS files as they were when they were read.
 #[derive(Debug)]
 pub(super) struct Loaded {
     pub settings: Settings,
@@ -30,12 +30,13 @@ pub(super) struct Loaded {
     pub for_members: Option<Arc<ServerConfig>>,
     pub outgoing: Arc<ClientConfig>,
     pub server_name: Option<ServerName<'static>>,
-    /// Why members that trust the same authorities would refuse this program. They may trust others, so it is only a warning.
+    /// The reason why members that trust the same authorities would refuse this program's certificate. They may trust
+    /// others, so it is only a warning.
     pub doubt: Option<String>,
     shown: [Option<Shown>; 3],
 }
 
-/// A certificate that INFO shows and the log warns of.
+/// A certificate that INFO shows, and whose expiry the log warns of.
 #[derive(Clone, Debug)]
 pub(super) struct Shown {
     pub certificate: Certificate,
@@ -51,12 +52,12 @@ struct Identity {
 
 impl Loaded {
     pub fn read(settings: Settings, purpose: Purpose) -> Result<Loaded, SetupError> {
-        // Taken first, so that a file which changes while it is read is read again.
+        // Take the fingerprint first, so that a file which changes while it is read is read again.
         let fingerprint = Fingerprint::of(&settings);
         let versions = ciphers::versions(&settings.protocols)?;
         let cipher_suites =
             [ciphers::tls13(&settings.ciphersuites)?, ciphers::tls12(&settings.ciphers)?].concat();
-        // rustls would put P-384 first, which makes a handshake ten times as dear.
+        // Put P-384 last: rustls would put it first, which makes a handshake ten times as expensive.
         let kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP256R1, ring::kx_group::SECP384R1];
         #[allow(
             deprecated,
@@ -222,7 +223,7 @@ fn read_authorities(settings: &Settings) -> Result<(Trusted, Option<Shown>), Set
         let folder = File { directive: "tls-ca-cert-dir", path };
         let paths =
             entries(path).map_err(|e| folder.error(format!("cannot be listed: {e}. Name a folder")))?;
-        // Such folders also hold keys, lists and subfolders.
+        // Skip entries that are not certificates: a CA folder also holds keys, lists and subfolders.
         let found =
             paths.iter().filter_map(|path| File { directive: folder.directive, path }.certificates().ok());
         sources.push((folder, found.flatten().collect()));
@@ -281,7 +282,7 @@ impl Offer<'_> {
         verifier: Option<Verifier>,
         resumes: bool,
     ) -> Result<Arc<ServerConfig>, SetupError> {
-        // A server of rustls insists on P-384 if it has that group and the client does, whatever their order.
+        // Remove P-384: a rustls server insists on it if both sides have that group, whatever their order.
         let mut provider = CryptoProvider::clone(&self.provider);
         provider.kx_groups.retain(|group| group.name() != rustls::NamedGroup::secp384r1);
         let builder = ServerConfig::builder_with_provider(Arc::new(provider));
@@ -309,7 +310,7 @@ impl Offer<'_> {
         let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
         let mut config =
             builder.with_client_cert_resolver(Arc::new(Presented(own.map(|own| own.key.clone()))));
-        // Links last long, and each new one should check the peer's certificate.
+        // Outgoing links do not resume sessions: they last long, and each new one should check the peer's certificate.
         config.resumption = Resumption::disabled();
         Ok(Arc::new(config))
     }

@@ -53,13 +53,13 @@ pub fn is_stray_handshake(input: &[u8], peer: impl FnOnce() -> Option<std::net::
     is_handshake
 }
 
-/// Why TLS cannot be set up: the directive to blame, and a sentence with the file, the cause and the fix.
+/// The reason why TLS cannot be set up: the directive to blame, and a sentence with the file, the cause and the fix.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{directive}: {why}")]
 pub struct SetupError {
     /// The name of the directive, such as `tls-key-file`.
     pub directive: &'static str,
-    /// The file, the cause and the fix.
+    /// A sentence that names the file, the cause and the fix.
     pub why: String,
 }
 
@@ -90,13 +90,13 @@ pub struct Certificates(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 struct State {
     loaded: Option<Arc<Loaded>>,
-    /// Why the files could not be read again after they changed.
+    /// The reason why the TLS files could not be reloaded after they changed.
     reload_error: Option<SetupError>,
     /// The thread that watches the files has been started.
     is_watched: bool,
 }
 
-/// Files that have been read and checked, and are not in force yet.
+/// TLS files that have been read and checked, and are not in use yet.
 #[derive(Debug)]
 pub struct Checked(Loaded);
 
@@ -153,7 +153,7 @@ impl Certificates {
         Ok(certificates)
     }
 
-    /// Puts other files in force for all new connections, or none.
+    /// Installs other TLS files, or none, for all new connections.
     ///
     /// From then on a thread watches the files and warns of their expiry, so a program that forks has to do that first.
     pub fn replace(&self, checked: Option<Checked>) {
@@ -165,7 +165,7 @@ impl Certificates {
         }
     }
 
-    /// Whether any files are in force.
+    /// Whether any TLS files are loaded.
     pub fn are_loaded(&self) -> bool {
         self.0.lock().loaded.is_some()
     }
@@ -187,7 +187,7 @@ impl Certificates {
         fields
     }
 
-    /// A session for a connection that was accepted.
+    /// Creates a TLS session for a connection that was accepted.
     #[cfg(feature = "tokio")]
     pub(crate) fn accept(&self, audience: Audience) -> io::Result<Session> {
         let loaded = self.in_force()?;
@@ -199,7 +199,7 @@ impl Certificates {
         Ok(Session::new(connection.map_err(io::Error::other)?.into()))
     }
 
-    /// A session for a connection to `address`.
+    /// Creates a TLS session for a connection to `address`.
     pub(crate) fn connect(&self, address: IpAddr) -> io::Result<Session> {
         let loaded = self.in_force()?;
         let name = loaded.server_name.clone().unwrap_or(ServerName::from(address));

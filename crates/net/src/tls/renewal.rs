@@ -15,7 +15,8 @@ use super::files::Fingerprint;
 use super::loaded::{Loaded, Shown};
 
 const DAY_SECS: i64 = 86_400;
-/// Warnings begin this long before the expiry, or in the last quarter of a shorter life.
+/// The time before a certificate's expiry at which warnings begin; for a short-lived one they begin in its last
+/// quarter.
 const NOTICE_SECS: i64 = 30 * DAY_SECS;
 /// The longest pause before files that were refused are tried again, although they have not changed.
 const LONGEST_PAUSE_SECS: u32 = 300;
@@ -37,7 +38,7 @@ pub(super) fn watch(state: Weak<Mutex<State>>) {
 #[derive(Debug, Default)]
 pub(super) struct Watcher {
     secs_since_check: u32,
-    /// The doubt about the files in force that was last logged.
+    /// The last logged warning that members would refuse the loaded certificate.
     doubt: Option<String>,
     /// The changed files as they were last seen, and the seconds for which they have stayed so.
     changed: Option<(Fingerprint, u32)>,
@@ -46,7 +47,7 @@ pub(super) struct Watcher {
 }
 
 impl Watcher {
-    /// Does the work of one second.
+    /// Runs the watcher's checks, once a second.
     pub fn tick(&mut self, state: &Mutex<State>) {
         let Some(loaded) = state.lock().loaded.clone() else { return };
         for (shown, next) in loaded.shown().into_iter().zip(&mut self.next_warnings) {
@@ -72,7 +73,8 @@ impl Watcher {
             }
             Some((seen, secs)) if *seen == found => {
                 *secs += 1;
-                // A certificate that is not valid yet becomes usable without any change.
+                // Retry unchanged files at growing intervals: a certificate that is not valid yet becomes usable
+                // without any change.
                 if secs.is_power_of_two() || secs.is_multiple_of(LONGEST_PAUSE_SECS) {
                     reload(state, &loaded);
                 }
@@ -85,7 +87,7 @@ impl Watcher {
 fn reload(state: &Mutex<State>, old: &Arc<Loaded>) {
     let read = Loaded::read(old.settings.clone(), old.purpose);
     let mut state = state.lock();
-    // CONFIG SET may have named other files meanwhile.
+    // CONFIG SET may have loaded other TLS files during the reload.
     if !state.loaded.as_ref().is_some_and(|loaded| Arc::ptr_eq(loaded, old)) {
         return;
     }

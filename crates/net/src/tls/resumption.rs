@@ -11,18 +11,18 @@ use rustls::server::{ProducesTickets, StoresServerSessions};
 
 use super::certificate::now;
 
-/// Puts the end of a session's life before its state.
+/// Prefixes a TLS session's state with its expiry time.
 fn stamp(state: &[u8], timeout_secs: u32) -> Vec<u8> {
     [&(now() + i64::from(timeout_secs)).to_be_bytes(), state].concat()
 }
 
-/// The state behind a stamp, unless its life is over.
+/// The session state after the expiry prefix; `None` if the session has expired.
 fn unstamp(stamped: &[u8]) -> Option<Vec<u8>> {
     let (end, state) = stamped.split_first_chunk()?;
     (now() < i64::from_be_bytes(*end)).then(|| state.to_vec())
 }
 
-/// rustls's tickets, with a timeout.
+/// rustls's session tickets, with a timeout.
 #[derive(Debug)]
 pub(super) struct Tickets {
     pub sealer: Arc<dyn ProducesTickets>,
@@ -47,7 +47,7 @@ impl ProducesTickets for Tickets {
     }
 }
 
-/// Sessions by their ids. Unlike rustls's own cache it has a timeout, and takes no memory before it is used.
+/// A cache of TLS sessions by their ids. Unlike rustls's own it has a timeout, and takes no memory before it is used.
 #[derive(Debug)]
 pub(super) struct Cache {
     most: usize,

@@ -24,14 +24,14 @@ thread_local! {
 #[derive(Debug)]
 pub(crate) struct Session {
     pub(super) connection: rustls::Connection,
-    /// Bytes from the socket for whose text the last read had no room.
+    /// Encrypted bytes from the socket for whose plaintext the last read had no room.
     undecrypted: Vec<u8>,
     /// A read may yield something although the socket is empty.
     may_hold_input: bool,
     /// The peer has announced the end of its input.
     has_ended: bool,
-    /// A record could not be decrypted. That is reported after the text that came before it: Redis closes the connection of a snapshot
-    /// with such a record.
+    /// The error of a record that could not be decrypted. It is reported after the plaintext that came before it: Redis
+    /// closes the connection of a snapshot with such a record.
     failure: Option<rustls::Error>,
     /// The number of bytes that are encrypted, and not yet reported as written.
     unreported: usize,
@@ -63,7 +63,8 @@ impl Session {
                 Ok(_) | Err(_) => {}
             }
             if let Err(error) = self.connection.process_new_packets() {
-                // The alert tells the peer why. A peer that does not speak TLS would show it to its user as a reply.
+                // Send the TLS alert, which tells the peer the cause, unless the peer does not speak TLS: it would show
+                // the alert to its user as a reply.
                 if !matches!(error, rustls::Error::InvalidMessage(_)) {
                     let _ = self.flush(socket);
                 }
@@ -93,7 +94,7 @@ impl Session {
         Ok(filled)
     }
 
-    /// Fills `into` with the text that waits in rustls, and then with that of `records`.
+    /// Fills `into` with the plaintext that waits in rustls, and then with that of `records`.
     fn decrypt(&mut self, mut records: &[u8], into: &mut [u8]) -> io::Result<usize> {
         let mut filled = 0;
         loop {
@@ -101,7 +102,7 @@ impl Session {
                 Ok(0) => self.has_ended = true,
                 Ok(count) => {
                     filled += count;
-                    // The announcement of the end may wait behind the text.
+                    // Read again: the peer's `close_notify` may follow the plaintext.
                     if filled < into.len() {
                         continue;
                     }
@@ -119,7 +120,7 @@ impl Session {
         }
     }
 
-    /// Writes as [`Write::write_vectored`] does, under the rule at the top of this file.
+    /// Writes as [`Write::write_vectored`] does. A write that would block has to be repeated with the same bytes first.
     pub fn write(&mut self, socket: &mut impl Write, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
         if self.unreported == 0 {
             self.unreported = self.connection.writer().write_vectored(pieces)?;

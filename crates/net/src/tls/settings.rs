@@ -1,4 +1,5 @@
-//! The `tls-*` directives that say which files to read and what to offer. Which links use TLS is each program's own matter.
+//! The `tls-*` directives that say which files to read and what to offer. Each program decides itself which links use
+//! TLS.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -51,7 +52,7 @@ pub struct Settings {
     pub auth_clients: AuthClients,
     /// The part of a client's certificate that names its user.
     pub auth_clients_user: ClientUser,
-    /// Another member's certificate needs one of these names, if there are any.
+    /// The names of which another member's certificate must have one; empty for any.
     pub expected_peer_name: Vec<String>,
     /// The versions of TLS, separated by spaces; empty for 1.2 and 1.3.
     pub protocols: String,
@@ -59,11 +60,11 @@ pub struct Settings {
     pub ciphers: String,
     /// The ciphers of TLS 1.3, separated by colons; empty for all.
     pub ciphersuites: String,
-    /// The server's order of ciphers decides.
+    /// The server's order of ciphers decides, not the client's.
     pub prefer_server_ciphers: bool,
     /// Clients may resume their sessions.
     pub session_caching: bool,
-    /// The most sessions kept for clients that take no tickets; 0 for no limit.
+    /// The maximum number of sessions kept for clients that take no tickets; 0 for no limit.
     pub session_cache_size: u32,
     /// The time for which a session can be resumed.
     pub session_cache_timeout_secs: u32,
@@ -130,7 +131,7 @@ impl Settings {
     /// Sets one of [`Settings::DIRECTIVES`]. Files and cipher lists are checked later, when they are loaded.
     ///
     /// # Errors
-    /// A description of the valid values, in the words of Redis's CONFIG SET.
+    /// A description of the valid values, worded as by Redis's CONFIG SET.
     pub fn set(&mut self, directive: &str, value: &[u8]) -> Result<(), String> {
         let path = || (!value.is_empty()).then(|| PathBuf::from(OsStr::from_bytes(value)));
         let secret = || (!value.is_empty()).then(|| Secret(value.to_vec()));

@@ -1,4 +1,4 @@
-//! Certificates as people have them, made by OpenSSL, and handshakes between them.
+//! Tests with certificates as OpenSSL makes them, and of handshakes between them.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -76,7 +76,7 @@ impl Files {
 
 const EC: &str = "ec -pkeyopt ec_paramgen_curve:prime256v1";
 
-/// Certificates in force that no thread watches.
+/// Loaded certificates whose files no thread watches.
 fn unwatched(settings: &Settings, purpose: Purpose) -> Certificates {
     let loaded = Some(Arc::new(Checked::read(settings, purpose).unwrap().0));
     Certificates(Arc::new(Mutex::new(State { loaded, reload_error: None, is_watched: true })))
@@ -125,7 +125,7 @@ fn with_openssl_the_certificates_that_people_have_work_as_they_are() {
         let chain = files.read(&format!("{name}.crt")) + &files.read("marked.crt");
         files.write(&format!("{name}.crt"), chain);
     }
-    // One file for everything, saved on Windows, with a description before it.
+    // Test one file with both key and certificate, saved on Windows, with a description before them.
     let all = format!("\u{feff}Bag Attributes\n{}{}", files.read("bare.key"), files.read("bare.crt"));
     ["all.crt", "all.key"].iter().for_each(|name| files.write(name, all.replace('\n', "\r\n")));
     for name in ["ca", "bare", "marked", "modern", "bare-below", "modern-below", "all"] {
@@ -219,14 +219,14 @@ fn with_openssl_a_peer_without_a_valid_certificate_is_refused_and_both_sides_lea
         );
     };
     for extensions in ["", "keyUsage=digitalSignature", "basicConstraints=CA:true"] {
-        // Another authority of the same name has signed it.
+        // The client's certificate is signed by another authority of the same name.
         foreign.issue("stranger", "ca", EC, extensions);
         untrusted(&Settings {
             ca_cert_file: server.ca_cert_file.clone(),
             ..foreign.settings("stranger", &[])
         });
     }
-    // The holder of an ordinary certificate has signed it.
+    // The client's certificate is signed by the holder of an ordinary certificate.
     for holder in ["leaf", "bare"] {
         files.issue("forged", holder, EC, "");
         files.write("forged.crt", files.read("forged.crt") + &files.read(&format!("{holder}.crt")));

@@ -18,7 +18,7 @@ use x509_parser::prelude::{ParsedExtension, X509Certificate, X509Version};
 
 use super::certificate::{self, Certificate, is_self_issued, weakness};
 
-/// The most intermediate authorities that a peer may send.
+/// The maximum number of intermediate authorities that a peer may send.
 const MOST_INTERMEDIATES: usize = 8;
 
 /// The trusted certificates.
@@ -36,7 +36,7 @@ struct Issuer {
     subject: Vec<u8>,
     validity: RangeInclusive<i64>,
     sides: Vec<Side>,
-    /// The most intermediate authorities below it.
+    /// The maximum number of intermediate authorities below this authority.
     most_below: usize,
 }
 
@@ -86,14 +86,14 @@ fn most_below(authority: &X509Certificate<'_>) -> usize {
     limit.map_or(usize::MAX, |most| most as usize)
 }
 
-/// The check of one kind of peer.
+/// The certificate verifier for one kind of peer.
 #[derive(Clone, Debug)]
 pub(super) struct Verifier {
     pub trusted: Arc<Trusted>,
     pub algorithms: WebPkiSupportedAlgorithms,
-    /// The certificate needs one of these names, if there are any.
+    /// The names of which the peer's certificate must have one; empty for any.
     pub names: Vec<String>,
-    /// A client may do without a certificate, and any server's is accepted.
+    /// A client needs no certificate, and any certificate of a server is accepted.
     pub is_lenient: bool,
 }
 
@@ -103,7 +103,7 @@ enum Side {
     Client,
 }
 
-/// The end of a sentence about a certificate that was refused.
+/// The reason why a certificate was refused, worded as the end of a sentence about it.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct Refusal(String);
@@ -196,7 +196,7 @@ impl Verifier {
             .map(drop)
         });
         verified.map_err(|error| match error {
-            // An authority that was made anew often has its predecessor's name.
+            // Treat a bad signature as an unknown issuer: a recreated authority often has its predecessor's name.
             webpki::Error::UnknownIssuer
             | webpki::Error::InvalidSignatureForPublicKey
             | webpki::Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
@@ -298,7 +298,7 @@ fn public_key(der: &CertificateDer<'_>) -> Result<SubjectPublicKeyInfoDer<'stati
     Ok(parsed.public_key().raw.to_vec().into())
 }
 
-/// The methods that the verifiers of both sides have, under the same names.
+/// The signature methods that the client and server verifiers both have, under the same names.
 macro_rules! signature_checks {
     () => {
         fn verify_tls12_signature(

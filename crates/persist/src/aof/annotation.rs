@@ -12,14 +12,14 @@ pub enum Annotation {
     /// The commands that follow were written at this Unix time, in seconds.
     Time(i64),
     /// The commands so far produce the dataset at this offset of this replication history. `None`: no partial sync is
-    /// possible from here.
+    /// possible from this point.
     HistoryPoint(Option<(ReplId, u64)>),
     /// An annotation written by another program.
     Unknown,
 }
 
 impl Annotation {
-    /// Parses a line, with or without its line break.
+    /// Parses an annotation line, with or without its line break.
     pub fn parse(line: &[u8]) -> Annotation {
         let line = line.trim_ascii_end();
         if let Some(seconds) = line.strip_prefix(b"#TS:") {
@@ -47,9 +47,9 @@ fn number<T: std::str::FromStr>(digits: &[u8]) -> Option<T> {
 pub struct HistoryPoint {
     /// The history's replication id.
     pub replid: ReplId,
-    /// The offset in that history.
+    /// The offset in the replication history.
     pub offset: u64,
-    /// The database that is selected at that offset.
+    /// The database that the stream has selected at `offset`.
     pub db: u32,
 }
 
@@ -74,16 +74,17 @@ pub(super) struct History {
     place: Option<(ReplId, u64)>,
     /// The database that the stream has selected, if any.
     db: Option<u32>,
-    /// The database of the last command, if that was a SELECT and the position was unknown.
+    /// The database of the last command, if that was a SELECT and the replication position was unknown.
     selected: Option<u32>,
-    /// A SELECT has made the position unknown. If an annotation follows, the commands before it were the stream's.
+    /// A SELECT has made the replication position unknown. If an annotation follows, the commands before it were the
+    /// stream's.
     doubts: bool,
 }
 
 impl History {
-    /// The history of a file whose preceding data end at this position.
+    /// Starts tracking a file whose preceding data end at the replication position `place`.
     pub(super) fn after(place: Option<HistoryPoint>) -> History {
-        // A writer that appends commands annotates their position first.
+        // Start from the preceding data's position: a writer that appends commands annotates their position first.
         let mut history = History::default();
         if let Some(HistoryPoint { replid, offset, db }) = place {
             history.annotate(Annotation::HistoryPoint(Some((replid, offset))));
@@ -92,7 +93,7 @@ impl History {
         history
     }
 
-    /// The current position, if it is known.
+    /// The current replication position, if it is known.
     pub(super) fn place(&self) -> Option<HistoryPoint> {
         let (replid, offset) = self.place?;
         Some(HistoryPoint { replid, offset, db: self.db.unwrap_or(0) })

@@ -14,14 +14,14 @@ use super::manifest::{BaseFormat, Manifest, ManifestError, Part, manifest_name};
 use super::strays::{self, Kind, Stray};
 use crate::rdb::{is_being_written, temporary_name};
 
-/// The maximum size of a manifest. A real one has only a line of some 60 bytes for each file.
+/// The maximum size of an AOF manifest. A real one has only a line of some 60 bytes for each file.
 const MANIFEST_MAX_BYTES: u64 = 16 << 20;
 
-/// The folder, and the manifest that is in force.
+/// The AOF folder, and the manifest that is in force.
 #[derive(Debug)]
 pub struct Folder {
     path: PathBuf,
-    /// `appendfilename`.
+    /// The prefix of the files' names (`appendfilename`).
     stem: String,
     manifest: Manifest,
 }
@@ -55,7 +55,7 @@ pub enum FolderError {
     Missed {
         /// The path at which the manifest is, or would be.
         path: PathBuf,
-        /// The names of the files.
+        /// The names of the files that no manifest lists.
         files: Vec<String>,
     },
 }
@@ -70,7 +70,7 @@ impl Folder {
     /// no files; nothing is created.
     ///
     /// # Errors
-    /// The manifest exists, but cannot be read or parsed.
+    /// Fails if the manifest exists, but cannot be read or parsed.
     pub fn open(path: PathBuf, stem: String) -> Result<Folder, FolderError> {
         let file = path.join(manifest_name(&stem));
         let manifest = match read_bounded(&file) {
@@ -85,14 +85,15 @@ impl Folder {
         Ok(Folder { path, stem, manifest })
     }
 
-    /// The folder as if it had no manifest.
+    /// Opens the AOF folder as if it had no manifest.
     pub fn without_manifest(path: PathBuf, stem: String) -> Folder {
         Folder { path, manifest: Manifest::new(&stem), stem }
     }
 
-    /// The regular files that are named as parts, with their sizes in bytes: the bases first, and each kind by its numbers.
+    /// The regular files that are named like AOF parts, with their sizes in bytes: the bases first, and each kind by
+    /// its numbers.
     pub fn list(&self) -> Vec<(Kind, OsString, u64)> {
-        // A folder that cannot be listed is reported at the first write to it.
+        // Ignore errors: a folder that cannot be listed is reported at the first write to it.
         let entries = fs::read_dir(&self.path).into_iter().flatten().flatten();
         let mut files: Vec<_> = entries
             .filter_map(|entry| {
@@ -104,7 +105,7 @@ impl Folder {
         files
     }
 
-    /// The non-empty files that are named as parts, but that the manifest does not list.
+    /// The non-empty files that are named like AOF parts, but that the manifest does not list.
     pub fn strays(&self) -> Vec<Stray> {
         let next = read_bounded(&self.temporary_path()).ok();
         let next = next.and_then(|text| Manifest::parse(&self.stem, &text).ok());
@@ -120,7 +121,8 @@ impl Folder {
     /// Checks that the manifest names all files that may belong to the dataset.
     ///
     /// # Errors
-    /// The manifest does not name all such files, or there are such files but no manifest.
+    /// Fails if files that may belong to the dataset are not named by the manifest, or if there are such files but no
+    /// manifest.
     pub fn check_complete(&self) -> Result<(), FolderError> {
         let files = strays::missed(&self.manifest, &self.strays());
         if files.is_empty() { Ok(()) } else { Err(FolderError::Missed { path: self.manifest_path(), files }) }
@@ -130,7 +132,7 @@ impl Folder {
     /// this manifest has: otherwise, after a crash, that file would look like one whose manifest was lost.
     ///
     /// # Errors
-    /// The folder cannot be written.
+    /// Fails if the folder cannot be written.
     pub fn announce(&self, manifest: &Manifest) -> Result<(), FolderError> {
         self.write_temporary(manifest)?;
         sync_folder(&self.path).map_err(failed("Fail to fsync AOF directory", &self.path))
@@ -159,7 +161,7 @@ impl Folder {
     /// Creates the folder, if it does not exist.
     ///
     /// # Errors
-    /// The folder cannot be created, or something else has its name.
+    /// Fails if the folder cannot be created, or something else has its name.
     pub fn create(&self) -> Result<(), FolderError> {
         match fs::create_dir(&self.path) {
             Ok(()) => sync_folder(self.path.parent().unwrap_or(Path::new("."))),
@@ -173,7 +175,7 @@ impl Folder {
     /// node uses the same folder.
     ///
     /// # Errors
-    /// The file cannot be opened, or another process has it open.
+    /// Fails if the file cannot be opened, or another process has it open.
     pub fn append_to(&self, part: &Part) -> Result<File, FolderError> {
         let path = self.path_of(part);
         let file = File::options().append(true).create(true).open(&path);
@@ -184,7 +186,7 @@ impl Folder {
     /// before. The snapshot also stays where it is.
     ///
     /// # Errors
-    /// The files cannot be changed.
+    /// Fails if the files in the folder cannot be changed.
     pub fn adopt_snapshot(&mut self, snapshot: &Path) -> Result<(), FolderError> {
         let manifest = self.manifest.with_new_base(BaseFormat::Rdb, 0);
         self.create()?;
@@ -216,7 +218,7 @@ impl Folder {
                 true => fs::remove_file(self.path.join(manifest_name(&self.stem))).map_err(drop),
                 false => self.write(&self.manifest).map_err(drop),
             };
-            // Announce the failed manifest again: its files remain, and were never in force.
+            // Record the failed manifest as pending again: its files remain, and were never in force.
             let _ = self.announce(&manifest);
             return Err(error);
         }
@@ -235,7 +237,7 @@ impl Folder {
         for part in self.manifest.history() {
             let path = self.path_of(part);
             notice!("Removing the history file {} in the background", part.name.display());
-            // Keep the file open: its space is freed on close, which takes a while if it is large.
+            // Keep the deleted file open for now: its space is freed on close, which takes a while if it is large.
             open.extend(File::open(&path).ok());
             match fs::remove_file(&path) {
                 Err(error) if error.kind() != ErrorKind::NotFound => {
@@ -245,7 +247,7 @@ impl Folder {
                 _ => {}
             }
         }
-        // If no thread can be started, the files are closed here.
+        // Close the deleted files on a background thread. If none can be started, they are closed on this one.
         let _ = std::thread::Builder::new().name("aof-delete".into()).spawn(move || drop(open));
         let rest = self.manifest.without_history();
         match self.write(&rest) {
@@ -258,7 +260,7 @@ impl Folder {
     /// its own: it is moved into the folder and becomes the base. An interrupted move is finished at the next call.
     ///
     /// # Errors
-    /// The folder, the manifest or the file could not be changed.
+    /// Fails if the folder, the manifest or the single file cannot be changed.
     pub fn take_over_single_file(&mut self) -> Result<bool, FolderError> {
         let old = self.path.parent().unwrap_or(Path::new(".")).join(&self.stem);
         let is_there = |path: &Path| {
@@ -324,7 +326,7 @@ impl Folder {
 /// Locks a file for this process.
 ///
 /// # Errors
-/// Another process has locked the file.
+/// Fails if another process has locked the file.
 pub fn lock(file: File) -> io::Result<File> {
     match is_being_written(&file) {
         false => Ok(file),
@@ -432,7 +434,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let dump = dir.path().join("dump.rdb");
         fs::write(&dump, "REDIS").unwrap();
-        // Leftovers of an interrupted attempt.
+        // Create the leftovers of an interrupted attempt to adopt a snapshot.
         fs::create_dir(dir.path().join("appendonlydir")).unwrap();
         fs::write(dir.path().join("appendonlydir/appendonly.aof.1.base.rdb"), "half").unwrap();
         let mut folder = open(dir.path()).unwrap();

@@ -37,7 +37,7 @@ pub struct Part {
 pub enum BaseFormat {
     /// An RDB (`aof-use-rdb-preamble yes`).
     Rdb,
-    /// Commands that make the dataset.
+    /// A file of commands that rebuild the dataset.
     Commands,
 }
 
@@ -49,21 +49,21 @@ pub struct Manifest {
     base: Option<Part>,
     increments: Vec<Part>,
     history: Vec<Part>,
-    /// The highest numbers given out so far.
+    /// The highest sequence numbers given to files so far.
     last_base: u64,
     last_increment: u64,
 }
 
-/// Why a manifest cannot be read. The texts are Redis's.
+/// The reason why a manifest cannot be read. The texts are Redis's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ManifestError {
     /// The manifest has no lines.
     #[error("Found an empty AOF manifest")]
     Empty,
-    /// A line is invalid.
+    /// A line of the manifest is invalid.
     #[error("{what} (line {number} of the manifest: '{}')", .line.escape_ascii())]
     Line {
-        /// The problem with the line.
+        /// A description of what is wrong with the manifest's line.
         what: &'static str,
         /// The line's number, counted from 1.
         number: usize,
@@ -90,8 +90,8 @@ impl Manifest {
     /// Reads the text of a manifest.
     ///
     /// # Errors
-    /// The first line that Redis would refuse as well. Changes that editors make are tolerated: their encodings, and
-    /// blank lines at either end.
+    /// Fails at the first line that Redis would refuse as well. Changes that editors make are tolerated: their
+    /// encodings, and blank lines at either end.
     pub fn parse(stem: &str, text: &[u8]) -> Result<Manifest, ManifestError> {
         let text = decoded(text);
         if text.trim_ascii().is_empty() {
@@ -152,7 +152,8 @@ impl Manifest {
                 self.increments.push(part);
             }
             b'h' => {
-                // A name that waits to be deleted must not be given to a new file.
+                // Count history files' numbers as used: the name of a file that waits to be deleted must not be given
+                // to a new one.
                 let is_increment = part.name.as_bytes().ends_with(b".incr.aof");
                 let last = if is_increment { &mut self.last_increment } else { &mut self.last_base };
                 *last = part.seq.max(*last);
@@ -177,7 +178,7 @@ impl Manifest {
         text
     }
 
-    /// Whether there is nothing to load.
+    /// Whether the manifest lists no file to load.
     pub fn is_empty(&self) -> bool {
         self.base.is_none() && self.increments.is_empty()
     }
@@ -236,7 +237,7 @@ impl Manifest {
         Manifest::of_parts(stem, Some(Part { name: stem.into(), seq: 1 }), Vec::new())
     }
 
-    /// A manifest of these files. The increments are in the order of their numbers.
+    /// Builds a manifest of the given files. The increments are in the order of their numbers.
     pub fn of_parts(stem: &str, base: Option<Part>, increments: Vec<Part>) -> Manifest {
         let last_base = base.as_ref().map_or(0, |part| part.seq);
         let last_increment = increments.last().map_or(0, |part| part.seq);
@@ -254,12 +255,12 @@ impl Manifest {
     }
 }
 
-/// Whether a name stays within its folder.
+/// Whether a file name stays within its folder when used as a path.
 fn is_plain_name(name: &[u8]) -> bool {
     !name.is_empty() && !name.contains(&b'/') && name != b"." && name != b".." && !name.contains(&0)
 }
 
-/// The name of the manifest itself.
+/// The file name of the manifest.
 pub fn manifest_name(stem: &str) -> OsString {
     let mut name = OsString::from(stem);
     name.push(OsStr::new(".manifest"));
@@ -364,7 +365,7 @@ mod tests {
         #[test]
         fn any_text_is_read_or_refused(text in "([a-z# \"\\\\./]|file |seq |type |b|i|h|[0-9]|\n){0,80}") {
             if let Ok(manifest) = parse(&text) {
-                // A parsed manifest must be written so that it parses to the same again.
+                // Writing a parsed manifest and parsing it again must give the same manifest.
                 let again = manifest.text();
                 if !again.is_empty() {
                     prop_assert_eq!(parse(&again).unwrap(), manifest);

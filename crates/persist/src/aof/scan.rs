@@ -45,7 +45,7 @@ pub enum Step {
     Command,
     /// An annotation.
     Annotation(Annotation),
-    /// The next record is not complete: feed more.
+    /// The next record is incomplete, so the scanner needs more bytes.
     More,
 }
 
@@ -59,7 +59,7 @@ pub struct Damage {
     pub what: String,
 }
 
-/// How a file ends.
+/// The ways in which an AOF file can end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ending {
     /// The file ends after a complete command or transaction.
@@ -68,11 +68,11 @@ pub enum Ending {
     InCommand,
     /// The file ends in the middle of a transaction, between two of its commands.
     InTransaction,
-    /// The file ends in a command that has swallowed others: its length is wrong, and the data after it may be good.
+    /// The file ends in a command whose wrong length makes it cover later commands, so the data after it may be good.
     Damaged(Damage),
 }
 
-/// The state of reading a file.
+/// An incremental parser for one AOF file.
 #[derive(Debug)]
 pub struct Scanner {
     /// The buffered bytes, from the current record on.
@@ -81,13 +81,13 @@ pub struct Scanner {
     base: u64,
     /// Where in `buf` the current record begins.
     start: usize,
-    /// How far the current record has been parsed.
+    /// The offset up to which the current record has been parsed.
     pos: usize,
     /// The arguments parsed so far, as offsets from `start`.
     spans: Vec<Span>,
-    /// The number of arguments that are still to come.
+    /// The number of the current command's arguments that are still to come.
     missing: u64,
-    /// The last call has completed the record.
+    /// The last call of `next` has completed the current record.
     complete: bool,
     argument_max: u64,
     whole: u64,
@@ -97,7 +97,8 @@ pub struct Scanner {
 }
 
 impl Scanner {
-    /// A scanner at `offset` of a file, where a unit begins. Arguments may be as long as `argument_max` bytes.
+    /// Creates a scanner at `offset` of a file, where a command or transaction begins. Arguments may be as long as
+    /// `argument_max` bytes.
     pub fn new(offset: u64, argument_max: u64) -> Scanner {
         Scanner {
             buf: Vec::new(),
@@ -132,7 +133,7 @@ impl Scanner {
     /// Adds the next bytes of `source`. Returns their number, which is 0 at its end.
     ///
     /// # Errors
-    /// Any error from reading `source`.
+    /// Returns any error from reading `source`.
     pub fn read_from(&mut self, source: &mut impl Read) -> io::Result<usize> {
         self.make_room();
         source.by_ref().take(CHUNK_BYTES).read_to_end(&mut self.buf)
@@ -145,7 +146,7 @@ impl Scanner {
         self.base += self.start as u64;
         self.start = 0;
         if self.buf.is_empty() && self.buf.capacity() > 4 * CHUNK_BYTES as usize {
-            // One large command must not pin its memory until the end.
+            // Free the buffer: one large command must not pin its memory until the end of the file.
             self.buf = Vec::new();
         }
     }
@@ -158,12 +159,12 @@ impl Scanner {
         }
     }
 
-    /// The file offset of the record that the last call returned, or of the incomplete one.
+    /// The file offset of the record that `next` returned last, or of the incomplete one.
     pub fn offset(&self) -> u64 {
         self.base + self.start as u64
     }
 
-    /// The file offset of the record that the next call will read.
+    /// The file offset of the record that the next call of `next` will read.
     pub fn offset_of_next(&self) -> u64 {
         self.offset() + if self.complete { self.pos as u64 } else { 0 }
     }
@@ -173,7 +174,7 @@ impl Scanner {
         self.whole
     }
 
-    /// Whether a transaction is open.
+    /// Whether the scanner is between a MULTI and its EXEC.
     pub fn in_transaction(&self) -> bool {
         self.in_transaction
     }
@@ -186,7 +187,7 @@ impl Scanner {
     /// Parses the next record from the bytes fed so far.
     ///
     /// # Errors
-    /// The first damage found. After that, only [`Scanner::whole`] and [`Scanner::rest_is_blank`] are usable.
+    /// Returns the first damage found. After that, only [`Scanner::whole`] and [`Scanner::rest_is_blank`] are usable.
     #[expect(clippy::should_implement_trait, reason = "unlike an iterator it can ask for more")]
     pub fn next(&mut self) -> Result<Step, Damage> {
         self.finish_record();
@@ -268,7 +269,7 @@ impl Scanner {
         Ok(Step::Command)
     }
 
-    /// The arguments of the command that the last call has returned.
+    /// The arguments of the command that `next` returned last.
     pub fn args(&self) -> Args<'_> {
         let record = &self.buf[self.start..];
         self.spans.iter().map(|span| span.of(record)).collect()
@@ -292,7 +293,7 @@ impl Scanner {
         Damage { offset: self.offset() + at as u64, what: what.into() }
     }
 
-    /// How the file ends, when there is no more of it after [`Step::More`].
+    /// Tells how the file ends. Call it when the file has no more bytes after [`Step::More`].
     pub fn ending(&self) -> Ending {
         let rest = &self.buf[self.start..];
         if rest.is_empty() {
@@ -314,7 +315,7 @@ impl Scanner {
     /// `source`. A file system leaves them after a power cut where it had noted a file's length before its content.
     ///
     /// # Errors
-    /// Any error from reading `source`.
+    /// Returns any error from reading `source`.
     pub fn rest_is_blank(&self, offset: u64, source: &mut impl Read) -> io::Result<bool> {
         let blank = |bytes: &[u8]| bytes.iter().all(|&byte| byte == 0);
         let held = self.buf.get((offset - self.base) as usize..).unwrap_or_default();

@@ -11,9 +11,9 @@ use super::manifest::Manifest;
 /// The kind of an AOF part, judged by its file name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// A base with this number.
+    /// A base file with this sequence number.
     Base(u64),
-    /// An increment with this number.
+    /// An increment file with this sequence number.
     Increment(u64),
 }
 
@@ -22,7 +22,7 @@ impl Kind {
     pub fn of(stem: &str, name: &OsStr) -> Option<Kind> {
         let rest = name.to_str()?.strip_prefix(stem)?;
         if rest.is_empty() {
-            // The single file of Redis before version 7.
+            // A name without a suffix is the single AOF file of Redis before version 7.
             return Some(Kind::Base(1));
         }
         let (number, ending) = rest.strip_prefix('.')?.split_once('.')?;
@@ -46,7 +46,7 @@ pub struct Stray {
     pub is_announced: bool,
 }
 
-/// The names of the strays without which the dataset of `manifest` may not be whole.
+/// The names of the unlisted files without which the dataset of `manifest` may be incomplete.
 pub fn missed(manifest: &Manifest, strays: &[Stray]) -> Vec<String> {
     let base = manifest.base().map(|base| base.seq);
     let first = manifest.increments().first().map_or(0, |increment| increment.seq);

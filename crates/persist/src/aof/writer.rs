@@ -16,20 +16,20 @@ use redoubt_wire::resp::value::encode_command;
 
 use super::Annotation;
 
-/// The number of bytes buffered before a write.
+/// The number of bytes that are buffered before a write to the file.
 const CHUNK_BYTES: usize = 128 * 1024;
-/// A buffer that has grown larger than this is freed.
+/// A write buffer that has grown larger than this is freed.
 const KEEP_BYTES: usize = 256 * 1024;
 
 /// A replication id and the offset in that history.
 pub type At = (ReplId, u64);
 
-/// The state that a reader would derive from the text written so far.
+/// The state that a reader would derive from what has been written to the file so far.
 #[derive(Debug, Default)]
 struct Text {
-    /// The database that the text has selected.
+    /// The database that the file's commands have selected.
     db: Option<u32>,
-    /// The replication position that a reader would assume.
+    /// The replication position that a reader of the file would assume.
     told: Option<At>,
     /// A reader may have lost the replication position at the last SELECT ([`History`](super::annotation::History)).
     is_doubtful: bool,
@@ -47,7 +47,7 @@ impl Text {
         }
     }
 
-    /// Annotates the replication position that the text has reached here, or that it is unknown.
+    /// Annotates the replication position that the file has reached at this point, or that it is unknown.
     fn tell(&mut self, into: &mut Vec<u8>, place: Option<At>) {
         if self.told != place || self.is_doubtful {
             Annotation::HistoryPoint(place).write(into);
@@ -61,7 +61,7 @@ impl Text {
             self.select(into, db);
         }
         if !piece.continues {
-            // Bytes that replicas do not get must not count towards the replication offset either.
+            // Bytes that are not sent to replicas must not count towards the replication offset.
             self.tell(into, piece.place.filter(|_| piece.is_fed).map(at));
         }
         into.extend_from_slice(piece.bytes);
@@ -90,7 +90,7 @@ impl Annotation {
     }
 }
 
-/// An increment that is being written.
+/// The writer for one increment file of the AOF.
 #[derive(Debug)]
 pub struct IncrementWriter {
     reader: FileReader,
@@ -102,16 +102,16 @@ pub struct IncrementWriter {
     buffer: Vec<u8>,
     /// The stream position up to which the file has everything.
     written: u64,
-    /// The last chunk ended between units, where comments may stand.
+    /// The last chunk ended between two commands or transactions, where an annotation may be inserted.
     between_units: bool,
 }
 
-/// The state of the stream at which a new increment begins.
+/// The state of the stream at the point where a new increment file begins.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Beginning {
-    /// The database that the stream has selected at that point.
+    /// The database that the stream has selected where the increment begins.
     pub db: Option<u32>,
-    /// The position in the replication history.
+    /// The position in the replication history where the increment begins.
     pub place: Option<At>,
 }
 
@@ -144,7 +144,7 @@ impl IncrementWriter {
         self.text.tell(&mut self.buffer, beginning.place);
     }
 
-    /// Switches to another, empty file. Everything read so far must have been written.
+    /// Switches to another, empty file. Everything read from the stream so far must have been written.
     pub fn change_file(&mut self, file: File, beginning: Beginning) {
         debug_assert!(self.buffer.is_empty(), "what was made for one file would end up in the next");
         self.file = Arc::new(file);
@@ -182,7 +182,7 @@ impl IncrementWriter {
         self.written
     }
 
-    /// The end of the stream.
+    /// The position of the stream's end.
     pub fn end(&self) -> u64 {
         self.reader.end()
     }
@@ -192,11 +192,11 @@ impl IncrementWriter {
         self.reader.place().map(at)
     }
 
-    /// Writes what the stream has up to position `until`, which lies between units. With `now_s` the time is noted where it has
-    /// changed.
+    /// Writes the stream to the file up to position `until`, which lies between units. With `now_s`, a timestamp is
+    /// annotated where the time has changed.
     ///
     /// # Errors
-    /// A write to the file failed. The next call writes what is left.
+    /// Fails if a write to the file fails. The next call writes what is left.
     pub fn write(&mut self, until: u64, now_s: Option<i64>) -> io::Result<()> {
         loop {
             self.put()?;
@@ -217,7 +217,7 @@ impl IncrementWriter {
                 });
             }
             if whole && text.is_doubtful {
-                // Annotate the position now: the process may end before the next unit would do so.
+                // Annotate the replication position now: the process may end before the next unit would do so.
                 text.tell(buffer, text.told);
             }
             self.between_units = whole;
@@ -229,7 +229,7 @@ impl IncrementWriter {
     /// without a byte in the stream.
     ///
     /// # Errors
-    /// A write to the file failed.
+    /// Fails if a write to the file fails.
     pub fn close(&mut self, at_end: Option<At>) -> io::Result<()> {
         if let Some(place) = at_end.or(self.place()).filter(|_| self.between_units) {
             self.text.tell(&mut self.buffer, Some(place));

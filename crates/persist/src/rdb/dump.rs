@@ -13,7 +13,7 @@ use super::{crc64, is_known_version, opcode};
 const VERSION_BYTES: usize = 2;
 const SUM_BYTES: usize = 8;
 
-/// Why a payload was refused. The texts are those of Redis's replies.
+/// The reason why a DUMP payload was refused. The texts are those of Redis's replies.
 #[derive(Debug, thiserror::Error)]
 pub enum PayloadError {
     /// The payload is too short, its version is too new, or its checksum is wrong.
@@ -27,7 +27,7 @@ pub enum PayloadError {
     Value(#[source] Option<RdbError>),
 }
 
-/// The payload of `value`. To write many, keep an [`Encoder`].
+/// Builds the DUMP payload of `value`. To write many, keep an [`Encoder`].
 pub fn dump_payload(value: ValueRef<'_>, options: &EncodeOptions) -> Vec<u8> {
     let mut encoder = Encoder::new(options);
     encoder.value(Head::Payload, value);
@@ -38,7 +38,8 @@ pub fn dump_payload(value: ValueRef<'_>, options: &EncodeOptions) -> Vec<u8> {
 ///
 /// # Errors
 ///
-/// [`PayloadError`]; an empty value, which no server holds, is also [`PayloadError::Value`].
+/// Returns a [`PayloadError`] if the payload is refused. An empty value, which no server holds, is also
+/// [`PayloadError::Value`].
 pub fn parse_payload(payload: &[u8], options: &ReadOptions) -> Result<Value, PayloadError> {
     let (value, version) = without_footer(payload, options)?;
     let (&kind, body) = value.split_first().ok_or(PayloadError::Value(None))?;
@@ -58,7 +59,7 @@ pub fn payload_version(payload: &[u8]) -> Option<u32> {
     Some(u16::from_le_bytes(*summed.last_chunk()?).into())
 }
 
-/// The payload of FUNCTION DUMP.
+/// Builds the payload of FUNCTION DUMP.
 pub fn dump_libraries<'s>(sources: impl Iterator<Item = &'s [u8]>, options: &EncodeOptions) -> Vec<u8> {
     let mut encoder = Encoder::new(options);
     for source in sources {

@@ -23,7 +23,7 @@ const SHORTEST_COMPRESSED: usize = 21;
 /// The marker byte before an eight-byte length.
 const LENGTH_64: u8 = 0x81;
 
-/// Options for writing values.
+/// Options for writing values in RDB format.
 #[derive(Debug, Clone)]
 pub struct EncodeOptions {
     /// The RDB version whose types may be used, 9 to 12 (others count as the nearest) or Valkey's 80.
@@ -38,10 +38,10 @@ impl Default for EncodeOptions {
     }
 }
 
-/// The data that precede a value.
+/// The data that precede a value in an RDB file or a DUMP payload.
 #[derive(Debug, Clone, Copy)]
 pub enum Head<'a> {
-    /// In a file, a value is preceded by its key.
+    /// In an RDB file, a value is preceded by its key.
     Key {
         /// The key's name.
         key: &'a [u8],
@@ -70,11 +70,11 @@ pub struct KeyMeta {
     pub freq: Option<u8>,
 }
 
-/// Writes values to a buffer. Meant to be kept: the compressor's table is reused.
+/// Writes values in RDB format to a buffer. Keep it for many values: the compressor's table is reused.
 pub struct Encoder {
     pub(super) out: Vec<u8>,
     version: u32,
-    /// The output has Valkey's own version: Redis's types of `version`, and Valkey's for expiring fields.
+    /// The output has Valkey's own RDB version: Redis's types of `version`, and Valkey's for expiring fields.
     pub(super) for_valkey: bool,
     pub(super) compressor: Option<Compressor>,
 }
@@ -108,18 +108,18 @@ impl Encoder {
         std::mem::take(&mut self.out)
     }
 
-    /// The version of Redis's whose types are used.
+    /// The Redis RDB version whose value types are used.
     pub fn version(&self) -> u32 {
         self.version
     }
 
-    /// Writes a value as a whole.
+    /// Writes a whole value, preceded by `head`.
     pub fn value(&mut self, head: Head<'_>, value: ValueRef<'_>) {
         let written: Result<(), Infallible> = values::encode(self, head, value, &mut |_| Ok(()));
         written.unwrap_or_else(|never| match never {});
     }
 
-    /// Writes a string.
+    /// Writes a string value, preceded by `head`.
     pub fn string(&mut self, head: Head<'_>, string: &[u8]) {
         self.begin(head, kind::STRING);
         self.text(string);
@@ -144,7 +144,7 @@ impl Encoder {
         std::mem::take(&mut self.out)
     }
 
-    /// Writes everything before the value itself.
+    /// Writes everything that precedes the value itself: `head` and the value's type.
     pub(super) fn begin(&mut self, head: Head<'_>, kind: u8) {
         match head {
             Head::Payload => self.out.push(kind),
@@ -170,7 +170,7 @@ impl Encoder {
         }
     }
 
-    /// Writes a packed number.
+    /// Writes a number in RDB's variable-length encoding.
     pub(super) fn length(&mut self, length: u64) {
         match length {
             0..0x40 => self.out.push(length as u8),
@@ -212,7 +212,7 @@ impl Encoder {
         self.out.extend_from_slice(packed);
     }
 
-    /// Writes a part of a value as a string.
+    /// Writes one element of a value as an RDB string.
     pub(super) fn entry(&mut self, entry: Entry<'_>) {
         match entry {
             Entry::Str(text) => self.text(text),

@@ -8,13 +8,13 @@ use std::{fmt, io};
 /// Why an RDB could not be read or written. Offsets are bytes from the start of the file or transfer.
 #[derive(Debug, thiserror::Error)]
 pub enum RdbError {
-    /// The first bytes are not `REDIS`.
+    /// The first bytes are not an RDB signature, such as `REDIS`.
     #[error("Wrong signature trying to load DB from file")]
     Signature,
     /// Loading the code of a function library failed, with this error.
     #[error("Failed loading library, {0}. Delete or fix the library at the source, and save again.")]
     Library(String),
-    /// A version this reader does not know.
+    /// An RDB version that this reader does not know.
     #[error(
         "Can't handle RDB format version {0}. This server reads versions 1 to 14 of Redis's, and Valkey's 80 and 81: \
          take the data from a server that writes one of these."
@@ -26,9 +26,9 @@ pub enum RdbError {
          (the data ends at offset {offset}{key}, before its end-of-file mark)"
     )]
     ShortRead {
-        /// The number of bytes that were read.
+        /// The number of bytes that were read before the input ended.
         offset: u64,
-        /// The key being read.
+        /// The key that was being read when the error occurred.
         key: InKey,
     },
     /// The checksum at the end disagrees with the bytes before it.
@@ -39,12 +39,12 @@ pub enum RdbError {
         /// The checksum stored in the file.
         found: u64,
     },
-    /// Bytes that no writer of the format produces.
+    /// Bytes that no writer of RDB files produces.
     #[error("Internal error in RDB reading offset {offset}{key} -> {what}")]
     Corrupt {
         /// The reader's offset at the error.
         offset: u64,
-        /// The key being read.
+        /// The key that was being read when the error occurred.
         key: InKey,
         /// A description of the fault.
         what: String,
@@ -56,7 +56,7 @@ pub enum RdbError {
         key.escape_ascii()
     )]
     Unsupported {
-        /// Where the key's record begins.
+        /// The offset at which the key's record begins.
         offset: u64,
         /// The key's database.
         db: u32,
@@ -64,7 +64,7 @@ pub enum RdbError {
         key: Vec<u8>,
         /// The value's RDB type number.
         kind: u8,
-        /// The type's name.
+        /// The name of the unsupported type.
         name: String,
     },
     /// A file operation failed.
@@ -77,10 +77,10 @@ pub enum RdbError {
         /// The operating system's error.
         source: io::Error,
     },
-    /// The transfer that was being read broke.
+    /// The transfer from which the RDB was being read has broken off.
     #[error("I/O error reading the RDB at offset {offset}: {source}")]
     Source {
-        /// How many bytes had arrived.
+        /// The number of bytes that had arrived before the transfer broke off.
         offset: u64,
         /// The error that ended the transfer.
         source: io::Error,

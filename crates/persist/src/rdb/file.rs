@@ -10,7 +10,7 @@ use super::error::RdbError;
 /// With incremental syncing, how many bytes may wait in the page cache.
 const SYNC_EVERY_BYTES: u64 = 4 << 20;
 
-/// Options for writing a file to disk.
+/// Options for writing an RDB file to disk.
 #[derive(Debug, Clone)]
 pub struct FileOptions {
     /// Whether to sync every 4 MiB, so that the last sync has little left to do and other I/O is not held up
@@ -61,11 +61,11 @@ impl RdbFileWriter {
         RdbFileWriter::create_as(dir, &temporary_name(), options)
     }
 
-    /// Like `create`, but with a given temporary name.
+    /// Like `create`, but with a given name for the temporary file.
     ///
     /// # Errors
     ///
-    /// The same errors as [`RdbFileWriter::create`].
+    /// Fails with the same errors as [`RdbFileWriter::create`].
     pub fn create_as(dir: &Path, temporary: &str, options: &FileOptions) -> Result<Self, RdbError> {
         let path = dir.join(temporary);
         let opened = File::options().write(true).create(true).truncate(false).open(&path);
@@ -80,11 +80,11 @@ impl RdbFileWriter {
         })
     }
 
-    /// Appends `bytes`.
+    /// Appends `bytes` to the file.
     ///
     /// # Errors
     ///
-    /// [`RdbError::Io`]; the file cannot be completed then.
+    /// Returns [`RdbError::Io`] if the write fails; the file cannot be completed then.
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), RdbError> {
         self.file.write_all(bytes).map_err(failed("Write error while saving DB to", &self.temp.path))?;
         self.written += bytes.len() as u64;
@@ -95,7 +95,7 @@ impl RdbFileWriter {
         Ok(())
     }
 
-    /// How many bytes have been written.
+    /// The number of bytes written to the file.
     pub fn written(&self) -> u64 {
         self.written
     }
@@ -104,7 +104,8 @@ impl RdbFileWriter {
     ///
     /// # Errors
     ///
-    /// [`RdbError::Io`]. If only the last step failed, the file is in place but may not survive a power loss.
+    /// Returns [`RdbError::Io`] if a step fails. If only the directory's sync failed, the file is in place but may not
+    /// survive a power loss.
     pub fn finish(mut self, name: &str) -> Result<u64, RdbError> {
         self.file.sync_all().map_err(failed("Write error while saving DB to", &self.temp.path))?;
         let target = self.dir.join(name);
@@ -121,7 +122,7 @@ impl RdbFileWriter {
     pub fn abort(self) {}
 }
 
-/// The name of a snapshot while this process writes it.
+/// The temporary file name of a snapshot while this process writes it.
 pub fn temporary_name() -> String {
     format!("temp-{}.rdb", std::process::id())
 }

@@ -26,12 +26,12 @@ const SIZE_SAMPLES: usize = 5;
 
 type Batch = Result<Vec<Item>, RdbError>;
 
-/// The progress of a load.
+/// The progress of loading an RDB.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
     /// The bytes parsed so far; after the end, the size of the RDB alone, without what follows it.
     pub read: u64,
-    /// The total size in bytes, or zero if it is not known.
+    /// The total size of the input in bytes, or zero if it is not known.
     pub total: u64,
 }
 
@@ -62,7 +62,7 @@ impl RdbLoader {
     ///
     /// # Errors
     ///
-    /// No thread can be started.
+    /// Fails if no thread can be started.
     pub fn spawn(source: impl Read + Send + 'static, total: u64, options: &ReadOptions) -> io::Result<Self> {
         Self::start(source, total, true, options)
     }
@@ -88,12 +88,12 @@ impl RdbLoader {
         Ok(RdbLoader { batches: Some(batches), thread: Some(thread), read, total })
     }
 
-    /// The progress of the load.
+    /// The progress of loading the RDB.
     pub fn progress(&self) -> Progress {
         Progress { read: self.read.load(Ordering::Relaxed), total: self.total }
     }
 
-    /// Lets the thread end, and passes on its panic if it had one.
+    /// Waits for the parsing thread to end, and passes on its panic if it had one.
     fn join(&mut self) -> thread::Result<()> {
         self.batches = None;
         self.thread.take().map_or(Ok(()), JoinHandle::join)
@@ -131,15 +131,15 @@ struct Parser {
     read: Arc<AtomicU64>,
 }
 
-/// How far parsing went.
+/// How far the parsing thread got in the RDB.
 enum Parsed {
     /// Parsing reached the end of the RDB.
     Whole,
-    /// Parsing stopped because the consumer was gone.
+    /// Parsing stopped because the receiver of the items was dropped.
     Unwanted,
 }
 
-/// The consumer is gone.
+/// The error for a receiver of the parsed items that was dropped.
 struct Unwanted;
 
 impl Parser {
@@ -148,7 +148,8 @@ impl Parser {
             Ok(Parsed::Whole) if self.to_end => self.read_on(&mut source),
             other => other.map(drop),
         };
-        // Send the parsed items before any error. If the consumer is gone, ignore that.
+        // Send the parsed items before any error. A failure to send means that the receiver was dropped, and is
+        // ignored.
         let _ = self.flush();
         if let Err(error) = outcome {
             let _ = self.sender.send(Err(error));

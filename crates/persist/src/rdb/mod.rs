@@ -44,24 +44,25 @@ pub use write::{Preamble, RdbWriter, Replication, WriteOptions};
 
 /// The newest Redis RDB version that can be read.
 pub const MAX_VERSION: u32 = 14;
-/// The newest version that can be written.
+/// The newest Redis RDB version that can be written.
 pub const MAX_WRITE_VERSION: u32 = 12;
 /// Valkey's own versions that can be read: those of its releases 9.0 and 9.2. They share the types of
 /// values with Redis's version 11.
 pub const VALKEY_VERSIONS: RangeInclusive<u32> = 80..=81;
-/// The version of Valkey's that can be written.
+/// The Valkey RDB version that can be written.
 pub const VALKEY_VERSION: u32 = 80;
-/// The newest version that both Redis and Valkey load.
+/// The newest RDB version that both Redis and Valkey load.
 pub const COMMON_VERSION: u32 = 11;
-/// The version written by default: every Redis since 7.0 loads it.
+/// The RDB version written by default: every Redis since 7.0 loads it.
 pub const DEFAULT_VERSION: u32 = 10;
-/// The version of a file or payload that holds expiring fields, whichever of Redis's was asked for: no earlier one has a
-/// type for them.
+/// The RDB version of a file or payload that holds expiring fields, whichever Redis version was asked for: no earlier
+/// one has a type for them.
 pub const VERSION_OF_EXPIRING_FIELDS: u32 = 12;
-/// The oldest version that can be written: since then nothing but the types listed here changed.
+/// The oldest RDB version that can be written. Since then, only the value types listed in this file have changed.
 pub const MIN_WRITE_VERSION: u32 = 9;
 
-/// The version in which to write data when `asked` is wanted: the oldest one of the same program that holds them.
+/// The RDB version in which to write data when `asked` is wanted: the oldest one of the same server (Redis or Valkey)
+/// that can hold them.
 pub fn version_holding(asked: u32, has_expiring_fields: bool) -> u32 {
     if has_expiring_fields { asked.max(VERSION_OF_EXPIRING_FIELDS) } else { asked }
 }
@@ -71,7 +72,7 @@ pub fn version_for_valkey(asked: u32, has_expiring_fields: bool) -> u32 {
     if has_expiring_fields { VALKEY_VERSION } else { asked.min(COMMON_VERSION) }
 }
 
-/// Whether a value of this version can be read.
+/// Whether a value of this RDB version can be read.
 fn is_known_version(version: u32) -> bool {
     version <= MAX_VERSION || VALKEY_VERSIONS.contains(&version)
 }
@@ -94,7 +95,7 @@ mod opcode {
     pub const EOF: u8 = 255;
 }
 
-/// Types of values.
+/// The RDB type numbers of values.
 mod kind {
     pub const STRING: u8 = 0;
     pub const LIST: u8 = 1;
@@ -122,7 +123,7 @@ mod kind {
     pub const STREAM_LISTPACKS_4: u8 = 26;
     pub const STREAM_LISTPACKS_5: u8 = 27;
 
-    /// The name of a type that exists but is not supported here.
+    /// The name of an RDB value type that exists but that Redoubt does not support.
     pub fn unsupported_name(kind: u8) -> Option<&'static str> {
         Some(match kind {
             22 | 23 => "hash of a release candidate of Redis 7.4",

@@ -27,7 +27,7 @@ use super::{MAX_VERSION, VALKEY_VERSIONS, kind, opcode};
 /// Options for reading an RDB.
 #[derive(Debug, Clone)]
 pub struct ReadOptions {
-    /// Whether to check the sum at the end (`rdbchecksum`; not set with `skip-checksum-validation`).
+    /// Whether to verify the checksum at the end (`rdbchecksum`; not set with `skip-checksum-validation`).
     pub checksum: bool,
     /// The longest string to accept, in bytes. Unlimited by default, as in Redis: every stored value must load again,
     /// and memory is allocated only as bytes arrive.
@@ -62,7 +62,7 @@ pub enum Item {
     SelectDb(u32),
     /// How many keys the current database has. This is an untrusted hint: bound it before allocating.
     ResizeDb {
-        /// The total number of keys.
+        /// The total number of keys in the database.
         keys: u64,
         /// The number of keys with an expiry.
         expires: u64,
@@ -79,16 +79,16 @@ pub enum Item {
     },
     /// The source of a function library.
     Function(Vec<u8>),
-    /// Data of a module outside of the keys; it was skipped.
+    /// A module's auxiliary data, which belong to no key; they were skipped.
     ModuleAux {
         /// The module type's name, nine characters.
         module: String,
     },
     /// Valkey was receiving these slots from another node, so the RDB has only a part of their keys.
     SlotImport {
-        /// The name of the migration.
+        /// The name of the slot migration.
         name: Vec<u8>,
-        /// The slots being received.
+        /// The slots that Valkey was importing.
         slots: Box<SlotSet>,
     },
     /// The end of the RDB. No item follows.
@@ -127,7 +127,7 @@ pub enum Checksum {
 /// The result of [`RdbReader::next`].
 #[derive(Debug)]
 pub enum Step {
-    /// The next item.
+    /// The next item of the RDB.
     Item(Item),
     /// Everything fed has been read, and the RDB is not complete.
     NeedMore,
@@ -142,7 +142,7 @@ pub struct RdbReader {
     state: State,
     version: u32,
     db: u32,
-    /// Where the current record begins.
+    /// The offset at which the current record begins.
     record: u64,
     pending: Pending,
 }
@@ -171,7 +171,7 @@ enum State {
     Done,
 }
 
-/// An opcode with its operands, or a type.
+/// The start of an RDB record: an opcode with its operands, or a value type.
 enum RecordHead {
     Aux,
     Function,
@@ -211,7 +211,7 @@ impl RdbReader {
     ///
     /// # Errors
     ///
-    /// The fault in the bytes, with its offset and key.
+    /// Returns the fault found in the bytes, with its offset and key.
     #[expect(clippy::should_implement_trait, reason = "unlike an iterator it can ask for more")]
     pub fn next(&mut self) -> Result<Step, RdbError> {
         loop {
@@ -239,7 +239,7 @@ impl RdbReader {
         }
     }
 
-    /// How many bytes have been read.
+    /// The number of bytes of the RDB read so far.
     pub fn offset(&self) -> u64 {
         self.scanner.offset()
     }
@@ -348,7 +348,7 @@ impl RdbReader {
         Ok(Some(item))
     }
 
-    /// Acts on a record head, which is the whole record where it has operands only.
+    /// Acts on the start of a record. For a record that has only an opcode and operands, that is the whole record.
     fn start_record(&mut self, head: RecordHead) -> Scan<Option<Item>> {
         match head {
             RecordHead::Aux => self.state = State::AuxName,
@@ -376,7 +376,7 @@ impl RdbReader {
             RecordHead::ExpiryMs(when) => self.pending.expiry_ms = (when != -1).then_some(when),
             RecordHead::Idle(seconds) => self.pending.idle_s = Some(seconds),
             RecordHead::Freq(freq) => self.pending.freq = Some(freq),
-            // Take the checksum here: the field that holds it is not part of the checksummed bytes.
+            // Take the checksum before reading its field, which is not part of the checksummed bytes.
             RecordHead::Eof => self.state = State::Checksum { expected: self.scanner.checksum() },
             RecordHead::Type(kind) => self.state = State::Key { kind },
         }
@@ -391,7 +391,7 @@ impl RdbReader {
         }
     }
 
-    /// The error for a type that cannot be loaded.
+    /// The error for a value type that cannot be loaded.
     fn refuse(&self, kind: u8, key: Vec<u8>) -> RdbError {
         match kind::unsupported_name(kind) {
             Some(name) => {
@@ -473,7 +473,7 @@ fn record_head(bytes: &[u8]) -> Parsed<RecordHead> {
     })
 }
 
-/// The first and the last slot of a range.
+/// Parses the first and the last slot of a range.
 fn slot_range(bytes: &[u8]) -> Parsed<(u16, u16)> {
     let Some(([first, last], length)) = numbers(bytes, 0)? else { return Ok(None) };
     if first > last || last >= SLOT_COUNT.into() {

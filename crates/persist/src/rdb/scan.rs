@@ -23,7 +23,7 @@ const FIRST_BODY_BYTES: usize = 64 * 1024;
 pub(super) enum Stop {
     /// All bytes have been read: feed more and call again.
     More,
-    /// The bytes are invalid.
+    /// The bytes are not valid RDB.
     Bad(RdbError),
 }
 
@@ -81,12 +81,12 @@ struct Body {
 
 pub(super) struct Scanner {
     chunk: Vec<u8>,
-    /// How many bytes of the chunk have been read.
+    /// The number of bytes of the current chunk that have been read.
     at: usize,
-    /// How many bytes of the chunk are included in the checksum.
+    /// The number of bytes of the current chunk that are included in the checksum.
     summed: usize,
     crc: Option<Crc64>,
-    /// The offset of the chunk's first byte.
+    /// The offset in the RDB of the current chunk's first byte.
     base: u64,
     carry: [u8; LONGEST_TOKEN],
     carried: usize,
@@ -124,7 +124,7 @@ impl Scanner {
         spent
     }
 
-    /// How many bytes have been read since the start.
+    /// The number of bytes read since the start of the RDB.
     pub(super) fn offset(&self) -> u64 {
         self.base + self.at as u64
     }
@@ -156,7 +156,7 @@ impl Scanner {
         RdbError::Corrupt { offset: self.offset(), key: InKey::default(), what: what.into() }
     }
 
-    /// Reads what `parse` recognises. It must need no more than [`LONGEST_TOKEN`] bytes.
+    /// Reads a token with `parse`, which must need no more than [`LONGEST_TOKEN`] bytes.
     pub(super) fn token<T>(&mut self, parse: impl Fn(&[u8]) -> Parsed<T>) -> Scan<T> {
         if self.carried == 0
             && let Some((token, length)) = parse(self.rest()).map_err(|what| self.corrupt(what))?
@@ -182,7 +182,7 @@ impl Scanner {
         self.token(|bytes| Ok(bytes.first_chunk::<N>().map(|&bytes| (bytes, N))))
     }
 
-    /// Reads a length or another packed number.
+    /// Reads a length, or another number in RDB's variable-length encoding.
     pub(super) fn number(&mut self) -> Scan<u64> {
         self.token(number)
     }
@@ -250,7 +250,7 @@ impl Scanner {
     }
 }
 
-/// A packed number at the start of `bytes`: 6 or 14 bits, or 32 or 64 big-endian after a marker byte.
+/// Parses a variable-length number at the start of `bytes`: 6 or 14 bits, or 32 or 64 big-endian after a marker byte.
 pub(super) fn number(bytes: &[u8]) -> Parsed<u64> {
     let Some(&first) = bytes.first() else { return Ok(None) };
     let low = first & 0x3f;
@@ -263,7 +263,7 @@ pub(super) fn number(bytes: &[u8]) -> Parsed<u64> {
     })
 }
 
-/// `N` packed numbers after `skip` bytes.
+/// Parses `N` variable-length numbers after `skip` bytes.
 pub(super) fn numbers<const N: usize>(bytes: &[u8], skip: usize) -> Parsed<[u64; N]> {
     let mut found = [0; N];
     let mut at = skip;

@@ -12,7 +12,7 @@ use super::{Crc64, DEFAULT_VERSION, VALKEY_VERSION, opcode, values};
 /// Options for writing an RDB.
 #[derive(Debug, Clone)]
 pub struct WriteOptions {
-    /// The version, 9 to 12 (others count as the nearest) or Valkey's 80.
+    /// The RDB version, 9 to 12 (others count as the nearest) or Valkey's 80.
     pub version: u32,
     /// Whether to compress strings (`rdbcompression`).
     pub compression: bool,
@@ -29,7 +29,7 @@ impl Default for WriteOptions {
 /// The auxiliary fields at the start of every RDB.
 #[derive(Debug, Clone)]
 pub struct Preamble<'a> {
-    /// The version of Redis to present.
+    /// The Redis version that the RDB names as its writer.
     pub redis_version: &'a str,
     /// The time of writing, in seconds since 1970.
     pub ctime_s: u64,
@@ -37,7 +37,7 @@ pub struct Preamble<'a> {
     pub used_memory: u64,
     /// The snapshot's position in the replication history, if a node may want to continue from there.
     pub replication: Option<Replication<'a>>,
-    /// Whether this is the base of an append-only file.
+    /// Whether the RDB is the base of an append-only file.
     pub aof_base: bool,
 }
 
@@ -59,7 +59,7 @@ pub struct RdbWriter {
 }
 
 impl RdbWriter {
-    /// A writer that has written the signature.
+    /// Creates a writer, and writes the RDB's signature.
     pub fn new(options: &WriteOptions) -> Self {
         let WriteOptions { version, compression, checksum } = *options;
         let mut encoder = Encoder::new(&EncodeOptions { version, compression });
@@ -122,7 +122,7 @@ impl RdbWriter {
     /// `piece_bytes`. What is left in the end waits to be taken.
     ///
     /// # Errors
-    /// The first error of `write`.
+    /// Returns the first error from `write`.
     pub fn key_in_pieces<E>(
         &mut self,
         head: Head<'_>,

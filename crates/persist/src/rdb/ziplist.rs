@@ -37,7 +37,7 @@ pub(super) fn read_ziplist(bytes: &[u8]) -> Option<Vec<Entry<'_>>> {
     (tail_fits && (claimed == UNKNOWN_COUNT || claimed == found.len())).then_some(found)
 }
 
-/// Parses the first entry. Returns its previous-entry length, its element, and its own total length.
+/// Parses the first ziplist entry in `bytes`. Returns its previous-entry length, its element, and its own total length.
 fn read_entry(bytes: &[u8]) -> Option<(usize, Entry<'_>, usize)> {
     let (before, header) = match *bytes.first()? {
         254 => (unsigned(bytes.get(1..5)?), 5),

@@ -13,9 +13,9 @@ pub(crate) enum State {
     WaitStart,
     /// The replica takes part in the running snapshot; the stream after the snapshot point waits in the reader.
     WaitEnd(Option<Reader>),
-    /// The file of a finished snapshot is being sent.
+    /// The finished snapshot's file is being sent to the replica.
     SendBulk(Option<Reader>),
-    /// The payload is sent, its end was marked: the stream is held until the first acknowledgement.
+    /// The snapshot was sent with an end mark: the stream is held until the replica's first acknowledgement.
     OnlineHeld(Reader),
     /// The replica was told to open a second connection, and waits for the snapshot on that one to start.
     WaitSecond,
@@ -37,7 +37,8 @@ pub(crate) struct Replica {
     pub(crate) ack_offset: u64,
     pub(crate) fsynced_offset: u64,
     pub(crate) ack_ms: u64,
-    /// The receipt that the replica vouches for, and its address, which is set once the in-sync set has to know of it.
+    /// The replica's last in-sync acknowledgement (copy id and offset), and its address, which is set once the in-sync
+    /// set has to know of it.
     pub(crate) receipt: Option<Receipt>,
     pub(crate) address: Option<String>,
     /// The replica has reported that its data may differ from ours.
@@ -47,7 +48,7 @@ pub(crate) struct Replica {
     /// Shows the position of the replica's reader, wherever that reader is held.
     pub(crate) probe: Option<ReaderProbe>,
     pub(crate) soft_limit_since: Option<u64>,
-    /// Since when a write of the snapshot has been stuck.
+    /// The time since which a write of the snapshot to the replica has been stuck.
     pub(crate) stuck_since: Option<u64>,
 }
 

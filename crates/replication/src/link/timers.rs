@@ -22,7 +22,7 @@ impl ReplicaLink {
         })
     }
 
-    /// Does what is due.
+    /// Fires the link's timers that are due.
     pub fn handle_timeout(&mut self, now_ms: u64) {
         let silent = now_ms >= self.last_io + self.silence_limit_ms();
         let cut_line = !self.line.is_empty() && now_ms >= self.line_since + LINE_TIMEOUT_MS;

@@ -70,7 +70,7 @@ struct Conn {
     master: usize,
     up: Pipe,
     down: Pipe,
-    /// When the connection is made, or found to be impossible.
+    /// When the connection attempt succeeds or fails.
     established_at: Option<u64>,
     /// When both sides learn that the connection is broken.
     broken_at: Option<u64>,
@@ -78,7 +78,7 @@ struct Conn {
 
 type ConnId = u64;
 
-/// How bad the network is.
+/// The quality of the simulated network.
 #[derive(Clone, Copy)]
 struct Weather {
     max_delay_ms: u64,
@@ -93,7 +93,7 @@ impl Default for Weather {
     }
 }
 
-/// How a node asks for a snapshot on a second connection.
+/// The protocol in which a node asks for a snapshot on a second connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Dialect {
     Redis,
@@ -112,11 +112,11 @@ struct World {
     routes: Routes,
     truth: Truth,
     weather: Weather,
-    /// Masters introduce themselves, which Redis and Valkey do not.
+    /// Whether masters introduce themselves to replicas, which Redis and Valkey do not.
     introduces: bool,
-    /// Check that two nodes never accept writes at once, and that no write is lost.
+    /// Whether to check that two nodes never accept writes at once, and that no write is lost.
     one_writer: bool,
-    /// All writes, in the order in which they were taken.
+    /// All writes, in the order in which masters accepted them.
     written: DataSet,
 }
 
@@ -178,7 +178,7 @@ impl World {
         }
     }
 
-    /// Closes one side: data in flight still arrive, and then the other side is notified.
+    /// Closes one side of a connection: data in flight still arrive, and then the other side is notified.
     fn close(&mut self, id: ConnId, by_replica: bool) {
         if let Some(conn) = self.conns.get_mut(&id) {
             let pipe = if by_replica { &mut conn.up } else { &mut conn.down };
@@ -214,7 +214,7 @@ impl World {
         of_conns.chain(self.nodes.iter().filter_map(Node::next_event)).min()
     }
 
-    /// Runs until `until` (milliseconds).
+    /// Runs the simulation until the virtual time `until`, in milliseconds.
     fn run_until(&mut self, until: u64) {
         self.settle_all();
         while let Some(at) = self.next_event().filter(|at| *at <= until) {

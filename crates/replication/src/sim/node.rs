@@ -27,7 +27,7 @@ pub(super) struct DataSet {
 
 impl DataSet {
     fn apply(&mut self, db: u32, value: &[u8]) {
-        // FNV-1a over database and value.
+        // Fold the database and the value into the digest with FNV-1a.
         let bytes = db.to_le_bytes().into_iter().chain(value.iter().copied());
         self.digest = bytes.fold(self.digest ^ 0xcbf2_9ce4_8422_2325, |hash, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
@@ -53,7 +53,7 @@ struct Saving {
     ends_at: u64,
 }
 
-/// A payload being received or loaded.
+/// A master's snapshot that is being received or loaded.
 #[derive(Default)]
 struct Loading {
     payload: Vec<u8>,
@@ -67,7 +67,7 @@ pub(super) struct Node {
     pub(super) paused: bool,
     /// Makes snapshots and loads fail.
     pub(super) broken_disk: bool,
-    /// Every line logged.
+    /// Every line that the node has logged.
     pub(super) log: Vec<String>,
     rng: StdRng,
     selected_db: Option<u32>,
@@ -122,7 +122,7 @@ impl Node {
         self.repl.link().is_none()
     }
 
-    /// Whether clients' writes are executed here.
+    /// Whether this node executes clients' writes.
     pub(super) fn takes_writes(&self) -> bool {
         self.is_master() && !self.paused
     }
@@ -142,7 +142,7 @@ impl Node {
         }
     }
 
-    /// A snapshot: database, digest, and filler that looks like the beginning of a mark.
+    /// Builds a snapshot: database, digest, and filler that looks like the beginning of an end mark.
     fn snapshot(&mut self, mark: Option<&[u8]>) -> Vec<u8> {
         let db = if self.is_master() { self.selected_db.unwrap_or(0) } else { self.repl.stream_db() };
         let mut payload = [&db.to_le_bytes()[..], &self.data.digest.to_le_bytes()].concat();
@@ -155,7 +155,7 @@ impl Node {
 }
 
 impl World {
-    /// Makes a node follow another.
+    /// Makes node `who` a replica of `master`.
     pub(super) fn follow(&mut self, who: usize, master: usize) {
         let config = LinkConfig {
             host: "node".into(),
@@ -219,7 +219,7 @@ impl World {
         self.nodes[who].paused = false;
     }
 
-    /// A client writes one unit of a few values to a master.
+    /// Simulates a client that writes one unit of a few values to a master.
     pub(super) fn write(&mut self, who: usize, values: usize, len: usize) {
         assert!(self.nodes[who].takes_writes());
         assert!(!self.one_writer || self.nodes[who].data == self.written, "node {who} lacks a write");
@@ -426,7 +426,8 @@ impl World {
     pub(super) fn take_from_replica(&mut self, who: usize, id: ConnId, bytes: &[u8]) {
         let Some(mut session) = self.nodes[who].sessions.remove(&id) else { return };
         session.input.extend_from_slice(bytes);
-        // Our link offers both dialects, a Valkey only its own.
+        // Our link offers both two-connection dialects. A simulated Valkey replica offers only its own, so hide the
+        // Redis one.
         session.options.speaks_rdb_channel &= self.dialects[self.conns[&id].replica] == Some(Dialect::Redis);
         let mut taken = 0;
         let mut replies = Vec::new();

@@ -1,4 +1,4 @@
-//! Masters that return with less than their replicas hold, and what the replicas do about it.
+//! Tests of masters that restart with less data than their replicas hold, and of how the replicas react.
 
 use super::*;
 use crate::hold::{Hold, Standing};
@@ -58,7 +58,7 @@ impl World {
         self.note(who);
     }
 
-    /// Makes another deployment's master, which has its role from now on: by a confirmation, or by its start alone.
+    /// Creates another deployment's master, whose role dates from now: by a confirmation, or by its start alone.
     fn foreign_master(&mut self, is_confirmed: bool) -> Node {
         let mut node = Node::new(self.nodes[0].repl.feed.config.clone(), StdRng::from_rng(&mut self.rng));
         node.data = ANOTHER_NODES.data;
@@ -351,8 +351,8 @@ fn a_replica_that_differs_takes_no_handover_and_begins_an_unrelated_history() {
     assert!(!world.nodes[1].repl.may_differ());
 }
 
-/// Restarts the master again and again from whatever files, while links break and disks fail. A supervisor promotes the replica
-/// that holds back. Returns the seeds in which a write was lost that every replica had.
+/// Restarts the master again and again from randomly chosen files, while links break and disks fail. A supervisor
+/// promotes the replica that holds back. Returns the seeds in which a write was lost that every replica had.
 fn runs_that_lose_writes(hold_timeout_ms: u64) -> Vec<u64> {
     let loses = |seed: &u64| {
         let mut world = World::supervised(*seed, 2);
@@ -369,7 +369,7 @@ fn runs_that_lose_writes(hold_timeout_ms: u64) -> Vec<u64> {
         for _ in 0..world.rng.random_range(1..4) {
             let pick = files[world.rng.random_range(0..files.len())];
             world.restart(0, pick);
-            // A start may be cut short, and a synchronisation may fail.
+            // The master's run may be cut short by the next restart, and a broken disk may make a synchronisation fail.
             world.nodes[0].broken_disk = world.rng.random_bool(0.3);
             let pause = world.rng.random_range(0..6_000);
             world.run_for(pause);

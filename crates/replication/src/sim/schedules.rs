@@ -1,4 +1,4 @@
-//! What happens to the simulated deployments, and what has to hold in the end.
+//! The fault schedules for the simulated deployments, and the checks at their end.
 
 use std::ops::Range;
 
@@ -18,7 +18,7 @@ fn config() -> FeedConfig {
 }
 
 impl World {
-    /// Whether all nodes hold what `master` holds.
+    /// Whether all nodes hold the same data as `master`.
     fn in_sync_with(&self, master: usize) -> bool {
         let expected = &self.nodes[master];
         self.nodes.iter().all(|node| {
@@ -27,7 +27,7 @@ impl World {
         })
     }
 
-    /// Runs until all nodes hold what `master` holds, for at most a minute of virtual time.
+    /// Runs until all nodes hold the same data as `master`, for at most a minute of virtual time.
     #[track_caller]
     pub(super) fn run_until_in_sync_with(&mut self, master: usize) {
         for _ in 0..600 {
@@ -333,7 +333,7 @@ fn a_silent_master_is_left_and_a_silent_replica_dropped() {
     let mut world = World::new(7, 2, &config());
     world.follow(1, 0);
     world.run_until_in_sync_with(0);
-    // Nothing arrives any more, and neither side is notified.
+    // Stall the network: nothing arrives any more, and neither side is notified.
     world.weather.max_delay_ms = 1_000_000;
     world.run_for(25_000);
     assert!(world.nodes[1].logged("MASTER timeout: no data nor PING received..."));
@@ -373,8 +373,8 @@ fn a_failing_disk_delays_but_does_not_wedge() {
     world.run_until_in_sync_with(0);
 }
 
-/// Hands the mastership around while links break and nodes are cut off. Checks that two nodes never accept writes at
-/// once, and that no write is lost.
+/// Moves the master role around with FAILOVER while links break and nodes are cut off. Checks that two nodes never
+/// accept writes at once, and that no write is lost.
 fn failovers(seeds: Seeds, nodes: usize) {
     let (runs, mut handed_over) = (seeds.count(), 0);
     seeds.run(|seed| {
@@ -391,7 +391,7 @@ fn failovers(seeds: Seeds, nodes: usize) {
                     let target = world.some_node();
                     let target = world.rng.random_bool(0.5).then_some(target);
                     let timeout_ms = world.rng.random_range(0..3) * 1_000;
-                    // Ignore errors: the target may not be a replica of this master.
+                    // Ignore errors: the FAILOVER's target may not be a replica of this master.
                     let _ = world.failover(writer, target, timeout_ms, false);
                 }
                 (75..80, None) => (0..nodes).for_each(|who| world.give_up_waiting(who)),
@@ -414,7 +414,8 @@ fn failovers(seeds: Seeds, nodes: usize) {
             }
         }
         (0..nodes).for_each(|who| world.isolate(who, false));
-        // A master that waits for a lost replica waits in vain, since it accepts no replicas during FAILOVER.
+        // Abort the FAILOVERs that still wait: a master accepts no replicas during FAILOVER, so it would wait for a
+        // lost one in vain.
         (0..nodes).for_each(|who| world.give_up_waiting(who));
         // Let any other FAILOVER in progress finish.
         for _ in 0..600 {
@@ -466,7 +467,7 @@ fn a_failover_to_a_replica_that_is_cut_off_is_given_up_or_forced() {
         let mut world = World::new(11, 3, &config());
         (1..3).for_each(|who| world.follow(who, 0));
         world.run_until_in_sync_with(0);
-        // The replica's acknowledgements no longer arrive, and neither side is notified.
+        // Stall the network: the replica's acknowledgements no longer arrive, and neither side is notified.
         world.weather.max_delay_ms = 1_000_000;
         world.write(0, 1, 40);
         world.failover(0, Some(1), 500, force).expect("it begins");

@@ -12,11 +12,12 @@ pub struct FileReader {
     position: u64,
     /// Pins the segment at the reader's position, and with it all later ones.
     pin: Option<Arc<()>>,
-    /// The replication history at the position, and the offset in it.
+    /// The replication history at the reader's position, and the offset in it.
     place: Option<(Name, u64)>,
 }
 
-/// Consecutive units for the file. The first may be the rest of a unit that began in the previous piece.
+/// Consecutive units of the stream for the append-only file. The first may be the rest of a unit that began in the
+/// previous piece.
 #[derive(Clone, Copy, Debug)]
 pub struct Piece<'a> {
     /// The encoded commands.
@@ -37,7 +38,7 @@ pub struct Piece<'a> {
 }
 
 impl Drop for FileReader {
-    /// Frees the segments that only the file needed.
+    /// Frees the segments that only the append-only file needed.
     fn drop(&mut self) {
         let mut inner = self.stream.inner.lock();
         self.pin = None;
@@ -61,12 +62,13 @@ impl FileReader {
         self.place
     }
 
-    /// Where the stream ends now.
+    /// The position at which the stream ends now.
     pub fn end(&self) -> u64 {
         self.stream.end()
     }
 
-    /// Passes `take` the file's units from one segment, up to position `until`. Returns whether `until` is reached.
+    /// Passes the append-only file's units from one segment to `take`, up to position `until`. Returns whether `until`
+    /// is reached.
     pub fn read(&mut self, until: u64, mut take: impl FnMut(Piece<'_>)) -> bool {
         if self.position >= until {
             return true;

@@ -55,7 +55,7 @@ pub struct Stream {
     /// The position after the last byte, for readers that only want to know whether there is more. It always lies between
     /// units.
     end: AtomicU64,
-    /// How many of the bytes before `end` are for replicas.
+    /// The number of stream bytes before `end` that are meant for replicas.
     fed: AtomicU64,
 }
 
@@ -65,7 +65,7 @@ struct Inner {
     /// The memory that the sealed segments use.
     sealed_bytes: usize,
     open: Segment,
-    /// The number of bytes to keep even if no reader needs them.
+    /// The number of the stream's last bytes to keep even if no reader needs them.
     keep: Option<u64>,
     /// The replication history that appended units belong to.
     name: Option<Arc<Name>>,
@@ -94,7 +94,8 @@ impl Default for Stream {
 }
 
 impl Inner {
-    /// Segments are a sixteenth of what is kept, so that trimming is never far off the configured size.
+    /// The capacity of a new segment: a sixteenth of what is kept, so that trimming is never far off the configured
+    /// size.
     fn segment_capacity(&self) -> usize {
         match self.keep {
             Some(bytes) => (bytes / 16).clamp(SEGMENT_MIN as u64, SEGMENT_MAX as u64) as usize,
@@ -106,7 +107,7 @@ impl Inner {
         let next = self.open.successor(self.segment_capacity());
         let full = std::mem::replace(&mut self.open, next);
         if full.bytes.is_empty() {
-            // Move the pin, so that readers in the empty segment keep their position.
+            // Move the empty segment's pin to its successor, so that readers in it keep their position.
             self.open.pin = full.pin;
         } else {
             self.sealed_bytes += full.memory_bytes();
@@ -125,7 +126,7 @@ impl Inner {
         }
     }
 
-    /// Frees memory after a reader has stopped, or when less is to be kept.
+    /// Frees segments after a reader has stopped, or when the size to keep has been lowered.
     fn release(&mut self) {
         self.trim();
         if self.keep.is_none() && self.sealed.is_empty() && !self.open.is_pinned() {
@@ -144,7 +145,7 @@ impl Inner {
         self.sealed.get(after.checked_sub(1)?).filter(|segment| position < segment.end())
     }
 
-    /// The sealed segment that holds byte number `fed` of the bytes for replicas.
+    /// The sealed segment that holds byte number `fed`, counting only the bytes meant for replicas.
     fn segment_of(&self, fed: u64) -> Option<&Arc<Segment>> {
         let after = self.sealed.partition_point(|segment| segment.fed <= fed);
         self.sealed.get(after.checked_sub(1)?).filter(|segment| fed < segment.fed_end())
@@ -156,7 +157,7 @@ impl Inner {
 }
 
 impl Stream {
-    /// Adds whole units. `parts` covers all of `bytes`.
+    /// Appends whole units to the stream. `parts` covers all of `bytes`.
     pub fn append(&self, bytes: &[u8], parts: &[Stretch]) -> Appended {
         debug_assert_eq!(parts.last().map_or(0, |last| last.end), bytes.len(), "bytes that are for nobody");
         let mut appended = Appended { fed: 0, sealed: false };
@@ -183,17 +184,17 @@ impl Stream {
         appended
     }
 
-    /// The position after the last byte; it lies between units.
+    /// The position after the stream's last byte; it lies between units.
     pub fn end(&self) -> u64 {
         self.end.load(Ordering::Acquire)
     }
 
-    /// How many bytes replicas were given so far.
+    /// The number of bytes appended for replicas so far.
     pub fn fed(&self) -> u64 {
         self.fed.load(Ordering::Acquire)
     }
 
-    /// How many bytes for replicas precede the first byte that is still kept.
+    /// The number of bytes for replicas that precede the first byte that the stream still keeps.
     pub fn first_fed(&self) -> u64 {
         self.inner.lock().first().fed
     }
@@ -209,12 +210,12 @@ impl Stream {
         inner.release();
     }
 
-    /// How many of the last bytes are kept regardless of readers.
+    /// The number of the stream's last bytes that are kept regardless of readers.
     pub fn kept(&self) -> u64 {
         self.inner.lock().keep.unwrap_or(0)
     }
 
-    /// Sets the history that units belong to from now on; `None` if no replica could continue it.
+    /// Sets the replication history that units belong to from now on; `None` if no replica could continue it.
     pub fn set_name(&self, name: Option<Name>) {
         self.inner.lock().name = name.map(Arc::new);
     }
@@ -246,7 +247,8 @@ impl Stream {
         Some(Reader::new(self.clone(), position, offset, pin, ends))
     }
 
-    /// Makes the next unit begin a new stretch, so that a file which begins with it learns its database.
+    /// Keeps the next unit from being merged with the earlier ones, so that a file which begins with it learns its
+    /// database.
     pub fn end_stretch(&self) {
         if let Some(last) = self.inner.lock().open.runs.last_mut() {
             last.closed = true;

@@ -13,11 +13,11 @@ pub struct Reader {
     stream: Arc<Stream>,
     position: u64,
     offset: u64,
-    /// The sealed segment that the position is in, so that reading on needs no lock.
+    /// The sealed segment that the reader's position is in, so that further reads need no lock.
     current: Option<Arc<Segment>>,
     /// Pins the segment at the reader's position, and with it all later ones.
     pin: Option<Arc<()>>,
-    /// The position at which the reader's history ended, if it has.
+    /// The stream position at which the reader's replication history ended, if it has.
     ends: Arc<AtomicU64>,
     shared_offset: Arc<AtomicU64>,
 }
@@ -101,12 +101,12 @@ impl Reader {
         self.offset
     }
 
-    /// Whether there may be something to read.
+    /// Whether the stream may have bytes that this reader has not read.
     pub fn has_more(&self) -> bool {
         self.position < self.end()
     }
 
-    /// A view of the offset that stays current while the reader is used elsewhere.
+    /// A view of the reader's offset that stays current while the reader is used elsewhere.
     pub fn probe(&self) -> ReaderProbe {
         ReaderProbe(Arc::clone(&self.shared_offset))
     }

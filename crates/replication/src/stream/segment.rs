@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use crate::lineage::ReplId;
 
-/// The readers that units are meant for.
+/// The readers of the stream that a unit is meant for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Audience {
-    /// Replicas and the append-only file.
+    /// The units are for replicas and the append-only file.
     All,
-    /// Replicas only: keepalives and pub/sub messages.
+    /// The units are for replicas only: keepalives and pub/sub messages.
     Replicas,
-    /// The append-only file only: clients' writes on a replica.
+    /// The units are for the append-only file only: clients' writes on a replica.
     File,
 }
 
@@ -47,7 +47,7 @@ impl Part {
     /// Units for replicas that need no database.
     pub const BARE: Part = Part::new(Audience::Replicas, None, None);
 
-    /// Units for `audience` that begin in one database and end in another.
+    /// Describes units for `audience` that begin in database `from` and end in database `to`.
     pub const fn new(audience: Audience, from: Option<u32>, to: Option<u32>) -> Part {
         Part { audience, from, to, selects_again: false }
     }
@@ -64,7 +64,7 @@ impl Part {
     }
 }
 
-/// A run of like units, and where it ends in the bytes that it describes.
+/// A run of consecutive units with the same properties, and the offset at which it ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stretch {
     /// The properties of the stretch's units.
@@ -73,7 +73,7 @@ pub struct Stretch {
     pub end: usize,
 }
 
-/// Adds units that end at `end` to a list of stretches.
+/// Adds units that end at offset `end` to `stretches`.
 pub fn join(stretches: &mut Vec<Stretch>, part: Part, end: usize) {
     if let Some(last) = stretches.last_mut()
         && last.part.extend(part)
@@ -101,12 +101,12 @@ impl Name {
     }
 }
 
-/// A stretch of a segment.
+/// A run of consecutive units with the same properties within one segment.
 #[derive(Clone, Debug)]
 pub(super) struct Run {
     /// The properties of the run's units.
     pub(super) part: Part,
-    /// The units' history; `None` if no replica could continue it.
+    /// The units' replication history; `None` if no replica could continue it.
     pub(super) name: Option<Arc<Name>>,
     /// The run is the rest of a stretch that did not fit into the previous segment, so its first unit may have begun
     /// there.
@@ -122,7 +122,7 @@ impl Run {
         Run { part, name, continues: false, closed: false, end: 0 }
     }
 
-    /// The run for the bytes that are left for the next segment.
+    /// The continuation of this run, for the bytes that go into the next segment.
     pub(super) fn rest(self) -> Run {
         Run { part: Part { from: None, ..self.part }, continues: true, ..self }
     }
@@ -147,9 +147,9 @@ pub(super) struct Segment {
     pub(super) bytes: Vec<u8>,
     /// The segment's runs, which together cover all of its bytes.
     pub(super) runs: Vec<Run>,
-    /// How many bytes are for the file alone.
+    /// The number of the segment's bytes that are for the append-only file alone.
     own: usize,
-    /// Held by readers whose position is in this segment.
+    /// A reference-counted token, held by each reader whose position is in this segment.
     pub(super) pin: Arc<()>,
 }
 
@@ -192,7 +192,7 @@ impl Segment {
         self.bytes.capacity() - self.bytes.len()
     }
 
-    /// Adds bytes, for which there is room. Returns how many of them are for replicas.
+    /// Appends bytes to the segment, which must have room for them. Returns how many of them are for replicas.
     pub(super) fn push(&mut self, bytes: &[u8], run: &Run) -> u64 {
         debug_assert!(bytes.len() <= self.room());
         self.bytes.extend_from_slice(bytes);
@@ -211,7 +211,7 @@ impl Segment {
         0
     }
 
-    /// The stretches with their ranges in `bytes`.
+    /// The segment's runs of units, each with its range in `bytes`.
     pub(super) fn each_run(&self) -> impl Iterator<Item = (Range<usize>, &Run)> {
         let starts = std::iter::once(0).chain(self.runs.iter().map(|run| run.end));
         starts.zip(&self.runs).map(|(start, run)| (start..run.end, run))
@@ -235,7 +235,7 @@ impl Segment {
         found.start..found.end.min(found.start.saturating_add(max))
     }
 
-    /// The stream position of byte number `fed` of the bytes for replicas.
+    /// The stream position of byte number `fed`, counting only the bytes meant for replicas.
     pub(super) fn position_of(&self, fed: u64) -> u64 {
         let mut left = fed - self.fed;
         for (range, run) in self.each_run().filter(|_| self.own > 0) {

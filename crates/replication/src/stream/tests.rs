@@ -14,7 +14,7 @@ fn append(stream: &Stream, audience: Audience, db: u32, bytes: &[u8]) {
     stream.append(bytes, &[Stretch { part: part(audience, db), end: bytes.len() }]);
 }
 
-/// Reads all available units for the file as text, with `[db]` where it has to select a database.
+/// Reads all available units for the append-only file as text, with `[db]` where it has to select a database.
 fn filed(reader: &mut FileReader) -> String {
     let (mut out, until) = (String::new(), reader.end());
     let mut done = false;

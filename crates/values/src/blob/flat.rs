@@ -3,7 +3,7 @@
 use super::{Blob, Repr};
 
 impl Blob {
-    /// All bytes, if they are contiguous, as in every string of up to [`super::FLAT_MAX`] / 2 bytes.
+    /// All of the string's bytes, if they are contiguous, as in every string of up to [`super::FLAT_MAX`] / 2 bytes.
     pub fn flat_mut(&mut self) -> Option<&mut [u8]> {
         match &mut self.repr {
             Repr::Flat(bytes) => Some(bytes),

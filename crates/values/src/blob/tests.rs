@@ -1,4 +1,4 @@
-//! A string value against a `Vec<u8>`, with a frozen copy that must never change.
+//! Tests of a string value against a `Vec<u8>`, with a frozen copy that must never change.
 
 use proptest::prelude::*;
 
@@ -13,7 +13,7 @@ enum Op {
     Freeze,
 }
 
-/// Lengths around the boundaries of chunks and of the flat form, and small ones.
+/// Generates string lengths: small ones, and those around the limits of a chunk and of the single-buffer form.
 fn length() -> impl Strategy<Value = usize> {
     prop_oneof![
         4 => 0usize..100,

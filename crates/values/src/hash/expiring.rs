@@ -16,7 +16,7 @@ pub(super) struct Expiring {
 }
 
 impl Hash {
-    /// The times of the fields that expire; `None` if no field ever did.
+    /// The expiry times of the hash's fields; `None` if no field ever had one.
     #[inline]
     pub(super) fn times(&self) -> Option<&Schedule> {
         if let Which::Third(expiring) = self.repr.get() { Some(&expiring.times) } else { None }

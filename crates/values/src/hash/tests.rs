@@ -1,4 +1,4 @@
-//! The hash against a map: the same fields and values in either form, and frozen copies that never change.
+//! Tests of the hash against a map: the same fields and values in either encoding, and frozen copies that never change.
 
 use std::collections::BTreeMap;
 

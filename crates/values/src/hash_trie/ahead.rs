@@ -1,4 +1,5 @@
-//! Looks for several keys at once, so that they wait for memory together. The lookups that follow find their way in the cache.
+//! Prefetches several keys at once, so that their cache misses overlap. The lookups that follow find their paths in the
+//! cache.
 
 use super::branch::{Child, Node};
 use super::{KeyHasher, LEVELS_PER_HASH, slot_of, tag_of};

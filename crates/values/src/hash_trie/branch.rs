@@ -12,7 +12,7 @@ const _: () = assert!(size_of::<Child>() == 32);
 
 /// A subtree and the number of entries in it.
 #[derive(Debug, Clone)]
-// Aligned so that a child lies within one cache line.
+// The alignment keeps a `Child` within one cache line.
 #[repr(align(32))]
 pub(super) struct Child {
     pub(super) count: usize,
@@ -93,7 +93,7 @@ impl Child {
         }
     }
 
-    /// Adds a key that is not here yet. `level` is the level this child has or would have as a branch.
+    /// Adds a key that is not in this subtree yet. `level` is the level this child has or would have as a branch.
     pub(super) fn insert<L: Layout>(&mut self, hashed: &Hashed<'_>, value: &[u8], level: u32) {
         let len = L::entry_len(hashed.key, value);
         if let Node::Leaf(leaf) = &mut self.node {
@@ -115,7 +115,7 @@ impl Child {
         self.count += 1;
     }
 
-    /// Removes a key that is here.
+    /// Removes a key, which must be in this subtree.
     pub(super) fn remove<L: Layout>(&mut self, hashed: &Hashed<'_>, level: u32) {
         self.count -= 1;
         let branch = match &mut self.node {
@@ -152,7 +152,7 @@ impl Branch {
         &self.children
     }
 
-    /// The children, to be changed: copies of them if a frozen table shares them.
+    /// Mutable access to the branch's children, which are copied first if a frozen table shares them.
     #[inline]
     fn children_mut(&mut self) -> &mut [Child] {
         if !self.children.is_unique() {
@@ -201,7 +201,7 @@ impl Branch {
         }
     }
 
-    /// Halves the leaf at `index`.
+    /// Splits the leaf at `index` in two.
     fn split<L: Layout>(&mut self, index: usize, hasher: &KeyHasher, level: u32) {
         let (first, slots) = self.span(index);
         let middle = first + slots / 2;

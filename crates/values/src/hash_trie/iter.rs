@@ -67,9 +67,9 @@ impl<'a, L: Layout> Iterator for Iter<'a, L> {
 /// The state of one scan call.
 pub(super) struct Scan<'a, F> {
     pub(super) hasher: &'a KeyHasher,
-    /// The least position to visit.
+    /// The lowest scan position that this call visits.
     pub(super) cursor: u64,
-    /// How many entries are still to be visited.
+    /// The number of entries that this scan call is still to visit.
     pub(super) left: usize,
     pub(super) visit: &'a mut F,
 }
@@ -113,7 +113,7 @@ impl<F: FnMut(&[u8], &[u8])> Scan<'_, F> {
         let placed = leaf.entries().map(|entry| (self.hasher.hash(L::split(entry).0).position(), entry));
         let mut ahead: Vec<_> = placed.filter(|(position, _)| *position >= self.cursor).collect();
         ahead.sort_unstable_by_key(|(position, _)| *position);
-        // A cursor cannot separate entries that share a position.
+        // Visit entries with the same scan position together: a cursor cannot separate them.
         for alike in ahead.chunk_by(|a, b| a.0 == b.0) {
             if self.left == 0 {
                 return Some(alike[0].0);

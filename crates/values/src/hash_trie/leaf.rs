@@ -29,7 +29,7 @@ const _: () = assert!(size_of::<usize>() + std::mem::offset_of!(Index, ends) <= 
 #[derive(Debug, Clone)]
 pub(super) struct Leaf(Arc<HeaderSlice<Index, [u8]>>);
 
-/// Where the entries of a leaf lie.
+/// The index that locates the entries of a leaf.
 #[derive(Debug, Clone)]
 #[repr(C)]
 struct Index {
@@ -37,16 +37,16 @@ struct Index {
     count: u8,
     /// Eight bits of each entry's hash that its position in the trie does not already determine.
     tags: [u8; MAX_ENTRIES],
-    /// Where each entry ends. Only [`Lengths::Mixed`] keeps them.
+    /// The offset at which each entry ends. Kept only with [`Lengths::Mixed`].
     ends: [u16; MAX_ENTRIES],
 }
 
 /// How long the entries of a leaf are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Lengths {
-    /// All entries have this length.
+    /// All of the leaf's entries have the given length.
     Same(u16),
-    /// The entries differ in length, or once did.
+    /// The leaf's entries differ in length, or once did.
     Mixed,
     /// The only entry exceeds [`MAX_BYTES`], and the leaf has no spare room after it.
     Huge,
@@ -69,7 +69,7 @@ impl Leaf {
         usize::from(self.0.header.count)
     }
 
-    /// The total size of all entries in bytes.
+    /// The total size of the leaf's entries in bytes.
     pub(super) fn byte_len(&self) -> usize {
         self.len().checked_sub(1).map_or(0, |last| self.span(last).end)
     }
@@ -116,7 +116,7 @@ impl Leaf {
         }
     }
 
-    /// The entries with this tag, found without reading them.
+    /// The indices of the leaf's entries that have `tag`, found without reading the entries.
     #[inline(always)]
     pub(super) fn tagged(&self, tag: u8) -> impl Iterator<Item = usize> + use<> {
         places_among_first(self.len(), tag, &self.0.header.tags)
@@ -128,7 +128,7 @@ impl Leaf {
         prefetch(&self.0.header);
     }
 
-    /// Whether the first cache line tells where each entry lies.
+    /// Whether the leaf's first cache line is enough to locate each entry.
     #[inline(always)]
     pub(super) fn is_regular(&self) -> bool {
         self.0.header.lengths != Lengths::Mixed
@@ -146,14 +146,14 @@ impl Leaf {
         self.open(0).slice[end - value.len()..end].copy_from_slice(value);
     }
 
-    /// Adds an entry that [`Self::admits`] allowed and that is not here yet.
+    /// Adds an entry that [`Self::admits`] allowed and that is not in the leaf yet.
     pub(super) fn push<L: Layout>(&mut self, hashed: &Hashed<'_>, value: &[u8]) {
         L::write(self.add(tag_of(hashed.word), L::entry_len(hashed.key, value)), hashed.key, value);
     }
 
     pub(super) fn remove(&mut self, index: usize) {
         if self.len() == 1 {
-            // A huge entry that a snapshot shares need not be copied to be dropped.
+            // Replace the leaf by an empty one: a huge entry that a snapshot shares need not be copied to be dropped.
             *self = Leaf::new();
             return;
         }
@@ -196,7 +196,7 @@ impl Leaf {
         halves
     }
 
-    /// Adds all entries of `other`, none of which is here.
+    /// Adds all entries of `other`, none of which may be in this leaf already.
     pub(super) fn absorb(&mut self, other: &Leaf) {
         self.open(self.byte_len() + other.byte_len());
         for (entry, tag) in other.entries().zip(other.0.header.tags) {

@@ -1,4 +1,4 @@
-//! The trie against a `BTreeMap`, its scan under change, and its behaviour where entries are huge or many.
+//! Tests of the trie against a `BTreeMap`, of its scan under change, and of huge or very many entries.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -126,7 +126,7 @@ fn apply(op: &Op, trie: &mut HashTrie<Fields>, model: &mut Model, frozen: &mut (
             trie.prefetch(&keys);
             apply(between, trie, model, frozen);
             keys.iter().for_each(|key| insert(trie, model, key, &vec![b'p'; len]));
-            // This look ahead is at another table.
+            // Prefetch in another table, which must not affect the lookups in this one.
             frozen.0.prefetch(&keys);
             keys.iter().for_each(|key| assert_eq!(trie.get(key), Some(&model[*key][..])));
         }

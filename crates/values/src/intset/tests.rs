@@ -1,4 +1,4 @@
-//! An intset against a `BTreeSet`, against bytes known from the format, and against noise.
+//! Tests of the intset against a `BTreeSet`, against bytes known from the format, and against random bytes.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 
 use super::*;
 
-/// Integers of all widths, close enough together that some are equal.
+/// Generates integers of all widths, close enough together that some are equal.
 fn value() -> impl Strategy<Value = i64> {
     prop_oneof![
         4 => -20i64..20,

@@ -10,11 +10,12 @@ use crate::entry::Entry;
 use crate::listpack::Deque;
 use crate::rope::Rope;
 
-/// An end node reserves room for one in this many of the list's elements, and [`MOST_SPARE_BYTES`] at most.
+/// An end node of a list reserves spare room for 1/`SPARE_SHARE` of the list's elements, and [`MOST_SPARE_BYTES`] at
+/// most.
 const SPARE_SHARE: usize = 16;
 const MOST_SPARE_BYTES: usize = 4096;
 
-/// Adds an element at one end.
+/// Adds an element at one end of a quicklist.
 #[inline(always)]
 pub(super) fn push(rope: &mut Rope<ListNode>, end: Towards, element: &[u8], limits: &ListLimits) {
     let len = rope.weight();
@@ -62,7 +63,7 @@ fn node_at(rope: &Rope<ListNode>, end: Towards) -> Option<&ListNode> {
     if end == Towards::Head { rope.first() } else { rope.last() }
 }
 
-/// The byte and element counts of the node at one end, if it is a deque or may become one.
+/// The byte and element counts of the node at one end of a quicklist, if it is a deque or may become one.
 #[inline(always)]
 fn size_at(rope: &Rope<ListNode>, end: Towards) -> Option<(usize, usize)> {
     match node_at(rope, end).filter(|_| rope.only_leaf().is_none())? {
@@ -72,7 +73,7 @@ fn size_at(rope: &Rope<ListNode>, end: Towards) -> Option<(usize, usize)> {
     }
 }
 
-/// The node at one end, which [`size_at`] has allowed, and which is about to `gain` elements.
+/// The node at one end as a deque, which is about to `gain` elements. [`size_at`] must have accepted that node.
 #[inline(always)]
 fn deque_at(rope: &mut Rope<ListNode>, end: Towards, gain: isize) -> &mut Deque {
     let node = if end == Towards::Head { rope.first_mut(gain) } else { rope.last_mut(gain) };

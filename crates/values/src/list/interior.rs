@@ -10,9 +10,10 @@ use crate::listpack::ListPack;
 use crate::lzf;
 use crate::rope::{Leaf, Rope};
 
-/// The node sizes that are compressed. Smaller nodes are not worth it, and larger ones would make a push wait.
+/// The range of node sizes that are compressed. Smaller nodes are not worth it, and compressing larger ones would delay
+/// a push.
 const COMPRESSED_SIZES: std::ops::RangeInclusive<usize> = 48..=256 * 1024;
-/// The most nodes that one edit turns a node into: two halves and a new one between them.
+/// The maximum number of nodes into which one edit turns a node: two halves and a new one between them.
 const NODES_OF_AN_EDIT: usize = 3;
 
 /// An interior node of a list, compressed if that saves space.
@@ -52,7 +53,7 @@ impl NodeRef<'_> {
 }
 
 impl ListNode {
-    /// The node in a form whose elements can be read.
+    /// The node in a form whose elements can be read, decompressed if necessary.
     #[inline]
     pub(super) fn readable(&self) -> Cow<'_, ListNode> {
         match self {
@@ -84,7 +85,8 @@ impl ListNode {
     }
 }
 
-/// After an edit at `index`: opens the nodes at both ends, and compresses the interior nodes next to them and to the edit.
+/// Restores a list's compression after an edit at `index`: decompresses the nodes at both ends, and compresses the
+/// interior nodes next to them and to the edit.
 #[inline]
 pub(super) fn settle(rope: &mut Rope<ListNode>, index: usize, limits: &ListLimits) {
     if limits.compress_depth > 0 && !rope.is_empty() {

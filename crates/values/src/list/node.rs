@@ -17,14 +17,14 @@ const ELEMENT_OVERHEAD: usize = 8;
 /// The size in bytes of a listpack's header and terminator.
 const PACK_OVERHEAD: usize = 7;
 
-/// The directives that shape lists.
+/// The directives that decide the encoding of lists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ListLimits {
     /// `list-max-listpack-size`: positive, the most elements of a listpack; -1 to -5, its most bytes
     /// (4, 8, 16, 32, 64 KiB). Default -2.
     pub max_listpack_size: i32,
-    /// From this length on an element of a quicklist always has a node of its own (DEBUG
-    /// QUICKLIST-PACKED-THRESHOLD). Default 1 GiB.
+    /// The length from which an element of a quicklist always has a node of its own (DEBUG QUICKLIST-PACKED-THRESHOLD).
+    /// Default 1 GiB.
     pub packed_threshold: usize,
     /// `list-compress-depth`: nodes at each end that stay uncompressed; 0, the default, compresses none.
     pub compress_depth: usize,
@@ -57,7 +57,7 @@ impl ListLimits {
         bytes > max_bytes || elements > max_elements
     }
 
-    /// Whether an element must have a node of its own.
+    /// Whether an element of `len` bytes must have a quicklist node of its own.
     fn stands_alone(&self, len: usize) -> bool {
         len >= self.packed_threshold || self.exceeded_by(PACK_OVERHEAD + len + ELEMENT_OVERHEAD, 1)
     }
@@ -100,7 +100,7 @@ impl Leaf for ListNode {
 }
 
 impl ListNode {
-    /// A node of one element.
+    /// Builds a quicklist node with one element.
     fn of(element: &[u8], limits: &ListLimits) -> Self {
         if limits.stands_alone(element.len()) {
             return ListNode::Plain(element.to_vec());
@@ -223,7 +223,7 @@ pub(super) fn insert_at(rope: &mut Rope<ListNode>, index: usize, element: &[u8],
     if inner > 0 {
         let tail = rope.update(index, |node, inner| node.pack_mut().split_off(inner));
         rope.insert(index, ListNode::Packed(tail.expect("the index was located")));
-        // The index is now between the two halves, either of which may have room.
+        // After the split the index is between the node's two halves, either of which may have room.
         return insert_at(rope, index, element, limits);
     }
     let before = index.checked_sub(1).and_then(|last| rope.locate(last));
@@ -304,7 +304,7 @@ pub(super) fn remove_matching(
     limits: &ListLimits,
 ) -> usize {
     let mut removed = 0;
-    // Where the unvisited part begins, or ends when walking from the tail.
+    // `edge` is where the unvisited part of the list begins, or where it ends when walking from the tail.
     let mut edge = if from_tail { rope.weight() } else { 0 };
     while removed < limit {
         let probe = if from_tail { edge.checked_sub(1) } else { Some(edge) };

@@ -1,5 +1,5 @@
-//! A list against a `VecDeque`, at small limits so that nodes split and forms change often, with a frozen
-//! copy that must never change; and the moments of conversion.
+//! Tests of the list against a `VecDeque`, at small limits so that nodes split and encodings change often, with a
+//! frozen copy that must never change; and of when encodings convert.
 
 use std::collections::VecDeque;
 

@@ -34,7 +34,7 @@ impl<'a> Cursor<'a> {
         Some(read(self.bytes, self.at).0)
     }
 
-    /// Moves past some elements, or to the end.
+    /// Moves the cursor forward over `elements` elements, or to the end.
     pub fn skip(&mut self, elements: usize) {
         for _ in 0..elements {
             if self.at_end() {
@@ -44,7 +44,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// Moves back before some elements, or to the beginning.
+    /// Moves the cursor back over `elements` elements, or to the beginning.
     pub fn skip_back(&mut self, elements: usize) {
         for _ in 0..elements {
             if self.at == HEADER {
@@ -54,7 +54,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// Whether no element follows.
+    /// Whether the cursor is after the last element.
     pub fn at_end(&self) -> bool {
         self.bytes[self.at] == END
     }
@@ -117,7 +117,7 @@ impl ListPack {
             rest = string.write_before(rest);
         }
         last.write_to(rest);
-        // A count that is already too large to be stored stays unknown.
+        // If the header's element count has already overflowed, it stays "unknown".
         let count = u16::from_le_bytes([self.bytes[TOTAL], self.bytes[TOTAL + 1]]);
         if count != COUNT_UNKNOWN {
             self.set_count(usize::from(count) + added);

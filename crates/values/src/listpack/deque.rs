@@ -22,7 +22,7 @@ pub struct Deque {
 }
 
 impl Deque {
-    /// A copy of `pack`, without spare room so far.
+    /// Creates a deque from a copy of `pack`, without spare room so far.
     #[cold]
     pub fn new(pack: &ListPack) -> Self {
         Deque { bytes: pack.as_bytes().into(), start: 0, end: pack.as_bytes().len(), count: pack.len() }
@@ -33,19 +33,19 @@ impl Deque {
         ListPack { bytes: Thin::new(self.as_bytes()) }
     }
 
-    /// The bytes as an RDB file holds them.
+    /// The deque's listpack bytes, as an RDB file holds them.
     #[inline]
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes[self.start..self.end]
     }
 
-    /// Number of entries.
+    /// The number of entries in the deque.
     #[inline]
     pub fn len(&self) -> usize {
         self.count
     }
 
-    /// Whether there is no entry.
+    /// Whether the deque has no entries.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
@@ -55,7 +55,7 @@ impl Deque {
         size_class(size_of::<Self>()) + size_class(self.bytes.len())
     }
 
-    /// All elements, from either end.
+    /// Iterates over all elements of the deque, from either end.
     pub fn iter(&self) -> Iter<'_> {
         Iter { bytes: &self.bytes, front: self.start + HEADER, back: self.end - 1, left: self.count }
     }
@@ -74,7 +74,7 @@ impl Deque {
         self.set_count(self.count + 1);
     }
 
-    /// [`Deque::push_front`] at the tail.
+    /// Like [`Deque::push_front`], but adds the element at the tail.
     #[inline(always)]
     pub fn push_back(&mut self, element: &[u8], spare: impl FnOnce() -> usize) {
         let entry = Encoded::of(&Needle::new(element));
@@ -98,7 +98,7 @@ impl Deque {
         result
     }
 
-    /// [`Deque::pop_front`] at the tail.
+    /// Like [`Deque::pop_front`], but removes the last element.
     #[inline(always)]
     pub fn pop_back<R>(&mut self, show: impl FnOnce(Entry<'_>) -> R) -> R {
         let at = step_back(&self.bytes, self.end - 1);
@@ -108,7 +108,7 @@ impl Deque {
         result
     }
 
-    /// Writes the header, with this count, at its current position.
+    /// Writes the listpack header with `count` elements, at the header's current position.
     #[inline(always)]
     fn set_count(&mut self, count: usize) {
         self.count = count;

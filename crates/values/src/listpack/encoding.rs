@@ -23,7 +23,7 @@ const INT_64: u8 = 0xF4;
 
 /// An element ready to be written: a head (encoding, length or integer), a body, a backlen.
 pub(super) struct Encoded<'a> {
-    /// The head's bytes, lowest first. As a number it stays in registers.
+    /// The bytes of the entry's head, lowest first. They are stored as a number so that they stay in registers.
     head: u128,
     head_len: usize,
     body: &'a [u8],
@@ -69,7 +69,7 @@ impl<'a> Encoded<'a> {
         Encoded { head: u128::from_le_bytes(padded), head_len: head.len(), body }
     }
 
-    /// Bytes of the whole entry, its backlen included.
+    /// The size of the whole entry in bytes, its backlen included.
     #[inline]
     pub(super) fn len(&self) -> usize {
         let len = self.head_len + self.body.len();
@@ -186,7 +186,7 @@ pub(super) fn read(bytes: &[u8], at: usize) -> (Entry<'_>, usize) {
         0..STR_6 => (Entry::Int(i64::from(first)), 1),
         STR_6..INT_13 => string(1, usize::from(first & 0x3F)),
         INT_13..STR_12 => {
-            // Shifting the 13 bits to the top and back down spreads their sign.
+            // Sign-extend the 13-bit integer by shifting it to the top and back down.
             let raw = i16::from_be_bytes([first, bytes[at + 1]]) << 3;
             (Entry::Int(i64::from(raw >> 3)), 2)
         }

@@ -1,10 +1,11 @@
-//! A listpack against a vector of byte strings, against bytes known from the format, and against noise.
+//! Tests of the listpack against a vector of byte strings, against bytes known from the format, and against random
+//! bytes.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// An element of each encoding, boundaries included.
+/// Generates an element of each listpack encoding, boundaries included.
 pub(crate) fn element() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         any::<i64>().prop_map(|value| value.to_string().into_bytes()),
@@ -173,7 +174,7 @@ proptest! {
     }
 }
 
-/// If the bytes pass as a listpack, everything in it can be read from both ends.
+/// Checks that, if the bytes are accepted as a listpack, everything in it can be read from both ends.
 fn read_whole(bytes: Vec<u8>) {
     if let Ok(pack) = ListPack::from_bytes(bytes) {
         let forward: Vec<_> = pack.iter().collect();
@@ -216,7 +217,7 @@ fn bytes_are_those_of_the_format() {
 
 #[test]
 fn long_strings_keep_the_format_and_walk_backwards() {
-    // The longest entry of each size of backlen, and the first of the next: 127/128, 16382/16383, …
+    // Try the longest entry for each size of backlen, and the shortest for the next: 127/128, 16382/16383, …
     for len in [125, 126, 127, 4095, 4096, 16377, 16378, 16379, 2_097_145, 2_097_146, 2_097_147] {
         let mut pack = ListPack::new();
         let long = vec![b'x'; len];
@@ -228,7 +229,7 @@ fn long_strings_keep_the_format_and_walk_backwards() {
     }
     let mut pack = ListPack::new();
     pack.push_back(&[b'x'; 16378]);
-    // 5 bytes of head and 16378 of string are 16383, which takes three bytes already.
+    // 5 bytes of head and 16378 of string make 16383, for which the backlen already takes three bytes.
     assert_eq!(pack.as_bytes().len(), HEADER + 16383 + 3 + 1);
     assert_eq!(&pack.as_bytes()[HEADER + 16383..], [0x00, 0xFF, 0xFF, 0xFF]);
 }

@@ -3,19 +3,20 @@
 use super::{Child, Leaf, Node, Rope, child_near_end, unshared};
 
 impl<L: Leaf> Rope<L> {
-    /// The offset behind all leaves that are `before` something sought. Those must be the first ones.
+    /// The offset after all leaves for which `before` is true. Those must be the rope's first leaves.
     pub fn partition(&self, before: impl Fn(&L) -> bool) -> usize {
         self.last_before(before).map_or(0, |(begin, leaf)| begin + leaf.weight())
     }
 
-    /// The last leaf that is `before` something sought, and the offset at which it begins. Checks a few leaves on each level.
+    /// The last leaf for which `before` is true, and the offset at which it begins. Checks a few leaves on each level.
     pub fn last_before(&self, before: impl Fn(&L) -> bool) -> Option<(usize, &L)> {
         let (mut child, mut offset) = (self.root.as_ref().filter(|root| before(root.first_leaf()))?, 0);
         loop {
             match &*child.node {
                 Node::Leaf(leaf) => return Some((offset, leaf)),
                 Node::Branch(children) => {
-                    // The first child begins with such a leaf, or the search would not have come here.
+                    // Skip the first child: `before` is true for its first leaf, or the search would not have reached
+                    // this branch.
                     let last = children[1..].partition_point(|child| before(child.first_leaf()));
                     offset += children[..last].iter().map(|child| child.weight).sum::<usize>();
                     child = &children[last];
@@ -42,7 +43,7 @@ impl<L: Leaf> Rope<L> {
 }
 
 impl<L> Rope<L> {
-    /// Number of branches above the leaves.
+    /// The number of branches above the rope's leaves.
     pub fn branch_count(&self) -> usize {
         self.root.as_ref().map_or(0, Child::branch_count)
     }

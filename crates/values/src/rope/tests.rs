@@ -1,4 +1,4 @@
-//! A rope against a vector of leaves, with a frozen copy that must never change.
+//! Tests of the rope against a vector of leaves, with a frozen copy that must never change.
 
 use proptest::prelude::*;
 
@@ -116,7 +116,7 @@ proptest! {
                 }
                 Op::CutOut(one, other) => {
                     let (one, other) = (one.index(model.len() + 1), other.index(model.len() + 1));
-                    // Most of the rope stays, so that it has a chance to grow.
+                    // Cut out only a small range, so that the rope has a chance to grow.
                     let (from, to) = (one.min(other), one.min(other) + one.abs_diff(other) / 4);
                     let mut removed = rope.split_off(begin(&model, from));
                     rope.append(removed.split_off(begin(&model, to) - begin(&model, from)));

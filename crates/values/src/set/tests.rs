@@ -1,5 +1,5 @@
-//! A set against a `BTreeSet` at small limits, so that forms change often, with a frozen copy that must never
-//! change; and the moments of conversion.
+//! Tests of the set against a `BTreeSet` at small limits, so that encodings change often, with a frozen copy that must
+//! never change; and of when encodings convert.
 
 use std::collections::BTreeSet;
 

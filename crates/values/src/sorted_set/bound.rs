@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-/// A position between two members in the order of score, then bytes.
+/// A position between two members of a sorted set, in the order of score, then bytes.
 ///
 /// A part that is not given is ignored: a bound with only a score lies before or after all members of that score, and
 /// one with only bytes before or after these bytes, as in the BYLEX commands, which expect equal scores. A bound with

@@ -6,7 +6,7 @@ use super::packed::score_of;
 use super::ranked::{self, Ranked};
 use crate::{Entry, ListPack, listpack};
 
-/// Members with their scores, from either end.
+/// An iterator over a sorted set's members with their scores, from either end.
 #[derive(Debug, Clone)]
 pub struct Iter<'a>(Source<'a>);
 

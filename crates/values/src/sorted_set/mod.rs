@@ -24,7 +24,7 @@ use super::entry::Entry;
 use super::listpack::ListPack;
 use super::thin::{OneOf, ThinBox, Which};
 
-/// The directives that shape sorted sets, and the seed that keys the hash of new tables.
+/// The directives that decide the encoding of sorted sets, and the seed that keys the hash of new tables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SortedSetLimits {
     /// `zset-max-listpack-entries`: the most members of a listpack. Default 128.
@@ -36,7 +36,7 @@ pub struct SortedSetLimits {
 }
 
 impl SortedSetLimits {
-    /// The default directives with a seed.
+    /// The default limits for sorted sets, with the given hash seed.
     pub fn with_seed(hash_seed: u64) -> Self {
         SortedSetLimits { max_listpack_entries: 128, max_listpack_value: 64, hash_seed }
     }
@@ -132,7 +132,7 @@ impl SortedSet {
         Ok(set)
     }
 
-    /// Number of members.
+    /// The number of members in the sorted set.
     pub fn len(&self) -> usize {
         match self.repr() {
             Repr::Packed(pack) => pack.len() / 2,
@@ -140,7 +140,7 @@ impl SortedSet {
         }
     }
 
-    /// Whether there is no member.
+    /// Whether the sorted set has no members.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -272,7 +272,7 @@ impl SortedSet {
         self.range(0..self.len())
     }
 
-    /// A member drawn uniformly.
+    /// A uniformly random member of the sorted set, with its score.
     pub fn random(&self, rng: &mut (impl Rng + ?Sized)) -> Option<(Entry<'_>, f64)> {
         if self.is_empty() { None } else { self.get(rng.random_range(0..self.len())) }
     }

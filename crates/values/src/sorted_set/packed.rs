@@ -1,6 +1,6 @@
-//! The small form: a listpack in which each member is followed by its score.
+//! The small encoding of a sorted set: a listpack in which each member is followed by its score.
 //!
-//! A score that is a whole number is an integer there, any other its shortest text.
+//! A score that is a whole number is stored as an integer in the listpack, any other as its shortest text.
 
 use redoubt_wire::resp::double::DoubleText;
 
@@ -29,13 +29,13 @@ pub(super) fn score_of(score: Entry<'_>) -> f64 {
     }
 }
 
-/// Members with their scores.
+/// Iterates over the members of a sorted set's listpack, with their scores.
 fn pairs(pack: &ListPack) -> impl Iterator<Item = (Entry<'_>, Entry<'_>)> {
     let mut entries = pack.iter();
     std::iter::from_fn(move || Some((entries.next()?, entries.next()?)))
 }
 
-/// A member's position and its score.
+/// Finds a member in the listpack, and returns its position and its score.
 pub(super) fn find(pack: &ListPack, member: &[u8]) -> Option<(Position, f64)> {
     let position = pack.find_key(&Needle::new(member))?;
     Some((position, score_of(pack.at(pack.after(position)))))

@@ -1,4 +1,4 @@
-//! Both forms against a sorted list, and the thresholds between them.
+//! Tests of both encodings of a sorted set against a sorted list, and of the thresholds between them.
 
 use proptest::prelude::*;
 

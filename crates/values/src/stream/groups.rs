@@ -12,13 +12,13 @@ use super::StreamId;
 use super::named::Named;
 use super::sorted::{Keyed, Sorted};
 
-/// A name, shared by a consumer and all of its pending entries.
+/// A consumer's name, shared by the consumer and all of its pending entries.
 pub type Name = Arc<Box<[u8]>>;
 
 /// An entry that was delivered and not acknowledged.
 #[derive(Clone, Debug)]
 pub struct Pending {
-    /// The entry's ID.
+    /// The pending entry's ID.
     pub id: StreamId,
     /// When the entry was last delivered, in Unix ms.
     pub delivered_ms: i64,
@@ -32,7 +32,7 @@ impl Pending {
     /// The greatest delivery count, which a reply can still show as an integer.
     pub const MOST_DELIVERIES: u64 = i64::MAX as u64;
 
-    /// Whether the entry's consumer has given it back.
+    /// Whether the entry's consumer has released it (XNACK).
     pub fn is_released(&self) -> bool {
         self.delivered_ms == 0 && self.consumer.is_empty()
     }
@@ -64,10 +64,10 @@ impl Keyed for Pending {
 /// A consumer of a group.
 pub type Consumer = Named<ConsumerState>;
 
-/// All of a consumer but its name.
+/// A consumer's state: everything but its name.
 #[derive(Clone, Debug)]
 pub struct ConsumerState {
-    /// The name again, for the consumer's pending entries to share. The first of them allocates it.
+    /// A copy of the consumer's name for its pending entries to share. The first of them allocates it.
     shared_name: Option<Name>,
     /// When the consumer last tried to read or to claim, in Unix ms.
     pub seen_ms: i64,
@@ -86,10 +86,10 @@ impl Consumer {
 /// A consumer group.
 pub type Group = Named<GroupState>;
 
-/// All of a group but its name.
+/// A consumer group's state: everything but its name.
 #[derive(Clone, Debug)]
 pub struct GroupState {
-    /// The last entry that was delivered.
+    /// The ID of the last entry that was delivered to the group.
     pub last_id: StreamId,
     /// How many entries were ever added up to `last_id`, if that is known.
     pub entries_read: Option<u64>,
@@ -100,13 +100,13 @@ pub struct GroupState {
 }
 
 impl Group {
-    /// A group that has read up to `last_id`.
+    /// Creates a consumer group that has read up to `last_id`.
     pub fn new(name: &[u8], last_id: StreamId, entries_read: Option<u64>) -> Group {
         let (pending, consumers) = (Sorted::default(), Sorted::default());
         Named::with_name(name, GroupState { last_id, entries_read, pending, consumers, by_time: None })
     }
 
-    /// All entries that are not acknowledged.
+    /// The group's pending entries: those delivered but not acknowledged.
     pub fn pending(&self) -> &Sorted<Pending> {
         &self.pending
     }
@@ -135,7 +135,7 @@ impl Group {
         by_time.iter().filter_map(move |(_, id)| pending.get(*id))
     }
 
-    /// The consumer of this name.
+    /// Looks up a consumer of the group by name.
     pub fn consumer(&self, name: &[u8]) -> Option<&Consumer> {
         self.consumers.get(name)
     }
@@ -177,7 +177,8 @@ impl Group {
         self.with_consumer(consumer, |consumer| consumer.active_ms = Some(now_ms));
     }
 
-    /// Makes an entry pending with an existing consumer, whichever had it before. Returns whether the consumer exists.
+    /// Assigns a pending entry to an existing consumer, whichever consumer had it before. Returns whether the consumer
+    /// exists.
     pub fn assign(&mut self, id: StreamId, consumer: &[u8], delivered_ms: i64, deliveries: u64) -> bool {
         if consumer.is_empty() {
             self.add_consumer(consumer, delivered_ms);
@@ -225,14 +226,14 @@ impl Group {
         }
     }
 
-    /// Moves an entry in the order of deliveries, if the group keeps that.
+    /// Moves a pending entry within the order by delivery time, if the group keeps that order.
     fn retime(&mut self, from: Option<Delivery>, to: Option<Delivery>) {
         let Some(by_time) = &mut self.value.by_time else { return };
         from.into_iter().for_each(|delivery| _ = by_time.remove(delivery));
         to.into_iter().for_each(|delivery| _ = by_time.insert(delivery));
     }
 
-    /// Bytes that the group takes.
+    /// The consumer group's memory usage in bytes.
     pub fn memory_usage(&self) -> usize {
         let consumers = self.consumers.iter().map(|consumer| {
             size_of::<Consumer>()

@@ -8,17 +8,17 @@ use std::ops::Deref;
 pub struct StreamId {
     /// Unix time in ms, unless the client chose another number.
     pub ms: u64,
-    /// The sequence number within that millisecond.
+    /// The sequence number among the entries with the same `ms`.
     pub seq: u64,
 }
 
 impl StreamId {
-    /// The least ID, which no entry has.
+    /// The smallest stream ID, which no entry has.
     pub const MIN: StreamId = StreamId { ms: 0, seq: 0 };
-    /// The greatest ID.
+    /// The greatest stream ID.
     pub const MAX: StreamId = StreamId { ms: u64::MAX, seq: u64::MAX };
 
-    /// The ID after this one.
+    /// The next greater stream ID, if there is one.
     pub fn next(self) -> Option<StreamId> {
         match self.seq.checked_add(1) {
             Some(seq) => Some(StreamId { seq, ..self }),
@@ -26,7 +26,7 @@ impl StreamId {
         }
     }
 
-    /// The ID before this one.
+    /// The next smaller stream ID, if there is one.
     pub fn previous(self) -> Option<StreamId> {
         match self.seq.checked_sub(1) {
             Some(seq) => Some(StreamId { seq, ..self }),
@@ -53,7 +53,7 @@ impl StreamId {
         StreamId { ms: (both >> 64) as u64, seq: both as u64 }
     }
 
-    /// The ID as clients read it.
+    /// The ID as text, `<ms>-<seq>`, as clients read it.
     pub fn text(self) -> IdText {
         let mut text = IdText { bytes: [0; 41], len: 0 };
         let mut digits = itoa::Buffer::new();

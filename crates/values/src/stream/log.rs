@@ -9,25 +9,25 @@ use super::{Group, Node, NodeLimits, StreamEntry, StreamId};
 use crate::Corrupt;
 use crate::rope::Rope;
 
-/// Entries in the order of their IDs.
+/// A stream's entries, in the order of their IDs.
 #[derive(Clone, Debug, Default)]
 pub struct Log {
     pub(super) nodes: Rope<Node>,
     /// The greatest ID that an entry ever had; the next one gets a greater one.
     pub last_id: StreamId,
-    /// The greatest ID of those that XDEL has deleted.
+    /// The greatest ID among the entries that XDEL has deleted.
     pub max_deleted_id: StreamId,
-    /// How many entries were ever added.
+    /// The number of entries that were ever added to the stream.
     pub entries_added: u64,
 }
 
 impl Log {
-    /// Number of entries.
+    /// The number of entries in the stream.
     pub fn len(&self) -> usize {
         self.nodes.weight()
     }
 
-    /// Whether there is no entry.
+    /// Whether the stream has no entries.
     pub fn is_empty(&self) -> bool {
         self.nodes.is_empty()
     }
@@ -42,12 +42,12 @@ impl Log {
         (bytes * self.node_count()).checked_div(seen).unwrap_or(0)
     }
 
-    /// The listpacks with their IDs, in order.
+    /// The stream's nodes (listpacks with their IDs), in order.
     pub fn nodes(&self) -> impl Iterator<Item = &Node> {
         self.nodes.leaves()
     }
 
-    /// Number of listpacks.
+    /// The number of listpacks that hold the stream's entries.
     pub fn node_count(&self) -> usize {
         self.nodes.leaf_count()
     }

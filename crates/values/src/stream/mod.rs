@@ -36,12 +36,12 @@ impl Stream {
         Self::default()
     }
 
-    /// Number of entries.
+    /// The number of entries in the stream.
     pub fn len(&self) -> usize {
         self.log.len()
     }
 
-    /// Whether there is no entry.
+    /// Whether the stream has no entries.
     pub fn is_empty(&self) -> bool {
         self.log.is_empty()
     }
@@ -63,27 +63,27 @@ impl Stream {
         }
     }
 
-    /// The groups in the order of their names.
+    /// The stream's consumer groups, in the order of their names.
     pub fn groups(&self) -> &Sorted<Group> {
         &self.groups
     }
 
-    /// The group of this name.
+    /// Looks up a consumer group by name.
     pub fn group(&self, name: &[u8]) -> Option<&Group> {
         self.groups.get(name)
     }
 
-    /// Adds a group. Returns whether its name was new.
+    /// Adds a consumer group. Returns whether its name was new.
     pub fn add_group(&mut self, group: Group) -> bool {
         self.groups.add(group)
     }
 
-    /// Removes a group.
+    /// Removes a consumer group, and returns it.
     pub fn remove_group(&mut self, name: &[u8]) -> Option<Group> {
         self.groups.remove(name)
     }
 
-    /// The entries for reading, together with the group of this name for changing.
+    /// Borrows the stream's entries for reading, together with the consumer group `name` for changing.
     pub fn with_group(&mut self, name: &[u8]) -> Option<(&Log, &mut Group)> {
         Some((&self.log, self.groups.get_mut(name)?))
     }

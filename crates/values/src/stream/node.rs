@@ -15,14 +15,14 @@ use crate::listpack::{Cursor, Position};
 use crate::rope::Leaf;
 use crate::{Corrupt, Entry, ListPack};
 
-/// The entry is deleted.
+/// The flag of a stream entry that is deleted.
 const DELETED: i64 = 1;
-/// The entry has the same fields as the node.
+/// The flag of a stream entry that has the same fields as its node.
 const SAME_FIELDS: i64 = 2;
 /// The number of listpack elements before the node's fields.
 const COUNTS: usize = 3;
 
-/// Some entries of a stream that follow each other.
+/// A node of a stream: consecutive entries in one listpack.
 #[derive(Clone, Debug)]
 pub struct Node {
     id: StreamId,
@@ -133,12 +133,12 @@ impl Node {
         self.id
     }
 
-    /// Whether all entries are deleted.
+    /// Whether all entries of the node are deleted.
     pub fn has_no_entry(&self) -> bool {
         self.live == 0
     }
 
-    /// The listpack as an RDB file holds it.
+    /// The node's listpack, as an RDB file holds it.
     pub fn pack(&self) -> &ListPack {
         &self.pack
     }
@@ -228,7 +228,7 @@ impl Node {
         self.deleted += 1;
     }
 
-    /// All entries, deleted ones as well, from either end.
+    /// Iterates over all entries of the node, deleted ones as well, from either end.
     pub fn walk(&self) -> Walk<'_> {
         let (fields, field_count) = self.fields();
         let mut front = fields;
@@ -250,7 +250,7 @@ fn integer(entry: Entry<'_>) -> Option<i64> {
     }
 }
 
-/// The entries of a node.
+/// An iterator over the entries of a stream's node.
 #[derive(Clone, Debug)]
 pub struct Walk<'a> {
     id: StreamId,
@@ -315,12 +315,12 @@ pub struct StreamEntry<'a> {
 }
 
 impl<'a> StreamEntry<'a> {
-    /// Number of fields.
+    /// The number of the entry's fields.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there is no field, which XADD does not allow.
+    /// Whether the entry has no fields, which XADD does not allow.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }

@@ -28,7 +28,7 @@ impl Keyed for StreamId {
     }
 }
 
-/// Items with different keys, in their order. Never empty within a rope.
+/// A chunk of items with distinct keys, in key order. Never empty within a rope.
 #[derive(Clone, Debug)]
 struct Chunk<T>(Vec<T>);
 
@@ -38,11 +38,11 @@ impl<T: Keyed> Leaf for Chunk<T> {
     }
 }
 
-/// Where a key is or belongs.
+/// The position at which a key is, or would be inserted.
 struct Spot<'a, T> {
-    /// The rank of the first item of its chunk.
+    /// The rank of the first item in the key's chunk.
     begin: usize,
-    /// The key's index in that chunk.
+    /// The key's index within its chunk.
     index: usize,
     is_full: bool,
     /// The item with the key, if there is one.
@@ -62,12 +62,12 @@ impl<T: Keyed> Default for Sorted<T> {
 }
 
 impl<T: Keyed> Sorted<T> {
-    /// Number of items.
+    /// The number of items in the collection.
     pub fn len(&self) -> usize {
         self.chunks.weight()
     }
 
-    /// Whether there is no item.
+    /// Whether the collection has no items.
     pub fn is_empty(&self) -> bool {
         self.chunks.is_empty()
     }
@@ -140,7 +140,8 @@ impl<T: Keyed> Sorted<T> {
                 self.chunks.insert(begin + T::CHUNK / 2, Chunk(behind.unwrap_or_default()));
                 return self.try_add(item);
             }
-            // Items that come in order leave full chunks behind.
+            // Start a new chunk instead of splitting the last one, so that items added in order leave full chunks
+            // behind.
             _ => self.chunks.push_back(Chunk(vec![item])),
         }
         Ok(())
@@ -166,7 +167,7 @@ impl<T: Keyed> Sorted<T> {
         leaves.flat_map(move |(begin, chunk)| &chunk.0[rank.saturating_sub(begin)..])
     }
 
-    /// All items.
+    /// All items, in the order of their keys.
     pub fn iter(&self) -> impl Iterator<Item = &T> {
         self.chunks.leaves().flat_map(|chunk| &chunk.0)
     }

@@ -150,7 +150,7 @@ fn hostile_nodes_are_refused() {
     for index in 0..good.len() {
         let mut bad = good.clone();
         bad.replace(index, b"99999");
-        // Some changes are harmless: values may be anything, and a changed ID may still be in order.
+        // Some corruptions are harmless: values may be anything, and a changed ID may still be in order.
         let harmless = Node::from_parts(id(1), bad.clone()).is_ok();
         assert_eq!(harmless, matches!(index, 3 | 7 | 8 | 12 | 13 | 16 | 17 | 18), "{index} of {good:?}");
         bad.remove(index);

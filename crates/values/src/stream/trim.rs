@@ -6,16 +6,16 @@ use crate::rope::Leaf;
 /// The entries that a trim keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TrimTo {
-    /// Keep this many of the last entries.
+    /// Keep the given number of the newest entries.
     Len(u64),
-    /// Keep the entries from this ID on.
+    /// Keep the entries from the given ID on.
     Id(StreamId),
 }
 
 /// The parameters of a trim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Trim {
-    /// The entries to keep.
+    /// The entries that the trim keeps.
     pub to: TrimTo,
     /// Remove only whole nodes (`~`).
     pub whole_nodes: bool,
@@ -33,7 +33,7 @@ impl Log {
             TrimTo::Id(id) => self.nodes.partition(|node| node.last_id() < id),
         };
         let limit = trim.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
-        // Round down to the start of a node.
+        // Round the number of entries to remove down to the start of a node.
         let whole = match self.nodes.locate(excess.min(limit)) {
             Some((_, inner)) => excess.min(limit) - inner,
             None => len,

@@ -1,7 +1,7 @@
 //! The replies of ACL's subcommands, the same in every program.
 //!
-//! The words that follow the subcommand come in, and replies of Redis 7.2 go out. The handlers that
-//! call them are in [`crate::session::acl`].
+//! Each function takes the arguments after the subcommand, and writes the reply of Redis 7.2. The handlers that call
+//! them are in [`crate::session::acl`].
 
 use super::catalog::{Catalog, Categories};
 use super::log::Log;
@@ -58,7 +58,7 @@ pub const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or us
 /// The maximum number of bits of ACL GENPASS.
 const MAX_BITS: i64 = 4096;
 
-/// ACL LIST.
+/// Writes the reply of ACL LIST.
 pub fn list(users: &Users, reply: &mut Reply) {
     reply.array(users.iter().len());
     for user in users.iter() {
@@ -66,13 +66,13 @@ pub fn list(users: &Users, reply: &mut Reply) {
     }
 }
 
-/// ACL USERS.
+/// Writes the reply of ACL USERS.
 pub fn names(users: &Users, reply: &mut Reply) {
     reply.array(users.iter().len());
     users.iter().for_each(|user| reply.bulk(user.name()));
 }
 
-/// ACL GETUSER.
+/// Writes the reply of ACL GETUSER.
 pub fn user(user: Option<&User>, reply: &mut Reply) {
     let Some(user) = user else { return reply.null() };
     reply.map(6);
@@ -92,7 +92,7 @@ pub fn user(user: Option<&User>, reply: &mut Reply) {
     }
 }
 
-/// The three pairs that describe a selector.
+/// Writes the three pairs that describe a selector in ACL GETUSER.
 fn selector(selector: &Selector, reply: &mut Reply) {
     for (field, value) in
         [("commands", selector.commands()), ("keys", selector.keys()), ("channels", selector.channels())]
@@ -105,7 +105,7 @@ fn selector(selector: &Selector, reply: &mut Reply) {
 /// ACL CAT \[category\].
 ///
 /// # Errors
-/// There is no such category.
+/// No ACL category has this name.
 pub fn categories(catalog: &Catalog, category: Option<&[u8]>, reply: &mut Reply) -> Result<(), String> {
     let Some(name) = category else {
         reply.array(Categories::NAMES.len());
@@ -167,7 +167,7 @@ pub fn log(log: &mut Log, argument: Option<&[u8]>, now_ms: i64, reply: &mut Repl
     Ok(())
 }
 
-/// How many hexadecimal digits ACL GENPASS \[bits\] answers with.
+/// The number of hexadecimal digits that ACL GENPASS \[bits\] answers with.
 ///
 /// # Errors
 /// The number of bits is not an integer between 1 and 4096.

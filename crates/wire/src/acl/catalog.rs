@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use crate::bits;
 
 bits! {
-    /// ACL categories.
+    /// A set of ACL categories.
     pub struct Categories(u32) {
         /// `@keyspace`: commands on keys of any type.
         KEYSPACE = 0,

@@ -26,14 +26,14 @@ pub type KeyUses = SmallVec<[KeyUse; 4]>;
 /// The arguments of a call that are channels, or patterns of channels.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ChannelUses {
-    /// The range of those arguments' indexes.
+    /// The range of the channel arguments' indexes.
     pub words: Range<usize>,
     /// The arguments are patterns, as for PSUBSCRIBE.
     pub are_patterns: bool,
 }
 
 impl ChannelUses {
-    /// The channels of a call of `words` words, for a command whose spec says `channels`.
+    /// The channel arguments of a call with `words` arguments, for a command whose spec says `channels`.
     pub fn of(channels: ChannelArgs, words: usize) -> ChannelUses {
         match channels {
             ChannelArgs::None => ChannelUses::default(),
@@ -44,7 +44,7 @@ impl ChannelUses {
     }
 }
 
-/// A call to be checked.
+/// A command call to be checked against ACL rules.
 pub struct Call<'a> {
     /// The command or subcommand.
     pub command: CommandId,
@@ -103,7 +103,7 @@ impl Denied {
         }
     }
 
-    /// Why EXEC does not run a command that could be queued, as the end of its error.
+    /// The reason why EXEC denies a command that could be queued, as the end of its error.
     pub fn text_in_exec(self) -> &'static str {
         match self {
             Denied::Command => "no permission to execute the command or subcommand",

@@ -41,7 +41,7 @@ impl CommandSet {
     }
 }
 
-/// A rule as descriptions print it.
+/// A command rule that is kept for the user's description.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Kept {
     allow: bool,
@@ -56,7 +56,7 @@ pub(super) struct CommandRules {
     from_all: bool,
     kept: Vec<Kept>,
     allowed: CommandSet,
-    /// First arguments, in lower case, with which a command is allowed that otherwise is not.
+    /// For each command that is otherwise denied, the lowercase first arguments with which it is allowed.
     first_args: BTreeMap<CommandId, BTreeSet<Vec<u8>>>,
 }
 
@@ -71,7 +71,7 @@ impl CommandRules {
         }
     }
 
-    /// `+@all` or `-@all`.
+    /// Allows or denies all commands, as `+@all` or `-@all` does.
     pub(super) fn set_all(&mut self, catalog: &Catalog, allow: bool) {
         let allowed = CommandSet::new(catalog.len(), allow);
         *self = CommandRules { from_all: allow, allowed, ..CommandRules::none(catalog) };

@@ -1,4 +1,4 @@
-//! The users that a program starts with, and its ACL file. The one part of the rules that does I/O.
+//! The users that a program starts with, and its ACL file. This is the only part of the ACL code that does I/O.
 
 use std::io;
 use std::path::Path;
@@ -13,10 +13,10 @@ use crate::{notice, warning};
 
 const LINES_AND_FILE: &str = "Configuring Redis with users defined in redis.conf and at the same setting an ACL file path is invalid. This setup is very likely to lead to configuration errors and security holes, please define either an ACL file or declare users directly in your redis.conf, but not both.";
 
-/// Where the users of a program come from.
+/// The sources of a program's ACL users.
 #[derive(Clone, Copy, Debug)]
 pub struct Origin<'a> {
-    /// The `user` lines of its configuration.
+    /// The `user` lines of the program's configuration.
     pub lines: &'a [Directive],
     /// The path of `aclfile`, if any.
     pub file: Option<&'a Path>,
@@ -27,7 +27,7 @@ pub struct Origin<'a> {
 }
 
 impl Origin<'_> {
-    /// The users of the lines, or of the file; with neither, the default user alone.
+    /// Builds the users from the `user` lines or the ACL file; with neither, only the default user.
     ///
     /// # Errors
     /// The line or the file that is invalid, and why; or that both `user` lines and a file are given.

@@ -1,4 +1,4 @@
-//! The ACL log: who was denied what, and how often.
+//! The ACL log: the denied commands, keys, channels and logins, with their counts.
 
 use std::collections::VecDeque;
 
@@ -7,15 +7,15 @@ use super::check::Denied;
 /// The kind of thing that was denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// A command was denied.
+    /// The number of denied commands.
     Command,
-    /// Access to a key was denied.
+    /// The number of denied accesses to keys.
     Key,
-    /// Access to a channel was denied.
+    /// The number of denied accesses to channels.
     Channel,
-    /// A login failed.
+    /// The number of failed logins.
     Auth,
-    /// A client's certificate named no user that is on.
+    /// A client's certificate named no enabled user.
     TlsCert,
 }
 
@@ -45,11 +45,11 @@ impl From<Denied> for Reason {
 /// The context in which a call was denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Context {
-    /// A command outside of transactions and scripts.
+    /// The call was outside of transactions and scripts.
     TopLevel,
-    /// Between MULTI and EXEC, or in EXEC.
+    /// The call was between MULTI and EXEC, or in EXEC.
     Multi,
-    /// In a script.
+    /// The call came from a script.
     Lua,
 }
 
@@ -64,7 +64,7 @@ impl Context {
     }
 }
 
-/// One denial.
+/// One denial for the ACL log.
 #[derive(Clone, Debug)]
 pub struct Event {
     /// The kind of thing that was denied.
@@ -87,7 +87,7 @@ pub struct Entry {
     pub event: Event,
     /// The number of denials in this entry.
     pub count: u64,
-    /// A number that grows with each entry as long as the process lives.
+    /// The entry's id, which grows with each entry as long as the process lives.
     pub id: u64,
     /// Unix time of the first denial, in ms.
     pub created_ms: i64,
@@ -99,25 +99,25 @@ pub struct Entry {
 const LOOK_BACK: usize = 10;
 /// Bytes kept of an object's or a user's name, which a client may make as long as a request.
 const NAME_BYTES: usize = 1024;
-/// The time after its last denial within which an entry takes another, in ms.
+/// The time after an entry's last denial within which another is added to it, in ms.
 const TOGETHER_MS: i64 = 60_000;
 
-/// How often something was denied, for INFO. ACL LOG RESET and CONFIG RESETSTAT leave these figures alone.
+/// The counts of ACL denials, for INFO. ACL LOG RESET and CONFIG RESETSTAT leave them alone.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Denials {
-    /// A login failed.
+    /// The number of failed logins.
     pub auth: u64,
-    /// A command was denied.
+    /// The number of denied commands.
     pub commands: u64,
-    /// Access to a key was denied.
+    /// The number of denied accesses to keys.
     pub keys: u64,
-    /// Access to a channel was denied.
+    /// The number of denied accesses to channels.
     pub channels: u64,
-    /// Certificates that named no user.
+    /// The number of certificates that named no user.
     pub certificates: u64,
 }
 
-/// The entries, the latest first.
+/// The ACL log's entries, the latest first.
 #[derive(Debug, Default)]
 pub struct Log {
     entries: VecDeque<Entry>,
@@ -163,7 +163,7 @@ impl Log {
         self.entries.truncate(limit);
     }
 
-    /// How often something was denied.
+    /// The counts of ACL denials.
     pub fn denials(&self) -> &Denials {
         &self.denials
     }
@@ -173,7 +173,7 @@ impl Log {
         self.entries.clear();
     }
 
-    /// The entries, the latest first.
+    /// The ACL log's entries, the latest first.
     pub fn entries(&self) -> impl ExactSizeIterator<Item = &Entry> {
         self.entries.iter()
     }

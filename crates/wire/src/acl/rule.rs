@@ -11,26 +11,26 @@ use super::password::PasswordHash;
 use super::selector::{Access, KeyPattern};
 use crate::quoting::split;
 
-/// Why a rule is refused, in Redis's words.
+/// The reason why an ACL rule is refused, in Redis's wording.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RuleError {
-    /// Not a rule, or a name or pattern with blanks in it.
+    /// The argument is not a rule, or has a name or pattern with blanks in it.
     #[error("Syntax error")]
     Syntax,
-    /// No such command, subcommand or category.
+    /// The rule names an unknown command, subcommand or category.
     #[error("Unknown command or category name in ACL")]
     Unknown,
-    /// A key pattern where every key is allowed anyway.
+    /// A key pattern was added although every key is allowed anyway.
     #[error(
         "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not have any effect. Try 'resetkeys' to start with an empty list of patterns"
     )]
     KeysAfterAll,
-    /// A channel pattern where every channel is allowed anyway.
+    /// A channel pattern was added although every channel is allowed anyway.
     #[error(
         "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any effect. Try 'resetchannels' to start with an empty list of channels"
     )]
     ChannelsAfterAll,
-    /// A password is removed that the user does not have.
+    /// The rule removes a password that the user does not have.
     #[error("The password you are trying to remove from the user does not exist")]
     NoSuchPassword,
     /// The text after `#` or `!` is not a valid hash.
@@ -41,7 +41,7 @@ pub enum RuleError {
     /// `+config|get|port`: only a command without subcommands can be limited to a first argument.
     #[error("Allowing first-arg of a subcommand is not supported")]
     FirstArgOfSubcommand,
-    /// Valkey's `db=…` and `resetdbs`. Without the limit the user could do more than the rules say.
+    /// Valkey's `db=…` and `resetdbs` are refused: if they were ignored, the user could do more than the rules say.
     #[error(
         "Redoubt cannot limit a user to some databases. Limit its keys with a pattern such as ~app:* instead"
     )]
@@ -51,25 +51,25 @@ pub enum RuleError {
 /// A rule about a user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// An empty word, which changes nothing.
+    /// An empty argument, which changes nothing.
     Nothing,
     /// `on` and `off`: whether clients can log in as the user.
     Enabled(bool),
-    /// `sanitize-payload` and `skip-sanitize-payload`.
+    /// `sanitize-payload` and `skip-sanitize-payload`: set a flag of the user that is only reported.
     SkipSanitizePayload(bool),
     /// `nopass`: any password will do.
     NoPass,
     /// `resetpass`: no password will do.
     ResetPass,
-    /// `>password` or `#hash`.
+    /// `>password` or `#hash`: adds a password.
     AddPassword(PasswordHash),
-    /// `<password` or `!hash`.
+    /// `<password` or `!hash`: removes a password.
     RemovePassword(PasswordHash),
-    /// `(…)`: one more selector.
+    /// `(…)`: adds a selector.
     AddSelector(Vec<SelectorRule>),
     /// `clearselectors`: only the root selector stays.
     ClearSelectors,
-    /// `reset`: as if the user had just been made.
+    /// `reset`: returns the user to the state of a new one.
     Reset,
     /// A rule about the root selector.
     Root(SelectorRule),
@@ -78,52 +78,52 @@ pub enum Rule {
 /// A rule about a selector: which commands, keys and channels it allows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SelectorRule {
-    /// `allkeys`, `~*`.
+    /// `allkeys` or `~*`: allows all keys.
     AllKeys,
-    /// `resetkeys`.
+    /// `resetkeys`: allows no keys.
     ResetKeys,
-    /// `~pattern`, `%R~pattern`, `%W~pattern`, `%RW~pattern`.
+    /// `~pattern`, `%R~pattern`, `%W~pattern` or `%RW~pattern`: allows the keys that match.
     Keys(KeyPattern),
-    /// `allchannels`, `&*`.
+    /// `allchannels` or `&*`: allows all channels.
     AllChannels,
-    /// `resetchannels`.
+    /// `resetchannels`: allows no channels.
     ResetChannels,
-    /// `&pattern`.
+    /// `&pattern`: allows the channels that match.
     Channels(Vec<u8>),
-    /// Valkey's `alldbs`, which holds for every user here.
+    /// Valkey's `alldbs`, which changes nothing: every user may use all databases.
     AllDatabases,
-    /// `allcommands`, `+@all`; `nocommands`, `-@all`.
+    /// Allows all commands (`allcommands`, `+@all`) or none (`nocommands`, `-@all`).
     AllCommands(bool),
-    /// `+command`, `-command`, and the same with `container|subcommand`.
+    /// `+command` or `-command`: allows or denies a command, or a `container|subcommand`.
     Command {
         /// The rule allows (`+`) rather than denies (`-`).
         allow: bool,
-        /// The command or subcommand.
+        /// The command or subcommand that the rule names.
         id: CommandId,
     },
-    /// `+command|argument`: the command, but with this first argument alone.
+    /// `+command|argument`: allows the command with this first argument only.
     FirstArg {
         /// The command that is allowed.
         id: CommandId,
-        /// The argument in lower case.
+        /// The allowed first argument, in lower case.
         arg: Vec<u8>,
     },
-    /// `+@category`, `-@category`.
+    /// `+@category` or `-@category`: allows or denies the commands of a category.
     Category {
         /// The rule allows (`+`) rather than denies (`-`).
         allow: bool,
         /// The category's name.
         name: &'static str,
-        /// The category.
+        /// The category that the rule names.
         category: Categories,
     },
 }
 
 impl Rule {
-    /// Parses one word as a rule about a user.
+    /// Parses one argument as a rule about a user.
     ///
     /// # Errors
-    /// The reason why the word is not a valid rule, in itself or for this catalog.
+    /// The reason why the argument is not a valid rule, in itself or for this catalog.
     pub fn parse(word: &[u8], catalog: &Catalog) -> Result<Rule, RuleError> {
         let rule = match word.to_ascii_lowercase().as_slice() {
             b"" => Rule::Nothing,
@@ -157,10 +157,10 @@ fn hash_of(hex: &[u8]) -> Result<PasswordHash, RuleError> {
 }
 
 impl SelectorRule {
-    /// Parses one word as a rule about a selector.
+    /// Parses one argument as a rule about a selector.
     ///
     /// # Errors
-    /// The reason why the word is not a valid rule, in itself or for this catalog.
+    /// The reason why the argument is not a valid rule, in itself or for this catalog.
     pub fn parse(word: &[u8], catalog: &Catalog) -> Result<SelectorRule, RuleError> {
         let rule = match word.to_ascii_lowercase().as_slice() {
             b"allkeys" | b"~*" => SelectorRule::AllKeys,
@@ -169,7 +169,7 @@ impl SelectorRule {
             b"resetchannels" => SelectorRule::ResetChannels,
             b"alldbs" => SelectorRule::AllDatabases,
             b"resetdbs" | [b'd', b'b', b'=', ..] => return Err(RuleError::Databases),
-            // Redis's category of commands that Redoubt lacks.
+            // Accept Redis's category `@array` as an empty one: Redoubt lacks its commands.
             b"+@array" | b"-@array" => {
                 SelectorRule::Category { allow: word[0] == b'+', name: "array", category: Categories::NONE }
             }
@@ -248,16 +248,15 @@ fn allowed_command(name: &[u8], catalog: &Catalog) -> Result<SelectorRule, RuleE
     }
 }
 
-/// A parenthesis that nothing closes. Displays as Redis's error.
+/// The error of a selector's parenthesis that nothing closes. Displays as Redis's error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("Unmatched parenthesis in acl selector starting at '{0}'.")]
 pub struct Unmatched(pub String);
 
-/// Joins the words of a selector that was given in several: from one that starts with `(` to the
-/// first that ends with `)`.
+/// Joins a selector that was given in several arguments: from one that starts with `(` to the first that ends with `)`.
 ///
 /// # Errors
-/// A selector that does not end.
+/// A selector lacks its closing parenthesis.
 pub fn join_selectors<W: AsRef<[u8]>>(words: &[W]) -> Result<Vec<Cow<'_, [u8]>>, Unmatched> {
     let mut joined = Vec::with_capacity(words.len());
     let mut words = words.iter().map(AsRef::as_ref);

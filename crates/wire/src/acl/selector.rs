@@ -31,7 +31,7 @@ impl Access {
 pub struct KeyPattern {
     /// A glob pattern without blanks.
     pub pattern: Vec<u8>,
-    /// Reading, writing, or both.
+    /// The access that the pattern allows: reading, writing, or both.
     pub access: Access,
 }
 
@@ -69,7 +69,7 @@ impl<P> Allowed<P> {
     }
 }
 
-/// Commands, and the keys and channels that they may touch.
+/// An ACL selector: allowed commands, and the keys and channels that they may touch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Selector {
     commands: CommandRules,
@@ -87,7 +87,7 @@ impl Selector {
     /// Applies a rule to the selector.
     ///
     /// # Errors
-    /// A pattern that adds nothing, since everything is allowed already.
+    /// The rule adds a pattern although all keys or channels are allowed already.
     pub(super) fn apply(&mut self, catalog: &Catalog, rule: &SelectorRule) -> Result<(), RuleError> {
         match rule {
             SelectorRule::AllKeys => self.keys = Allowed::All,

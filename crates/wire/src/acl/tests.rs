@@ -11,7 +11,7 @@ use super::*;
 use crate::directives::{Directive, parse_text};
 use crate::quoting::split;
 
-/// A few commands, with subcommands and without.
+/// A test catalog of a few commands, with subcommands and without.
 static CATALOG: LazyLock<Catalog> = LazyLock::new(|| {
     let (read, write) = (Categories::READ, Categories::WRITE);
     let known = [
@@ -456,7 +456,7 @@ fn secrets_have_as_many_digits_as_they_have_bits() {
     assert_eq!(answers::password(&[0x1a, 0xff, 0x03], 5), "1aff0");
 }
 
-/// Words that are rules, and words that nearly are.
+/// Generates valid rules, and arguments that are nearly valid rules.
 fn rule_words() -> impl Strategy<Value = Vec<u8>> {
     let fixed = prop::sample::select(
         &[

@@ -15,7 +15,7 @@ pub struct User {
     name: Arc<[u8]>,
     enabled: bool,
     no_password: bool,
-    /// This flag is only reported: every payload is checked, whoever sends it.
+    /// The flag `skip-sanitize-payload`, which is only reported: every payload is checked, whoever sends it.
     skip_sanitize_payload: bool,
     passwords: Vec<PasswordHash>,
     root: Selector,
@@ -46,7 +46,7 @@ impl User {
     /// Applies a rule to the user; `all_channels` says whether a new selector begins with all channels.
     ///
     /// # Errors
-    /// The rule is pointless for this user.
+    /// The rule adds a pattern after `*`, or removes a password that the user does not have.
     pub(super) fn apply(
         &mut self,
         rule: &Rule,
@@ -103,7 +103,7 @@ impl User {
         self.no_password
     }
 
-    /// Whether a client is this user without giving a name or password; asked of the default user.
+    /// Whether the user is enabled and needs no password. For the default user, clients then need not log in.
     pub fn is_open(&self) -> bool {
         self.enabled && self.no_password
     }
@@ -133,7 +133,7 @@ impl User {
         &self.root
     }
 
-    /// The selectors beside the root.
+    /// The user's selectors other than the root.
     pub fn other_selectors(&self) -> &[Selector] {
         &self.others
     }

@@ -12,7 +12,7 @@ use super::rule::{Rule, RuleError, has_blanks, join_selectors};
 use super::user::User;
 use crate::directives::odd_character;
 
-/// The name of the user that clients are before they log in.
+/// The name of the default user, which clients have before they log in.
 pub const DEFAULT_USER: &[u8] = b"default";
 
 /// A user before and after a change.
@@ -31,7 +31,7 @@ impl Change {
     }
 }
 
-/// All users.
+/// All ACL users of a program, by name.
 #[derive(Clone, Debug)]
 pub struct Users {
     catalog: &'static Catalog,
@@ -46,8 +46,8 @@ struct Refused<'w> {
 }
 
 impl Users {
-    /// Only the default user, who may do everything without a password. With `all_channels` (`acl-pubsub-default`),
-    /// users and selectors created later begin with all channels.
+    /// Creates only the default user, who may do everything without a password. With `all_channels`
+    /// (`acl-pubsub-default`), users and selectors created later begin with all channels.
     pub fn new(catalog: &'static Catalog, all_channels: bool) -> Users {
         let mut users = Users { catalog, all_channels, by_name: BTreeMap::new() };
         users.put(users.open_default_user());
@@ -58,7 +58,7 @@ impl Users {
     fn open_default_user(&self) -> User {
         let mut user = self.fresh(DEFAULT_USER);
         let rules = [&b"+@all"[..], b"~*", b"&*", b"on", b"nopass"];
-        // These rules cannot fail: they do not depend on the catalog, and do not conflict.
+        // The default user's initial rules cannot fail: they do not depend on the catalog, and do not conflict.
         let taken = self.apply(&mut user, rules.into_iter().map(Into::into));
         debug_assert!(taken.is_ok());
         user
@@ -102,7 +102,7 @@ impl Users {
         self.by_name.get(name)
     }
 
-    /// The user that clients are before they log in.
+    /// The default user, which clients have before they log in.
     pub fn default_user(&self) -> &Arc<User> {
         // The default user exists from the start and cannot be deleted.
         &self.by_name[DEFAULT_USER]
@@ -278,11 +278,11 @@ impl Users {
                     let word = String::from_utf8_lossy(&word);
                     *errors += &format!("{file}:{number}: Error in applying operation '{word}': {error}. ");
                 }
-                // Of the other errors report only the first, since later ones may follow from it.
+                // Report only the first error that is not an unknown command, since later ones may follow from it.
                 Err(Refused { error, .. }) if !told => {
                     *errors += &format!("{file}:{number}: {error}. ");
                     if matches!(error, RuleError::Syntax) {
-                        // Report the word's position only: the word itself may be half of a password.
+                        // Report only the argument's position: the argument itself may be half of a password.
                         let place = index + 1;
                         *errors += &format!(
                             "Word {place} behind the name is no rule; a blank ends a name or password. "
@@ -297,7 +297,7 @@ impl Users {
     }
 }
 
-/// `text` without these bytes at its ends.
+/// Trims the given bytes from both ends of `text`.
 fn trim<'t>(text: &'t [u8], bytes: &[u8]) -> &'t [u8] {
     let start = text.iter().take_while(|byte| bytes.contains(byte)).count();
     let end = text[start..].iter().rev().take_while(|byte| bytes.contains(byte)).count();

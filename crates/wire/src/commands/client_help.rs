@@ -66,7 +66,7 @@ const LINES: &[(&str, &[&str])] = &[
     ("unpause", &["UNPAUSE", "    End a pause."]),
 ];
 
-/// Writes the reply of a program whose CLIENT is `client`.
+/// Writes the reply of CLIENT HELP for a program whose CLIENT has the spec `client`.
 pub fn client_help(client: &CommandSpec, reply: &mut Reply) {
     let has = |name: &str| client.subcommands.iter().any(|sub| sub.name == name);
     let lines: Vec<&str> =

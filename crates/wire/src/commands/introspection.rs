@@ -14,7 +14,7 @@ pub struct Catalogue<'a> {
     specs: &'a [&'static CommandSpec],
 }
 
-/// Names of flags, in the order in which INFO lists them. Flags that are not here are not shown.
+/// The names of command flags, in the order in which COMMAND INFO lists them. Other flags are not shown.
 const FLAG_NAMES: [(&str, Flags); 18] = [
     ("write", Flags::WRITE),
     ("readonly", Flags::READONLY),
@@ -100,13 +100,13 @@ impl<'a> Catalogue<'a> {
         (words.len() == 1 + usize::from(spec.parent.is_some())).then_some(spec)
     }
 
-    /// COMMAND, and COMMAND INFO without names.
+    /// Writes the reply of COMMAND, and of COMMAND INFO without names.
     pub fn info_of_all(&self, reply: &mut Reply) {
         reply.array(self.specs.len());
         self.specs.iter().for_each(|spec| info(spec, reply));
     }
 
-    /// COMMAND INFO with names.
+    /// Writes the reply of COMMAND INFO for the given names.
     pub fn info(&self, names: &[&[u8]], reply: &mut Reply) {
         reply.array(names.len());
         for name in names {
@@ -117,12 +117,12 @@ impl<'a> Catalogue<'a> {
         }
     }
 
-    /// COMMAND COUNT.
+    /// Writes the reply of COMMAND COUNT.
     pub fn count(&self, reply: &mut Reply) {
         reply.integer(self.specs.len() as i64);
     }
 
-    /// COMMAND DOCS, of all commands without names. Unknown names are left out.
+    /// Writes the reply of COMMAND DOCS; without names, for all commands. Unknown names are left out.
     pub fn docs(&self, names: &[&[u8]], reply: &mut Reply) {
         let named: Vec<&CommandSpec>;
         let specs: &[&CommandSpec] = if names.is_empty() {
@@ -179,9 +179,9 @@ impl<'a> Catalogue<'a> {
 /// The filter of COMMAND LIST.
 enum Filter<'a> {
     All,
-    /// The commands of a module: there are none.
+    /// The filter by module, which matches no command.
     Module,
-    /// The commands of an ACL category, if that exists.
+    /// The filter by ACL category; `None` if the category does not exist.
     Category(Option<Categories>),
     Pattern(&'a [u8]),
 }
@@ -210,7 +210,7 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// A set of names as simple strings.
+/// Writes a set of names as simple strings.
 fn names<'n>(names: impl Iterator<Item = &'n str> + Clone, reply: &mut Reply) {
     reply.set(names.clone().count());
     names.for_each(|name| reply.simple(name));
@@ -220,7 +220,7 @@ fn key_flags(flags: KeyFlags, reply: &mut Reply) {
     names(KEY_FLAG_NAMES.iter().filter(|(_, flag)| flags.has(*flag)).map(|(name, _)| *name), reply);
 }
 
-/// The ten elements that COMMAND INFO gives for a command.
+/// Writes the ten elements that COMMAND INFO gives for a command.
 fn info(spec: &CommandSpec, reply: &mut Reply) {
     let (first, last, step) = spec.legacy_range();
     reply.array(10);
@@ -254,7 +254,7 @@ fn text(name: &str, value: &str, reply: &mut Reply) {
     reply.bulk(value.as_bytes());
 }
 
-/// A part of a key spec: its type, and the numbers of that type.
+/// Writes one part of a key spec: its type, and the numbers of that type.
 fn typed(part: &str, kind: &str, spec: &[(&str, i64)], reply: &mut Reply) {
     reply.bulk(part.as_bytes());
     reply.map(2);
@@ -298,7 +298,7 @@ fn key_spec_map(spec: &KeySpec, reply: &mut Reply) {
     }
 }
 
-/// A map from full names to documentation.
+/// Writes a map from commands' full names to their documentation.
 fn docs_by_name(specs: &[&CommandSpec], reply: &mut Reply) {
     reply.map(specs.len());
     for spec in specs {

@@ -11,23 +11,23 @@ use crate::bits;
 bits! {
     /// The ways in which a command uses a key.
     pub struct KeyFlags(u16) {
-        /// Reads the value without changing it.
+        /// The command reads the value without changing it.
         RO = 0,
-        /// Reads and changes the value.
+        /// The command reads and changes the value.
         RW = 1,
-        /// Overwrites the value without regard to what it was.
+        /// The command overwrites the value without regard to what it was.
         OW = 2,
-        /// Deletes the key.
+        /// The command deletes the key.
         RM = 3,
-        /// Gives the user data of the value, or copies it.
+        /// The command returns or copies user data from the value.
         ACCESS = 4,
-        /// Changes the value in a way that depends on data.
+        /// The command changes the value in a way that depends on data.
         UPDATE = 5,
-        /// Adds data without changing what is there.
+        /// The command adds data to the value without changing what is there.
         INSERT = 6,
-        /// Removes data from the value, or the key.
+        /// The command removes data from the value, or the whole key.
         DELETE = 7,
-        /// Not a key, but routed like one.
+        /// The argument is not a key, but is routed like one.
         NOT_KEY = 8,
         /// The spec does not find all keys of every call.
         INCOMPLETE = 9,
@@ -69,9 +69,9 @@ pub enum FindKeys {
     },
     /// An argument of the call gives the number of keys.
     Count {
-        /// The index of the argument with the count, relative to the beginning.
+        /// The index of the argument with the number of keys, relative to where the search begins.
         at: u16,
-        /// The first key, relative to the beginning.
+        /// The index of the first key, relative to where the search begins.
         first: u16,
         /// Distance from one key to the next.
         step: u16,
@@ -83,9 +83,9 @@ pub enum FindKeys {
 pub struct KeySpec {
     /// The ways in which the command uses the keys.
     pub flags: KeyFlags,
-    /// Where the keys begin.
+    /// The rule for where the keys begin.
     pub begin: BeginSearch,
-    /// How the keys are found from there.
+    /// The rule for finding the keys from their beginning.
     pub find: FindKeys,
 }
 
@@ -106,7 +106,7 @@ pub const fn keys_behind(word: &'static str, from: i16, flags: KeyFlags) -> KeyS
     KeySpec { flags, begin: BeginSearch::Keyword { word, from }, find }
 }
 
-/// Keys that only the command itself can find.
+/// The spec of keys that only the command itself can find.
 pub const fn keys_unknown(flags: KeyFlags) -> KeySpec {
     KeySpec { flags, begin: BeginSearch::Unknown, find: FindKeys::Unknown }
 }
@@ -145,7 +145,7 @@ impl CommandSpec {
         for spec in self.key_specs.iter().filter(|spec| !spec.flags.has(KeyFlags::NOT_KEY)) {
             let Some(begin) = spec.begin.locate(words)? else { continue };
             let (first, last, step) = spec.find.range(begin, words)?;
-            // `PFMERGE destination`: all further words would be keys, and there is none.
+            // An optional list of keys may be empty, as in `PFMERGE destination`.
             if !keys.is_empty() && first == words.len() && last + 1 == first {
                 continue;
             }
@@ -224,7 +224,7 @@ impl BeginSearch {
                     // Skip the last argument: no key could follow it.
                     (distance..words.len().saturating_sub(1)).find(is_keyword)
                 } else {
-                    // The name and the first argument cannot be the keyword.
+                    // Skip the command's name and first argument: neither can be the keyword.
                     (2..=words.len().saturating_sub(distance)).rev().find(is_keyword)
                 };
                 Some(found.map(|index| index + 1))
@@ -254,7 +254,7 @@ impl FindKeys {
                 let count = words.get(begin + usize::from(at))?;
                 let count: usize = std::str::from_utf8(count).ok()?.parse().ok()?;
                 let (first, step) = (begin + usize::from(first), usize::from(step));
-                // The caller checks that the call has this many arguments before it takes any.
+                // The count may be too large: the caller checks that the call has enough arguments before it takes any.
                 let last = first.checked_add(count.checked_sub(1)?.checked_mul(step)?)?;
                 Some((first, last, step))
             }

@@ -14,49 +14,49 @@ use crate::bits;
 bits! {
     /// Flags of a command: what it may do, and when it may run.
     pub struct Flags(u32) {
-        /// May change data: refused on read only replicas, counted as dirty.
+        /// The command may change data: it is refused on read only replicas, and counted as dirty.
         WRITE = 0,
-        /// Reads data and changes none.
+        /// The command reads data and changes none.
         READONLY = 1,
-        /// May need memory: refused at `maxmemory` where nothing can be evicted.
+        /// The command may need memory: it is refused at `maxmemory` if nothing can be evicted.
         DENYOOM = 2,
         /// An administrative command.
         ADMIN = 3,
-        /// Part of publish and subscribe.
+        /// The command is part of Pub/Sub.
         PUBSUB = 4,
-        /// Not callable from scripts.
+        /// The command cannot be called from scripts.
         NOSCRIPT = 5,
-        /// May block its client.
+        /// The command may block its client.
         BLOCKING = 6,
-        /// Runs while a dataset is being loaded.
+        /// The command runs while a dataset is being loaded.
         LOADING = 7,
-        /// Runs on a replica that has lost its master and must not serve stale data.
+        /// The command runs on a replica that has lost its master and must not serve stale data.
         STALE = 8,
-        /// Not shown to MONITOR.
+        /// The command is not shown to MONITOR.
         SKIP_MONITOR = 9,
-        /// Not entered in SLOWLOG.
+        /// The command is not entered in SLOWLOG.
         SKIP_SLOWLOG = 10,
-        /// Implies ASKING: accepted for slots that are being imported.
+        /// The command implies ASKING: it is accepted for slots that are being imported.
         ASKING = 11,
-        /// Takes constant or logarithmic time.
+        /// The command takes constant or logarithmic time.
         FAST = 12,
-        /// Runs before authentication.
+        /// The command runs before authentication.
         NO_AUTH = 13,
-        /// Not a write, but may put something in the stream of effects.
+        /// The command is not a write, but may put something in the stream of effects.
         MAY_REPLICATE = 14,
-        /// Runs while a script keeps the node busy.
+        /// The command runs while a script keeps the node busy.
         ALLOW_BUSY = 15,
-        /// Not allowed inside MULTI.
+        /// The command is not allowed inside MULTI.
         NO_MULTI = 16,
-        /// Does not run while a replica loads a second dataset beside the one it serves.
+        /// The command does not run while a replica loads a second dataset beside the one it serves.
         NO_ASYNC_LOADING = 17,
-        /// May be called without a key though it has key positions.
+        /// The command may be called without a key, although it has key positions.
         NO_MANDATORY_KEYS = 18,
-        /// Touches keys it does not name, so its effects are not put in one transaction.
+        /// The command touches keys that it does not name, so its effects are not put in one transaction.
         TOUCHES_ARBITRARY_KEYS = 19,
-        /// Runs only as its own directive allows (`enable-debug-command`).
+        /// The command runs only as its own directive allows (`enable-debug-command`).
         PROTECTED = 20,
-        /// Exists in Sentinel too.
+        /// The command exists in Sentinel too.
         SENTINEL = 21,
     }
 }
@@ -66,7 +66,7 @@ bits! {
     pub struct DocFlags(u8) {
         /// The command is deprecated: another one does its work.
         DEPRECATED = 0,
-        /// For use between nodes, not by users.
+        /// The command is for use between nodes, not by users.
         SYSCMD = 1,
     }
 }
@@ -98,9 +98,9 @@ pub enum Group {
     Scripting,
     /// Cluster commands.
     Cluster,
-    /// Publish and subscribe.
+    /// Pub/Sub commands.
     Pubsub,
-    /// MULTI and EXEC.
+    /// Transaction commands, such as MULTI and EXEC.
     Transactions,
     /// Commands about the connection itself.
     Connection,
@@ -135,7 +135,7 @@ impl Group {
     }
 }
 
-/// Why a command should no longer be used.
+/// A command's deprecation: since which version, and its replacement.
 #[derive(Clone, Copy, Debug)]
 pub struct Deprecation {
     /// The version since which the command is deprecated.
@@ -159,7 +159,7 @@ pub struct Docs {
     pub flags: DocFlags,
     /// For deprecated commands: since when, and what to use.
     pub deprecation: Option<Deprecation>,
-    /// The arguments after the name.
+    /// The command's arguments after its name.
     pub arguments: &'static [Argument],
 }
 
@@ -180,7 +180,7 @@ pub enum ChannelArgs {
 /// The static description of a command.
 #[derive(Debug)]
 pub struct CommandSpec {
-    /// The name in lower case; for a subcommand, without its container's.
+    /// The command's name in lower case; for a subcommand, without its container's.
     pub name: &'static str,
     /// For a subcommand, the command that it belongs to.
     pub parent: Option<&'static str>,
@@ -334,7 +334,7 @@ impl CommandSpec {
 }
 
 bits! {
-    /// How often an argument may appear in a call.
+    /// The flags that say whether an argument is optional or may be repeated.
     pub struct ArgumentFlags(u8) {
         /// The argument may be left out.
         OPTIONAL = 0,
@@ -348,21 +348,21 @@ bits! {
 /// The type of an argument.
 #[derive(Clone, Copy, Debug)]
 pub enum ArgumentType {
-    /// Any string.
+    /// The argument is any string.
     String,
-    /// An integer.
+    /// The argument is an integer.
     Integer,
-    /// A floating point number.
+    /// The argument is a floating point number.
     Double,
-    /// A key.
+    /// The argument is a key.
     Key,
-    /// A glob pattern.
+    /// The argument is a glob pattern.
     Pattern,
-    /// Seconds or milliseconds since 1970.
+    /// The argument is a Unix time, in seconds or milliseconds.
     UnixTime,
-    /// A token without a value.
+    /// The argument is a token without a value.
     PureToken,
-    /// One of these arguments.
+    /// A choice of exactly one of the given arguments.
     OneOf(&'static [Argument]),
     /// A group of arguments that appear together.
     Block(&'static [Argument]),
@@ -423,12 +423,12 @@ pub const fn flag(name: &'static str, token: &'static str) -> Argument {
     arg(name, ArgumentType::PureToken).token(token)
 }
 
-/// One of several arguments.
+/// An argument that is a choice of one of several.
 pub const fn one_of(name: &'static str, arguments: &'static [Argument]) -> Argument {
     arg(name, ArgumentType::OneOf(arguments))
 }
 
-/// Several arguments together.
+/// An argument that is a group of several which appear together.
 pub const fn block(name: &'static str, arguments: &'static [Argument]) -> Argument {
     arg(name, ArgumentType::Block(arguments))
 }

@@ -75,7 +75,7 @@ impl CommandLine {
     /// The directives of the options alone, with `include` not resolved.
     ///
     /// # Errors
-    /// An option whose quotes are unbalanced.
+    /// An option's quotes are unbalanced.
     pub fn options(&self) -> Result<Vec<Directive>, ConfigError> {
         parse_text(&self.option_lines, Path::new("<command line>"))
     }

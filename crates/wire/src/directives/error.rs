@@ -1,4 +1,4 @@
-//! Why a configuration cannot be used, in the shape that Redis prints.
+//! The errors of a configuration that cannot be used, in the format that Redis prints.
 
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
@@ -28,7 +28,7 @@ pub enum ConfigError {
         /// A description of the line's error.
         message: String,
     },
-    /// Several lines, each with its own error.
+    /// Several lines are invalid, each with its own error.
     Several(Vec<ConfigError>),
     /// The directives contradict each other, so that no single line is to blame.
     Whole {
@@ -43,7 +43,7 @@ impl ConfigError {
     /// Combines all errors into one.
     ///
     /// # Errors
-    /// `errors` is not empty.
+    /// The combined error, unless `errors` is empty.
     pub fn of_all(mut errors: Vec<ConfigError>) -> Result<(), ConfigError> {
         match errors.len() {
             0 => Ok(()),
@@ -88,7 +88,7 @@ impl ConfigError {
 impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !matches!(self, ConfigError::Unreadable { .. }) {
-            // Tools match on the words before the parenthesis.
+            // Tools match on the header's text before the parenthesis, so it must not change.
             writeln!(f, "*** FATAL CONFIG FILE ERROR (Redoubt {VERSION}, speaks Redis {REDIS_VERSION}) ***")?;
         }
         self.write_body(f)

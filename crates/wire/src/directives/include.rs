@@ -12,7 +12,7 @@ use std::sync::OnceLock;
 use super::error::{os_text, unreadable};
 use super::{ConfigError, Directive, parse_lines, parse_text, yaml};
 
-/// The maximum nesting of includes: beyond this, a file includes itself or nobody can follow.
+/// The maximum nesting of includes: deeper ones mean that a file includes itself, or are too deep to follow.
 const MAX_DEPTH: usize = 16;
 
 /// The working directory when the process first read a configuration. It may change (`dir`), but relative names are

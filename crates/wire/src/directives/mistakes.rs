@@ -16,7 +16,7 @@ pub(super) fn cause(directive: &Directive) -> Option<String> {
 
 /// A warning about a misleading character in a directive that is otherwise valid.
 pub fn suspicion(directive: &Directive) -> Option<String> {
-    // In quotes a character is there on purpose.
+    // An odd character in quotes is there on purpose, so do not warn.
     if directive.raw.contains(['"', '\'']) {
         return None;
     }
@@ -62,7 +62,7 @@ fn no_value(directive: &Directive) -> Option<String> {
 fn separator(directive: &Directive) -> Option<String> {
     let (before, rest) = directive.raw.split_once([':', '='])?;
     let name = before.trim_end();
-    // The colon of an address is part of a value.
+    // A colon within an address belongs to the value, and is not a separator.
     if name != before && !rest.starts_with(' ') {
         return None;
     }

@@ -38,10 +38,10 @@ pub struct Origin {
     pub line: usize,
 }
 
-/// A name, its arguments, and where they were read.
+/// A configuration directive: its name, its arguments, and where they were read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Directive {
-    /// The first word, in lower case.
+    /// The directive's name: the line's first word, in lower case.
     pub name: String,
     /// The words after the directive's name, unquoted.
     pub args: Vec<Vec<u8>>,

@@ -1,4 +1,4 @@
-//! Directives from text, files, YAML and command lines.
+//! Tests of reading directives from text, files, YAML and command lines.
 
 use std::fs;
 use std::path::PathBuf;

@@ -133,7 +133,7 @@ impl Source<'_> {
         let text = self.lines.get(line.saturating_sub(1)).copied().unwrap_or_default();
         let value = text.split_once([':', '-']).map_or("", |(_, value)| value.trim());
         let mut message = error.to_string();
-        // In YAML these characters begin something other than plain text.
+        // In YAML, a value that starts with one of these characters is not plain text.
         let is_marked = value.starts_with(['*', '&', '!', '%', '@', '`', '|', '>']);
         if text.starts_with('\t') {
             message += "\nYAML is indented with blanks, not with tabs.";
@@ -186,7 +186,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Whether one free text follows the words `args`.
+    /// Whether the directive takes one free text after the arguments `args`.
     fn is_text(&self, args: &[Vec<u8>]) -> bool {
         let is_option = |option: &Vec<u8>| {
             let known = SENTINEL_TEXTS.iter().find(|(text, _)| option.eq_ignore_ascii_case(text.as_bytes()));
@@ -307,7 +307,7 @@ impl<'de> Visitor<'de> for Guide<'_> {
             let line = items.last().map_or(self.line, |item| item.line);
             items.extend(seq.next_element_seed(Guide { types, line })?);
         }
-        // Reading past the last element moves the library past the list.
+        // Read past the last element, so that the YAML library moves past the list.
         seq.next_element::<IgnoredAny>()?;
         let line = items.first().map_or(self.line, |item| item.line);
         Ok(Node { line, content: Content::List(items) })
@@ -344,7 +344,7 @@ impl Visitor<'_> for ScalarText<'_> {
     }
 }
 
-/// The line in the library's `… at line N column M`, which it leaves out for the very first byte.
+/// The line number in the YAML library's `… at line N column M`, which it leaves out for the very first byte.
 fn line_of(error: &str) -> usize {
     let position = error.rsplit_once(" at line ").and_then(|(_, position)| position.split_once(' '));
     position.and_then(|(line, _)| line.parse().ok()).unwrap_or(1)

@@ -58,15 +58,15 @@ macro_rules! warning {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Level {
-    /// All messages.
+    /// All messages are logged.
     Debug,
-    /// Much detail that is rarely useful.
+    /// Much detail that is rarely useful is logged.
     Verbose,
-    /// Messages wanted in production.
+    /// The messages wanted in production are logged.
     Notice,
-    /// Only important messages.
+    /// Only important messages are logged.
     Warning,
-    /// No message at all.
+    /// Nothing is logged.
     Nothing,
 }
 
@@ -85,7 +85,7 @@ impl Level {
         }
     }
 
-    /// The level of that name, in any case.
+    /// The log level with this name, in any case.
     pub fn from_name(name: &[u8]) -> Option<Level> {
         Level::ALL.into_iter().find(|level| level.name().as_bytes().eq_ignore_ascii_case(name))
     }
@@ -124,11 +124,11 @@ impl Level {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Role {
-    /// A master.
+    /// The process is a master.
     Master = b'M',
-    /// A replica.
+    /// The process is a replica.
     Replica = b'S',
-    /// A Sentinel.
+    /// The process is a Sentinel.
     Sentinel = b'X',
     /// A process that saves or works on behalf of another.
     Child = b'C',
@@ -146,7 +146,7 @@ pub enum Format {
     Json,
 }
 
-/// Where and how to log.
+/// The logging configuration: destination, level and format.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The initial log level; [`set_level`] changes it.
@@ -161,7 +161,7 @@ pub struct Config {
     pub syslog: Option<syslog::Config>,
 }
 
-/// Why logging cannot start.
+/// The reason why logging cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum InitError {
     /// The log file cannot be opened for appending.
@@ -215,7 +215,7 @@ fn are_same(one: BorrowedFd<'_>, other: BorrowedFd<'_>) -> bool {
 /// Changes the log level from now on.
 pub fn set_level(level: Level) {
     LEVEL.store(level as u8, Ordering::Relaxed);
-    // Each call site caches whether it is enabled.
+    // Each `tracing` call site caches whether it is enabled, so rebuild that cache.
     tracing::callsite::rebuild_interest_cache();
 }
 
@@ -338,7 +338,7 @@ impl Content {
         format!("{}:{role} {time} {} {}\n", std::process::id(), level.sign(), self.text())
     }
 
-    /// The message and the fields.
+    /// The event's message and fields, as text.
     fn text(&self) -> String {
         let mut text = String::with_capacity(self.message.len());
         push_printable(&mut text, &self.message);
@@ -390,7 +390,7 @@ mod tests {
 
     use super::*;
 
-    /// The level and role belong to the process, so one test goes through all that depends on them.
+    /// The level and role are global to the process, so a single test covers all that depends on them.
     #[test]
     fn lines_levels_roles_and_rotation() {
         let directory = tempfile::tempdir().unwrap();

@@ -14,10 +14,10 @@ use super::Level;
 pub struct Facility(u8);
 
 impl Facility {
-    /// `local0`, which Redis uses unless told otherwise.
+    /// The facility `local0`, which is Redis's default.
     pub const LOCAL0: Facility = Facility(16);
 
-    /// The facility of that name, in any case.
+    /// The syslog facility with this name, in any case.
     pub fn from_name(name: &str) -> Option<Facility> {
         let name = name.to_ascii_lowercase();
         match name.strip_prefix("local") {
@@ -28,7 +28,7 @@ impl Facility {
     }
 }
 
-/// How to log to the system's logger.
+/// The settings for logging to syslog.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// The identifier that the messages are tagged with.
@@ -70,7 +70,7 @@ impl Syslog {
             }
             match socket.as_ref().map(|s| s.send(datagram.as_bytes())) {
                 Some(Ok(_)) => return,
-                // A logger that was restarted listens on a new socket.
+                // Reconnect after an error: a logger that was restarted listens on a new socket.
                 Some(Err(_)) => *socket = None,
                 None => return,
             }
@@ -79,7 +79,7 @@ impl Syslog {
 
     fn connect(&self) -> std::io::Result<UnixDatagram> {
         let socket = UnixDatagram::unbound()?;
-        // A logger that is stuck loses messages; it must not block the caller.
+        // A stuck logger must not block the caller, so messages to it are dropped.
         socket.set_nonblocking(true)?;
         socket.connect(&self.path)?;
         Ok(socket)

@@ -14,7 +14,7 @@ pub struct DoubleText {
 }
 
 impl DoubleText {
-    /// The longest text, `-1.2345678901234567e-100`, has 24 bytes.
+    /// The capacity for a double's text. The longest, `-1.2345678901234567e-100`, has 24 bytes.
     const MAX_LEN: usize = 32;
 
     /// The text of `value`.
@@ -36,7 +36,7 @@ impl DoubleText {
 
     /// The formatted double as a string.
     pub fn as_str(&self) -> &str {
-        // Only ASCII is ever pushed.
+        // The buffer holds only ASCII, so the conversion cannot fail.
         std::str::from_utf8(&self.bytes[..self.len]).unwrap_or_default()
     }
 
@@ -57,7 +57,7 @@ impl DoubleText {
         let mut buffer = ryu::Buffer::new();
         let (digits, count, exponent) = digits(buffer.format_finite(value.abs()));
         let digits = &digits[..count];
-        // The value is the digits, read as an integer, times ten to this power.
+        // The value equals the digits, read as an integer, times ten to the power of `power`.
         let power = exponent + 1 - count as i32;
         let magnitude = exponent.unsigned_abs() as usize;
         if power >= 0 && magnitude < count + 7 {

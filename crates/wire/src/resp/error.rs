@@ -41,7 +41,7 @@ pub enum ProtocolError {
     InvalidReply {
         /// The kind of fault in the reply.
         what: ReplyFault,
-        /// Distance from the reply's first byte.
+        /// The offset of the fault from the reply's first byte.
         offset: usize,
     },
 }

@@ -11,7 +11,7 @@ pub fn parse_integer(text: &[u8]) -> Option<i64> {
         [b'1'..=b'9', ..] => {}
         _ => return None,
     }
-    // Summing towards the sign reaches i64::MIN without an overflow on the way.
+    // Subtract the digits of a negative number, so that i64::MIN is reached without an overflow.
     digits.iter().try_fold(0i64, |sum, &byte| {
         let digit = byte.is_ascii_digit().then(|| i64::from(byte - b'0'))?;
         let shifted = sum.checked_mul(10)?;

@@ -15,12 +15,12 @@ use crate::quoting::Span;
 /// The arguments of one request; few requests have more than fit inline.
 pub type Args<'a> = SmallVec<[&'a [u8]; 8]>;
 
-/// Where a request ends, and the next begins.
+/// The position at which one request ends and the next begins.
 #[derive(Clone, Copy, Debug, Default)]
 struct Border {
-    /// The offset in the bytes that were parsed.
+    /// The boundary's offset in the bytes that were parsed.
     byte: usize,
-    /// The index in `spans`.
+    /// The boundary's index in `spans`.
     span: usize,
 }
 
@@ -31,7 +31,7 @@ pub struct Pipeline {
     /// The arguments of all requests, as positions in the bytes that were parsed.
     spans: Vec<Span>,
     ends: Vec<Border>,
-    /// How many requests are executed, and where the next one begins.
+    /// The number of executed requests, and the position at which the next one begins.
     done: usize,
     next: Border,
 }
@@ -134,7 +134,7 @@ impl Pipeline {
     /// Parses as many requests as the fast parser can handle. Returns their total length.
     fn take_whole(&mut self, buf: &[u8], limits: &Limits, most: usize) -> usize {
         self.parser.reset();
-        // The compiler keeps the length of a local vector in a register.
+        // Move `spans` into a local, so that the compiler keeps its length in a register.
         let mut spans = std::mem::take(&mut self.spans);
         let mut end = Border::default();
         while self.ends.len() < most
@@ -258,7 +258,7 @@ mod tests {
             prop_assert_eq!(collect(&stream, &cuts, 16), collect(&stream, &[], 16));
         }
 
-        /// However many are parsed ahead, and wherever reads end, the requests are the same.
+        /// The parsed requests are the same, however many are parsed ahead and wherever reads end.
         #[test]
         fn parsing_ahead_changes_nothing(
             pieces in proptest::collection::vec(prop_oneof![

@@ -38,7 +38,7 @@ impl Reply {
         Reply { buf: Vec::new(), protocol }
     }
 
-    /// Whether the connection speaks RESP3. Handlers need not ask: the methods below do.
+    /// Whether the connection speaks RESP3. Handlers need not ask: the methods that write values do.
     #[inline]
     pub fn resp3(&self) -> bool {
         self.protocol == Protocol::Resp3
@@ -61,13 +61,13 @@ impl Reply {
         self.buf.extend_from_slice(b"+OK\r\n");
     }
 
-    /// A simple string. `text` must hold neither CR nor LF.
+    /// Writes a simple string. `text` must hold neither CR nor LF.
     pub fn simple(&mut self, text: &str) {
         self.line(b'+', text.as_bytes());
     }
 
-    /// An error. `text` starts with its code (`ERR …`, `WRONGTYPE …`); line breaks at its end are
-    /// dropped and others become spaces, since text of the user's may be quoted in it.
+    /// Writes an error. `text` starts with its code (`ERR …`, `WRONGTYPE …`); line breaks at its end are dropped and
+    /// others become spaces, since it may quote the user's text.
     pub fn error(&mut self, text: &str) {
         let text = text.trim_end_matches(['\r', '\n']);
         self.buf.push(b'-');
@@ -90,7 +90,7 @@ impl Reply {
         self.buf.extend_from_slice(b"\r\n");
     }
 
-    /// A bulk string given in pieces whose lengths add up to `len`.
+    /// Writes a bulk string given in pieces whose lengths add up to `len`.
     pub fn bulk_chunks<'a>(&mut self, len: usize, chunks: impl Iterator<Item = &'a [u8]>) {
         self.header(b'$', len as i64);
         let start = self.buf.len();
@@ -99,14 +99,14 @@ impl Reply {
         self.buf.extend_from_slice(b"\r\n");
     }
 
-    /// An integer as a bulk string, as commands on string values return it.
+    /// Writes an integer as a bulk string, as commands on string values return it.
     pub fn bulk_integer(&mut self, n: i64) {
         let mut digits = itoa::Buffer::new();
         let text = digits.format(n);
         self.bulk(text.as_bytes());
     }
 
-    /// A bulk string, or the null of a single value.
+    /// Writes a bulk string, or a null for `None`.
     pub fn bulk_or_null(&mut self, bytes: Option<&[u8]>) {
         match bytes {
             Some(bytes) => self.bulk(bytes),
@@ -114,49 +114,48 @@ impl Reply {
         }
     }
 
-    /// A double in its shortest form that reads back the same, or `inf`, `-inf`, `nan`; a bulk string
-    /// in RESP2.
+    /// Writes a double in its shortest form that reads back the same, or `inf`, `-inf`, `nan`; a bulk string in RESP2.
     pub fn double(&mut self, value: f64) {
         self.double_text(DoubleText::new(value).as_str());
     }
 
-    /// A double that the caller has formatted in its own way; a bulk string in RESP2.
+    /// Writes a double that the caller has formatted in its own way; a bulk string in RESP2.
     pub fn double_text(&mut self, text: &str) {
         if self.resp3() { self.line(b',', text.as_bytes()) } else { self.bulk(text.as_bytes()) }
     }
 
-    /// An integer of any size, given in decimal digits; a bulk string in RESP2.
+    /// Writes an integer of any size, given in decimal digits; a bulk string in RESP2.
     pub fn big_number(&mut self, digits: &str) {
         debug_assert!(digits.strip_prefix('-').unwrap_or(digits).bytes().all(|b| b.is_ascii_digit()));
         if self.resp3() { self.line(b'(', digits.as_bytes()) } else { self.bulk(digits.as_bytes()) }
     }
 
-    /// The null of a single value: `_` or `$-1`.
+    /// Writes the null of a single value: `_` or `$-1`.
     pub fn null(&mut self) {
         self.buf.extend_from_slice(if self.resp3() { b"_\r\n" } else { b"$-1\r\n" });
     }
 
-    /// The null of an aggregate: `_` or `*-1`.
+    /// Writes the null of an aggregate: `_` or `*-1`.
     pub fn null_array(&mut self) {
         self.buf.extend_from_slice(if self.resp3() { b"_\r\n" } else { b"*-1\r\n" });
     }
 
-    /// The header of an array of `n` values.
+    /// Writes the header of an array of `n` values.
     pub fn array(&mut self, n: usize) {
         self.header(b'*', n as i64);
     }
 
-    /// The header of a map of `n` pairs; a flat array of 2n in RESP2.
+    /// Writes the header of a map of `n` pairs; a flat array of 2n in RESP2.
     pub fn map(&mut self, n: usize) {
         if self.resp3() { self.header(b'%', n as i64) } else { self.header(b'*', 2 * n as i64) }
     }
 
-    /// The header of a set of `n` values; an array in RESP2.
+    /// Writes the header of a set of `n` values; an array in RESP2.
     pub fn set(&mut self, n: usize) {
         self.header(if self.resp3() { b'~' } else { b'*' }, n as i64);
     }
 
-    /// The header of an out-of-band push of `n` values; an array in RESP2.
+    /// Writes the header of an out-of-band push of `n` values; an array in RESP2.
     pub fn push(&mut self, n: usize) {
         self.header(if self.resp3() { b'>' } else { b'*' }, n as i64);
     }
@@ -171,7 +170,7 @@ impl Reply {
         self.resp3()
     }
 
-    /// A boolean; 1 or 0 in RESP2.
+    /// Writes a boolean; 1 or 0 in RESP2.
     pub fn boolean(&mut self, b: bool) {
         match (self.resp3(), b) {
             (true, true) => self.buf.extend_from_slice(b"#t\r\n"),
@@ -180,10 +179,11 @@ impl Reply {
         }
     }
 
-    /// A verbatim string with its three-letter format; a bulk string in RESP2.
+    /// Writes a verbatim string with its three-letter format; a bulk string in RESP2.
     pub fn verbatim(&mut self, format: &str, text: &[u8]) {
         debug_assert_eq!(format.len(), 3);
-        // Such texts vary by a few bytes from one call to the next, which must not double the buffer.
+        // Round the capacity up: verbatim texts vary by a few bytes from one call to the next, which must not double
+        // the buffer.
         self.buf.reserve((text.len() + 32).next_multiple_of(1024));
         if !self.resp3() {
             return self.bulk(text);
@@ -240,7 +240,7 @@ fn put_long_header(into: &mut Vec<u8>, marker: u8, n: i64) {
         into.extend_from_slice(itoa::Buffer::new().format(n).as_bytes());
         return into.extend_from_slice(b"\r\n");
     };
-    // Writes of a fixed length compile to no function call.
+    // Write all eight digits and truncate: a write of a fixed length compiles to no function call.
     let digits = eight_digits(short);
     let zeros = digits.trailing_zeros() / 8;
     let end = into.len() + 9 - zeros as usize;
@@ -310,7 +310,8 @@ mod tests {
 
     #[test]
     fn numbers_of_any_length_are_written_as_the_standard_library_does() {
-        // The two halves of eight digits do not depend on each other, so this covers every case.
+        // The two halves of an eight-digit number are encoded independently, so testing all values of each covers every
+        // case.
         let halves = (0..10_000).flat_map(|half| [half, half * 10_001]);
         let powers = (0..19).flat_map(|power| [10i64.pow(power) - 1, 10i64.pow(power), -10i64.pow(power)]);
         for n in halves.chain(powers) {

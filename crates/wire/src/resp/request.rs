@@ -16,13 +16,13 @@ use super::error::ProtocolError;
 use super::number::parse_integer;
 use crate::quoting::{Span, split_into};
 
-/// The arguments a client may announce before it has authenticated.
+/// The maximum number of arguments that a client may announce before it has authenticated.
 const UNAUTHENTICATED_MAX_MULTIBULK: u64 = 10;
-/// The bytes a client may announce for one argument before it has authenticated.
+/// The maximum length of one argument before a client has authenticated, in bytes.
 const UNAUTHENTICATED_MAX_BULK_LEN: i64 = 16 * 1024;
 /// The maximum that [`Parsed::Incomplete`] ever asks for: memory for more is allocated as data arrives.
 const MAX_WANTED: usize = 1024 * 1024;
-/// Spans (and bytes of inline arguments) kept from one request to the next.
+/// The capacity for spans (and for bytes of inline arguments) that is kept from one request to the next.
 pub(super) const KEPT_CAPACITY: usize = 4096;
 
 /// The limits on the requests that a connection accepts.
@@ -60,10 +60,10 @@ pub enum Parsed {
     },
     /// Nothing to execute: a blank line, or a multibulk of no arguments.
     Empty {
-        /// Bytes to skip.
+        /// The length of the empty request, in bytes, which the caller skips.
         len: usize,
     },
-    /// A request, whose arguments [`RequestParser::args`] gives.
+    /// A complete request, whose arguments [`RequestParser::args`] gives.
     Complete {
         /// The request's length in bytes.
         len: usize,

@@ -58,7 +58,7 @@ pub enum Value {
     Verbatim {
         /// The format in three letters: `txt` or `mkd`.
         format: [u8; 3],
-        /// The text itself.
+        /// The text of the verbatim string.
         text: Vec<u8>,
     },
     /// `*`: an array.
@@ -73,7 +73,7 @@ pub enum Value {
     Attributed {
         /// The server's metadata about the value.
         attributes: Vec<(Value, Value)>,
-        /// The value itself.
+        /// The value that the attributes describe.
         value: Box<Value>,
     },
 }
@@ -277,7 +277,7 @@ enum Head<'a> {
 
 impl<'a> Head<'a> {
     fn parse(line: &'a [u8]) -> Result<Self, ReplyFault> {
-        // An empty line has no marker at all.
+        // An empty line has no type marker.
         let (&marker, text) = line.split_first().ok_or(ReplyFault::UnknownType)?;
         Ok(match (marker, text) {
             (b'+', text) => Head::Simple(text),

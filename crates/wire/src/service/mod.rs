@@ -28,15 +28,15 @@ pub enum Supervision {
     Upstart,
     /// systemd: datagrams to the socket that `NOTIFY_SOCKET` names.
     Systemd,
-    /// Upstart or systemd, whichever the environment shows.
+    /// The supervisor is Upstart or systemd, whichever the environment shows.
     Auto,
-    /// No supervisor.
+    /// The process has no supervisor.
     #[default]
     No,
 }
 
 impl Supervision {
-    /// The words of the directive, in the order of Redis's error text.
+    /// The values of `supervised`, in the order of Redis's error text.
     pub const WORDS: &'static [(&'static str, Supervision)] = &[
         ("upstart", Supervision::Upstart),
         ("systemd", Supervision::Systemd),
@@ -44,7 +44,7 @@ impl Supervision {
         ("no", Supervision::No),
     ];
 
-    /// The supervision that a word of the directive names, in any case.
+    /// The supervision that a value of `supervised` names, in any case.
     pub fn from_name(name: &str) -> Option<Supervision> {
         Supervision::WORDS
             .iter()
@@ -55,7 +55,7 @@ impl Supervision {
 
 /// The longest interval between watchdog signals, even without a watchdog: the status is updated with each.
 const LONGEST_PULSE: Duration = Duration::from_secs(1);
-/// The status of a Redis that starts, of a data node and of a Sentinel alike.
+/// The status text of a starting Redis, for a data node and a Sentinel alike.
 pub const LOADING: &str = "Redis is loading...";
 /// The maximum length of a status, in bytes; the rest is cut off. systemd takes 4096 for a whole message; a line of
 /// `systemctl status` is shorter.

@@ -21,9 +21,9 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 /// Whether a message waits while systemd does not read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Delivery {
-    /// Do not wait: another message like this one comes soon.
+    /// Do not wait for systemd: another message of the same kind comes soon.
     BestEffort,
-    /// Wait up to a second: the message is sent only once.
+    /// Wait up to a second for systemd: the message is sent only once.
     Wait,
 }
 
@@ -35,7 +35,7 @@ pub(super) struct Manager {
 }
 
 impl Manager {
-    /// The manager that listens at `socket`.
+    /// A handle to the service manager that listens at `socket`.
     pub(super) fn at(socket: &OsStr) -> io::Result<Manager> {
         let addr = match socket.as_bytes() {
             [b'@', name @ ..] => UnixAddr::new_abstract(name)?,

@@ -16,7 +16,7 @@ pub trait AclHost: Host {
     /// The user that the caller is logged in as.
     fn caller_user(&self) -> &User;
 
-    /// All users, to be changed. A call of [`AclHost::user_changed`] or [`AclHost::users_deleted`] follows each change.
+    /// All users, mutably. A call of [`AclHost::user_changed`] or [`AclHost::users_deleted`] follows each change.
     fn users_mut(&mut self) -> &mut Users;
 
     /// Gives a user's new rules to its clients, and closes those that are subscribed to a channel that is now denied.
@@ -34,7 +34,7 @@ pub trait AclHost: Host {
     /// The file that `aclfile` names.
     fn file(&self) -> Option<&Path>;
 
-    /// The command or subcommand that a client would run with these words, after `rename-command`.
+    /// The command or subcommand that a client would run with these arguments, after `rename-command`.
     fn resolve(&self, call: &[&[u8]]) -> Option<&'static CommandSpec>;
 
     /// Checks a call of `spec` with a valid arity against the rules of `user`. Only a node's commands have keys.
@@ -47,14 +47,14 @@ pub trait AclHost: Host {
 /// A subcommand that the program finishes and answers itself.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Job {
-    /// ACL GENPASS.
+    /// ACL GENPASS: generate a password.
     Genpass {
         /// The length of the password in hexadecimal digits.
         digits: usize,
     },
-    /// ACL LOAD from this file.
+    /// ACL LOAD: load the users from the given file.
     Load(PathBuf),
-    /// ACL SAVE to this file.
+    /// ACL SAVE: save the users to the given file.
     Save(PathBuf),
 }
 

@@ -15,13 +15,13 @@ pub trait ClientHost: Host {
     /// The program's record of a connection.
     type Client;
 
-    /// The program's CLIENT. HELP lists its subcommands, and only a node has NO-TOUCH.
+    /// The spec of the program's CLIENT command. HELP lists its subcommands, and only a node has NO-TOUCH.
     const SPEC: &'static CommandSpec;
 
-    /// All connections in the order of their numbers, the caller's included.
+    /// All connections in the order of their ids, the caller's included.
     fn clients(&self) -> Vec<&Self::Client>;
 
-    /// The connection with this number, which may be the caller's.
+    /// The connection with this client id, which may be the caller's.
     fn client(&self, id: u64) -> Option<&Self::Client>;
 
     /// A connection as the filters of KILL and LIST see it.

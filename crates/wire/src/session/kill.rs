@@ -33,7 +33,7 @@ impl ClientType {
     }
 }
 
-/// A connection as filters see it.
+/// A connection as the filters of CLIENT KILL and CLIENT LIST see it.
 #[derive(Clone, Copy, Debug)]
 pub struct Candidate<'a> {
     /// The client's id.

@@ -22,7 +22,7 @@ pub struct ClientLine<'a> {
     pub channels: usize,
     pub patterns: usize,
     pub shard_channels: usize,
-    /// Commands that wait for EXEC; `None` outside of MULTI.
+    /// The number of commands queued for EXEC; `None` outside of MULTI.
     pub queued: Option<usize>,
     pub queued_bytes: usize,
     pub input: usize,

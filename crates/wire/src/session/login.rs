@@ -102,7 +102,7 @@ const NO_AUTH: &str = "NOAUTH HELLO must be called with the client already authe
 struct Hello<'a> {
     /// The protocol version to speak from now on.
     protocol: Option<Protocol>,
-    /// User and password.
+    /// The user name and password of HELLO's AUTH option.
     login: Option<(&'a [u8], &'a [u8])>,
     /// The connection's name.
     name: Option<&'a [u8]>,

@@ -3,7 +3,8 @@
 //! The handlers are in [`login`], [`client`] and [`acl`]. Each module has a trait that extends [`Host`] with what its commands
 //! need from the program; the traits' documentation says where the two programs differ on purpose.
 //!
-//! A handler takes all words of a call whose arity has been checked. It writes the reply, or returns the text of the error reply.
+//! A handler takes all arguments of a call whose arity has been checked. It writes the reply, or returns the text of
+//! the error reply.
 
 pub mod acl;
 pub mod client;
@@ -21,39 +22,39 @@ const SYNTAX: &str = "ERR syntax error";
 
 /// A node or a Sentinel, while it runs one command of one client: the caller.
 pub trait Host {
-    /// The caller's number, as in CLIENT ID.
+    /// The calling client's id, as in CLIENT ID.
     fn caller_id(&self) -> u64;
 
-    /// The caller's settings.
+    /// The settings of the calling client's connection.
     fn settings(&mut self) -> Settings<'_>;
 
-    /// All users.
+    /// All ACL users.
     fn users(&self) -> &Users;
 }
 
 /// The settings of a connection that a command changes by plain assignment.
 #[derive(Debug)]
 pub struct Settings<'a> {
-    /// CLIENT SETNAME; empty if the connection has no name.
+    /// The name set by CLIENT SETNAME; empty if the connection has none.
     pub name: &'a mut Arc<[u8]>,
-    /// CLIENT SETINFO, which most clients never send.
+    /// The client library named by CLIENT SETINFO, which most clients never send.
     pub library: &'a mut Option<Box<Library>>,
-    /// CLIENT REPLY.
+    /// The reply mode set by CLIENT REPLY.
     pub reply_mode: &'a mut ReplyMode,
-    /// CLIENT NO-EVICT.
+    /// Whether CLIENT NO-EVICT is on.
     pub no_evict: &'a mut bool,
 }
 
 /// The client library that a client says it uses.
 #[derive(Clone, Debug, Default)]
 pub struct Library {
-    /// LIB-NAME.
+    /// The library's name (LIB-NAME).
     pub name: Vec<u8>,
-    /// LIB-VER.
+    /// The library's version (LIB-VER).
     pub version: Vec<u8>,
 }
 
-/// How CLIENT REPLY has set the replies.
+/// The reply mode that CLIENT REPLY sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum ReplyMode {
     /// Every command is answered.
@@ -63,6 +64,6 @@ pub enum ReplyMode {
     Off,
     /// The next command is not answered.
     SkipNext,
-    /// The command that runs is not answered; then as `On`.
+    /// The running command is not answered; afterwards the mode is `On` again.
     Skip,
 }

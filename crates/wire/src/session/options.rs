@@ -33,7 +33,7 @@ pub enum LibraryField {
 }
 
 impl LibraryField {
-    /// Reads `LIB-NAME|LIB-VER value`, of which `value` can be taken as it is if this succeeds.
+    /// Parses `LIB-NAME|LIB-VER value`. If this succeeds, `value` is valid as it is.
     ///
     /// # Errors
     /// The text of the error reply.

@@ -44,7 +44,7 @@ const ONCE: &str = "ERR A client can only redirect to a single other client";
 
 impl Tracking {
     /// CLIENT TRACKING ON|OFF [option …], given the arguments from ON or OFF on; `exists` tells whether there is a
-    /// client of that id.
+    /// client with a given id.
     ///
     /// # Errors
     /// The text of the error reply; nothing has changed then.
@@ -223,7 +223,7 @@ impl Tracking {
         self.prefix_bytes
     }
 
-    /// CLIENT TRACKINGINFO.
+    /// Writes the reply of CLIENT TRACKINGINFO.
     pub fn describe(&self, reply: &mut Reply) {
         let flags = [
             (if self.on { "on" } else { "off" }, true),

@@ -5,8 +5,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::Serialize;
 
-/// The number of acknowledged writes that shows a client works. One is not enough: it may have been in flight at the
-/// fault.
+/// The number of acknowledged writes that shows a client works. One write is not enough: it may have been in flight at
+/// the fault.
 const STEADY: usize = 10;
 
 /// Unix time in seconds: the one clock that every language can read.
@@ -27,7 +27,7 @@ pub struct Noticed {
     pub doubled: usize,
 }
 
-/// A driver's output so far.
+/// A client driver's output so far.
 #[derive(Debug)]
 pub struct Account {
     /// The number and the time of each acknowledged write.
@@ -36,7 +36,7 @@ pub struct Account {
 }
 
 impl Account {
-    /// Skips what libraries print themselves, and a last line that is not whole yet.
+    /// Parses a client driver's output. Skips what libraries print themselves, and an incomplete last line.
     pub fn read(output: &str) -> Account {
         let lines = output.rsplit_once('\n').unwrap_or_default().0.lines();
         let acknowledged = lines.clone().filter_map(|line| {

@@ -27,7 +27,7 @@ enum Language {
     NodeJs,
     Rust,
     C,
-    /// The interpreter's name.
+    /// Another language, with the name of its interpreter.
     Other(&'static str),
 }
 
@@ -98,7 +98,7 @@ pub struct Driver {
     pub library: &'static Library,
     /// The library's version.
     pub version: String,
-    /// The interpreter, or the driver itself.
+    /// The program to run: the interpreter, or the driver itself.
     pub program: PathBuf,
     /// The arguments before the driver's own.
     pub args: Vec<String>,
@@ -149,7 +149,7 @@ impl Library {
     }
 }
 
-/// The path in the environment variable, or else the one that `tests/clients` has prepared under `target/`.
+/// The path in the environment variable `variable`, or else the path that `tests/clients` has prepared under `target/`.
 fn prepared(name: &str, variable: &str) -> Option<PathBuf> {
     match std::env::var_os(variable) {
         Some(named) => std::path::absolute(named).ok(),

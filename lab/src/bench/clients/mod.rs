@@ -35,11 +35,11 @@ use crate::{cluster, deployment};
 /// The options of `bench clients`.
 #[derive(Debug)]
 pub struct Options {
-    /// The libraries; those that are not installed are named and left out.
+    /// The client libraries to measure; those that are not installed are reported and skipped.
     pub libraries: Vec<&'static Library>,
-    /// The deployments.
+    /// The deployments to measure against.
     pub setups: Vec<Setup>,
-    /// SIGKILL, SIGSTOP or both.
+    /// The faults to inject: SIGKILL, SIGSTOP or both.
     pub faults: Vec<Fault>,
     /// Rounds for each deployment and fault.
     pub rounds: usize,
@@ -51,7 +51,7 @@ pub struct Options {
     pub keep: bool,
 }
 
-/// A deployment of either mode.
+/// A deployment in Sentinel mode or in cluster mode.
 #[derive(Debug)]
 pub enum Setup {
     /// A deployment supervised by Sentinels.
@@ -195,7 +195,8 @@ pub fn tables(options: &Options, results: &[LibraryRounds]) -> Vec<Table> {
     results.chunk_by(|a, b| a.mode == b.mode).map(table).collect()
 }
 
-/// Median and range in seconds. A client that did not come back counts as slower than all that did.
+/// Formats the median and range of the outages, in seconds. A client that never recovered counts as slower than all
+/// that did.
 fn outage(rounds: &[Noticed], timeout: Duration) -> String {
     let all = || rounds.iter().map(|round| round.outage_ms.unwrap_or(f64::INFINITY));
     let [middle, low, high] =

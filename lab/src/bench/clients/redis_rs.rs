@@ -26,7 +26,7 @@ pub async fn run(args: &[String]) -> RedisResult<()> {
     }
 }
 
-/// The crate has no constant for its version.
+/// The version of the `redis` crate, read from Cargo.lock, since the crate has no constant for it.
 fn version() -> Option<&'static str> {
     let (_, rest) = include_str!("../../../../Cargo.lock").split_once("name = \"redis\"\nversion = \"")?;
     rest.split('"').next()
@@ -59,7 +59,7 @@ async fn in_a_cluster(urls: Vec<String>, key: &str, recommended: bool) -> RedisR
     reconnecting(key, async || cluster.get_async_connection().await).await
 }
 
-/// Writes, and takes a new connection after each error.
+/// Writes in a loop, and opens a new connection after each error.
 async fn reconnecting<C: AsyncCommands>(
     key: &str,
     mut connect: impl AsyncFnMut() -> RedisResult<C>,

@@ -38,7 +38,7 @@ impl Application {
     }
 }
 
-/// The driver's index, its settings, and what it noticed.
+/// A client driver's index, its settings, and its figures for the failover.
 pub(super) type Outcome = (usize, Settings, Noticed);
 
 pub(super) async fn run(
@@ -72,7 +72,7 @@ pub(super) async fn run(
     }
 }
 
-/// Starts the drivers, and returns those that write.
+/// Starts the client drivers, and returns those that succeed in writing.
 async fn start(
     drivers: &[Driver],
     setup: &Setup,
@@ -128,7 +128,7 @@ async fn fail_over(
     fault: Fault,
     timeout: Duration,
 ) -> Result<Vec<Outcome>> {
-    // The fault falls anywhere between two pings.
+    // Wait a random time, so that the fault falls anywhere between two pings.
     tokio::time::sleep(Duration::from_millis(rand::random_range(0..1_000))).await;
     if !matches!(nodes[0].role().await?, Role::Master { .. }) {
         return Err(LabError::Other(

@@ -14,7 +14,7 @@ use super::{Classic, Master, Reconf, Replica, Target};
 const MAX_DESYNC: Ms = 1000;
 
 impl Classic {
-    /// Gives the vote if it is still free. Returns who has the vote, and its epoch.
+    /// Gives our vote to `who` if it is still free. Returns the Sentinel that has the vote, and the vote's epoch.
     pub(super) fn vote(&mut self, m: usize, epoch: u64, who: &str, now: Ms) -> (Option<String>, u64) {
         if epoch > self.epoch {
             self.epoch = epoch;
@@ -57,7 +57,7 @@ impl Classic {
         front(&votes).filter(|(_, n)| *n >= needed).map(|(who, _)| who)
     }
 
-    /// Begins a failover if the master is down and the last attempt is long enough ago.
+    /// Begins a failover if the master is down and the last attempt began long enough ago.
     pub(super) fn start_if_due(&mut self, m: usize, now: Ms) -> bool {
         let master = &self.masters[m];
         let pause = 2 * master.cfg.failover_timeout_ms;
@@ -188,7 +188,7 @@ impl Classic {
         self.enter(m, FailoverState::ReconfSlaves, now);
         self.flush();
         self.event("+promoted-slave", m, &Target::Replica(addr.clone()));
-        // Hellos go out at the next tick.
+        // Make all hello messages due at the next tick.
         let master = &mut self.masters[m];
         master.me.published_at = 0;
         master.replicas.iter_mut().for_each(|r| r.me.published_at = 0);

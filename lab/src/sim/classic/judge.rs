@@ -1,5 +1,4 @@
-//! What the model concludes from silence and from INFO, and what it asks and answers about a master
-//! that may be down.
+//! The model's conclusions from silence and from INFO, and its queries and answers about a master that may be down.
 
 use redoubt_sentinel::core::info::Info;
 use redoubt_sentinel::core::model::{Addr, FailoverState, Role};
@@ -61,7 +60,8 @@ impl Classic {
         }
     }
 
-    /// Asks the others whether they see the master down; with our id as soon as a failover of ours is under way.
+    /// Asks the other Sentinels whether they see the master down. Once our own failover is under way, the query carries
+    /// our id.
     pub(super) fn ask_peers(&mut self, m: usize, forced: bool, now: Ms) {
         let period = self.timers.ask_period;
         let master = &mut self.masters[m];
@@ -183,8 +183,8 @@ impl Classic {
         self.follow_reconfiguration(m, addr);
     }
 
-    /// A replica that takes itself for a master, or follows another, is told whom to follow, if that has been so
-    /// for long and the master is in good health.
+    /// Reconfigures a replica that has long reported being a master, or following another node, if the real master is
+    /// healthy.
     fn correct(&mut self, m: usize, addr: &Addr, now: Ms) {
         let master = &self.masters[m];
         let Some(r) = master.replicas.iter().find(|r| r.me.addr == *addr) else { return };

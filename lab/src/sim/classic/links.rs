@@ -23,7 +23,7 @@ enum Expected {
     Pong,
     Info,
     Published,
-    /// The answer of a peer about the master of that number.
+    /// A peer's answer to IS-MASTER-DOWN-BY-ADDR about the master with this number.
     Answer(u64),
 }
 
@@ -228,7 +228,7 @@ impl Classic {
         self.send(id, words(command), Expected::Answer(number));
     }
 
-    /// INFO, PING and hello, each when it is due.
+    /// Sends INFO, PING and hello to an instance, each when it is due.
     pub(super) fn probe(&mut self, m: usize, target: &Target, now: Ms) {
         let master = &self.masters[m];
         let Some(instance) = master.instance(target) else { return };
@@ -270,7 +270,7 @@ impl Classic {
         self.send(id, words(&["PUBLISH", HELLO_CHANNEL, &text]), Expected::Published);
     }
 
-    /// Changes a node's master, or makes it one. Replies are ignored.
+    /// Changes a node's master, or makes the node a master. Replies are ignored.
     pub(super) fn send_slaveof(&mut self, link: LinkId, to: Option<&Addr>) -> bool {
         if self.links.get(&link).is_none_or(|l| l.commands.is_none()) {
             return false;
@@ -298,7 +298,7 @@ impl Classic {
         true
     }
 
-    /// A reply, or a message on the hello channel.
+    /// Handles a reply, or a message on the hello channel.
     pub(super) fn reply(&mut self, conn: ConnId, value: &Value, now: Ms) {
         let Some(&id) = self.conns.get(&conn) else { return };
         let Some(link) = self.links.get_mut(&id) else { return };

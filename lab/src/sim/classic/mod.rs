@@ -50,7 +50,7 @@ struct Instance {
     link: LinkId,
     run_id: Option<String>,
     s_down_since: Option<Ms>,
-    /// The time at which the instance last went down. Clearing the flag does not reset it.
+    /// The time at which the instance last went down. Clearing the down flag does not reset this time.
     was_down_at: Ms,
     role: Role,
     role_at: Ms,
@@ -58,7 +58,7 @@ struct Instance {
     published_at: Ms,
 }
 
-/// A replica's progress in switching to the promoted one.
+/// A replica's progress in switching to the promoted replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reconf {
     None,
@@ -103,7 +103,7 @@ struct Master {
     leader_epoch: u64,
     failover: Option<FailoverState>,
     failover_epoch: u64,
-    /// When the last attempt began, for the pause before the next one.
+    /// When the last failover attempt began, for the pause before the next attempt.
     failover_at: Ms,
     state_at: Ms,
     forced: bool,
@@ -209,7 +209,7 @@ impl Classic {
         self.next_tick
     }
 
-    /// Handles an input. Most are acted upon only at the next tick.
+    /// Handles an input. Most inputs are acted upon only at the next tick.
     pub fn handle(&mut self, now: Ms, input: Input) {
         match input {
             Input::Connected { conn, local_ip } => self.connected(conn, local_ip),
@@ -218,12 +218,12 @@ impl Classic {
             Input::Command { client, argv, protocol } => {
                 self.command(client, &argv, Reply::new(protocol), now);
             }
-            // The model writes synchronously, looks up no names and runs no scripts.
+            // Other inputs do not occur: the model writes synchronously, looks up no names and runs no scripts.
             _ => {}
         }
     }
 
-    /// The timer: everything that is due, one step each.
+    /// Runs one timer tick, which takes one step of everything that is due.
     pub fn tick(&mut self, now: Ms) {
         let gap = now as i64 - self.last_tick as i64;
         if gap < 0 || gap > self.timers.tilt_trigger as i64 {

@@ -77,7 +77,7 @@ impl Classic {
         true
     }
 
-    /// Adds a Sentinel; one that watches other masters too is reached over the link it has.
+    /// Adds a peer Sentinel. A peer that also watches other masters is reached over its existing link.
     pub(super) fn add_peer(&mut self, m: usize, run_id: &str, addr: Addr, now: Ms) {
         let known = self.masters.iter().flat_map(|o| &o.peers);
         let shared = known
@@ -95,7 +95,7 @@ impl Classic {
         self.masters[m].peers.push(peer);
     }
 
-    /// Forgets the Sentinel with that id for this master. Returns whether it was known.
+    /// Forgets the Sentinel `run_id` for master `m`. Returns whether it was known.
     pub(super) fn remove_peer(&mut self, m: usize, run_id: &str) -> bool {
         let master = &mut self.masters[m];
         let number = master.number;
@@ -107,7 +107,7 @@ impl Classic {
         true
     }
 
-    /// Writes the state. No later output leaves before it is on disk.
+    /// Writes the state file. No later output is sent before the state is on disk.
     pub(super) fn flush(&mut self) {
         self.writes += 1;
         let mut lines = Vec::new();

@@ -16,9 +16,9 @@ const RETRY: Us = SECOND;
 
 #[derive(Debug)]
 enum Word {
-    /// The length of the replica's log, and its last entry.
+    /// A replica's PSYNC: the length of its log, and the log's last entry.
     Psync(usize, Option<Entry>),
-    /// The master's terms, and a snapshot unless the replica may continue.
+    /// The master's answer to PSYNC: its in-sync terms, and a snapshot unless the replica may continue.
     Accepted(Terms, Option<Vec<Entry>>),
     Stream(Vec<Entry>),
     Ack(Option<Receipt>),
@@ -35,7 +35,7 @@ pub(super) struct Packet {
 /// A replica's side of its connection.
 #[derive(Debug, Default)]
 pub(super) struct Uplink {
-    /// The master, and the connection's number.
+    /// The replica's master, and the connection's number.
     to: Option<(usize, u64)>,
     is_up: bool,
     snapshot: Option<Vec<Entry>>,
@@ -49,7 +49,7 @@ pub(super) struct Feed {
     connection: u64,
     address: String,
     sent: usize,
-    /// Whether the replica has acknowledged, or is being sent a snapshot.
+    /// Whether the replica has sent an acknowledgement, or is being sent a snapshot.
     is_shown: bool,
     receipt: Option<Receipt>,
 }
@@ -65,7 +65,7 @@ impl Store {
         self.uplink.is_up
     }
 
-    /// Ends the pause before the next attempt to connect.
+    /// Ends a replica's pause before its next attempt to connect.
     pub(in crate::sim) fn hurry(&mut self) {
         if self.uplink.to.is_none() {
             self.uplink.retry_at = 0;
@@ -107,7 +107,7 @@ impl World {
         self.now + 6 * self.plan.down_after_ms * MS + self.plan.sync
     }
 
-    /// A node takes in what has arrived, and connects to its master if it is time.
+    /// Makes a node handle the messages that have arrived, and connect to its master if that is due.
     pub(in crate::sim) fn work(&mut self, n: usize) {
         let is_ready = |w: &World| w.nodes[n].life == Life::Running && w.now >= w.nodes[n].loading_until;
         if self.stores.is_empty() {
@@ -119,7 +119,7 @@ impl World {
         if !is_ready(self) {
             return;
         }
-        // A snapshot comes whole only if its master was there to the end.
+        // A snapshot arrives complete only if the master stayed alive until the transfer ended.
         if let (Some(log), Some(to)) = (self.stores[n].uplink.snapshot.take(), self.stores[n].uplink.to) {
             if self.nodes[to.0].life == Life::Dead {
                 self.close_links(n);
@@ -180,7 +180,7 @@ impl World {
         }
     }
 
-    /// A replica begins a full sync.
+    /// Drops a replica's data as it begins a full sync.
     pub fn drop_data(&mut self, n: usize) {
         self.stores[n].member.replace_copy(CopyId(self.promise.fresh_id()));
         self.stores[n].recalled = None;

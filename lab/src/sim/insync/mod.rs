@@ -21,11 +21,11 @@ use super::world::{Event, World};
 /// How long a master that is shutting down waits for a successor.
 const HANDOVER: Us = 5 * SECOND;
 
-/// One unit of a stream. No two have the same id, so two logs that share an entry share all before it.
+/// One unit of the replication stream. Ids are unique, so two logs that share an entry share all entries before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Entry {
     id: u64,
-    /// The terms if the entry is a beat; `None` for a write.
+    /// The master's in-sync terms if the entry is a heartbeat; `None` for a write.
     beat: Option<Terms>,
 }
 
@@ -40,25 +40,26 @@ pub enum Disk {
     Empty,
     /// No data, but the node's note of the in-sync set: a damaged append-only file was moved away.
     Moved,
-    /// An old snapshot that a person has declared a restore.
+    /// An old snapshot that an operator has declared a restore.
     Backup,
 }
 
 /// A node's data and its part in the in-sync set.
 #[derive(Debug)]
 pub struct Store {
-    /// The real state machine.
+    /// The node's in-sync state machine, the same that real nodes run.
     pub member: Member,
     /// The directives in the node's configuration file.
     pub settings: Settings,
     /// The contents of the disk at the node's next start.
     pub disk: Disk,
-    /// Whether the next replica that asks finds its offset no longer in the backlog.
+    /// Whether the next replica that asks to continue finds its offset no longer in the backlog.
     pub lacks_backlog: bool,
     log: Vec<Entry>,
-    /// The copy id that the node takes once it has loaded its files. Until then it uses a new one.
+    /// The copy id that the node takes once it has loaded its files. Until then it uses a new id.
     recalled: Option<CopyId>,
-    /// The copy id that the node's disk still claims although the data are gone. Only a planted mistake leaves one.
+    /// The copy id that the node's disk still claims although the data are gone. Only a planted mistake leaves such a
+    /// claim.
     false_claim: Option<CopyId>,
     clock: Clock,
     uplink: links::Uplink,
@@ -67,9 +68,9 @@ pub struct Store {
     kept: u64,
     /// The replies that are held back, with their stream offsets.
     held: Vec<(u64, promise::Reply)>,
-    /// With bounded loss: the acknowledged writes that may still be lost, by their times and the offsets behind them.
+    /// With bounded loss: the acknowledged writes that may still be lost, each with its time and its end offset.
     young: VecDeque<(Ms, usize)>,
-    /// A planned restart: it happens once the node is a replica, or at this time at the latest.
+    /// The deadline of a planned restart, which happens earlier once the node is a replica.
     restarts_at: Option<Us>,
 }
 
@@ -78,12 +79,12 @@ impl Store {
         self.log.len() as u64
     }
 
-    /// The copy that the node holds, even if it does not know so yet.
+    /// The id of the copy that the node holds, even while it is loading and does not know that id yet.
     fn copy(&self) -> CopyId {
         self.recalled.unwrap_or(self.member.copy())
     }
 
-    /// The node has loaded its files.
+    /// Completes a node's start, once it has loaded its files.
     fn finish_start(&mut self) {
         self.false_claim = None;
         if let Some(copy) = self.recalled.take() {
@@ -91,7 +92,8 @@ impl Store {
         }
     }
 
-    /// Notes a write, and returns the offset behind the last one that has become older than `bound_ms` by it; 0 if none has.
+    /// Records a write. Returns the end offset of the newest write that is now older than `bound_ms`, or 0 if no
+    /// further write is.
     fn outgrown(&mut self, now: Ms, bound_ms: Ms) -> usize {
         self.young.push_back((now, self.log.len()));
         let old = self.young.partition_point(|(at, _)| at + bound_ms < now);
@@ -100,7 +102,7 @@ impl Store {
 }
 
 impl World {
-    /// Gives each node its store, if the plan asks for that.
+    /// Gives each node its store, if the plan has an in-sync set.
     pub(super) fn make_stores(&mut self) {
         let Some(settings) = self.plan.insync else { return };
         assert_eq!(self.plan.masters, 1, "the promise is kept for one master");
@@ -131,7 +133,7 @@ impl World {
         self.stores[n].clock.read_ms(self.now)
     }
 
-    /// A node's process has started in the role of its file.
+    /// Sets up the store of a node whose process has started, in the role that its configuration file gives it.
     pub(super) fn start_store(&mut self, n: usize) {
         if self.stores.is_empty() {
             return;
@@ -149,7 +151,7 @@ impl World {
         };
         let ends_claim_late = disk == Disk::Moved && self.plan.planted.is(Flaw::Node(Mistake::EndsClaimLate));
         store.false_claim = ends_claim_late.then_some(claim);
-        // A node that never changes its id would keep the one under which it loads.
+        // With the planted mistake of never changing its copy id, a node uses the old id even while it loads.
         let first = if self.plan.planted.is(Flaw::Node(Mistake::KeepsItsId)) { copy } else { fresh };
         store.recalled = (copy != first).then_some(copy);
         store.log.truncate(length);
@@ -174,7 +176,7 @@ impl World {
         self.queue.push(self.now + loading, Event::Work(n));
     }
 
-    /// A node has another master, or none.
+    /// Updates a node's store after the node got another master, or became a master.
     pub(super) fn store_changes_role(&mut self, n: usize) {
         self.close_links(n);
         self.stores[n].young.clear();
@@ -184,7 +186,7 @@ impl World {
         }
     }
 
-    /// `SLAVEOF INSYNC`.
+    /// Handles the order `SLAVEOF INSYNC` on a node.
     pub(super) fn obey(&mut self, n: usize, text: &[u8]) -> Result<(), String> {
         let order = Order::parse(&String::from_utf8_lossy(text)).expect("Sentinels send sound orders");
         let (now, store) = (self.node_ms(n), &mut self.stores[n]);
@@ -203,7 +205,7 @@ impl World {
         Ok(())
     }
 
-    /// `systemctl restart` with `shutdown-on-sigterm failover`.
+    /// Restarts a node as `systemctl restart` does with `shutdown-on-sigterm failover`.
     pub fn restart_gently(&mut self, n: usize) {
         self.trace(|w| format!("{} is to restart", w.node_name(n)));
         self.stores[n].restarts_at = Some(self.now + HANDOVER);
@@ -225,14 +227,15 @@ impl World {
         }
         self.execute(n, false);
         self.work(n);
-        // In every third second of a storm a node has only readers: no write of its own holds their replies back.
+        // In every third second of a run with faults, a node has only readers, so that none of its own writes holds
+        // their replies back.
         let is_quiet = self.plan.rounds > 0 && (self.now / SECOND + n as u64).is_multiple_of(3);
         if !is_quiet && !self.promise.only_reads.contains(&n) {
             self.execute(n, true);
         }
     }
 
-    /// A client's command reaches a node.
+    /// Runs a client's read or write on a node.
     pub fn execute(&mut self, n: usize, writes: bool) {
         let (now, node, store) = (self.node_ms(n), &self.nodes[n], &mut self.stores[n]);
         let is_paused = self.now < node.paused_until && (writes || store.member.has_yielded());

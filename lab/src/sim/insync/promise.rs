@@ -18,10 +18,10 @@ use crate::sim::checks::Rule;
 use crate::sim::time::{MS, SECOND, Us};
 use crate::sim::world::World;
 
-/// The replies and disk states seen so far, on which the promise is checked.
+/// The replies and disk states seen so far, on which the guarantee of no lost writes is checked.
 #[derive(Debug, Default)]
 pub struct Promise {
-    /// Whether an operator has waived the promise of no loss.
+    /// Whether an operator has waived the guarantee of no lost writes.
     pub is_waived: bool,
     /// The nodes whose clients do not write.
     pub only_reads: Vec<usize>,
@@ -31,7 +31,7 @@ pub struct Promise {
     pub longest_pause: Us,
     /// How many replies were UNCOMMITTED.
     pub uncommitted: usize,
-    /// The last order that was sent: by which Sentinel, and to which node.
+    /// The last in-sync order that was sent: by which Sentinel, and to which node.
     pub order: Option<(usize, usize, Order)>,
     history: Vec<Entry>,
     records: BTreeMap<u64, Record>,
@@ -40,13 +40,13 @@ pub struct Promise {
     ids: u64,
 }
 
-/// A reply that has not left yet.
+/// A node's reply that has not been sent to its client yet.
 #[derive(Debug)]
 pub(super) struct Reply {
     is_write: bool,
     /// The length of the log up to its last write, as the command saw it.
     saw: usize,
-    /// The log lacked something that a client knew when the command ran.
+    /// Whether the node's log lacked a write that a client already knew of when the command ran.
     is_behind: bool,
 }
 
@@ -61,7 +61,7 @@ fn begins_with(log: &[Entry], start: &[Entry]) -> bool {
     log.get(..start.len()).is_some_and(|part| part.last() == start.last())
 }
 
-/// The seat and the record in a Sentinel's file.
+/// Reads the Sentinel's seat (its identity in records) and the in-sync record from its file.
 fn stored(lines: &[StateLine]) -> Option<(Seat, Record)> {
     let value = |start: &str| lines.iter().find_map(|line| line.text.strip_prefix(start));
     let id = u64::from_str_radix(value("sentinel insync-id m0 ")?, 16).ok()?;
@@ -82,14 +82,14 @@ impl Promise {
         Reply { is_write, saw, is_behind: !begins_with(log, &self.history) }
     }
 
-    /// The newest record that any disk has had.
+    /// The newest in-sync record that any Sentinel's disk has held.
     pub fn newest(&self) -> Option<&Record> {
         self.records.values().next_back()
     }
 }
 
 impl World {
-    /// A client gets a reply of node `n`.
+    /// Checks a reply that a client gets from node `n`.
     pub(super) fn check_reply(&mut self, n: usize, reply: &Reply) {
         let (promise, saw) = (&mut self.promise, &self.stores[n].log[..reply.saw]);
         if reply.is_write {
@@ -107,8 +107,7 @@ impl World {
                 format!("{} answers without a write that a client knows of", self.node_name(n)),
             );
         } else if reply.is_behind && promise.newest().is_some() {
-            // Without an in-sync set nothing is promised of reads: a master that hands over answers them until it is
-            // demoted.
+            // Without an in-sync set, reads may be stale: a master that hands over answers them until it is demoted.
             self.violated(Rule::Fresh, format!("{} answers a read with an old value", self.node_name(n)));
         }
         self.check_members();
@@ -139,7 +138,7 @@ impl World {
         }
     }
 
-    /// A Sentinel's state has reached its disk.
+    /// Checks the in-sync record in a Sentinel's state when that has reached the disk.
     pub(in crate::sim) fn check_record(&mut self, lines: &[StateLine]) {
         let Some((seat, record)) = stored(lines) else { return };
         let before = self.promise.on_disk.insert(seat, record.epoch);
@@ -178,7 +177,7 @@ impl World {
         stored(&self.sentinels[s].disk).map(|(_, record)| record)
     }
 
-    /// Whether each Sentinel's record lists exactly the Sentinels that there are.
+    /// Whether each Sentinel's record lists exactly the Sentinels that exist.
     pub fn all_count(&self) -> bool {
         let files: Vec<(Seat, Record)> =
             self.sentinels.iter().filter_map(|sentinel| stored(&sentinel.disk)).collect();
@@ -206,7 +205,7 @@ impl World {
         ))
     }
 
-    /// An operator accepts the loss if no copy of the set is left, and only then.
+    /// Makes an operator accept the loss of writes if, and only if, no copy of the in-sync set is left.
     pub(in crate::sim) fn rescue(&mut self) {
         if self.promise.newest().is_some() && self.members().is_empty() {
             self.trace(|_| "an operator accepts the loss".into());

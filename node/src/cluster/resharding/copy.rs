@@ -16,16 +16,17 @@ use crate::clock::nap;
 use crate::persistence::pace::Courtesy;
 use crate::shared::Shared;
 
-/// The maximum that the target stores in one step, in bytes.
+/// The maximum size of a piece that the target stores in one step, in bytes.
 const PIECE_BYTES: usize = 32 * 1024;
-/// Under a rate limit, pieces are sized so that this many are sent per second.
+/// The number of pieces sent per second under a rate limit, which determines their size.
 const PIECES_PER_S: u64 = 20;
-/// After this many bytes the source waits for the target's replicas and disk, which would otherwise fall behind without
-/// bound.
+/// The number of bytes after which the source waits for the target's replicas and disk, which would otherwise fall
+/// behind without bound.
 const SYNC_BYTES: u64 = 32 << 20;
-/// The handover begins when less than this is left to send. It doubles with every other attempt, so that no load prevents it.
+/// The handover begins when fewer bytes than this are left to send. The limit doubles with every other attempt, so that
+/// no load prevents a handover.
 const LAST_BYTES: usize = 16 * 1024;
-/// How often writes are sent while an operator has paused the copy.
+/// The interval at which writes are sent while an operator has paused the copy.
 const PAUSED_TURN: Duration = Duration::from_millis(20);
 
 pub(super) struct Copier {
@@ -41,7 +42,7 @@ pub(super) struct Copier {
     courtesy: Courtesy,
     /// The number of handover attempts, and the time of the first.
     attempts: Option<(u32, Instant)>,
-    /// The target is of the first release, which takes no functions and cannot be asked to save.
+    /// The target runs Redoubt's first release, which takes no functions and cannot be asked to save.
     target_is_old: bool,
     /// The commands that carried the function libraries, and when they were sent: the last step of the copy.
     libraries: Option<(Vec<u8>, Instant)>,
@@ -220,11 +221,11 @@ impl Copier {
         let (spent_ms, left) = (since.elapsed().as_millis() as u64, keys_total.saturating_sub(*keys_done));
         *eta_ms = spent_ms.saturating_mul(left).checked_div(*keys_done - before);
         *keys_done += keys;
-        // Clients add and delete keys meanwhile.
+        // Correct the total number of keys, since clients add and delete keys during the copy.
         *keys_total = if is_through { *keys_done } else { (*keys_total).max(*keys_done) };
     }
 
-    /// Reports the copy's progress to the job, and reads the operator's wishes. Fails if the job has ended.
+    /// Reports the copy's progress to the job, and reads the operator's settings for it. Fails if the job has ended.
     fn report(&mut self, engine: &mut Engine) -> Sent {
         let now = engine.migration_time();
         let all = &mut engine.resharding.migrations;

@@ -10,8 +10,8 @@ use crate::shared::Shared;
 /// Brings the dataset to disk for one job.
 #[derive(Default)]
 pub(super) struct Saver {
-    /// The save count at which a save that began after the first step has ended. So migrations that end together share
-    /// snapshots.
+    /// The save count that shows that a save has begun and ended since the first step. Migrations that end together
+    /// thus share snapshots.
     enough_saves: Option<u64>,
 }
 
@@ -19,7 +19,7 @@ impl Saver {
     /// Returns whether the dataset is on disk; if not, it has to be called again. Blocks.
     ///
     /// # Errors
-    /// Why the migration has to end.
+    /// The reason why the migration has to fail.
     pub fn turn(&mut self, shared: &Shared) -> Result<bool, String> {
         let core = shared.lock();
         let (config, persistence) = (&core.engine.settings.config, &core.engine.figures.facts.persistence);
@@ -58,7 +58,7 @@ impl Shared {
     /// Syncs the append-only file, if one is in force. Blocks.
     ///
     /// # Errors
-    /// Why the migration has to end.
+    /// The reason why the migration has to fail.
     pub(crate) fn sync_imports(&self) -> Result<(), String> {
         let is_in_force = || self.lock().engine.figures.facts.persistence.file.mode == FileMode::On;
         match is_in_force() && !self.sync_file(false) {

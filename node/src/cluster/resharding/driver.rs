@@ -30,7 +30,7 @@ pub async fn drive_all(shared: Arc<Shared>) {
     }
 }
 
-/// Runs a job to its end, on a thread of the pool.
+/// Runs a migration job to its end, on a thread of the pool.
 fn drive(shared: &Arc<Shared>, name: Name) {
     let shared = shared.clone();
     tokio::task::spawn_blocking(move || {
@@ -140,7 +140,7 @@ impl Driver {
     }
 }
 
-/// Logs a new phase, if it matters to operators.
+/// Logs a migration job's new phase, if it matters to operators.
 fn log(job: &Job) {
     let Job { name, peer, message, progress: Progress { keys_done, bytes_done, .. }, .. } = job;
     match job.outcome {

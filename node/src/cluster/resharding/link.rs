@@ -16,7 +16,7 @@ use crate::shared::Shared;
 
 /// The maximum number of unanswered pieces of data.
 const WINDOW: usize = 32;
-/// How often a job is checked while the other node is silent.
+/// The interval at which a job is checked while the other node is silent.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// The result of a send: its value, or the answer or failure that stopped it.
@@ -30,7 +30,7 @@ pub(super) struct Link {
     peer: Peer,
     unanswered: usize,
     bytes_sent: u64,
-    /// The timeouts for a silent peer: during the copy, and when clients wait.
+    /// The timeouts for a silent peer: `timeout` during the copy, and `urgent_timeout` when clients wait.
     timeout: Duration,
     urgent_timeout: Duration,
 }
@@ -77,7 +77,7 @@ impl Link {
         })
     }
 
-    /// Sends a piece of data.
+    /// Sends a piece of the migration's data to the target.
     pub fn send(&mut self, progress: &Progress, bytes: &[u8]) -> Sent {
         let eta_ms = progress.eta_ms.map_or(-1, |ms| ms as i64).to_string();
         let (done, total) = (progress.keys_done.to_string(), progress.keys_total.to_string());

@@ -49,7 +49,7 @@ pub use thread::start as start_thread;
 use crate::clock;
 use crate::shared::{Core, Shared};
 
-/// Writes wait no longer than this for a sync to end.
+/// The longest time that writes wait for a sync to end.
 const SYNC_TIMEOUT_MS: u64 = 2_000;
 /// The minimum interval between log lines about a file that cannot be written.
 const LOG_EVERY_MS: u64 = 30_000;
@@ -66,24 +66,24 @@ pub struct Aof {
     /// Whether there is a writer, readable without its lock.
     open: AtomicBool,
     switches: Mutex<VecDeque<(u64, FileSwitch)>>,
-    /// The position of the first switch; as far as one can count if there is none.
+    /// The stream position of the first pending change of file; `u64::MAX` if there is none.
     next_switch: AtomicU64,
-    /// When the last switch was set, in monotonic ms.
+    /// The time at which the last change of file was scheduled, in monotonic ms.
     switch_ms: AtomicU64,
     thread: OnceLock<Thread>,
-    /// A rewrite has the snapshot point and is to be begun.
+    /// A rewrite has claimed the snapshot point, and has yet to be begun.
     rewrite: AtomicBool,
     /// The value of `appendfsync`, as its enum discriminant.
     policy: AtomicU8,
     /// Whether `aof-timestamp-enabled` is on.
     stamps: AtomicBool,
-    /// Nothing is synced for now (`no-appendfsync-on-rewrite`).
+    /// Syncs are suspended for now (`no-appendfsync-on-rewrite`).
     spared: AtomicBool,
     /// The link to the master acknowledges only data on disk, so it must be woken after each sync.
     pub(crate) wakes_link: AtomicBool,
     /// The time since which writes have waited for a sync to end, in monotonic ms; 0 if none does.
     postponed_ms: AtomicU64,
-    /// The thread knows that there is something to be synced.
+    /// The file's thread knows that written data are still to be synced.
     unsynced: AtomicBool,
     /// The total size of the parts that are no longer written, in bytes.
     other_bytes: AtomicU64,
@@ -92,7 +92,7 @@ pub struct Aof {
     /// After a failed sync: the position before which data may be lost until a new base holds them. 0 if no sync has
     /// failed.
     suspect: AtomicU64,
-    /// When an error was logged last, in monotonic ms.
+    /// The time at which an error was last logged, in monotonic ms.
     logged_ms: AtomicU64,
     pause: Mutex<rewrite::Pause>,
     figures: Arc<FileFigures>,
@@ -101,9 +101,9 @@ pub struct Aof {
 /// A switch point: a change of file at a position in the stream.
 #[derive(Debug)]
 enum FileSwitch {
-    /// The stream goes into this increment file from here on.
+    /// From the switch's position on, the stream is written to this increment file.
     Increment(File, Beginning),
-    /// The stream is not written from here on.
+    /// From the switch's position on, the stream is not written to any file.
     End,
 }
 
@@ -155,7 +155,8 @@ impl Aof {
         self.write_error.load(Ordering::Relaxed) != 0
     }
 
-    /// Whether a switch keeps the stream up to `end` from being written for longer than `appendfsync` allows.
+    /// Whether a pending change of file keeps the stream up to `end` from being written for longer than `appendfsync`
+    /// allows.
     fn is_held_up(&self, end: u64) -> bool {
         let waited_ms = || clock::monotonic_ms().saturating_sub(self.switch_ms.load(Ordering::Relaxed));
         self.next_switch.load(Ordering::Acquire) < end
@@ -208,7 +209,7 @@ impl Aof {
 
     /// Writes the stream's pending bytes for the current increment.
     fn write(&self, writer: &mut IncrementWriter) {
-        // The end comes first: a switch is set before anything behind it is appended.
+        // Read the stream's end before the next switch: a switch is set before anything after it is appended.
         let end = writer.end();
         let until = end.min(self.next_switch.load(Ordering::Acquire));
         let sleep_us = self.figures.flush_sleep_us.load(Ordering::Relaxed);
@@ -294,7 +295,7 @@ impl Shared {
     /// The stream position that the file has to reach before the replies of this batch may be sent.
     pub(crate) fn wait_for_disk(&self, core: &Core) -> Option<u64> {
         let feed = &core.engine.replication.feed;
-        // A file that was turned off may still be open, and will never get this far.
+        // An append-only file that was turned off may still be open, but will never reach the stream's end.
         if !feed.is_filed() {
             return None;
         }
@@ -317,7 +318,7 @@ impl Shared {
             return;
         }
         if self.aof.thread.get().is_none() {
-            // The node's start has not reached the file's thread yet.
+            // The node is still starting, and has not started the append-only file's thread yet.
             return;
         }
         self.take_directives(core);
@@ -327,8 +328,8 @@ impl Shared {
         match file.mode {
             FileMode::Off if appendonly && !loads => {
                 file.stale = false;
-                // A node that gave its data up for a master's holds less than the file does, so it must not start a new
-                // one.
+                // A node that gave its data up for a master's holds less than the append-only file does, so it must not
+                // start a new file.
                 if engine.replication.link().is_none_or(|link| link.is_resumable()) {
                     self.start_file(core);
                 }
@@ -352,7 +353,8 @@ impl Shared {
         aof.spared.store(config.no_appendfsync_on_rewrite && core.is_cut(), Ordering::Relaxed);
         let policy = config.appendfsync as u8;
         if aof.policy.swap(policy, Ordering::Relaxed) != policy {
-            // A client may be waiting for a sync that would now come later, or not at all.
+            // Wake the file's thread: under the new `appendfsync`, a sync that a client waits for may come later, or
+            // not at all.
             aof.wake();
         }
     }

@@ -101,7 +101,7 @@ fn without_syncs_a_reply_behind_a_cut_waits_until_its_write_is_in_the_file() {
 #[test]
 fn no_reply_waits_for_a_file_that_was_turned_off() {
     let node = Node::new(AppendFsync::Always);
-    // With a backlog the stream continues without the file.
+    // Create a backlog, so that the stream continues without the append-only file.
     node.run("PSYNC ? -1");
     node.set_appendonly(false);
     node.run("SET k v");
@@ -156,7 +156,7 @@ fn a_sync_that_fails_for_an_import_ends_it_and_has_the_file_rewritten() {
     assert!(node.stage.shared.sync_imports().is_err());
     assert!(node.run("INCR n").starts_with("-MISCONF"));
     assert!(node.run("INFO persistence").contains("aof_rewrite_scheduled:1"));
-    // A later sync succeeds, but does not write what the first one has lost.
+    // A later sync succeeds, but does not write the data that the failed sync has lost.
     node.write_to(tempfile::tempfile().expect("a file"));
     assert!(node.stage.shared.sync_imports().is_err());
     node.rewrite();
@@ -179,7 +179,7 @@ fn waitaof_is_woken_when_the_first_base_is_in_force() {
 #[test]
 fn writes_on_a_replica_keep_their_database_across_a_cut() {
     let mut node = Node::new(AppendFsync::EverySec);
-    // No master listens at this address.
+    // The node becomes a replica of an address at which no master listens.
     node.run("REPLICAOF 127.0.0.1 1");
     let write_to_5 = |node: &Node, key: &[u8]| {
         let mut core = node.stage.shared.lock();

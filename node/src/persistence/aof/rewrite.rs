@@ -34,7 +34,7 @@ use crate::clock;
 use crate::fault::Vital;
 use crate::shared::{Core, Shared};
 
-/// After this many failures in a row a rewrite is not tried again at once.
+/// The number of failures in a row after which a rewrite is not retried at once.
 const FAILURES: u32 = 3;
 /// The longest delay before a failed rewrite is retried, in minutes.
 const MOST_MINUTES: u32 = 60;
@@ -84,7 +84,7 @@ pub(super) fn run(shared: &Shared) -> bool {
     end(shared, mode, begun, result)
 }
 
-/// Finishes a rewrite that was begun in this `mode`.
+/// Finishes a rewrite that was begun while the file was in `mode`.
 fn end(shared: &Shared, mode: FileMode, begun: Instant, result: Result<(), Failed>) -> bool {
     let mut core = shared.lock();
     core.release_snapshot_point();
@@ -110,7 +110,8 @@ fn end(shared: &Shared, mode: FileMode, begun: Instant, result: Result<(), Faile
             }
             warning!("Background AOF rewrite terminated with error: {error}");
             if starting {
-                // Without a base the increment is useless.
+                // The first rewrite has failed, and the increment is useless without a base: close it and try again
+                // later.
                 file.rewrite_waits = true;
                 shared.close_file(&mut core);
             }
@@ -118,7 +119,7 @@ fn end(shared: &Shared, mode: FileMode, begun: Instant, result: Result<(), Faile
     }
     core.engine.running.now_ms = clock::unix_ms();
     let _ = shared.deliver(&mut core);
-    // WAITAOF may have waited for this base.
+    // Wake the clients in WAITAOF, which may have waited for the new base.
     shared.acknowledged.notify_waiters();
     succeeded
 }
@@ -135,7 +136,8 @@ fn rewrite(shared: &Shared, config: &Config, mode: FileMode, cancel: &Cancel) ->
         shared.lock().engine.figures.facts.persistence.file.stale = true;
         return Err(Failed::Cancelled);
     }
-    // Until data that were given up are on disk, the files that this replaces are their only copy there.
+    // Wait until given-up data are set aside: until then, the files that this rewrite replaces are their only copy on
+    // disk.
     shared.prepare_to_replace_files();
     shared.aside.clear_folder(config, &folder, mode == FileMode::On);
     let result = write_files(shared, config, mode, cancel, &mut folder);
@@ -158,7 +160,7 @@ fn write_files(
         }
         FileMode::On => {
             if config.appendfsync == AppendFsync::No {
-                // Replies will wait for the sync at the switch: this one leaves it little to do.
+                // Replies will wait for the sync at the change of file. Sync now, to leave that sync little to do.
                 shared.sync_file(false);
             }
             let listed = folder.manifest().with_new_increment();
@@ -194,7 +196,7 @@ fn file_name(path: &Path) -> String {
 fn create(path: &Path) -> Result<File, Failed> {
     let failed = |source| Failed::Increment { path: path.to_path_buf(), source };
     let file = File::options().append(true).create(true).open(path).and_then(lock).map_err(failed)?;
-    // A file of that name may be left from a failed attempt.
+    // Empty the increment file: one of that name may be left from a failed attempt.
     file.set_len(0).map_err(failed)?;
     Ok(file)
 }
@@ -208,8 +210,8 @@ struct SnapshotPoint {
     offset: u64,
 }
 
-/// Cuts the dataset. `switch` has the file go on with another increment from there; it is called as well if the rewrite was
-/// called off meanwhile, since the increment may be in the manifest.
+/// Takes the rewrite's snapshot point. `switch` makes the file continue with another increment from there; it is called
+/// as well if the rewrite was called off meanwhile, since the increment may be in the manifest.
 fn cut(
     shared: &Shared,
     cancel: &Cancel,

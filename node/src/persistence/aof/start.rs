@@ -56,7 +56,7 @@ impl Shared {
         let base = folder.manifest().base().map_or(0, bytes);
         let mut core = self.lock();
         core.engine.settle_stream();
-        // The database that the file has selected last is not known here.
+        // The database that the existing file has selected last is not known.
         let beginning = Beginning { db: None, ..core.beginning() };
         let reader = core.engine.replication.feed.open_file();
         let mut writer = IncrementWriter::new(reader, file, size);
@@ -92,7 +92,7 @@ impl Shared {
     /// the process exits. Blocks. Returns whether there is a file and the disk has all of it.
     pub fn sync_file(&self, ends: bool) -> bool {
         if ends {
-            // The process must not end before data that it has given up are on disk either.
+            // Before the process exits, data that it has given up must be on disk too.
             self.aside.wait();
         }
         let (end, place) = {
@@ -122,7 +122,7 @@ impl Shared {
             if failed || written >= end {
                 return !failed && self.aof.suspect.load(Ordering::Acquire) == 0;
             }
-            // The rest belongs in the increment of a rewrite that has just begun.
+            // The rest of the stream belongs in the increment of a rewrite that has just begun.
             self.aof.take_switch(written, false);
         }
     }

@@ -13,19 +13,19 @@ use super::{Aof, FileSwitch, rewrite};
 use crate::fault::Vital;
 use crate::shared::Shared;
 
-/// How often the file is synced with `appendfsync everysec`, and how soon a write that failed is tried again.
+/// The interval at which the file is synced with `appendfsync everysec`, and a failed write is retried.
 const SECOND: Duration = Duration::from_secs(1);
 /// The longest time that the next sync waits for the clients that the last one has released.
 const LONGEST_GATHERING: Duration = Duration::from_millis(4);
 
-/// Starts the thread. It does nothing until a file is written.
+/// Starts the append-only file's thread. It does nothing until a file is written.
 ///
 /// # Errors
 /// The system cannot create the thread.
 pub fn start(shared: Arc<Shared>) -> std::io::Result<()> {
     let of_thread = shared.clone();
     let handle = thread::Builder::new().name("aof".into()).spawn(move || run(&of_thread))?;
-    // The thread is started only once, so this cannot fail.
+    // The thread is started only once, so storing its handle cannot fail.
     let _ = shared.aof.thread.set(handle.thread().clone());
     shared.aof.wake();
     Ok(())
@@ -64,7 +64,7 @@ impl State {
             let mut slot = aof.writer.lock();
             let writer = slot.as_mut()?;
             aof.write(writer);
-            // While this is set the thread comes back by itself, and no write needs to wake it.
+            // While `unsynced` is set the thread wakes by itself, and no write needs to wake it.
             aof.unsynced.store(writer.written() > self.synced, Ordering::Release);
             (writer.file(), writer.written(), writer.place(), aof.has_failed(), writer.end())
         };
@@ -81,8 +81,8 @@ impl State {
         let is_new = written > self.synced;
         let due = !spared && (always || (each_second && self.last_sync.elapsed() >= SECOND));
         if !always || spared {
-            // Written counts as durable enough here. After a failed write nobody waits for the disk: the next writes
-            // are refused.
+            // Unless every write is synced, written data count as durable. After a failed write nobody waits for the
+            // disk: the next writes are refused.
             shared.on_disk.raise(if failed { end } else { written });
         }
         if (is_new && due) || at_switch {
@@ -156,7 +156,8 @@ fn die(shared: &Shared, why: &str) -> ! {
 }
 
 impl Aof {
-    /// Whether all before the next switch is written. A file that ends does not wait for a disk that has `failed`.
+    /// Whether the stream is written up to the next change of file. A file that ends does not wait for a disk that has
+    /// `failed`.
     fn is_at_switch(&self, written: u64, failed: bool) -> bool {
         let switches = self.switches.lock();
         let ends = || switches.iter().any(|(_, switch)| matches!(switch, FileSwitch::End));
@@ -176,7 +177,7 @@ impl Aof {
         self.wake();
     }
 
-    /// Goes on with another file, or with none, if the file is synced up to a switch at `written`.
+    /// Changes to another file, or to none, if the file is synced up to a switch at `written`.
     pub(super) fn take_switch(&self, written: u64, failed: bool) {
         let mut slot = self.writer.lock();
         // Another thread may have carried out the switch during the sync.
@@ -186,7 +187,7 @@ impl Aof {
         let mut switches = self.switches.lock();
         let mut switch = switches.pop_front();
         while failed && matches!(switch, Some((_, FileSwitch::Increment(..)))) {
-            // Skip this increment: nothing was written for it, and nothing will be.
+            // After a failed write, skip the next increment: nothing was written for it, and nothing will be.
             switch = switches.pop_front();
         }
         match (switch, slot.as_mut()) {

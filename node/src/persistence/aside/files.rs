@@ -24,9 +24,10 @@ use super::Aside;
 use crate::persistence::sync_beside;
 use crate::shared::Shared;
 
-/// One run keeps at most this many foreign snapshots. Two nodes that save to one file would fill the disk otherwise.
+/// The maximum number of foreign snapshots that one run keeps. Two nodes that save to one file would fill the disk
+/// otherwise.
 const MOST_SNAPSHOTS: u32 = 4;
-/// The word in the names of files that were not loaded.
+/// The suffix in the names of kept files that were not loaded.
 const UNLOADED: &str = "unloaded";
 
 /// The snapshots and manifests that this node has loaded, written or kept, as they were then.
@@ -57,7 +58,7 @@ fn modified(file: &Metadata) -> (i64, i64) {
     (file.mtime(), file.mtime_nsec())
 }
 
-/// When the file was last written, moved or given to another owner.
+/// The time at which the file was last written, moved or given to another owner.
 fn changed(file: &Metadata) -> (i64, i64) {
     (file.ctime(), file.ctime_nsec())
 }
@@ -94,13 +95,13 @@ impl Aside {
 
     /// Keeps a snapshot that is newer than the append-only file in `folder`, from which the node starts, as Redis does.
     pub fn keep_newer_snapshot(&self, snapshot: &Path, folder: &Path) {
-        // Problems with the folder are reported when it is loaded.
+        // Ignore errors: problems with the append-only file's folder are reported when it is loaded.
         if is_newer(snapshot, folder).unwrap_or(false) {
             let (newer, older) = (snapshot.display(), folder.display());
             warning!(
                 "{newer} is newer than the append-only file, and is not loaded. To start from it, move {older} away."
             );
-            // On failure the next save tries again, and may move the snapshot instead.
+            // If the link fails, the next save tries again, and may move the snapshot instead.
             let Ok(kept) = keep_snapshot(snapshot, UNLOADED, fs::hard_link) else { return };
             warning!(
                 "The next save replaces {newer}, so it is kept as {}. Delete that if you do not need it.",
@@ -121,7 +122,7 @@ impl Aside {
                 "Somebody else keeps writing {name}, which this node now replaces. Give each node a folder of its own (directive 'dir')."
             );
         }
-        // Linux refuses links to files of other users.
+        // Fall back to renaming: Linux refuses hard links to files of other users.
         match keep_snapshot(path, UNLOADED, |from, to| {
             fs::hard_link(&from, &to).or_else(|_| fs::rename(from, to))
         }) {
@@ -201,7 +202,7 @@ impl Shared {
             is_on.then(|| engine.settings.config.dir.join(&engine.settings.config.appenddirname))
         };
         if let (Some(folder), Ok(_)) = (covering, &replaced) {
-            // A failure only costs a needless warning at the next start.
+            // Ignore a failure to mark the snapshot as covered: it only costs a needless warning at the next start.
             let _ = note_covered(path, &folder);
         }
         replaced
@@ -308,8 +309,8 @@ pub fn is_newer(snapshot: &Path, folder: &Path) -> io::Result<bool> {
     let (snapshot, itself) = (snapshot.metadata()?, folder.metadata()?);
     let files = fs::read_dir(folder)?.map(|file| file?.metadata()).collect::<io::Result<Vec<_>>>()?;
     let written = files.iter().map(modified).fold(modified(&itself), Ord::max);
-    // `mv` and `cp -p` keep a backup's old modification time. Its change time shows them, unless all files were moved
-    // or changed owner.
+    // `mv` and `cp -p` keep a backup's old modification time. Its change time reveals the copy, unless all files were
+    // moved or changed owner.
     let is_untouched = files.iter().all(|file| changed(file) <= written);
     Ok(modified(&snapshot) > written || (is_untouched && changed(&snapshot) > changed(&itself).max(written)))
 }

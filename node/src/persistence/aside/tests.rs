@@ -1,4 +1,4 @@
-//! Data and files that a node replaces are kept, and INFO shows them.
+//! Tests that the data and files which a node replaces are kept, and that INFO shows them.
 
 use std::fs::{self, File};
 use std::time::{Instant, UNIX_EPOCH};
@@ -215,7 +215,7 @@ async fn an_append_only_file_that_was_not_loaded_is_kept_when_another_is_begun()
         let before = read(&folder);
         let stage = start(dir.path(), |_| {});
         aof::start_thread(stage.shared.clone()).unwrap();
-        // The second time, the files are the node's own.
+        // Rewrite twice: the second time the files are the node's own, and need not be kept.
         for _ in 0..2 {
             stage.shared.lock().engine.settings.config.appendonly = turns_it_on;
             stage.run(if turns_it_on { "PING" } else { "BGREWRITEAOF" });

@@ -100,7 +100,7 @@ pub enum AofError {
         /// The offset up to which the file is whole.
         whole: u64,
     },
-    /// A command that cannot be run here.
+    /// The file has a command that this node cannot run.
     #[error("{what} reading the append only file {} at offset {offset}. The file was left as it is.", path.display())]
     Command {
         /// The reason why the command cannot be run.
@@ -122,7 +122,7 @@ struct Load<'s> {
     shared: &'s Shared,
     folder: Folder,
     replayer: Replayer,
-    /// Bytes of the files before the present one.
+    /// The total size of the parts that were loaded before the present one, in bytes.
     before: u64,
     report: Report,
     delay: Delay,
@@ -189,7 +189,8 @@ impl Shared {
         if load.failures > FAILURES_SHOWN {
             warning!("{} commands of the append-only file failed in all", load.failures);
         }
-        // After a failed command the dataset differs from that history at this offset, so nobody may continue from it.
+        // After a failed command the dataset differs from the recorded replication history, so nobody may continue from
+        // its offset.
         if let (Some(HistoryPoint { replid, offset, db }), true, 0) = (load.place, at_start, load.failures) {
             self.lock().engine.restore_history(&Restored { replid, offset, db });
         }
@@ -240,7 +241,7 @@ impl Load<'_> {
     fn commands(&mut self, path: &Path, mut file: File, start: u64, is_last: bool) -> Result<(), AofError> {
         let (argument_max, load_truncated) = {
             let core = self.shared.lock();
-            // Each file selects its databases itself.
+            // Start a new replayer: each part of the append-only file selects its databases itself.
             self.replayer = core.engine.replayer();
             (core.engine.settings.config.proto_max_bulk_len, core.engine.settings.config.aof_load_truncated)
         };
@@ -362,7 +363,7 @@ impl Load<'_> {
     }
 }
 
-/// Why replaying has ended before the file did.
+/// The reason why a replay has stopped before the end of the file.
 enum Stop {
     Damage(Damage),
     Command(AofError),

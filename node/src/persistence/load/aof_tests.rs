@@ -84,7 +84,7 @@ async fn the_last_file_is_cut_back_to_its_last_unit_if_that_is_allowed() {
     for tail in [&commands(&["SET b 2"])[..20], &commands(&["MULTI", "SET b 2"]), &[0; 4096]] {
         let mut disk = Disk::new();
         let cut_off = [&whole, tail].concat();
-        // A rewrite had just begun the next increment.
+        // An empty increment follows the truncated one, as if a rewrite had just begun.
         let paths = disk.write(None, &[&cut_off, b""]);
         disk.config.aof_load_truncated = false;
         let error = disk.start().unwrap_err();
@@ -249,11 +249,11 @@ async fn a_base_that_is_cut_off_is_damage_although_its_increment_is_empty() {
 #[tokio::test]
 async fn files_that_the_manifest_does_not_name_end_the_start_and_stay() {
     let (base, first, second) = (commands(&["SET n 1"]), commands(&["INCR n"]), commands(&["INCRBY n 5"]));
-    // The lines of the manifest that are left; `None` stands for no manifest.
+    // Each case lists the manifest's lines that are left; `None` stands for no manifest.
     for lines in [None, Some(&[][..]), Some(&[0]), Some(&[0, 1]), Some(&[0, 2]), Some(&[1, 2])] {
         let disk = Disk::new();
         let paths = disk.write(Some(&base), &[&first, &second]);
-        // An older snapshot is not loaded in place of the files either.
+        // An older snapshot is not loaded in place of the append-only file either.
         Stage::new(disk.config.clone()).shared.save(false).unwrap();
         let manifest = disk.path("appendonlydir/appendonly.aof.manifest");
         let text = fs::read_to_string(&manifest).unwrap();

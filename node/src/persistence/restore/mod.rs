@@ -116,7 +116,7 @@ impl Restore {
             return Ok(Some(from_snapshot));
         }
         for marker in [&of_folder, &of_single_file] {
-            // A folder that is not loaded need not be readable.
+            // With `appendonly` off the file's folder is not loaded, so it need not be readable.
             let is_declared =
                 if config.appendonly { is_there(marker)? } else { is_there(marker) == Ok(true) };
             match (is_declared, usual) {
@@ -135,7 +135,8 @@ impl Restore {
         }
         let folder = config.dir.join(&config.appenddirname);
         Ok(by_option.then(|| {
-            // A folder that was put back with its old times is older than the node's own last snapshot.
+            // An append-only folder that was put back with its old times is older than the node's own last snapshot,
+            // but is still the one to restore.
             let is_newer =
                 !seal::is_intact(config) && aside::is_newer(&rdb_file(config), &folder).unwrap_or(false);
             if seal::is_broken(config) || is_newer {

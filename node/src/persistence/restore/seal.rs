@@ -24,7 +24,7 @@ use crate::clock;
 use crate::persistence::save::rdb_file;
 use crate::shared::Core;
 
-/// A snapshot's aux fields lie within this many bytes of its beginning.
+/// The number of bytes at a snapshot's beginning within which its aux fields lie.
 const NOTES_BYTES: u64 = 4096;
 
 /// The contents of the seal file.
@@ -88,7 +88,7 @@ impl Seal {
             [length, checksum] => Some((length.parse().ok()?, checksum.parse().ok()?)),
             _ => return None,
         };
-        // A file that was cut off in its last number would name another snapshot.
+        // Require the final line break: a seal that was cut off in its last number would name another snapshot.
         text.ends_with('\n').then_some(Seal { time: time.parse().ok()?, snapshot })
     }
 

@@ -128,7 +128,7 @@ fn a_part_that_was_cut_back_declares_its_append_only_file() {
     make_newest(&disk.put_snapshot(1));
     declare_for_part(&increment).unwrap();
     disk.restores_once(false, Dataset::AppendOnly);
-    // The declaration must not linger until the append-only file is turned on again.
+    // A restore marker must not linger until the append-only file is turned on again.
     let marker = declare_for_part(&increment).unwrap();
     disk.config.appendonly = false;
     assert_eq!(disk.start(false), None);

@@ -18,9 +18,9 @@ use super::{Aborted, Attempt, POLL};
 use crate::clock;
 use crate::connection::tasks::blocking;
 
-/// In a cluster the next replica is asked after this time.
+/// The time after which a cluster's master asks the next replica to take over.
 const NEXT_REPLICA: Duration = Duration::from_millis(500);
-/// Once the node has asked for a successor, it gives up if no replica could have taken over for this long.
+/// The time without any possible successor after which a node that has asked for one gives up.
 const NOBODY_LEFT: Duration = Duration::from_millis(500);
 /// The minimum time that the former master stays, so that its clients get their last replies and redirections; and the
 /// maximum, to reach its successor and learn the new replication id of its history.
@@ -101,7 +101,7 @@ impl Attempt<'_> {
                     return Ok(Ok(()));
                 }
                 let is_under_way = engine.clients.pauses.is_for_handover(clock::unix_ms());
-                // In a pause a replica may be missing only because it is being promoted.
+                // During a handover's pause, a replica may be missing only because it is being promoted.
                 match engine.lacks_successor().filter(|_| asked == 0 || !is_under_way) {
                     Some(why) if asked == 0 || possible_at.elapsed() >= NOBODY_LEFT => {
                         return Ok(Err(why.into()));
@@ -138,10 +138,11 @@ impl Attempt<'_> {
     }
 }
 
-/// How long a master that lacks a successor waits for one, counted from the start of its shutdown.
+/// The time for which a master that lacks a successor waits for one, counted from the start of its shutdown.
 fn candidate_timeout(engine: &Engine) -> Duration {
     let feed = &engine.replication.feed;
-    // Sentinels are gone for a moment after each change of this node's role, and after its start.
+    // Do not rely on subscribers alone: Sentinels disconnect for a moment after each change of this node's role, and
+    // after its start.
     let is_supervised = engine.cluster.is_some()
         || engine.replication.has_sentinels()
         || !engine.clients.pubsub.subscribers(HELLO_CHANNEL).is_empty();
@@ -151,7 +152,7 @@ fn candidate_timeout(engine: &Engine) -> Duration {
     if !expects_replica || engine.clients.pauses.get(Reason::Leaving).is_some() {
         Duration::ZERO
     } else if feed.replica_count() > feed.count_acks(0) {
-        // A replica is in a full synchronisation.
+        // A replica is in a full synchronisation, so wait for the whole timeout.
         timeout
     } else {
         timeout.min(Duration::from_millis(HANDOVER_MS))

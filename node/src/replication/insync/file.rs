@@ -26,23 +26,23 @@ use crate::persistence::sync_beside;
 /// The data file that a claim refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holder {
-    /// The append-only file, which grows.
+    /// The claim refers to the append-only file, which is still growing.
     AppendOnly,
-    /// The append-only file as a shutdown left it, with this many bytes.
+    /// The claim refers to the append-only file as a shutdown left it, with the given size in bytes.
     Closed(u64),
-    /// The snapshot of this length and checksum.
+    /// The claim refers to the snapshot with the given length and checksum.
     Snapshot(u64, u64),
 }
 
 impl Holder {
-    /// The node's append-only file as a holder, if it can be read.
+    /// The node's append-only file as the subject of a claim, if it can be read.
     pub fn closed(config: &Config) -> Option<Holder> {
         let folder = config.aof_folder().ok()?;
         let sizes = folder.manifest().parts().map(|part| Some(folder.path_of(part).metadata().ok()?.len()));
         sizes.sum::<Option<u64>>().map(Holder::Closed)
     }
 
-    /// The node's snapshot as a holder, if it can be read.
+    /// The node's snapshot as the subject of a claim, if it can be read.
     pub fn snapshot(config: &Config) -> Option<Holder> {
         fingerprint(config).map(|(length, checksum)| Holder::Snapshot(length, checksum))
     }
@@ -51,7 +51,7 @@ impl Holder {
 /// The contents of `dump.rdb.insync`. The default stands for no file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Memory {
-    /// The newest terms that the node knew.
+    /// The newest terms of the in-sync set that the node knew.
     pub terms: Terms,
     pub(super) claim: Option<(CopyId, Holder)>,
 }
@@ -213,7 +213,7 @@ impl MemoryFile {
         is_true
     }
 
-    /// Like `set`, but always blocks until the file is written.
+    /// Writes `memory` to the file, and unlike `set` always blocks until it is written.
     pub fn set_now(&self, memory: Memory) -> bool {
         *self.writer.wanted.lock() = memory;
         self.writer.write()
@@ -239,7 +239,7 @@ impl Writer {
             self.path.display()
         );
         let is_harmless = before.is_some_and(|before| before.claim.is_none() || before.claim == wanted.claim);
-        // A file can still be removed on a full disk.
+        // If the file holds an outdated claim, remove it: that still works on a full disk.
         is_harmless || self.remove().is_ok()
     }
 
@@ -255,7 +255,7 @@ impl Writer {
 mod tests {
     use super::*;
 
-    /// The file as written by the first version that had it.
+    /// `dump.rdb.insync` as written by the first version that had it.
     const STORED: &str = include_str!("../../../tests/stored/f73b8ef/dump.rdb.insync");
 
     #[test]

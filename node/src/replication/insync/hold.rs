@@ -11,7 +11,7 @@ use crate::persistence::watermark::{Ticket, Watermark};
 #[derive(Debug, Default)]
 pub struct Term {
     kept: AtomicU64,
-    /// The position up to which the outcome is known, whether kept or not.
+    /// The stream position up to which it is known whether writes were kept or lost.
     decided: Watermark,
     /// The term has ended with a handover.
     is_handed_over: AtomicBool,
@@ -24,7 +24,7 @@ impl Term {
         self.decided.raise(place);
     }
 
-    /// Ends the term: nothing more will be kept.
+    /// Ends the term: the in-sync set will confirm no further position in it.
     pub fn end(&self) {
         self.decided.raise(u64::MAX);
     }
@@ -51,7 +51,7 @@ pub struct Hold {
 }
 
 impl Hold {
-    /// Whether the position was kept; `None` while that is undecided.
+    /// Whether the in-sync set has confirmed the position; `None` while that is undecided.
     pub fn outcome(&self) -> Option<bool> {
         let is_decided = self.term.decided.reached() >= self.place;
         is_decided.then(|| self.term.kept.load(Ordering::Acquire) >= self.place)
@@ -62,7 +62,7 @@ impl Hold {
         self.term.is_handed_over.load(Ordering::Acquire)
     }
 
-    /// Ready when there is an outcome.
+    /// Polls until the hold is confirmed or has failed.
     pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.term.decided.poll(self.place, &mut self.ticket, cx)
     }

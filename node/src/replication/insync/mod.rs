@@ -30,7 +30,7 @@ pub struct InSync {
     term: Arc<Term>,
     /// The file `dump.rdb.insync`; absent before the node has loaded its files, and after its final write at exit.
     file: Option<MemoryFile>,
-    /// From this position of the stream on, nothing is acknowledged before the append-only file has it on disk.
+    /// The stream position from which on nothing is acknowledged before the append-only file has it on disk.
     durable_from: Option<u64>,
     /// The copy that may be in the set. Where the directives promise that a copy outlives a kill, it joins only when its claim is
     /// on disk. One that is in the set already stays while such directives come into force.
@@ -55,7 +55,7 @@ impl Shared {
         core.engine.replication.feed.update_insync((core.engine.driver.boot_ms)());
         while let Some(output) = core.engine.replication.feed.insync.poll_output() {
             if !matches!(output, Output::Kept(_)) {
-                // The machine's timer may be due sooner now.
+                // Wake the replication task: the in-sync state machine's timer may be due sooner now.
                 self.replication.notify_one();
             }
             let engine = &mut core.engine;

@@ -152,7 +152,7 @@ impl Core {
                 None => Err(unknown_option(option)),
             };
             if let Err(refused) = outcome {
-                // The options before the refused one stay in effect, as in Redis, and are saved.
+                // The options before the refused option stay in effect, as in Redis, and are saved.
                 self.save();
                 let text = match refused {
                     Refused::Value(value) => {

@@ -1,4 +1,4 @@
-//! Questions of other Sentinels about a master, and simulated failures.
+//! Other Sentinels' queries about a master, and simulated failures.
 
 use redoubt_wire::resp::number::parse_integer;
 use redoubt_wire::resp::reply::Reply;
@@ -55,7 +55,8 @@ impl Core {
         Answer::AfterWrite(self.masters[m].vote_seq, without.buf)
     }
 
-    /// The master at that address. A host name that no master is known by is resolved, and may still match one.
+    /// The master at `host` and `port`. A host name that no master is known by is resolved, and its address may still
+    /// match a master.
     fn master_at(&mut self, host: &str, port: i64) -> Result<Option<usize>, Unresolved> {
         let Ok(port) = u16::try_from(port) else { return Ok(None) };
         let known = self.masters.iter().position(|m| m.me.addr.is(host, port));

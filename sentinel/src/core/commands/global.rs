@@ -1,4 +1,4 @@
-//! SENTINEL CONFIG and SENTINEL DEBUG: what concerns the whole Sentinel.
+//! SENTINEL CONFIG and SENTINEL DEBUG: the settings of the whole Sentinel.
 
 use redoubt_wire::glob::glob_match;
 
@@ -18,14 +18,14 @@ const PARAMETERS: [&str; 7] = [
     "sentinel-pass",
     "loglevel",
 ];
-/// Redoubt's own parameters. GET shows the first only by its full name, so that patterns give what Redis gives, and never
-/// shows the second.
+/// Redoubt's own parameters. GET shows `strict-trust` only by its full name, so that patterns give what Redis gives,
+/// and never shows `trust-secret`.
 const STRICT_TRUST: &str = "strict-trust";
 const TRUST_SECRET: &str = "trust-secret";
 const LOG_LEVELS: [&str; 5] = ["debug", "verbose", "notice", "warning", "nothing"];
 
 impl Core {
-    /// The parameters of SENTINEL CONFIG that `patterns` match, with their values. The driver has further ones.
+    /// The parameters of SENTINEL CONFIG that `patterns` match, with their values. The driver adds further parameters.
     pub fn parameters(&self, patterns: &[String]) -> Vec<(&'static str, String)> {
         let mut shown: Vec<&str> = Vec::new();
         for pattern in patterns {
@@ -43,7 +43,7 @@ impl Core {
     /// Checks the names and values that follow SENTINEL CONFIG SET, and returns them as pairs.
     ///
     /// # Errors
-    /// The text of the refusal, without its code.
+    /// Fails with the error text for the client, without its code.
     fn check_parameters(words: &[String]) -> Result<Vec<(String, String)>, String> {
         let mut changes: Vec<(String, String)> = Vec::new();
         for pair in words.chunks(2) {
@@ -72,7 +72,7 @@ impl Core {
     /// Sentinels would reach this one, and whether certificates would be a proof.
     ///
     /// # Errors
-    /// The text of the refusal, without its code.
+    /// Fails with the error text for the client, without its code.
     pub fn check_change(&self, words: &[String], port: u16, expects_peer_names: bool) -> Result<(), String> {
         let changes = Core::check_parameters(words)?;
         let mut new = Globals { port, expects_peer_names, ..self.with_trust(&changes) };
@@ -90,7 +90,7 @@ impl Core {
         Ok(())
     }
 
-    /// Sets the port at which other Sentinels reach this one, and announces a new one at once.
+    /// Sets the port at which other Sentinels reach this Sentinel, and announces a changed port at once.
     pub fn set_port(&mut self, port: u16, now: Ms) {
         if std::mem::replace(&mut self.globals.port, port) != port {
             for m in 0..self.masters.len() {
@@ -226,7 +226,7 @@ impl Core {
                 }
             }
         }
-        // Shorter periods may make something due that was not.
+        // Evaluate every master now: shorter periods may have made a probe or timer due.
         self.masters.iter_mut().for_each(|m| m.due = call.now);
         call.reply.ok();
         Answer::Now

@@ -1,4 +1,4 @@
-//! SENTINEL INSYNC: people look at a master's in-sync set, and Sentinels agree on it.
+//! SENTINEL INSYNC: operators inspect a master's in-sync set, and Sentinels agree on it.
 
 use redoubt_wire::resp::reply::Reply;
 

@@ -28,7 +28,8 @@ use super::{ClientId, Core, Output};
 enum Answer {
     /// The reply is sent at once.
     Now,
-    /// The reply is sent when the disk write with this number is done. If that fails, the given reply is sent instead.
+    /// The reply is sent when the disk write with this number is done. If the write fails, the given reply is sent
+    /// instead.
     AfterWrite(u64, Vec<u8>),
     /// A host name is being looked up; the command runs again when the lookup ends.
     AfterLookup(String),
@@ -40,7 +41,7 @@ enum Answer {
 struct Call {
     /// The arguments after the subcommand.
     args: Vec<String>,
-    /// The reply.
+    /// The reply that is being built.
     reply: Reply,
     /// The client that sent the command.
     client: ClientId,
@@ -171,7 +172,7 @@ impl Core {
         Answer::Now
     }
 
-    /// The master that the first argument names, or the error for an unknown one.
+    /// The master that the first argument names. Writes the error reply if there is no such master.
     fn named(&self, call: &mut Call) -> Option<usize> {
         let found = call.args.first().and_then(|name| self.index_by_name(name));
         if found.is_none() {

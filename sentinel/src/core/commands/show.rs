@@ -321,7 +321,8 @@ fn master_fields(master: &Master, fields: &mut Fields) {
     if let Some(path) = &master.cfg.client_reconfig_script {
         fields.add("client-reconfig-script", path);
     }
-    // This field is Redoubt's own, so it comes last and only if the option is on: clients index into this list.
+    // `down-on-refused` is Redoubt's own field, so it comes last and only if the option is on: clients index into this
+    // list.
     if master.cfg.down_on_refused_ms != 0 {
         fields.add("down-on-refused", master.cfg.down_on_refused_ms);
     }

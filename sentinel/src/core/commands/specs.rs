@@ -11,7 +11,7 @@ const PRIMARY_NAME: Argument = string("primary-name");
 const PARAMETER: Argument = string("parameter");
 const VALUE: Argument = string("value");
 
-/// A subcommand: its name, arity, first version, complexity and summary.
+/// Builds a subcommand's spec from its name, arity, first version, complexity and summary.
 const fn sub(
     name: &'static str,
     arity: i16,
@@ -22,7 +22,7 @@ const fn sub(
     command(name, arity, Group::Sentinel, since, complexity, summary).of("sentinel").flags(ADMIN)
 }
 
-/// `SENTINEL`.
+/// The spec of the `SENTINEL` command.
 pub static SENTINEL: CommandSpec = command(
     "sentinel",
     -2,
@@ -244,7 +244,7 @@ pub(super) static HISTORY: CommandSpec = sub(
     "Lists the failovers, restarts and stalls that this Sentinel remembers.",
 );
 
-/// SENTINEL TRUST, a Redoubt extension. A Sentinel sends its password only after it.
+/// SENTINEL TRUST, a Redoubt extension. A Sentinel sends its password only after this exchange.
 pub(super) static TRUST: CommandSpec =
     sub("trust", -5, "7.2.0", "O(1)", "Lets two Sentinels prove to each other that they share a secret.")
         .flags(flags![ADMIN SENTINEL NO_AUTH])

@@ -1,4 +1,4 @@
-//! SENTINEL TRUST: another Sentinel challenges us, and then proves itself. Both come before it logs in.
+//! SENTINEL TRUST: another Sentinel challenges us, and then proves itself. Both steps come before it logs in.
 
 use super::change::refuse;
 use super::{Answer, Call};
@@ -29,7 +29,7 @@ impl Core {
         Answer::Now
     }
 
-    /// Whether the client may not speak as a Sentinel. If so, the error is its reply.
+    /// Whether the client may not act as a Sentinel because it has not proved to be one. If so, writes the error reply.
     pub(super) fn refuses_unproven(&self, call: &mut Call) -> bool {
         let refuses = !self.trusts_client(call.client);
         if refuses {

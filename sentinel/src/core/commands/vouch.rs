@@ -1,4 +1,4 @@
-//! SENTINEL VOUCH: the question of the agents of virtual IPs, whose answer `core::vouch` gives.
+//! SENTINEL VOUCH: the query of the agents of virtual IPs, which `core::vouch` answers.
 
 use redoubt_wire::resp::number::parse_integer;
 

@@ -17,12 +17,13 @@ use crate::core::model::{Cause, Replica, Role};
 use crate::core::timers::{CANDIDACY_STEP_MS, Due, Ms};
 
 impl Core {
-    /// The highest config epoch that any Sentinel is known to tell its clients.
+    /// The highest config epoch that any Sentinel is known to report to its clients.
     pub(super) fn highest_named(&self, m: usize) -> u64 {
         self.masters[m].newest_config_epoch().max(self.masters[m].insync.named_elsewhere)
     }
 
-    /// Whether we name another node than `master` in the record's own config epoch, as a new file may make us.
+    /// Whether we report a node other than `master` in the record's own config epoch, which can happen with a new
+    /// configuration file.
     pub(super) fn misnames(&self, m: usize, record: &Record, master: LinkKey) -> bool {
         self.masters[m].config_epoch == record.config_epoch && self.masters[m].me.link != master
     }
@@ -36,7 +37,7 @@ impl Core {
         }
         let record = insync.record.as_ref().filter(|record| is_news && record.config_epoch == epoch);
         let Some((host, port)) = record.and_then(|record| record.master.addr.clone()) else { return };
-        // A name that has no address yet is tried again with the next report.
+        // A host name that has no address yet is tried again with the next report.
         if let Ok(addr) = self.resolve(&host, port) {
             if epoch > self.epoch {
                 self.adopt_epoch(m, epoch, now);
@@ -59,12 +60,12 @@ impl Core {
         }
     }
 
-    /// The cause of the failover to this config epoch, if we led it under a record.
+    /// The cause of the failover to this config epoch, if we led it as a change of the in-sync record.
     pub(in crate::core) fn led_to(&self, m: usize, config_epoch: u64) -> Option<Cause> {
         self.masters[m].insync.led.filter(|(epoch, _)| *epoch == config_epoch).map(|(_, cause)| cause)
     }
 
-    /// Watches the members that no master has named to us, as after SENTINEL RESET.
+    /// Starts to watch the members of the in-sync set that no master has listed to us, as after SENTINEL RESET.
     pub(super) fn watch_members(&mut self, m: usize, now: Ms, due: &mut Due) {
         let Some(record) = self.masters[m].insync.in_force() else { return };
         let unknown =
@@ -82,8 +83,8 @@ impl Core {
         }
     }
 
-    /// After a new master has received its record, points all members and the old master at it at once, since its
-    /// replies wait for the members.
+    /// Points all members of the set and the old master at a new master as soon as it has received its record, since
+    /// its replies wait for the members.
     pub(super) fn gather_members(&mut self, m: usize, plan: &Plan, now: Ms) {
         let Some(addr) = self.links.get(&plan.node).map(|link| link.addr.clone()) else { return };
         let (host, port) =
@@ -95,7 +96,8 @@ impl Core {
         for (key, seen) in nodes.map(|node| (node.key, node.seen.clone())).collect::<Vec<_>>() {
             let Some((_, target)) = self.sole_user(key) else { continue };
             if seen.follows.is_some_and(|(host, port)| addr.is(&host, port)) {
-                // The master refused this replica while it was waiting. SLAVEOF ends the replica's retry delay.
+                // The new master refused this replica while it waited for its record. SLAVEOF ends the replica's retry
+                // delay.
                 self.send_to(m, &target, &["SLAVEOF", &host, &port], Pending::Ignored("SLAVEOF"));
             } else if (seen.is_master && self.may_be_ordered(m, key, now))
                 || plan.set.contains(seen.status.copy)
@@ -105,8 +107,8 @@ impl Core {
         }
     }
 
-    /// How long a node may have the wrong role or master before we correct it, if the record decides that. Sentinels
-    /// take turns, the last leader first.
+    /// How long a node may have the wrong role or master before we correct it, if the in-sync record decides that.
+    /// Sentinels act one after the other, the last leader first.
     pub(in crate::core) fn grace_under_record(&self, m: usize, replica: &Replica) -> Option<Ms> {
         let master = &self.masters[m];
         let record = master.insync.in_force()?;
@@ -117,7 +119,8 @@ impl Core {
         is_ours.then(|| if has_led { 0 } else { CANDIDACY_STEP_MS + self.turn_delay(m) })
     }
 
-    /// Whether a node may be told to follow the master now. The master of our record never may, nor a node that knows a later epoch.
+    /// Whether a node may be told to follow the master now. That excludes the master of our record, and any node that
+    /// knows a later epoch.
     pub(in crate::core) fn record_allows_correction(&self, m: usize, replica: &Replica, now: Ms) -> bool {
         let master = &self.masters[m];
         let status = |key| Some(&self.links.get(&key)?.seen.as_ref()?.status);
@@ -137,7 +140,7 @@ impl Core {
             };
             is_on_its_way && !r.me.s_down()
         };
-        // `parallel-syncs` holds back only the replicas that the set can do without.
+        // `parallel-syncs` delays only the replicas that the in-sync set can do without.
         let lacking = record.settings.replicas().saturating_sub(record.replicas.len() as u32);
         let is_urgent =
             replica.me.role_reported == Role::Master || own.is_some_and(|own| record.has(own.copy));

@@ -20,13 +20,13 @@ use crate::core::timers::{Due, Ms};
 use crate::core::value::Value;
 use crate::core::{Core, Level};
 
-/// The change that a leader has decided on.
+/// The change of the in-sync record that a leader has decided on.
 #[derive(Clone, Debug)]
 pub(super) struct Draft {
     pub plan: Plan,
     record: Record,
     hush_ms: Ms,
-    /// The time at which the yielding master is next asked for its replicas' offsets.
+    /// The time at which the master that hands over is next asked for its replicas' offsets.
     poll_at: Ms,
 }
 
@@ -48,7 +48,7 @@ impl InSync {
 }
 
 impl Core {
-    /// Makes the record of our epoch, and takes the first step towards it.
+    /// Creates the in-sync record of our epoch, and takes the first step towards putting it into effect.
     pub(super) fn lead(&mut self, m: usize, plan: Plan, now: Ms) -> Stepped {
         let Some(change) = &self.masters[m].insync.change else { return Ok(false) };
         let base = change.base.as_ref().filter(|base| base.settings.is_on());
@@ -136,7 +136,7 @@ impl Core {
         })
     }
 
-    /// For how long another master may still answer reads by an old proof (rule 9).
+    /// How long another master may still answer reads on the strength of old acknowledgements (rule 9).
     fn hush_ms(&self, m: usize, base: Option<&Record>, plan: &Plan, nodes: &[Node<'_>], now: Ms) -> Ms {
         if plan.purpose == Purpose::Start || plan.yielder.is_some() {
             return 0;
@@ -149,7 +149,7 @@ impl Core {
                 .any(|(_, link)| base.master.is_at(&link.addr) && link.refused_since.is_some());
         let has_ended =
             refuses || nodes.iter().any(|node| base.master.is_at(node.addr) && !node.seen.serves_set());
-        // A master that ended early may not have waited out the proofs of the one before it.
+        // A master that exited early may not have waited until its predecessor could no longer answer reads.
         let was_only_one = entry
             .insync
             .master_seen
@@ -205,7 +205,7 @@ impl Core {
         Ok(true)
     }
 
-    /// A node's answer to an order outside of a transaction.
+    /// Handles a node's answer to an in-sync order that was sent outside of a transaction.
     pub(in crate::core) fn step_answered(
         &mut self,
         key: LinkKey,
@@ -268,7 +268,8 @@ impl Core {
             }
             (Phase::Ask, _) => {
                 let Some(seen) = self.outcome(m, change, new, now)? else { return Ok(false) };
-                // Sentinels that have not met us may have made a first record of their own. The node decides between the two.
+                // Sentinels that do not know us may have made a first record of their own. The node decides between
+                // their record and ours.
                 let base_epoch = change.base.as_ref().map_or(0, |base| base.epoch);
                 if seen.knows_set_after(base_epoch) && change.purpose != Purpose::Replace(Cause::AcceptLoss) {
                     return Err("the node knows a record that we lack".into());
@@ -309,11 +310,12 @@ impl Core {
         }
     }
 
-    /// The orders that promote a replica in an ordinary failover, if it has missed the end of the mode and refuses `NO ONE`.
+    /// The orders that promote a replica in an ordinary failover, if it has missed that the in-sync set was turned off,
+    /// and refuses `NO ONE`.
     pub(in crate::core) fn orders_after_end(&self, m: usize, key: LinkKey) -> Option<Vec<[String; 2]>> {
         let master = &self.masters[m];
         let end = master.insync.record.as_ref().filter(|record| !record.settings.is_on())?;
-        // Only votes show that no set has begun since.
+        // Require a failover with votes: only votes show that no new in-sync set has begun since the last one ended.
         let epoch = master.failover.as_ref().filter(|failover| !failover.alone)?.epoch;
         let seen = self.links.get(&key)?.seen.as_ref();
         let copy = seen.filter(|seen| seen.knows_set_after(0) && seen.status.epoch < end.epoch)?.status.copy;

@@ -44,7 +44,7 @@ use super::timers::Ms;
 /// A Sentinel's state for one master's in-sync set.
 #[derive(Debug, Default)]
 pub struct InSync {
-    /// The newest record that we know. It may never have reached a majority.
+    /// The newest in-sync record that we know. It may never have reached a majority.
     pub(super) record: Option<Record>,
     /// The random part of our [`Seat`].
     pub(super) id: Option<u64>,
@@ -52,21 +52,22 @@ pub struct InSync {
     is_concerned: bool,
     /// The highest epoch that another Sentinel has promised.
     promised_elsewhere: u64,
-    /// The highest config epoch that another Sentinel tells its clients.
+    /// The highest config epoch that another Sentinel reports to its clients.
     named_elsewhere: u64,
     change: Option<stand::Change>,
     due_change: Option<stand::DueChange>,
     /// The Sentinel that has our vote and has not finished: its id, its epoch, and since when.
     at_work: Option<(String, u64, Ms)>,
-    /// An operator's failover that has not begun, and when it lapses.
+    /// An operator's failover that has not begun, and the time at which it expires.
     order: Option<(Cause, Ms)>,
-    /// The copies that failed to obey an `ask` order, the latest last. Others are asked first.
+    /// The copies that failed to obey an `ask` order, the latest last. Other copies are asked first.
     disobedient: Vec<CopyId>,
-    /// How often the current master has yielded to us without a handover following, and when it may be paused again.
+    /// How often the current master has paused its writes for us without a handover following, and when it may be
+    /// paused again.
     yields: (u32, Ms),
     /// The config epoch of the last failover that we led, and its cause.
     led: Option<(u64, Cause)>,
-    /// A record's `appointed`, and when we first saw that master serve.
+    /// The epoch in which a record's master was appointed (`appointed`), and when we first saw that master serve.
     master_seen: Option<(u64, Ms)>,
     /// The record that was last announced in events.
     announced: Option<Record>,
@@ -75,12 +76,12 @@ pub struct InSync {
 }
 
 impl InSync {
-    /// The state at the start, from the file.
+    /// Creates the in-sync state at startup, from what the file holds.
     pub(super) fn stored(id: Option<u64>, record: Option<Record>) -> InSync {
         InSync { id, is_concerned: record.is_some(), announced: record.clone(), record, ..InSync::default() }
     }
 
-    /// The record, unless it says that the mode is off.
+    /// The in-sync record, unless it says that the in-sync set is turned off.
     pub(super) fn in_force(&self) -> Option<&Record> {
         self.record.as_ref().filter(|record| record.settings.is_on())
     }
@@ -105,7 +106,8 @@ impl InSync {
 }
 
 impl Core {
-    /// Whether only a record may make a master here: we have one, or a master serves one that we lack.
+    /// Whether only an in-sync record may appoint a master: we have a record in force, or a master serves under a
+    /// record that we lack.
     pub(super) fn has_set(&self, m: usize) -> bool {
         let insync = &self.masters[m].insync;
         let is_ahead = |seen: &Seen| seen.is_master && seen.knows_set_after(insync.epoch());

@@ -1,4 +1,4 @@
-//! What the nodes say of their copies.
+//! The nodes' reports about their copies of the data.
 //!
 //! An answer stays with the link, so it survives a switch of addresses and ends with the connection. A leader must not act on an
 //! answer from before its last step. So each step has a number, and its *survey* is an INFO that carries the number.
@@ -12,7 +12,7 @@ use crate::core::links::words;
 use crate::core::model::{Addr, Role, Target};
 use crate::core::timers::{MAX_PENDING_COMMANDS, Ms};
 
-/// The last INFO of a redoubt-node on the present connection.
+/// A redoubt-node's last INFO on the current connection.
 #[derive(Clone, Debug)]
 pub struct Seen {
     pub(in crate::core) status: Status,
@@ -26,7 +26,7 @@ pub struct Seen {
 }
 
 impl Seen {
-    /// Whether the node knows of a set in force whose record is newer than `epoch`.
+    /// Whether the node knows of an in-sync set in force whose record is newer than `epoch`.
     pub(super) fn knows_set_after(&self, epoch: u64) -> bool {
         self.status.epoch > epoch && self.status.state != State::Off && !self.wants_start()
     }
@@ -41,7 +41,7 @@ impl Seen {
     }
 }
 
-/// A node that answers.
+/// A reachable node, with its last report.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Node<'a> {
     pub key: LinkKey,
@@ -62,7 +62,7 @@ impl Core {
         link.up().is_some() && link.silent_ms(now) <= self.masters[m].cfg.down_after_ms
     }
 
-    /// The nodes in reach; with a survey's number, only those that have answered it.
+    /// The reachable nodes. Given the number of a survey (a round of INFO), only those that have answered it.
     pub(super) fn nodes(&self, m: usize, survey: Option<u64>, now: Ms) -> Vec<Node<'_>> {
         self.node_links(m)
             .filter(|(_, link)| self.answers(m, link, now) && survey.is_none_or(|step| link.surveyed == step))
@@ -73,7 +73,8 @@ impl Core {
             .collect()
     }
 
-    /// Sends the survey to the reachable nodes that have not had it. Returns whether an answer is still pending.
+    /// Sends the survey (an INFO for this step) to the reachable nodes that have not had it. Returns whether an answer
+    /// is still pending.
     pub(super) fn survey(&mut self, m: usize, step: u64, now: Ms) -> bool {
         let open = self.node_links(m).filter(|(_, link)| self.answers(m, link, now) && link.surveyed != step);
         let open: Vec<LinkKey> = open.map(|(key, _)| key).collect();

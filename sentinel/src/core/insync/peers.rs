@@ -1,4 +1,4 @@
-//! What Sentinels say to each other about a record: `SENTINEL INSYNC <name> VOTE|WRITE|HEAR <report>`.
+//! The messages between Sentinels about an in-sync record: `SENTINEL INSYNC <name> VOTE|WRITE|HEAR <report>`.
 //!
 //! The answer is 1 or 0, and the receiver's own report. A 1 is a promise, and leaves only when it is on disk.
 //!
@@ -43,7 +43,7 @@ impl Core {
         }
     }
 
-    /// Sends a request whose answer belongs to `step`. Returns whether it went out.
+    /// Sends a peer an in-sync request whose answer belongs to `step`. Returns whether it was sent.
     pub(super) fn request(&mut self, m: usize, peer: &Target, verb: &str, step: u64) -> bool {
         let link = self.link_of(m, peer).filter(|link| link.up().is_some());
         if link.is_none_or(|link| link.pending.len() >= MAX_PENDING_COMMANDS * link.users.len()) {
@@ -84,7 +84,8 @@ impl Core {
                     || self
                         .leader_at_work(m)
                         .is_some_and(|(id, until)| id != report.seat.run_id && now < until);
-                // No vote is given twice, not even to the same candidate: it may have forgotten what it did with the first.
+                // No vote is given twice, not even to the same candidate: it may have forgotten what it did with the
+                // first vote.
                 epoch > master.leader_epoch && !is_busy
             }
             "WRITE" => {
@@ -108,7 +109,7 @@ impl Core {
         self.in_reach(m, id).then(|| (id.as_str(), since + UNDISTURBED_MS + 4 * self.persist.usual_ms))
     }
 
-    /// Promises to confirm no record below `epoch`. The write `vote_seq` makes that durable.
+    /// Promises to confirm no record below `epoch`. The disk write `vote_seq` makes the promise durable.
     pub(super) fn promise(&mut self, m: usize, epoch: u64) {
         let seq = self.save();
         let master = &mut self.masters[m];
@@ -117,12 +118,13 @@ impl Core {
         }
         master.vote_seq = seq;
         if master.insync.in_force().is_none() {
-            // Ordinary elections go on from the current epoch.
+            // Without an in-sync set, ordinary elections continue from the current epoch, so raise it to the promised
+            // epoch.
             self.epoch = self.epoch.max(master.leader_epoch);
         }
     }
 
-    /// Keeps a newer record.
+    /// Stores an in-sync record that is newer than ours.
     pub(super) fn keep_record(&mut self, m: usize, record: Record, now: Ms) {
         let (epoch, insync) = (record.epoch, &mut self.masters[m].insync);
         debug_assert!(epoch > insync.epoch(), "a record is only replaced by a newer one (rule 2)");
@@ -144,7 +146,8 @@ impl Core {
         let from = &report.seat.run_id;
         let insync = &mut self.masters[m].insync;
         insync.promised_elsewhere = insync.promised_elsewhere.max(report.promised);
-        // A report with a lower promise is older than the request for our vote.
+        // A report whose promised epoch is lower predates the request for our vote, so it does not show that the leader
+        // has finished.
         let has_ended = |(id, epoch, _): &mut (String, u64, Ms)| {
             id == from && report.promised >= *epoch && report.leads != *epoch
         };
@@ -154,7 +157,7 @@ impl Core {
         self.hear_config_epoch(m, report.named, from, now);
     }
 
-    /// Handles the answer to one of our requests.
+    /// Handles a peer's answer to one of our in-sync requests.
     pub(in crate::core) fn report_answered(
         &mut self,
         id: MasterId,

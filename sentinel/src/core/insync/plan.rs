@@ -1,6 +1,7 @@
-//! What the next record should say, given the newest one and what the nodes say (rule 4).
+//! Planning the next in-sync record, from the newest record and the nodes' reports (rule 4).
 //!
-//! The same question is asked twice: of old answers, to see whether an election is worth it, and of fresh ones when it is won.
+//! A plan is made twice: from old reports, to see whether an election is worthwhile, and from fresh reports once it is
+//! won.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -21,19 +22,19 @@ use crate::core::timers::Ms;
 pub(super) enum Purpose {
     /// Create a record where none is in force.
     Start,
-    /// The master serves the newest record, and gets the next one.
+    /// The master serves under the newest record, and is sent the next record.
     Amend,
     /// Like `Amend`, but not urgent: a change of the list of Sentinels, the timeout T, an address, or the config epoch.
     Tidy,
     /// The record's master has to go through the `ask` and `tell` steps again.
     Reappoint,
-    /// A person has restored a backup on the record's master. The set begins anew with that copy.
+    /// An operator has restored a backup on the record's master. The in-sync set begins anew with that copy.
     Restore,
-    /// The record gets another master.
+    /// The record gets another master, by a failover with this cause.
     Replace(Cause),
 }
 
-/// The next record, as far as the nodes decide it.
+/// The plan for the next in-sync record, as far as the nodes decide it.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub purpose: Purpose,
@@ -42,13 +43,13 @@ pub(super) struct Plan {
     pub copy: CopyId,
     pub set: Set,
     pub settings: Settings,
-    /// The living master that has to yield first, and its copy.
+    /// The live master that has to pause its writes and hand over first, and its copy.
     pub yielder: Option<(LinkKey, CopyId)>,
     /// The new list of Sentinels, if it changes.
     pub seats: Option<BTreeSet<Seat>>,
 }
 
-/// A plan, nothing to do, or why what is due cannot be done.
+/// The outcome of planning: a plan, nothing to do, or the reason why a due change cannot be made.
 pub(super) type Planned = Result<Option<Plan>, String>;
 
 impl Plan {
@@ -77,7 +78,8 @@ fn is_restored(base: &Record, node: &Node<'_>) -> bool {
     node.seen.status.awaits_restore && base.master.is_at(node.addr)
 }
 
-/// Fails while a node loads. Only afterwards does it say which copy it holds, and that may be a member's.
+/// Fails while a node is loading. Only afterwards does it report which copy it holds, which may be that of a member of
+/// the set.
 fn check_loaded(nodes: &[Node<'_>]) -> Result<(), String> {
     let loading: Vec<String> =
         nodes.iter().filter(|node| node.is_loading).map(|node| node.addr.name(true)).collect();
@@ -166,7 +168,8 @@ impl Core {
         }
     }
 
-    /// The members without those that have disobeyed. If no successor is left then, the one that did so first gets another try.
+    /// The members of the set that have not disobeyed an order. If that leaves no successor, the member that disobeyed
+    /// first gets another try.
     fn willing<'a>(
         &self,
         m: usize,
@@ -183,7 +186,8 @@ impl Core {
         members.iter().copied().filter(|node| rank(node) <= first).collect()
     }
 
-    /// No record is in force. The master may want one, or a node may have missed the end of the last.
+    /// Plans a change while no record is in force: the master may want an in-sync set, or a node may have missed the
+    /// end of the last set.
     fn plan_start(&self, m: usize, nodes: &[Node<'_>], now: Ms) -> Planned {
         let entry = &self.masters[m];
         let Some(master) = nodes.iter().find(|node| node.key == entry.me.link && node.seen.is_master) else {
@@ -229,7 +233,7 @@ impl Core {
         Ok(Some(Plan::new(Purpose::Start, master, settings)))
     }
 
-    /// Plans a change while the master serves `base`, which therefore is on a majority's disks.
+    /// Plans a change while the master serves under the record `base`, which is therefore on a majority's disks.
     fn plan_amendment(
         &self,
         m: usize,
@@ -242,7 +246,7 @@ impl Core {
         if let Some(wish) = &master.seen.status.wish {
             return Some(Plan { set: wish.set.clone(), settings: wish.settings, ..same });
         }
-        // A node that some leader has asked may be demoted only under a later record.
+        // A node that some leader has asked to become the master may be demoted only under a later record.
         if !base.former_seats.is_empty() || nodes.iter().any(|node| node.seen.status.promised > base.epoch) {
             return Some(same);
         }
@@ -250,8 +254,8 @@ impl Core {
         let is_found = |holder: &Holder| {
             holder.addr.is_none() && nodes.iter().any(|node| node.seen.status.copy == holder.copy)
         };
-        // Only a shorter timeout T justifies a change, or Sentinels with different settings would undo each other for
-        // ever.
+        // Only a shorter timeout T justifies a new record, or Sentinels with different settings would undo each other's
+        // changes for ever.
         let is_untidy = seats.is_some()
             || base.replicas.iter().any(is_found)
             || self.misnames(m, base, master.key)
@@ -260,8 +264,8 @@ impl Core {
         is_untidy.then_some(Plan { purpose: Purpose::Tidy, seats, ..same })
     }
 
-    /// The cause for a failover when we do not see the master of `base` serve; `None` if it may only be out of our
-    /// reach.
+    /// The cause for a failover when we do not see the master of `base` serve; `None` if that master may merely be out
+    /// of our reach.
     fn why_replace(&self, m: usize, base: &Record, nodes: &[Node<'_>]) -> Option<Cause> {
         if nodes.iter().any(|node| base.master.is_at(node.addr) || node.seen.status.copy == base.master.copy)
         {
@@ -279,7 +283,8 @@ impl Core {
         (is_down && !self.tilt.active()).then_some(Cause::Down)
     }
 
-    /// The member with the highest offset takes over: one that is ahead of its master would need a full sync.
+    /// Plans a failover to the member with the highest offset, since a replica that is ahead of its master would need a
+    /// full sync.
     fn plan_successor(&self, m: usize, base: &Record, members: &[&Node<'_>], cause: Cause) -> Planned {
         let was_master = |node: &Node<'_>| node.seen.status.copy == base.master.copy;
         let eligible = members.iter().filter(|node| node.seen.priority != 0 || was_master(node));
@@ -320,7 +325,7 @@ fn plan_handover(
 }
 
 /// Plans the change by which an operator gives up the writes that the reachable nodes lack. A master that still serves
-/// stays, and so does the one that we name (`named`) if a person has restored it.
+/// stays, and so does the master that we report (`named`) if an operator has restored it.
 fn plan_loss(base: Option<&Record>, nodes: &[Node<'_>], named: LinkKey) -> Planned {
     let newest = nodes.iter().map(|node| node.seen.status.epoch).max().unwrap_or(0);
     let is_member =
@@ -328,7 +333,7 @@ fn plan_loss(base: Option<&Record>, nodes: &[Node<'_>], named: LinkKey) -> Plann
     let serves = |node: &Node<'_>| node.seen.serves_set() && node.seen.status.epoch == newest;
     let merit = |node: &&Node<'_>| {
         let status = &node.seen.status;
-        // An offset says little of a node that never followed the last master.
+        // The offset of a node that never followed the last master says little about its data.
         let is_of_last_master =
             base.is_some_and(|base| status.epoch >= base.appointed || base.master.is_at(node.addr));
         (

@@ -18,7 +18,8 @@ use crate::core::timers::Ms;
 /// The highest accepted epoch, so that incrementing it never overflows.
 pub(super) const HIGHEST_EPOCH: u64 = 1 << 62;
 
-/// A Sentinel as records name it. One that has lost its file has lost its promises, and the id with them.
+/// A Sentinel's identity in records. A Sentinel that has lost its file has lost its promises, and this identity with
+/// them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Seat {
     /// The Sentinel's `myid`, which a configuration template may bring back.
@@ -32,7 +33,7 @@ pub struct Seat {
 pub struct Holder {
     /// The id of the member's copy of the data.
     pub copy: CopyId,
-    /// The address at which the leader saw the copy. The master always has one.
+    /// The address at which the leader saw the copy. It is always known for the master.
     pub addr: Option<(String, u16)>,
 }
 
@@ -41,15 +42,15 @@ pub struct Holder {
 pub struct Record {
     /// The epoch of the leader that made the record.
     pub epoch: u64,
-    /// The epoch in which the master was last asked to be one.
+    /// The epoch in which the record's master was last appointed.
     pub appointed: u64,
     /// The config epoch under which the master's address is announced to clients.
     pub config_epoch: u64,
-    /// The nodes' directives.
+    /// The nodes' in-sync settings.
     pub settings: Settings,
     /// The in-sync timeout T: half of down-after, at most a second.
     pub ack_timeout_ms: Ms,
-    /// The master.
+    /// The master of the in-sync set.
     pub master: Holder,
     /// The members of the in-sync set other than the master.
     pub replicas: Vec<Holder>,
@@ -63,7 +64,7 @@ pub struct Record {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
     pub(super) seat: Seat,
-    /// The sender confirms no record of an epoch below this one.
+    /// The sender's promise: it confirms no record of a lower epoch.
     pub(super) promised: u64,
     /// The epoch in which the sender is a candidate or the leader, or 0.
     pub(super) leads: u64,
@@ -101,7 +102,7 @@ impl Holder {
 }
 
 impl Record {
-    /// Reads a record.
+    /// Parses an in-sync record.
     pub fn parse(text: &str) -> Option<Record> {
         let mut words = text.split(' ');
         let record = Record {
@@ -125,12 +126,12 @@ impl Record {
         (is_sound && words.next().is_none()).then_some(record)
     }
 
-    /// The members, the master first.
+    /// The members of the in-sync set, the master first.
     pub(super) fn holders(&self) -> impl Iterator<Item = &Holder> {
         std::iter::once(&self.master).chain(&self.replicas)
     }
 
-    /// The members' copies.
+    /// The copy ids of the set's members.
     pub fn set(&self) -> Set {
         self.holders().map(|holder| holder.copy).collect()
     }
@@ -139,7 +140,7 @@ impl Record {
         self.holders().any(|holder| holder.copy == copy)
     }
 
-    /// Whether these Sentinels are a majority of each list.
+    /// Whether `seats` are a majority of the record's list of Sentinels, and of its former list if it has one.
     pub fn is_majority(&self, seats: &BTreeSet<Seat>) -> bool {
         let most_of = |list: &BTreeSet<Seat>| 2 * list.intersection(seats).count() > list.len();
         most_of(&self.seats) && (self.former_seats.is_empty() || most_of(&self.former_seats))

@@ -1,4 +1,4 @@
-//! Which Sentinels count, and how that list changes.
+//! The list of Sentinels that count for a majority, and how that list changes.
 //!
 //! The first record needs every Sentinel that any of them knows. Later ones need a majority of the record's list.
 //!
@@ -35,19 +35,20 @@ impl Core {
         theirs.chain(self.masters[m].peers.keys()).chain([&self.id]).collect()
     }
 
-    /// Whether every Sentinel that watches the master has had time to say hello.
+    /// Whether every Sentinel that watches the master has had time to send a hello message.
     fn has_listened(&self, m: usize, now: Ms) -> bool {
         let subscription = self.link_of(m, &Target::Master).and_then(|link| link.pubsub);
         matches!(subscription, Some(ConnState::Up { since, .. }) if now - since > self.timers.publish_period * 5 / 4)
     }
 
-    /// Whether we can expect to know all Sentinels. A quorum of 2 suggests three, and saves the wait when they are there.
+    /// Whether we can expect to know all Sentinels. A quorum of 2 suggests three Sentinels, so knowing three saves the
+    /// wait for hellos.
     pub(super) fn has_met_all(&self, m: usize, now: Ms) -> bool {
         let (quorum, known) = (self.masters[m].cfg.quorum as usize, self.masters[m].peers.len() + 1);
         (quorum > 1 && known >= 2 * quorum - 1) || self.has_listened(m, now)
     }
 
-    /// Whether these Sentinels may change `record`.
+    /// Checks that the Sentinels with the given seats are enough to change `record`.
     pub(super) fn check_majority(
         &self,
         m: usize,
@@ -68,7 +69,7 @@ impl Core {
         ))
     }
 
-    /// Whether these Sentinels may make a record without one to start from.
+    /// Checks that `seats` include every known Sentinel, as the first in-sync record requires.
     pub(super) fn check_everybody(&self, m: usize, seats: &BTreeSet<Seat>) -> Result<(), String> {
         let master = &self.masters[m];
         let missing =

@@ -8,7 +8,7 @@ use crate::core::model::Target;
 use crate::core::timers::{Due, Ms};
 use crate::core::{Core, Level};
 
-/// The time after which an obstacle to a change is logged.
+/// The time after which an obstacle to a change of the in-sync set is logged.
 const LASTING_MS: Ms = 1000;
 
 fn cannot_change(why: String) -> String {
@@ -54,7 +54,7 @@ impl Core {
         true
     }
 
-    /// Logs an obstacle once, if it lasts.
+    /// Logs an obstacle to a change of the in-sync set once, if it lasts.
     pub(super) fn note_obstacle(&mut self, m: usize, why: Option<&String>, now: Ms, due: &mut Due) {
         let obstacle = &mut self.masters[m].insync.obstacle;
         obstacle.take_if(|(known, _)| Some(&*known) != why);
@@ -100,7 +100,8 @@ impl Core {
         fields
     }
 
-    /// Why there is no set, or a smaller one than the settings ask for, although no change is blocked.
+    /// The reason why there is no in-sync set, or a smaller set than the settings ask for, although no change is
+    /// blocked.
     fn why_incomplete(&self, m: usize, now: Ms) -> Option<String> {
         let master = &self.masters[m];
         if let Some(refusal) = self.standing_refusals(master, now).into_iter().next() {
@@ -136,7 +137,7 @@ impl Core {
         (record.replicas.len() < record.settings.replicas() as usize).then_some(why)
     }
 
-    /// Fails if a set is in force somewhere, and a change of it is blocked.
+    /// Fails if an in-sync set is in force, here or on a node, and a change of it is blocked.
     fn check_unblocked(&self, m: usize, now: Ms) -> Result<(), String> {
         let insync = &self.masters[m].insync;
         let is_in_force = insync.in_force().is_some()
@@ -144,7 +145,7 @@ impl Core {
         if is_in_force { self.purpose_due(m, now).map(drop).map_err(cannot_change) } else { Ok(()) }
     }
 
-    /// For INFO: whether a change of the set is due and cannot be made.
+    /// Whether a change of the in-sync set is due and cannot be made, for INFO.
     pub(in crate::core) fn is_set_blocked(&self, m: usize, now: Ms) -> bool {
         self.masters[m].insync.is_concerned && self.purpose_due(m, now).is_err()
     }
@@ -161,10 +162,10 @@ impl Core {
         replicas.into_iter().chain(warning.map(|text| ("insync-warning", text)))
     }
 
-    /// For SENTINEL CKQUORUM: warnings about the set.
+    /// The warnings about the in-sync set for SENTINEL CKQUORUM.
     ///
     /// # Errors
-    /// Why the Sentinels in reach cannot change the record.
+    /// Fails with the reason why the reachable Sentinels cannot change the record.
     pub(in crate::core) fn check_set(&self, m: usize, now: Ms) -> Result<Vec<String>, String> {
         self.check_unblocked(m, now)?;
         let master = &self.masters[m];

@@ -14,14 +14,14 @@ use crate::core::persist::Deferred;
 use crate::core::timers::{CANDIDACY_STEP_MS, Due, FRESH_INFO_MS, Ms};
 use crate::core::{Core, Level};
 
-/// How long a step may take at the first attempt, besides the time of writes.
+/// How long a step of a change may take at the first attempt, not counting disk writes.
 const STEP_MS: Ms = 1000;
-/// How long we wait for answers that we can do without.
+/// How long we wait for answers that are useful but not required.
 const STRAGGLERS_MS: Ms = 50;
-/// How long an operator's failover keeps being tried.
+/// How long an operator's failover is retried.
 const ORDER_MS: Ms = 5000;
 
-/// A change is due, and we wait for our turn.
+/// A change of the in-sync record that is due, while we wait for our time to run for election.
 #[derive(Debug)]
 pub(super) struct DueChange {
     purpose: Purpose,
@@ -42,7 +42,7 @@ pub(super) enum Phase {
     Tell,
 }
 
-/// Our attempt to change the record.
+/// Our attempt to change the in-sync record.
 #[derive(Debug)]
 pub(super) struct Change {
     pub purpose: Purpose,
@@ -50,7 +50,7 @@ pub(super) struct Change {
     pub epoch: u64,
     pub phase: Phase,
     pub step: Step,
-    /// The newest record when we were elected, and who elected us.
+    /// The newest record when we were elected, and the Sentinels that elected us.
     pub base: Option<Record>,
     pub voters: BTreeSet<Seat>,
     pub draft: Option<Draft>,
@@ -69,7 +69,7 @@ pub(super) struct Step {
     pub refusals: usize,
 }
 
-/// Whether another step may follow at once, or why the change fails.
+/// The outcome of a step: whether another step may follow at once, or why the change fails.
 pub(super) type Stepped = Result<bool, String>;
 
 impl Change {
@@ -83,7 +83,7 @@ impl Change {
 }
 
 impl Core {
-    /// Does all that is due for a master's record.
+    /// Takes all steps that are due for a master's in-sync record.
     pub(in crate::core) fn tend_record(&mut self, m: usize, now: Ms, due: &mut Due) {
         if !self.masters[m].insync.is_concerned {
             return;
@@ -190,7 +190,7 @@ impl Core {
         number
     }
 
-    /// Asks the nodes: before the election whether it is still needed, and after it for the plan that counts.
+    /// Surveys the nodes: before the election to see whether it is still needed, and after it to make the final plan.
     fn read_step(&mut self, m: usize, now: Ms, due: &mut Due) -> Stepped {
         let Some(number) = self.masters[m].insync.change.as_ref().map(|change| change.step.number) else {
             return Ok(false);
@@ -217,7 +217,7 @@ impl Core {
         }
         let has_answered = |copy| nodes.iter().any(|node| node.seen.status.copy == copy);
         let wait_ms = match (plan.purpose, base) {
-            // An unanswered survey can only cost us a new member's address, so wait briefly at most.
+            // A missing INFO can only cost us a new member's address, so wait briefly at most.
             (Purpose::Amend | Purpose::Tidy, Some(base)) => {
                 if plan.set.0.iter().all(|copy| base.has(*copy) || has_answered(*copy)) {
                     0
@@ -254,7 +254,7 @@ impl Core {
 
     fn vote_step(&mut self, m: usize, now: Ms, due: &mut Due) -> Stepped {
         let Some(change) = &self.masters[m].insync.change else { return Ok(false) };
-        // Our record is the newest of all votes by now, since each brought its own.
+        // Our record is by now the newest among the voters, since each vote carried the voter's record.
         if self.check_voters(m, change.purpose, &change.step.agreed).is_err() {
             return self.canvass(m, "VOTE", now, due);
         }
@@ -286,7 +286,7 @@ impl Core {
         Ok(false)
     }
 
-    /// Counts an answer in a step: agreement by the Sentinel with this seat, or a refusal if there is none.
+    /// Counts an answer in a step: agreement by the Sentinel with this seat, or a refusal if `seat` is `None`.
     pub(super) fn count_answer(&mut self, m: usize, number: u64, seat: Option<Seat>) {
         if let Some(change) =
             self.masters[m].insync.change.as_mut().filter(|change| change.step.number == number)
@@ -296,7 +296,7 @@ impl Core {
         }
     }
 
-    /// Our own vote or record is on disk, or cannot be put there.
+    /// Handles the end of the disk write of our own vote or record, whether or not it succeeded.
     pub(in crate::core) fn own_word_written(&mut self, id: MasterId, step: u64, done: bool, now: Ms) {
         let Some(m) = self.index(id) else { return };
         let seat = done.then(|| self.seat(m));
@@ -304,7 +304,7 @@ impl Core {
         self.evaluate(id, now);
     }
 
-    /// Ends our change, whatever its outcome, and releases the voters.
+    /// Ends our change of the record, whatever its outcome, and releases the voters.
     pub(in crate::core) fn end_change(&mut self, m: usize) {
         let Some(change) = self.masters[m].insync.change.take() else { return };
         if let Some((_, old)) = change.draft.and_then(|draft| self.sole_user(draft.plan.yielder?.0)) {
@@ -340,8 +340,8 @@ impl Core {
         }
     }
 
-    /// Records the lessons of a failed attempt, which must outlive the small changes between two attempts at a
-    /// failover.
+    /// Records which node disobeyed in a failed attempt, and whether the master was paused in vain. Both facts must
+    /// outlive small changes between two attempts at a failover.
     fn learn_from_failure(&mut self, m: usize, now: Ms) {
         let insync = &mut self.masters[m].insync;
         let Some(Change { phase, draft: Some(Draft { plan, .. }), .. }) = &insync.change else { return };
@@ -367,7 +367,7 @@ impl Core {
     /// SENTINEL FAILOVER for a master with an in-sync set, while no failover is in progress.
     ///
     /// # Errors
-    /// The error reply for the client.
+    /// Fails with the error reply for the client.
     pub(in crate::core) fn order_failover(&mut self, m: usize, cause: Cause, now: Ms) -> Result<(), String> {
         let master = &self.masters[m];
         let is_in_set = |addr| {

@@ -1,4 +1,4 @@
-//! What a script is called with, and the form in which a call that is still to be made is kept on disk.
+//! A script's arguments and environment, and the form in which a pending call is kept on disk.
 //!
 //! A line holds what outlives the process: kind, master, epoch, event, reason, attempts, and the arguments. The path of
 //! the script is not kept: a call is made to the script that is configured when it is made, so the file can
@@ -12,9 +12,9 @@ use crate::core::format_directive;
 /// One of a master's two scripts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScriptKind {
-    /// `notification-script`.
+    /// The master's `notification-script`.
     Notification,
-    /// `client-reconfig-script`.
+    /// The master's `client-reconfig-script`.
     ClientReconfig,
 }
 
@@ -33,7 +33,7 @@ impl ScriptKind {
 pub struct ScriptCall {
     /// The script to call.
     pub kind: ScriptKind,
-    /// The master that the call is about.
+    /// The master that the script call is about.
     pub master: String,
     /// The master's config epoch at the event.
     pub epoch: u64,
@@ -58,7 +58,7 @@ impl ScriptCall {
         ]
     }
 
-    /// The call as a line.
+    /// The script call as a line of the queue's file.
     pub(super) fn line(&self) -> String {
         let (epoch, attempts) = (self.epoch.to_string(), self.attempts.to_string());
         let mut words =

@@ -26,7 +26,7 @@ const MAX_ATTEMPTS: u32 = 10;
 const NO_PROCESS_PAUSE_MS: Ms = 1000;
 /// The signal number that the event reports when no process could be created.
 const NO_PROCESS_SIGNAL: i32 = 99;
-/// How long a notification may be in the queue before it is written down: most have run by then.
+/// How long a notification may be queued before it is written to disk: most have run by then.
 const WRITE_DELAY_MS: Ms = 250;
 
 /// The id of a script job; never reused.
@@ -60,7 +60,7 @@ pub(super) struct Job {
 }
 
 impl Job {
-    /// Path and arguments.
+    /// The script's path and arguments.
     pub(super) fn argv(&self) -> Vec<String> {
         std::iter::once(&self.path).chain(&self.call.args).cloned().collect()
     }
@@ -84,7 +84,7 @@ pub(super) struct Scripts {
     writing: Option<Vec<String>>,
     /// When the queue's file is next to be written.
     write_at: Option<Ms>,
-    /// Whether the last write failed, which has been logged.
+    /// Whether the last write of the queue's file failed, and that failure has been logged.
     failing: bool,
 }
 
@@ -103,7 +103,7 @@ impl Scripts {
         self.jobs.iter().map(of).min().unwrap_or(Ms::MAX)
     }
 
-    /// When the file is to be written, unless it is being written.
+    /// When the queue's file is to be written, unless it is being written.
     pub(super) fn write_due(&self) -> Ms {
         self.write_at.filter(|_| self.writing.is_none()).unwrap_or(Ms::MAX)
     }
@@ -114,7 +114,7 @@ impl Scripts {
 }
 
 impl Core {
-    /// Puts a script in the queue. If the queue is full, one that is not running is dropped.
+    /// Puts a script in the queue. If the queue is full, a script that is not running is dropped.
     fn queue_script(
         &mut self,
         m: usize,
@@ -317,7 +317,8 @@ impl Core {
         self.scripts.jobs.iter().filter(|j| !j.called_off).map(|j| j.call.line()).collect()
     }
 
-    /// Writes the queue if that is due. Votes and epochs, which others wait for, have the disk first.
+    /// Writes the queue of scripts if that is due. Writes of votes and epochs, which other Sentinels wait for, go
+    /// first.
     pub(super) fn write_queue(&mut self, now: Ms) {
         if self.scripts.write_due() > now || self.persist.is_writing() {
             return;
@@ -330,7 +331,7 @@ impl Core {
         }
     }
 
-    /// A write of the queue ended.
+    /// Handles the end of a write of the queue's file.
     pub(super) fn queue_written(&mut self, result: Result<(), String>, now: Ms) {
         let Some(lines) = self.scripts.writing.take() else { return };
         match result {

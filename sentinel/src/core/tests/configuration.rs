@@ -1,5 +1,5 @@
-//! What may be announced of a new configuration and when, and what proves what. Each of these was found broken by the
-//! simulator.
+//! When a new configuration may be announced, and what counts as proof of a promotion. The simulator found each of
+//! these rules broken.
 
 use redoubt_wire::resp::value::Value;
 
@@ -157,7 +157,7 @@ fn answers_that_grew_old_in_tilt_do_not_make_a_quorum() {
     solo.silent.clear();
     solo.answer_all();
     assert_eq!(solo.count("-odown"), 1);
-    // This process does not run for a while, and the others do not answer after that.
+    // The Sentinel does not run for a while, and its peers do not answer after that.
     solo.now += 5_000;
     solo.answers.clear();
     solo.run(1);
@@ -203,7 +203,7 @@ fn what_was_said_of_a_master_before_it_was_promoted_again_does_not_make_a_quorum
     solo.execs.insert(node(1), done());
     solo.answer_all();
     assert_eq!((told(&mut solo), solo.count("+odown")), (node(1), 1));
-    // The others have promoted the old master again, while we still reconfigure its replicas.
+    // The other Sentinels have promoted the old master again, while we still reconfigure its replicas.
     for n in 0..2 {
         solo.answers.insert(peer(n), (0, "*".into(), 0));
     }

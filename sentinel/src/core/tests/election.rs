@@ -7,7 +7,7 @@ use crate::core::timers::Ms;
 
 const ASK: &str = "SENTINEL is-master-down-by-addr";
 
-/// A Sentinel whose master has just died, with two others that do not see it yet; one has a smaller id.
+/// A Sentinel whose master has just died, with two peers that have not noticed yet. One peer has a smaller id.
 fn bereaved(options: &[&str]) -> Solo {
     let mut solo = Solo::new(3, 2, options);
     solo.kill(&node(0));
@@ -68,7 +68,7 @@ fn a_question_is_answered_from_fresh_state() {
     solo.silent.insert(node(0));
     let last_pong = *solo.sent_to(&node(0), "PING").last().unwrap();
     solo.run(900);
-    // The peer's question arrives before our overdue timer fires.
+    // The peer's IS-MASTER-DOWN-BY-ADDR arrives before our overdue timer fires.
     solo.now = last_pong + 1_000;
     assert_eq!(solo.asked(0, "*").0, 0);
     solo.now = last_pong + 1_001;
@@ -112,7 +112,7 @@ fn after_a_vote_for_one_that_dies_we_wait_a_second_and_up_to_half_a_second_more(
     let mut pauses = Vec::new();
     for extra in 1..20 {
         let mut solo = agreed(&[]);
-        // Each extra question advances the random generator, and so gives another pause.
+        // Each extra vote request advances the random generator, and so gives a different pause.
         (0..extra).for_each(|n| drop(solo.asked(1 + n, &peer_id(0))));
         let voted_at = solo.now;
         solo.kill(&peer(0));
@@ -255,7 +255,7 @@ fn one_elected_in_a_newer_epoch_and_in_reach_is_not_disturbed() {
 
 #[test]
 fn voters_that_deny_without_a_reason_are_asked_again_in_the_epoch_that_a_hello_tells() {
-    // A classic Sentinel whose current epoch is higher gives no vote and does not say why.
+    // A redis-sentinel whose current epoch is higher gives no vote and does not say why.
     let mut solo = standing(&[]);
     for n in 0..2 {
         solo.answers.insert(peer(n), (1, "*".into(), 0));
@@ -319,7 +319,7 @@ fn elections_of_several_masters_that_start_together_share_one_epoch() {
         solo.kill(&node(n));
         solo.run(3);
     }
-    // Votes are slow to come, so that all are candidates before the first is elected.
+    // Votes are slow to come, so that the Sentinel is a candidate for all masters before it wins the first election.
     while solo.count("+odown") < 5 {
         solo.run(1);
     }
@@ -332,7 +332,8 @@ fn elections_of_several_masters_that_start_together_share_one_epoch() {
     assert!(solo.lines.contains(&"sentinel current-epoch 1".to_string()));
 }
 
-/// The Sentinels after us may know already that the first one is gone, and would run for election when we do.
+/// The Sentinels after us in the order may know already that the first Sentinel is gone, and would run for election
+/// when we do.
 #[test]
 fn our_turn_comes_when_those_before_us_are_found_to_be_gone() {
     let mut solo = agreed(&[]);
@@ -363,7 +364,7 @@ fn a_master_that_comes_back_ends_the_election_and_flapping_is_damped() {
         let least = 1_000 << n;
         assert!((least..=least * 3 / 2 + 25).contains(delay), "{delays:?}");
     }
-    // Once the master has served for longer than down-after, the pause starts over.
+    // Once the master has served for longer than down-after, the pause before a failover is reset.
     solo.up.insert(node(0));
     solo.run_to("-odown");
     solo.run(2_000);

@@ -1,4 +1,4 @@
-//! A master that was restarted with less, and replicas that hold back against it.
+//! A master that was restarted with less data, and replicas that hold back against it.
 
 use redoubt_wire::resp::value::Value;
 
@@ -29,7 +29,7 @@ fn restarted(more: &str) -> String {
     master_info(9, 2_000) + &history('b', None) + more
 }
 
-/// The master of history `a` was restarted empty a moment ago. No replica has judged it yet.
+/// A test setup whose master, of history `a`, was restarted empty a moment ago. No replica has noticed the loss yet.
 fn after_restart() -> Solo {
     let mut solo = Solo::new(3, 2, &["failover-timeout m 20000"]);
     solo.infos.insert(node(0), master_info(0, 900) + &history('a', None));
@@ -52,7 +52,7 @@ fn promoted(solo: &mut Solo) -> Vec<usize> {
     (1..3).filter(|n| !solo.sent_to(&node(*n), "SLAVEOF NO ONE").is_empty()).collect()
 }
 
-/// Lets seconds pass in which the others agree with our configuration.
+/// Lets seconds pass in which the other Sentinels agree with our configuration.
 fn run_in_agreement(solo: &mut Solo, seconds: u64) {
     for _ in 0..seconds {
         solo.hello(0, 0, 0, 0);
@@ -87,7 +87,7 @@ fn only_a_redoubt_node_that_refuses_to_hear_of_supervision_is_warned_of_and_told
 
 #[test]
 fn a_replica_that_holds_back_replaces_its_master_at_once_and_one_that_copied_it_never() {
-    // A master that is a Redis shows no guard.
+    // Test with and without the rejoin guard: a master that is a redis-server shows none.
     for guard in ["", TOLD] {
         let mut solo = after_restart();
         solo.infos.insert(node(0), restarted(guard));
@@ -156,7 +156,7 @@ fn a_hold_counts_no_more_once_its_master_was_promoted_anew() {
     solo.run_to("+try-failover");
     solo.infos.insert(node(2), master_info(2, 900) + &history('c', Some(('a', 900))));
     solo.run(200);
-    // The others have replaced the master, and later made it the master again.
+    // The other Sentinels have replaced the master, and later made it the master again.
     solo.hello(1, 5, 0, 5);
     solo.run(5_000);
     assert_eq!(solo.count("+try-failover"), 1);
@@ -181,7 +181,7 @@ fn a_hold_that_outlasts_a_confirmation_counts_only_if_it_goes_on() {
     (1..3).for_each(|n| solo.kill(&node(n)));
     solo.infos.insert(node(0), restarted(TOLD));
     solo.run(200);
-    // A person confirms the master, and the replica does not know that yet.
+    // An operator confirms the master, and the replica does not know that yet.
     solo.infos.insert(node(0), restarted(""));
     solo.run(200);
     solo.infos.insert(node(2), holding(2, 900));
@@ -208,7 +208,7 @@ fn a_holder_whose_leader_failed_after_promoting_it_is_elected_again_and_not_demo
         solo.infos.insert(node(0), restarted(guard));
         solo.infos.insert(node(1), copied(1));
         solo.infos.insert(node(2), holding(2, 900));
-        // Another Sentinel saw the hold first. It gets our vote, promotes the replica, and dies.
+        // Another Sentinel saw the replica hold back first. It gets our vote, promotes the replica, and dies.
         solo.asked(1, &peer_id(0));
         solo.infos.insert(node(2), master_info(2, 900) + &history('c', Some(('a', 900))));
         solo.execs.insert(node(2), done());

@@ -1,4 +1,4 @@
-//! A Sentinel alone on virtual time, and what it wants done: for rules that concern no other process.
+//! A single Sentinel on virtual time, with its outputs recorded: for rules that concern no other process.
 
 use std::collections::BTreeMap;
 
@@ -18,17 +18,17 @@ pub(super) struct Lone {
     pub(super) now: Ms,
     /// Attempts to connect, with the address.
     pub(super) connects: Vec<(ConnId, String)>,
-    /// Names to look up.
+    /// The host names that the Sentinel asked to look up.
     pub(super) lookups: Vec<String>,
-    /// Scripts to run.
+    /// The scripts that the Sentinel asked to run.
     pub(super) scripts: Vec<(JobId, Vec<String>)>,
-    /// The environment of each script that was asked for, taken or not.
+    /// The environment of each script that the Sentinel asked to run, whether or not the test has taken it.
     pub(super) envs: Vec<BTreeMap<String, String>>,
     /// The queue of scripts, each time that it was written.
     pub(super) queues: Vec<Vec<String>>,
     /// Whether writes of the queue fail.
     pub(super) queue_fails: bool,
-    /// Scripts to kill.
+    /// The scripts that the Sentinel asked to kill.
     pub(super) kills: Vec<JobId>,
     /// The logged warnings that are not events.
     pub(super) warnings: Vec<String>,
@@ -110,14 +110,14 @@ impl Lone {
         }
     }
 
-    /// The answer to a client's command.
+    /// Sends a client's command, and returns the answer.
     pub(super) fn ask(&mut self, line: &str) -> Value {
         let argv = line.split(' ').map(|w| w.as_bytes().to_vec()).collect();
         self.tell(Input::Command { client: ClientId(1), argv, protocol: Protocol::Resp2 });
         decode(&self.reply).expect("a sound reply").expect("a whole reply").0
     }
 
-    /// The script that was asked for last runs, and ends.
+    /// Runs the last requested script, and lets it end with `end`. Returns its arguments.
     pub(super) fn run_script(&mut self, end: ScriptEnd) -> Vec<String> {
         let (job, argv) = self.scripts.pop().expect("a script");
         self.tell(Input::ScriptStarted { job, pid: 77 });

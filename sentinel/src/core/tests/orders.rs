@@ -1,4 +1,4 @@
-//! Nodes that refuse their role, load their dataset, or were told nothing of the new master.
+//! Nodes that refuse their role, are loading their dataset, or were never sent the new master's address.
 
 use redoubt_wire::resp::value::Value;
 
@@ -13,14 +13,14 @@ fn aborted() -> Value {
     Value::Error(b"EXECABORT Transaction discarded because of previous errors.".to_vec())
 }
 
-/// The peers confirm our configuration, so that a stray is demoted at once.
+/// Makes the peers confirm our configuration, so that a stray master is demoted at once.
 fn confirmed(solo: &mut Solo) {
     for n in 0..2 {
         solo.epochs.insert(peer(n), (0, 0));
     }
 }
 
-/// The master dies, and we make node 1 the new one.
+/// Kills the master, and lets the Sentinel promote node 1.
 fn replace_master(solo: &mut Solo) {
     solo.kill(&node(0));
     solo.elect(2, 1);

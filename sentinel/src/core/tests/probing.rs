@@ -25,7 +25,8 @@ fn every_instance_is_pinged_at_a_twentieth_of_down_after_within_bounds() {
 
 #[test]
 fn an_instance_whose_answers_are_late_is_pinged_no_less() {
-    // Otherwise an instance that answers each PING only after the next one went out would be seen at long intervals.
+    // If PINGs waited for their answers, an instance that answers each PING only after the next was sent would be seen
+    // at long intervals.
     let mut solo = Solo::new(1, 0, &[]);
     solo.silent.insert(node(0));
     let since = solo.now;
@@ -131,7 +132,7 @@ fn a_refused_connection_counts_after_down_on_refused_and_the_quorum_still_decide
     solo.agree(2);
     solo.run(1_100);
     assert!(solo.at("+odown").is_some());
-    // A connection that is accepted proves nothing yet; an answer does.
+    // An accepted connection does not clear SDOWN; only an answer does.
     solo.silent.insert(node(0));
     solo.up.insert(node(0));
     solo.run(1_000);
@@ -186,7 +187,7 @@ fn own_lateness_lifts_no_verdict() {
     solo.silent.insert(node(0));
     solo.run(2_000);
     assert_eq!(solo.count("+sdown"), 1);
-    // The process did not run for a second and a half.
+    // The Sentinel did not run for a second and a half.
     solo.now += 1_500;
     solo.run(500);
     assert_eq!((solo.count("+sdown"), solo.count("-sdown")), (1, 0));

@@ -1,4 +1,4 @@
-//! What an elected leader does, and how the news of it spreads.
+//! The actions of an elected leader, and how the news of its promotion spreads.
 
 use redoubt_wire::resp::value::Value;
 
@@ -15,7 +15,7 @@ fn refusal() -> Value {
     Value::Error(b"EXECABORT Transaction discarded because of previous errors.".to_vec())
 }
 
-/// A Sentinel that all others will vote for, its master just gone.
+/// A Sentinel whose master has just died, and that all its peers will vote for.
 fn about_to_lead(nodes: usize, options: &[&str]) -> Solo {
     let mut solo = Solo::new(nodes, 2, options);
     solo.kill(&node(0));
@@ -23,7 +23,7 @@ fn about_to_lead(nodes: usize, options: &[&str]) -> Solo {
     solo
 }
 
-/// Lets node `n` be a master from now on, its transaction done.
+/// Makes node `n` complete its transaction and report being a master from now on.
 fn promoted(solo: &mut Solo, n: usize) {
     solo.infos.insert(node(n), master_info(n, 100));
     solo.execs.insert(node(n), done());
@@ -251,7 +251,7 @@ fn a_master_that_dies_right_after_its_promotion_is_replaced_after_a_pause() {
 
 #[test]
 fn from_the_promotion_on_the_state_of_the_master_is_that_of_the_new_one() {
-    // Client libraries read nothing else, and take no master that is marked as down.
+    // Client libraries read nothing but the master's state, and use no master that is marked as down.
     let mut solo = about_to_lead(3, &["parallel-syncs m 1"]);
     let syncs = replica_info(2, 0, 100).replace("master_link_status:up", "master_link_status:down");
     solo.infos.insert(node(2), syncs);

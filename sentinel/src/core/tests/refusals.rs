@@ -1,4 +1,4 @@
-//! What an operator has to know before a failover depends on it.
+//! The warnings that an operator needs before a failover depends on them.
 
 use redoubt_wire::resp::value::Value;
 

@@ -5,15 +5,15 @@ use redoubt_wire::resp::value::Value;
 use super::safety::{confirmations, done};
 use super::solo::{Solo, master_info, node, replica_info};
 
-/// The INFO lines for a node's history, and for the one before with the offset where they part.
+/// The INFO lines for a node's history, and for its previous history with the offset where the two diverge.
 pub(super) fn history(replid: char, before: Option<(char, u64)>) -> String {
     let (before, next) = before.map_or(('0', -1), |(id, end)| (id, end as i64 + 1));
     let [replid, before] = [replid, before].map(|id| id.to_string().repeat(40));
     format!("master_replid:{replid}\r\nmaster_replid2:{before}\r\nsecond_repl_offset:{next}\r\n")
 }
 
-/// The master was at offset 900 in history `a`, as its replicas are, node 1 a little further. It comes back at
-/// `offset` with the history that is given.
+/// A test setup whose master was at offset 900 in history `a`, with node 1 at 900 and node 2 at 890. The master comes
+/// back at `offset` with the given history.
 fn returned(offset: u64, history_now: &str, options: &[&str]) -> Solo {
     let mut solo = Solo::new(3, 2, options);
     solo.infos.insert(node(0), master_info(0, 900) + &history('a', None));
@@ -51,7 +51,7 @@ fn a_returned_master_is_replaced_if_a_replica_holds_more_of_its_history() {
 
 #[test]
 fn a_returned_master_is_replaced_if_it_lost_all_that_its_replicas_hold() {
-    // The master has no snapshot, or one from before two promotions, whose history id nobody knows any more.
+    // The master has no snapshot, or a snapshot from before two promotions, whose history id nobody knows any more.
     is_replaced_by_node_1(returned(0, &history('b', None), &[]));
     is_replaced_by_node_1(returned(500, &history('b', Some(('c', 500))), &[]));
 }
@@ -81,12 +81,12 @@ fn a_returned_master_that_another_confirmed_meanwhile_is_left_alone() {
 
 #[test]
 fn a_returned_master_is_confirmed_if_no_replica_holds_more_or_what_it_holds_has_parted() {
-    // A replica that cannot continue with the master first gets the time to say that it holds back.
+    // A replica that cannot continue with the master is first given time to report that it holds back.
     for (offset, history_now, replicas, wait) in [
         (900, history('b', Some(('a', 900))), history('a', None), 0),
         // The replicas have another history, even though their offset is higher.
         (500, history('b', Some(('d', 500))), history('e', None), 3_000),
-        // The histories parted before the master's snapshot.
+        // The histories diverged before the master's snapshot.
         (500, history('b', Some(('d', 500))), history('e', Some(('d', 400))), 3_000),
     ] {
         let mut solo = Solo::new(2, 2, &[]);
@@ -143,7 +143,7 @@ fn a_returned_master_is_not_taken_for_empty_while_it_loads_its_append_only_file(
     solo.run(5_000);
     solo.hello(1, 0, 0, 0);
     assert!(confirmations(&solo).is_empty());
-    // The file holds writes that no replica has.
+    // The master's append-only file holds writes that no replica has.
     let text = master_info(0, 950).replace("role:master", "role:master\r\nmaster_rejoin_guard:waiting");
     solo.infos.insert(node(0), text + &history('b', Some(('a', 950))));
     solo.load(0, false);

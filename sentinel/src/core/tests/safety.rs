@@ -1,5 +1,5 @@
-//! What keeps data from being lost by haste: consent before a demotion, the guard of returning masters, coordinated
-//! failovers, and who is forgotten when.
+//! The safeguards against losing data by haste: consent before a demotion, the guard of returning masters, coordinated
+//! failovers, and when instances are forgotten.
 
 use redoubt_wire::resp::value::Value;
 
@@ -16,7 +16,7 @@ pub(super) fn done() -> Value {
     Value::Array(vec![ok(); 4])
 }
 
-/// Node 0 is down, and node 1 is the master without our knowing it yet.
+/// A test setup in which node 0 is down, and node 1 is the master without our knowing it yet.
 fn replaced(peers: usize) -> Solo {
     let mut solo = Solo::new(3, peers, &[]);
     solo.kill(&node(0));
@@ -25,7 +25,7 @@ fn replaced(peers: usize) -> Solo {
     solo
 }
 
-/// Node 0 has been replaced by node 1 in epoch 3 and comes back as a master.
+/// A test setup in which node 0 has been replaced by node 1 in epoch 3, and comes back as a master.
 fn stray(peers: usize) -> Solo {
     let mut solo = replaced(peers);
     solo.late_hello(0, 3, 1, 3);
@@ -211,7 +211,8 @@ fn nothing_is_confirmed_to_a_node_that_does_not_wait_for_it() {
     assert!(confirmations(&solo).is_empty());
 }
 
-/// An operator has asked for a coordinated failover, and the others vote for it; the master is at offset 100.
+/// A test setup in which an operator has asked for a coordinated failover, and the peers vote for it. The master is at
+/// offset 100.
 fn coordinated(lagging_at: u64) -> Solo {
     let mut solo = Solo::new(3, 2, &[]);
     solo.run(500);
@@ -287,13 +288,13 @@ fn a_coordinated_promotion_without_proof_returns_to_the_old_master_and_nobody_is
     solo.run_to("-failover-abort-slave-timeout");
     assert!(solo.now - paused_at <= 376, "{}", solo.now - paused_at);
     assert_eq!(solo.sent_to(&node(0), "CLIENT UNPAUSE"), [solo.now]);
-    // The proof comes too late: the old master takes writes again.
+    // The replica reports its promotion too late: the old master takes writes again.
     solo.infos.insert(node(1), master_info(1, 100));
     solo.execs.insert(node(1), done());
     solo.answer_all();
     solo.run(100);
     assert_eq!(solo.count("+switch-master"), 0);
-    // The promoted replica is now a stray like any other.
+    // The promoted replica is now a stray master like any other.
     solo.run(15_000);
     assert!(!solo.sent_to(&node(1), "SLAVEOF 10.0.0.0 6379").is_empty());
 }
@@ -339,7 +340,7 @@ fn a_pause_ends_with_the_failover_that_asked_for_it() {
     assert_eq!(solo.sent_to(&node(0), "CLIENT UNPAUSE"), [solo.now], "another configuration");
 }
 
-/// Probes once a second, so that hours pass quickly.
+/// The options that make the Sentinel probe only once a second, so that hours pass quickly.
 const SLOW: &[&str] = &["down-after-milliseconds m 60000"];
 
 /// The number of entries in SENTINEL SENTINELS or REPLICAS.
@@ -376,8 +377,8 @@ fn the_lesser_part_of_a_partition_forgets_nobody() {
 
 #[test]
 fn no_more_are_forgotten_than_leave_any_two_elections_a_sentinel_in_common() {
-    // With five Sentinels and quorum 2, an election needs three votes among four or five: one may be forgotten, but not
-    // two.
+    // With five Sentinels and quorum 2, an election needs three votes among four or five, so one Sentinel may be
+    // forgotten, but not two.
     let mut solo = Solo::new(1, 4, SLOW);
     solo.kill(&peer(3));
     solo.run(HOUR + 2_000);
@@ -385,7 +386,7 @@ fn no_more_are_forgotten_than_leave_any_two_elections_a_sentinel_in_common() {
     solo.kill(&peer(2));
     solo.run(3 * HOUR);
     assert_eq!(listed(&mut solo, "SENTINELS"), 3, "three elect with two, which five need not hear of");
-    // With a quorum of three, the second can be forgotten too.
+    // With a quorum of three, the second dead Sentinel can be forgotten too.
     assert_eq!(solo.ask(&["SENTINEL", "SET", "m", "quorum", "3"]), Some(ok()));
     solo.run(2_000);
     assert_eq!(listed(&mut solo, "SENTINELS"), 2);
@@ -419,7 +420,7 @@ fn a_replica_that_its_master_still_names_or_that_was_no_replica_is_kept() {
     solo.run(3 * HOUR);
     assert_eq!(listed(&mut solo, "REPLICAS"), 2, "named by its master");
 
-    // A former master that never came back has to be known when it does.
+    // A former master that never came back is not forgotten: it has to be known if it returns.
     let mut solo = stray(2);
     solo.kill(&node(0));
     solo.ask(&["SENTINEL", "SET", "m", "down-after-milliseconds", "60000"]);
@@ -445,7 +446,7 @@ fn no_replica_is_forgotten_while_the_master_is_out_of_reach() {
 #[test]
 fn what_redis_s_sentinel_promotes_for_an_operator_is_not_demoted() {
     let mut solo = Solo::new(2, 2, &[]);
-    // The other peer does not know the question, and promotes without votes.
+    // Only peer 0 knows SENTINEL EPOCHS. Peer 1 is like a redis-sentinel, which promotes without votes.
     solo.epochs.insert(peer(0), (0, 0));
     solo.run(20_000);
     solo.infos.insert(node(1), master_info(1, 100));

@@ -177,7 +177,7 @@ fn a_newer_failover_calls_off_what_older_calls_have_not_done() {
     let mut lone = Lone::new(&[&RECONFIG[..], &["notification-script m /bin/notify"]].concat(), &[]);
     lone.run_script(ScriptEnd::Exited(0));
     hear_of_failover(&mut lone, 5, 2);
-    // The call of epoch 5 waits for a retry, and that of epoch 6 is running, when epoch 7 comes.
+    // When epoch 7 comes, the script call of epoch 5 waits for a retry, and the call of epoch 6 is running.
     while !lone.scripts.is_empty() {
         lone.run_script(ScriptEnd::Exited(1));
     }

@@ -1,4 +1,4 @@
-//! One Sentinel alone on the stage: the test plays nodes and other Sentinels, message by message.
+//! A single Sentinel under test: the test plays the nodes and the other Sentinels, message by message.
 //!
 //! Nodes live at `10.0.0.n:6379`, the first a master, other Sentinels at `10.0.1.n:26379`. Nothing takes time but what
 //! the test lets pass. Hosts in `up` accept connections; hosts in `silent` accept them and answer nothing. Other
@@ -18,7 +18,7 @@ use crate::core::{ClientId, Core, Input, Level, Output};
 /// The id of the Sentinel under test; `peer_id(0)` is smaller, the others are greater.
 pub(super) const OWN_ID: &str = "1111111111111111111111111111111111111111";
 
-/// The lines of INFO by which a redoubt-node is known.
+/// The lines of INFO by which a redoubt-node is recognised.
 pub(super) const REDOUBT_NODE: &str = "insync_state:off\r\ninsync_copy:0000000000000001\r\n";
 
 pub(super) fn peer_id(n: usize) -> String {
@@ -50,13 +50,14 @@ pub(super) struct Solo {
     pub(super) epochs: BTreeMap<String, (i64, i64)>,
     /// Each node's reply to EXEC; nodes not listed do not answer it.
     pub(super) execs: BTreeMap<String, Value>,
-    /// Answers to other commands, by their first two words.
+    /// The answers to other commands, by command name and first argument.
     pub(super) replies: BTreeMap<String, Value>,
-    /// The real Sentinels that answer SENTINEL TRUST, by the host that passes it to them. Other hosts do not know it.
+    /// The real Sentinels that answer SENTINEL TRUST, by the host that passes the command to them. Other hosts do not
+    /// know the command.
     pub(super) provers: BTreeMap<String, Solo>,
     /// The hosts that show a certificate with an expected name.
     pub(super) certified: BTreeSet<String>,
-    /// Our end's IP address on connections to these hosts; towards the others it is 10.0.2.1.
+    /// Our own IP address on connections to each of these hosts; towards all other hosts it is 10.0.2.1.
     pub(super) local_ips: BTreeMap<String, String>,
     /// Whether writes of the state end at once.
     pub(super) disk_works: bool,
@@ -99,7 +100,7 @@ impl Solo {
         solo
     }
 
-    /// A Sentinel with that configuration, before anything has happened.
+    /// A Sentinel with the configuration `lines`, before anything has happened.
     pub(super) fn of_lines(lines: &[String], resolved: BTreeMap<String, String>) -> Solo {
         let words = |l: &String| l.split(' ').map(str::to_string).collect::<Vec<_>>();
         let directives: Vec<((), Vec<String>)> = lines.iter().map(|l| ((), words(l))).collect();
@@ -201,7 +202,7 @@ impl Solo {
         }
     }
 
-    /// Ends the writes under way if the disk works.
+    /// Completes the disk writes under way, if the disk works.
     pub(super) fn finish_writes(&mut self) {
         if self.disk_works {
             for seq in std::mem::take(&mut self.writing) {
@@ -211,7 +212,7 @@ impl Solo {
         self.drain_if_any();
     }
 
-    /// Ends the writes under way with an error.
+    /// Fails the disk writes under way.
     pub(super) fn fail_writes(&mut self) {
         for seq in std::mem::take(&mut self.writing) {
             self.core.handle(self.now, Input::Persisted { seq, result: Err("no space".into()) });
@@ -257,7 +258,7 @@ impl Solo {
         }
     }
 
-    /// Kills the process at `ip`: connections end, others are refused.
+    /// Kills the process at `ip`: its connections end, and new connections are refused.
     pub(super) fn kill(&mut self, ip: &str) {
         self.up.remove(ip);
         self.reset(ip);
@@ -351,18 +352,18 @@ impl Solo {
         self.late_hello(n, epoch, master, config_epoch);
     }
 
-    /// A peer's hello that was long on its way.
+    /// Delivers a peer's hello that was delayed for a long time.
     pub(super) fn late_hello(&mut self, n: usize, epoch: u64, master: usize, config_epoch: u64) {
         let text = hello_text(n, epoch, master, config_epoch);
         self.ask(&["PUBLISH", "__sentinel__:hello", &text]);
     }
 
-    /// A peer's hello as the subscription at `ip` brings it.
+    /// Delivers a peer's hello through the subscription on the node at `ip`.
     pub(super) fn relayed_hello(&mut self, ip: &str, n: usize, epoch: u64, master: usize, config_epoch: u64) {
         self.relay(ip, &hello_text(n, epoch, master, config_epoch));
     }
 
-    /// A message on the hello channel of the node at `ip`.
+    /// Delivers a message on the hello channel of the node at `ip`.
     pub(super) fn relay(&mut self, ip: &str, text: &str) {
         let conn = *self.subscribed.get(ip).expect("a subscription");
         let parts = ["message", "__sentinel__:hello", text];
@@ -384,7 +385,7 @@ impl Solo {
         Some(decode(&bytes).expect("sound bytes").expect("a whole reply").0)
     }
 
-    /// The question of another Sentinel whether the master is down, with its vote request if `candidate` is an id.
+    /// Sends another Sentinel's IS-MASTER-DOWN-BY-ADDR, which requests a vote if `candidate` is an id.
     pub(super) fn asked(&mut self, epoch: u64, candidate: &str) -> (i64, String, u64) {
         let host = node(0);
         let epoch = epoch.to_string();
@@ -396,14 +397,14 @@ impl Solo {
         (*down, String::from_utf8_lossy(leader).into_owned(), *epoch as u64)
     }
 
-    /// All peers say that the master is down, and nobody's vote is asked for yet.
+    /// Makes all peers answer that the master is down, without giving a vote.
     pub(super) fn agree(&mut self, peers: usize) {
         for n in 0..peers {
             self.answers.insert(peer(n), (1, "*".into(), 0));
         }
     }
 
-    /// All peers see the master down and vote for us in `epoch`.
+    /// Makes all peers see the master down and vote for us in `epoch`.
     pub(super) fn elect(&mut self, peers: usize, epoch: u64) {
         for n in 0..peers {
             self.answers.insert(peer(n), (1, OWN_ID.into(), epoch));

@@ -7,7 +7,7 @@ const KEYS: &str = "# Keyspace\r\ndb0:keys=200,expires=0,avg_ttl=0\r\n";
 const NO_KEYS: &str = "# Keyspace\r\n";
 const UNKNOWN_REPLICA: &str = "slave0:ip=10.0.0.77,port=6379,state=online,offset=5,lag=0\r\n";
 
-/// A deployment of history `a` whose nodes show that keyspace.
+/// A deployment of history `a` whose nodes show `keyspace` in their INFO.
 fn deployment(nodes: usize, keyspace: &str) -> Solo {
     let mut solo = Solo::new(nodes, 2, &["failover-timeout m 10000"]);
     solo.infos.insert(node(0), master_info(0, 900) + &history('a', None) + keyspace);
@@ -18,7 +18,7 @@ fn deployment(nodes: usize, keyspace: &str) -> Solo {
     solo
 }
 
-/// Another process answers at the address of node `n`.
+/// Makes another process answer at the address of node `n`.
 fn replace(solo: &mut Solo, n: usize, info: String) {
     solo.infos.insert(node(n), info);
     solo.reset(&node(n));
@@ -147,7 +147,7 @@ fn a_stranger_at_the_masters_address_is_replaced_and_keeps_its_data() {
 fn our_replica_that_was_restarted_as_a_master_is_converted() {
     let from_snapshot = master_info(8, 900) + &history('f', Some(('a', 900))) + KEYS + UNKNOWN_REPLICA;
     let empty = master_info(8, 0) + &history('f', None) + NO_KEYS;
-    // A Redis that has loaded an append-only file shows nothing of its past, so it gets the grace.
+    // A Redis that has loaded an append-only file shows nothing of its past, so it gets the grace period.
     let from_aof = master_info(8, 0) + &history('f', None) + KEYS + "uptime_in_seconds:1\r\n";
     for (info, seconds) in [(from_snapshot, 1), (empty, 1), (from_aof, 9)] {
         let mut solo = deployment(3, KEYS);

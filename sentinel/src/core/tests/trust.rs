@@ -28,7 +28,7 @@ fn let_prove(solo: &mut Solo, n: usize, options: &[&str]) {
     solo.run(1100);
 }
 
-/// A strict Sentinel with two nodes and two peers that have proved themselves.
+/// A Sentinel under `strict-trust`, with two nodes and two peers that have proved themselves.
 fn strict() -> Solo {
     let mut solo = Solo::new(2, 2, &STRICT);
     (0..2).for_each(|n| let_prove(&mut solo, n, &STRICT));
@@ -316,7 +316,7 @@ fn a_link_by_certificate_is_made_anew_when_its_peer_gets_the_secret() {
     let_prove(&mut solo, 0, &[]);
     assert_eq!(proofs(&mut solo), ["certificate"]);
 
-    // The peer, now with the secret, calls us.
+    // The peer, which now has the secret, connects to us.
     solo.provers.insert(peer(0), sentinel(&peer(0), &peer_id(0), &[SECRET]));
     let mut caller =
         sentinel(&peer(0), &peer_id(0), &[SECRET, &format!("known-sentinel m 10.0.2.1 26379 {OWN_ID}")]);
@@ -339,7 +339,7 @@ fn one_hello_cannot_use_the_epochs_up_and_a_far_epoch_is_reached_in_steps() {
     assert_eq!((solo.core.epoch, solo.field("ip").unwrap()), (far, node(1)));
 }
 
-/// Why the change of the driver's settings and of these parameters is refused, if it is.
+/// The reason why a change of the driver's settings and of `parameters` is refused, if it is.
 fn refusal(solo: &Solo, parameters: &str, port: u16, expects_peer_names: bool) -> String {
     let words: Vec<String> = parameters.split_whitespace().map(str::to_string).collect();
     solo.core.check_change(&words, port, expects_peer_names).err().unwrap_or_default()

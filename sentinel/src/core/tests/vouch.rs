@@ -5,8 +5,8 @@ use redoubt_wire::resp::value::Value;
 use super::solo::{Solo, master_info, node, peer_id};
 use crate::core::timers::Ms;
 
-/// The Sentinel's answer about node `n`: the epoch, and the time since it vouched for another or the reason for
-/// refusing.
+/// The Sentinel's answer about node `n`: the epoch, and either the time since it vouched for another node or the reason
+/// for refusing.
 fn vouch(solo: &mut Solo, n: usize) -> (u64, Result<Ms, String>) {
     vouch_for(solo, &node(n))
 }

@@ -33,7 +33,7 @@ use super::{Driver, client_command, command_table};
 use crate::core::timers::Ms;
 use crate::core::{ClientId, StateLine};
 
-/// The users and what they were denied.
+/// The ACL users, and the log of what they were denied.
 #[derive(Debug)]
 pub(crate) struct Acl {
     users: Users,
@@ -48,7 +48,7 @@ pub(crate) struct Acl {
 pub(crate) enum FileDone {
     /// The text of the ACL file that was read for this client, or the error.
     Read(ClientId, Result<Vec<u8>, String>),
-    /// The outcome of writing all users for this client.
+    /// The outcome of writing all users to the ACL file for this client.
     Saved(ClientId, Result<(), String>),
 }
 
@@ -57,7 +57,7 @@ fn with_origin<T>(settings: &Settings, requirepass: Option<&[u8]>, work: impl Fn
     let mut lines = settings.lines.clone();
     if requirepass.is_some() || settings.file.is_some() {
         // Every rewritten file has the default user's line. A password or ACL file that was added later takes
-        // precedence over it.
+        // precedence over that line.
         lines.retain(|line| line.args.join(&b' ') != USUAL_DEFAULT_USER.as_bytes());
     }
     work(Origin {
@@ -72,7 +72,7 @@ impl Acl {
     /// The users that a Sentinel starts with.
     ///
     /// # Errors
-    /// The line or the file that is invalid, and why; or that both `user` lines and a file are given.
+    /// Fails with the line or file that is invalid and why, or if both `user` lines and an ACL file are given.
     pub(crate) fn at_start(settings: &Settings, requirepass: Option<&str>) -> Result<Acl, String> {
         let requirepass = requirepass.map(str::as_bytes);
         let users = with_origin(settings, requirepass, |origin| {
@@ -102,7 +102,7 @@ impl Acl {
         &self.users
     }
 
-    /// The `user` lines of the rewritten configuration; with an ACL file, none.
+    /// The `user` lines of the rewritten configuration; none if there is an ACL file.
     pub(super) fn state_lines(&self) -> Vec<StateLine> {
         if self.file.is_some() {
             return Vec::new();
@@ -129,7 +129,7 @@ impl Acl {
     /// Checks a call against the rules of the client's user, and logs a denial.
     ///
     /// # Errors
-    /// The error that the client gets.
+    /// Fails with the error that the client gets.
     pub(super) fn permit(
         &mut self,
         client: &Client,
@@ -144,8 +144,8 @@ impl Acl {
         Err(format!("NOPERM {}", denied.text(&client.user, &full_name)))
     }
 
-    /// Logs the client in as `user`; false, and an entry in the log, if the password is wrong. `by` is the
-    /// command as it was typed.
+    /// Logs the client in as `user`. If the password is wrong, returns false and adds an entry to the ACL log. `by` is
+    /// the command as it was typed.
     pub(super) fn log_in(
         &mut self,
         client: &mut Client,
@@ -167,8 +167,8 @@ impl Acl {
         }
     }
 
-    /// Logs a new client in as the user that `part` of its certificate names (`tls-auth-clients-user`). If no such user is on,
-    /// the client stays the default user, and the log gets an entry.
+    /// Logs a new client in as the user that `part` of its certificate names (`tls-auth-clients-user`). If no such user
+    /// is enabled, the client stays the default user, and the ACL log gets an entry.
     pub(super) fn log_in_by_certificate(&mut self, client: &mut Client, part: ClientUser, now: Ms) {
         let names = client.remote.certificate.as_ref().map_or(&[][..], |shown| shown.user_names(part));
         let user =
@@ -274,10 +274,11 @@ impl Caller<'_> {
         self.finish(outcome.map(drop), reply)
     }
 
-    /// Follows ACL LOAD. As in Redis, the clients of every user but the default one are closed, even if their user is unchanged.
+    /// Updates the clients after ACL LOAD. As in Redis, the clients of every user but the default user are closed, even
+    /// if their user is unchanged.
     fn users_loaded(&mut self) {
         let default = self.driver.acl.default_user().clone();
-        // Without the user's earlier state no subscriber is closed, as in Redis.
+        // Pass no earlier state of the default user, so that none of its subscribers is closed, as in Redis.
         self.user_changed(&Change { before: None, now: default.clone() });
         self.close_clients_of(|user| user.name() != default.name());
     }
@@ -291,7 +292,7 @@ impl Caller<'_> {
 }
 
 impl Driver {
-    /// ACL LOAD and SAVE, on a thread that may block; its end comes back as an event.
+    /// Runs ACL LOAD or SAVE on a thread that may block; the result comes back as an event.
     fn use_file(&self, client: ClientId, file: PathBuf, load: bool) -> Then {
         let events = self.events.clone();
         let text = self.acl.users.to_file();
@@ -302,7 +303,7 @@ impl Driver {
                 let saved = replace(&file, &text).map(drop);
                 FileDone::Saved(client, saved.map_err(|error| format!("{}: {error}", file.display())))
             };
-            // The loop is gone only when the process ends.
+            // Ignore a failed send: the event loop is gone only when the process is exiting.
             drop(events.send(super::Event::AclFile(done)));
         });
         Then::Later

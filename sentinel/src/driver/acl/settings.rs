@@ -11,7 +11,7 @@ pub(in crate::driver) const USUAL_DEFAULT_USER: &str = "default on nopass ~* &* 
 /// The configuration's settings about users.
 #[derive(Debug)]
 pub struct Settings {
-    /// `aclfile`: the file with all users, if that is where they are.
+    /// `aclfile`: the file with all users, if they are kept in a separate file.
     pub file: Option<PathBuf>,
     /// `acl-pubsub-default`: new users begin with all channels.
     pub all_channels: bool,
@@ -28,10 +28,10 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Applies a directive about users. Returns whether it is one.
+    /// Applies a directive about users. Returns whether the directive is of that kind.
     ///
     /// # Errors
-    /// A description of what is wrong with the directive's arguments.
+    /// Fails with a description of what is wrong with the directive's arguments.
     pub(in crate::driver) fn apply(&mut self, directive: &Directive) -> Result<bool, String> {
         let args: Vec<&[u8]> = directive.args.iter().map(Vec::as_slice).collect();
         match (directive.name.as_str(), args.as_slice()) {

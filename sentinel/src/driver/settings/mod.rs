@@ -33,7 +33,7 @@ pub struct OutputLimit {
     pub soft_s: u64,
 }
 
-/// The parts of `syslog-…` directives, in force only together.
+/// The values of the `syslog-…` directives, which take effect only together.
 struct Syslog {
     enabled: bool,
     config: syslog::Config,
@@ -42,11 +42,11 @@ struct Syslog {
 /// The Sentinel's settings for listening, logging and access.
 #[derive(Debug)]
 pub struct Settings {
-    /// The ports, and TLS.
+    /// The settings for ports and TLS.
     pub network: Network,
-    /// The address that connections to others come from.
+    /// The source address of outgoing connections.
     pub bind_source: Option<IpAddr>,
-    /// Without a password, only the local host may connect.
+    /// Whether only the local host may connect while there is no password.
     pub protected_mode: bool,
     /// Path of the Unix socket to listen on.
     pub unixsocket: Option<PathBuf>,
@@ -56,25 +56,25 @@ pub struct Settings {
     pub logfile: Option<PathBuf>,
     /// The form of log lines.
     pub log_format: Format,
-    /// The system's logger, if messages go there too.
+    /// The syslog settings, if messages go to syslog too.
     pub syslog: Option<syslog::Config>,
     /// Log level.
     pub loglevel: Level,
-    /// File that holds the process id while it runs.
+    /// The file that holds the process id while the Sentinel runs.
     pub pidfile: Option<PathBuf>,
-    /// Run in the background.
+    /// Whether to run in the background.
     pub daemonize: bool,
     /// The service manager that supervises the process.
     pub supervised: Supervision,
-    /// Connections that may wait to be accepted.
+    /// The maximum number of connections that wait to be accepted.
     pub backlog: u32,
-    /// Seconds until a silent client is probed; 0: never.
+    /// The seconds until a silent client gets a TCP keepalive probe; 0: never.
     pub keepalive_s: u64,
-    /// Seconds after which a client that asks nothing is dropped; 0: never.
+    /// The seconds after which an idle client is dropped; 0: never.
     pub timeout_s: u64,
     /// The maximum number of connected clients.
     pub maxclients: usize,
-    /// The places beyond `maxclients` for other Sentinels and administrators.
+    /// The number of connections beyond `maxclients` that are reserved for other Sentinels and administrators.
     pub maxclients_reserved: usize,
     /// Seconds after which a client that has not authenticated is dropped; 0: never.
     pub unauthenticated_timeout_secs: u64,
@@ -86,11 +86,11 @@ pub struct Settings {
     pub pubsub_limit: OutputLimit,
     /// The ACL users and their rights.
     pub acl: acl::Settings,
-    /// Commands under other names.
+    /// The commands that `rename-command` has renamed.
     pub(super) renames: Renames,
     /// The directives that were accepted but have no effect.
     pub without_effect: Vec<String>,
-    /// Values that may not be what they look like.
+    /// Warnings about values that may not be what they look like, such as those in typographic quotes.
     pub suspicions: Vec<String>,
 }
 
@@ -126,7 +126,7 @@ impl Default for Settings {
     }
 }
 
-/// Directives that have an effect and are read here.
+/// The directives that have an effect and are read in this module.
 const OWN: [&str; 21] = [
     "bind-source-addr",
     "client-output-buffer-limit",
@@ -150,7 +150,7 @@ const OWN: [&str; 21] = [
     "unixsocket",
     "unixsocketperm",
 ];
-/// The directives that have an effect and are read elsewhere.
+/// The directives that have an effect and are read in other modules.
 const OTHERS: [&str; 9] = [
     "acl-pubsub-default",
     "aclfile",
@@ -175,10 +175,10 @@ fn unknown(name: &str) -> String {
 }
 
 impl Settings {
-    /// Sorts directives into settings and what to monitor.
+    /// Sorts directives into the driver's settings and the configuration of what to monitor.
     ///
     /// # Errors
-    /// All directives that are unknown or have a wrong value.
+    /// Fails with all directives that are unknown or have a wrong value.
     pub fn load(directives: &[Directive], config: &mut Config) -> Result<Settings, ConfigError> {
         let mut settings = Settings::default();
         let mut sentinel: Vec<(usize, Vec<String>)> = Vec::new();
@@ -235,7 +235,7 @@ impl Settings {
                 self.bind_source = Some(ip.parse().map_err(|_| format!("'{ip}' is not an IP address"))?);
             }
             ("protected-mode", &[v]) => self.protected_mode = flag(v)?,
-            // The program has already changed to this directory.
+            // The program has already changed to the `dir` directory.
             ("dir", &[_]) => {}
             ("logfile", &[path]) => self.logfile = (!path.is_empty()).then(|| path.into()),
             ("loglevel", &[level]) => {
@@ -245,7 +245,7 @@ impl Settings {
             }
             ("log-format", &[format]) => {
                 self.log_format = match format.to_ascii_lowercase().as_str() {
-                    // The second is Valkey's name for it.
+                    // `legacy` is Valkey's name for Redis's log format.
                     "redis" | "legacy" => Format::Redis,
                     "json" => Format::Json,
                     _ => return Err("argument(s) must be one of the following: redis, json".into()),
@@ -275,7 +275,7 @@ impl Settings {
             ("requirepass", &[pass]) => {
                 config.globals.requirepass = (!pass.is_empty()).then(|| pass.to_string());
             }
-            // redis-sentinel writes this line into every file, its own default.
+            // redis-sentinel writes this directive with its default value into every file, so accept it silently.
             ("latency-tracking-info-percentiles", &["50", "99", "99.9"]) => {}
             (name, _) if WITHOUT_EFFECT.contains(&name) => self.without_effect.push(name.to_string()),
             (name, _) if OWN.contains(&name) => return Err("wrong number of arguments".into()),
@@ -286,9 +286,9 @@ impl Settings {
 }
 
 impl Settings {
-    /// Groups of class, hard limit, soft limit and seconds.
+    /// Applies `client-output-buffer-limit`: groups of class, hard limit, soft limit and seconds.
     fn output_limits(&mut self, words: &[&str]) -> Result<(), String> {
-        // All groups may be in one argument, as on a command line.
+        // All groups of limits may be in one argument, as on a command line.
         let words: Vec<&str> = words.iter().flat_map(|word| word.split_whitespace()).collect();
         if !words.len().is_multiple_of(4) {
             return Err("Wrong number of arguments in buffer limit configuration.".into());
@@ -314,7 +314,7 @@ impl Settings {
 }
 
 impl Syslog {
-    /// Applies a `syslog-…` directive. Returns whether it was one.
+    /// Applies a `syslog-…` directive. Returns whether the directive is of that kind.
     fn apply(&mut self, name: &str, args: &[&str]) -> Result<bool, String> {
         match (name, args) {
             ("syslog-enabled", &[v]) => self.enabled = flag(v)?,

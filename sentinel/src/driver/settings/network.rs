@@ -30,9 +30,9 @@ pub struct Network {
     pub port: u16,
     /// The port for TLS; 0: none. If it equals `port`, that port takes both kinds.
     pub tls_port: u16,
-    /// Addresses to listen on; one with a leading `-` may be missing.
+    /// The addresses to listen on. An address with a leading `-` need not exist.
     pub bind: Vec<String>,
-    /// All links to nodes and to other Sentinels use TLS.
+    /// Whether all links to nodes and to other Sentinels use TLS.
     pub tls_replication: bool,
     /// The files and options of TLS.
     pub tls: tls::Settings,
@@ -63,22 +63,23 @@ impl Default for Network {
 }
 
 impl Network {
-    /// The names of all its directives.
+    /// The names of all directives about ports and TLS.
     pub(crate) fn names() -> impl Iterator<Item = &'static str> {
         OWN.into_iter().chain(tls::Settings::DIRECTIVES)
     }
 
-    /// The names for which a certificate proves its holder a Sentinel of this deployment. Without TLS on the links there are none.
+    /// The certificate names that prove their holder to be a Sentinel of this deployment. Empty if the links do not use
+    /// TLS.
     pub(crate) fn peer_names(&self) -> &[String] {
         if self.tls_replication { &self.tls.expected_peer_name } else { &[] }
     }
 
-    /// Whether certificates suffice as a proof in both directions. A client shows one only if it is asked.
+    /// Whether certificates suffice as a proof in both directions. A client shows its certificate only if it is asked.
     pub(crate) fn proves_peers(&self) -> bool {
         !self.peer_names().is_empty() && self.tls.auth_clients != AuthClients::No
     }
 
-    /// Applies a line of the configuration. Returns whether it is one of these directives.
+    /// Applies a line of the configuration. Returns whether it is a directive about ports or TLS.
     pub(super) fn apply(&mut self, directive: &Directive) -> Result<bool, String> {
         let name = directive.name.as_str();
         if !Network::names().any(|known| known == name) {
@@ -94,7 +95,7 @@ impl Network {
     /// Sets one of [`Network::names`].
     ///
     /// # Errors
-    /// A description of the valid values.
+    /// Fails with a description of the valid values.
     pub(crate) fn set(&mut self, name: &str, value: &[u8]) -> Result<(), String> {
         let text = String::from_utf8_lossy(value);
         match name {
@@ -171,7 +172,8 @@ impl Network {
         StateLine { key: name.into(), text: format!("{name} {value}"), only_if_present: false }
     }
 
-    /// The port that hello messages name. Other Sentinels are taken to dial as this one does.
+    /// The port that hello messages name. Other Sentinels are assumed to connect as this Sentinel does, with or without
+    /// TLS.
     pub(crate) fn announced_port(&self) -> u16 {
         if self.tls_replication && self.tls_port != 0 { self.tls_port } else { self.port }
     }
@@ -187,7 +189,7 @@ impl Network {
         http::Address { bind, port: self.http_port, tls: self.http_tls }
     }
 
-    /// Reads and checks the files of TLS, if any connection uses it.
+    /// Reads and checks the TLS files, if any connection uses TLS.
     pub(crate) fn read_files(&self) -> Result<Option<Checked>, SetupError> {
         self.purpose().map(|purpose| Checked::read(&self.tls, purpose)).transpose()
     }

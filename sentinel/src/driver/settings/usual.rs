@@ -1,7 +1,7 @@
 //! The lines that redis-sentinel adds to a file that lacks them.
 //!
-//! They say what holds anyway. Guides tell people to look for them, to copy them into the files of the other
-//! Sentinels, and to change them there.
+//! The lines state settings that apply anyway. Guides tell people to look for them, to copy them into the files of the
+//! other Sentinels, and to change them there.
 
 use std::env;
 use std::path::Path;
@@ -13,8 +13,8 @@ use super::Settings;
 use crate::core::StateLine;
 use crate::driver::acl::USUAL_DEFAULT_USER;
 
-/// The usual lines for the configuration file named `file`. Directives in one of its included files are left to that
-/// file.
+/// The lines that redis-sentinel would add to the configuration file `file`. Directives in one of its included files
+/// are left to that file.
 pub(crate) fn usual_lines(settings: &Settings, directives: &[Directive], file: &Path) -> Vec<StateLine> {
     let included = |key: &str| {
         let says_it = |d: &Directive| match key.strip_prefix("user ") {
@@ -35,7 +35,7 @@ pub(crate) fn usual_lines(settings: &Settings, directives: &[Directive], file: &
     if let Some(folder) = env::current_dir().ok().filter(|_| !directives.iter().any(leads_on)) {
         lines.push(("dir", format!("dir {}", quote_always(folder.as_os_str().as_encoded_bytes()))));
     }
-    // requirepass and aclfile say themselves what the default user may do.
+    // Add the default user's line only without requirepass and aclfile, which define that user's rights themselves.
     let requirepass = directives.iter().any(|d| d.name == "requirepass");
     if settings.acl.file.is_none() && !requirepass {
         lines.push(("user default", format!("user {USUAL_DEFAULT_USER}")));
@@ -44,7 +44,7 @@ pub(crate) fn usual_lines(settings: &Settings, directives: &[Directive], file: &
     lines.map(|(key, text)| StateLine { key: key.into(), text, only_if_present: false }).collect()
 }
 
-/// Whether a directive comes from no file, but was given with this start of the program.
+/// Whether a directive comes from no file, but was given when the program was started.
 fn is_typed(directive: &Directive) -> bool {
     ["<command line>", "<stdin>"].iter().any(|source| *directive.origin.file == *Path::new(source))
 }

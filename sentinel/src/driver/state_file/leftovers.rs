@@ -38,7 +38,7 @@ mod tests {
     #[test]
     fn dead_temporary_files_go_and_all_others_stay() {
         let folder = tempfile::tempdir().unwrap();
-        // Paths of open files are shown without links.
+        // Canonicalize the path, since the paths of open files are shown with symbolic links resolved.
         let path = folder.path().canonicalize().unwrap();
         for name in [".rewrite-dead.tmp", "rewrite-mine.tmp", ".rewrite-notes"] {
             fs::write(path.join(name), "x").unwrap();

@@ -1,4 +1,4 @@
-//! Which lines of the file hold our state, and which it gets besides.
+//! Merging the state into the configuration file: which lines are replaced, and which are added.
 
 use std::path::Path;
 
@@ -8,11 +8,11 @@ use redoubt_wire::directives::{Directive, decoded, is_yaml};
 use crate::core::StateLine;
 use crate::driver::settings::Network;
 
-/// The text of the file at `path`, whose text is `old`, with `lines` in it, and in the syntax of `sentinel.conf` those of
-/// the `usual` ones that neither it nor `lines` have.
+/// Merges `lines` into `old`, the text of the file at `path`. In the syntax of `sentinel.conf`, also adds the `usual`
+/// lines that neither `old` nor `lines` have.
 ///
 /// # Errors
-/// Text that is not YAML, or YAML of a form that is not rewritten, where the file's name says that it is YAML.
+/// Fails if the file's name says YAML, but its text is not YAML, or is YAML of a form that cannot be rewritten.
 pub(super) fn rewritten(
     path: &Path,
     old: &[u8],
@@ -25,7 +25,8 @@ pub(super) fn rewritten(
             && !lines.iter().any(|other| other.key == line.key)
             && !text.split(|byte| *byte == b'\n').any(|old| names(old, &line.key))
     };
-    // A directive that SENTINEL CONFIG SET has changed is ours from then on, and has to override an included file.
+    // A directive that SENTINEL CONFIG SET has changed is part of the saved state from then on, and has to override an
+    // included file.
     let is_changed =
         |name: &str| Network::names().any(|n| n == name) && lines.iter().any(|line| line.key == name);
     let includes = text
@@ -70,7 +71,7 @@ fn key_of(directive: &Directive) -> Option<String> {
     }
 }
 
-/// Options without a master's name.
+/// The `sentinel` options that take no master's name.
 const GLOBAL: [&str; 11] = [
     "myid",
     "deny-scripts-reconfig",

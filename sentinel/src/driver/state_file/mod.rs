@@ -24,7 +24,7 @@ pub(crate) use scripts::ScriptsFile;
 
 use crate::core::StateLine;
 
-/// The configuration file. Clones write one after the other.
+/// The configuration file. Clones of this value write one after the other.
 #[derive(Clone, Debug)]
 pub(crate) struct StateFile {
     path: PathBuf,
@@ -36,7 +36,7 @@ pub(crate) struct StateFile {
 /// The way in which the state was written to the file.
 #[derive(Debug)]
 pub(crate) enum Saved {
-    /// The file was replaced atomically, as usual: whatever happens, it has the old text or the new one.
+    /// The file was replaced atomically, as usual: whatever happens, it has the old text or the new text.
     Whole,
     /// The file was replaced atomically, using the room reserved for a full disk.
     FromReserve,
@@ -47,7 +47,7 @@ pub(crate) enum Saved {
 }
 
 impl StateFile {
-    /// The file at `path`, which gets the `usual` lines where it has no such directives.
+    /// The state file at `path`. Each of the `usual` lines is added to it if the file lacks the line's directive.
     pub(crate) fn new(path: PathBuf, usual: Vec<StateLine>) -> Self {
         StateFile { path, usual: Arc::new(usual), writing: Arc::default() }
     }
@@ -60,7 +60,7 @@ impl StateFile {
     /// Merges `lines` into the file, on disk when this returns.
     ///
     /// # Errors
-    /// Any error in reading, parsing, writing, flushing or renaming the file.
+    /// Fails on any error in reading, parsing, writing, flushing or renaming the file.
     pub(crate) fn save(&self, lines: &[StateLine]) -> io::Result<Saved> {
         let _turn = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let old = fs::read(&self.path)?;
@@ -68,7 +68,8 @@ impl StateFile {
         let new = rewritten(&self.path, &old, lines, &self.usual).map_err(invalid)?;
         let saved = put(&self.path, &new)?;
         if !reserve::is_whole(&self.path) {
-            // The text is saved, so a failure here is ignored. The room for the next one is checked periodically.
+            // The text is saved, so a failure to refill the reserve is ignored. The room for the next text is checked
+            // periodically.
             drop(reserve::keep(&self.path));
         }
         Ok(saved)
@@ -78,7 +79,7 @@ impl StateFile {
     /// except for the reserve.
     ///
     /// # Errors
-    /// Why the state could not be saved.
+    /// Fails with the reason why the state could not be saved.
     pub(crate) fn try_disk(&self) -> io::Result<bool> {
         let _turn = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         match reserve::keep(&self.path) {
@@ -118,7 +119,7 @@ fn folder(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// The hidden file beside `path` for this purpose.
+/// The path of the hidden file beside `path` that serves `purpose`.
 fn sibling(path: &Path, purpose: &str) -> PathBuf {
     let name = path.file_name().unwrap_or_default();
     let parts = ["."].map(OsString::from).into_iter().chain([name.into(), ".".into(), purpose.into()]);
@@ -128,7 +129,7 @@ fn sibling(path: &Path, purpose: &str) -> PathBuf {
 /// Checks that the state, and `more` lines, can be merged into the file as it is.
 ///
 /// # Errors
-/// The file cannot be read, or is YAML of a form that is not rewritten.
+/// Fails if the file cannot be read, or is YAML of a form that cannot be rewritten.
 pub(crate) fn check(path: &Path, more: &[StateLine]) -> Result<(), String> {
     let old = fs::read(path).map_err(|e| e.to_string())?;
     let probe = StateLine {
@@ -148,7 +149,7 @@ mod tests {
 
     use super::*;
 
-    /// Generates a word: one that is likely to be misparsed, or any other.
+    /// Generates a directive's argument: either a string that is likely to be misparsed, or an arbitrary string.
     fn word() -> impl Strategy<Value = String> {
         let odd = "[-#:'\"{}\\[\\],&*!|>%@`~?= \\\\\\n\\t0-9a-zü]{1,12}";
         prop_oneof![odd.prop_map(String::from), any::<String>().prop_filter("not empty", |w| !w.is_empty())]

@@ -1,4 +1,4 @@
-//! Room on the disk for the next texts of a file, taken while there is some.
+//! Disk space for the next versions of a file, reserved while the disk still has some.
 //!
 //! A Sentinel that cannot write a vote down cannot give it: two full disks of three would keep a dead master in its
 //! place. So a file beside the configuration holds more room than its next text needs. On a full disk the text goes
@@ -24,7 +24,7 @@ pub(super) fn says_full(error: &io::Error) -> bool {
 
 /// Whether the disk has less room than a rewrite takes.
 pub(super) fn is_disk_full(path: &Path) -> bool {
-    // If the check fails, the next write will show.
+    // If `statvfs` fails, assume that there is room: the next write will show.
     statvfs(folder(path)).is_ok_and(|disk| disk.blocks_available() * disk.fragment_size() < 2 * BLOCK)
 }
 
@@ -32,7 +32,7 @@ pub(super) fn is_disk_full(path: &Path) -> bool {
 /// text may find no room.
 ///
 /// # Errors
-/// The disk is full and the room is less than the text needs, or the disk takes no writes.
+/// Fails if the disk is full and the reserve is smaller than the text needs, or if the disk takes no writes.
 pub(super) fn keep(path: &Path) -> io::Result<()> {
     let text_len = fs::metadata(path)?.len();
     let wanted = wanted(text_len);
@@ -45,18 +45,18 @@ pub(super) fn keep(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Whether the reserve is complete, judged by its size alone: a vote does not wait for a fuller check.
+/// Whether the reserve is complete, judged by its size alone, since a vote must not wait for a fuller check.
 pub(super) fn is_whole(path: &Path) -> bool {
     let len = |path: &Path| fs::metadata(path).map_or(0, |file| file.len());
     len(&reserve(path)) >= wanted(len(path))
 }
 
-/// The room for the next texts after one of this length.
+/// The size of the reserve for a file whose current text has this length.
 fn wanted(text_len: u64) -> u64 {
     (2 * text_len).next_multiple_of(BLOCK).max(2 * BLOCK)
 }
 
-/// Writes over the whole file: blocks that were never written to would not be ours.
+/// Writes over the whole reserve file: blocks that were never written to would not be allocated.
 fn fill(mut file: &File, len: u64) -> io::Result<()> {
     file.write_all(HEAD.as_bytes())?;
     let blank = vec![b'\n'; BLOCK as usize];
@@ -72,7 +72,7 @@ fn fill(mut file: &File, len: u64) -> io::Result<()> {
 /// Replaces the text of the file at `path` without asking the disk for room; on disk when this returns.
 ///
 /// # Errors
-/// The reserve is too small, or writing or renaming the files failed.
+/// Fails if the reserve is too small, or if writing or renaming the files fails.
 pub(super) fn replace(path: &Path, text: &[u8]) -> io::Result<()> {
     let (reserve, former) = (reserve(path), sibling(path, "former"));
     let file = OpenOptions::new().write(true).open(&reserve)?;
@@ -82,11 +82,12 @@ pub(super) fn replace(path: &Path, text: &[u8]) -> io::Result<()> {
     let old = fs::metadata(path)?;
     file.write_all_at(text, 0)?;
     file.set_len(text.len() as u64)?;
-    // Only root can give a file away. For others it is theirs already, or becomes theirs.
+    // Ignore a failed chown: only root can give a file away. For other users the file is theirs already, or becomes
+    // theirs.
     drop(fchown(&file, Some(old.uid()), Some(old.gid())));
     file.set_permissions(old.permissions())?;
     file.sync_all()?;
-    // A second name keeps the old text's blocks from being freed, for others would take them.
+    // A hard link keeps the old text's blocks from being freed, or other processes would take them.
     drop(fs::remove_file(&former));
     let kept = fs::hard_link(path, &former);
     fs::rename(&reserve, path)?;
@@ -96,9 +97,9 @@ pub(super) fn replace(path: &Path, text: &[u8]) -> io::Result<()> {
     File::open(folder(path))?.sync_all()
 }
 
-/// Gives the room back to the disk.
+/// Frees the reserved disk space.
 pub(super) fn give_up(path: &Path) {
-    // The reserve may be missing or not ours. The write that needs the room will report that.
+    // The reserve may be missing or belong to another user. The write that needs the room will report that.
     drop(fs::remove_file(reserve(path)));
 }
 

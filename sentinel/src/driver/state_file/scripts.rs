@@ -34,7 +34,7 @@ impl ScriptsFile {
     /// Reads the file. Returns the script calls, and the lines that are not calls.
     ///
     /// # Errors
-    /// The file exists and cannot be read.
+    /// Fails if the file exists and cannot be read.
     pub(crate) fn load(&self) -> io::Result<(Vec<ScriptCall>, Vec<String>)> {
         let text = match replace::recover(&self.path).and_then(|_| fs::read(&self.path)) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Default::default()),
@@ -51,11 +51,11 @@ impl ScriptsFile {
         Ok((calls, damaged))
     }
 
-    /// Writes these calls to the file, on disk when this returns; with none, removes the file. A write with a lower
-    /// number than a completed one has come too late and does nothing.
+    /// Writes these calls to the file, on disk when this returns; with no calls, removes the file. A write with a lower
+    /// number than a completed write has come too late and does nothing.
     ///
     /// # Errors
-    /// Any error in writing, flushing, renaming or removing the file.
+    /// Fails on any error in writing, flushing, renaming or removing the file.
     pub(crate) fn save(&self, number: u64, lines: &[String]) -> io::Result<()> {
         let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
         if number < *written {
@@ -63,7 +63,7 @@ impl ScriptsFile {
         }
         *written = number;
         if lines.is_empty() {
-            // A read-only folder refuses to remove even what is not there.
+            // Check for the file first: a read-only folder refuses to remove even a file that does not exist.
             if fs::symlink_metadata(&self.path).is_err_and(|error| error.kind() == ErrorKind::NotFound) {
                 return Ok(());
             }

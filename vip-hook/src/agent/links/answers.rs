@@ -1,4 +1,5 @@
-//! What nodes and Sentinels answer, as the state machine's types. Whatever a peer sends, there is an answer.
+//! Converts the replies of nodes and Sentinels into the state machine's types. Any reply, however malformed, converts
+//! to some answer.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -24,10 +25,10 @@ pub(crate) fn role(reply: &Value) -> NodeRole {
     }
 }
 
-/// The question whose reply [`set_state`] reads.
+/// The command whose reply [`set_state`] reads.
 pub(crate) const ABOUT_SET: &[&str] = &["INFO", "replication"];
 
-/// The node's part in an in-sync set. Redis has none, and a user without the right to INFO learns none.
+/// Parses the node's in-sync state from INFO. Redis has none, and a user without the right to INFO learns none.
 pub(crate) fn set_state(reply: &Value) -> Option<State> {
     Some(Status::parse(&String::from_utf8_lossy(reply.as_bytes()?))?.state)
 }
@@ -46,7 +47,7 @@ pub(crate) fn role_in_set(reply: &Value, state: Option<State>) -> NodeRole {
 pub(in crate::agent) enum Vouch {
     /// The Sentinel's answer.
     Answer(Answer),
-    /// The Sentinel does not know the subcommand.
+    /// The Sentinel is a classic one, which does not know SENTINEL VOUCH.
     Classic,
 }
 
@@ -117,11 +118,11 @@ pub(crate) fn epoch(reply: &Value) -> Result<u64, String> {
     value.and_then(|epoch| u64::try_from(epoch).ok()).ok_or_else(|| "its config-epoch is no number".into())
 }
 
-/// The events of Sentinels that make a round due, and what they are about.
+/// The channels of the Sentinel events that trigger a new round of queries.
 pub(crate) const CHANNELS: [&str; 6] =
     ["+odown", "-odown", "+try-failover", "+promoted-slave", "+switch-master", "+reset-master"];
 
-/// Parses a message of a subscription into the master's name and a hint.
+/// Parses a Sentinel's event message into the master's name and a hint that a new round of queries is due.
 pub(in crate::agent) fn event(message: &Value) -> Option<(String, Hint)> {
     let [kind, channel, text] = message.as_slice()? else { return None };
     if kind.as_bytes()? != b"message" {
@@ -132,12 +133,12 @@ pub(in crate::agent) fn event(message: &Value) -> Option<(String, Hint)> {
         b"+odown" => Hint::Odown,
         b"+try-failover" => Hint::TryFailover,
         b"+switch-master" => {
-            // <master> <old ip> <old port> <new ip> <new port>
+            // The payload of `+switch-master` is: <master> <old ip> <old port> <new ip> <new port>
             return Some((text.split(' ').next()?.to_owned(), Hint::SwitchMaster));
         }
         _ => Hint::Other,
     };
-    // master <name> <ip> <port> …, or: slave <name> <ip> <port> @ <master> <ip> <port>
+    // The payload of other events is: master <name> <ip> <port> …, or: slave <name> <ip> <port> @ <master> <ip> <port>
     let words: Vec<&str> = text.split(' ').take(8).collect();
     let name = match words[..] {
         ["master", name, ..] | ["slave", _, _, _, "@", name, ..] => name,
@@ -146,7 +147,7 @@ pub(in crate::agent) fn event(message: &Value) -> Option<(String, Hint)> {
     Some((name.to_owned(), hint))
 }
 
-/// A peer's text, bounded and without what could disturb a terminal or a log.
+/// A peer's text, limited in length and without characters that could disturb a terminal or a log.
 pub(crate) fn printable(text: &[u8]) -> String {
     let text = String::from_utf8_lossy(&text[..text.len().min(LONGEST_TEXT)]);
     text.chars().map(|c| if c.is_control() { '?' } else { c }).collect()

@@ -12,7 +12,7 @@ use super::CONNECT_LIMIT;
 use crate::config::{Endpoint, Login};
 use crate::core::types::QUESTION_LIMIT;
 
-/// ROLE of a master with many replicas and SENTINEL MASTER are the longest replies, of a few KiB.
+/// The size limits for replies. ROLE of a master with many replicas and SENTINEL MASTER are the longest, of a few KiB.
 pub(super) const LIMITS: Limits = Limits {
     parts: ValueLimits { max_blob_len: 64 << 10, max_line_len: 16 << 10, max_elements: 4096, max_depth: 6 },
     value_bytes: 256 << 10,
@@ -21,13 +21,13 @@ pub(super) const LIMITS: Limits = Limits {
 /// The reason why a connection could not be opened.
 #[derive(Debug)]
 pub(super) enum OpenError {
-    /// Nobody listens.
+    /// The connection was refused: nothing listens on the port.
     Refused,
     /// Any other failure, described by the text.
     Other(String),
 }
 
-/// A connection, logged in.
+/// An authenticated connection to a node or a Sentinel.
 #[derive(Debug)]
 pub(super) struct Connection {
     stream: Stream,
@@ -40,7 +40,7 @@ impl Connection {
         let addresses = tokio::net::lookup_host((to.host.as_str(), to.port)).await;
         let addresses: Vec<_> =
             addresses.map_err(|e| OpenError::Other(format!("no address for {}: {e}", to.host)))?.collect();
-        // A handshake takes as many round trips again.
+        // Double the timeout for TLS: its handshake takes as many round trips again.
         let limit = if login.tls.is_some() { 2 * CONNECT_LIMIT } else { CONNECT_LIMIT };
         let stream =
             match timeout(limit, redoubt_net::dial::to_any(addresses, None, login.certificates())).await {
@@ -78,7 +78,7 @@ impl Connection {
         }
     }
 
-    /// The next value. May be dropped while it waits; nothing is lost.
+    /// Waits for the next RESP value. Cancel-safe: the future may be dropped without losing anything.
     pub(super) async fn next(&mut self) -> Result<Value, String> {
         self.replies.read_async(&mut self.stream).await.map_err(|e| e.to_string())
     }

@@ -1,4 +1,4 @@
-//! Which leases the agents of a deployment use, so that they can be compared.
+//! Publishes and reads the lease lengths that the agents of a deployment use, so that they can be compared.
 //!
 //! Each agent waits for the others' leases by its own figure, so all must have the same. An agent writes its figures into
 //! the name of its connection to each Sentinel. Every Sentinel shows these names in CLIENT LIST, also one that does not
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 const PROGRAM: &str = "redoubt-vip-agent:";
 
-/// The name of a connection, over which an agent asks about these masters.
+/// The client name for an agent's connection to a Sentinel. It lists the masters with their lease lengths.
 pub(in crate::agent) fn connection_name<'a>(masters: impl Iterator<Item = (&'a str, Duration)>) -> String {
     let leases: Vec<String> = masters.map(|(name, lease)| format!("{name}={}", lease.as_millis())).collect();
     format!("{PROGRAM}{}", leases.join(","))

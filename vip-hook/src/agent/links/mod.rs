@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How long an attempt to connect may take. Short, since the first SYN after a cut is answered at once, and an attempt
-/// from before it would be repeated by the kernel only after a second.
+/// The timeout for connecting. It is short, since the first SYN after a network partition is answered at once, whereas
+/// the kernel would repeat an attempt from before it only after a second.
 const CONNECT_LIMIT: Duration = Duration::from_millis(300);
 /// The pause after the first failed attempt to connect; it doubles with each.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
@@ -33,7 +33,7 @@ struct BackOff {
 }
 
 impl BackOff {
-    /// When the next attempt may begin, after one that has just failed.
+    /// The time at which the next attempt to connect may begin, after one that has just failed.
     fn next(&mut self) -> Instant {
         let pause = FIRST_PAUSE.saturating_mul(1 << self.failures.min(8)).min(LONGEST_PAUSE);
         self.failures += 1;

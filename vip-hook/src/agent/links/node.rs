@@ -1,4 +1,4 @@
-//! The link to the local node: one connection, one question.
+//! The link to the local node: one connection, on which the agent asks for the node's role.
 //!
 //! There is no pause between attempts to connect: one is made for each question, since a refused attempt is an answer,
 //! and at once when the connection ends, since what is asked next decides whether the address stays.
@@ -21,7 +21,7 @@ use crate::core::types::{Hint, Input, NodeRole, QUESTION_LIMIT};
 /// The timeout after which a silent connection to the node is given up. It is long, since each new connection to a hung
 /// node would wait in its queue.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The timeout while connecting. An attempt has timeouts of its own, except for the name lookup.
+/// The timeout while connecting. An attempt to connect has timeouts of its own, except for the name lookup.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// The link to a node; it ends when this is dropped.
@@ -43,7 +43,7 @@ impl NodeLink {
         NodeLink { questions }
     }
 
-    /// Asks for the role; the answer comes as an event.
+    /// Asks the node for its role; the answer arrives as an event.
     pub(in crate::agent) fn ask(&self, round: u64) {
         let until = Instant::now() + QUESTION_LIMIT;
         // Sending cannot fail: the task ends only after this link is dropped.
@@ -51,7 +51,7 @@ impl NodeLink {
     }
 }
 
-/// How a connection ended.
+/// How a connection to the node ended.
 struct Ended {
     why: String,
     /// Whether the connection ever gave an answer. A node that accepts connections only to close them is not retried
@@ -63,7 +63,7 @@ struct Ended {
 #[derive(Default)]
 struct Talk {
     skips_info: bool,
-    /// For each reply to come, whether it is INFO's.
+    /// For each outstanding reply, whether it answers INFO rather than ROLE.
     is_info: VecDeque<bool>,
     state: Option<State>,
 }
@@ -106,7 +106,7 @@ impl Task {
                         self.answer(question, NodeRole::Unknown(ended.why.clone())).await;
                     }
                     if ended.was_of_use {
-                        // Ask for a round at once, to find out whether the node still listens.
+                        // Trigger a round of queries at once, to find out whether the node still listens.
                         self.tell(Input::Hint(Hint::Other)).await;
                     } else if !self.wait_for_question(&mut waiting).await {
                         return;
@@ -134,7 +134,7 @@ impl Task {
         question.map(|question| waiting.push(question.round, Some(question.until))).is_some()
     }
 
-    /// Connects; the questions that come meanwhile wait for it, as long as they may.
+    /// Connects to the node. Queries that come meanwhile wait for the connection until their deadlines.
     async fn connect(&mut self, waiting: &mut Pipeline<u64>) -> Option<Result<Connection, OpenError>> {
         let (node, login) = (self.node.clone(), self.login.clone());
         let attempt = async move { Connection::open(&node, &login).await };
@@ -152,7 +152,7 @@ impl Task {
         }
     }
 
-    /// Sends the questions until the connection ends. Returns the reason, or `None` when the link was dropped.
+    /// Sends queries to the node until the connection ends. Returns the reason, or `None` when the link was dropped.
     async fn serve(&mut self, mut connection: Connection, waiting: &mut Pipeline<u64>) -> Option<Ended> {
         let mut asked = Pipeline::new(TIMEOUT);
         let mut was_of_use = false;

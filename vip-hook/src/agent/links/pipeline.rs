@@ -1,6 +1,6 @@
-//! What was asked over a connection and not yet answered, in order.
+//! The queries that were sent over a connection and not yet answered, in order.
 //!
-//! A reply belongs to the oldest entry, also when that was given up: it keeps its position until its reply comes.
+//! A reply belongs to the oldest query, even one that has timed out: that keeps its position until its reply comes.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,7 +18,7 @@ struct Entry<T> {
     until: Option<Instant>,
 }
 
-/// Questions under way over one connection.
+/// The unanswered queries on one connection.
 #[derive(Debug)]
 pub(super) struct Pipeline<T> {
     entries: VecDeque<Entry<T>>,
@@ -31,7 +31,7 @@ impl<T> Pipeline<T> {
         Pipeline { entries: VecDeque::new(), timeout }
     }
 
-    /// Notes that something has been asked; `until`: when its answer is given up, if anybody waits for it.
+    /// Records a query that was sent. `until` is the deadline for its answer, if anything waits for it.
     pub(super) fn push(&mut self, what: T, until: Option<Instant>) {
         self.entries.push_back(Entry { what, since: Instant::now(), until });
     }
@@ -49,12 +49,12 @@ impl<T> Pipeline<T> {
         self.entries.pop_front().map(|entry| (entry.what, entry.until))
     }
 
-    /// The oldest question.
+    /// The oldest unanswered query.
     pub(super) fn first_mut(&mut self) -> Option<&mut T> {
         self.entries.front_mut().map(|entry| &mut entry.what)
     }
 
-    /// The time of the next timeout.
+    /// The time at which the next query or the connection times out.
     pub(super) fn due(&self) -> Option<Instant> {
         let oldest = self.entries.front().map(|entry| entry.since + self.timeout);
         self.entries.iter().filter_map(|entry| entry.until).chain(oldest).min()

@@ -24,11 +24,11 @@ use crate::core::types::{Answer, Input, QUESTION_LIMIT};
 /// The timeout for a silent connection: it may have been cut, with its next retransmission a minute away.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A question to a Sentinel: its subject, and whom it is for.
+/// A query to a Sentinel: the master that it is about, and the round that it belongs to.
 #[derive(Clone, Debug)]
 pub(in crate::agent) struct Question {
     pub(in crate::agent) master: MasterId,
-    /// The Sentinel's index among those of the master.
+    /// The Sentinel's index among the master's configured Sentinels.
     pub(in crate::agent) sentinel: usize,
     pub(in crate::agent) round: u64,
     /// The master's name.
@@ -38,7 +38,7 @@ pub(in crate::agent) struct Question {
     pub(in crate::agent) vouch_for: Option<(IpAddr, u16)>,
 }
 
-/// The master and the node that a release is about.
+/// The master and the node for which this host reports that it has released the addresses.
 #[derive(Clone, Debug)]
 pub(in crate::agent) struct Subject {
     pub(in crate::agent) name: Arc<str>,
@@ -52,12 +52,12 @@ enum Request {
     Name(String),
 }
 
-/// The state of a link, for `status`.
+/// The state of the link to a Sentinel, for `status`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::agent) struct LinkState {
-    /// The reason why there is no connection; `None` while there is one.
+    /// The reason why there is no connection to the Sentinel; `None` while there is one.
     pub(in crate::agent) down: Option<String>,
-    /// Whether the Sentinel is a classic one, once that is known.
+    /// Whether the Sentinel is a classic one (without VOUCH), once that is known.
     pub(in crate::agent) classic: Option<bool>,
 }
 
@@ -91,7 +91,7 @@ impl SentinelLink {
         SentinelLink { requests, state, task: tokio::spawn(task.run()), subscription }
     }
 
-    /// Sends a question; the answer comes as an event.
+    /// Sends a query to the Sentinel; the answer arrives as an event.
     pub(in crate::agent) fn ask(&self, question: Question) {
         drop(self.requests.send(Request::Ask(question, Instant::now() + QUESTION_LIMIT)));
     }
@@ -115,7 +115,7 @@ impl SentinelLink {
         drop(self.requests);
         self.subscription.abort();
         if tokio::time::timeout(QUESTION_LIMIT, self.task).await.is_err() {
-            // The task ends with the process, or when its connection does.
+            // On timeout, leave the link's task running: it ends with the process, or when its connection does.
         }
     }
 }
@@ -128,12 +128,14 @@ fn lock(state: &Mutex<LinkState>) -> MutexGuard<'_, LinkState> {
 /// A request that was sent over the connection.
 enum Asked {
     Vouch(Question),
-    /// The query for the master's address, sent to a classic Sentinel or where the Sentinel must not remember it.
+    /// The query for the master's address. It is used for a classic Sentinel, or where the Sentinel must not count it
+    /// as a vouch.
     Address,
     /// The query for the master's epoch, which follows that for its address.
     Epoch(Question, Result<SocketAddr, String>),
     Release,
-    /// The request that names the connection. Its reply is ignored: a user without the right stays unnamed.
+    /// The request that sets the connection's name. Its reply is ignored: for a user without that permission, the
+    /// connection stays unnamed.
     Name,
 }
 
@@ -198,7 +200,7 @@ impl Task {
         }
     }
 
-    /// Connects; questions asked meanwhile get no answer from the Sentinel.
+    /// Connects to the Sentinel; queries that come meanwhile get no answer from it.
     async fn connect(&mut self, why: &str) -> Option<Result<Connection, OpenError>> {
         let (sentinel, login) = (self.sentinel.clone(), self.login.clone());
         let attempt = async move { Connection::open(&sentinel, &login).await };
@@ -216,12 +218,13 @@ impl Task {
         match request {
             Request::Ask(question, _) => self.answer(question, Answer::Nothing(why.to_owned())).await,
             Request::Name(name) => self.name = Some(name),
-            // A Sentinel that cannot be told of a release waits for the lease to be over.
+            // Drop the release: a Sentinel that cannot be notified of it waits for the lease to end instead.
             Request::Release(_) => {}
         }
     }
 
-    /// Sends the questions until the connection ends. Returns the reason, or `None` when the link was dropped.
+    /// Sends queries to the Sentinel until the connection ends. Returns the reason, or `None` when the link was
+    /// dropped.
     async fn serve(&mut self, mut connection: Connection) -> Option<String> {
         if let Err(why) = self.tell_name(&mut connection).await {
             return Some(why);
@@ -367,7 +370,7 @@ impl Task {
         Ok(())
     }
 
-    /// The question for the epoch follows that for the address.
+    /// Stores the master's address with the query for its epoch, which comes next in the pipeline.
     fn note_address(&mut self, address: Result<SocketAddr, String>) {
         if let Some(Asked::Epoch(_, slot)) = self.asked.first_mut() {
             *slot = address;

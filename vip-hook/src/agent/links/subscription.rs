@@ -1,7 +1,7 @@
 //! The connection that is notified of failovers as soon as a Sentinel knows of them.
 //!
-//! What it says is a hint and nothing more: it makes a round of questions due. So nothing is asked after a connection
-//! that was lost for a while.
+//! An event on this connection is only a hint: it triggers a round of queries. So nothing needs to be recovered after
+//! the connection was lost for a while.
 
 use std::time::Duration;
 
@@ -16,17 +16,17 @@ use crate::config::{Endpoint, Login};
 
 /// The interval of PINGs on the subscription.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
-/// The silence after which the connection is reopened.
+/// The silence after which the subscription's connection is reopened.
 const TIMEOUT: Duration = Duration::from_millis(2_500);
 
-/// Subscribes, for as long as it is polled.
+/// Subscribes to a Sentinel's events, for as long as the future is polled.
 pub(super) async fn run(link: LinkId, sentinel: Endpoint, login: Login, events: Events) {
     let mut back_off = BackOff::default();
     let mut told = false;
     loop {
         if let Ok(mut connection) = Connection::open(&sentinel, &login).await {
             let mut heard = false;
-            // Only a refusal is logged here; the command connection reports other failures.
+            // Log only a refused subscription; the command connection reports other failures.
             let ended = listen(link, &mut connection, &events, &mut heard).await;
             if let Err(Ended::Refused(why)) = ended
                 && !std::mem::replace(&mut told, true)

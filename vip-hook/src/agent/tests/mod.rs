@@ -1,4 +1,4 @@
-//! The whole agent against a node and Sentinels on loopback, on a mock host.
+//! Tests of the whole agent against a node and Sentinels on loopback, on a mock host.
 
 mod sockets;
 mod stage;
@@ -61,7 +61,7 @@ async fn a_sentinel_behind_a_new_connection_may_be_another_kind() {
     stage.until_on().await;
     let first = &stage.sentinels[0];
     eventually("it was found to be classic", || first.count("SENTINEL GET-MASTER") > 0).await;
-    // The Sentinel stays silent for so long that the connection is given up.
+    // Make the Sentinel stay silent for so long that the agent gives up the connection.
     first.plays().hangs = true;
     first.plays().kind = Kind::Redoubt;
     eventually("the connection is given up", || first.count("SENTINEL VOUCH") > 1).await;
@@ -105,7 +105,8 @@ async fn a_node_that_hangs_loses_the_address_before_the_lease_is_over() {
 
 #[tokio::test]
 async fn a_node_that_is_gone_loses_the_address_at_once() {
-    // A round is due each quarter of a lease; with this long lease the test's event comes well before the next one.
+    // A round of queries is due each quarter of a lease; with this long lease the test's event comes well before the
+    // next round.
     let mut stage = Stage::with(&REDOUBT, "lease-ms: 10000", |_, _| ()).await;
     stage.until_on().await;
     let gone = clock::now();
@@ -339,7 +340,7 @@ async fn a_script_hears_what_came_of_its_call() {
     let text = text_of(&again);
     assert!(text.starts_with("10.0.0.100 taken on eth0 ") && text.ends_with(" ms before the call"), "{text}");
     let (reply, ()) = tokio::join!(stage.notify(false, None), async { stage.node.plays().is_master = false });
-    // The release may come after the call or just before it, since the agent also asks the node by itself.
+    // The address may be released after the call or just before it, since the agent also asks the node by itself.
     assert!(text_of(&reply).starts_with("10.0.0.100 released on eth0 "), "{reply:?}");
 }
 
@@ -360,7 +361,7 @@ async fn an_old_story_moves_nothing() {
     stage.until_on().await;
     let reply = stage.notify(false, Some(6)).await;
     assert_eq!(text_of(&reply), "an old story of epoch 6, epoch 7 is known; nothing to do");
-    // The known epoch survives a restart.
+    // The highest known epoch must survive a restart of the agent.
     stage.stop().await;
     stage.node.plays().is_master = false;
     stage.start_again();

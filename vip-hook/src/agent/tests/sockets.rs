@@ -1,4 +1,4 @@
-//! The agent's Unix socket.
+//! Tests of the agent's Unix socket.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::fs::PermissionsExt;

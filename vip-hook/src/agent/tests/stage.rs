@@ -21,7 +21,7 @@ use crate::config::Config;
 use crate::control::{self, Fence, Notification, Reply, Request, Status};
 use crate::core::types::{Action, AddressState, Now, VirtualAddress};
 
-/// How long a test waits for what must happen.
+/// How long a test waits for an expected event.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Waits until a condition holds.
@@ -36,14 +36,14 @@ pub(super) async fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
 /// The record of the actions on the mock host.
 #[derive(Debug, Default)]
 pub(super) struct Hosted {
-    /// Until when each address answers.
+    /// The time until which the mock host answers for each address.
     pub(super) on: BTreeMap<IpAddr, Now>,
     /// The end of the longest lease that was ever asked for.
     pub(super) longest: Now,
     /// Each action with its time, except renewals.
     pub(super) done: Vec<(Now, IpAddr, &'static str)>,
     pub(super) watched: BTreeSet<IpAddr>,
-    /// The error with which holding fails, if it does.
+    /// The error with which holding an address fails, if it does.
     pub(super) failing: Option<String>,
 }
 
@@ -53,7 +53,7 @@ impl Hosted {
     }
 }
 
-/// The host that the agent sees.
+/// The mock host that the agent sees.
 pub(super) struct PlayedHost {
     hosted: Arc<Mutex<Hosted>>,
     events: mpsc::UnboundedReceiver<HostEvent>,
@@ -138,7 +138,7 @@ pub(super) struct Plays {
     /// For a Sentinel: the master that it names.
     pub(super) names: SocketAddr,
     pub(super) epoch: u64,
-    /// How long ago the Sentinel last vouched for another address.
+    /// For a Sentinel: how long ago it last vouched for another address.
     pub(super) other: Duration,
     /// Whether the server takes requests without answering.
     pub(super) hangs: bool,
@@ -185,7 +185,7 @@ impl Played {
     }
 
     pub(super) fn publish(&self, channel: &str, message: &str) {
-        // Nobody may be subscribed yet.
+        // Ignore errors: there may be no subscriber yet.
         let _ = self.published.send((channel.into(), message.into()));
     }
 
@@ -201,7 +201,7 @@ impl Played {
     /// Stops the server: connections break, and new ones are refused.
     pub(super) async fn end(&mut self) {
         self.task.abort();
-        // The abort takes effect when the task is next polled; its sockets are then closed.
+        // Await the aborted task: the abort takes effect when it is next polled, and only then are its sockets closed.
         let _ = (&mut self.task).await;
     }
 }
@@ -362,14 +362,14 @@ pub(super) fn vip() -> IpAddr {
     VIP.parse().unwrap()
 }
 
-/// A host with its own events, for a second agent.
+/// Creates a mock host with an event channel of its own, for a second agent.
 fn played_host(hosted: &Arc<Mutex<Hosted>>) -> (PlayedHost, mpsc::UnboundedSender<HostEvent>) {
     let (host_events, events) = mpsc::unbounded_channel();
     (PlayedHost { hosted: Arc::clone(hosted), events }, host_events)
 }
 
 impl Stage {
-    /// A node that is the master, Sentinels that name it, and an agent.
+    /// Sets up a mock node that is the master, mock Sentinels that name it, and an agent.
     pub(super) async fn new(sentinels: &[Kind]) -> Stage {
         Stage::with(sentinels, "", |_, _| ()).await
     }
@@ -453,7 +453,7 @@ impl Stage {
         self.served = None;
     }
 
-    /// Starts another agent on what the one before left.
+    /// Starts another agent on the state that the previous one left.
     pub(super) fn start_again(&mut self) {
         let (host, host_events) = played_host(&self.hosted);
         self.host_events = host_events;
@@ -523,7 +523,7 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap()
 }
 
-/// The text of an outcome.
+/// The text in an agent's reply.
 pub(super) fn text_of(reply: &Reply) -> &str {
     match reply {
         Reply::Done { text } | Reply::Retry { text } | Reply::Refused { text } => text,

@@ -1,4 +1,4 @@
-//! The agent's links over TLS, to mocks that stand behind TLS listeners.
+//! Tests of the agent's links over TLS, to mocks behind TLS listeners.
 
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};

@@ -1,4 +1,4 @@
-//! What another user may do with a file, by the mode bits of it and of the folders above it.
+//! Works out what another user may do with a file, from the mode bits of the file and of the folders above it.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -17,7 +17,7 @@ impl User {
         User::from_status(&fs::read_to_string(format!("/proc/{pid}/status")).ok()?)
     }
 
-    /// From /proc/…/status: the effective user and group, and the supplementary groups.
+    /// Parses the effective user and group, and the supplementary groups, from /proc/…/status.
     fn from_status(status: &str) -> Option<User> {
         let numbers = |field: &str| -> Option<Vec<u32>> {
             let line = status.lines().find_map(|line| line.strip_prefix(field))?;
@@ -29,7 +29,7 @@ impl User {
         Some(User { uid, gids })
     }
 
-    /// The three bits of a mode that count for this user.
+    /// The three permission bits of a file mode that apply to this user.
     fn bits(&self, uid: u32, gid: u32, mode: u32) -> u32 {
         if self.uid == uid {
             mode >> 6 & 7
@@ -117,7 +117,7 @@ mod tests {
         fs::write(&file, "").unwrap();
         let found = fs::metadata(&file).unwrap();
         let (uid, gid) = (found.uid(), found.gid());
-        // These ids belong to no user that runs the tests.
+        // Use ids that belong to no user that runs the tests.
         let stranger = User { uid: uid + 4242, gids: vec![gid + 4242] };
         let member = User { uid: uid + 4242, gids: vec![gid] };
         set(&file, 0o644);

@@ -1,4 +1,4 @@
-//! Whether the local node is what the agent asks, and whether it would serve the clients of a virtual address.
+//! Checks that the local node is the one that the agent asks, and that it would serve the clients of a virtual address.
 //!
 //! An address that is held is of no use where the node does not listen on it, and that shows only when the first
 //! failover has brought it here. What is listened on can be seen on every host beforehand, in /proc/net.
@@ -57,7 +57,8 @@ fn check_node(master: &Master, own: &[IpAddr], findings: &mut Findings) {
         return;
     }
     let listening = listening(master.node.port);
-    // Whether the node runs has been checked already; in another network namespace its sockets are not visible.
+    // No listener is no finding: whether the node runs has been checked already, and in another network namespace its
+    // sockets are not visible.
     if listening.is_empty() {
         return;
     }
@@ -77,7 +78,8 @@ fn check_node(master: &Master, own: &[IpAddr], findings: &mut Findings) {
             ),
         );
     }
-    // For an address that is held elsewhere, this host is a client like any other.
+    // Test the addresses that another host holds by connecting to them: for those, this host is a client like any
+    // other.
     for ip in served.iter().filter(|ip| !own.contains(ip)) {
         check_from_here(about, SocketAddr::new(*ip, master.node.port), findings);
     }
@@ -144,7 +146,7 @@ fn reachable(listening: &BTreeSet<IpAddr>, own: &[IpAddr], ip: IpAddr) -> Option
     if own.contains(&ip) { Some(ip) } else { own.iter().find(same).copied() }
 }
 
-/// The error that a client without a password gets at once, if it may not even ask.
+/// Connects without a password, and returns the reason if protected mode turns the client away.
 fn turned_away(ip: IpAddr, port: u16, own: &Login) -> Option<String> {
     let login = Login { tls: own.tls.clone(), ..Login::default() };
     let mut peer = Peer::connect(&Endpoint { host: ip.to_string(), port }, &login).ok()?;
@@ -153,13 +155,13 @@ fn turned_away(ip: IpAddr, port: u16, own: &Login) -> Option<String> {
     text.starts_with(b"DENIED").then(|| "protected-mode is on, and there is no password".to_owned())
 }
 
-/// The addresses on which a TCP port of this host is listened on.
+/// The local addresses on which some process listens on a TCP port.
 fn listening(port: u16) -> BTreeSet<IpAddr> {
     let read = |file| std::fs::read_to_string(file).unwrap_or_default();
     ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().flat_map(|file| listeners(&read(file), port)).collect()
 }
 
-/// From /proc/net/tcp or tcp6: the lines in the state LISTEN.
+/// Parses the addresses that listen on `port` from /proc/net/tcp or tcp6: the lines in the state LISTEN.
 fn listeners(table: &str, port: u16) -> Vec<IpAddr> {
     const LISTEN: &str = "0A";
     let one = |line: &str| -> Option<IpAddr> {

@@ -1,4 +1,4 @@
-//! What the Sentinels say of a master, against the configuration.
+//! Checks what the Sentinels report about a master against the configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -91,7 +91,7 @@ pub(super) fn check(
     answered.into_iter().map(|(_, told)| told).collect()
 }
 
-/// Whether an agent remembers an epoch that no Sentinel knows any more, as after they were set up anew.
+/// Warns if an agent remembers an epoch that no Sentinel knows any more, as after they were set up anew.
 pub(super) fn check_epoch(running: &control::Master, told: &[Told], findings: &mut Findings) {
     let Some(highest) = told.iter().filter_map(|told| told.number("config-epoch")).max() else { return };
     if highest < running.epoch && !running.holds {
@@ -150,7 +150,7 @@ fn check_majority(master: &Master, answered: usize, findings: &mut Findings) {
     }
 }
 
-/// Whether a redoubt-sentinel knows which addresses move, and so takes none of them for an instance's.
+/// Checks that a redoubt-sentinel knows the virtual addresses, and so mistakes none of them for an instance's.
 fn check_virtual(
     master: &Master,
     sentinel: &Endpoint,
@@ -240,7 +240,8 @@ fn check_settings(master: &Master, sentinel: &Endpoint, told: &Told, findings: &
     if let Some(others) = told.number("num-other-sentinels")
         && others + 1 != master.sentinels.len() as u64
     {
-        // A missing Sentinel may not have been discovered yet.
+        // A Sentinel that is missing from the others' count may just not have been discovered yet, so do not report it
+        // in a new deployment.
         let missing = others + 1 < master.sentinels.len() as u64;
         let add: fn(&mut Findings, Severity, &str, String) =
             if missing { Findings::add_unless_new } else { Findings::add };
@@ -277,7 +278,7 @@ fn check_settings(master: &Master, sentinel: &Endpoint, told: &Told, findings: &
     }
 }
 
-/// An address that moves must not be taken for a node of its own.
+/// Checks that a Sentinel does not monitor a virtual address as if it were a node of its own.
 fn check_monitored(
     config: &Config,
     master: &Master,
@@ -321,7 +322,7 @@ fn check_monitored(
     }
 }
 
-/// Whether the Sentinel of this host can call the agent.
+/// Checks that the Sentinel on this host can call the agent through its script.
 fn check_script(
     config: &Config,
     file: &Path,
@@ -387,7 +388,7 @@ fn check_script(
                 config.socket.display()
             ),
         ),
-        // A missing agent has been reported already.
+        // Ignore other errors: a missing agent has been reported already.
         Err(_) => {}
     }
 }

@@ -5,10 +5,10 @@ use super::access::{self, User};
 use crate::config::Config;
 use crate::control::{Status, Tls};
 
-/// A certificate with less time than this left gets a warning.
+/// The remaining validity, in seconds, below which a certificate gets a warning.
 const NOTICE_SECS: u64 = 30 * 86_400;
 
-/// Checks the files, and puts them in force for the checks that follow. `status` is that of the agent, if one runs.
+/// Checks the TLS files, and puts them in force for the checks that follow. `status` is that of the agent, if one runs.
 pub(super) fn check(config: &Config, status: Option<&Status>, findings: &mut Findings) {
     if let Err(error) = config.load_certificates() {
         findings.error("", error);

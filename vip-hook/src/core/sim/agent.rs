@@ -137,7 +137,7 @@ impl World {
         }
     }
 
-    /// Which of the world's addresses an index of an agent names.
+    /// The number of the simulated address that an agent knows under `index`.
     fn number_of(&self, host: usize, index: usize) -> Option<usize> {
         let address = self.hosts[host].holder.address(index)?;
         (0..ADDRESSES).find(|number| virtual_address(*number) == *address)
@@ -154,13 +154,13 @@ impl World {
         self.after(span, Event::Platform { host, boot });
     }
 
-    /// The platform, a part of the agent's process, makes its system call.
+    /// Makes the platform, a part of the agent's process, perform its next system call.
     pub(super) fn carry_out(&mut self, host: usize, boot: u64) {
         if self.hosts[host].boot != boot || self.hosts[host].agent == Process::Dead {
             return;
         }
         if self.hosts[host].agent == Process::Hangs {
-            // The platform resumes when the process does.
+            // The platform is a part of the hung process, so it resumes only when the process does.
             self.hosts[host].platform_busy = false;
             return;
         }
@@ -189,7 +189,8 @@ impl World {
         let it = &mut self.hosts[host];
         match action {
             Action::Hold { until } => {
-                // Whole milliseconds, rounded down, as the kernel takes them; it may fire late by its granularity.
+                // The kernel takes a lease in whole milliseconds, rounded down; its timer may fire late by its
+                // granularity.
                 let remaining = until.saturating_sub(it.clock.read(now)).as_millis() as Us * MS;
                 if remaining < MS {
                     return Err("the lease is over".into());
@@ -205,7 +206,7 @@ impl World {
                 let address = &mut it.kernel[number];
                 let fires = clock.when(clock.read(now) + std::time::Duration::from_micros(remaining), now)
                     + granularity;
-                // Without a fence, only the address's valid lifetime, in whole seconds, ends it.
+                // Without a fence, an address answers until its valid lifetime ends, which counts in whole seconds.
                 address.live_until = if fence { fires } else { now + 2_000_000 };
                 self.say(|_| format!("host {host} holds {number} until {:.3} ms", fires as f64 / 1000.0));
                 self.check_exclusion(host, number);
@@ -250,7 +251,7 @@ impl World {
         }
     }
 
-    /// Netlink's news of an address reach the agent a little later.
+    /// Schedules netlink's report about an address, which reaches the agent a little later.
     pub(super) fn tell_of_address(&mut self, host: usize, number: usize, late_ms: Us) {
         let it = &self.hosts[host];
         let index = it.holder.addresses().find(|(_, address)| **address == virtual_address(number));
@@ -268,7 +269,7 @@ impl World {
         one != other && up(one) && up(other)
     }
 
-    /// Everybody on the network learns that this host claims the address.
+    /// Lets all hosts on the network learn that `host` claims the address.
     fn claim(&mut self, host: usize, number: usize) {
         for other in (0..self.hosts.len()).filter(|other| self.hears(host, *other)).collect::<Vec<_>>() {
             self.tell_of_claim(other, number, host as u8);
@@ -308,7 +309,7 @@ impl World {
         self.after(span, Event::Input { host, boot, input });
     }
 
-    /// `ROLE` has reached the node.
+    /// Handles an agent's `ROLE` query that has reached the node.
     pub(super) fn ask_node(&mut self, host: usize, boot: u64, round: u64) {
         let it = &mut self.hosts[host];
         let role = match it.node {
@@ -321,7 +322,7 @@ impl World {
         self.after(span, Event::Input { host, boot, input: Input::Node { round, role } });
     }
 
-    /// A stopped agent goes on: what waited on its sockets first, then its timers.
+    /// Resumes a stopped agent: first the input that waited on its sockets, then its timers.
     pub(super) fn resume(&mut self, host: usize) {
         if self.hosts[host].agent != Process::Hangs {
             return;

@@ -1,5 +1,5 @@
-//! The promise of availability: a master that a majority of the Sentinels has named for a second, with nothing in the
-//! way, holds its addresses.
+//! Checks availability: a master that a majority of the Sentinels has named for a second, with nothing in the way, must
+//! hold its addresses.
 
 use super::host::Process;
 use super::world::{Event, World};
@@ -16,7 +16,8 @@ impl World {
     pub(super) fn check(&mut self) {
         self.after(PERIOD, Event::Check);
         self.note_reachability();
-        // A host that holds on without a majority is a conflict for the new owner that may last.
+        // A host that keeps the addresses without a majority may block the new owner for long, so availability is not
+        // promised then.
         let may_last =
             self.plan.on_quorum_loss == OnQuorumLoss::Hold && self.plan.on_conflict == OnConflict::Release;
         if !self.plan.weather.promises_holding || self.intruder || may_last {
@@ -30,7 +31,7 @@ impl World {
             } else {
                 self.hosts[host].fit_since = None;
             }
-            // If a conflict prevents taking, the agent checks only once a second whether it is over.
+            // If a conflict prevents taking the addresses, the agent checks only once a second whether it is over.
             let within =
                 if self.plan.on_conflict == OnConflict::Release { WITHIN + WITHIN / 4 } else { WITHIN };
             let fit = self.hosts[host].fit_since.is_some_and(|since| self.now - since > within);
@@ -44,7 +45,7 @@ impl World {
         }
     }
 
-    /// Whether nothing on the host itself keeps it from holding.
+    /// Whether nothing on the host itself keeps it from holding the addresses.
     fn is_fit(&self, host: usize) -> bool {
         let it = &self.hosts[host];
         it.node == Process::Runs

@@ -10,13 +10,13 @@ use super::world::{Event, World};
 use crate::core::types::Hint;
 use redoubt_simkit::time::{MS, SECOND, Us};
 
-/// How long a master is out of sight before it counts as down.
+/// How long a master must be unreachable before it counts as down.
 const DOWN_AFTER: Us = SECOND;
 
 /// A step of a failover.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Failover {
-    /// The leader has chosen; the replica becomes a master when this reaches it.
+    /// The leader has chosen a replica, which becomes a master when this event reaches it.
     Promote { leader: usize, chosen: usize },
     /// The leader has seen that the replica became a master.
     Promoted { leader: usize, chosen: usize },
@@ -31,7 +31,7 @@ impl World {
         }
     }
 
-    /// Every Sentinel checks its master, and stale masters are noticed.
+    /// Lets every Sentinel check its master, and notices stale masters.
     pub(super) fn look(&mut self) {
         self.after(25 * MS, Event::Look);
         for sentinel in 0..self.sentinels.len() {
@@ -148,7 +148,7 @@ impl World {
         self.sentinels[leader].down_since = None;
     }
 
-    /// A Sentinel tells the others which master it names.
+    /// Sends a Sentinel's hello, which tells the others which master it names.
     pub(super) fn greet(&mut self, sentinel: usize) {
         let span = self.random.random_range(self.plan.weather.greeting / 2..=self.plan.weather.greeting);
         self.after(span, Event::Greet { sentinel });
@@ -178,7 +178,7 @@ impl World {
         }
     }
 
-    /// A node that a majority of the Sentinels does not name is made a replica, some time later.
+    /// Makes a master that a majority of the Sentinels does not name a replica, some time later.
     fn demote_stale_masters(&mut self, majority: usize) {
         for host in 0..self.hosts.len() {
             if !self.hosts[host].is_master || self.demotion_due[host] {
@@ -193,7 +193,7 @@ impl World {
         }
     }
 
-    /// The number of Sentinels that name a host other than this one.
+    /// The number of Sentinels that name a host other than `host` as the master.
     fn names_against(&self, host: usize) -> usize {
         let against = |sentinel: &usize| {
             let it = &self.sentinels[*sentinel];

@@ -1,4 +1,4 @@
-//! What goes wrong, and how it ends.
+//! The simulated faults, and how each of them ends.
 
 use rand::Rng;
 
@@ -147,7 +147,8 @@ impl World {
         self.begin_waiting_anew();
     }
 
-    /// Faults draw their ends within the run, so by now or soon after all is healed; what an operator left is put back.
+    /// Ends the fault phase by undoing the operators' maintenance and releases. Faults heal by themselves, by now or
+    /// soon after.
     pub(super) fn calm(&mut self) {
         self.say(|_| "calm from here on".into());
         for host in 0..self.hosts.len() {

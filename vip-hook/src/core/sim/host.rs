@@ -10,17 +10,17 @@ use redoubt_simkit::time::{Clock, Us};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Process {
     Runs,
-    /// Stopped by a signal, or starved: it goes on where it was.
+    /// The process is stopped by a signal, or starved of CPU; later it continues where it was.
     Hangs,
     Dead,
 }
 
-/// One host.
+/// One simulated host.
 pub(super) struct Host {
     pub(super) clock: Clock,
     pub(super) node: Process,
     pub(super) is_master: bool,
-    /// Questions that wait while the node hangs.
+    /// The queries that wait while the node hangs.
     pub(super) node_inbox: Vec<u64>,
     pub(super) agent: Process,
     pub(super) holder: Holder,
@@ -40,7 +40,7 @@ pub(super) struct Host {
     pub(super) link_up: bool,
     pub(super) maintenance: bool,
     pub(super) released: bool,
-    /// The time since which nothing on this host has kept it from holding, if it is the master.
+    /// The time since which nothing on this host has kept it from holding the addresses, if it is the master.
     pub(super) fit_since: Option<Us>,
     /// The highest epoch that the host's agent had seen at the last check.
     pub(super) epoch_before: Option<u64>,
@@ -62,7 +62,7 @@ pub(super) struct Address {
 }
 
 impl Address {
-    /// Whether neighbours get an answer.
+    /// Whether the host answers neighbours for this address.
     pub(super) fn answers(&self, now: Us) -> bool {
         self.present && now < self.live_until
     }

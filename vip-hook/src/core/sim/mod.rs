@@ -23,34 +23,34 @@ mod world;
 
 use super::mistakes::Mistake;
 
-/// Something wrong that is planted to see whether it is noticed.
+/// A defect that is planted to see whether the simulator notices it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Flaw {
     /// A mistake in the state machine.
     Holder(Mistake),
     /// The kernel does not end a lease; only the lifetime of the address does.
     NoFence,
-    /// A Sentinel forgets by a release what it vouched for over another connection.
+    /// On a release, a Sentinel also forgets what it vouched for over another connection.
     ReleaseOverAnyConnection,
 }
 
-/// The outcome of a run.
+/// The outcome of a simulated run.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Outcome {
     /// The first rule that was broken, and when.
     broken: Option<String>,
-    /// The total number of events.
+    /// The total number of events in the run.
     events: u64,
     failovers: u64,
     /// How often a host took the addresses.
     takings: u64,
-    /// How often a host was found to hold as promised.
+    /// How often a host was found to hold the addresses when it had to.
     checked: u64,
-    /// How often an agent was due again at the same instant.
+    /// How often an agent's timer was due again at the same instant.
     turns_at_once: u64,
 }
 
-/// Runs one seed.
+/// Runs the simulation for one seed.
 fn run(seed: u64, flaw: Option<Flaw>, trace: bool) -> Outcome {
     world::World::new(seed, flaw, trace).run()
 }

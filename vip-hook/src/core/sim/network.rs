@@ -44,7 +44,7 @@ impl World {
         direction.arrival((self.now + span).max(direction.last() + 1)) - self.now
     }
 
-    /// Whether a message that arrives now is held up: by a cut, or by what was held up before it.
+    /// Whether a message that arrives now is held up: by a network partition, or behind an earlier message that is.
     fn held_up(&mut self, host: usize, sentinel: usize, event: &Event) -> bool {
         if self.reaches(host, sentinel) {
             return false;
@@ -100,8 +100,8 @@ impl World {
         self.deliver(host, boot, input);
     }
 
-    /// A cut has healed somewhere: what TCP kept is sent again, in its order and before what was sent later, some time
-    /// from now.
+    /// Resends what TCP kept during a partition that has just healed: some time from now, in its order, and before what
+    /// was sent later.
     pub(super) fn send_stalled(&mut self) {
         let mut stalled = std::mem::take(&mut self.stalled);
         let connections: BTreeSet<(u64, bool)> = stalled.iter().filter_map(Event::connection).collect();
@@ -148,7 +148,7 @@ impl World {
         self.after(span, Event::Connect { host, boot, sentinel });
     }
 
-    /// Drivers find out, sooner or later, that a connection leads nowhere.
+    /// Lets the agents' drivers find out, sooner or later, that a connection is cut.
     pub(super) fn give_up_cut_connections(&mut self) {
         for host in 0..self.hosts.len() {
             let about = self.random.random_range(100 * MS..2000 * MS);
@@ -163,7 +163,7 @@ impl World {
         }
     }
 
-    /// Every connection to a Sentinel is gone, as its process is.
+    /// Breaks every connection to a Sentinel whose process has ended.
     pub(super) fn break_connections(&mut self, sentinel: usize) {
         for host in 0..self.hosts.len() {
             if let Some(connection) = self.hosts[host].connections[sentinel] {

@@ -1,4 +1,4 @@
-//! What a seed decides before a run: the deployment, its delays, and what goes wrong when.
+//! The plan that a seed decides before a run: the deployment, its delays, and the schedule of faults.
 
 use rand::Rng;
 use rand_xoshiro::Xoshiro256PlusPlus;
@@ -12,19 +12,19 @@ pub(super) struct Plan {
     pub(super) hosts: usize,
     pub(super) sentinels: Vec<SentinelPlan>,
     pub(super) addresses: usize,
-    /// A host whose interface has the first address by somebody else's doing (it does not answer for it).
+    /// A host on whose interface another program has put the first address (the host does not answer for it).
     pub(super) foreign: Option<usize>,
     pub(super) on_quorum_loss: OnQuorumLoss,
     pub(super) on_conflict: OnConflict,
     pub(super) down_on_refused: bool,
     pub(super) weather: Weather,
     pub(super) faults: Vec<(Us, Fault)>,
-    /// No more faults from here on; what is broken is healed.
+    /// The time from which no more faults occur, and what is broken is healed.
     pub(super) calm_from: Us,
     pub(super) end: Us,
 }
 
-/// One Sentinel.
+/// The setup of one simulated Sentinel.
 #[derive(Clone, Debug)]
 pub(super) struct SentinelPlan {
     /// The host that the Sentinel runs on; `None` if it runs elsewhere.
@@ -44,13 +44,14 @@ pub(super) struct Weather {
     pub(super) slow_answer: Us,
     /// The lateness of a process's timer, one time in fifty.
     pub(super) lateness: Us,
-    /// How long the platform takes, once in twenty times.
+    /// The time that a platform action takes, one time in twenty.
     pub(super) platform: Us,
     /// The interval of a Sentinel's hellos, by which the others learn of a switch.
     pub(super) greeting: Us,
-    /// Of a hundred events and script calls, how many are lost.
+    /// The percentage of Sentinel events and script calls that are lost.
     pub(super) lost_hints: u32,
-    /// Whether an address must be held within a second: not where answers may take longer than is waited for them.
+    /// Whether an address must be held within a second. It need not be in runs where answers may take longer than their
+    /// timeout.
     pub(super) promises_holding: bool,
 }
 
@@ -139,18 +140,19 @@ pub(super) enum Fault {
     },
 }
 
-/// Which kind of trouble a run concentrates on.
+/// The kind of fault that a run concentrates on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Theme {
-    /// Any fault at any time.
+    /// Faults of any kind occur at any time.
     Mixed,
     /// An agent dies or stops at the moment at which the address has to be released.
     WorstMoment,
-    /// Manual failovers back and forth faster than a lease, announced slowly.
+    /// Manual failovers go back and forth faster than a lease lasts, and are announced slowly.
     PingPong,
-    /// Answers arrive long after they were given, and the holder dies with one just read.
+    /// The Sentinels' answers arrive long after they were given, and the holder dies just after reading one.
     SlowAnswers,
-    /// The address moves just after a host is back from a cut, while packets that TCP held back still arrive.
+    /// The address moves just after a host is back from a network partition, while packets that TCP held back still
+    /// arrive.
     AfterTheCut,
     /// Only operators' actions, and no failures.
     Operator,
@@ -267,7 +269,7 @@ fn draw_faults(
         Theme::WorstMoment => {
             for _ in 0..random.random_range(1..=3) {
                 let at = random.random_range(from..before);
-                // Host 0 is the first master; the others may be it by then.
+                // Prefer host 0, the first master; another host may be the master by the time of the fault.
                 let host = if random.random_bool(0.6) { 0 } else { random.random_range(0..hosts) };
                 let lasts = random.random_range(20 * MS..2 * SECOND);
                 let agent = match random.random_range(0..3) {

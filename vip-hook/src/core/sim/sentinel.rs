@@ -4,7 +4,7 @@ use super::host::Process;
 use crate::core::types::Answer;
 use redoubt_simkit::time::{Clock, MS, Us};
 
-/// One Sentinel.
+/// One simulated Sentinel.
 pub(super) struct Sentinel {
     pub(super) host: Option<usize>,
     pub(super) classic: bool,
@@ -20,7 +20,7 @@ pub(super) struct Sentinel {
     pub(super) vouched: Vec<Option<(Us, u64)>>,
     /// The first connection of the Sentinel's current process; older ones are dead.
     pub(super) first_connection: u64,
-    /// Questions that wait while the Sentinel hangs.
+    /// The queries that wait while the Sentinel hangs.
     pub(super) inbox: Vec<ToSentinel>,
     /// The time since which the Sentinel has not seen its master.
     pub(super) down_since: Option<Us>,
@@ -40,7 +40,7 @@ pub(super) struct ToSentinel {
     pub(super) what: Said,
 }
 
-/// A question or a release.
+/// The content of an agent's message to a Sentinel: a query or a release.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Said {
     Ask { round: u64 },
@@ -49,7 +49,7 @@ pub(super) enum Said {
 }
 
 impl Sentinel {
-    /// The answer to classic questions, which the Sentinel does not remember.
+    /// The answer to the classic queries for the master, which the Sentinel does not remember as a vouch.
     pub(super) fn named(&self) -> Answer {
         Answer::Names { address: super::world::node_address(self.master), epoch: self.epoch }
     }
@@ -82,7 +82,7 @@ impl Sentinel {
         }
     }
 
-    /// The master is removed and monitored again.
+    /// Simulates SENTINEL REMOVE and MONITOR of the same master.
     pub(super) fn monitor_anew(&mut self, now: Us) {
         self.started = now;
         self.vouched.fill(None);

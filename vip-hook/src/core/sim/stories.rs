@@ -1,4 +1,4 @@
-//! A deployment played by hand where chance would take too long to find the moment.
+//! Hand-written scenarios for timings that random runs would take too long to find.
 
 use super::super::mistakes::{Mistake, Planted};
 use super::super::tests::{Stage, ms, refused, settings, vouched};
@@ -16,7 +16,7 @@ fn both_hold_after_two_quick_failovers(planted: Planted) -> bool {
     let start = a.now;
     a.holder.planted = planted;
     a.says = vec![vouched(5, 60_000); 3];
-    // A's rounds begin every 100 ms, so that one begins at 0 ms.
+    // Host A's rounds begin every 100 ms, so one begins at the scenario's 0 ms.
     a.run(1000);
     let zero = start + ms(1000);
     a.says = vec![None; 3];
@@ -30,7 +30,7 @@ fn both_hold_after_two_quick_failovers(planted: Planted) -> bool {
     b.now = zero;
     b.give(Input::Hint(Hint::Odown));
     b.run(375);
-    // At 379 ms B's node has become a master, and B asks.
+    // At 379 ms host B's node has become a master, and B asks the Sentinels.
     b.role = Some(NodeRole::Master);
     b.run(4);
     b.out.clear();
@@ -39,7 +39,7 @@ fn both_hold_after_two_quick_failovers(planted: Planted) -> bool {
     let round = round_of(&b);
     b.give(Input::Sentinel { round, sentinel: 1, answer: vouched(6, 450).unwrap() });
 
-    // A hint makes A ask at 382 ms.
+    // An event makes host A ask the Sentinels at 382 ms.
     a.run(2);
     a.says = vec![None, vouched(7, 2), vouched(7, 60_000)];
     a.give(Input::Hint(Hint::SwitchMaster));
@@ -68,7 +68,7 @@ fn a_renewal_without_the_age_rule_is_noticed() {
     assert!(!both_hold_after_two_quick_failovers(Planted::default()));
 }
 
-/// A refusal is no reason to forget the earlier lease, nor to stretch it.
+/// A Sentinel's refusal to vouch neither ends the earlier lease nor extends it.
 #[test]
 fn refusals_without_another_name_let_the_lease_run_out() {
     let mut stage = Stage::new(settings(), None);

@@ -1,4 +1,4 @@
-//! Thousands of seeds, and the planted flaws that they must notice.
+//! Runs the simulator over thousands of seeds, and checks that it notices the planted flaws.
 //!
 //! A seed means something else as soon as the simulator or the state machine changes. So a bug that a seed found
 //! becomes a test of its own, in `core/tests/` or `stories.rs`.
@@ -8,7 +8,7 @@ use redoubt_simkit::seeds::{Seeds, replayed};
 use super::super::mistakes::Mistake;
 use super::{Flaw, Outcome, run};
 
-/// The first seed in which two hosts answer.
+/// The first seed in which two hosts answer for one address.
 fn first_double(seeds: std::ops::Range<u64>, flaw: Flaw) -> Option<(u64, String)> {
     seeds.into_iter().find_map(|seed| {
         let broken = run(seed, Some(flaw), false).broken.filter(|what| what.contains("answer for address"));
@@ -40,13 +40,13 @@ fn no_two_hosts_hold_and_one_does() {
         outcome.broken
     });
     println!("{all:?}");
-    // A simulator in which nothing happens finds nothing.
+    // Check that enough happened in the runs: a simulator in which nothing happens finds nothing.
     let runs = seeds.count();
     let is_eventful = all.failovers > runs && all.takings > 2 * runs && all.checked > 100 * runs;
     assert!(seeds.is_replay() || is_eventful, "{all:?}");
 }
 
-/// Asserts that a flaw makes two hosts answer within a bounded number of seeds.
+/// Asserts that a flaw makes two hosts answer for one address within a bounded number of seeds.
 fn assert_noticed(flaw: Flaw) {
     let within = 10_000;
     let Some((seed, what)) = first_double(0..within, flaw) else {

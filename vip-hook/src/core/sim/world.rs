@@ -1,4 +1,4 @@
-//! The world of one run: what there is, the queue of what will happen, and one step after the other.
+//! The simulated world of one run: its hosts and Sentinels, its event queue, and the loop that processes it.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -41,7 +41,7 @@ pub(super) enum Event {
         round: u64,
     },
     ToSentinel(ToSentinel),
-    /// A Sentinel's answer, over a connection.
+    /// A Sentinel's answer arrives over a connection.
     FromSentinel {
         host: usize,
         boot: u64,
@@ -55,7 +55,7 @@ pub(super) enum Event {
         boot: u64,
         sentinel: usize,
     },
-    /// The connection is found broken.
+    /// An agent finds its connection to a Sentinel broken.
     Disconnect {
         host: usize,
         sentinel: usize,
@@ -90,7 +90,7 @@ pub(super) enum Event {
     Greet {
         sentinel: usize,
     },
-    /// A Sentinel learns of a configuration.
+    /// A Sentinel learns of a new master and its epoch.
     Learn {
         sentinel: usize,
         master: usize,
@@ -104,7 +104,7 @@ pub(super) enum Event {
     Check,
 }
 
-/// The state of one run.
+/// The state of one simulated run.
 pub(super) struct World {
     pub(super) plan: Plan,
     pub(super) random: Xoshiro256PlusPlus,
@@ -116,9 +116,9 @@ pub(super) struct World {
     pub(super) cut_from_sentinels: Vec<usize>,
     pub(super) cut_from_clients: Vec<usize>,
     pub(super) next_connection: u64,
-    /// For each connection and direction: nothing sent later arrives before this.
+    /// For each connection and direction, the earliest time at which a further message may arrive.
     pub(super) order: BTreeMap<(u64, bool), InOrder>,
-    /// The events that wait for a cut to heal.
+    /// The events that wait for a network partition to heal.
     pub(super) stalled: Vec<Event>,
     pub(super) last_epoch: u64,
     pub(super) failover_under_way: Option<usize>,
@@ -223,7 +223,7 @@ impl World {
         self.after(0, Event::Check);
     }
 
-    /// Runs to the end, or to the first rule that is broken.
+    /// Runs the simulation to its end, or to the first rule that is broken.
     pub(super) fn run(mut self) -> Outcome {
         while self.outcome.broken.is_none()
             && let Some(entry) = self.queue.pop_due(self.plan.end)

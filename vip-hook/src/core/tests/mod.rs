@@ -1,4 +1,4 @@
-//! What one holder does, given the answers of its node, its Sentinels and its platform; `stage` mocks these.
+//! Tests of one holder, given the answers of its node, its Sentinels and its platform; `stage` mocks these.
 
 mod stage;
 
@@ -10,7 +10,7 @@ pub(super) use stage::{Stage, ms, refused, settings, virtual_address, vouched};
 
 use super::types::*;
 
-/// A reload keeps all three Sentinels.
+/// The `kept` argument for a reload that keeps all three Sentinels.
 const ALL: [Option<usize>; 3] = [Some(0), Some(1), Some(2)];
 const LEFT: AddressState = AddressState { link_up: true, present: true, ours: true };
 
@@ -42,7 +42,7 @@ fn a_replica_learns_of_epochs_so_that_its_turn_does_not_wait_for_them() {
     stage.says = vec![vouched(9, 60_000); 3];
     stage.run(1000);
     assert_eq!(stage.count(|output| *output == Output::Persist { epoch: 9 }), 1);
-    // The deployment is built anew.
+    // The deployment is rebuilt, so all Sentinels report a lower epoch.
     stage.says = vec![vouched(1, 60_000); 3];
     stage.run(11_000);
     assert_eq!(stage.count(|output| *output == Output::Persist { epoch: 1 }), 1);
@@ -153,7 +153,7 @@ fn a_young_vote_makes_the_next_round_due_when_it_is_old_enough() {
     stage.says = vec![vouched(1, 450), vouched(1, 150), None];
     stage.give(Input::Hint(Hint::Odown));
     stage.run(90);
-    // The old owner's release reaches this Sentinel: nobody waits for the age any more.
+    // The old owner's release reaches this Sentinel, so its vote no longer has to age.
     stage.says[1] = vouched(1, 60_000);
     stage.run(26);
     assert!(stage.holds(), "{}", stage.why());
@@ -167,7 +167,7 @@ fn a_classic_sentinel_counts_from_its_first_answer_in_one_epoch_over_one_connect
     assert!(!stage.holds());
     stage.run(2);
     assert!(stage.holds());
-    // Another host was master between two answers, though neither names it.
+    // The epoch rises: another host was the master between two answers, though neither names it.
     stage.says = vec![names(1, 5), names(1, 5), None];
     stage.run(430);
     assert!(!stage.holds());
@@ -207,7 +207,8 @@ fn a_vote_of_an_older_epoch_counts_for_nothing_also_after_a_restart() {
     for words in ["2 named an epoch older", "take those out of the list that are no more"] {
         assert!(stage.why().contains(words), "{}", stage.why());
     }
-    // All agree: the deployment was rebuilt. Ten seconds tell it from Sentinels that are about to be corrected.
+    // All Sentinels agree on a lower epoch: the deployment was rebuilt. Waiting ten seconds rules out stale Sentinels
+    // that are about to be corrected.
     stage.says = vec![vouched(8, 60_000); 3];
     stage.run(9_900);
     assert!(!stage.holds());
@@ -267,7 +268,7 @@ fn hints_without_end_do_not_keep_a_round_from_its_end() {
 fn announces_five_times_and_anew_when_the_link_comes_up() {
     let mut stage = Stage::holding(settings());
     stage.run(6000);
-    // The first two are sent.
+    // The first two of the five announcements were already sent during the setup.
     assert_eq!(stage.actions().iter().filter(|action| **action == Action::Announce).count(), 3);
     stage.give(Input::Address { index: 0, state: AddressState { link_up: false, ..LEFT } });
     stage.out.clear();
@@ -448,7 +449,7 @@ fn maintenance_and_release_let_go_and_ask_no_sentinel() {
     stage.out.clear();
     stage.run(2000);
     assert_eq!(stage.count(|output| matches!(output, Output::AskSentinel { .. })), 0);
-    // Another host was master in between.
+    // Let another host be the master in between, which ends the operator's release.
     stage.role = Some(NodeRole::Replica);
     stage.run(300);
     stage.role = Some(NodeRole::Master);
@@ -524,7 +525,7 @@ fn what_classic_sentinels_said_outlasts_a_change_of_the_hosts_addresses_and_of_t
     stage.says = vec![None, names(1, 3), names(1, 3), names(1, 3)];
     stage.run(1000);
     assert!(stage.holds() && !dropped(&stage), "three of four have named this host without a break");
-    // The address that the Sentinels name now belongs to another host.
+    // Change the host's addresses, so that the address which the Sentinels name now belongs to another host.
     let other = Settings { host_addresses: vec![IpAddr::from([192, 168, 0, 1])], sentinels: 4, ..settings() };
     stage.holder.reload(stage.now, other, &[Some(0), Some(1), Some(2), Some(3)]);
     stage.run(10);

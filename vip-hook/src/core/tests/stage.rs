@@ -11,7 +11,7 @@ use super::super::types::*;
 pub(in crate::core) struct Stage {
     pub(in crate::core) holder: Holder,
     pub(in crate::core) now: Now,
-    /// The holder's outputs, except those that the stage answered itself.
+    /// The holder's outputs, except those that the mock environment answered itself.
     pub(in crate::core) out: Vec<Output>,
     /// The node's answer to every question.
     pub(in crate::core) role: Option<NodeRole>,
@@ -55,7 +55,7 @@ pub(super) fn names(last: u8, epoch: u64) -> Option<Answer> {
     Some(Answer::Names { address: SocketAddr::from(([10, 0, 0, last], 6379)), epoch })
 }
 
-/// The address is not on its interface.
+/// The state of an address that is not on its interface.
 pub(super) const NOT_THERE: AddressState = AddressState { link_up: true, present: false, ours: false };
 
 impl Stage {
@@ -71,13 +71,13 @@ impl Stage {
         }
     }
 
-    /// Netlink's first news of the only address.
+    /// Delivers netlink's first report about the only address.
     pub(super) fn found(mut self, state: AddressState) -> Stage {
         self.holder.handle(self.now, Input::Address { index: 0, state });
         self
     }
 
-    /// Everybody agrees, and the address is held.
+    /// Sets up a holder for which the node and all Sentinels agree, and which holds the address.
     pub(super) fn holding(settings: Settings) -> Stage {
         let mut stage = Stage::new(settings, None).found(NOT_THERE);
         stage.says = vec![vouched(1, 60_000); 3];

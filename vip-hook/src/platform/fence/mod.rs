@@ -54,28 +54,28 @@ use super::netlink::{BatchError, Connection, Family};
 use crate::clock;
 use crate::core::types::Now;
 
-/// The tables' name, in the families netdev, arp and inet.
+/// The name of the fence's nf_tables tables, in the families netdev, arp and inet.
 pub const TABLE: &str = "redoubt_vip";
 
 /// The shortest time for which the fence is opened. The kernel counts in ticks of up to 10 ms and rounds down, and a
 /// timeout of no tick would mean for ever.
 pub const SHORTEST: Duration = Duration::from_millis(20);
-/// By how much an element may outlive its proof because time went by while it was set.
+/// By how much a set element's timeout may outlast the lease because time went by while it was set.
 const TOLERANCE: Duration = Duration::from_millis(5);
-/// The number of times an element is shortened before the fence is closed instead.
+/// The number of times a set element's timeout is shortened before the fence is closed instead.
 const ATTEMPTS: usize = 3;
 
-/// How long TCP to a released address is reset.
+/// How long TCP packets to a released address are answered with a reset.
 const RESET_FOR: Duration = Duration::from_secs(2);
 
 /// The protection that the kernel gives when an agent no longer renews its lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fence {
-    /// The kernel ends the traffic at the millisecond that the proof permits, rounded down to its tick.
+    /// The kernel ends the address's traffic at the millisecond at which the lease ends, rounded down to its tick.
     Kernel,
     /// The kernel cannot end the traffic: the address of an agent that died stays until its lifetime is over.
     Unavailable {
-        /// The reason, with what would help.
+        /// The reason why the kernel cannot fence, with what would help.
         reason: String,
         /// For how long a dead agent's address may go on answering, in seconds.
         worst_case_s: u32,
@@ -98,16 +98,16 @@ impl std::fmt::Display for Fence {
     }
 }
 
-/// A table and what makes a chain in it.
+/// A table's family, and a function that creates a chain in it.
 type Chain<'a> = (TableFamily, &'a dyn Fn(&mut Batch<'_>));
 
-/// The rules in the kernel.
+/// The fence's nf_tables rules in the kernel.
 #[derive(Debug)]
 pub struct Kernel {
     connection: Connection,
     /// Whether the kernel has egress chains.
     egress: bool,
-    /// The tables beside that of netdev which the kernel can have.
+    /// The table families besides netdev that the kernel supports.
     others: Vec<TableFamily>,
     /// The expiry of each address's element that this process set. A failed transaction costs the kernel some
     /// milliseconds, so an expired element is not renewed in vain.
@@ -158,7 +158,7 @@ impl Kernel {
         }
     }
 
-    /// Makes tables with these chains and takes them away again, in one transaction.
+    /// Tests the kernel's support: creates tables with these chains and removes them again, in one transaction.
     fn probe(&mut self, chains: &[Chain<'_>]) -> Result<(), Errno> {
         let name = format!("{TABLE}_probe_{}", std::process::id());
         let mut families: Vec<TableFamily> = chains.iter().map(|(family, _)| *family).collect();
@@ -177,8 +177,8 @@ impl Kernel {
         self.connection.batch(batch.finish()).map_err(|error| error.errno)
     }
 
-    /// Puts the rules on these interfaces, which must be there, and guards exactly these addresses. What is live stays
-    /// so; rules that are there are replaced in one transaction.
+    /// Installs the fence's rules on `interfaces`, which must exist, and guards exactly `addresses`. An address that
+    /// may answer stays so; existing rules are replaced in one transaction.
     pub fn install(&mut self, interfaces: &[&str], addresses: &[IpAddr]) -> Result<()> {
         let (egress, others) = (self.egress, self.others.clone());
         let build = || -> Builder {
@@ -203,7 +203,8 @@ impl Kernel {
         let what = || format!("cannot install the fence on {}", interfaces.join(", "));
         match self.connection.batch(build()) {
             Ok(()) => {}
-            // A chain whose interface went and came again is in the way.
+            // The chain of an interface that was removed and created again is in the way, so remove the chains and
+            // retry.
             Err(error) if matches!(error.errno, Errno::EEXIST | Errno::EOPNOTSUPP | Errno::EBUSY) => {
                 for interface in interfaces {
                     self.remove_chains(interface);
@@ -215,7 +216,7 @@ impl Kernel {
         for interface in interfaces {
             let mut batch = Batch::new(TABLE);
             batch.resets(interface);
-            // If the kernel cannot reset connections, it drops their packets instead.
+            // Ignore errors: if the kernel cannot reset connections, it drops their packets instead.
             let _ = self.connection.batch(batch.finish());
         }
         Ok(())
@@ -231,7 +232,7 @@ impl Kernel {
         }
     }
 
-    /// Lets an address answer until `until`, and renews that. Fails if less than [`SHORTEST`] is left.
+    /// Opens the fence for an address until `until`, or renews that. Fails if less than [`SHORTEST`] is left.
     pub fn open_until(&mut self, address: IpAddr, until: Now) -> Result<()> {
         for _ in 0..ATTEMPTS {
             let left = self.set(address, until)?;
@@ -245,47 +246,50 @@ impl Kernel {
         Err(too_late(address))
     }
 
-    /// Whether this process has let an address answer, and that time is not over.
+    /// Whether this process has opened the fence for an address, and that lease has not ended.
     pub fn is_open(&self, address: IpAddr) -> bool {
         self.live.get(&address).is_some_and(|&ends| ends > clock::now())
     }
 
-    /// Sets the element in `live`, by renewal if it is there. Returns its timeout.
+    /// Sets the address's element in the set `live`, by renewal if it is there. Returns its timeout.
     fn set(&mut self, address: IpAddr, until: Now) -> Result<Duration> {
         if self.is_open(address)
             && let Some(left) = self.carry_out(self.renewal(address, until)?)?
         {
             return Ok(left);
         }
-        // The element has just expired, or somebody flushed the rules, or it was never there.
+        // No renewal is possible: the element in `live` has just expired, the rules were flushed, or it was never
+        // there.
         self.permit(address, until)?;
         self.carry_out(self.entry(address, until)?)?.ok_or_else(|| too_late(address))
     }
 
-    /// Adds the element in `permit` on whose life an entry depends.
+    /// Adds the address's element to the set `permit`. A closed fence can be opened only while that element lives.
     pub fn permit(&mut self, address: IpAddr, until: Now) -> Result<()> {
         let mut batch = Batch::new(TABLE);
         batch.add(TableFamily::Netdev, Set::Permit, address, left(address, until)?);
         self.connection.batch(batch.finish()).map_err(refused(address))
     }
 
-    /// Lets an address answer on, if it answers when the kernel handles this.
+    /// Prepares a transaction that extends an address's lease, provided that it still runs when the kernel handles it.
     pub fn renewal(&self, address: IpAddr, until: Now) -> Result<Opening> {
         self.opening(Set::Live, address, until)
     }
 
-    /// Lets an address answer, if the permit for it lives when the kernel handles this.
+    /// Prepares a transaction that opens the fence for an address, provided that its permit still lives when the kernel
+    /// handles it.
     pub fn entry(&self, address: IpAddr, until: Now) -> Result<Opening> {
         self.opening(Set::Permit, address, until)
     }
 
-    /// An opening whose condition is the address's element in a set. Its deletion must be the first message: by that
-    /// position [`Kernel::carry_out`] recognises a condition that had expired.
+    /// Prepares a transaction that opens the fence, provided that the address has an element in the set `condition`.
+    /// Its deletion must be the first message: by that position [`Kernel::carry_out`] recognises a condition that had
+    /// expired.
     fn opening(&self, condition: Set, address: IpAddr, until: Now) -> Result<Opening> {
         let left = left(address, until)?;
         let mut batch = Batch::new(TABLE);
         batch.delete(TableFamily::Netdev, condition, address);
-        // A predecessor's element may live.
+        // Replace the element rather than add it: a previous agent's element may still be live.
         batch.put(TableFamily::Netdev, Set::Live, address, Some(left));
         for &family in &self.others {
             batch.put(family, Set::Live, address, Some(left));
@@ -293,7 +297,8 @@ impl Kernel {
         Ok(Opening { address, left, batch: batch.finish() })
     }
 
-    /// Has the kernel carry out an opening. Returns how long the fence is open, or `None` if its condition had expired.
+    /// Has the kernel carry out a transaction that opens the fence. Returns how long the fence is open, or `None` if
+    /// its condition had expired.
     pub fn carry_out(&mut self, opening: Opening) -> Result<Option<Duration>> {
         match self.connection.batch(opening.batch) {
             Ok(()) => Ok(Some(opening.left)),
@@ -304,11 +309,12 @@ impl Kernel {
 
     /// Closes the fence for an address at once; nothing happens if it was not open.
     pub fn close(&mut self, address: IpAddr) -> Result<()> {
-        // After a lease that has run out the address may well come back, and its connections with it.
+        // Reset connections only if the fence is still open: after a lease that has run out the address may well come
+        // back, and its connections with it.
         if self.is_open(address) {
             let mut batch = Batch::new(TABLE);
             batch.put(TableFamily::Netdev, Set::Left, address, Some(RESET_FOR));
-            // Send this in a separate transaction, so that its failure cannot keep the fence open.
+            // Enable the TCP resets in a separate transaction, so that its failure cannot keep the fence open.
             let _ = self.connection.batch(batch.finish());
         }
         let mut batch = Batch::new(TABLE);
@@ -317,7 +323,7 @@ impl Kernel {
             batch.put(family, Set::Live, address, None);
         }
         match self.connection.batch(batch.finish()) {
-            // ENOENT: there are no rules at all.
+            // ENOENT means that there are no fence rules at all, so nothing is left to close.
             Ok(()) | Err(BatchError { errno: Errno::ENOENT, .. }) => {
                 self.live.remove(&address);
                 Ok(())
@@ -359,7 +365,7 @@ pub struct Opening {
     batch: Builder,
 }
 
-/// The time left of a proof, if that is enough to open the fence for.
+/// The time left until the lease ends at `until`, if that is enough to open the fence for.
 fn left(address: IpAddr, until: Now) -> Result<Duration> {
     let left = until.saturating_sub(clock::now());
     if left < SHORTEST { Err(too_late(address)) } else { Ok(left) }

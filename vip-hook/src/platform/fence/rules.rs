@@ -41,7 +41,7 @@ const SET_TIMEOUT: u32 = 0x10;
 /// The tables of the fence: one name, three families, each with sets of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TableFamily {
-    /// The table at the interfaces of the addresses.
+    /// The netdev table, whose chains are on the interfaces of the virtual addresses.
     Netdev,
     /// The table for incoming ARP, from any interface.
     Arp,
@@ -59,14 +59,14 @@ impl TableFamily {
     }
 }
 
-/// The sets, each once for IPv4 and once for IPv6.
+/// The fence's nf_tables sets, each once for IPv4 and once for IPv6.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Set {
     /// The addresses that the fence guards.
     Guarded,
-    /// The addresses that may answer now.
+    /// The addresses for which this host may answer now.
     Live,
-    /// The addresses for which a proof waits to be used; this set opens nothing.
+    /// The addresses for which the fence is about to be opened; this set by itself opens nothing.
     Permit,
     /// The addresses that this host has just released.
     Left,
@@ -117,7 +117,7 @@ impl Set {
     }
 }
 
-/// A transaction under construction.
+/// An nf_tables transaction under construction.
 #[derive(Debug)]
 pub(super) struct Batch<'a> {
     table: &'a str,
@@ -138,7 +138,7 @@ impl<'a> Batch<'a> {
         self.builder
     }
 
-    /// Creates the table if it is not there.
+    /// Creates the fence's table if it does not exist.
     pub(super) fn table(&mut self, family: TableFamily) {
         let table = self.table;
         self.push(family, NEWTABLE, NLM_F_CREATE, |a| {
@@ -152,7 +152,7 @@ impl<'a> Batch<'a> {
         self.push(family, DELTABLE, 0, |a| a.text(1, table));
     }
 
-    /// Creates the sets if they are not there.
+    /// Creates the fence's sets if they do not exist.
     pub(super) fn sets(&mut self, family: TableFamily) {
         let table = self.table;
         let all = SETS.iter().flat_map(|&set| [(set, Kind::V4), (set, Kind::V6)]);
@@ -182,7 +182,7 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// The chain of a family that knows no interfaces, likewise.
+    /// Creates the chain of a family whose chains belong to no interface, replacing any rules that it had.
     pub(super) fn host_chain(&mut self, family: TableFamily) {
         let rules: &[Rule] = if family == TableFamily::Arp { &ARP_INPUT } else { &PREROUTING };
         self.base_chain(family, "host", HOOK_FIRST, None, rules);
@@ -240,7 +240,7 @@ impl<'a> Batch<'a> {
         });
     }
 
-    /// Guards exactly these addresses.
+    /// Makes the fence guard exactly `addresses`.
     pub(super) fn guard(&mut self, family: TableFamily, addresses: &[IpAddr]) {
         let table = self.table;
         for kind in [Kind::V4, Kind::V6] {
@@ -260,12 +260,13 @@ impl<'a> Batch<'a> {
         self.element(family, NEWSETELEM, set, address, Some(timeout));
     }
 
-    /// Deletes an element; the transaction fails with ENOENT if there is none that lives.
+    /// Deletes an element from a set; the transaction fails with ENOENT if there is no unexpired one.
     pub(super) fn delete(&mut self, family: TableFamily, set: Set, address: IpAddr) {
         self.element(family, DELSETELEM, set, address, None);
     }
 
-    /// Sets an element, whether one lives or not; `None`: deletes it. After adding there is one to delete for sure.
+    /// Sets an element of a set, whether or not one exists; `None` deletes it. The element is added first, so that
+    /// there surely is one to delete.
     pub(super) fn put(&mut self, family: TableFamily, set: Set, address: IpAddr, timeout: Option<Duration>) {
         self.add(family, set, address, timeout.unwrap_or(super::SHORTEST));
         self.delete(family, set, address);
@@ -342,7 +343,7 @@ enum Header {
     Transport = 2,
 }
 
-/// Adds a rule's expressions.
+/// A function that adds the expressions of one nf_tables rule.
 type Rule = fn(&mut Attributes<'_>);
 
 /// The rules for frames at an address's interface that would make this host answer for it.
@@ -397,7 +398,7 @@ const EGRESS: [Rule; 2] = [
     |a| neighbour_discovery(a, NEIGHBOUR_ADVERTISEMENT),
 ];
 
-/// "Who has the address?" Other hosts' answers and announcements are replies, and pass.
+/// Matches ARP requests ("who has the address?"). Other hosts' answers and announcements are replies, and pass.
 fn who_has(a: &mut Attributes<'_>) {
     payload_is(a, Header::Network, 6, &ARP_REQUEST);
     payload(a, Header::Network, 24, 4);
@@ -421,7 +422,7 @@ fn neighbour_discovery(a: &mut Attributes<'_>, kind: u8) {
     ethertype(a, ETHERTYPE_IPV6);
     meta_is(a, META_L4PROTO, &[IPPROTO_ICMPV6]);
     payload_is(a, Header::Transport, 0, &[kind]);
-    // Load the message's target address.
+    // Load the target address of the neighbour discovery message.
     payload(a, Header::Transport, 8, 16);
     drop_unless_live(a, Kind::V6);
 }
@@ -432,7 +433,7 @@ fn reset_if_left(a: &mut Attributes<'_>, protocol: [u8; 2], destination_at: u32,
     const IPPROTO_TCP: u8 = 6;
     const REJECT_TCP_RST: u32 = 1;
     ethertype(a, protocol);
-    // A switch may flood frames that are meant for the new holder.
+    // Match only frames addressed to this host: a switch may flood frames that are meant for the new holder.
     meta_is(a, META_PKTTYPE, &[PACKET_HOST]);
     meta_is(a, META_L4PROTO, &[IPPROTO_TCP]);
     payload(a, Header::Network, destination_at, kind.length());

@@ -4,14 +4,14 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use super::{BROADCAST, Claim, Frame, Mac};
 
-/// The length of a message.
+/// The length of an ARP message, in bytes.
 const BYTES: usize = 28;
-/// Ethernet, IPv4, and the lengths of their addresses.
+/// The start of an ARP message: the types Ethernet and IPv4, and the lengths of their addresses.
 const ETHERNET_IPV4: [u8; 6] = [0, 1, 0x08, 0x00, 6, 4];
 const REQUEST: u16 = 1;
 const REPLY: u16 = 2;
 
-/// A message.
+/// An ARP message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Arp {
     operation: u16,
@@ -33,7 +33,8 @@ impl Arp {
         bytes
     }
 
-    /// Reads a message; what follows it is Ethernet's padding. `None`: cut off, or not for IPv4 over Ethernet.
+    /// Parses an ARP message; what follows it is Ethernet's padding. `None` if it is truncated, or not for IPv4 over
+    /// Ethernet.
     fn parse(bytes: &[u8]) -> Option<Arp> {
         let message = bytes.first_chunk::<BYTES>()?;
         if message[..6] != ETHERNET_IPV4 {

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 /// A link-layer address.
 pub type Mac = [u8; 6];
 
-/// The broadcast address.
+/// The link-layer broadcast address.
 pub const BROADCAST: Mac = [0xff; 6];
 
 /// A frame without its link-layer header.
@@ -24,7 +24,7 @@ pub struct Frame {
 /// A host's claim that an address is its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Claim {
-    /// The address.
+    /// The claimed IP address.
     pub address: IpAddr,
     /// The link-layer address that the claim gives for the address.
     pub by: Mac,
@@ -38,7 +38,7 @@ pub fn announcement(address: IpAddr, mac: Mac) -> Vec<Frame> {
     }
 }
 
-/// The frame that asks whether anybody has the address, without saying that we might.
+/// The frame that asks whether any host has the address, without saying that we might.
 pub fn probe(address: IpAddr, mac: Mac) -> Frame {
     match address {
         IpAddr::V4(address) => arp::probe(address, mac),

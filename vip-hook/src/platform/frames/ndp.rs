@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use super::{Claim, Frame, Mac};
 
 const HEADER_BYTES: usize = 40;
-/// The size of a message: type, code, checksum, flags, target.
+/// The size of a neighbour discovery message: type, code, checksum, flags, target.
 const MESSAGE_BYTES: usize = 24;
 const OPTION_BYTES: usize = 8;
 const ICMPV6: u8 = 58;
@@ -89,7 +89,7 @@ fn packet(from: Ipv6Addr, to: Ipv6Addr, kind: u8, flags: u8, target: Ipv6Addr, o
     bytes.extend_from_slice(option);
     let sum = checksum(&bytes[8..HEADER_BYTES], &bytes[HEADER_BYTES..]);
     bytes[HEADER_BYTES + 2..HEADER_BYTES + 4].copy_from_slice(&sum.to_be_bytes());
-    // RFC 2464, 7: a multicast address's last four bytes after 33:33.
+    // The Ethernet address of an IPv6 multicast group is 33:33 and the group's last four bytes (RFC 2464, 7).
     let [.., a, b, c, d] = to.octets();
     Frame { to: [0x33, 0x33, a, b, c, d], bytes }
 }

@@ -4,36 +4,36 @@
 //! kind, then attributes, each padded to four bytes. The iterators end at the first length that does not fit; they
 //! read nothing beyond what was received.
 
-/// Request: the message asks the kernel for something.
+/// Request flag: the message asks the kernel for something.
 pub const NLM_F_REQUEST: u16 = 0x1;
-/// Request: answer also if it succeeded.
+/// Request flag: the kernel acknowledges the message even if it succeeded.
 pub const NLM_F_ACK: u16 = 0x4;
-/// Answer: the list changed while it was read.
+/// Reply flag: the dumped list changed while it was read.
 const NLM_F_DUMP_INTR: u16 = 0x10;
-/// Request: everything of that kind.
+/// Request flag: list all objects of the requested kind.
 pub const NLM_F_DUMP: u16 = 0x300;
-/// Request: replace what is there.
+/// Request flag: replace an existing object.
 pub const NLM_F_REPLACE: u16 = 0x100;
-/// Request: fail if it is there.
+/// Request flag: fail if the object exists.
 pub const NLM_F_EXCL: u16 = 0x200;
-/// Request: create what is not there.
+/// Request flag: create the object if it does not exist.
 pub const NLM_F_CREATE: u16 = 0x400;
-/// Request: at the end of the list.
+/// Request flag: add the object at the end of its list.
 pub const NLM_F_APPEND: u16 = 0x800;
 
-/// Answer: an error, or an acknowledgement if its number is 0.
+/// Reply type: an error, or an acknowledgement if its error number is 0.
 pub const NLMSG_ERROR: u16 = 2;
-/// Answer: the end of a dump.
+/// Reply type: the end of a dump.
 pub const NLMSG_DONE: u16 = 3;
 
 const HEADER_BYTES: usize = 16;
 const ATTRIBUTE_BYTES: usize = 4;
-/// The attribute contains attributes.
+/// The flag of an attribute that contains other attributes.
 const NLA_F_NESTED: u16 = 0x8000;
 /// The mask of an attribute's type, without the bits for "nested" and "network byte order".
 const NLA_TYPE_MASK: u16 = 0x3fff;
 
-/// One or more messages under construction.
+/// One or more netlink messages under construction.
 #[derive(Debug, Default)]
 pub struct Builder {
     bytes: Vec<u8>,
@@ -42,7 +42,7 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// An empty buffer.
+    /// Creates a builder without messages.
     pub fn new() -> Builder {
         Builder::default()
     }
@@ -62,14 +62,14 @@ impl Builder {
         self.bytes[start..start + 4].copy_from_slice(&length.to_ne_bytes());
     }
 
-    /// A buffer with one message.
+    /// Creates a builder with one message.
     pub fn one(kind: u16, flags: u16, fixed: &[u8], body: impl FnOnce(&mut Attributes<'_>)) -> Builder {
         let mut builder = Builder::new();
         builder.message(kind, flags, fixed, body);
         builder
     }
 
-    /// How many messages there are.
+    /// The number of messages in the builder.
     pub fn count(&self) -> usize {
         self.starts.len()
     }
@@ -81,7 +81,7 @@ impl Builder {
         self.bytes[at..at + 2].copy_from_slice(&(now | flags).to_ne_bytes());
     }
 
-    /// Gives the messages consecutive numbers and returns how many there are.
+    /// Gives the messages consecutive sequence numbers, and returns how many messages there are.
     pub fn number_from(&mut self, first: u32) -> u32 {
         for (number, start) in self.starts.iter().enumerate() {
             let sequence = first.wrapping_add(number as u32);
@@ -90,7 +90,7 @@ impl Builder {
         self.starts.len() as u32
     }
 
-    /// The messages as they are sent.
+    /// The messages' bytes, as they are sent.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
@@ -103,12 +103,12 @@ pub struct Attributes<'a> {
 }
 
 impl Attributes<'_> {
-    /// An attribute with these bytes.
+    /// Appends an attribute whose value is `value`.
     pub fn bytes(&mut self, kind: u16, value: &[u8]) {
         self.wrap(kind, |bytes| bytes.extend_from_slice(value));
     }
 
-    /// A string, ended by a zero byte.
+    /// Appends a string attribute, ended by a zero byte.
     pub fn text(&mut self, kind: u16, value: &str) {
         self.wrap(kind, |bytes| {
             bytes.extend_from_slice(value.as_bytes());
@@ -116,17 +116,17 @@ impl Attributes<'_> {
         });
     }
 
-    /// A number in network order, as nf_tables has them.
+    /// Appends a numeric attribute in network byte order, as nf_tables has them.
     pub fn be32(&mut self, kind: u16, value: u32) {
         self.bytes(kind, &value.to_be_bytes());
     }
 
-    /// A number in network order, as nf_tables has them.
+    /// Appends a numeric attribute in network byte order, as nf_tables has them.
     pub fn be64(&mut self, kind: u16, value: u64) {
         self.bytes(kind, &value.to_be_bytes());
     }
 
-    /// An attribute of attributes.
+    /// Appends a nested attribute, whose attributes `body` adds.
     pub fn nest(&mut self, kind: u16, body: impl FnOnce(&mut Attributes<'_>)) {
         self.wrap(kind | NLA_F_NESTED, |bytes| body(&mut Attributes { bytes }));
     }
@@ -147,15 +147,15 @@ fn pad(bytes: &mut Vec<u8>) {
     bytes.resize(bytes.len().next_multiple_of(4), 0);
 }
 
-/// One received message.
+/// One received netlink message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Message<'a> {
     /// The message's type.
     pub kind: u16,
-    /// The number of the request that it answers; 0 for events.
+    /// The sequence number of the request that the message answers; 0 for events.
     pub sequence: u32,
     flags: u16,
-    /// The fixed part and the attributes.
+    /// The message's fixed part and its attributes.
     pub payload: &'a [u8],
 }
 
@@ -166,7 +166,7 @@ impl Message<'_> {
         Some(code.saturating_neg().max(0))
     }
 
-    /// Whether the list changed while it was read.
+    /// Whether the kernel's list changed while this dump was read.
     pub fn dump_interrupted(&self) -> bool {
         self.flags & NLM_F_DUMP_INTR != 0
     }
@@ -200,13 +200,13 @@ pub fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     })
 }
 
-/// A string attribute: up to the first zero byte, if it is text.
+/// Reads a string attribute up to its first zero byte, if it is valid text.
 pub fn text(value: &[u8]) -> Option<&str> {
     let end = value.iter().position(|&byte| byte == 0).unwrap_or(value.len());
     std::str::from_utf8(&value[..end]).ok()
 }
 
-/// A number in the host's order, as rtnetlink has them.
+/// Reads a 32-bit attribute in the host's byte order, as rtnetlink has them.
 pub fn u32_of(value: &[u8]) -> Option<u32> {
     value.first_chunk::<4>().map(|bytes| u32::from_ne_bytes(*bytes))
 }

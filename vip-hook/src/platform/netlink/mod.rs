@@ -20,9 +20,9 @@ use nix::sys::socket::{
     AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, recvfrom, send, socket,
 };
 
-/// The timeout for an answer that should already be there.
+/// The timeout for a netlink reply, which should already be queued.
 const ANSWER_LIMIT: Duration = Duration::from_millis(200);
-/// The kernel fills a dump's datagrams up to this size if the reader has room for it.
+/// The size of the receive buffer. The kernel fills a dump's datagrams up to this size if the reader has room for it.
 const BUFFER_BYTES: usize = 32 * 1024;
 
 /// Which part of the kernel a socket talks to.
@@ -30,9 +30,9 @@ const BUFFER_BYTES: usize = 32 * 1024;
 pub enum Family {
     /// The routing subsystem: links, addresses and routes.
     Route,
-    /// nf_tables.
+    /// The netfilter subsystem: nf_tables.
     Netfilter,
-    /// The sockets of this host.
+    /// The socket diagnostics subsystem, which lists and destroys this host's sockets.
     Sockets,
 }
 
@@ -44,12 +44,12 @@ pub struct Connection {
     buffer: Box<[u8]>,
 }
 
-/// The reason why a batch was not carried out.
+/// The reason why a batch of netlink messages was not carried out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchError {
     /// The message that failed, counted from 0, the opening of the batch; 0 also stands for the batch as a whole.
     pub message: usize,
-    /// The kernel's reason.
+    /// The kernel's error number.
     pub errno: Errno,
 }
 
@@ -88,7 +88,8 @@ impl Connection {
             let length = self.receive_until(deadline).map_err(|errno| failure.unwrap_or(whole(errno)))?;
             let mut complete = false;
             for answer in messages(&self.buffer[..length]) {
-                // Unread answers to an earlier request have sequence numbers outside of ours.
+                // Skip unread replies to an earlier request: their sequence numbers are outside of this request's
+                // range.
                 let number = answer.sequence.wrapping_sub(first);
                 if number >= count || answer.kind != NLMSG_ERROR {
                     continue;
@@ -135,7 +136,8 @@ impl Connection {
         }
     }
 
-    /// Takes what multicast groups have brought; `None` if nothing is there. ENOBUFS: something was lost.
+    /// Receives a datagram from the subscribed multicast groups; `None` if there is none. ENOBUFS means that messages
+    /// were lost.
     pub fn receive(&mut self) -> Result<Option<&[u8]>, Errno> {
         match self.receive_now() {
             Ok(length) => Ok(Some(&self.buffer[..length])),
@@ -178,7 +180,7 @@ impl Connection {
                     errno => Err(errno),
                 },
             )?;
-            // Any process may send to a netlink socket; the kernel's port is 0.
+            // Accept only datagrams from the kernel, whose port is 0: any process may send to a netlink socket.
             if length > 0 && from.is_some_and(|from| from.pid() == 0) {
                 return Ok(length);
             }

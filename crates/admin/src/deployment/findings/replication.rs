@@ -117,7 +117,8 @@ fn judge_replica(deployment: &Deployment, replica: &Node, found: &mut Found) {
                 "Remove the cause that its log names. Then stop it, move its data files away, and start it.";
             (Risk, "replica-differs", fix.into())
         }
-        // Operators keep such replicas on purpose. The findings about hosts tell if no other could take over.
+        // Operators keep replicas that are never candidates on purpose. The findings about hosts tell if no other
+        // replica could take over.
         Flaw::NeverStands => return,
     };
     found.add(gravity, name, [member], format!("Replica {member} {what}."), fix);

@@ -45,7 +45,7 @@ enum Fault {
     Delay(Channel, Ms),
     /// The master's migration connection breaks.
     Break,
-    /// The master takes a new epoch, well above the others.
+    /// The master takes a new epoch, well above those of the other nodes.
     Bump,
     /// An operator makes the master's replica take over.
     Failover,

@@ -9,13 +9,13 @@ use crate::migration::{Data, Host, Mark, Migrations, Pending, Record, Service, V
 use crate::slot_map::SlotMap;
 use crate::{Cluster, Ms, Now};
 
-/// The slot that moves.
+/// The slot that the simulated migration moves.
 pub const SLOT: u16 = 7;
 
 /// The data that are replicated and saved to disk.
 #[derive(Clone, Debug, Default)]
 pub struct Dataset {
-    /// The numbers of the writes to the slot.
+    /// The ids of the writes made to the moving slot.
     pub writes: BTreeSet<u32>,
     pub records: Vec<Record>,
     pub offset: Mark,
@@ -74,7 +74,7 @@ pub struct Node {
     pub asked: Option<(u64, Verb, Ms)>,
     /// Unanswered requests from other nodes: host, number, request.
     pub pending: Vec<(usize, u64, Pending)>,
-    /// Writes that wait for the replica.
+    /// The writes that wait for the replica's acknowledgement.
     pub unconfirmed: Vec<(Mark, u32)>,
 }
 
@@ -105,7 +105,7 @@ impl Node {
         act(&mut self.migrations, &mut Host { bus, data, now, timeout_ms: 3000, pause_timeout_ms: 1000 })
     }
 
-    /// Whether a write to the slot would be carried out here.
+    /// Whether this node would execute a write to the moving slot.
     pub fn serves(&self) -> bool {
         let Some(map) = self.map.as_ref().filter(|map| map.ok && self.store.may_write()) else {
             return false;

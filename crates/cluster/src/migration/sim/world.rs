@@ -20,7 +20,8 @@ use crate::{Cluster, Command, ConnId, Input, Ms, Now, Output, Takeover};
 /// The initial masters of the source and target shards.
 pub const SOURCE: usize = 0;
 pub const TARGET: usize = 1;
-/// The three shards besides source and target are a majority, so both of those masters can be replaced at once.
+/// The number of shards. The three besides source and target are a majority, so both of those masters can be replaced
+/// at once.
 const SHARDS: usize = 5;
 /// The time at which the migration begins. Masters serve only two seconds after their start.
 const BEGIN_MS: Ms = 2100;
@@ -61,7 +62,7 @@ pub struct World {
     planted: Option<Mistake>,
     now: Now,
     nodes: Vec<Node>,
-    /// Each event has its sender and its receiver before it.
+    /// The scheduled events, each preceded by its sending and its receiving host.
     events: Queue<(usize, usize, Event)>,
     channels: BTreeMap<(usize, Channel), InOrder>,
     /// The other end of each connection of the bus.
@@ -169,7 +170,7 @@ impl World {
         self.nodes[host].is_up && self.nodes[host].frozen_until <= self.now.ms
     }
 
-    /// A client writes wherever the slot is served.
+    /// Simulates a client's write at every node that serves the slot.
     fn write(&mut self) -> Result<(), String> {
         let serving: Vec<usize> =
             (0..self.nodes.len()).filter(|host| self.runs(*host) && self.nodes[*host].serves()).collect();
@@ -295,7 +296,8 @@ impl World {
         self.carry_out(host);
     }
 
-    /// A replica that has more than its restarted master keeps its data and stands for election. The master takes no writes.
+    /// Makes a replica that has more data than its restarted master keep them and run for election. The master takes no
+    /// writes.
     fn hold_if_forgotten(&mut self, master: usize) {
         let offset = self.nodes[master].store.dataset.offset;
         let is_ahead = |node: &Node| node.store.master == Some(master) && node.store.dataset.offset > offset;
@@ -354,7 +356,7 @@ impl World {
                 self.channels.entry((host, channel)).or_default().delay_until(now.ms + ms)
             }
             Fault::Break => self.answered(host, Answer::Refused("the connection broke".into())),
-            // Skip the bump on a master that is being replaced: a new epoch would undo its own failover, with or
+            // Skip the epoch bump on a master that is being replaced: a new epoch would undo its own failover, with or
             // without a migration.
             Fault::Bump
                 if node.store.paused

@@ -333,8 +333,8 @@ fn forms_and_categories() {
     assert!(matches!(h.engine.take_holes()[0].task, Task::Genpass { digits: 3 }));
 }
 
-/// The commands whose calls are tried. Excluded are those that concern the whole node by nature (FLUSHALL, KEYS, DEBUG,
-/// …), those that change the connection or its user, and SELECT, which leaves the test data.
+/// The commands that the property tests call. Excluded are those that concern the whole node by nature (FLUSHALL, KEYS,
+/// DEBUG, …), those that change the connection or its user, and SELECT, which leaves the test data.
 fn tried() -> Vec<&'static Command> {
     let left_out = [
         "acl",

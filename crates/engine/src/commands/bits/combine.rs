@@ -96,7 +96,7 @@ pub(super) fn bitop(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handl
         )));
     }
     let destination = args[2];
-    // These copies of long strings share their chunks with the originals.
+    // The copy of a long source string shares its chunks with the original.
     let mut sources = Vec::with_capacity(args.len() - 3);
     for key in &args[3..] {
         sources.push(match cx.read(key) {
@@ -104,7 +104,7 @@ pub(super) fn bitop(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handl
             None => Text::default(),
         });
     }
-    // Redis 7.2 has only these four operations. For the others, replicas get the result.
+    // Redis 7.2 has only AND, OR, XOR and NOT. For the other operations, replicas get the result.
     let is_replayable = matches!(operation, Operation::And | Operation::Or | Operation::Xor | Operation::Not);
     let len = sources.iter().map(Text::len).max().unwrap_or(0);
     if len > 0 {

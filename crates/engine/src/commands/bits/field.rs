@@ -10,7 +10,7 @@ use super::{Text, grow, overwrite};
 use crate::config::KeyspaceEvents;
 use crate::error::{CommandError, Handled, SYNTAX};
 
-/// A field's type: `u8`, `i16`.
+/// The type of a BITFIELD field, such as `u8` or `i16`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Width {
     signed: bool,
@@ -93,7 +93,7 @@ enum Action {
 #[derive(Clone, Copy, Debug)]
 struct Operation {
     width: Width,
-    /// The field's first bit.
+    /// The offset of the field's first bit.
     offset: u64,
     action: Action,
 }
@@ -123,7 +123,7 @@ fn parse(cx: &Cx<'_>, words: &[&[u8]]) -> Result<Vec<Operation>, CommandError> {
             return Err(SYNTAX);
         }
         let width = Width::parse(behind[0])?;
-        // `#3` is the fourth field of this width.
+        // An offset like `#3` counts in fields of this width: it is the fourth field.
         let offset = match behind[1].strip_prefix(b"#") {
             Some(index) => super::offset(cx, index, u64::from(width.bits))?,
             None => super::offset(cx, behind[1], 1)?,
@@ -139,7 +139,7 @@ fn parse(cx: &Cx<'_>, words: &[&[u8]]) -> Result<Vec<Operation>, CommandError> {
     Ok(operations)
 }
 
-/// The bytes around a field: 64 bits touch nine at most.
+/// The bytes that a field overlaps: nine at most, for 64 bits.
 struct Window {
     start: usize,
     bytes: [u8; 16],
@@ -223,7 +223,7 @@ enum Outcome {
     Failed,
     /// The stored values equal the old ones.
     Stored,
-    /// A field has another value now.
+    /// At least one field has changed its value.
     Changed,
 }
 

@@ -4,7 +4,7 @@ use redoubt_values::Blob;
 use super::*;
 use crate::testing::Harness;
 
-/// The bytes of a string, written bit by bit.
+/// Sets the given bits of the string at `key`, one by one.
 fn set_bits(h: &mut Harness, key: &str, bits: &[u64]) {
     for bit in bits {
         h.run(&format!("SETBIT {key} {bit} 1"));

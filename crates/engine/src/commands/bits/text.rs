@@ -11,9 +11,9 @@ use crate::error::{CommandError, WRONG_TYPE};
 /// The bytes of a string.
 #[derive(Debug)]
 pub enum Text<'a> {
-    /// One run of bytes.
+    /// A short string, in one contiguous slice.
     Short(Cow<'a, [u8]>),
-    /// Chunks that are shared.
+    /// A long string, in shared chunks.
     Long(Cow<'a, Blob>),
 }
 
@@ -44,7 +44,7 @@ impl<'a> Text<'a> {
         }
     }
 
-    /// Number of bytes.
+    /// The length of the string, in bytes.
     pub fn len(&self) -> usize {
         match self {
             Text::Short(bytes) => bytes.len(),
@@ -80,13 +80,13 @@ impl<'a> Text<'a> {
         }
         let (first, last) = ((bits.start >> 3) as usize, ((bits.end - 1) >> 3) as usize);
         let all: u64 = self.pieces(first..last + 1).map(count_ones).sum();
-        // The bits of the first byte before the range, and those of the last byte after it.
+        // Mask the bits outside the range: those before it in the first byte, and those after it in the last.
         let before = self.get(first) & !(0xFF >> (bits.start & 7));
         let behind = self.get(last) & (0x7F >> ((bits.end - 1) & 7));
         all - u64::from(before.count_ones() + behind.count_ones())
     }
 
-    /// The first bit of that value in a range, which lies within the string.
+    /// The position of the first bit equal to `bit` in a range, which must lie within the string.
     pub fn find(&self, bit: bool, bits: Range<u64>) -> Option<u64> {
         let other = if bit { 0 } else { 0xFF };
         let (first, last) = ((bits.start >> 3) as usize, ((bits.end - 1) >> 3) as usize);

@@ -21,7 +21,7 @@ pub(super) fn order(cx: &mut Cx<'_>, command: Command, reply: &mut Reply) -> Han
     Ok(())
 }
 
-/// ADDSLOTS and DELSLOTS slot …, ADDSLOTSRANGE and DELSLOTSRANGE first last …
+/// CLUSTER ADDSLOTS and DELSLOTS slot …, ADDSLOTSRANGE and DELSLOTSRANGE first last …
 pub(super) fn add_or_delete(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let name = cx.command.spec.name;
     let width = if name.ends_with("range") { 2 } else { 1 };
@@ -47,7 +47,7 @@ pub(super) fn add_or_delete(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) 
     carry_out(cx, Command::DelSlots(slots), reply)
 }
 
-/// FAILOVER [FORCE | TAKEOVER].
+/// CLUSTER FAILOVER [FORCE | TAKEOVER].
 pub(super) fn failover(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let takeover = match args[2..] {
         [] => Takeover::Agreed,
@@ -59,17 +59,17 @@ pub(super) fn failover(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Ha
     order(cx, Command::Failover(takeover), reply)
 }
 
-/// FLUSHSLOTS.
+/// CLUSTER FLUSHSLOTS.
 pub(super) fn flush_slots(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     order(cx, Command::FlushSlots { holds_keys: !cx.keyspace().is_empty() }, reply)
 }
 
-/// FORGET node.
+/// CLUSTER FORGET node.
 pub(super) fn forget(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     order(cx, Command::Forget(node(args[2])?), reply)
 }
 
-/// MEET ip port [bus-port].
+/// CLUSTER MEET ip port [bus-port].
 pub(super) fn meet(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     if args.len() > 5 {
         return Err(unknown_form(args));
@@ -82,7 +82,7 @@ pub(super) fn meet(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handle
     order(cx, Command::Meet { ip: args[2].escape_ascii().to_string().into(), port, bus_port }, reply)
 }
 
-/// REPLICATE node.
+/// CLUSTER REPLICATE node.
 pub(super) fn replicate(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     order(cx, Command::Replicate { master: node(args[2])?, holds_keys: !cx.keyspace().is_empty() }, reply)?;
     let now_ms = cx.monotonic_ms();
@@ -90,7 +90,7 @@ pub(super) fn replicate(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> H
     Ok(())
 }
 
-/// RESET [HARD | SOFT].
+/// CLUSTER RESET [HARD | SOFT].
 pub(super) fn reset(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let hard = match args[2..] {
         [] => false,
@@ -103,16 +103,16 @@ pub(super) fn reset(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handl
     Ok(())
 }
 
-/// SET-CONFIG-EPOCH epoch.
+/// CLUSTER SET-CONFIG-EPOCH epoch.
 pub(super) fn set_epoch(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let epoch =
         u64::try_from(args::int(args[2])?).map_err(|_| about("Invalid config epoch specified:", args[2]))?;
     order(cx, Command::SetConfigEpoch(epoch), reply)
 }
 
-/// SETSLOT slot (IMPORTING node | MIGRATING node | NODE node | STABLE).
+/// CLUSTER SETSLOT slot (IMPORTING node | MIGRATING node | NODE node | STABLE).
 pub(super) fn set_slot(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    // Valkey sends its replicas each SETSLOT. A replica of ours learns who owns a slot from the bus.
+    // A Valkey master sends its replicas each SETSLOT. Ignore it: our replicas learn slot owners from the bus.
     if cx.is_replayed() {
         reply.ok();
         return Ok(());

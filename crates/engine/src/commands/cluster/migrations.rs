@@ -14,7 +14,7 @@ use crate::error::{CommandError, Handled, SYNTAX, wrong_arity};
 use crate::request::Task;
 use crate::resharding::import::Piece;
 
-/// MIGRATESLOTS (SLOTSRANGE first last … NODE id [AUTH user password]) …
+/// CLUSTER MIGRATESLOTS (SLOTSRANGE first last … NODE id [AUTH user password]) …
 pub(super) fn migrate_slots(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     cx.member()?;
     let (mut orders, mut logins, mut all, mut rest) =
@@ -75,7 +75,7 @@ pub(super) fn ranges(words: &[&[u8]]) -> Result<SlotSet, CommandError> {
     if slots.is_empty() { Err(refusal("No slot ranges specified")) } else { Ok(slots) }
 }
 
-/// CANCELSLOTMIGRATIONS: cancels all migrations away from this node.
+/// CLUSTER CANCELSLOTMIGRATIONS: cancels all migrations away from this node.
 pub(super) fn cancel_exports(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     let cancelled = cx.with_migrations(|all, host| {
         all.history_mut()
@@ -85,12 +85,12 @@ pub(super) fn cancel_exports(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply
     cancelled.then(|| reply.ok()).ok_or_else(|| refusal("No migrations ongoing"))
 }
 
-/// GETSLOTMIGRATIONS.
+/// CLUSTER GETSLOTMIGRATIONS.
 pub(super) fn list(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     show(cx, |_| true, as_valkey, reply)
 }
 
-/// MIGRATION IMPORT first last …, and MIGRATION (STATUS | CANCEL | PAUSE | RESUME) (ID name | ALL).
+/// CLUSTER MIGRATION IMPORT first last …, and CLUSTER MIGRATION (STATUS | CANCEL | PAUSE | RESUME) (ID name | ALL).
 pub(super) fn migration(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     cx.member()?;
     let verb = args[2].to_ascii_lowercase();
@@ -127,7 +127,7 @@ pub(super) fn migration(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> H
     Ok(())
 }
 
-/// HANDOVER: a request of the other node, or a piece of its data.
+/// CLUSTER HANDOVER: a request from the other node of a slot migration, or a piece of its data.
 pub(super) fn handover(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     cx.member()?;
     let task = match args[2..] {
@@ -175,8 +175,8 @@ fn number(value: u64) -> Field {
     Field::Number(value as i64)
 }
 
-/// Lists migration jobs, newest first. `face` is given the source and the target; the progress figures follow its
-/// fields.
+/// Lists migration jobs, newest first. `face` makes a job's first fields from its source and target; the progress
+/// figures follow.
 fn show(
     cx: &Cx<'_>,
     is_chosen: impl Fn(&Job) -> bool,

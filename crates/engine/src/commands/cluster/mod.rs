@@ -18,7 +18,7 @@ use super::help::{container, help};
 use super::{Cx, Row, table};
 use crate::error::{CommandError, Handled};
 
-/// The rows of this family.
+/// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::ASKING, choose_routing),
     (&table::CLUSTER, container),
@@ -167,7 +167,7 @@ fn node(arg: &[u8]) -> Result<NodeId, CommandError> {
     NodeId::parse(arg).ok_or_else(|| about("Unknown node", arg))
 }
 
-/// An error that ends with the argument that it is about.
+/// An error whose text ends with the offending argument.
 fn about(text: &str, arg: &[u8]) -> CommandError {
     refusal(format_args!("{text} {}", arg.escape_ascii()))
 }

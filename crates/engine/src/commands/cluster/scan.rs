@@ -16,7 +16,7 @@ use crate::commands::args::{self, is};
 use crate::commands::walk::{Filter, KEYS_PER_TURN};
 use crate::error::{CommandError, Handled, SYNTAX};
 
-/// The characters of the run id that make a fingerprint.
+/// The number of characters of the run id that make up a cursor's fingerprint.
 const FINGERPRINT_LEN: usize = 8;
 
 /// For each slot, a number whose digits hash to it.
@@ -55,7 +55,7 @@ pub(super) fn scan(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handle
             let mut seen = 0;
             let cursor = table.scan(from.reverse_bits(), |object| {
                 seen += 1;
-                // A scan passes over slots without keys, and so may have left the range.
+                // The table's scan skips slots without keys, so it may have left the requested range of slots.
                 if is_within(&start_of(key_slot(object.key())))
                     && object.expiry_ms().is_none_or(|at| at >= cx.now_ms())
                     && filter.names(object.key())

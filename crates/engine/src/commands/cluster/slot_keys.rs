@@ -16,10 +16,10 @@ use crate::commands::help::unknown_form;
 use crate::config::KeyspaceEvents;
 use crate::error::{Handled, SYNTAX};
 
-/// The most keys in one DEL of the effect.
+/// The maximum number of keys in one replicated DEL.
 const KEYS_PER_EFFECT: usize = 512;
 
-/// SYNCSLOTS …, which only a master may send. `resharding/foreign.rs` reads it.
+/// CLUSTER SYNCSLOTS …, which only a master may send. `resharding/foreign.rs` interprets it.
 pub(super) fn sync_slots(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     if !cx.is_replayed() {
         return Err(refusal(
@@ -31,7 +31,7 @@ pub(super) fn sync_slots(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> 
     Ok(())
 }
 
-/// FLUSHSLOT slot [ASYNC | SYNC].
+/// CLUSTER FLUSHSLOT slot [ASYNC | SYNC].
 pub(super) fn flush_slot(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let slot = slot(args[2])?;
     match args[3..] {
@@ -81,7 +81,7 @@ fn delete_keys(cx: &mut Cx<'_>, slots: &SlotSet, commit: fn(&mut Cx<'_>, &[u8]))
         }
         return;
     }
-    // A node outside of a cluster may follow a member of one, or load its file. Valkey empties a slot in all databases.
+    // A standalone node may replicate a cluster member, or load its file. Valkey empties a slot in all databases.
     let selected = cx.db();
     for db in 0..cx.keyspace().databases() {
         let (mut keys, mut cursor) = (Vec::new(), 0);

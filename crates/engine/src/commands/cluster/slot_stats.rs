@@ -12,7 +12,7 @@ use crate::error::{CommandError, Handled, SYNTAX};
 /// The metrics of SLOT-STATS. All but the first need `cluster-slot-stats-enabled`.
 const METRICS: [&str; 4] = ["key-count", "cpu-usec", "network-bytes-in", "network-bytes-out"];
 
-/// SLOT-STATS (SLOTSRANGE first last | ORDERBY metric [LIMIT count] [ASC | DESC]).
+/// CLUSTER SLOT-STATS (SLOTSRANGE first last | ORDERBY metric [LIMIT count] [ASC | DESC]).
 pub(super) fn slot_stats(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let member = cx.member()?;
     let metrics = if cx.config().cluster_slot_stats_enabled { &METRICS[..] } else { &METRICS[..1] };

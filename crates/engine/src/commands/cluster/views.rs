@@ -1,4 +1,4 @@
-//! The subcommands of CLUSTER that read.
+//! The read-only subcommands of CLUSTER.
 
 use redoubt_wire::resp::reply::Reply;
 use redoubt_wire::slots::key_slot;
@@ -7,14 +7,14 @@ use super::{as_slot, node, refusal};
 use crate::commands::{Cx, args};
 use crate::error::Handled;
 
-/// COUNT-FAILURE-REPORTS node.
+/// CLUSTER COUNT-FAILURE-REPORTS node.
 pub(super) fn failure_reports(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let (member, id) = (cx.member()?, node(args[2])?);
     reply.integer(member.visit(|cluster, _| cluster.failure_reports(&id)).map_err(refusal)? as i64);
     Ok(())
 }
 
-/// COUNTKEYSINSLOT slot.
+/// CLUSTER COUNTKEYSINSLOT slot.
 pub(super) fn count_keys(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     cx.member()?;
     let slot = as_slot(args::int(args[2])?).ok_or_else(|| refusal("Invalid slot"))?;
@@ -22,7 +22,7 @@ pub(super) fn count_keys(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> 
     Ok(())
 }
 
-/// GETKEYSINSLOT slot count.
+/// CLUSTER GETKEYSINSLOT slot count.
 pub(super) fn list_keys(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     cx.member()?;
     let wanted = as_slot(args::int(args[2])?).zip(usize::try_from(args::int(args[3])?).ok());
@@ -33,18 +33,18 @@ pub(super) fn list_keys(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> H
     Ok(())
 }
 
-/// INFO.
+/// CLUSTER INFO.
 pub(super) fn info(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     reply.verbatim("txt", cx.member()?.describe_state().as_bytes());
     Ok(())
 }
 
-/// KEYSLOT key.
+/// CLUSTER KEYSLOT key.
 pub(super) fn slot_of_key(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     cx.member().map(|_| reply.integer(key_slot(args[2]).into()))
 }
 
-/// LINKS.
+/// CLUSTER LINKS.
 pub(super) fn links(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     let member = cx.member()?;
     let waiting = member.bus.links().waiting;
@@ -52,26 +52,26 @@ pub(super) fn links(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Hand
     Ok(())
 }
 
-/// MYID.
+/// CLUSTER MYID.
 pub(super) fn my_id(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     cx.member()?.visit(|cluster, _| reply.bulk(cluster.id().as_bytes()));
     Ok(())
 }
 
-/// MYSHARDID.
+/// CLUSTER MYSHARDID.
 pub(super) fn my_shard(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     cx.member()?.visit(|cluster, _| reply.bulk(cluster.shard().as_bytes()));
     Ok(())
 }
 
-/// NODES.
+/// CLUSTER NODES.
 pub(super) fn nodes(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     let tls = cx.session.is_tls;
     reply.verbatim("txt", cx.member()?.visit(|cluster, _| cluster.describe_nodes(tls)).as_bytes());
     Ok(())
 }
 
-/// REPLICAS and SLAVES node.
+/// CLUSTER REPLICAS and CLUSTER SLAVES node.
 pub(super) fn replicas(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let (member, id, tls) = (cx.member()?, node(args[2])?, cx.session.is_tls);
     let lines = member.visit(|cluster, _| cluster.describe_replicas(&id, tls)).map_err(refusal)?;
@@ -80,14 +80,14 @@ pub(super) fn replicas(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Ha
     Ok(())
 }
 
-/// SHARDS.
+/// CLUSTER SHARDS.
 pub(super) fn shards(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     cx.member()?
         .visit(|cluster, _| cluster.reply_shards(cx.settings().audience(cx.session).endpoints, reply));
     Ok(())
 }
 
-/// SLOTS.
+/// CLUSTER SLOTS.
 pub(super) fn slots(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     cx.member()?.visit(|cluster, _| cluster.reply_slots(cx.settings().audience(cx.session), reply));
     Ok(())

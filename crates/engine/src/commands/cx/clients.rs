@@ -60,7 +60,7 @@ impl Cx<'_> {
         &self.engine.clients.pubsub
     }
 
-    /// The subscriptions to channels and patterns, to be changed.
+    /// The subscriptions to channels and patterns, mutably.
     pub(crate) fn pubsub_mut(&mut self) -> &mut PubSub {
         &mut self.engine.clients.pubsub
     }
@@ -70,7 +70,7 @@ impl Cx<'_> {
         &self.engine.clients.shard_pubsub
     }
 
-    /// The subscriptions to shard channels, to be changed.
+    /// The subscriptions to shard channels, mutably.
     pub(crate) fn shard_pubsub_mut(&mut self) -> &mut PubSub {
         &mut self.engine.clients.shard_pubsub
     }
@@ -90,12 +90,12 @@ impl Cx<'_> {
         self.engine.clients.unsubscribe_all(self.session);
     }
 
-    /// Whether the session is shown all commands from now on.
+    /// Turns MONITOR mode on or off for the session.
     pub(crate) fn set_monitor(&mut self, on: bool) {
         self.engine.clients.set_monitor(self.session, on);
     }
 
-    /// Shows a command now.
+    /// Shows a command to MONITOR clients at once.
     pub(crate) fn show_to_monitors(&mut self, args: &[&[u8]]) {
         self.engine.show_to_monitors(self.session, self.command, args);
     }

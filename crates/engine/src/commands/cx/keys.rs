@@ -1,4 +1,4 @@
-//! A handler's access to keys: it finds, opens, stores and deletes objects, and makes a change known.
+//! A handler's access to keys: it finds, opens, stores and deletes objects, and publishes changes.
 //!
 //! All methods work on the session's database, except those that take another (`…_in`). `access.rs` has the rules.
 
@@ -23,7 +23,7 @@ impl Cx<'_> {
         self.engine.read(self.session.db, key, Access::Ask)
     }
 
-    /// The live object at `key`, for OBJECT: a hit or a miss, and nothing else.
+    /// The live object at `key`, for OBJECT: counts as a hit or a miss, and has no other side effect.
     pub fn inspect(&mut self, key: &[u8]) -> Option<&Object> {
         self.engine.read(self.session.db, key, Access::Inspect)
     }
@@ -33,7 +33,7 @@ impl Cx<'_> {
         self.engine.read(self.session.db, key, Access::Peek)
     }
 
-    /// Whether there is a live object at `key`, asked before a write: no hit and no miss.
+    /// Whether there is a live object at `key`, before a write; counts as neither hit nor miss.
     pub fn exists_for_write(&mut self, key: &[u8]) -> bool {
         !self.engine.expire_before_write(self.session.db, key)
             && self.engine.dataset.keyspace.find(self.session.db, key).is_some()
@@ -79,7 +79,7 @@ impl Cx<'_> {
         self.engine.effect(self.session.db, args);
     }
 
-    /// As [`Cx::commit`], without an event.
+    /// Records a change like [`Cx::commit`], but publishes no keyspace event.
     pub(crate) fn commit_quietly(&mut self, key: &[u8]) {
         self.engine.commit_quietly(self.session.db, key);
     }
@@ -89,7 +89,7 @@ impl Cx<'_> {
         self.engine.commit_unseen();
     }
 
-    /// Sets `key` to a string. `keep_ttl` keeps an expiry that is there; otherwise `expiry_ms` replaces it.
+    /// Sets `key` to a string. `keep_ttl` keeps an existing expiry; otherwise `expiry_ms` replaces it.
     #[inline]
     pub(crate) fn set_string(&mut self, key: &[u8], value: &[u8], expiry_ms: Option<i64>, keep_ttl: bool) {
         self.engine.set_string(self.session.db, key, value, expiry_ms, keep_ttl);
@@ -110,7 +110,7 @@ impl Cx<'_> {
         self.engine.live_kind(self.session.db, key)
     }
 
-    /// Whether `key` is there and has expired. A master deletes it then.
+    /// Whether `key` exists but has expired. A master deletes it then.
     pub(crate) fn expire_if_past(&mut self, key: &[u8]) -> bool {
         self.engine.expire_if_past(self.session.db, key)
     }
@@ -138,7 +138,7 @@ impl Cx<'_> {
         is_there
     }
 
-    /// The databases, to look at: nothing expires, and no access is counted.
+    /// Read-only access to the databases: nothing expires, and no access is counted.
     #[inline]
     pub(crate) fn keyspace(&self) -> &Keyspace {
         &self.engine.dataset.keyspace
@@ -155,7 +155,7 @@ impl Cx<'_> {
         Some(object.key().to_vec())
     }
 
-    /// Sets the access field of the object at `key`.
+    /// Sets the access field (LRU or LFU) of the object at `key`.
     pub(crate) fn set_access_field(&mut self, key: &[u8], field: u32) {
         self.engine.dataset.keyspace.touch(self.session.db, key, field);
     }
@@ -170,7 +170,7 @@ impl Cx<'_> {
         self.engine.dataset.keyspace.discard(object);
     }
 
-    /// The running command treats a field as expired if its expiry lies before this time.
+    /// The time against which the running command checks hash fields: a field whose expiry is earlier has expired.
     pub(crate) fn field_clock_ms(&self) -> i64 {
         self.engine.running.field_clock_ms()
     }
@@ -190,12 +190,12 @@ impl Cx<'_> {
         self.engine.dataset.keyspace.reschedule(self.session.db, key);
     }
 
-    /// Counts fields that were deleted since their new expiry lay in the past.
+    /// Counts hash fields that were deleted because their new expiry lay in the past.
     pub(crate) fn count_expired_fields(&mut self, fields: usize) {
         self.engine.figures.stats.expired_fields += fields as u64;
     }
 
-    /// Counts a payload of a client's RESTORE that was checked.
+    /// Counts a client's RESTORE payload as validated, for the statistics.
     pub(crate) fn count_checked_payload(&mut self) {
         self.engine.figures.stats.payloads_checked += 1;
     }
@@ -211,37 +211,38 @@ impl Cx<'_> {
         true
     }
 
-    /// Has the clients that wait for `key` run their commands again.
+    /// Makes the clients that are blocked on `key` retry their commands.
     pub(crate) fn wake_waiting(&mut self, key: &[u8]) {
         self.engine.clients.watch.make_ready(self.session.db, key);
     }
 
-    /// As [`Cx::wake_waiting`], in the first tick from the Unix time `at_ms` on.
+    /// Wakes the clients blocked on `key` like [`Cx::wake_waiting`], but in the first timer tick from the Unix time
+    /// `at_ms` on.
     pub(crate) fn wake_waiting_at(&mut self, key: &[u8], at_ms: i64) {
         self.engine.clients.watch.make_ready_at(self.session.db, key, at_ms);
     }
 
-    /// Whether the client may read any key, for a call whose keys follow from data.
+    /// Whether the client may read all keys, as needed for a call whose keys depend on the data.
     pub(crate) fn may_read_all_keys(&self, words: &[&[u8]]) -> bool {
         self.engine.may_read_all_keys(self.session, self.command, words)
     }
 
-    /// As [`Cx::peek`], in database `db`.
+    /// Looks `key` up like [`Cx::peek`], in database `db`.
     pub(crate) fn peek_in(&mut self, db: usize, key: &[u8]) -> Option<&Object> {
         self.engine.read(db, key, Access::Peek)
     }
 
-    /// As [`Cx::put`], in database `db`.
+    /// Stores `object` like [`Cx::put`], in database `db`.
     pub(crate) fn put_in(&mut self, db: usize, object: Object) {
         self.engine.put(db, object);
     }
 
-    /// As [`Cx::delete`], in database `db`.
+    /// Deletes `key` like [`Cx::delete`], in database `db`.
     pub(crate) fn delete_in(&mut self, db: usize, key: &[u8]) -> bool {
         self.engine.delete(db, key)
     }
 
-    /// As [`Cx::commit`], in database `db`.
+    /// Records a change of `key` like [`Cx::commit`], in database `db`.
     pub(crate) fn commit_in(&mut self, db: usize, key: &[u8], class: KeyspaceEvents, event: &str) {
         self.engine.commit(db, key, class, event);
     }
@@ -251,7 +252,7 @@ impl Cx<'_> {
         self.engine.flush_db(db)
     }
 
-    /// Exchanges two databases, and tells the clients that watch their keys.
+    /// Exchanges two databases, and notifies the clients that watch their keys.
     pub(crate) fn swap_databases(&mut self, first: usize, second: usize) {
         self.engine.touch_watched_in(first, Some(second));
         self.engine.touch_watched_in(second, Some(first));

@@ -20,32 +20,32 @@ impl Cx<'_> {
         &self.engine.replication
     }
 
-    /// The state machine of replication, to be told something.
+    /// The replication state machine, mutably.
     pub(crate) fn replication_mut(&mut self) -> &mut Replication {
         &mut self.engine.replication
     }
 
-    /// The state machine of replication together with the session, for what a replica says of itself.
+    /// The replication state machine together with the session, to record what a replica reports about itself.
     pub(crate) fn replication_and_session(&mut self) -> (&mut Replication, &mut Session) {
         (&mut self.engine.replication, self.session)
     }
 
-    /// Master or replica, and of which master.
+    /// This node's role: master, or replica of a given master.
     pub(crate) fn replication_role(&self) -> &Role {
         &self.engine.role
     }
 
-    /// The offset behind the last effect. Within a batch it is ahead of the stream.
+    /// The replication offset after the last effect. Within a batch it is ahead of the stream's offset.
     pub(crate) fn effects_offset(&self) -> u64 {
         self.engine.effects.offset()
     }
 
-    /// Passes a command on to the replicas that changes no data.
+    /// Sends the replicas a command that changes no data.
     pub(crate) fn replicate(&mut self, args: &[&[u8]]) {
         self.engine.effects.append_bare(args);
     }
 
-    /// How much of what `wait` asks for is there.
+    /// The acknowledgements that a WAIT or WAITAOF has so far.
     pub(crate) fn progress_of(&self, wait: &Wait) -> Have {
         wait.have(self.engine)
     }
@@ -90,7 +90,7 @@ impl Cx<'_> {
         self.engine.abort_failover()
     }
 
-    /// Fails if only the Sentinels may make a master.
+    /// Fails if an in-sync set lets only the Sentinels promote a node.
     pub(crate) fn not_in_sync_mode(&self) -> Handled {
         self.engine.not_in_sync_mode()
     }
@@ -100,7 +100,7 @@ impl Cx<'_> {
         self.engine.obey_insync(text, client)
     }
 
-    /// Why no replica can take over from this master, if that is known.
+    /// The reason why no replica can take over from this master, if one is known.
     pub(crate) fn lacks_successor(&self) -> Option<&'static str> {
         self.engine.lacks_successor()
     }
@@ -110,22 +110,22 @@ impl Cx<'_> {
         self.engine.ask_for_successor(for_ms);
     }
 
-    /// Whether a message to `channel` stays out of the stream.
+    /// Whether a message to `channel` is kept out of the replication stream.
     pub(crate) fn passes_hello(&self, channel: &[u8]) -> bool {
         self.engine.passes_hello(channel)
     }
 
-    /// The node as a member, or the error of a command that needs a cluster.
+    /// The node's cluster state, or an error if cluster mode is off.
     pub(crate) fn member(&self) -> Result<&Member, CommandError> {
         self.engine.member()
     }
 
-    /// The node as a member of its cluster, to be changed.
+    /// The node's cluster state, mutably; `None` if cluster mode is off.
     pub(crate) fn member_mut(&mut self) -> Option<&mut Member> {
         self.engine.cluster.as_deref_mut()
     }
 
-    /// Calls `act` with the state machine, and obeys the orders that follow from it.
+    /// Calls `act` with the cluster's state machine, and carries out the resulting orders.
     pub(crate) fn with_cluster<R>(
         &mut self,
         act: impl FnOnce(&mut Cluster, Now) -> R,
@@ -146,12 +146,12 @@ impl Cx<'_> {
         self.engine.take_records(args);
     }
 
-    /// The slots that move atomically.
+    /// The state of this node's atomic slot migrations.
     pub(crate) fn resharding(&self) -> &Resharding {
         &self.engine.resharding
     }
 
-    /// The slots that move atomically, to be changed.
+    /// The state of this node's atomic slot migrations, mutably.
     pub(crate) fn resharding_mut(&mut self) -> &mut Resharding {
         &mut self.engine.resharding
     }
@@ -166,7 +166,7 @@ impl Cx<'_> {
         self.engine.clients.hold_keys(self.session.id, keys);
     }
 
-    /// Deletes the keys that the target has confirmed.
+    /// Deletes the keys that the target of a MIGRATE has confirmed.
     pub(crate) fn take_receipt(&mut self, parcel: &Parcel, receipt: Receipt) -> Handled {
         self.engine.take_receipt(parcel, receipt)
     }

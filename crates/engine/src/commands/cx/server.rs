@@ -60,17 +60,17 @@ impl Cx<'_> {
         &self.engine.figures.history
     }
 
-    /// The sums over all clients, this one included.
+    /// INFO's totals over all clients, including the running one.
     pub(crate) fn census(&self) -> Census {
         self.engine.clients.sessions.census(self.session)
     }
 
-    /// How often the rules of users have denied something.
+    /// The counts of ACL denials.
     pub(crate) fn denials(&self) -> &Denials {
         self.engine.clients.acl.denials()
     }
 
-    /// Whether a dataset is being read.
+    /// Whether a dataset is being loaded.
     pub(crate) fn loading(&self) -> Loading {
         self.engine.dataset.loading
     }
@@ -80,17 +80,17 @@ impl Cx<'_> {
         self.engine.dataset.save_failed
     }
 
-    /// How many keys of a writable replica have an expiry of its own.
+    /// The number of keys to which a writable replica has given an expiry itself.
     pub(crate) fn own_expiring_keys(&self) -> usize {
         self.engine.dataset.own_expiring.len()
     }
 
-    /// The mode, as INFO and HELLO name it.
+    /// The server's mode (standalone or cluster), as INFO and HELLO name it.
     pub(crate) fn mode(&self) -> &'static str {
         self.engine.mode()
     }
 
-    /// The second that LRU fields hold, as of this batch.
+    /// The LRU clock as of this batch, in seconds.
     pub(crate) fn lru_clock(&self) -> u32 {
         self.engine.running.lru_clock()
     }
@@ -105,12 +105,12 @@ impl Cx<'_> {
         self.engine.replication_info()
     }
 
-    /// For how long memory has been above `maxmemory` without a break, in ns.
+    /// The time for which memory has been above `maxmemory` without a break, in ns.
     pub(crate) fn over_limit_for_ns(&self) -> u64 {
         self.engine.over_limit_for_ns()
     }
 
-    /// Bytes in use that `maxmemory` does not bound.
+    /// Bytes in use that do not count against `maxmemory`.
     pub(crate) fn not_counted_for_evict(&self) -> usize {
         self.engine.not_counted_for_evict()
     }
@@ -120,7 +120,7 @@ impl Cx<'_> {
         self.engine.output(output);
     }
 
-    /// Puts `config` in force, and returns the one that was.
+    /// Installs `config`, and returns the previous configuration.
     pub(crate) fn adopt_config(&mut self, config: Config) -> Config {
         self.engine.adopt(config, Some(self.session))
     }
@@ -140,7 +140,7 @@ impl Cx<'_> {
         self.engine.figures.command_logs.reset(measure);
     }
 
-    /// The switches of DEBUG, to be changed.
+    /// The switches of DEBUG, mutably.
     pub(crate) fn debug_switches(&mut self) -> &mut DebugSwitches {
         &mut self.engine.settings.debug
     }
@@ -150,7 +150,7 @@ impl Cx<'_> {
         &mut self.engine.figures.facts.persistence
     }
 
-    /// Notes that a shutdown is asked for, unless one is under way.
+    /// Records a shutdown request, unless a shutdown is already under way.
     pub(crate) fn note_shutdown_request(&mut self) {
         self.engine.figures.facts.process.shutdown.get_or_insert(ShutdownPhase::Requested);
     }
@@ -160,7 +160,7 @@ impl Cx<'_> {
         &self.engine.scripts
     }
 
-    /// The scripts and functions, to be changed.
+    /// The scripts and functions, mutably.
     pub(crate) fn scripts_mut(&mut self) -> &mut Scripts {
         &mut self.engine.scripts
     }
@@ -170,7 +170,7 @@ impl Cx<'_> {
         self.engine.script_of(body, pin)
     }
 
-    /// Adds all libraries or none, and returns the name of the last one.
+    /// Adds all function libraries or none, and returns the name of the last one.
     pub(crate) fn add_libraries(&mut self, sources: &[&[u8]], policy: Policy) -> Result<String, LoadError> {
         self.engine.add_libraries(sources, policy)
     }

@@ -100,8 +100,8 @@ impl ClientHost for Cx<'_> {
         line(session, self.now_ms())
     }
 
-    /// A Sentinel closes all clients of a master that hands over. The client whose SHUTDOWN began the handover stays connected,
-    /// so that it hears of a failure.
+    /// A Sentinel closes all clients of a master that hands over. The client whose SHUTDOWN began the handover stays
+    /// connected, so that it gets the error if the shutdown fails.
     fn is_spared(&self, session: &Session) -> bool {
         self.engine.hands_over
             && session.blocked

@@ -49,7 +49,7 @@ impl Axis {
     }
 }
 
-/// A position in degrees.
+/// A geographic position: longitude and latitude, in degrees.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Position {
     pub(super) longitude: f64,
@@ -57,7 +57,7 @@ pub(super) struct Position {
 }
 
 impl Position {
-    /// Whether the position can be indexed: all but the poles.
+    /// Whether the position can be indexed: the polar regions cannot.
     pub(super) fn is_valid(self) -> bool {
         let within = |value: f64, axis: Axis| (axis.min..=axis.max).contains(&value);
         within(self.longitude, LONGITUDE) && within(self.latitude, LATITUDE)
@@ -68,7 +68,7 @@ impl Position {
         Cell::of(self, MOST_BITS).scores().start
     }
 
-    /// The position that a score means: the middle of the smallest cell.
+    /// The position that a score encodes: the middle of its smallest cell.
     pub(super) fn of_score(score: f64) -> Self {
         let score = score as u64;
         Position {
@@ -103,12 +103,12 @@ pub(super) fn degrees(radians: f64) -> f64 {
     radians / (std::f64::consts::PI / 180.0)
 }
 
-/// The bits 0, 2, 4, … of a number.
+/// Extracts the bits 0, 2, 4, … of a number.
 fn odd_bits(interleaved: u64) -> u32 {
     (0..32).fold(0, |bits, at| bits | ((interleaved >> (2 * at) & 1) as u32) << at)
 }
 
-/// A number's bits with zeros between them.
+/// Spreads a number's bits out, with a zero between each two.
 fn spread(bits: u32) -> u64 {
     let mut spread = u64::from(bits);
     for (shift, mask) in [
@@ -183,7 +183,7 @@ impl Cell {
     }
 }
 
-/// The form of an area; lengths in metres.
+/// The shape of a search area; lengths are in metres.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Shape {
     Circle {
@@ -197,7 +197,7 @@ pub(super) enum Shape {
     Polygon(Bounds),
 }
 
-/// An area around a position.
+/// A search area around a position.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Area {
     pub(super) centre: Position,
@@ -253,8 +253,8 @@ impl Area {
             let mut coarser = (2..=centre.bits).rev().map(|bits| Cell::of(on_grid, bits));
             centre = coarser.find(|cell| covers(*cell)).unwrap_or(Cell::of(on_grid, 1));
         }
-        // A side on which the centre's cell reaches beyond the area needs no neighbours. Very large cells are their own
-        // neighbours.
+        // Skip the neighbours on a side where the centre's cell already reaches beyond the area. Very large cells are
+        // their own neighbours.
         let needed = |east: i32, north: i32| {
             centre.bits < 2
                 || !(north < 0 && centre.south() < bounds.south
@@ -280,7 +280,7 @@ impl Area {
             Shape::Polygon(bounds) => return bounds,
         };
         let up = degrees(height / EARTH_RADIUS_M);
-        // A degree of longitude is shortest on the side of the pole.
+        // A degree of longitude is shortest at the edge of the area that is nearer to the pole.
         let towards_pole = if latitude < 0.0 { latitude - up } else { latitude + up };
         let aside = degrees(width / EARTH_RADIUS_M / radians(towards_pole).cos());
         Bounds {
@@ -291,7 +291,8 @@ impl Area {
         }
     }
 
-    /// How often to halve the axes, so that the cells around the centre's reach as far as the area in most cases.
+    /// The number of times to halve the axes, so that in most cases the centre's cell and its neighbours cover the
+    /// area.
     fn bits(&self) -> u32 {
         let mut reach = match self.shape {
             Shape::Circle { radius } => radius,

@@ -23,7 +23,7 @@ pub(super) fn area(vertices: &[Position]) -> Area {
     Area { centre, shape: Shape::Polygon(bounds) }
 }
 
-/// Whether a line from `position` to the north crosses an odd number of edges.
+/// Whether the polygon contains `position`: a line from there to the north crosses an odd number of edges.
 pub(super) fn contains(vertices: &[Position], position: Position) -> bool {
     let crosses = |(a, b): &(&Position, &Position)| {
         (a.longitude > position.longitude) != (b.longitude > position.longitude)
@@ -52,7 +52,7 @@ mod tests {
             effects.starts_with("MULTI; DEL to; ZADD to 3") && effects.ends_with(" b; EXEC"),
             "{effects}"
         );
-        // The mean of these vertices lies on the other side of the earth.
+        // The mean of this polygon's vertices lies on the other side of the earth.
         assert!(h.run("GEOSEARCH g BYPOLYGON 4 170 -9 -170 -9 -170 9 170 9").starts_with("*4\r\n"));
         assert!(h.run("GEOSEARCH g BYPOLYGON 4 0 0 4 0 2 4").contains("at least 3 vertices"));
         assert_eq!(h.run("GEOSEARCH g FROMMEMBER a BYPOLYGON 3 0 0 4 0 2 4"), "-ERR syntax error\r\n");

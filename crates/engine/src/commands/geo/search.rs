@@ -28,7 +28,7 @@ enum Form {
 #[derive(Default)]
 struct Query<'a> {
     centre: Option<Position>,
-    /// FROMMEMBER or FROMLONLAT was given; without a source the member's position stays unknown.
+    /// FROMMEMBER or FROMLONLAT was given. If the source key is missing, the member's position stays unknown.
     has_centre: bool,
     shape: Option<Shape>,
     /// The vertices of BYPOLYGON.
@@ -40,15 +40,15 @@ struct Query<'a> {
     with_position: bool,
     /// The maximum number of results; 0 for all.
     count: usize,
-    /// Any `count` members in the area will do.
+    /// ANY: any `count` members in the area will do.
     any: bool,
     descending: Option<bool>,
     store: Option<&'a [u8]>,
-    /// Store distances as scores.
+    /// STOREDIST: the distances are stored as scores.
     store_distances: bool,
 }
 
-/// A member in the area.
+/// A member that the search has found in the area.
 struct Found<'a> {
     member: Entry<'a>,
     score: f64,
@@ -83,7 +83,7 @@ impl<'a> Query<'a> {
         Ok(())
     }
 
-    /// Reads `count` vertices from the front of `words`, and returns how many words they took.
+    /// Reads `count` vertices from the front of `words`, and returns how many arguments they took.
     fn read_polygon(&mut self, count: &[u8], words: &[&[u8]]) -> Result<usize, CommandError> {
         let count = args::int(count).or_else(|_| error("ERR invalid number of vertices"))?;
         if !(3..=words.len() as i64 / 2).contains(&count) {

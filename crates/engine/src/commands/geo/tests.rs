@@ -1,6 +1,6 @@
 use crate::testing::Harness;
 
-/// Runs commands, each with the reply that redis-server gives; line ends are spaces.
+/// Runs commands and compares each reply with redis-server's, in which spaces stand for line ends.
 #[track_caller]
 fn check(h: &mut Harness, exchanges: &[(&str, &str)]) {
     for (command, reply) in exchanges {

@@ -15,10 +15,10 @@ use crate::error;
 use crate::error::{CommandError, Handled, WRONG_TYPE};
 use crate::typed::as_hash;
 
-/// The latest expiry that a command may give, as in Redis: in the year 4199.
+/// The latest expiry that a command may give a field, as in Redis: in the year 4199.
 const LATEST_MS: i64 = (1 << 46) - 1;
 
-// The codes that a reply gives for each field.
+// The result codes that a reply gives for each hash field.
 const NO_FIELD: i64 = -2;
 const NO_EXPIRY: i64 = -1;
 const NOT_ALLOWED: i64 = 0;
@@ -235,7 +235,7 @@ pub(super) fn hgetex(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Hand
 /// The options of HSETEX.
 #[derive(Default)]
 struct SetOptions<'a> {
-    /// FXX: all fields must exist. FNX: none may.
+    /// Whether all fields must exist (FXX), or none may (FNX).
     must_exist: Option<bool>,
     at_ms: Option<i64>,
     keeps_expiry: bool,

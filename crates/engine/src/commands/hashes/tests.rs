@@ -1,4 +1,4 @@
-//! Hash commands by their replies, events and effects.
+//! Tests of the hash commands: their replies, events and effects.
 
 use crate::testing::Harness;
 

@@ -11,29 +11,29 @@
 
 use super::sparse;
 
-/// Bits of an element's hash that name its register.
+/// The number of bits of an element's hash that select its register.
 const INDEX_BITS: usize = 14;
-/// Bits of an element's hash in which zeros are counted.
+/// The number of bits of an element's hash in which zeros are counted.
 pub const HASH_BITS: usize = 64 - INDEX_BITS;
-/// Number of registers.
+/// The number of registers of a HyperLogLog.
 pub const REGISTERS: usize = 1 << INDEX_BITS;
-/// Bits of a register in the dense encoding.
+/// The width of a register in the dense encoding, in bits.
 const WIDTH: usize = 6;
 
-/// How the registers are stored.
+/// The encoding of the sketch's registers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encoding {
-    /// Six bits per register.
+    /// The dense encoding: six bits per register.
     Dense = 0,
-    /// Runs of equal registers.
+    /// The sparse encoding: runs of equal registers.
     Sparse = 1,
 }
 
-/// The runs of a sparse sketch do not add up to the number of registers.
+/// The error for a sparse sketch whose runs do not add up to the number of registers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Corrupt;
 
-/// A HyperLogLog.
+/// A HyperLogLog, as the bytes of its string value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sketch {
     bytes: Vec<u8>,
@@ -46,11 +46,11 @@ impl Default for Sketch {
 }
 
 impl Sketch {
-    /// Bytes before the registers.
+    /// The size of the header before the registers, in bytes.
     pub const HEADER: usize = 16;
     /// The offset of the cached estimate in the header.
     pub const ESTIMATE_AT: usize = 8;
-    /// Bytes of a dense sketch.
+    /// The size of a dense sketch, in bytes.
     pub const DENSE_BYTES: usize = Self::HEADER + REGISTERS * WIDTH / 8;
     /// An upper bound on the size of a valid sketch: two bytes for each register.
     pub const MAX_BYTES: usize = Self::HEADER + 2 * REGISTERS;
@@ -83,7 +83,7 @@ impl Sketch {
         &self.bytes
     }
 
-    /// How the registers are stored.
+    /// The encoding of the sketch's registers.
     pub fn encoding(&self) -> Encoding {
         if self.bytes[4] == Encoding::Dense as u8 { Encoding::Dense } else { Encoding::Sparse }
     }
@@ -106,7 +106,7 @@ impl Sketch {
         Ok(raise_dense(&mut self.bytes, index, count))
     }
 
-    /// Changes the encoding to the dense one. The estimate stays.
+    /// Converts the sketch to the dense encoding. The cached estimate stays.
     pub fn make_dense(&mut self) -> Result<(), Corrupt> {
         if self.encoding() == Encoding::Dense {
             return Ok(());
@@ -123,7 +123,7 @@ impl Sketch {
         Ok(())
     }
 
-    /// Raises the given registers to those of this sketch.
+    /// Raises each of the given registers to this sketch's value, where that is higher.
     pub fn merge_into(&self, registers: &mut [u8; REGISTERS]) -> Result<(), Corrupt> {
         let packed = &self.bytes[Self::HEADER..];
         match self.encoding() {
@@ -200,7 +200,7 @@ pub fn raise_dense(bytes: &mut [u8], index: usize, count: u8) -> bool {
 pub fn pattern_of(element: &[u8]) -> (usize, u8) {
     let hash = murmur_hash_64a(element, 0xadc8_3b19);
     let index = hash as usize & (REGISTERS - 1);
-    // A one after the last bit ends the run of zeros in any case.
+    // Set the bit after the hash's last one, so that the run of zeros always ends.
     let rest = hash >> INDEX_BITS | 1 << HASH_BITS;
     (index, rest.trailing_zeros() as u8 + 1)
 }

@@ -1,4 +1,4 @@
-//! Registers as runs of equal ones, in one or two bytes each.
+//! The sparse encoding of a HyperLogLog: runs of equal registers, in one or two bytes each.
 //!
 //! | bytes | run |
 //! |---|---|
@@ -15,7 +15,7 @@ use super::sketch::{Corrupt, REGISTERS, Sketch};
 const SHORT_ZEROS: usize = 64;
 /// The greatest value that a run can have.
 const MAX_VALUE: u8 = 32;
-/// The longest run of a value.
+/// The longest run of registers with a value other than zero.
 const MAX_VALUES: usize = 4;
 /// The number of runs that are checked for neighbours to join.
 const JOIN_STEPS: usize = 5;
@@ -25,7 +25,7 @@ const JOIN_STEPS: usize = 5;
 pub struct Run {
     pub value: u8,
     pub len: usize,
-    /// Bytes that the run takes.
+    /// The encoded size of the run, in bytes.
     pub size: usize,
 }
 
@@ -82,7 +82,7 @@ pub enum Raised {
     Yes,
     /// The register is already at least as high.
     No,
-    /// This encoding cannot hold the result.
+    /// The sparse encoding cannot hold the result.
     NoRoom,
 }
 
@@ -91,7 +91,7 @@ pub fn raise(bytes: &mut Vec<u8>, index: usize, count: u8, max_bytes: usize) -> 
     if count > MAX_VALUE {
         return Ok(Raised::NoRoom);
     }
-    // The run that holds the register, the first register of that run, and the run before it.
+    // Find the run that holds the register, the first register of that run, and the run before it.
     let (mut at, mut first, mut before) = (Sketch::HEADER, 0, Sketch::HEADER);
     let run = loop {
         let run = Run::read(&bytes[at..])?;

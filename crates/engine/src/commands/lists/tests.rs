@@ -1,4 +1,4 @@
-//! Lists through commands. Replies in full are compared with a real server's by Redis's own tests.
+//! Tests of the list commands. Redis's own tests compare the full replies with a real server's.
 
 use super::range;
 use crate::testing::Harness;
@@ -8,14 +8,14 @@ fn run(h: &mut Harness, line: &str) -> String {
     h.run(line).replace("\r\n", " ")
 }
 
-/// The elements of `key`, joined.
+/// The elements of the list at `key`, joined into one string.
 fn elements(h: &mut Harness, key: &str) -> String {
     let reply = h.run(&format!("LRANGE {key} 0 -1"));
     let words = reply.split("\r\n").filter(|word| !word.is_empty() && !word.starts_with(['*', '$']));
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// The effects since the last call, joined.
+/// The effects since the last call, joined into one string.
 fn effects(h: &mut Harness) -> String {
     let text = String::from_utf8(h.engine.effects.bytes().to_vec()).expect("text");
     h.engine.effects.clear();

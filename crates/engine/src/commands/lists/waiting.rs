@@ -1,6 +1,6 @@
-//! The list commands that wait where there is no list: BLPOP, BRPOP, BLMPOP, BLMOVE, BRPOPLPUSH.
+//! The blocking list commands: BLPOP, BRPOP, BLMPOP, BLMOVE, BRPOPLPUSH.
 //!
-//! Their effects are those of the plain commands, as a replica does not wait.
+//! They are replicated as their non-blocking forms, since a replica must not block.
 
 use redoubt_keyspace::object::Kind;
 use redoubt_wire::resp::reply::Reply;
@@ -62,7 +62,8 @@ pub(super) fn brpoplpush(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> 
     move_or_wait(cx, args, [End::Right, End::Left], &[b"RPOPLPUSH", args[1], args[2]], reply)
 }
 
-/// Moves an element, with this effect, or waits until there is one. The last argument is the timeout.
+/// Moves a list element and replicates that as `effect`, or blocks until there is an element. The last argument is the
+/// timeout.
 fn move_or_wait(
     cx: &mut Cx<'_>,
     args: &[&[u8]],

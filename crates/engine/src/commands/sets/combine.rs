@@ -16,7 +16,7 @@ use crate::config::KeyspaceEvents;
 use crate::error::{CommandError, Handled, SYNTAX};
 use crate::typed::as_set;
 
-/// The sets at `keys`; `None` where there is none.
+/// The sets at a command's keys; `None` for a missing key.
 type Sets = Vec<Option<Set>>;
 
 fn sets(cx: &mut Cx<'_>, keys: &[&[u8]]) -> Result<Sets, CommandError> {

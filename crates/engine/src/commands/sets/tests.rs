@@ -1,8 +1,8 @@
-//! Set commands by their replies, events and effects.
+//! Tests of the set commands: their replies, events and effects.
 
 use crate::testing::Harness;
 
-/// The members in a reply, in order.
+/// The members in a reply, sorted.
 fn members(reply: &str) -> Vec<String> {
     let mut members: Vec<String> = reply.lines().skip(2).step_by(2).map(String::from).collect();
     members.sort();

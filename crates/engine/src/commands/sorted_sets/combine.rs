@@ -181,7 +181,7 @@ fn members_of<'c>(cx: &'c mut Cx<'_>, keys: &[&[u8]]) -> Result<Vec<Members<'c>>
     keys.iter().zip(live).map(find).collect()
 }
 
-/// A result: distinct members in order.
+/// The result of a combination: distinct members with their scores, in order.
 type Combined<'a> = Vec<(Cow<'a, [u8]>, f64)>;
 
 fn combine<'a>(operation: Operation, members: Vec<Members<'a>>, options: &Options) -> Combined<'a> {

@@ -17,14 +17,14 @@ use crate::typed::as_sorted_set_mut;
 /// The end of a sorted set that members are taken from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// The lowest scores.
+    /// The end with the lowest scores.
     Min,
-    /// The highest scores.
+    /// The end with the highest scores.
     Max,
 }
 
 impl End {
-    /// Reads the word `MIN` or `MAX`.
+    /// Parses the argument `MIN` or `MAX`.
     pub fn from_word(word: &[u8]) -> Option<End> {
         let min = is(word, "min").then_some(End::Min);
         min.or_else(|| is(word, "max").then_some(End::Max))

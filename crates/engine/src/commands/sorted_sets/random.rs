@@ -48,7 +48,7 @@ pub(super) fn zrandmember(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) ->
                 reply_members(set.random_distinct(count, &mut rng), count, with_scores, reply)
             }
             Draws::Repeated(_) => {
-                // Write only the array's header here.
+                // Write only the array's header; the draws append the members.
                 reply_members(std::iter::empty(), count, with_scores, reply);
                 repeat(count, start, reply, |reply| {
                     set.random(&mut rng)
@@ -87,7 +87,7 @@ pub(super) fn zscan(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handl
     })
 }
 
-/// A number as `%.17g` prints it.
+/// Formats a number as `%.17g` does.
 fn seventeen_digits(value: f64) -> String {
     if value.is_infinite() || value == 0.0 {
         return format!("{value}");

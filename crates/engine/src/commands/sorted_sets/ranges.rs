@@ -50,7 +50,7 @@ impl<'a> Span<'a> {
         })
     }
 
-    /// The ranks in the range; counted from the end for ranks of a reversed command.
+    /// The ranks that the range covers. In a reversed command, ranks are given from the end.
     fn ranks(&self, set: &SortedSet, reverse: bool) -> Range<usize> {
         let len = set.len();
         match self {
@@ -152,7 +152,7 @@ impl<'a> Query<'a> {
         Ok(Query { span: Span::read(by, min, max)?, reverse, with_scores, offset, limit })
     }
 
-    /// The ranks asked for, in order.
+    /// The ranks that the query selects, in order.
     fn ranks(&self, set: &SortedSet) -> Range<usize> {
         let Range { start, end } = self.span.ranks(set, self.reverse);
         if let Span::Ranks(..) = self.span {

@@ -4,7 +4,7 @@ fn on_one_line(reply: &[u8]) -> String {
     String::from_utf8_lossy(reply).replace("\r\n", " ").trim_end().to_string()
 }
 
-/// Runs commands, each with the reply that it must have; line ends are spaces.
+/// Runs commands and checks each reply, in which spaces stand for line ends.
 #[track_caller]
 fn check(h: &mut Harness, exchanges: &[(&str, &str)]) {
     for (command, reply) in exchanges {

@@ -56,11 +56,11 @@ impl NewId {
     }
 }
 
-/// How a call of XADD or XTRIM trims.
+/// The trimming option of XADD or XTRIM.
 #[derive(Clone, Copy, Debug)]
 struct TrimOption {
     trim: Trim,
-    /// The index of the length or ID argument in the call.
+    /// The index of the MAXLEN or MINID threshold among the call's arguments.
     at: usize,
     /// The index of LIMIT in the call.
     limit_at: Option<usize>,
@@ -71,9 +71,9 @@ struct TrimOption {
 struct Options {
     trim: Option<TrimOption>,
     must_exist: bool,
-    /// KEEPREF, DELREF or ACKED, which Redis 7.2 lacks.
+    /// The option KEEPREF, DELREF or ACKED, which Redis 7.2 lacks.
     references: Option<References>,
-    /// The ID that XADD's options end with.
+    /// The ID argument of XADD, which ends its options.
     id: Option<NewId>,
     /// The index at which the options end: that of XADD's ID.
     end: usize,
@@ -147,7 +147,7 @@ impl Options {
                 _ => Ok(()),
             };
         };
-        // Trims in our master's stream state their exact result, so they get no limit.
+        // A trim that is replayed from our master states its exact result, so it gets no default LIMIT.
         if cx.is_replayed() {
             return Ok(());
         }
@@ -176,7 +176,7 @@ struct Trimmed {
     /// The exact length or ID that replaces the requested one in the effect, since replicas may split the stream into
     /// other nodes.
     outcome: Option<Vec<u8>>,
-    /// The removed nodes, to be freed later.
+    /// The stream nodes that were removed, to be freed later.
     removed: Log,
 }
 
@@ -189,7 +189,7 @@ fn trim(log: &mut Log, trim: &Trim) -> Trimmed {
     Trimmed { count, outcome, removed }
 }
 
-/// Frees trimmed entries; many of them in the background.
+/// Frees trimmed entries, in the background if there are many.
 fn discard(cx: &mut Cx<'_>, removed: Log) {
     if !removed.is_empty() {
         let stream = Stream::from(removed);

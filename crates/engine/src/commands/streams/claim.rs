@@ -242,7 +242,7 @@ pub fn xautoclaim(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled
         group.active(consumer, now_ms);
     }
     reply.set_array_len(at, claimed);
-    // The cursor is known last, but comes first in the reply.
+    // XAUTOCLAIM's cursor is known only at the end, but comes first in the reply.
     let (end, entries_end) = (next_pending(group, next).map(|pending| pending.id), reply.buf.len());
     reply.bulk(&end.unwrap_or_default().text());
     let id_len = reply.buf.len() - entries_end;

@@ -16,7 +16,7 @@ use super::super::Cx;
 /// The changes that a command has made to a consumer group.
 #[derive(Debug, Default)]
 pub struct GroupChanges {
-    /// Entries as they are pending now, or were before they were dropped.
+    /// The claimed entries, as they are pending now or were before they were dropped.
     claimed: Vec<Pending>,
     /// The command has created a consumer.
     pub created: bool,
@@ -53,7 +53,7 @@ impl GroupChanges {
             return;
         }
         cx.commit_unseen();
-        // An entry that becomes pending creates its consumer.
+        // A new consumer needs CREATECONSUMER only if no XCLAIM of a pending entry creates it.
         if self.created && !self.claimed.iter().any(|pending| **pending.consumer == *consumer) {
             cx.effect(&[b"XGROUP", b"CREATECONSUMER", key, group, consumer]);
         }
@@ -80,7 +80,7 @@ impl GroupChanges {
     }
 }
 
-/// How far a group has read, for [`GroupChanges::write`].
+/// A group's last delivered ID and its count of entries read, for [`GroupChanges::write`].
 pub fn progress(group: &Group) -> (StreamId, Option<u64>) {
     (group.last_id, group.entries_read)
 }

@@ -38,7 +38,7 @@ pub fn no_such_group(key: &[u8], group: &[u8]) -> CommandError {
     CommandError::new(format!("NOGROUP No such consumer group '{group}' for key name '{key}'"))
 }
 
-/// The options of CREATE and SETID.
+/// The options of XGROUP CREATE and XGROUP SETID.
 #[derive(Default)]
 struct Options {
     make_stream: bool,

@@ -12,7 +12,8 @@ use crate::config::KeyspaceEvents;
 use crate::error::{CommandError, Handled, SYNTAX};
 use crate::typed::{as_stream, as_stream_mut};
 
-/// A wait with CLAIM looks for idle entries at least this often, in ms, since XCLAIM can make an entry idle at any time.
+/// The longest interval, in ms, at which a blocked XREADGROUP with CLAIM checks for idle entries, since XCLAIM can make
+/// an entry idle at any time.
 const CLAIM_RETRY_MS: i64 = 1000;
 
 /// The position from which a stream is read.
@@ -24,7 +25,7 @@ enum Start {
     Unread,
 }
 
-/// The options of a call.
+/// The options of XREAD and XREADGROUP.
 #[derive(Debug)]
 struct Options<'a> {
     /// The group and the consumer.
@@ -116,8 +117,8 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// Nothing was read: waits for an entry if the call says so, and answers with a null otherwise. `args` is the call as it is to
-    /// run again.
+    /// Handles a read that found nothing: blocks if the call has BLOCK, and answers with a null otherwise. `args` is
+    /// the call as it is to run again.
     fn wait_or_give_up(&self, cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) {
         let waits = self.deadline_ms.is_some_and(|deadline_ms| {
             // The group may be deleted, which ends the wait with an error.
@@ -132,7 +133,7 @@ impl<'a> Options<'a> {
 
 /// Writes the name of a stream, to be followed by the entries read from it.
 fn reply_stream_name(key: &[u8], reply: &mut Reply) {
-    // In RESP3 the streams are a map.
+    // In RESP3 the streams form a map; in RESP2 each is an array of name and entries.
     if !reply.resp3() {
         reply.array(2);
     }
@@ -273,10 +274,11 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Up to `count` entries that CLAIM takes over, the longest idle first; and the Unix time at which to look again.
+    /// Up to `count` entries that CLAIM takes over, the longest idle first; and the Unix time at which to check again.
     fn idle_entries(&self, log: &Log, group: &mut Group, count: usize) -> (Vec<Pending>, Option<i64>) {
         let Some(min_idle_ms) = self.min_idle_ms else { return (Vec::new(), None) };
-        // An entry that is delivered from now on is not idle before this time.
+        // An entry that is delivered from now on needs `min_idle_ms` to become idle, so no earlier retry is needed for
+        // it.
         let mut retry_ms = self.now_ms + min_idle_ms.min(CLAIM_RETRY_MS);
         let mut idle = Vec::new();
         for pending in group.pending_by_time() {

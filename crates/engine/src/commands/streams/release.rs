@@ -14,11 +14,11 @@ use super::{no_group, parse_id};
 use crate::error::{CommandError, Handled};
 use crate::typed::as_stream_mut;
 
-/// The arguments after the group.
+/// The arguments of XNACK after the group's name.
 struct Options {
-    /// The mode: an entry's delivery count, from its count before.
+    /// The mode SILENT, FAIL or FATAL, as a function from an entry's old delivery count to its new one.
     recount: fn(u64) -> u64,
-    /// RETRYCOUNT, which overrides the mode.
+    /// The delivery count of RETRYCOUNT, which overrides the mode.
     deliveries: Option<u64>,
     /// FORCE: also releases entries that are not pending.
     force: bool,

@@ -14,14 +14,14 @@ use crate::config::KeyspaceEvents;
 use crate::error::{CommandError, Handled, SYNTAX};
 use crate::typed::as_stream_mut;
 
-/// The treatment, in a removal, of the groups that have an entry pending, or have not read it.
+/// How a removal treats the consumer groups that have the entry pending, or have not read it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum References {
-    /// KEEPREF: the entry goes, and stays pending.
+    /// KEEPREF: the entry is removed, but stays pending in its groups.
     Keep,
-    /// DELREF: the entry goes, and is pending nowhere.
+    /// DELREF: the entry is removed, also from all pending lists.
     Delete,
-    /// ACKED: the entry goes only if every group has read and acknowledged it.
+    /// ACKED: the entry is removed only if every group has read and acknowledged it.
     Respect,
 }
 
@@ -39,13 +39,13 @@ impl References {
 pub struct Removal {
     /// The entries that are no longer pending, by group.
     acknowledged: Vec<(Vec<u8>, Vec<StreamId>)>,
-    /// The stream's length after its front was cut off.
+    /// The stream's length after its oldest entries were trimmed.
     trimmed_to: Option<usize>,
     /// Entries that were deleted one by one.
     deleted: Vec<StreamId>,
     /// The number of entries that the stream has lost.
     pub count: usize,
-    /// The nodes that were cut off, to be freed later.
+    /// The stream nodes that were trimmed, to be freed later.
     pub nodes: Log,
 }
 
@@ -127,7 +127,7 @@ pub fn effect_with_ids(cx: &mut Cx<'_>, command: &[&[u8]], ids: &[StreamId]) {
     }
 }
 
-/// The reply for one ID.
+/// The result that XDELEX or XACKDEL reports for one ID.
 #[derive(Clone, Copy)]
 enum Outcome {
     NotFound = -1,
@@ -219,7 +219,7 @@ fn remove(cx: &mut Cx<'_>, key: &[u8], group: Option<&[u8]>, words: &[&[u8]], re
 mod tests {
     use crate::testing::Harness;
 
-    /// Five entries, of which group `g` has 1 to 4 pending, and group `h` has 1 and 3; both have read four.
+    /// A stream of five entries, of which group `g` has 1 to 4 pending, and group `h` has 1 and 3; both have read four.
     fn with_two_groups() -> Harness {
         let mut h = Harness::new();
         (1..=5).for_each(|at| drop(h.run(&format!("XADD s {at} f v"))));

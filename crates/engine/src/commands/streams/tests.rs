@@ -4,7 +4,7 @@ use redoubt_values::steps::{assert_proportional, steps_of};
 use crate::session::Class;
 use crate::testing::Harness;
 
-/// A reply without line ends and lengths: `*2 5-0 *2 f v`.
+/// Runs a command, and returns its reply without line ends and lengths: `*2 5-0 *2 f v`.
 fn run(h: &mut Harness, line: &str) -> String {
     let reply = h.run(line);
     let words = reply.split("\r\n").filter(|word| !word.starts_with('$') || *word == "$-1");
@@ -82,7 +82,7 @@ fn a_replica_counts_what_groups_have_read_as_its_master_does() {
     assert!(groups.contains("entries-read :3 lag :1"), "{groups}");
     let unit = effect.strip_prefix("MULTI ").and_then(|rest| rest.strip_suffix(" EXEC")).unwrap();
     let (claim, set_id) = unit.split_at(unit.find("XGROUP").unwrap());
-    // A Redis before 7.4 sends only the XCLAIM.
+    // Test without XGROUP SETID too: a Redis master before 7.4 sends only the XCLAIM.
     for commands in [&[claim, set_id][..], &[claim]] {
         let mut replica = with_entries(4);
         replica.run("XGROUP CREATE s g 0");

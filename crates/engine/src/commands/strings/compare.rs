@@ -10,7 +10,7 @@ use super::{string_bytes, string_len};
 use crate::config::KeyspaceEvents;
 use crate::error::{CommandError, Handled, wrong_arity};
 
-/// IFEQ, IFNE, IFDEQ or IFDNE with its operand.
+/// A condition IFEQ, IFNE, IFDEQ or IFDNE, with its operand.
 #[derive(Clone, Copy)]
 pub(super) struct Comparison<'a> {
     by_digest: bool,
@@ -31,7 +31,7 @@ impl<'a> Comparison<'a> {
         Some(Comparison { by_digest, wants_equal, operand })
     }
 
-    /// Whether both are the same option.
+    /// Whether both comparisons are the same option.
     pub(super) fn is_like(self, other: Comparison<'_>) -> bool {
         (self.by_digest, self.wants_equal) == (other.by_digest, other.wants_equal)
     }

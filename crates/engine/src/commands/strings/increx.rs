@@ -14,14 +14,14 @@ use super::{integer_of, set, string_bytes};
 use crate::config::KeyspaceEvents;
 use crate::error::{CommandError, Handled, NOT_FLOAT, SYNTAX};
 
-/// BYINT or BYFLOAT.
+/// The increment of INCREX: BYINT or BYFLOAT.
 #[derive(Clone, Copy)]
 enum Increment {
     Integer(i128),
     Float(Float),
 }
 
-/// The options of a call. The bounds stay text, since their type follows from the increment.
+/// The options of INCREX. The bounds stay text, since their type follows from the increment.
 #[derive(Default)]
 struct Options<'a> {
     increment: Option<Increment>,
@@ -30,7 +30,7 @@ struct Options<'a> {
     saturates: bool,
     expire: Option<(Expire, &'a [u8])>,
     persists: bool,
-    /// ENX: an expiry that the key has stays.
+    /// ENX: the key keeps an expiry that it already has.
     only_first_expiry: bool,
 }
 
@@ -73,11 +73,11 @@ impl<'a> Options<'a> {
 /// The arithmetic of BYINT or BYFLOAT. Its order extends beyond the values that a key can hold, so that an overflow is
 /// just a sum outside the bounds.
 trait Number: Copy + PartialOrd {
-    /// How the error of a malformed argument ends.
+    /// The end of the error text for a malformed argument.
     const MALFORMED: &str;
     const EVENT: &str;
     const ZERO: Self;
-    /// The default bounds.
+    /// The default lower and upper bound of INCREX.
     const RANGE: (Self, Self);
 
     fn parse(text: &[u8]) -> Option<Self>;

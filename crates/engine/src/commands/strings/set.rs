@@ -42,7 +42,7 @@ impl<'a> Options<'a> {
             } else if let [time, rest @ ..] = words
                 && let Some(unit) = Expire::from_word(word)
                 && !options.keep_ttl
-                // If MSETEX repeats its expiry, Redis 8.8 replicates only the last one as PXAT.
+                // Allow mixed expiry options in a replayed MSETEX: Redis 8.8 rewrites only the last one to PXAT.
                 && options.expire.is_none_or(|(earlier, _)| earlier == unit || !is_set && cx.is_replayed())
             {
                 (options.expire, words) = (Some((unit, *time)), rest);

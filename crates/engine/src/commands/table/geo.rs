@@ -1,4 +1,4 @@
-//! Commands on positions.
+//! The specs of the geo commands.
 
 use crate::commands::keys::{BeginSearch, FindKeys, KeyFlags, KeySpec, access, key_at};
 use crate::commands::spec::{
@@ -205,7 +205,7 @@ pub static GEORADIUSBYMEMBER_RO: CommandSpec = command(
     one_of("order", &[flag("asc", "ASC"), flag("desc", "DESC")]).optional(),
 ]);
 
-/// The centre of a search, which a polygon does without.
+/// The argument for the centre of a geo search; a polygon needs none.
 const FROM: Argument = one_of(
     "from",
     &[
@@ -216,7 +216,7 @@ const FROM: Argument = one_of(
 )
 .optional();
 
-/// The shape of a search.
+/// The argument for the shape of a geo search.
 const BY: Argument = one_of(
     "by",
     &[

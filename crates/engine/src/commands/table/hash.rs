@@ -6,7 +6,7 @@ use crate::commands::spec::{
     string,
 };
 
-/// Fields, each with its value.
+/// The arguments `field value …` of a hash command.
 const PAIRS: Argument = block("data", &[string("field"), string("value")]).multiple();
 
 /// The spec of `HDEL`.
@@ -200,7 +200,7 @@ pub static HVALS: CommandSpec = command(
 .tips(&["nondeterministic_output_order"])
 .args(&[key("key", 0)]);
 
-// Commands on the expiry of fields.
+// The commands on the expiry of hash fields.
 
 const FIELDS: Argument = block("fields", &[integer("numfields"), string("field").multiple()]).token("FIELDS");
 const CONDITION: Argument =

@@ -1,4 +1,4 @@
-//! What COMMAND reports of this table.
+//! Tests of what COMMAND reports about the command table.
 
 use redoubt_wire::resp::reply::{Protocol, Reply};
 

@@ -11,7 +11,7 @@ const fn counted_keys(index: u16, flags: KeyFlags) -> KeySpec {
     KeySpec { flags, begin: BeginSearch::Index(index), find }
 }
 
-/// The ends of a list.
+/// The arguments LEFT and RIGHT, which name the ends of a list.
 const ENDS: &[Argument] = &[flag("left", "LEFT"), flag("right", "RIGHT")];
 
 /// An argument that names an end of a list.

@@ -4,7 +4,7 @@ use crate::commands::spec::{
     Argument, CommandSpec, Group, acl, block, command, flag, flags, integer, one_of, string,
 };
 
-/// Whether to free in the background or before the reply.
+/// The option ASYNC or SYNC: whether to free memory in the background or before the reply.
 const FLUSH_TYPE: Argument =
     one_of("flush-type", &[flag("async", "ASYNC").since("4.0.0"), flag("sync", "SYNC").since("6.2.0")]);
 

@@ -20,7 +20,7 @@ const fn on_stream(
     command(name, arity, Group::Stream, since, complexity, summary).flags(flags).acl(acl![STREAM])
 }
 
-/// XADD and XTRIM: how a stream is trimmed.
+/// The trimming option of XADD and XTRIM.
 const TRIM: Argument = block(
     "trim",
     &[

@@ -7,7 +7,7 @@ use super::*;
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
 const HEADING: &str = "### Directives of Redoubt's own\n";
 const TABLE_HEAD: &str = "| directive | default | meaning |\n|---|---|---|\n";
-/// A row whose comment has these words is listed.
+/// The phrase in a directive's help text that puts it on the manual's list.
 const MARK: &str = "Redoubt's own";
 
 fn table_line(row: &Row) -> String {

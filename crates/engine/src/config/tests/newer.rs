@@ -1,4 +1,4 @@
-//! The lines that Redis 8.8 and Valkey 9.1 ship or write.
+//! Tests of the configuration lines that Redis 8.8 and Valkey 9.1 ship or write.
 
 use redoubt_wire::log::syslog::Facility;
 

@@ -16,7 +16,7 @@ fn found(text: &str, included: &str) -> Vec<Directive> {
     .collect()
 }
 
-/// The file that CONFIG REWRITE makes of `old`, which may include one that says `included`.
+/// The file that CONFIG REWRITE makes of `old`, where every `include` yields the text `included`.
 fn rewritten_beside(config: &Config, old: &str, included: &str, users: Vec<Vec<u8>>) -> String {
     let path = Path::new("test.conf");
     let text = set_aside(path, old.as_bytes());
@@ -28,7 +28,7 @@ fn rewritten_beside(config: &Config, old: &str, included: &str, users: Vec<Vec<u
     String::from_utf8(config.rewrite(path, &text, &directives, Some(&users)).unwrap()).unwrap()
 }
 
-/// The rewritten text of a file that includes none.
+/// The rewritten text of a file that has no includes.
 pub(super) fn rewritten(config: &Config, old: &str) -> String {
     rewritten_beside(config, old, "", Vec::new())
 }

@@ -22,7 +22,7 @@ use crate::execute::Executed;
 use crate::request::Output;
 use crate::session::{ClientId, Session};
 
-/// A client that has queued this many debugger commands is closed.
+/// The maximum number of debugger commands that a client may queue before it is closed.
 const MOST_ORDERS: usize = 64;
 /// The maximum number of output lines between two stops; the last ones are kept.
 const MOST_LINES: usize = 10_000;
@@ -66,7 +66,7 @@ pub(super) struct Debugger {
     breakpoints: BTreeSet<usize>,
     /// The reason why the script will stop at the next line, if it will.
     stops_next: Option<&'static str>,
-    /// Printed values are cut to this length; 0 for no limit.
+    /// The length to which printed values are truncated; 0 for no limit.
     max_len: usize,
     unsent: VecDeque<String>,
 }
@@ -183,7 +183,7 @@ pub(super) fn on_line(lua: &mut Stack<'_>, host: &mut Host<'_>) -> Result<usize,
     let Some((_, _, Some(line))) = lua.caller(0).filter(|(_, source, _)| source == SCRIPT_SOURCE) else {
         return Ok(0);
     };
-    // Code that the debugger runs itself finds no debugger, and so does not stop.
+    // Take the debugger out, so that Lua code which it runs itself does not stop at this hook.
     let Some(mut debugger) = host.job.run()?.engine.scripts.debugger.take() else { return Ok(0) };
     debugger.line = line;
     let why = debugger.breakpoints.contains(&line).then_some("break point").or(debugger.stops_next.take());

@@ -162,7 +162,7 @@ impl Debugger {
     }
 }
 
-/// `redis.debug`.
+/// `redis.debug`: shows its arguments in the debugger.
 pub(super) fn show_arguments(lua: &mut Stack<'_>, host: &mut Host<'_>) -> Result<usize, Raise> {
     if let Some(debugger) = &mut host.job.run()?.engine.scripts.debugger {
         let mut line = format!("<debug> line {}", debugger.line);

@@ -9,7 +9,7 @@ pub mod structs;
 
 use super::lua::{Kind, Native, Raise, Stack};
 
-/// Functions by their names.
+/// A list of Rust functions, with the names by which Lua calls them.
 pub type Natives = &'static [(&'static str, Native)];
 
 /// The maximum nesting depth of values that are read or written: each level is a frame on the thread's stack.
@@ -32,7 +32,8 @@ impl Kind {
 }
 
 impl<'l> Stack<'l> {
-    /// Whether a conversion that is `depth` tables deep may enter another. Makes the room that one level needs.
+    /// Whether a conversion that is `depth` tables deep may enter another table. Reserves the stack space for one more
+    /// level.
     pub fn may_nest(&mut self, depth: usize) -> bool {
         depth < MAX_DEPTH && self.reserve(7)
     }
@@ -68,7 +69,7 @@ impl<'l> Stack<'l> {
         None
     }
 
-    /// Puts functions into a table.
+    /// Puts native functions into a Lua table, by their names.
     pub fn set_natives(&mut self, table: usize, natives: Natives) {
         for (name, native) in natives {
             self.push_native(*native);
@@ -90,7 +91,7 @@ impl<'l> Stack<'l> {
         walked.ok().map(|()| (count, highest))
     }
 
-    /// The error for an argument, in the words of Lua's own libraries.
+    /// The error for a bad argument, worded as in Lua's own libraries.
     pub fn bad_arg(&self, at: usize, why: &str) -> Raise {
         let (name, ..) = self.caller(0).unwrap_or_default();
         format!("bad argument #{at} to '{name}' ({why})").into()

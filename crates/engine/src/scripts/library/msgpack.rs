@@ -11,7 +11,7 @@ pub const NATIVES: Natives = &[
     ("unpack_limit", |lua, _| unpack(lua, lua.need_number(2)? as i64, lua.optional_integer(3)?.unwrap_or(0))),
 ];
 
-/// A table nested deeper than this is written as nil, which also ends a cycle.
+/// The maximum nesting depth of tables. A deeper one is written as nil, which also ends a cycle.
 const PACKED_DEPTH: usize = 16;
 
 fn pack(lua: &mut Stack<'_>) -> Result<usize, Raise> {
@@ -117,7 +117,7 @@ fn take<'d>(rest: &mut &'d [u8], len: usize) -> Result<&'d [u8], Raise> {
     Ok(rest.split_off(..len).ok_or("Missing bytes in input.")?)
 }
 
-/// Pushes the next value.
+/// Decodes the next MessagePack value, and pushes it onto the Lua stack.
 fn read(lua: &mut Stack<'_>, rest: &mut &[u8], depth: usize) -> Result<(), Raise> {
     if !lua.may_nest(depth) {
         return Err(

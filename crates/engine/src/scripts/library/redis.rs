@@ -53,7 +53,7 @@ pub fn complete(lua: &mut Stack<'_>, table: usize, family: Family) {
     }
     if family == Family::Scripts {
         lua.set_natives(table, crate::scripts::debugger::NATIVES);
-        // Old scripts ask for replication by effects, which is the only kind.
+        // Old scripts call `redis.replicate_commands` to ask for replication by effects, which is the only kind.
         lua.set_natives(table, &[("replicate_commands", |lua, _| lua.return_bool(true))]);
     }
 }
@@ -108,7 +108,8 @@ fn with_words<T>(lua: &Stack<'_>, work: impl FnOnce(&[&[u8]]) -> T) -> Result<T,
 
 fn call(lua: &mut Stack<'_>, host: &mut Host<'_>) -> Result<usize, Raise> {
     let (run, reply) = (host.job.run()?, &mut host.fixtures.reply);
-    // Check here too: slow commands take few Lua instructions, and a killed script must not write any more.
+    // Check for a kill before each command too: slow commands take few Lua instructions, and a killed script must not
+    // write any more.
     run.check()?;
     with_words(lua, |words| {
         run.command(words, reply);

@@ -38,7 +38,7 @@ impl<'f> Format<'f> {
         Ok(Format { rest: lua.need_bytes(1)?, big_endian: cfg!(target_endian = "big"), alignment: 1 })
     }
 
-    /// The next field, which begins at `offset` or at the next aligned position.
+    /// Parses the format's next field, which begins at `offset` or at the next aligned position.
     fn next(&mut self, lua: &Stack<'_>, offset: usize) -> Result<Option<Field>, Raise> {
         while let Some(&letter) = self.rest.split_off_first() {
             let integer = Type::Integer { signed: letter.is_ascii_lowercase() };

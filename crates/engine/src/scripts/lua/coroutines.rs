@@ -1,4 +1,4 @@
-//! Lets a script fail, and not the process, when the arguments of a coroutine pass the limit of memory.
+//! Makes a script fail, and not the process, when the arguments of a coroutine exceed the memory limit.
 //!
 //! Before Lua resumes a coroutine, it grows that coroutine's stack for the arguments. An error would be raised in the
 //! coroutine, where no protected call is under way, and Lua would exit. So `coroutine.resume` and the functions that
@@ -14,9 +14,9 @@ use super::side_of;
 /// Installs the wrappers in the library `coroutine`.
 ///
 /// # Safety
-/// `state` is a new interpreter with that library, whose heap refuses nothing yet.
+/// `state` is a new interpreter with the library `coroutine`, and its heap refuses nothing yet.
 pub(super) unsafe fn protect(state: *mut lua_State) {
-    // SAFETY: the caller's promise. Three values fit on an empty stack.
+    // SAFETY: the caller guarantees a new interpreter whose heap refuses nothing. Three values fit on an empty stack.
     unsafe {
         ffi::lua_getglobal(state, c"coroutine".as_ptr());
         for (name, front) in [(c"resume", resume as ffi::lua_CFunction), (c"wrap", wrap)] {
@@ -42,7 +42,8 @@ unsafe extern "C-unwind" fn resume(state: *mut lua_State) -> c_int {
 
 /// The wrapper of `coroutine.wrap`. Its upvalue is Lua's own function.
 unsafe extern "C-unwind" fn wrap(state: *mut lua_State) -> c_int {
-    // SAFETY: as in `resume`. Lua's function leaves a C closure on top, whose one upvalue is the coroutine.
+    // SAFETY: `protect` has made this closure, and this frame owns nothing. Lua's function leaves a C closure on top,
+    // whose one upvalue is the coroutine.
     unsafe {
         hand_over(state, 1);
         ffi::lua_getupvalue(state, -1, 1);
@@ -62,9 +63,9 @@ unsafe extern "C-unwind" fn resume_wrapped(state: *mut lua_State) -> c_int {
     }
 }
 
-/// Lets the C function in this upvalue take the running call over.
+/// Passes the running call on to the C function in the given upvalue.
 unsafe fn hand_over(state: *mut lua_State, upvalue: c_int) -> c_int {
-    // SAFETY: the callers are closures with such an upvalue.
+    // SAFETY: the callers are closures that have a C function in the given upvalue.
     unsafe {
         ffi::lua_tocfunction(state, ffi::lua_upvalueindex(upvalue)).map_or(0, |function| function(state))
     }
@@ -81,11 +82,12 @@ unsafe fn make_room(state: *mut lua_State, coroutine: *mut lua_State, args: c_in
         let heap = &side_of(state).heap;
         let before = heap.used();
         heap.may_refuse.set(false);
-        // Too many arguments get no room, and Lua's function reports that.
+        // If there are too many arguments the stack does not grow, and Lua's own function reports the error.
         ffi::lua_checkstack(coroutine, args);
         heap.may_refuse.set(true);
         if heap.used() > before && !heap.has_room(0) {
-            // The heap refuses this table, which is the only way to raise Lua's own out-of-memory error.
+            // Allocate a table, which the full heap refuses: that is the only way to raise Lua's own out-of-memory
+            // error.
             ffi::lua_createtable(state, 0, 0);
             ffi::lua_pop(state, 1);
         }

@@ -7,9 +7,9 @@ use std::alloc::{GlobalAlloc, Layout, System, handle_alloc_error};
 use std::cell::Cell;
 use std::ptr::{copy_nonoverlapping, null_mut};
 
-/// Sizes are rounded up to a multiple of this, which is also the alignment.
+/// The granularity of block sizes, which is also their alignment.
 const GRAIN: usize = 8;
-/// Blocks up to this size are kept when they are freed.
+/// The maximum size of the blocks that are kept for reuse when they are freed.
 const SMALL_BYTES: usize = 128;
 /// The maximum total size of the free lists, in bytes.
 const SPARE_BYTES: usize = 512 * 1024;
@@ -59,7 +59,7 @@ impl Heap {
         let is_large = old.min(new) > SMALL_BYTES;
         let moved = match new {
             0 => null_mut(),
-            // SAFETY: the block has this layout.
+            // SAFETY: the block was allocated with `layout`.
             _ if is_large => unsafe { System.realloc(block, layout(old), layout(new).size()) },
             _ => self.take(layout(new)),
         };
@@ -84,10 +84,10 @@ impl Heap {
         match self.spare.get(layout.size() / GRAIN) {
             Some(first) if !first.get().is_null() => {
                 self.spare_bytes.set(self.spare_bytes.get() - layout.size());
-                // SAFETY: a block of a list begins with the address of the next.
+                // SAFETY: a block on a free list begins with the address of the next.
                 first.replace(unsafe { first.get().cast::<*mut u8>().read() })
             }
-            // SAFETY: nobody asks for 0 bytes.
+            // SAFETY: no caller asks for a block of 0 bytes.
             _ => unsafe { System.alloc(layout) },
         }
     }
@@ -100,7 +100,7 @@ impl Heap {
                 // SAFETY: each block has the size and the alignment of an address at least.
                 unsafe { block.cast::<*mut u8>().write(first.replace(block)) }
             }
-            // SAFETY: the block has this layout.
+            // SAFETY: the block was allocated with `layout`.
             _ => unsafe { System.dealloc(block, layout) },
         }
     }
@@ -112,7 +112,7 @@ impl Drop for Heap {
         for (grains, first) in self.spare.iter().enumerate() {
             let layout = layout(grains * GRAIN);
             while !first.get().is_null() {
-                // SAFETY: the list holds blocks of this layout.
+                // SAFETY: each free list holds only blocks of its own layout.
                 unsafe { System.dealloc(self.take(layout), layout) }
             }
         }

@@ -35,7 +35,7 @@ use super::host::Host;
 
 /// The number of Lua instructions between two checks whether the script may continue.
 const INSTRUCTIONS_PER_CHECK: c_int = 1000;
-/// A heap up to this size is collected in one go, between scripts.
+/// The maximum size of a heap that is collected in one go, between scripts.
 const SMALL_HEAP_BYTES: usize = 1024 * 1024;
 /// The garbage that may gather in a small heap, so that the standard library is not marked again every hundred scripts.
 const GARBAGE_BYTES: usize = 192 * 1024;
@@ -43,7 +43,7 @@ const GARBAGE_BYTES: usize = 192 * 1024;
 const PAUSE_PERCENT: c_int = 200;
 /// Lua's default collector speed within a cycle, relative to allocation.
 const STEP_PERCENT: c_int = 200;
-/// Lua makes these errors before a protected call begins or after it has ended.
+/// The error texts that Lua makes before a protected call begins or after it has ended.
 const UNPROTECTED_ERRORS: [&CStr; 3] =
     [c"error in error handling", c"C stack overflow", c"cannot resume non-suspended coroutine"];
 
@@ -53,9 +53,9 @@ pub type Native = fn(&mut Stack<'_>, &mut Host<'_>) -> Result<usize, Raise>;
 /// The error of a [`Native`].
 #[derive(Debug)]
 pub enum Raise {
-    /// A string, prefixed with the caller's source position, as errors of Lua's own libraries are.
+    /// The error is a string, prefixed with the caller's source position, like errors of Lua's own libraries.
     Text(String),
-    /// A table with this text as its field `err`, as errors of commands are.
+    /// The error is a table with this text as its field `err`, like errors of commands.
     Reply(&'static str),
     /// The error is the value on top of the stack.
     Top,
@@ -84,14 +84,14 @@ pub struct Lua {
     live_bytes: Cell<usize>,
 }
 
-// SAFETY: the interpreter and its side belong to this value alone, and neither knows of threads.
+// SAFETY: the interpreter and its `Side` belong to this value alone, and neither is tied to a thread.
 unsafe impl Send for Lua {}
 
 impl Lua {
-    /// A new interpreter.
+    /// Creates a Lua interpreter.
     pub fn new() -> Lua {
         let side = NonNull::from(Box::leak(Box::<Side>::default()));
-        // SAFETY: the side outlives the state. The heap refuses nothing yet, so none of these calls raises.
+        // SAFETY: the `Side` outlives the state. The heap refuses nothing yet, so none of these calls raises.
         let state = unsafe {
             let state = ffi::lua_newstate(allocate, side.as_ptr().cast());
             strings::check_layout(state, side.as_ptr().cast());
@@ -105,7 +105,7 @@ impl Lua {
                 ffi::lua_call(state, 0, 0);
             }
             coroutines::protect(state);
-            // These make userdata, take byte code, or reach files.
+            // Remove the globals that make userdata, take byte code, or reach files.
             for name in [c"newproxy", c"load", c"loadstring", c"loadfile", c"dofile", c"print"] {
                 ffi::lua_pushnil(state);
                 ffi::lua_setglobal(state, name.as_ptr());
@@ -136,7 +136,7 @@ impl Lua {
     /// Turns the debugger's hook for each line on or off.
     pub fn watch_lines(&mut self, on: bool) {
         let mask = ffi::LUA_MASKCOUNT | if on { ffi::LUA_MASKLINE } else { 0 };
-        // SAFETY: the state lives, and this only sets fields of it.
+        // SAFETY: the Lua state is alive, and `lua_sethook` only sets fields of it.
         unsafe { ffi::lua_sethook(self.state.as_ptr(), Some(hook), mask, INSTRUCTIONS_PER_CHECK) };
     }
 
@@ -167,14 +167,15 @@ impl Lua {
     }
 
     fn heap(&self) -> &Heap {
-        // SAFETY: the side lives until `drop`, and is only ever shared.
+        // SAFETY: the `Side` lives until `drop`, and is only ever shared.
         unsafe { &self.side.as_ref().heap }
     }
 }
 
 impl Drop for Lua {
     fn drop(&mut self) {
-        // SAFETY: both were made in `new`. The state is closed first, since it frees through the side.
+        // SAFETY: the state and the `Side` were made in `new`. The state is closed first, since it frees its memory
+        // through the `Side`.
         unsafe {
             ffi::lua_close(self.state.as_ptr());
             drop(Box::from_raw(self.side.as_ptr()));
@@ -187,7 +188,7 @@ unsafe extern "C" fn allocate(side: *mut c_void, block: *mut c_void, old: usize,
     unsafe { (*side.cast::<Side>()).heap.resize(block.cast(), old, new).cast() }
 }
 
-/// Lua's panic handler. Lua would end the process silently here; a Rust panic at least reaches the log.
+/// Lua's panic handler. Lua would end the process silently; a Rust panic at least reaches the log.
 unsafe extern "C-unwind" fn unprotected_error(_: *mut lua_State) -> c_int {
     panic!("Lua raised an error outside of a protected call")
 }
@@ -198,11 +199,12 @@ unsafe extern "C-unwind" fn unprotected_error(_: *mut lua_State) -> c_int {
 /// Lua has just called a C function or the hook with `state`.
 #[inline]
 unsafe fn serve(state: *mut lua_State, native: Native) -> Option<c_int> {
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller guarantees that `state` belongs to an interpreter that outlives `'l`.
     let mut stack = unsafe { Stack::of(state) };
     let side = stack.side;
     side.heap.may_refuse.set(false);
-    // SAFETY: invariant 4. A native is generic over the host's lifetime, so it cannot keep what it borrows.
+    // SAFETY: the host is lent for this protected call (invariant 4). A native is generic over the host's lifetime, so
+    // it cannot keep what it borrows.
     let host = unsafe { &mut *side.host.get().cast::<Host<'_>>() };
     let results = native(&mut stack, host).map_err(|raise| stack.push_raised(raise)).ok();
     assert!(results.unwrap_or(1) <= stack.top(), "a native leaves what it returns or raises");
@@ -225,7 +227,8 @@ unsafe extern "C-unwind" fn enter(state: *mut lua_State) -> c_int {
 /// The C function of a guard: the native checks the arguments, then the C function in the second upvalue takes the call
 /// over.
 unsafe extern "C-unwind" fn enter_guarded(state: *mut lua_State) -> c_int {
-    // SAFETY: as in `enter`. `Stack::guard` has checked that the function has no upvalues of its own.
+    // SAFETY: `Stack` makes these closures, and this frame owns nothing. `Stack::guard` has checked that the function
+    // has no upvalues of its own.
     unsafe {
         let args = ffi::lua_gettop(state);
         enter(state);
@@ -237,7 +240,7 @@ unsafe extern "C-unwind" fn enter_guarded(state: *mut lua_State) -> c_int {
     }
 }
 
-/// Asks the host whether the script may go on.
+/// Lua's hook, which asks the host whether the script may continue.
 unsafe extern "C-unwind" fn hook(state: *mut lua_State, event: *mut ffi::lua_Debug) {
     // SAFETY: Lua calls a hook with as much room as a C function, and lets it raise. This frame owns nothing.
     unsafe {
@@ -263,7 +266,7 @@ unsafe extern "C-unwind" fn hook(state: *mut lua_State, event: *mut ffi::lua_Deb
 /// `state` is a thread of a [`Lua`] that outlives `'l`.
 unsafe fn side_of<'l>(state: *mut lua_State) -> &'l Side {
     let mut side = null_mut();
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller guarantees that `state` belongs to an interpreter that outlives `'l`.
     unsafe {
         ffi::lua_getallocf(state, &mut side);
         &*side.cast::<Side>()

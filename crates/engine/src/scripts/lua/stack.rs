@@ -12,10 +12,10 @@ use mlua_sys::{self as ffi, lua_State};
 
 use super::{Host, Native, Raise, Side, enter, enter_guarded, side_of};
 
-/// Lua raises an error when a table grows beyond this many entries.
+/// The maximum number of entries of a table, beyond which Lua raises an error.
 const TABLE_ENTRIES: usize = 1 << 26;
 
-/// The type of a value.
+/// The type of a Lua value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Nil, which is also the type of indexes above the top.
@@ -30,11 +30,11 @@ pub enum Kind {
     Thread,
 }
 
-/// A value that the interpreter keeps until it is released.
+/// A handle to a Lua value that the interpreter keeps alive until it is released.
 #[derive(Clone, Copy, Debug)]
 pub struct Kept(c_int);
 
-/// Why a call failed. The error lies on top of the stack.
+/// The reason why a Lua call failed. The error lies on top of the stack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
     /// The heap has reached its limit.
@@ -48,30 +48,31 @@ pub struct Stack<'l> {
     pub(super) side: &'l Side,
     args: usize,
     has_lent_args: Cell<bool>,
-    /// Values up to this index may not be popped.
+    /// The highest stack index whose value may not be popped.
     floor: usize,
     top: usize,
-    /// Lua's stack has room up to this index.
+    /// The highest index for which Lua's stack has room.
     room: usize,
 }
 
-/// Calls a function of Lua's with the stack's state.
+/// Calls a function of Lua's C API with the stack's state.
 macro_rules! api {
     ($stack:ident.$function:ident($($arg:expr),*)) => {
-        // SAFETY: the state lives, and the method around this has checked indexes, types and room (invariants 1 and 2).
+        // SAFETY: the Lua state is alive, and the calling method has checked indexes, types and room (invariants 1 and
+        // 2).
         unsafe { ffi::$function($stack.state, $($arg),*) }
     };
 }
 
 mod code;
 
-/// Stack indexes and capacity.
+/// Methods on the Lua stack's indexes and capacity.
 impl<'l> Stack<'l> {
     /// # Safety
     /// `state` is at the beginning of a call that lasts for `'l`, or outside of all calls; nothing else uses its stack meanwhile.
     #[inline]
     pub(super) unsafe fn of(state: *mut lua_State) -> Stack<'l> {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller guarantees that `state` is valid for `'l`, and that nothing else uses its stack.
         let (side, top) = unsafe { (side_of(state), ffi::lua_gettop(state) as usize) };
         Stack {
             state,
@@ -84,7 +85,7 @@ impl<'l> Stack<'l> {
         }
     }
 
-    /// How many arguments the call has.
+    /// The number of the call's arguments.
     pub fn args(&self) -> usize {
         self.args
     }
@@ -228,7 +229,8 @@ impl<'l> Stack<'l> {
         if at <= self.args { self.text(at) } else { None }
     }
 
-    /// The callers bound the lifetime: the bytes stay for as long as the value is on the stack.
+    /// The bytes of the string at `at`. Callers must bound the lifetime: the bytes stay only as long as the value is on
+    /// the stack.
     #[inline]
     fn text(&self, at: usize) -> Option<&'l [u8]> {
         let mut len = 0;
@@ -357,9 +359,9 @@ impl Stack<'_> {
     }
 }
 
-/// Tables. No metamethod is called.
+/// Methods on Lua tables. None of them calls a metamethod.
 impl Stack<'_> {
-    /// Replaces the key on top by its value.
+    /// Replaces the key on top of the stack by its value in `table`.
     pub fn get(&mut self, table: usize) -> Kind {
         self.above_floor(self.top);
         api!(self.lua_rawget_(self.table(table)));

@@ -1,4 +1,4 @@
-//! The table in which Lua keeps each string once, with a hash of all its bytes.
+//! Lua's table of interned strings, with a hash over all bytes of a string.
 //!
 //! Lua 5.1 hashes at most 32 bytes of a string. Values of one length that differ in a counter then share a chain, and a script that
 //! reads n of them takes n² steps. Lua has no setting for that, and its sources come unchanged from a crate. So this file defines
@@ -26,7 +26,7 @@ const WHITES: u8 = 0b11;
 /// The collector's phase in which it sweeps the string table's chains by index.
 const SWEEPS_STRINGS: u8 = 2;
 
-/// The beginning of `lua_State`.
+/// A mirror of the first fields of Lua's `lua_State`.
 #[repr(C)]
 struct Thread {
     _next: *mut c_void,
@@ -35,12 +35,12 @@ struct Thread {
     global: *mut Global,
 }
 
-/// The beginning of `global_State`.
+/// A mirror of the first fields of Lua's `global_State`.
 #[repr(C)]
 struct Global {
     chains: *mut *mut Text,
     strings: u32,
-    /// The number of chains, a power of two.
+    /// The number of hash chains of the string table, a power of two.
     size: c_int,
     _allocate: *mut c_void,
     side: *mut c_void,
@@ -48,7 +48,7 @@ struct Global {
     phase: u8,
 }
 
-/// `TString`. The bytes and a zero follow it.
+/// A mirror of Lua's string header `TString`. The string's bytes and a zero follow it.
 #[repr(C)]
 struct Text {
     next: *mut Text,
@@ -70,7 +70,7 @@ unsafe extern "C-unwind" {
 /// # Safety
 /// `state` is a new interpreter, made with `side`, whose heap refuses nothing yet.
 pub(super) unsafe fn check_layout(state: *mut ffi::lua_State, side: *mut c_void) {
-    // SAFETY: the caller's promise. The string is a keyword, which is never collected.
+    // SAFETY: the caller guarantees a new interpreter. The string is a keyword, which is never collected.
     unsafe {
         let thread = state.cast::<Thread>();
         assert_eq!((*(*thread).global).side, side, "the interpreter is Lua 5.1");
@@ -94,10 +94,10 @@ unsafe fn chain_of(global: *mut Global, hash: u32) -> *mut *mut Text {
     unsafe { (*global).chains.add(hash as usize & ((*global).size as usize - 1)) }
 }
 
-/// The one string with these bytes, which is made if there is none.
+/// Returns the interned string with these bytes, which is created if there is none.
 #[unsafe(export_name = "luaS_newlstr")]
 unsafe extern "C-unwind" fn intern(thread: *mut Thread, start: *const u8, len: usize) -> *mut Text {
-    // SAFETY: the invariants. The bytes exist, so their length and a header cannot overflow.
+    // SAFETY: the module's invariants hold. The bytes exist, so their length plus a header cannot overflow.
     unsafe {
         let bytes = if len == 0 { &[] } else { from_raw_parts(start, len) };
         let (global, hash) = ((*thread).global, hash_of(bytes));
@@ -106,7 +106,8 @@ unsafe extern "C-unwind" fn intern(thread: *mut Thread, start: *const u8, len: u
         while !text.is_null() {
             step();
             if (*text).hash == hash && from_raw_parts(text.add(1).cast::<u8>(), (*text).len) == bytes {
-                // A string with the other white is garbage that has not been swept yet. It is needed again.
+                // A string with the previous cycle's white is garbage that has not been swept yet. Revive it, since it
+                // is needed again.
                 if (*text).colour & (white ^ WHITES) != 0 {
                     (*text).colour ^= WHITES;
                 }
@@ -133,7 +134,7 @@ unsafe extern "C-unwind" fn intern(thread: *mut Thread, start: *const u8, len: u
 #[unsafe(export_name = "luaS_resize")]
 unsafe extern "C-unwind" fn resize(thread: *mut Thread, size: c_int) {
     let bytes_of = |size: c_int| size as usize * size_of::<*mut Text>();
-    // SAFETY: the invariants. The first call finds no chains, and frees a null block of no size.
+    // SAFETY: the module's invariants hold. The first call finds no chains, and frees a null block of no size.
     unsafe {
         let global = (*thread).global;
         if (*global).phase == SWEEPS_STRINGS {

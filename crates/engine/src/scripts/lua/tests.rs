@@ -1,4 +1,4 @@
-//! Edge cases of the unsafe code. `tests/run --sanitize` runs these under AddressSanitizer.
+//! Tests of edge cases of the unsafe Lua wrapper. `tests/run --sanitize` runs them under AddressSanitizer.
 
 use std::ptr::null_mut;
 
@@ -120,7 +120,7 @@ fn the_limit_of_memory_may_strike_at_the_arguments_of_a_coroutine() {
 fn similar_strings_cost_in_proportion_to_their_number() {
     assert_proportional(1000, |count| {
         let mut h = Harness::new();
-        // Lua's own hash would read none of the counter's digits.
+        // The strings differ only in a counter whose digits Lua's own hash would not read.
         let jobs: Vec<String> = (0..count).map(|n| format!("{n:06}{}", "x".repeat(400))).collect();
         let words = ["RPUSH", "jobs"].into_iter().chain(jobs.iter().map(String::as_str));
         h.run_args(h.client, &words.map(str::as_bytes).collect::<Vec<_>>());

@@ -1,4 +1,4 @@
-//! Every version, record and encoding that other servers may have written.
+//! Tests of every RDB version, record and encoding that other servers may have written.
 
 use super::*;
 
@@ -114,7 +114,8 @@ fn records_around_keys() {
 
 #[test]
 fn module_data_outside_of_keys_is_skipped() {
-    // The id of "ReJSON-RL" with encoding version 3; then an integer, a float, a double and a string.
+    // Build module data: the id of "ReJSON-RL" with encoding version 3; then an integer, a float, a double and a
+    // string.
     let letters = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let id =
         "ReJSON-RL".chars().fold(0u64, |id, c| id << 6 | letters.find(c).expect("a letter") as u64) << 10 | 3;
@@ -176,7 +177,7 @@ fn ziplists_with_every_encoding() {
     record.extend_from_slice(&ziplist);
     let expected = expected.join(" ");
     assert_eq!(only_value(&file(6, &record)), format!("quicklist {expected}"));
-    // Turn the record into a quicklist of two such ziplists.
+    // Turn the ziplist's record into a quicklist of two copies of that ziplist.
     record.splice(..3, [kind::LIST_QUICKLIST, 1, b'k', 2]);
     record.extend_from_within(4..);
     assert_eq!(only_value(&file(8, &record)), format!("quicklist {expected} {expected}"));
@@ -189,7 +190,7 @@ fn quicklists_of_packed_and_plain_nodes() {
     record.push(packed.len() as u8);
     record.extend_from_slice(&packed);
     record.extend_from_slice(b"\x01\x05plain");
-    // An empty listpack is skipped.
+    // Append an empty listpack node, which the reader must skip.
     record.extend_from_slice(b"\x02\x07\x07\0\0\0\0\0\xff");
     let bytes = file(10, &record);
     assert_eq!(only_value(&bytes), "quicklist a -5000 plain");

@@ -1,4 +1,4 @@
-//! Files that are damaged, or made to do damage.
+//! Tests with RDB files that are damaged or malicious.
 
 use proptest::prelude::*;
 use redoubt_keyspace::object::ValueRef;

@@ -72,7 +72,7 @@ fn describe_value(value: &Value) -> String {
     }
 }
 
-/// Everything in `bytes`, fed in chunks of `chunk` bytes.
+/// Describes all items in `bytes`, which are fed to the reader in chunks of `chunk` bytes.
 fn read_in_chunks(bytes: &[u8], chunk: usize) -> Result<Vec<String>, RdbError> {
     let mut reader = RdbReader::new(&options());
     let mut chunks = bytes.chunks(chunk);
@@ -93,7 +93,7 @@ fn read(bytes: &[u8]) -> Result<Vec<String>, RdbError> {
     read_in_chunks(bytes, usize::MAX)
 }
 
-/// A file of a given version with these records, an end marker and a checksum.
+/// Builds an RDB file of a given version with `records`, an end marker and a checksum.
 fn file(version: u32, records: &[u8]) -> Vec<u8> {
     let mut bytes = format!("REDIS{version:04}").into_bytes();
     bytes.extend_from_slice(records);
@@ -104,7 +104,7 @@ fn file(version: u32, records: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// The record of key `k` with a value of one string.
+/// Builds the record of key `k`, whose value is stored as one string.
 fn packed_key(kind: u8, packed: &[u8]) -> Vec<u8> {
     let mut record = vec![kind, 1, b'k', packed.len() as u8];
     assert!(packed.len() < 64);

@@ -1,4 +1,4 @@
-//! What is written is read again.
+//! Round-trip tests: values that are written as RDB must read back the same.
 
 use proptest::prelude::*;
 use redoubt_values::entry::canonical_int;

@@ -1,4 +1,4 @@
-//! The loading thread, and files that appear whole or not at all.
+//! Tests of the loading thread, and of files that appear whole or not at all.
 
 use std::path::PathBuf;
 use std::{fs, io};
@@ -151,7 +151,7 @@ fn file_errors_name_path_and_cause() {
     let error = RdbLoader::open(&missing, &options()).err().expect("no such file");
     assert!(matches!(&error, RdbError::Io { source, .. } if source.kind() == io::ErrorKind::NotFound));
 
-    // A directory blocks the file's path.
+    // Make the rename fail: a directory blocks the file's path.
     fs::create_dir_all(dir.path().join("dump.rdb/occupied")).expect("created");
     let file = RdbFileWriter::create(dir.path(), &FileOptions::default()).expect("created");
     let error = file.finish("dump.rdb").expect_err("in the way").to_string();

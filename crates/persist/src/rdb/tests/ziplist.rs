@@ -1,4 +1,4 @@
-//! Ziplists, entry by entry.
+//! Tests of reading ziplists, entry by entry.
 
 use proptest::prelude::*;
 

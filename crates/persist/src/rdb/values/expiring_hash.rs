@@ -18,7 +18,7 @@ use super::super::{VALKEY_VERSIONS, kind};
 use super::hash::value;
 use super::{Pause, ValueLimits};
 
-/// Writes a hash whose first field expires at `earliest_ms`.
+/// Writes a hash whose earliest field expires at `earliest_ms`.
 pub(super) fn encode<E>(
     out: &mut Encoder,
     head: Head<'_>,
@@ -73,7 +73,7 @@ pub(super) struct Reader {
     hash: Hash,
 }
 
-/// The part in `slot`, which `read` fetches unless an earlier call has.
+/// Returns the part stored in `slot`, which `read` fetches unless an earlier call has done so.
 fn part<T>(slot: &mut Option<T>, read: impl FnOnce() -> Scan<T>) -> Scan<&mut T> {
     Ok(match slot {
         Some(part) => part,

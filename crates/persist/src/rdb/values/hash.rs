@@ -11,10 +11,10 @@ use super::super::ziplist::read_ziplist;
 use super::super::zipmap::read_zipmap;
 use super::{Pause, ValueLimits};
 
-/// The first version in which a hash may be a listpack.
+/// The first RDB version in which a hash may be a listpack.
 const VERSION_OF_LISTPACKS: u32 = 10;
 
-/// Writes a hash.
+/// Writes a hash in RDB format.
 pub(super) fn encode<E>(
     out: &mut Encoder,
     head: Head<'_>,
@@ -39,13 +39,13 @@ pub(super) fn encode<E>(
     Ok(())
 }
 
-/// A hash being read.
+/// The state of reading a hash from an RDB.
 pub(super) enum Reader {
-    /// Reading all fields and values from one packed string.
+    /// Reading all of a hash's fields and values from one packed string.
     Packed { kind: u8 },
-    /// Reading field by field; the count has not been read yet.
+    /// Reading a hash field by field; the count has not been read yet.
     Counted,
-    /// Reading field by field; `field` holds a field whose value has not arrived yet.
+    /// Reading a hash field by field; `field` holds a field whose value has not arrived yet.
     Fields { left: u64, field: Option<Vec<u8>>, hash: Hash },
 }
 
@@ -72,7 +72,8 @@ impl Reader {
                     let hash = pack.and_then(|pack| Hash::from_listpack(pack, limits).ok());
                     let mut hash = hash.ok_or_else(|| scanner.corrupt(what))?;
                     if *kind == kind::HASH_ZIPMAP {
-                        // Only for zipmaps does Redis also check for long strings.
+                        // Like Redis, check for fields and values that are too long for a listpack only when loading a
+                        // zipmap.
                         hash.prepare_for_longest(limits);
                     }
                     return Ok(value(hash));

@@ -10,10 +10,10 @@ use super::super::ziplist::read_ziplist;
 use super::super::{container, kind};
 use super::{Pause, ValueLimits};
 
-/// The first version in which a list may consist of listpacks.
+/// The first RDB version in which a list may consist of listpacks.
 const VERSION_OF_LISTPACKS: u32 = 10;
 
-/// Writes a list.
+/// Writes a list in RDB format.
 pub(super) fn encode<E>(
     out: &mut Encoder,
     head: Head<'_>,
@@ -41,11 +41,11 @@ pub(super) fn encode<E>(
     Ok(())
 }
 
-/// A list being read.
+/// The state of reading a list from an RDB.
 pub(super) enum Reader {
     /// Reading a list that is one ziplist.
     Ziplist,
-    /// Reading a type that starts with a count, which has not been read yet.
+    /// Reading a list type that starts with a count, which has not been read yet.
     Counted { kind: u8 },
     /// Reading the list element by element.
     Elements { left: u64, list: List },

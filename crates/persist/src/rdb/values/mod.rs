@@ -27,21 +27,21 @@ use super::encode::{Encoder, Head};
 use super::kind;
 use super::scan::{Scan, Scanner};
 
-/// The directives that decide in which form values are held.
+/// The directives that decide the encodings of values in memory.
 #[derive(Debug, Clone, Copy)]
 pub struct ValueLimits {
-    /// The limits for lists.
+    /// The size limits for list encodings.
     pub list: ListLimits,
-    /// The limits for sets, and their hash seed.
+    /// The size limits for set encodings, and the sets' hash seed.
     pub set: SetLimits,
-    /// The limits for hashes, and their hash seed.
+    /// The size limits for hash encodings, and the hashes' hash seed.
     pub hash: HashLimits,
-    /// The limits for sorted sets, and their hash seed.
+    /// The size limits for sorted set encodings, and the sorted sets' hash seed.
     pub sorted_set: SortedSetLimits,
 }
 
 impl ValueLimits {
-    /// The default directives with a seed.
+    /// The default limits, with `seed` as the hash seed.
     pub fn with_seed(seed: u64) -> Self {
         ValueLimits {
             list: ListLimits::default(),
@@ -58,7 +58,7 @@ pub(super) type Pause<'a, E> = dyn FnMut(&mut Encoder) -> Result<(), E> + 'a;
 /// Writes a value piece by piece.
 ///
 /// # Errors
-/// The first error of `pause`.
+/// Returns the first error from `pause`.
 pub(super) fn encode<E>(
     out: &mut Encoder,
     head: Head<'_>,
@@ -95,7 +95,7 @@ enum Reader {
 }
 
 impl ValueParser {
-    /// A parser for a type of an RDB of this version, if it can be loaded.
+    /// A parser for the value type `kind` in an RDB of this version, if that type can be loaded.
     pub(super) fn new(kind: u8, version: u32, limits: ValueLimits) -> Option<Self> {
         let reader = if kind == kind::STRING { Some(Reader::String) } else { None }
             .or_else(|| list::Reader::new(kind).map(Reader::List))

@@ -8,10 +8,10 @@ use super::super::kind;
 use super::super::scan::{Scan, Scanner};
 use super::{Pause, ValueLimits};
 
-/// The first version in which a set may be a listpack.
+/// The first RDB version in which a set may be a listpack.
 const VERSION_OF_LISTPACKS: u32 = 11;
 
-/// Writes a set.
+/// Writes a set in RDB format.
 pub(super) fn encode<E>(
     out: &mut Encoder,
     head: Head<'_>,
@@ -39,13 +39,13 @@ pub(super) fn encode<E>(
     Ok(())
 }
 
-/// A set being read.
+/// The state of reading a set from an RDB.
 pub(super) enum Reader {
     Intset,
     Listpack,
-    /// Reading member by member; the count has not been read yet.
+    /// Reading a set member by member; the count has not been read yet.
     Counted,
-    /// Reading member by member, after the count.
+    /// Reading a set member by member, after the count.
     Members {
         left: u64,
         set: Set,

@@ -10,7 +10,7 @@ use super::super::scan::{Scan, Scanner};
 use super::super::ziplist::read_ziplist;
 use super::{Pause, ValueLimits};
 
-/// The first version in which a sorted set may be a listpack.
+/// The first RDB version in which a sorted set may be a listpack.
 const VERSION_OF_LISTPACKS: u32 = 10;
 
 /// The special length bytes for scores that are NaN or infinite.
@@ -18,7 +18,7 @@ const NAN: u8 = 253;
 const INFINITY: u8 = 254;
 const NEGATIVE_INFINITY: u8 = 255;
 
-/// Writes a sorted set.
+/// Writes a sorted set in RDB format.
 pub(super) fn encode<E>(
     out: &mut Encoder,
     head: Head<'_>,
@@ -41,13 +41,13 @@ pub(super) fn encode<E>(
     Ok(())
 }
 
-/// A sorted set being read.
+/// The state of reading a sorted set from an RDB.
 pub(super) enum Reader {
     /// Reading all members and scores from one packed string.
     Packed { kind: u8 },
-    /// Reading member by member; the count has not been read yet.
+    /// Reading a sorted set member by member; the count has not been read yet.
     Counted { kind: u8 },
-    /// Reading member by member; `member` holds one whose score has not arrived yet.
+    /// Reading a sorted set member by member; `member` holds one whose score has not arrived yet.
     Members { kind: u8, left: u64, member: Option<Vec<u8>>, set: SortedSet },
 }
 
@@ -110,7 +110,7 @@ fn binary_score(scanner: &mut Scanner) -> Scan<f64> {
     scanner.bytes().map(f64::from_le_bytes)
 }
 
-/// A score as text of at most 24 bytes, with its length before it.
+/// Reads a score that is stored as text of at most 24 bytes, with its length before it.
 fn text_score(scanner: &mut Scanner) -> Scan<f64> {
     /// The longest score text that is accepted: the token must fit the scanner's limit.
     const LONGEST: usize = 26;
@@ -147,7 +147,8 @@ mod tests {
 
     use crate::rdb::{EncodeOptions, ReadOptions, ValueLimits, dump_payload, parse_payload};
 
-    /// Reads a value without version and checksum, and gives its form and its members with their scores.
+    /// Reads a sorted set's payload without version and checksum, and returns its encoding and its members with their
+    /// scores.
     fn read(value: &[u8]) -> Option<String> {
         let payload = [value, &[9, 0], &[0; 8]].concat();
         let options = ReadOptions { checksum: false, ..ReadOptions::with_limits(ValueLimits::with_seed(1)) };
@@ -177,7 +178,8 @@ mod tests {
 
     #[test]
     fn small_ones_were_ziplists() {
-        // Members `a` and `b`, each preceded by the length of the previous entry, with the scores 5 and 1.5.
+        // A ziplist of the members `a` and `b`, each preceded by the length of the previous entry, with the scores 5
+        // and 1.5.
         let ziplist = b"\x18\0\0\0\x12\0\0\0\x04\0\x00\x01a\x03\xf6\x02\x01b\x03\x031.5\xff";
         let mut value = [&[12, ziplist.len() as u8][..], ziplist].concat();
         assert_eq!(read(&value).unwrap(), "listpack b=1.5 a=5");

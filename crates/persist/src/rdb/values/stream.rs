@@ -22,7 +22,7 @@ use super::super::kind;
 use super::super::scan::{Scan, Scanner};
 use super::{Pause, ValueLimits};
 
-/// Writes a stream.
+/// Writes a stream in RDB format.
 pub(super) fn encode<E>(
     out: &mut Encoder,
     head: Head<'_>,
@@ -123,7 +123,7 @@ impl Reader {
 struct Loading {
     kind: u8,
     stream: Stream,
-    /// The numbers read so far of a sequence that belongs together.
+    /// The numbers read so far of a group of numbers that is parsed as a whole.
     numbers: Vec<u64>,
     groups_left: u64,
     group: Option<LoadedGroup>,
@@ -134,7 +134,7 @@ struct Loading {
 #[derive(Clone, Copy)]
 enum Step {
     NodeCount,
-    /// A node's ID.
+    /// Next to read: the ID of one of the stream's nodes.
     Nodes {
         left: u64,
     },
@@ -142,13 +142,13 @@ enum Step {
         left: u64,
         id: StreamId,
     },
-    /// The stream's metadata, and the number of groups.
+    /// Next to read: the stream's metadata, and the number of consumer groups.
     Whole,
-    /// A group's name.
+    /// Next to read: a consumer group's name.
     Groups,
-    /// A group's other properties, and how many entries are pending.
+    /// Next to read: a consumer group's other properties, and its number of pending entries.
     Group,
-    /// The ID of a pending entry with the time of its delivery.
+    /// Next to read: the ID of a pending entry, with the time of its delivery.
     Pending {
         left: u64,
     },
@@ -156,7 +156,7 @@ enum Step {
         left: u64,
     },
     ConsumerCount,
-    /// A consumer's name.
+    /// Next to read: a consumer's name.
     Consumers {
         left: u64,
     },
@@ -169,24 +169,24 @@ enum Step {
     HeldCount {
         left: u64,
     },
-    /// The ID of an entry that is pending with the last consumer.
+    /// Next to read: the ID of an entry that is pending with the last consumer.
     Held {
         left: u64,
         ids: u64,
     },
     ReleasedCount,
-    /// The ID of a pending entry that has no consumer.
+    /// Next to read: the ID of a pending entry that has no consumer.
     Released {
         left: u64,
     },
-    /// The settings of idempotent producers, and their count.
+    /// Next to read: the settings of idempotent producers, and their count.
     Producers,
-    /// The counters of idempotent adds.
+    /// Next to read: the counters of idempotent adds.
     ProducerCounters,
     End,
 }
 
-/// A group whose pending entries have no consumers yet.
+/// A consumer group being loaded, whose pending entries have no consumers yet.
 struct LoadedGroup {
     group: Group,
     /// The group's pending entries, in the order of their IDs.
@@ -199,7 +199,7 @@ struct LoadedPending {
     id: StreamId,
     delivered_ms: i64,
     deliveries: u64,
-    /// The index of the entry's consumer.
+    /// The index of the pending entry's consumer.
     consumer: Option<usize>,
 }
 
@@ -219,7 +219,7 @@ impl Loading {
         Ok(read)
     }
 
-    /// The group that is being read.
+    /// The consumer group that is being read.
     fn group(&mut self) -> &mut LoadedGroup {
         self.group.as_mut().expect("a group's name comes before all else of it")
     }
@@ -355,7 +355,7 @@ impl Loading {
     /// Reads the stream's metadata, and the number of groups.
     fn read_whole(&mut self, scanner: &mut Scanner) -> Scan<()> {
         let id = |ms, seq| StreamId { ms, seq };
-        // The length and the first ID follow from the nodes.
+        // Skip the stored length and first ID: both follow from the stream's nodes.
         let (last, max_deleted, entries_added, groups) = if self.kind == kind::STREAM_LISTPACKS {
             let [_, ms, seq, groups] = self.numbers(scanner)?;
             (id(ms, seq), StreamId::MIN, self.stream.len() as u64, groups)

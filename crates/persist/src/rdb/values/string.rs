@@ -1,4 +1,4 @@
-//! Strings: one text, which may be long.
+//! String values in RDB format: a single string, which may be long.
 
 use redoubt_keyspace::object::Value;
 use redoubt_values::Blob;
@@ -51,14 +51,14 @@ fn compressed(encoder: &mut Encoder, blob: &Blob) -> bool {
     worth_it
 }
 
-/// Reads a string.
+/// Reads a string value from an RDB.
 pub(super) fn read(scanner: &mut Scanner) -> Scan<Value> {
     Ok(match scanner.string()? {
         Piece::Int(number) => Value::Int(number),
         text => match text.with_bytes(canonical_int) {
             Some(number) => Value::Int(number),
             None => match text.into_vec() {
-                // Split a long string into chunks here, not under the engine's lock.
+                // Split a long string into chunks while parsing, so that this need not happen under the engine's lock.
                 long if long.len() > FLAT_MAX => Value::Blob(Box::new(long.into())),
                 short => Value::Bytes(short),
             },

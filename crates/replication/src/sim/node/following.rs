@@ -93,7 +93,7 @@ impl World {
                 }
                 MasterEvent::Stream => self.apply_stream(who),
             }
-            // Closing drops the connection's remaining bytes; a new connection may have begun.
+            // If the link was closed, drop the connection's remaining bytes; a new connection may have begun.
             if self.nodes[who].link_state().is_none_or(|state| state == LinkState::Connecting) {
                 input = &[];
             }

@@ -1,4 +1,4 @@
-//! From a member's hash to the leaf that holds the member, in eight bytes a member.
+//! The index of a large sorted set: it maps a member's hash to the leaf that holds the member, in eight bytes a member.
 //!
 //! The index keeps no members: an entry is 32 bits of the hash and the number of a leaf, and the leaf tells
 //! whether the member is really there. Entries lie in buckets, which grow in number one at a time, as linear hashing has
@@ -15,20 +15,20 @@ use crate::memory::{Ahead, prefetch_whole};
 /// The average number of entries per bucket at which a bucket is added.
 const LOAD: usize = 32;
 
-/// An entry is usually within this many positions of its [`guess`].
+/// The usual maximum distance in a bucket between an entry and its [`guess`].
 const NEAR: usize = 6;
 
 /// The number of bits in a scan position.
 const POSITION_BITS: u32 = 32;
 
-/// One member: bits of its hash, and its leaf.
+/// The index entry of one member: bits of its hash, and the number of its leaf.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Entry {
     hash: u32,
     leaf: u32,
 }
 
-/// The leaves of all members, by hash.
+/// The index that maps each member's hash to its leaf.
 #[derive(Debug, Clone)]
 pub(super) struct Index {
     buckets: Pages<Vec<Entry>>,
@@ -52,7 +52,7 @@ impl Index {
             .map(|entry| entry.leaf)
     }
 
-    /// Prefetches the entries of these hashes.
+    /// Prefetches the index entries of `hashes`.
     pub(super) fn prefetch(&self, hashes: &[u32]) {
         let buckets: Ahead<_> = hashes.iter().map(|hash| self.buckets.get(self.bucket_of(*hash))).collect();
         buckets.iter().for_each(|bucket| prefetch_whole(*bucket));
@@ -119,7 +119,7 @@ impl Index {
             let entries = self.buckets.get(bucket).iter().copied();
             let mut ahead: Vec<_> = entries.filter(|entry| position(entry) >= from).collect();
             ahead.sort_by_key(position);
-            // A cursor cannot separate entries that share a position.
+            // Visit entries with the same scan position together: a cursor cannot separate them.
             for alike in ahead.chunk_by(|a, b| a.hash == b.hash) {
                 if found >= count {
                     return position(&alike[0]);
@@ -132,7 +132,7 @@ impl Index {
         if from < 1 << POSITION_BITS { from } else { 0 }
     }
 
-    /// Bytes that the index takes.
+    /// The index's memory usage in bytes.
     pub(super) fn memory_usage(&self) -> usize {
         // Buckets are rounded up to a size class, at most an eighth more than they hold.
         self.buckets.memory_usage() + self.len * size_of::<Entry>() * 17 / 16
@@ -152,7 +152,7 @@ impl Index {
         all.trailing_zeros() - u32::from(!halved)
     }
 
-    /// The bucket that the last one was split off from.
+    /// The bucket from which the last bucket was split off.
     fn origin(&self) -> usize {
         let last = self.buckets.len() - 1;
         last - (1 << last.ilog2())

@@ -1,11 +1,11 @@
-//! Walks over ranges of ranks.
+//! Iterators over ranges of ranks in a large sorted set.
 
 use std::ops::Range;
 
 use super::Ranked;
 use super::leaf::Leaf;
 
-/// Members with their scores, from either end.
+/// An iterator over a large sorted set's members with their scores, from either end.
 #[derive(Debug, Clone)]
 pub struct Iter<'a> {
     set: &'a Ranked,

@@ -28,7 +28,7 @@ pub(super) const MAX_BYTES: usize = 4096;
 /// The bytes per member for its end offset, its tag and its storage index.
 const MARKS: usize = 4;
 
-/// Members in order of score and bytes.
+/// A leaf of a large sorted set: members in order of score and bytes.
 #[derive(Debug, Clone)]
 pub(super) struct Leaf {
     bytes: Vec<u8>,
@@ -46,10 +46,10 @@ struct Parts {
 
 /// The encoding of a leaf's scores: the bytes in which they differ, and the value of the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-// Packed, so that a leaf fits into a smaller size class.
+// `Frame` is packed so that a leaf fits into a smaller size class.
 #[repr(C, packed)]
 struct Frame {
-    /// The bits that all scores share; zero where they differ.
+    /// The bits that all scores of the leaf share; zero where they differ.
     common: u64,
     /// The number of bytes stored for each score.
     width: u8,
@@ -58,7 +58,7 @@ struct Frame {
 }
 
 impl Frame {
-    /// The frame for scores that equal `bits` except in the bits that are set in `differing`.
+    /// The encoding for scores that equal `bits` except in the bits that are set in `differing`.
     fn new(bits: u64, differing: u64) -> Self {
         if differing == 0 {
             return Frame { common: bits, width: 0, skipped: 0 };
@@ -80,7 +80,7 @@ impl Frame {
         score.to_bits() & !self.mask() == self.common
     }
 
-    /// A frame for the same scores and one more.
+    /// An encoding that holds the same scores as this one, and also `score`.
     fn with(self, score: f64) -> Self {
         Frame::new(score.to_bits(), self.mask() | (score.to_bits() ^ self.common))
     }
@@ -140,7 +140,7 @@ impl Leaf {
         prefetch_whole(&self.bytes[self.text_len().saturating_sub(32)..]);
     }
 
-    /// Prefetches the members with this tag.
+    /// Prefetches the leaf's members that have `tag`, a byte of their hash.
     pub(super) fn prefetch_tagged(&self, tag: u8) {
         self.tagged(tag).for_each(|at| prefetch_whole(self.member(at)));
     }
@@ -154,12 +154,12 @@ impl Leaf {
         }
     }
 
-    /// The total size of all members in bytes.
+    /// The total size of the leaf's members in bytes.
     pub(super) fn text_len(&self) -> usize {
         self.parts().ends
     }
 
-    /// Bytes that the leaf takes, its reference count included.
+    /// The leaf's memory usage in bytes, its reference count included.
     pub(super) fn memory_usage(&self) -> usize {
         size_of::<usize>() + size_of::<Self>() + self.bytes.capacity()
     }
@@ -178,7 +178,7 @@ impl Leaf {
     #[inline(always)]
     fn scores(&self) -> impl Fn(usize) -> f64 {
         let (Frame { common, width, skipped }, mask) = (self.frame, self.frame.mask());
-        // Read each word at an offset that puts the stored bytes in their final position.
+        // Read each score as a whole word, at an offset that puts the stored bytes in their final position.
         let (start, width, skipped) = (self.parts().scores, usize::from(width), usize::from(skipped));
         move |at| {
             let from = start + width * at;
@@ -195,13 +195,13 @@ impl Leaf {
         &self.bytes[self.span(self.seat(at))]
     }
 
-    /// The index of the member with this tag and these bytes.
+    /// The index in the leaf of `member`, whose hash has the byte `tag`.
     #[inline]
     pub(super) fn find(&self, tag: u8, member: &[u8]) -> Option<usize> {
         self.tagged(tag).find(|&at| same(self.member(at), member))
     }
 
-    /// The indices of the members with this tag.
+    /// The indices of the leaf's members that have `tag`, a byte of their hash.
     #[inline(always)]
     pub(super) fn tagged(&self, tag: u8) -> impl Iterator<Item = usize> + use<> {
         places_of(tag, &self.bytes, self.parts().tags..self.parts().seats)
@@ -212,7 +212,7 @@ impl Leaf {
         let score_at = self.scores();
         let is_before = |at: usize| bound.is_after(score_at(at), || self.member(at));
         let Some(score) = bound.score() else { return partition(0..self.len(), is_before) };
-        // Scores nearly always decide, without reading the members.
+        // Compare scores first: they nearly always decide, without reading the members.
         let lower = partition(0..self.len(), |at| score_at(at) < score);
         if lower == self.len() || score_at(lower) != score {
             return lower;
@@ -267,7 +267,7 @@ impl Leaf {
         }
     }
 
-    /// Re-encodes all scores in a frame that holds them.
+    /// Re-encodes all scores of the leaf with `frame`, which must be able to hold them.
     fn widen(&mut self, frame: Frame) {
         let (count, width, Parts { scores, tags, .. }) = (self.len(), usize::from(frame.width), self.parts());
         let mut bytes = Vec::new();

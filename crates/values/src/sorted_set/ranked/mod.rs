@@ -42,9 +42,9 @@ use crate::unshared;
 
 /// The maximum number of children of a branch.
 const FANOUT: usize = 32;
-/// A branch with fewer children than this tries to merge with a neighbour.
+/// The number of children below which a branch tries to merge with a neighbour.
 const SPARSE_BRANCH: usize = FANOUT / 4;
-/// A leaf with fewer members than this tries to merge with a neighbour.
+/// The number of members below which a leaf tries to merge with a neighbour.
 const SPARSE_LEAF: usize = leaf::MAX_MEMBERS / 4;
 
 /// A member with its score, and 32 bits of its hash.
@@ -72,7 +72,7 @@ fn tag_of(hash: u32) -> u8 {
     (hash >> 24) as u8
 }
 
-/// A leaf, or a branch with what lies under it.
+/// A subtree of a large sorted set: a leaf, or a branch with what lies under it.
 #[derive(Debug, Clone)]
 struct Child {
     /// The lowest score in this subtree.
@@ -88,9 +88,9 @@ struct Child {
 /// The target of a descent through the tree.
 #[derive(Debug, Clone, Copy)]
 enum Sought<'a> {
-    /// The leaf that holds a member, or that would hold it.
+    /// Descend to the leaf that holds a member, or that would hold it.
     Order(Bound<'a>),
-    /// The leaf that holds a rank.
+    /// Descend to the leaf that holds a rank.
     Rank(usize),
 }
 
@@ -107,12 +107,12 @@ impl Ranked {
         Ranked { root: Arc::default(), store: Store::new(seed) }
     }
 
-    /// Number of members.
+    /// The number of members in the sorted set.
     pub fn len(&self) -> usize {
         self.store.len()
     }
 
-    /// Whether there is no member.
+    /// Whether the sorted set has no members.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -127,7 +127,7 @@ impl Ranked {
         let old = self.store.prefetch_members(members);
         let ways = self.prefetch_branches(scores);
         let leaf = |(score, children): &(f64, &[Child])| child_of_score(children, *score).head;
-        // Only range queries ask for scores without members, and they read many members.
+        // Without members, prefetch whole leaves: only range queries ask for scores alone, and they read many members.
         let part = if members.is_empty() { Leaf::prefetch } else { Leaf::prefetch_marks };
         let new = self.store.prefetch_leaves(ways.iter().map(leaf), part);
         if !ways.is_empty() && !members.is_empty() {
@@ -352,7 +352,7 @@ fn children_before(store: &Store, children: &[Child], bound: &Bound<'_>) -> usiz
     }
 }
 
-/// The number of children that begin with a lower score.
+/// The number of children whose first score is lower than `score`.
 #[inline(always)]
 fn scores_below(children: &[Child], score: f64) -> usize {
     children.partition_point(|child| child.first < score)
@@ -374,8 +374,8 @@ fn child_of_rank(children: &[Child], rank: &mut usize) -> usize {
     found.expect("the rank lies within the branch")
 }
 
-/// After a branch changed: drops it if it is empty, halves it if it is too wide, joins it to a neighbour if it is
-/// sparse.
+/// Rebalances after the branch at `at` changed: drops it if it is empty, halves it if it is too wide, joins it to a
+/// neighbour if it is sparse.
 fn settle(children: &mut Vec<Child>, at: usize) {
     let Child { first, head, below: Some(below), .. } = &mut children[at] else {
         unreachable!("only branches are settled")
@@ -419,7 +419,7 @@ fn insert(store: &mut Store, children: &mut Vec<Child>, mut at: usize, new: &Mem
             return;
         }
         if place > 0 && place < leaf.len() {
-            // A huge member would not fit into a half either.
+            // For a huge member, split the leaf at the insertion point: it would not fit into a half either.
             let middle = if new.bytes.len() > leaf::MAX_BYTES / 2 { place } else { leaf.len() / 2 };
             let right = store.split(id, middle);
             children[at].refresh(store);
@@ -438,7 +438,7 @@ fn insert(store: &mut Store, children: &mut Vec<Child>, mut at: usize, new: &Mem
     }
 }
 
-/// After the leaf at `at` lost members: drops it if it is empty, joins it to a neighbour if it is sparse.
+/// Rebalances after the leaf at `at` lost members: drops it if it is empty, joins it to a neighbour if it is sparse.
 fn lighten(store: &mut Store, children: &mut Vec<Child>, at: usize) {
     let id = children[at].head;
     let len = store.leaf(id).len();

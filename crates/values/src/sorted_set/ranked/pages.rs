@@ -40,7 +40,7 @@ impl<T: Clone> Pages<T> {
         Pages { root: Arc::new(Page::Items(Vec::new())), height: 0, len: 0 }
     }
 
-    /// Number of items.
+    /// The number of items in the array.
     pub(super) fn len(&self) -> usize {
         self.len
     }
@@ -48,7 +48,7 @@ impl<T: Clone> Pages<T> {
     /// The item numbered `index`.
     ///
     /// # Panics
-    /// Panics if there is no such item.
+    /// Panics if `index` is out of range.
     #[inline]
     pub(super) fn get(&self, index: usize) -> &T {
         let (mut page, mut level) = (&*self.root, self.height);
@@ -65,7 +65,7 @@ impl<T: Clone> Pages<T> {
     /// The item numbered `index`, to be changed.
     ///
     /// # Panics
-    /// Panics if there is no such item.
+    /// Panics if `index` is out of range.
     #[inline]
     pub(super) fn get_mut(&mut self, index: usize) -> &mut T {
         let (mut page, mut level) = (&mut self.root, self.height);

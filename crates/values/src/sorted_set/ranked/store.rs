@@ -1,4 +1,5 @@
-//! The leaves of a large sorted set by number, and the index that leads to them: all but the order.
+//! The leaves of a large sorted set by number, and the index that leads to them. Their order is kept elsewhere, in the
+//! tree.
 //!
 //! Leaves have numbers, because the index has to name them in four bytes and a copy of a leaf must not change its name.
 //! All code that moves members from leaf to leaf goes through here, so that index and leaves agree.
@@ -61,12 +62,12 @@ impl Store {
         Store { slots: Pages::new(), free: None, index: Index::new(), len: 0, hasher }
     }
 
-    /// Number of members.
+    /// The number of members in all leaves.
     pub(super) fn len(&self) -> usize {
         self.len
     }
 
-    /// A member with its hash.
+    /// Pairs a member's bytes and score with its hash.
     #[inline]
     pub(super) fn member<'a>(&self, score: f64, bytes: &'a [u8]) -> Member<'a> {
         Member { score, bytes, hash: self.hash(bytes), indexed: None }
@@ -89,7 +90,7 @@ impl Store {
         }
     }
 
-    /// Where a member is, and its score.
+    /// Finds a member: its leaf, its index there, and its score.
     #[inline]
     pub(super) fn find(&self, member: &Member<'_>) -> Option<Found> {
         self.index.leaves_of(member.hash).find_map(|id| {
@@ -114,7 +115,7 @@ impl Store {
         leaves
     }
 
-    /// Prefetches a `part` of these leaves.
+    /// Prefetches the leaves with the given `ids`; `part` chooses what is prefetched of each.
     pub(super) fn prefetch_leaves(&self, ids: impl Iterator<Item = u32>, part: fn(&Leaf)) -> Ahead<&Leaf> {
         let slots: Ahead<_> = ids.map(|id| self.slots.get(id as usize)).collect();
         slots.iter().for_each(|slot| prefetch(*slot));
@@ -167,7 +168,7 @@ impl Store {
         if self.leaf(old.id).len() > 1 {
             self.leaf_mut(old.id).remove(old.at);
         } else {
-            // A huge member that a snapshot shares need not be copied to be dropped.
+            // Replace the leaf by an empty one: a huge member that a snapshot shares need not be copied to be dropped.
             self.replace(old.id, Leaf::join(&[]));
         }
     }
@@ -235,7 +236,7 @@ impl Store {
         self.index.memory_usage() + self.slots.memory_usage()
     }
 
-    /// Gives a leaf a number.
+    /// Stores a leaf, and returns the number assigned to it.
     fn name(&mut self, leaf: Leaf) -> u32 {
         let slot = Slot::Leaf(Arc::new(leaf));
         let Some(id) = self.free else {

@@ -1,4 +1,4 @@
-//! The tree against a sorted list, and copies that must never change.
+//! Tests of the tree against a sorted list, with copies that must never change.
 
 use proptest::prelude::*;
 
@@ -146,7 +146,7 @@ fn filled(count: usize, score: impl Fn(usize) -> f64) -> Ranked {
     set
 }
 
-/// Scatters numbers below 2^32.
+/// Maps a number to a scattered score below 2^32.
 fn scatter(number: usize) -> f64 {
     (number as u32).wrapping_mul(0x9E37_79B9) as f64
 }

@@ -15,7 +15,7 @@ pub static AUTH: CommandSpec = command(
 .acl(acl![CONNECTION])
 .args(&[string("username").since("6.0.0").optional(), string("password")]);
 
-/// `CLIENT CACHING`.
+/// The spec of `CLIENT CACHING`.
 pub static CLIENT_CACHING: CommandSpec = command(
     "caching",
     3,
@@ -212,7 +212,7 @@ pub static CLIENT_SETNAME: CommandSpec =
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
         .args(&[string("connection-name")]);
 
-/// `CLIENT TRACKING`.
+/// The spec of `CLIENT TRACKING`.
 pub static CLIENT_TRACKING: CommandSpec = command(
     "tracking",
     -3,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::super::parse_line;
 use super::{GENERATED, KeyOf, New, Old, Wanted, merge};
 
-/// The text of the file with `wanted` in it.
+/// Rewrites a file in `redis.conf` syntax so that it has the `wanted` directives.
 pub(super) fn rewritten(old: &[u8], path: &Path, wanted: &[Wanted], key_of: KeyOf<'_>) -> Vec<u8> {
     let file: Arc<Path> = path.into();
     let body = old.strip_suffix(b"\n").unwrap_or(old);

@@ -14,7 +14,7 @@ pub(super) fn is_json(text: &str) -> bool {
     text.trim_start().starts_with('{') && serde_json::from_str::<Value>(text).is_ok()
 }
 
-/// The text of the file with `wanted` in it.
+/// Rewrites a JSON file so that it has the `wanted` directives.
 ///
 /// # Errors
 /// The file has a value that no directive can have.

@@ -28,7 +28,7 @@ pub struct Wanted {
     pub key: String,
     /// The directive as a line of `redis.conf`.
     pub text: String,
-    /// The directive states what holds anyway, so it is written only if the file has a line for it.
+    /// The directive states a value that applies anyway, so it is written only if the file has a line for it.
     pub only_if_present: bool,
     /// The directive must come last, to override an included file.
     pub last: bool,
@@ -40,7 +40,7 @@ impl Wanted {
         self.text.split(' ').next().unwrap_or_default()
     }
 
-    /// The name and the arguments.
+    /// The directive's name and arguments.
     fn words(&self) -> Vec<Vec<u8>> {
         split(self.text.as_bytes()).unwrap_or_default()
     }

@@ -141,7 +141,7 @@ fn a_value_that_yaml_would_take_for_something_else_is_read_back_as_it_is() {
     let words = "null Null NULL ~ true False TRUE yes no on y 0 007 -1 +1 1.0 1e3 0x1f 0o7 1_000 .inf .nan inf NaN \
                  4294967296 340282366920938463463374607431768211456 1:30 2026-01-01 - --- ? a: #a *a &a !a [a] {a} << = | >";
     for word in words.split(' ') {
-        // Try a directive with one text, one with words, and one with a list.
+        // Try three kinds of directive: one with a free text, one with plain arguments, and one with a list.
         for name in ["requirepass", "cluster-announce-hostname", "user"] {
             for (file, old) in [("n.yaml", ""), ("n.json", "{}")] {
                 let wanted = [line(name, &format!("{name} {word}"))];

@@ -20,7 +20,7 @@ use crate::directives::Directive;
 use crate::directives::yaml::{REPEATABLE, parse_yaml};
 use crate::quoting::quote;
 
-/// The text of the file with `wanted` in it.
+/// Rewrites a YAML file so that it has the `wanted` directives.
 ///
 /// # Errors
 /// Text that is not YAML, or whose top level is not a block of keys, one a line.
@@ -56,7 +56,7 @@ fn words(directive: &Directive) -> Vec<Vec<u8>> {
     std::iter::once(directive.name.clone().into_bytes()).chain(directive.args.iter().cloned()).collect()
 }
 
-/// A directive of a section, and the line on which it starts; or a comment, without words.
+/// A directive of a section, and the line on which it starts; or a comment, which has no arguments.
 #[derive(Debug, PartialEq, Eq)]
 struct Item {
     words: Vec<Vec<u8>>,
@@ -71,7 +71,7 @@ fn rewrite_section(
     mut lines: Vec<Wanted>,
     key_of: KeyOf<'_>,
 ) {
-    // A key appears only once, so all of its directives come last or none.
+    // A YAML key appears only once, so either all of its directives come last or none.
     let last = lines.iter().any(|line| line.last);
     lines.iter_mut().for_each(|line| line.last = false);
     let signed = text.iter().any(|line| line.trim() == GENERATED);
@@ -118,7 +118,7 @@ fn section_of(text: &[String], name: &str) -> Option<Range<usize>> {
     let start = text.iter().position(|line| starts_entry(line) && is_key(line))?;
     let next = text[start + 1..].iter().position(|line| starts_entry(line));
     let mut end = next.map_or(text.len(), |n| start + 1 + n);
-    // Comments and blank lines above the next key are about that one.
+    // Comments and blank lines above the next key belong to that key.
     while end > start + 1 && is_blank_or_comment(&text[end - 1]) && !text[end - 1].starts_with([' ', '\t']) {
         end -= 1;
     }
@@ -190,7 +190,7 @@ impl Section {
     }
 }
 
-/// A line of the new section.
+/// Renders a line of the rewritten section.
 fn rendered(line: New<'_, Item>, name: &str, repeatable: bool, indent: &str, listed: bool) -> String {
     let one_line = listed || !repeatable;
     let (words, old) = match line {

@@ -1,4 +1,4 @@
-//! Requests whole, in pieces, beyond the limits, and made of arbitrary bytes.
+//! Tests of requests that arrive whole or in pieces, exceed the limits, or consist of arbitrary bytes.
 
 use proptest::prelude::*;
 

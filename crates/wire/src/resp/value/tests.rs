@@ -1,4 +1,4 @@
-//! Values whole, in pieces, beyond the limits, and made of arbitrary bytes.
+//! Tests of values that arrive whole or in pieces, exceed the limits, or consist of arbitrary bytes.
 
 use proptest::prelude::*;
 

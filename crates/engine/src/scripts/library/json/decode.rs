@@ -20,11 +20,11 @@ struct Reader<'t> {
     settings: &'t Settings,
     text: &'t [u8],
     at: usize,
-    /// The last string, without its escapes.
+    /// The last string that was parsed, with its escapes decoded.
     string: Vec<u8>,
 }
 
-/// A value that holds no others.
+/// A JSON value that is neither an array nor an object.
 enum Scalar {
     String,
     Number(f64),
@@ -33,7 +33,7 @@ enum Scalar {
 }
 
 impl Reader<'_> {
-    /// Pushes the next value.
+    /// Parses the next JSON value, and pushes it onto the Lua stack.
     fn value(&mut self, lua: &mut Stack<'_>, depth: usize) -> Result<(), Raise> {
         if let open @ (b'[' | b'{') = self.peek() {
             self.at += 1;

@@ -39,13 +39,13 @@ pub struct Settings {
     encode_depth: usize,
     decode_depth: usize,
     precision: usize,
-    /// This setting is only read back: no result depends on it.
+    /// The setting `encode_keep_buffer`, which is only read back: no result depends on it.
     keeps_buffer: Switch,
     encodes_invalid: Switch,
     decodes_invalid: Switch,
     /// A sparse list is written as an object; otherwise it is an error.
     converts_sparse: Switch,
-    /// A list is sparse if its highest index exceeds both `sparse_safe` and this many times its count.
+    /// A list is sparse if its highest index exceeds both `sparse_safe` and its count times this ratio.
     sparse_ratio: usize,
     sparse_safe: usize,
 }

@@ -13,14 +13,14 @@ impl Stack<'_> {
     /// Compiles `source`, and pushes it as a function.
     ///
     /// # Errors
-    /// The compiler's message.
+    /// The Lua compiler's error message.
     pub fn compile(&mut self, source: &[u8], name: &[u8]) -> Result<usize, String> {
         if source.first() == Some(&0x1b) || source.len() > SOURCE_BYTES {
             return Err("only source text of at most 512 MB can be compiled".into());
         }
         let name = CString::new(name.split(|byte| *byte == 0).next().unwrap_or_default()).unwrap_or_default();
-        // The parser does not protect the name from the collector (CVE-2025-49844). Strings are interned, so this copy
-        // does.
+        // The parser does not protect the chunk's name from the collector (CVE-2025-49844). Strings are interned, so a
+        // copy on the stack protects it.
         let at = self.push_bytes(name.as_bytes());
         self.grow();
         self.side.heap.may_refuse.set(true);
