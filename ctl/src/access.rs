@@ -39,13 +39,14 @@ pub struct Access {
 }
 
 impl Access {
-    /// Reads the file that the operator names, or else the first of the default files that exists.
+    /// Reads the file that the operator names, or else the first of the default files that is not empty.
     pub fn load(named: Option<&Path>) -> Result<Access> {
         let home = std::env::var_os("HOME").map(|home| Path::new(&home).join(".config"));
         let folder = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).or(home);
         let defaults =
             folder.map(|folder| folder.join("redoubtctl.conf")).into_iter().chain([SYSTEM_FILE.into()]);
-        let mut existing = defaults.filter(|file| file.exists());
+        // The installation leaves an empty file, which most users may not read.
+        let mut existing = defaults.filter(|file| file.metadata().is_ok_and(|it| it.len() > 0));
         let Some(file) = named.map(Path::to_owned).or_else(|| existing.next()) else {
             return Ok(Access::default());
         };
