@@ -3,8 +3,8 @@
 //! A paused Sentinel still sees that the master is down, but it neither reaches ODOWN nor supports the ODOWN of another
 //! Sentinel. So the pause holds while fewer Sentinels than the quorum lack it, whatever their program or version.
 //!
-//! Nothing else rests on ODOWN. So a master that returns with less data is still replaced, the in-sync set still
-//! changes, and a failover that an operator or the master asks for still runs.
+//! A master that returns with less data is still replaced if a replica holds back, as Redoubt's do. The in-sync set
+//! still changes, and a failover that an operator or the master asks for still runs. None of these rests on ODOWN.
 
 use super::model::Target;
 use super::timers::{Due, Ms};

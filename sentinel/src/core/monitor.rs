@@ -88,7 +88,9 @@ impl Core {
             (_, Some(f)) if replica.promoted && f.state == FailoverState::WaitPromotion => Some(f.state_at),
             _ => None,
         };
+        // In a pause of failovers there is no ODOWN, and an operator's failover needs fresh INFO all the same.
         let fast = master.o_down_since.is_some()
+            || (master.me.s_down() && master.cfg.failover_paused_until_secs != 0)
             || master.failover.is_some()
             || master.guard.is_some()
             || replica.link_down_ms != 0
