@@ -50,7 +50,10 @@ pub fn check_master(deployment: &Deployment, node: &Node) -> Result {
     let master = &deployment.master_of(node.shard).member;
     let why = match deployment.mode {
         Mode::Standalone => "No Sentinel watches it, so nobody would tell the clients.",
-        _ if master.answers() => return Ok(()),
+        _ if master.answers() => match deployment.login_trouble() {
+            Some(finding) => return Err(printable(&format!("{} {}", finding.text, finding.fix))),
+            None => return Ok(()),
+        },
         Mode::Sentinel => {
             "It does not answer. SENTINEL FAILOVER replaces it, and may lose its latest writes."
         }
@@ -110,9 +113,6 @@ pub fn hand_over(ctl: &Ctl, to: &Address, choice: Choice) -> Result<Address> {
     }
     check_master(&deployment, successor)?;
     objection(&deployment, successor).map_or(Ok(()), Err)?;
-    if let Some(finding) = deployment.login_trouble() {
-        return Err(ctl.answer_no(printable(&format!("{} {}", finding.text, finding.fix))));
-    }
     let master = deployment.master_of(successor.shard);
     let from = &master.member.address;
     ctl.out.say(printable(&format!(">>> Handing the master role from {from} to {to}")));
