@@ -168,7 +168,7 @@ fn ports_and_files_change_all_or_nothing_and_outlast_a_restart() {
             let reply = admin.say(&format!("SENTINEL CONFIG SET announce-port 7 {pairs}"));
             assert!(reply.contains(cause), "{reply}");
             let shown = say_plainly(port, "SENTINEL CONFIG GET *port");
-            assert_eq!(shown, format!("announce-port 0 port {port} tls-port 0"));
+            assert_eq!(shown, format!("announce-port 0 port {port} tls-port 0 http-port 0"));
         }
 
         let pairs = format!("tls-port {port} {files} announce-port 7 tls-key-file-pass it's:#secret");
