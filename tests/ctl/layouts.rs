@@ -20,7 +20,7 @@ const STAYS_DOWN: Duration = Duration::from_millis(4 * FAILURE_TIMEOUT_MS);
 const SHARDS: usize = 3;
 
 /// The hosts of a deployment's members. A layout without Sentinels is a cluster.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Layout {
     nodes: Vec<u8>,
     sentinels: Vec<u8>,
@@ -113,8 +113,8 @@ async fn kill_and_compare(nodes: &mut [Server], sentinels: &mut [Server], host: 
     goes_on
 }
 
-async fn try_host(seed: u64, host: u8) -> bool {
-    let (layout, hosts) = (Layout::random(seed), Hosts::default());
+async fn try_host(layout: Layout, host: u8) -> bool {
+    let hosts = Hosts::default();
     let what = format!("host {host} of {layout:?}");
     if layout.sentinels.is_empty() {
         let shape =
@@ -134,10 +134,13 @@ async fn try_host(seed: u64, host: u8) -> bool {
 
 #[tokio::test]
 async fn the_verdict_on_each_host_is_what_its_kill_does() {
-    let trials = (0..repeats::count("REDOUBT_LAYOUTS", 3, 50)).flat_map(|seed| {
-        let Layout { nodes, sentinels, .. } = Layout::random(seed);
-        let hosts: std::collections::BTreeSet<u8> = nodes.into_iter().chain(sentinels).collect();
-        hosts.into_iter().map(move |host| try_host(seed, host))
+    // A few random layouts may all survive, so the first one has a host that it cannot lose.
+    let lopsided = Layout { nodes: vec![1, 2], sentinels: vec![1, 1, 2], bystander: None, line: "" };
+    let random = (0..repeats::count("REDOUBT_LAYOUTS", 2, 50)).map(Layout::random);
+    let trials = [lopsided].into_iter().chain(random).flat_map(|layout| {
+        let hosts: std::collections::BTreeSet<u8> =
+            layout.nodes.iter().chain(&layout.sentinels).copied().collect();
+        hosts.into_iter().map(move |host| try_host(layout.clone(), host))
     });
     let went_on: Vec<bool> = futures_util::stream::iter(trials).buffer_unordered(3).collect().await;
     let count = went_on.iter().filter(|went_on| **went_on).count();

@@ -288,7 +288,9 @@ impl Operator {
             let refusal = member.restart().await.unwrap_err().to_string();
             assert!(refusal.contains("Authentication required"), "{refusal}");
             assert!(as_user::<String>(member.addr(), "default", old, "PING").await.is_err());
-            assert_eq!(as_user::<String>(member.addr(), "default", new, "PING").await.unwrap(), "PONG");
+            // The node may still be loading its files.
+            let ping = async || as_user::<String>(member.addr(), "default", new, "PING").await;
+            assert_eq!(wait::until("the new password works", LIMIT, ping).await.unwrap(), "PONG");
         }
         let is_whole = async || {
             let status = self.types("status --json", "").await.json();

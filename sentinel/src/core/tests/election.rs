@@ -191,7 +191,8 @@ fn an_operators_failover_outlasts_a_slow_disk() {
     assert_eq!(solo.count("-failover-abort-not-elected"), 0);
     solo.disk_works = true;
     solo.finish_writes();
-    solo.run_to("+elected-leader");
+    solo.run(100);
+    assert_eq!(solo.count("+elected-leader"), 1);
 }
 
 #[test]
