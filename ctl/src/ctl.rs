@@ -1,4 +1,4 @@
-//! What every verb works with: the way to the deployment, surveys, plans, and waits for a condition.
+//! The tools of every verb: access to the deployment, surveys, plans, and waits for a condition.
 
 use std::cell::{Cell, RefCell};
 use std::ops::Deref;

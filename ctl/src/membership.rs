@@ -1,4 +1,4 @@
-//! What `add` and `remove` share: the Sentinels' quorum and memory, and the report at the end.
+//! The steps that `add` and `remove` share: the Sentinels' quorum and memory, and the report at the end.
 
 use redoubt_admin::Result;
 use redoubt_admin::deployment::findings::Gravity;
@@ -95,7 +95,7 @@ fn literal_pattern(name: &str) -> String {
     name.chars().flat_map(|c| "*?[]\\".contains(c).then_some('\\').into_iter().chain([c])).collect()
 }
 
-/// What the in-sync set and its record still lack after a change of the members, if waiting can bring it.
+/// The reason why the in-sync set or its record has not settled after a change of the members, if waiting can end it.
 pub fn unsettled(deployment: &Deployment) -> Option<String> {
     let mut findings = deployment.findings().into_iter();
     let is_passing = |name| matches!(name, "set-changes" | "set-incomplete" | "set-blocked");

@@ -138,7 +138,7 @@ impl<'a> Removal<'a> {
     fn need_of(&self, node: &Node) -> Option<String> {
         let (deployment, member) = (self.deployment, &node.member);
         let is_master = deployment.is_master(node);
-        if is_master && !deployment.shards[node.shard].slots.is_empty() {
+        if deployment.serves(node) {
             let or_empty_it = node.id.map(|id| {
                 format!(
                     " To do without its shard, run `redoubtctl cluster rebalance {member} --weight {id}=0`."

@@ -1,4 +1,4 @@
-//! What `make deb` and `cargo install` deliver, judged without booting a machine.
+//! The results of `make deb` and `cargo install`, judged without booting a machine.
 
 use std::fs;
 use std::path::{Path, PathBuf};

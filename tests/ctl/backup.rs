@@ -246,7 +246,7 @@ async fn what_is_damaged_or_does_not_fit_is_refused_before_anything_is_replaced(
     verb("restore", target, &backup, &nowhere).await.ends(1, &["--no-backup", "Nothing was changed."]);
     assert_eq!(data_of(target).await, before);
 
-    // What a restore replaces is kept, and leads back.
+    // A restore backs up the data that it replaces, and that backup can be restored.
     let run = verb("restore", target, &scratch.path().join("dump.rdb"), "--yes --json").await;
     let kept = PathBuf::from(run.ends(0, &[]).json()["backup"].as_str().unwrap());
     assert_eq!(

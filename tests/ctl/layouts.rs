@@ -1,4 +1,4 @@
-//! What `status` says of a host's loss is what happens when that host is killed, in random layouts.
+//! In random layouts, the verdict of `status` on a host's loss agrees with the effect of killing that host.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

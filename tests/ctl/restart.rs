@@ -19,7 +19,7 @@ use crate::{Run, ctl, scratch, under_sentinels};
 
 const LIMIT: Duration = Duration::from_secs(90);
 const PROGRAMS: [&str; 2] = ["redoubt-node", "redoubt-sentinel"];
-/// What a node needs in order to go on after a restart without a full synchronisation.
+/// The directives with which a node goes on after a restart without a full synchronisation.
 const LINES: [&str; 2] = ["appendonly yes", "repl-backlog-size 16mb"];
 
 fn current() -> PathBuf {

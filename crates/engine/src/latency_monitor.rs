@@ -50,7 +50,7 @@ pub(crate) struct Sample {
     pub ms: u64,
 }
 
-/// What is known of one event since the last reset.
+/// The latency samples of one event since the last reset.
 #[derive(Debug, Default)]
 pub(crate) struct Series {
     /// The last samples, the oldest first. There is at least one.

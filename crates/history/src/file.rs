@@ -12,7 +12,7 @@ use redoubt_wire::replace::{recover, refuse_devices, replace};
 use crate::records::{MOST, Records};
 use crate::{Event, LastRun, Record};
 
-/// Of a longer file only the end is read.
+/// The most bytes that are read of a history file, from its end.
 const READ_BYTES: u64 = 4 << 20;
 
 /// The file, as far as this process knows it.
@@ -26,7 +26,7 @@ pub(crate) struct HistoryFile {
     unsynced: Option<File>,
 }
 
-/// What earlier runs have left.
+/// The history that earlier runs have left in the file.
 #[derive(Debug, Default)]
 pub(crate) struct Earlier {
     pub records: Records,

@@ -1,4 +1,4 @@
-//! What a node or a Sentinel remembers for `redoubtctl history`: failovers, restarts, stalls and full synchronisations.
+//! A node's or a Sentinel's records for `redoubtctl history`: failovers, restarts, stalls and full synchronisations.
 //!
 //! A state machine emits an [`Event`], and its driver adds that to the member's [`Journal`], which stamps it with the
 //! time. The journal keeps the last records of each kind in memory, where HISTORY or SENTINEL HISTORY finds them, and a thread

@@ -116,7 +116,7 @@ pub struct Phase {
     pub duration_ms: u64,
 }
 
-/// What a new master lacked of its predecessor's stream.
+/// The part of its predecessor's stream that a new master lacked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Lacked {

@@ -66,7 +66,7 @@ impl Series {
                 .strip_suffix(UNFINISHED)
                 .is_some_and(|name| is_time(name.trim_start_matches(BEFORE_RESTORE)))
             {
-                // What cannot be removed must not stop a new backup.
+                // A leftover folder that cannot be removed must not stop a new backup.
                 let _ = remove(&path);
             }
         }

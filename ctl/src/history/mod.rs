@@ -40,7 +40,7 @@ pub struct Arguments {
     until: Option<u64>,
 }
 
-/// What one member remembers, and what limits its worth.
+/// One member's records, with the reasons why they may be incomplete.
 #[derive(Debug, Default)]
 struct Answer {
     records: Vec<Record>,

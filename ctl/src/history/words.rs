@@ -15,7 +15,7 @@ pub fn name(event: &Event) -> &'static str {
     }
 }
 
-/// What the member did.
+/// Describes an event in words.
 pub fn details(event: &Event) -> String {
     match event {
         Event::Failover(failover) => of_failover(failover),

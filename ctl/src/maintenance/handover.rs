@@ -23,12 +23,12 @@ const FIRST_PAUSE: Duration = Duration::from_millis(500);
 const ATTEMPT_TIME: Duration = Duration::from_secs(6);
 const SET_SIZE: &str = "target-sync-replicas";
 
-/// Who has chosen the successor.
+/// Whether the operator or this program has chosen the successor.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Choice {
-    /// The operator has, so no other replica will do.
+    /// The operator has named the successor, so no other replica will do.
     Named,
-    /// This program has. Sentinels that take no name may choose another.
+    /// This program has chosen the successor. Sentinels that take no name may choose another.
     Free,
 }
 

@@ -6,7 +6,6 @@
 //! No run leaves a note of how far it came. The members' uptimes tell that, given the time at which it began.
 
 use std::collections::BTreeMap;
-use std::time::UNIX_EPOCH;
 
 use redoubt_admin::Result;
 use redoubt_admin::deployment::{Deployment, Member, Mode, Node};
@@ -77,7 +76,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
 }
 
 fn unix_secs() -> u64 {
-    UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+    redoubt_history::unix_ms() / 1000
 }
 
 /// Whether a member was certainly started at `since` or later. Its uptime may be up to a second too short.

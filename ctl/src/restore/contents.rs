@@ -17,7 +17,7 @@ use crate::ctl::Ctl;
 /// The number of parts of a large value from which its memory is estimated.
 const MEMORY_SAMPLES: usize = 16;
 
-/// What a source holds.
+/// A summary of the keys and functions in the source of a restore.
 #[derive(Default)]
 pub struct Contents {
     /// The part of each shard, in the order of [`Deployment::shards`].

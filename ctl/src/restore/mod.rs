@@ -145,7 +145,7 @@ fn plan(
 
 /// The masters that own slots.
 fn serving(deployment: &Deployment) -> impl Iterator<Item = &Node> {
-    deployment.masters().filter(|master| !deployment.shards[master.shard].slots.is_empty())
+    deployment.masters().filter(|master| deployment.serves(master))
 }
 
 fn holds_data(deployment: &Deployment) -> bool {

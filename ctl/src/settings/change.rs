@@ -12,7 +12,7 @@ use redoubt_wire::resp::value::Value;
 use super::{Kind, warn, why_absent};
 use crate::ctl::Ctl;
 
-// What a change may leave undone.
+// The flags that let a change of settings leave out members or their files.
 #[derive(Debug, Default, clap::Args)]
 pub struct Gaps {
     /// Change the other members, although some do not answer

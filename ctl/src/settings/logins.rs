@@ -12,7 +12,7 @@ use super::{Kind, rules};
 
 pub const DEFAULT_USER: &str = "default";
 
-/// What a login is for.
+/// The purpose of a login that the deployment's own members use.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Purpose {
     /// A node follows a master, or sends it slots.

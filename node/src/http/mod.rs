@@ -20,7 +20,7 @@ use crate::shared::Shared;
 
 const PROTECTED: &str = "This node is in protected mode, and answers only on the loopback. Give the default user a password, or set 'protected-mode no'.";
 
-/// Where the node listens for HTTP.
+/// The addresses and the port at which the node listens for HTTP.
 pub fn address(config: &Config) -> Address<'_> {
     let bind = if config.http_bind.is_empty() { &config.bind } else { &config.http_bind };
     Address { bind, port: config.http_port, tls: config.http_tls }

@@ -171,8 +171,7 @@ impl Driver {
         self.service.ready(&self.core.status());
         tokio::spawn(disk::watch(self.state_file.clone(), self.events.clone()));
         loop {
-            let since_1970 = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
-            self.core.set_wall_clock(self.now(), since_1970.as_millis() as u64);
+            self.core.set_wall_clock(self.now(), redoubt_history::unix_ms());
             let timers =
                 [self.core.poll_timeout(), self.clients.due(), self.pause.due(), self.watchdog.due()];
             let due = timers.into_iter().min().unwrap_or(Ms::MAX);

@@ -168,7 +168,7 @@ pub struct Summary {
     pub files: BTreeMap<String, Seal>,
 }
 
-/// What a file has to be like.
+/// The size and the checksum that a file of a backup must have.
 #[derive(PartialEq, Serialize, Deserialize)]
 pub struct Seal {
     /// The size of the file.

@@ -1,4 +1,4 @@
-//! What would happen if some members were lost now, without a handover and on top of those that are down already.
+//! The consequences of losing some members now, without a handover and on top of those that are down already.
 //!
 //! The latest writes that asynchronous replication loses are not counted: any failover without an in-sync set may lose
 //! them, wherever the members are.

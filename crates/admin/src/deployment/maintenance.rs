@@ -1,4 +1,4 @@
-//! What the members show of a pause of automatic failover, and of a drained host.
+//! The members' signs of a pause of automatic failover, and of a drained host.
 //!
 //! A pause is an end time on each Sentinel, or on each node of a cluster. A drained node has [`DRAINED_PRIORITY`] added
 //! to its priority. Unlike a priority of 0, that keeps its data from an empty master, and keeps it in the in-sync set.

@@ -24,22 +24,22 @@ use redoubt_wire::slot_set::SlotSet;
 
 use crate::link::{Address, Fields, Info};
 
-/// What replaces a master that fails.
+/// The way in which a deployment replaces a master that fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
-    /// Sentinels do.
+    /// Sentinels replace the master.
     Sentinel,
-    /// The other masters of a cluster do.
+    /// The other masters of a cluster elect a replica.
     Cluster,
-    /// Nothing does: a master, perhaps with replicas, on which no Sentinel was heard.
+    /// Nothing replaces the master, since no Sentinel was heard on it. It may have replicas.
     Standalone,
 }
 
 /// All members of a deployment at one moment, including those that do not answer.
 #[derive(Clone, Debug)]
 pub struct Deployment {
-    /// What replaces a master that fails.
+    /// The way in which a deployment replaces a master that fails.
     pub mode: Mode,
     /// The Sentinels' name for the master. It is empty in the other modes.
     pub name: String,
@@ -53,7 +53,7 @@ pub struct Deployment {
     pub virtual_ips: Vec<VirtualIp>,
 }
 
-/// What nodes and Sentinels have in common.
+/// The part of a survey that nodes and Sentinels have in common.
 #[derive(Clone, Debug)]
 pub struct Member {
     /// The address by which the deployment knows the member.

@@ -17,7 +17,7 @@ const HELLO_CHANNEL: &str = "__sentinel__:hello";
 /// A Sentinel says hello every two seconds.
 pub(super) const HELLO_WAIT: Duration = Duration::from_millis(2100);
 
-/// What a thread needs in order to connect.
+/// The logins, certificates and timeout with which a survey's threads connect.
 #[derive(Clone)]
 pub(super) struct Prober {
     login: Login,
@@ -26,7 +26,7 @@ pub(super) struct Prober {
     timeout: Duration,
 }
 
-/// What the first member tells about the rest of its deployment.
+/// The first member's account of the rest of its deployment.
 pub(super) enum Introduction {
     /// The member is a Sentinel, and this is the name of the master.
     Sentinel(String),

@@ -51,7 +51,7 @@ const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The life of a connection, which also ends one whose peer does not read.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Where the server listens.
+/// The addresses and the port of the HTTP server.
 #[derive(Clone, Copy, Debug)]
 pub struct Address<'a> {
     /// The addresses, in the form of the directive `bind`.
@@ -62,7 +62,7 @@ pub struct Address<'a> {
     pub tls: bool,
 }
 
-/// What a request asks the program.
+/// The question that an HTTP request puts to the program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Question {
     /// `/metrics`.
@@ -199,7 +199,7 @@ impl Running {
     }
 }
 
-/// What the connections share.
+/// The state that all HTTP connections share.
 #[derive(Default)]
 struct Service {
     ask: OnceLock<Box<dyn Fn(Request) + Send + Sync>>,

@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 
 use super::metrics::Kind;
 
-/// What becomes of a field.
+/// The way in which an INFO field appears in the metrics.
 #[derive(Debug)]
 pub(super) enum Place {
     /// The field's value, divided by `divisor`, is a metric.

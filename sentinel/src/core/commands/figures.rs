@@ -1,4 +1,4 @@
-//! What `http-port` shows of the state machine besides INFO. The figures are those of the commands in `show.rs`.
+//! The state machine's figures that `http-port` shows besides INFO. They are those of the commands in `show.rs`.
 
 use crate::core::Core;
 use crate::core::model::Target;

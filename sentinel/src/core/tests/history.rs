@@ -1,4 +1,4 @@
-//! What a leader and a witness put on record of a failover.
+//! The records that a leader and a witness keep of a failover.
 
 use redoubt_history::{Cause, Event, Failover, Lacked};
 use redoubt_wire::resp::value::Value;

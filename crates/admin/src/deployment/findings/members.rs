@@ -15,7 +15,7 @@ const NEARLY_FULL: u64 = 90;
 
 pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
     for node in &deployment.nodes {
-        let is_needed = deployment.is_master(node) && !deployment.shards[node.shard].slots.is_empty();
+        let is_needed = deployment.serves(node);
         judge_member(&node.member, if is_needed { "Master" } else { "Node" }, found);
         judge_disk(node, is_needed, found);
         judge_memory(node, is_needed, found);

@@ -1,4 +1,4 @@
-//! What is wrong with a deployment, and what would go wrong with its next failure. No I/O.
+//! The findings: a deployment's present troubles, and the risks of its next failure. No I/O.
 //!
 //! Each file has the rules for one subject. The names of findings are stable, because scripts and alerts match them, and
 //! `docs/status.md` lists them all.
