@@ -24,8 +24,11 @@ fn start(dir: &Path, change: impl FnOnce(&mut Config)) -> Stage {
 }
 
 fn give_up(stage: &Stage) {
-    stage.shared.lock().engine.give_up_data();
-    stage.run("PING");
+    // As in a batch, the outputs are delivered before the lock is free: a save must not walk the emptied dataset first.
+    let mut core = stage.shared.lock();
+    core.engine.give_up_data();
+    let _ = stage.shared.deliver(&mut core);
+    drop(core);
     stage.shared.aside.wait();
 }
 
