@@ -443,7 +443,8 @@ fn join_cluster(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer], as_s
     }
     newcomers.iter().try_for_each(|node| until_copied(ctl, &node.address))?;
     let now = ctl.survey()?;
-    if now.hosts().iter().any(|host| !now.loss_of_host(host).is_harmless()) {
+    let losses = now.losses();
+    if now.hosts().iter().any(|host| !losses.of_host(host).is_harmless()) {
         // No share is this far from even, so no slot moves.
         ctl.cluster_verb(&["rebalance", &entry, "--spread", "--threshold", "1e15"])?;
     }

@@ -44,7 +44,7 @@ pub fn obstacle(deployment: &Deployment, leaving: &[&Member]) -> Option<String> 
     if let Some(Absence::Refused(why)) = leaving.iter().find_map(|member| member.absence.as_ref()) {
         return Some(format!("It could not be checked. {why}"));
     }
-    let loss = deployment.stop_of(|member| is_among(member, leaving));
+    let loss = deployment.losses().of_stop(|member| is_among(member, leaving));
     if !loss.is_harmless() {
         return Some(format!("That would {loss}."));
     }

@@ -190,10 +190,9 @@ fn as_json(deployment: &Deployment, findings: &[Finding]) -> [(&'static str, Val
         let holder = deployment.holder_of(virtual_ip).map(|node| node.member.to_string());
         json!({"address": virtual_ip.address.host, "holder": holder})
     });
-    let hosts = deployment
-        .hosts()
-        .into_iter()
-        .map(|host| json!({"host": host, "loss": deployment.loss_of_host(host)}));
+    let losses = deployment.losses();
+    let hosts =
+        deployment.hosts().into_iter().map(|host| json!({"host": host, "loss": losses.of_host(host)}));
     [
         ("mode", json!(deployment.mode)),
         ("name", json!(deployment.name)),

@@ -6,6 +6,9 @@
 use super::replica::Flaw;
 use super::{Deployment, Member, Mode, Node, field};
 
+/// A host of a large cluster may have a reason for each of its shards, so a sentence names only this many.
+const NAMED_REASONS: usize = 3;
+
 /// The consequences of a loss, each as a clause in lower case.
 #[derive(Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Loss {
@@ -26,101 +29,142 @@ impl std::fmt::Display for Loss {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let effects = [("stop service", &self.stops), ("cost data", &self.loses)];
         let effects = effects.iter().filter(|(_, reasons)| !reasons.is_empty());
-        let effects = effects.map(|(effect, reasons)| format!("{effect} ({})", reasons.join("; ")));
+        let effects = effects.map(|(effect, reasons)| match reasons.split_at_checked(NAMED_REASONS) {
+            Some((named, rest @ [_, ..])) => {
+                format!("{effect} ({}; and {} more)", named.join("; "), rest.len())
+            }
+            _ => format!("{effect} ({})", reasons.join("; ")),
+        });
         f.write_str(&crate::terminal::joined(effects, " and "))
     }
 }
 
+/// A judge of losses. It assesses each replica once, so that a verdict for every host of a large cluster is quick.
+pub struct Losses<'a> {
+    deployment: &'a Deployment,
+    /// The masters that have slots, each with its replicas.
+    shards: Vec<(&'a Node, Vec<Replica<'a>>)>,
+}
+
+/// The abilities of a replica, whichever members are lost.
+struct Replica<'a> {
+    node: &'a Node,
+    /// The replica receives its master's stream.
+    is_linked: bool,
+    /// The replica's data may differ from its master's.
+    differs: bool,
+    may_join_set: bool,
+    /// A failover could promote the replica, if need be with data that differ.
+    is_successor: bool,
+    /// A pause or a setting keeps the replica from starting a failover.
+    is_held: bool,
+}
+
 impl Deployment {
+    /// The judge of what the loss of members would do to this deployment.
+    pub fn losses(&self) -> Losses<'_> {
+        let mut shards: Vec<_> = self.masters().map(|master| (master, Vec::new())).collect();
+        for node in self.nodes.iter().filter(|node| !self.is_master(node)) {
+            let flaw = self.flaw_of(node);
+            let differs = flaw == Some(Flaw::Differs);
+            shards[node.shard].1.push(Replica {
+                node,
+                is_linked: matches!(flaw, None | Some(Flaw::Differs | Flaw::NeverStands)),
+                differs,
+                may_join_set: self.may_join_set(node),
+                is_successor: self.can_take_over(node) || differs && !self.has_set(node),
+                is_held: node.pause_left_secs().is_some() || flaw == Some(Flaw::NeverStands),
+            });
+        }
+        shards.retain(|(master, _)| self.serves(master));
+        Losses { deployment: self, shards }
+    }
+}
+
+impl Losses<'_> {
     /// The consequences of losing a host.
-    pub fn loss_of_host(&self, host: &str) -> Loss {
-        self.loss_of(|member| member.host == host)
+    pub fn of_host(&self, host: &str) -> Loss {
+        self.of(|member| member.host == host)
     }
 
     /// The consequences of losing the members for which `is_lost` holds.
-    pub fn loss_of(&self, is_lost: impl Fn(&Member) -> bool) -> Loss {
+    pub fn of(&self, is_lost: impl Fn(&Member) -> bool) -> Loss {
         let has_spares = self.has_enough_spares(&|member| member.answers() && !is_lost(member));
         self.judge(is_lost, usize::from(has_spares))
     }
 
-    /// Like [`Deployment::loss_of`], for a planned stop. That does not rely on replica migration, since writes would be
-    /// refused until the spare has copied its new master.
-    pub fn stop_of(&self, is_stopped: impl Fn(&Member) -> bool) -> Loss {
+    /// Like [`Losses::of`], for a planned stop. That does not rely on replica migration, since writes would be refused
+    /// until the spare has copied its new master.
+    pub fn of_stop(&self, is_stopped: impl Fn(&Member) -> bool) -> Loss {
         self.judge(is_stopped, 0)
     }
 
     fn judge(&self, is_lost: impl Fn(&Member) -> bool, spare: usize) -> Loss {
         let remains = |member: &Member| member.answers() && !is_lost(member);
         let mut loss = Loss::default();
-        let serving = || (0..self.shards.len()).filter(|shard| !self.shards[*shard].slots.is_empty());
-        serving().for_each(|shard| self.judge_shard(shard, &remains, spare, &mut loss));
-        match self.mode {
-            Mode::Sentinel => loss.stops.extend(self.lacks_sentinels(&remains)),
-            Mode::Cluster => {
-                let left = serving().filter(|shard| remains(&self.master_of(*shard).member)).count();
-                let all = serving().count();
-                if left * 2 <= all {
-                    loss.stops
-                        .push(format!("only {left} of {all} masters would be left, which is no majority"));
-                }
-            }
-            Mode::Standalone if remains(&self.master_of(0).member) => {}
-            Mode::Standalone => loss.stops.push("no Sentinel would replace the master".into()),
+        for (master, replicas) in &self.shards {
+            judge_shard(master, replicas, &remains, spare, &mut loss);
         }
+        let all = self.shards.len();
+        let left = self.shards.iter().filter(|(master, _)| remains(&master.member)).count();
+        loss.stops.extend(match self.deployment.mode {
+            Mode::Sentinel => self.deployment.lacks_sentinels(&remains),
+            Mode::Cluster => (left * 2 <= all)
+                .then(|| format!("only {left} of {all} masters would be left, which is no majority")),
+            Mode::Standalone => (left == 0).then(|| "no Sentinel would replace the master".into()),
+        });
         loss
     }
 
     /// Whether a cluster's replica migration would give a replica to every master that is left without one.
     fn has_enough_spares(&self, remains: &dyn Fn(&Member) -> bool) -> bool {
         let (mut orphans, mut spares) = (0, 0);
-        for shard in (0..self.shards.len()).filter(|shard| !self.shards[*shard].slots.is_empty()) {
-            let left: Vec<_> =
-                self.nodes.iter().filter(|node| node.shard == shard && remains(&node.member)).collect();
+        for (master, replicas) in &self.shards {
+            let nodes = [*master].into_iter().chain(replicas.iter().map(|replica| replica.node));
+            let left: Vec<_> = nodes.filter(|node| remains(&node.member)).collect();
             orphans += u64::from(left.len() == 1);
-            if let Some(node) =
-                left.last().filter(|node| node.setting("cluster-allow-replica-migration") == "yes")
+            if let [_, .., last] = left[..]
+                && last.setting("cluster-allow-replica-migration") == "yes"
             {
-                spares += (left.len() as u64 - 1).saturating_sub(node.number("cluster-migration-barrier"));
+                spares += (left.len() as u64 - 1).saturating_sub(last.number("cluster-migration-barrier"));
             }
         }
-        self.mode == Mode::Cluster && orphans <= spares
+        self.deployment.mode == Mode::Cluster && orphans <= spares
     }
+}
 
-    /// `spare` is the number of replicas that a master without any would get from other shards.
-    fn judge_shard(&self, shard: usize, remains: &dyn Fn(&Member) -> bool, spare: usize, loss: &mut Loss) {
-        let master = self.master_of(shard);
-        let is_linked =
-            |node: &&Node| matches!(self.flaw_of(node), None | Some(Flaw::Differs | Flaw::NeverStands));
-        let left = self.replicas_of(shard).filter(|node| remains(&node.member));
-        let linked = left.clone().filter(is_linked);
-        let eligible = linked.clone().filter(|node| self.may_join_set(node)).count();
-        let name = &master.member;
-        if remains(&master.member) {
-            return loss.stops.extend(lacks_replicas(master, linked.count().max(spare), eligible));
-        }
-        let whole = linked.clone().find(|node| self.can_take_over(node));
-        let differing =
-            linked.clone().find(|node| self.flaw_of(node) == Some(Flaw::Differs) && !self.has_set(node));
-        let is_held =
-            |node: &Node| node.pause_left_secs().is_some() || self.flaw_of(node) == Some(Flaw::NeverStands);
-        match whole.or(differing) {
-            Some(_) if linked.clone().all(is_held) => {
-                loss.stops.push(format!("automatic failover from {name} is paused"))
-            }
-            Some(successor) => {
-                loss.stops.extend(lacks_replicas(
-                    successor,
-                    (left.count() - 1).max(spare),
-                    eligible.saturating_sub(1),
-                ));
-            }
-            None => loss.stops.push(format!("no replica could take over from {name}")),
-        }
-        if linked.clone().all(|node| self.flaw_of(node) == Some(Flaw::Differs)) {
-            loss.loses.push(format!("no other node has all the data of {name}"));
-        }
+/// `spare` is the number of replicas that a master without any would get from other shards.
+fn judge_shard(
+    master: &Node,
+    replicas: &[Replica<'_>],
+    remains: &dyn Fn(&Member) -> bool,
+    spare: usize,
+    loss: &mut Loss,
+) {
+    let left = replicas.iter().filter(|replica| remains(&replica.node.member));
+    let linked = left.clone().filter(|replica| replica.is_linked);
+    let eligible = linked.clone().filter(|replica| replica.may_join_set).count();
+    let name = &master.member;
+    if remains(name) {
+        return loss.stops.extend(lacks_replicas(master, linked.count().max(spare), eligible));
     }
+    let successor =
+        linked.clone().filter(|replica| replica.is_successor).min_by_key(|replica| replica.differs);
+    loss.stops.extend(match successor {
+        Some(_) if linked.clone().all(|replica| replica.is_held) => {
+            Some(format!("automatic failover from {name} is paused"))
+        }
+        Some(successor) => {
+            lacks_replicas(successor.node, (left.count() - 1).max(spare), eligible.saturating_sub(1))
+        }
+        None => Some(format!("no replica could take over from {name}")),
+    });
+    if linked.clone().all(|replica| replica.differs) {
+        loss.loses.push(format!("no other node has all the data of {name}"));
+    }
+}
 
+impl Deployment {
     fn lacks_sentinels(&self, remains: &dyn Fn(&Member) -> bool) -> Option<String> {
         let left: Vec<_> = self.sentinels.iter().filter(|sentinel| remains(&sentinel.member)).collect();
         let (count, all) = (left.len(), self.sentinels.len());
@@ -170,13 +214,13 @@ mod tests {
     #[test]
     fn three_hosts_with_a_node_and_a_sentinel_each_can_lose_any() {
         let deployment = under_sentinels("abc", "abc");
-        assert!(deployment.hosts().iter().all(|host| deployment.loss_of_host(host).is_harmless()));
+        assert!(deployment.hosts().iter().all(|host| deployment.losses().of_host(host).is_harmless()));
     }
 
     #[test]
     fn most_sentinels_matter_only_beside_the_master() {
-        assert!(under_sentinels("ab", "abb").loss_of_host("b").is_harmless());
-        let loss = under_sentinels("ab", "aab").loss_of_host("a");
+        assert!(under_sentinels("ab", "abb").losses().of_host("b").is_harmless());
+        let loss = under_sentinels("ab", "aab").losses().of_host("a");
         assert_eq!(
             loss.to_string(),
             "stop service (only 1 of 3 Sentinels would be left, and a failover needs 2)"
@@ -185,28 +229,35 @@ mod tests {
 
     #[test]
     fn four_sentinels_need_three_votes() {
-        assert!(!under_sentinels("ab", "aabc").loss_of_host("a").is_harmless());
+        assert!(!under_sentinels("ab", "aabc").losses().of_host("a").is_harmless());
     }
 
     #[test]
     fn a_host_with_every_copy_costs_data() {
-        assert_eq!(under_sentinels("aa", "bcd").loss_of_host("a").loses.len(), 1);
-        assert_eq!(cluster(&["aa", "bc", "cb"]).loss_of_host("a").loses.len(), 1);
+        assert_eq!(under_sentinels("aa", "bcd").losses().of_host("a").loses.len(), 1);
+        assert_eq!(cluster(&["aa", "bc", "cb"]).losses().of_host("a").loses.len(), 1);
     }
 
     #[test]
     fn a_member_that_is_down_counts_as_lost() {
         let mut deployment = under_sentinels("abc", "abc");
         deployment.sentinels[1].member.absence = Some(crate::deployment::Absence::Down(String::new()));
-        assert!(!deployment.loss_of_host("a").is_harmless());
-        assert!(deployment.loss_of_host("c").is_harmless());
+        assert!(!deployment.losses().of_host("a").is_harmless());
+        assert!(deployment.losses().of_host("c").is_harmless());
     }
 
     #[test]
     fn a_cluster_needs_most_of_its_masters() {
-        assert!(cluster(&["ab", "bc", "ca"]).loss_of_host("a").is_harmless());
-        let loss = cluster(&["ab", "ac", "bc", "ca"]).loss_of_host("a");
+        assert!(cluster(&["ab", "bc", "ca"]).losses().of_host("a").is_harmless());
+        let loss = cluster(&["ab", "ac", "bc", "ca"]).losses().of_host("a");
         assert_eq!(loss.stops, ["only 2 of 4 masters would be left, which is no majority"]);
+    }
+
+    #[test]
+    fn a_sentence_names_only_the_first_reasons() {
+        let loss = cluster(&["aa"; 10]).losses().of_host("a");
+        assert_eq!(loss.loses.len(), 10);
+        assert!(loss.to_string().ends_with("all the data of a:7004; and 7 more)"), "{loss}");
     }
 
     #[test]
@@ -221,8 +272,8 @@ mod tests {
         for node in &mut deployment.nodes {
             node.config = Some(settings.map(|(name, value)| (name.into(), value.into())).into());
         }
-        assert!(deployment.loss_of_host("d").is_harmless());
-        assert!(!deployment.stop_of(|member| member.host == "d").is_harmless());
+        assert!(deployment.losses().of_host("d").is_harmless());
+        assert!(!deployment.losses().of_stop(|member| member.host == "d").is_harmless());
     }
 
     #[test]
@@ -237,6 +288,6 @@ mod tests {
         let mut deployment = under_sentinels("ab", "abc");
         let demands = [("min-replicas-to-write", "1"), ("min-replicas-max-lag", "10")];
         deployment.nodes[1].config = Some(demands.map(|(name, value)| (name.into(), value.into())).into());
-        assert!(deployment.loss_of_host("a").to_string().contains("`min-replicas-to-write 1`"));
+        assert!(deployment.losses().of_host("a").to_string().contains("`min-replicas-to-write 1`"));
     }
 }

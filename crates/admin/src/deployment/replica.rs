@@ -135,15 +135,15 @@ mod tests {
         let mut deployment = under_sentinels("ab", "abc");
         deployment.nodes[0].member.info.0 += "\nslave0:ip=b,port=7001,state=online,offset=9,lag=40";
         assert_eq!(deployment.flaw_of(&deployment.nodes[1]), Some(Flaw::Lags));
-        assert_eq!(deployment.loss_of_host("a").loses.len(), 1);
-        assert!(deployment.loss_of_host("b").is_harmless());
+        assert_eq!(deployment.losses().of_host("a").loses.len(), 1);
+        assert!(deployment.losses().of_host("b").is_harmless());
     }
 
     #[test]
     fn a_replica_of_a_replica_keeps_the_data_and_does_not_take_over() {
         let mut deployment = under_sentinels("aab", "cde");
         deployment.nodes[2].member.info.0 += "\nmaster_host:a\nmaster_port:7001";
-        let loss = deployment.loss_of_host("a");
+        let loss = deployment.losses().of_host("a");
         assert_eq!((loss.stops.len(), loss.loses.len()), (1, 0));
     }
 }

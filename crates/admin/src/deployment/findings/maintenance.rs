@@ -45,8 +45,8 @@ mod tests {
         for (at, holds) in [(0, false), (1, true)] {
             deployment.sentinels[at].master.insert(SENTINEL_PAUSE.into(), "600".into());
             assert!(text_of(&deployment, "failover-paused").unwrap().contains("another 10 min on d:26379"));
-            assert_eq!(deployment.loss_of_host("a").to_string().contains("paused"), holds);
-            assert!(deployment.loss_of_host("b").is_harmless());
+            assert_eq!(deployment.losses().of_host("a").to_string().contains("paused"), holds);
+            assert!(deployment.losses().of_host("b").is_harmless());
         }
     }
 
@@ -59,7 +59,7 @@ mod tests {
             replica.config = Some([(CLUSTER_PAUSE.into(), "600".into())].into());
             replica.member.info.0 += &format!("\nserver_time_usec:{clock_secs}000000");
             assert_eq!(text_of(&deployment, "failover-paused").is_some(), holds);
-            assert_eq!(deployment.loss_of_host("a").is_harmless(), !holds);
+            assert_eq!(deployment.losses().of_host("a").is_harmless(), !holds);
         }
     }
 
@@ -69,7 +69,7 @@ mod tests {
         let drained = Some([("replica-priority".into(), "1000000100".into())].into());
         deployment.nodes[1].config.clone_from(&drained);
         assert!(text_of(&deployment, "host-drained").unwrap().starts_with("Host b is drained: "));
-        assert!(deployment.loss_of_host("a").is_harmless());
+        assert!(deployment.losses().of_host("a").is_harmless());
         deployment.nodes[0].config = drained;
         assert!(text_of(&deployment, "host-drained").unwrap().contains("a:7000 is a master"));
     }

@@ -96,11 +96,12 @@ fn listed(members: &[&Member]) -> String {
 
 fn judge_hosts(deployment: &Deployment, found: &mut Found) {
     // Where service has stopped already, every host would get the same finding.
-    if !deployment.loss_of(|_| false).is_harmless() {
+    let losses = deployment.losses();
+    if !losses.of(|_| false).is_harmless() {
         return;
     }
     for host in deployment.hosts() {
-        let loss = deployment.loss_of_host(host);
+        let loss = losses.of_host(host);
         if loss.is_harmless() {
             continue;
         }
