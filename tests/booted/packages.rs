@@ -56,6 +56,7 @@ fn with_dpkg_and_with_lintian_the_packages_are_complete_and_have_no_error() {
             assert!(files.contains(&format!(" ./usr/{file}\n")), "{package} lacks {file}:\n{files}");
         }
     }
+    assert!(files_of("redoubtctl").contains("doc/redoubtctl/licences.gz"));
     let files = files_of("redoubt");
     for file in ["system/redoubt-node@.service", "system/redoubt-backup.timer", "sysusers.d/redoubt.conf"] {
         assert!(files.contains(file), "{file}:\n{files}");
