@@ -169,6 +169,12 @@ async fn sentinels() {
     let mut site = Site::with_packages().await;
     site.follow(START, SENTINELS).await;
     site.follow(START, "Connect an application").await;
+    let nightly = section("docs/backups.md", "Every night");
+    let nightly = Vec::from_iter(commands(&nightly).take_while(|line| *line != "[Service]")).join("\n");
+    site.terminals[1].run(&nightly).await;
+    site.terminals[1]
+        .run("systemctl is-active redoubt-backup.timer && ls /var/lib/redoubt-backups/*/backup.json")
+        .await;
     let mut killed = false;
     for (on, block) in blocks("docs/virtual-ip.md", "Set it up, and test a failover") {
         if block.contains("INCR beats") {
