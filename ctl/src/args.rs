@@ -1,8 +1,9 @@
 //! The command line: the list of verbs, and the options of all of them. Each verb's file has its own arguments.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::{Args, Parser, Subcommand, value_parser};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use redoubt_admin::tls::TlsFlags;
 
 const AFTER_HELP: &str = "\
@@ -26,6 +27,29 @@ pub struct Cli {
     pub verb: Verb,
     #[command(flatten)]
     pub options: Options,
+}
+
+impl Cli {
+    /// Parses the command line. Where ADDRESS may be left out before another argument, clap takes a word that an option
+    /// follows for that other argument. So a line that fails is tried again with ADDRESS required.
+    pub fn read(words: &[OsString]) -> Result<Cli, clap::Error> {
+        Cli::try_parse_from(words).or_else(|error| {
+            let strict =
+                Cli::command().mut_subcommands(|verb| match verb.is_allow_missing_positional_set() {
+                    true => {
+                        verb.allow_missing_positional(false).mut_args(|arg| match arg.get_id() == "address" {
+                            true => arg.required(true),
+                            false => arg,
+                        })
+                    }
+                    false => verb,
+                });
+            strict
+                .try_get_matches_from(words)
+                .and_then(|matches| Cli::from_arg_matches(&matches))
+                .or(Err(error))
+        })
+    }
 }
 
 #[derive(Debug, Subcommand)]
@@ -122,12 +146,12 @@ pub struct Options {
     #[arg(long, global = true)]
     pub json: bool,
     /// The longest wait for a step that makes no progress
-    #[arg(long = "timeout", global = true, value_name = "MS")]
-    #[arg(default_value_t = 60_000, value_parser = value_parser!(u64).range(1..=i32::MAX as u64))]
+    #[arg(long = "timeout", global = true, value_name = "TIME")]
+    #[arg(default_value = "60s", value_parser = crate::span::timeout)]
     pub timeout_ms: u64,
     /// A member counts as down if it is silent for this long after the others have answered
-    #[arg(long = "probe-timeout", global = true, value_name = "MS", env = "REDOUBTCTL_PROBE_TIMEOUT")]
-    #[arg(default_value_t = 800, value_parser = value_parser!(u64).range(1..=600_000))]
+    #[arg(long = "probe-timeout", global = true, value_name = "TIME", env = "REDOUBTCTL_PROBE_TIMEOUT")]
+    #[arg(default_value = "800ms", value_parser = crate::span::timeout)]
     pub probe_timeout_ms: u64,
     #[command(flatten)]
     pub tls: TlsFlags,
@@ -135,10 +159,23 @@ pub struct Options {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
+    use super::*;
+
+    #[test]
+    fn an_option_may_stand_between_the_address_and_the_next_argument() {
+        let read = |line: &str| Cli::read(&line.split(' ').map(OsString::from).collect::<Vec<_>>());
+        for verb in ["add", "backup", "can-stop", "drain", "remove", "restore", "undrain"] {
+            let [between, after] =
+                ["a:1 --yes b", "a:1 b --yes"].map(|rest| read(&format!("ctl {verb} {rest}")));
+            assert_eq!(format!("{:?}", between.unwrap()), format!("{:?}", after.unwrap()));
+            assert!(
+                read(&format!("ctl {verb} b --yes")).is_ok() && read(&format!("ctl {verb} a b c")).is_err()
+            );
+        }
+    }
 
     #[test]
     fn the_command_line_is_consistent() {
-        super::Cli::command().debug_assert();
+        Cli::command().debug_assert();
     }
 }

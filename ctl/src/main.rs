@@ -17,6 +17,7 @@ mod pages;
 mod remove;
 mod restore;
 mod settings;
+mod span;
 mod status;
 mod table;
 
@@ -24,7 +25,6 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use args::{Cli, Verb};
-use clap::Parser;
 use ctl::Ctl;
 use redoubt_admin::Result;
 
@@ -42,7 +42,7 @@ fn main() -> ExitCode {
     {
         return pages::write(share.as_ref());
     }
-    let Cli { verb, options } = Cli::parse_from(words);
+    let Cli { verb, options } = Cli::read(&words).unwrap_or_else(|error| error.exit());
     redoubt_net::open_files::raise_to(redoubt_admin::OPEN_FILES);
     let mut ctl = Ctl::new(options);
     let result = carry_out(&mut ctl, verb);

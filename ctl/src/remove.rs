@@ -107,7 +107,7 @@ impl<'a> Removal<'a> {
             return Some(format!("Service has to work first. {} {}", outage.text, outage.fix));
         }
         if self.leaving.iter().any(|member| !matches!(member.absence, Some(Absence::Down(_))))
-            && let Some(why) = crate::can_stop::obstacle(deployment, &self.leaving)
+            && let Some(why) = crate::can_stop::obstacle(&self.without_leaving_logins(), &self.leaving)
         {
             return Some(why);
         }
@@ -132,6 +132,16 @@ impl<'a> Removal<'a> {
         (has_set && staying * 2 <= all).then(|| {
             format!("Only {staying} of {all} Sentinels would be left, too few to change the in-sync set. Add some first.")
         })
+    }
+
+    /// The deployment without the users and directives of the leaving nodes. They never return, so a wrong login on one of
+    /// them is no reason to keep it.
+    fn without_leaving_logins(&self) -> Deployment {
+        let mut deployment = self.deployment.clone();
+        for node in deployment.nodes.iter_mut().filter(|node| self.leaves(&node.member)) {
+            (node.member.users, node.config) = (None, None);
+        }
+        deployment
     }
 
     /// The reason why the deployment cannot do without a node's data or role.

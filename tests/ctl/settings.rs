@@ -53,6 +53,7 @@ async fn a_directive_is_set_on_all_members_and_in_their_files_or_on_none() {
     at(entry, "config set timeout soon --yes").await.ends(1, &["taken back on all"]);
     at(entry, "config set timeuot 1 --yes").await.ends(1, &["has no directive `timeuot`"]);
     at(entry, "config set port 1 --yes").await.ends(1, &["needs its own"]);
+    at(entry, "config set http-port 9121 --yes").await.ends(1, &["cannot share one `http-port`"]);
     at(entry, "config set requirepass x --yes").await.ends(1, &["redoubtctl password"]);
     // The master comes last, so two nodes have the value when it refuses.
     tell(&nodes[0], "ACL SETUSER default -config|set").await;

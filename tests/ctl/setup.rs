@@ -156,11 +156,15 @@ fn new_folder(parent: &Path, name: &str) -> PathBuf {
 #[test]
 fn with_netns_sentinels_are_set_up_and_the_masters_dead_host_is_replaced() {
     on_a_site("setup::with_netns_sentinels_are_set_up_and_the_masters_dead_host_is_replaced", async |site| {
-        site.init("--mode sentinel --vip 10.0.0.100/24 --down-after 5000 10.0.0.1 10.0.0.2 10.0.0.3 --out")
+        site.init("--mode sentinel --vip 10.0.0.100/24 --down-after 5s --http-port 9121 10.0.0.1 10.0.0.2 10.0.0.3 --out")
             .await;
         [2, 1, 0].into_iter().for_each(|host| site.start(host));
         site.healthy().await;
         site.answer("10.0.0.100:6379", "SET kept yes").await;
+        for address in ["10.0.0.2:9121", "10.0.0.2:9122", "10.0.0.2:9123"] {
+            let connected = site.net.host(DESK).run(|| std::net::TcpStream::connect(address));
+            connected.unwrap_or_else(|error| panic!("no HTTP port at {address}: {error}"));
+        }
         assert!(site.answer("10.0.0.100:6379", "INFO replication").await.contains("insync_replicas:"));
         assert!(
             site.answer("10.0.0.2:26379", "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster")
@@ -212,6 +216,9 @@ fn with_netns_an_open_deployment_grows_and_shrinks_and_takes_no_node_with_data()
             )
             .await;
 
+            // A node that could not log in again must not be stopped for a while, but it may go for good.
+            site.answer("10.0.0.2:6379", "CONFIG SET masterauth wrong").await;
+            site.until("can-stop 10.0.0.1:26379 --json 10.0.0.2", 3, "`masterauth` that is wrong").await;
             site.until("remove 10.0.0.2 --yes --json", 0, r#""removed""#).await;
             assert!(!site.healthy().await.contains("10.0.0.2:"));
             assert!(site.answer("10.0.0.4:26379", "SENTINEL MASTER mymaster").await.contains("quorum 2"));

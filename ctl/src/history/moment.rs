@@ -11,10 +11,8 @@ pub fn parse(text: &str) -> Result<u64> {
 }
 
 fn before<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Option<i64> {
-    for (unit, secs) in [('s', 1), ('m', 60), ('h', 3600), ('d', 86_400)] {
-        if let Some(count) = text.strip_suffix(unit).and_then(|count| count.parse::<u32>().ok()) {
-            return Some(now.timestamp_millis() - i64::from(count) * secs * 1000);
-        }
+    if let Some(age_ms) = crate::span::with_unit(text) {
+        return Some(now.timestamp_millis() - age_ms as i64);
     }
     if let Ok(time) = DateTime::parse_from_rfc3339(text) {
         return Some(time.timestamp_millis());

@@ -30,6 +30,9 @@ pub struct Blueprint {
     /// Each host has a node on each of these ports.
     pub ports: Vec<u16>,
     pub down_after_ms: u64,
+    /// The first of a host's ports for HTTP.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub http_port: Option<u16>,
     /// The limit of each node, in bytes.
     pub maxmemory: Option<u64>,
     pub appendonly: bool,
@@ -110,6 +113,16 @@ impl Blueprint {
         self.sentinels.as_ref()?.virtual_ip.as_ref()
     }
 
+    /// The number of programs on each host.
+    fn programs(&self) -> usize {
+        self.ports.len() + usize::from(self.sentinels.is_some()) + usize::from(self.virtual_ip().is_some())
+    }
+
+    /// A host's ports for HTTP: those of the nodes, then the Sentinel's, then the agent's.
+    pub fn http_ports(&self) -> impl Iterator<Item = u16> {
+        self.http_port.into_iter().flat_map(|first| first..=u16::MAX).take(self.programs())
+    }
+
     /// The blueprint without the hosts that are `gone`, and with the `new` ones at its end.
     pub fn with_hosts(mut self, new: &[Host], gone: &[String]) -> Result<Blueprint> {
         // A run that was interrupted has made the change already.
@@ -164,8 +177,11 @@ impl Blueprint {
                 }
             }
         }
+        if self.http_port.is_some() && self.http_ports().count() < self.programs() {
+            return Err("Each program of a host needs a port from --http-port on. Choose a lower one.".into());
+        }
         let mut seen = BTreeSet::new();
-        if let Some(port) = ports.into_iter().find(|port| !seen.insert(*port)) {
+        if let Some(port) = ports.into_iter().chain(self.http_ports()).find(|port| !seen.insert(*port)) {
             return Err(format!("Port {port} would be used twice on each host. Choose another."));
         }
         self.virtual_ip().map_or(Ok(()), |virtual_ip| virtual_ip.check(&self.hosts))

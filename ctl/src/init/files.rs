@@ -91,7 +91,8 @@ pub fn of_host(
     joins: bool,
 ) -> Result<Vec<File>> {
     let writer = Writer { blueprint, host, joins };
-    let nodes = blueprint.ports.iter().map(|port| (format!("node-{port}.conf"), writer.node(*port)));
+    let ports = blueprint.ports.iter().enumerate();
+    let nodes = ports.map(|(at, port)| (format!("node-{port}.conf"), writer.node(*port, at)));
     let mut files: Vec<(String, String)> = nodes.collect();
     if let Some(sentinels) = &blueprint.sentinels {
         files.push(("sentinel.conf".into(), writer.sentinel(sentinels)));
@@ -157,8 +158,8 @@ impl Writer<'_> {
         self.blueprint.hosts.iter().filter(|other| *other != self.host)
     }
 
-    /// The start of a node's or a Sentinel's file: where it listens, and how.
-    fn server(&self, title: &str, port: u16, virtual_ip: Option<&VirtualIp>) -> Text {
+    /// The start of a node's or a Sentinel's file: where it listens, and how. `at` is its place among the host's programs.
+    fn server(&self, title: &str, port: u16, at: usize, virtual_ip: Option<&VirtualIp>) -> Text {
         let (mut text, address) = (Text::default(), self.host.address);
         let opening = format!(
             "{title} of {}, from `redoubtctl init`.\nThe program keeps its state in this file, so never copy the first version over it again.",
@@ -186,15 +187,21 @@ impl Writer<'_> {
                 ],
             );
         }
+        if let Some(port) = self.blueprint.http_ports().nth(at) {
+            text.add(
+                "Metrics and health checks, without a password (docs/monitoring.md).",
+                [format!("http-port {port}")],
+            );
+        }
         if self.blueprint.passwords.is_none() {
             text.add("Other hosts may connect without a password (docs/security.md).", ["protected-mode no"]);
         }
         text
     }
 
-    fn node(&self, port: u16) -> String {
+    fn node(&self, port: u16, at: usize) -> String {
         let blueprint = self.blueprint;
-        let mut text = self.server(&format!("The node on port {port}"), port, blueprint.virtual_ip());
+        let mut text = self.server(&format!("The node on port {port}"), port, at, blueprint.virtual_ip());
         if let Some(passwords) = &blueprint.passwords {
             let follower = if blueprint.sentinels.is_some() { "replica" } else { "member" };
             let mut lines = vec![
@@ -266,7 +273,7 @@ impl Writer<'_> {
 
     fn sentinel(&self, sentinels: &Sentinels) -> String {
         let (blueprint, name) = (self.blueprint, &sentinels.master_name);
-        let mut text = self.server("The Sentinel", sentinels.port, None);
+        let mut text = self.server("The Sentinel", sentinels.port, blueprint.ports.len(), None);
         let (port, quorum) = (blueprint.ports[0], blueprint.hosts.len() / 2 + 1);
         let mut lines =
             vec![format!("sentinel monitor {name} {} {port} {quorum}", blueprint.hosts[0].address)];
@@ -319,6 +326,10 @@ impl Writer<'_> {
         let (blueprint, mut text) = (self.blueprint, Text::default());
         let all = joined(blueprint.hosts.iter().map(|host| json!(host.at(sentinels.port))), ", ");
         let mut lines = vec![format!("sentinels: [{all}]")];
+        if let Some(port) = blueprint.http_ports().last() {
+            lines
+                .extend([format!("http-port: {port}"), format!("http-bind: [{}]", json!(self.host.address))]);
+        }
         let mut login = Vec::new();
         if let Some(passwords) = &blueprint.passwords {
             lines.extend([

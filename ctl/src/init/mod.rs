@@ -75,9 +75,12 @@ struct Choices {
     #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..))]
     sentinel_port: Option<u16>,
     /// A master that is silent for this long is replaced
-    #[arg(long = "down-after", value_name = "MS", default_value_t = 3000)]
-    #[arg(value_parser = value_parser!(u64).range(1000..=3_600_000))]
+    #[arg(long = "down-after", value_name = "TIME", default_value = "3s", value_parser = down_after)]
     down_after_ms: u64,
+    /// Serve metrics and health checks: the first node on this port, such as 9121, and each further program of a host
+    /// on the next one
+    #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..))]
+    http_port: Option<u16>,
     /// Ask for no passwords
     #[arg(long)]
     no_passwords: bool,
@@ -99,6 +102,11 @@ struct Choices {
     /// Wait the whole --down-after for a master whose process has ended
     #[arg(long)]
     no_down_on_refused: bool,
+}
+
+fn down_after(word: &str) -> Result<u64> {
+    let ms = crate::span::timeout(word).ok().filter(|ms| (1000..=3_600_000).contains(ms));
+    ms.ok_or_else(|| "write a number with ms, s or m, from 1s to 60m".into())
 }
 
 pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
@@ -180,6 +188,7 @@ impl Choices {
             hosts,
             ports,
             down_after_ms: self.down_after_ms,
+            http_port: self.http_port,
             maxmemory,
             appendonly: !self.no_appendonly,
             tls: !self.no_tls,
@@ -254,6 +263,12 @@ fn describe(ctl: &Ctl, blueprint: &Blueprint, hosts: &[Host]) {
             ));
         }
         None => out.say(format_args!("Each host runs cluster nodes on the ports {ports}.")),
+    }
+    if blueprint.http_port.is_some() {
+        let ports = joined(blueprint.http_ports(), ", ");
+        out.say(format_args!(
+            "Metrics and health checks are on the ports {ports}, without a password or TLS."
+        ));
     }
     if let Some(limit) = blueprint.maxmemory {
         out.say(format_args!("Each node may hold {} of data (--memory).", memory_text(limit)));

@@ -97,6 +97,8 @@ fn the_nodes_of_a_host_share_its_memory() {
 fn what_would_not_work_is_refused_before_anything_is_written() {
     for (words, why) in [
         ("sentinel 10.0.0.1 10.0.0.2", "name 3 or more"),
+        ("sentinel --http-port 6378 10.0.0.1 10.0.0.2 10.0.0.3", "Port 6379 would be used twice"),
+        ("cluster --http-port 65535 10.0.0.1 10.0.0.2 10.0.0.3", "Choose a lower one"),
         ("sentinel 10.0.0.1 10.0.0.2 10.0.0.1", "is there twice"),
         ("sentinel 127.0.1.1 10.0.0.2 10.0.0.3", "cannot reach each other"),
         ("sentinel 0.0.0.0 HOSTS", "no address at which"),

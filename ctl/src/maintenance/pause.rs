@@ -26,10 +26,7 @@ pub struct Arguments {
 }
 
 fn seconds(word: &str) -> Result<u64> {
-    let units = [("s", 1), ("m", 60), ("h", 3600), ("d", DAY_SECS)];
-    let secs = units
-        .iter()
-        .find_map(|(unit, secs)| word.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(*secs));
+    let secs = crate::span::with_unit(word).map(|ms| ms / 1000);
     let secs = secs.filter(|secs| (1..=LONGEST_SECS).contains(secs));
     secs.ok_or_else(|| "write a number with s, m, h or d, from 1s to 7d".into())
 }

@@ -237,6 +237,16 @@ fn set(ctl: &Ctl, deployment: &Deployment, args: &Set) -> Result {
     };
     args.gaps.allow(ctl, deployment, kind, Saves::Directives)?;
     let mut members = reach(ctl, deployment, kind)?;
+    let mut hosts = BTreeSet::new();
+    if name.ends_with("-port")
+        && value != "0"
+        && let Some(second) = members.iter().find(|one| !hosts.insert(one.member.host.clone()))
+    {
+        return Err(format!(
+            "The members on {} cannot share one `{name}`. Set it on one member at a time, with redis-cli.",
+            second.member.host
+        ));
+    }
     let is_master =
         |member: &Member| deployment.masters().any(|master| master.member.address == member.address);
     members.sort_by_key(|one| is_master(one.member));

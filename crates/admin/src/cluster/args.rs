@@ -15,9 +15,9 @@ HOST:PORT is any working node of the cluster. Every flag may be written without 
 The exit code is 0 if all is well, 1 if not, and 2 for a wrong command line.
 
 Examples:
-  redoubt-node cluster create 10.0.0.{1,2,3}:{7000,7001} --cluster-replicas 1
-  redoubt-node cluster add-node 10.0.0.4:7000 10.0.0.1:7000
-  redoubt-node cluster rebalance 10.0.0.1:7000 --cluster-use-empty-masters
+  redoubtctl cluster create 10.0.0.{1,2,3}:{7000,7001} --cluster-replicas 1
+  redoubtctl cluster add-node 10.0.0.4:7000 10.0.0.1:7000
+  redoubtctl cluster rebalance 10.0.0.1:7000 --cluster-use-empty-masters
 
 The manual: /usr[/local]/share/doc/redoubt/docs/cluster-admin.md";
 
