@@ -308,6 +308,16 @@ pub fn fields(reply: &Value) -> Fields {
     pairs.map(|pair| (text(&pair[0]), text(&pair[1]))).collect()
 }
 
+/// Reads the reply of ACL LIST as users with their rules. `None` if it is an error.
+pub fn users(reply: &Value) -> Option<Fields> {
+    let user = |line: &Value| {
+        let line = text(line);
+        let (name, rules) = line.strip_prefix("user ")?.split_once(' ')?;
+        Some((name.to_owned(), rules.to_owned()))
+    };
+    Some(reply.as_slice()?.iter().filter_map(user).collect())
+}
+
 /// One part of an INFO value of the form `name=value,name=value`; empty if there is none.
 pub fn part<'a>(value: &'a str, name: &str) -> &'a str {
     value.split(',').find_map(|part| part.strip_prefix(name)?.strip_prefix('=')).unwrap_or_default()

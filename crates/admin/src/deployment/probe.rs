@@ -9,13 +9,15 @@ use redoubt_wire::resp::value::Value;
 
 use super::{Absence, ClusterView, Member, Node, Sentinel, address_of};
 use crate::cluster::survey::{Seen, look};
-use crate::link::{Address, Batch, Fields, Info, Link, Login, fields, is_error, text};
+use crate::link::{Address, Batch, Fields, Info, Link, Login, fields, is_error, text, users};
 use crate::terminal::joined;
 use crate::{Admin, Result, cluster};
 
 const HELLO_CHANNEL: &str = "__sentinel__:hello";
 /// A Sentinel says hello every two seconds.
 pub(super) const HELLO_WAIT: Duration = Duration::from_millis(2100);
+/// The interval at which a Sentinel that knows no other is asked again.
+const PEERS_PAUSE: Duration = Duration::from_millis(250);
 
 /// The logins, certificates and timeout with which a survey's threads connect.
 #[derive(Clone)]
@@ -130,6 +132,18 @@ impl Prober {
         ask().unwrap_or_else(|why| absent_sentinel(address, why))
     }
 
+    /// Surveys a Sentinel as soon as it knows another one, and after `limit` at the latest.
+    pub fn sentinel_with_peers(&self, address: &Address, name: &str, limit: Duration) -> Sentinel {
+        let start = Instant::now();
+        loop {
+            std::thread::sleep(PEERS_PAUSE.min(limit.saturating_sub(start.elapsed())));
+            let sentinel = self.sentinel(address, name);
+            if !sentinel.peers.is_empty() || start.elapsed() >= limit {
+                return sentinel;
+            }
+        }
+    }
+
     /// The run id of the node at an address.
     pub fn run_id(&self, address: &Address) -> Result<String> {
         Ok(self.open(address, &[&self.login])?.info("INFO server")?.get("run_id").to_owned())
@@ -160,17 +174,12 @@ fn absent(address: &Address, why: String) -> Member {
 
 fn member(link: &Link) -> Result<Member> {
     let replies = link.try_all(&["INFO", "ACL LIST"].into_iter().collect())?;
-    let user = |line: &Value| {
-        let line = text(line);
-        let (name, rules) = line.strip_prefix("user ")?.split_once(' ')?;
-        Some((name.to_owned(), rules.to_owned()))
-    };
     Ok(Member {
         address: link.address.clone(),
         host: link.ip.to_string(),
         absence: None,
         info: Info(text(&link.accept(replies[0].clone())?)),
-        users: replies[1].as_slice().map(|lines| lines.iter().filter_map(user).collect()),
+        users: users(&replies[1]),
     })
 }
 

@@ -156,6 +156,8 @@ struct Search {
     nodes: BTreeMap<Address, Node>,
     sentinels: BTreeMap<Address, Sentinel>,
     virtual_ips: BTreeMap<Address, Result<String>>,
+    /// The time that the first Sentinel gets to hear of the others, until it has had it.
+    wait_for_peers: Option<Duration>,
 }
 
 enum Answer {
@@ -168,7 +170,15 @@ enum Answer {
 impl Search {
     fn new(prober: Prober, entry: &Entry, name: String) -> Search {
         let (nodes, sentinels, virtual_ips) = Default::default();
-        Search { prober, jobs: Jobs::new(entry.silence), name, nodes, sentinels, virtual_ips }
+        Search {
+            prober,
+            jobs: Jobs::new(entry.silence),
+            name,
+            nodes,
+            sentinels,
+            virtual_ips,
+            wait_for_peers: Some(HELLO_WAIT + entry.silence),
+        }
     }
 
     fn ask_node(&mut self, address: Address) -> Result {
@@ -245,6 +255,15 @@ impl Search {
         }
         for address in sentinel.peers.iter().filter_map(address_in) {
             self.ask_sentinel(address)?;
+        }
+        // A Sentinel that was just reset or started knows no other until their next hellos.
+        let is_alone = self.sentinels.len() == 1 && sentinel.number("quorum") > 1;
+        if is_alone && let Some(limit) = self.wait_for_peers.take() {
+            let (address, name) = (sentinel.member.address.clone(), self.name.clone());
+            self.jobs.allow(limit + HEAD_START);
+            self.start(move |prober| {
+                Answer::Sentinel(Box::new(prober.sentinel_with_peers(&address, &name, limit)))
+            })?;
         }
         let port = field(&sentinel.master, "port");
         for address in field(&sentinel.master, "vip").split(' ').filter_map(|ip| address_of(ip, port)) {
