@@ -53,8 +53,12 @@ impl Terminal {
 
     /// Prints a line. Its first word chooses the colour.
     pub fn say(&self, line: impl Display) {
+        self.say_on(self.json, line);
+    }
+
+    fn say_on(&self, stderr: bool, line: impl Display) {
         let line = line.to_string();
-        let style = if self.json { Style::new().for_stderr() } else { Style::new() };
+        let style = if stderr { Style::new().for_stderr() } else { Style::new() };
         let style = match line.split(' ').next() {
             Some(">>>") => style.bold(),
             Some("[OK]") => style.green(),
@@ -62,7 +66,7 @@ impl Terminal {
             Some("[ERR]") => style.red(),
             _ => style,
         };
-        self.write(&format!("{}\n", style.apply_to(line)));
+        self.write(stderr, &format!("{}\n", style.apply_to(line)));
     }
 
     /// Whether a line is printed for each slot and key.
@@ -78,9 +82,9 @@ impl Terminal {
     }
 
     /// Prints text, and ignores errors: a failure to print must not stop a verb between two steps.
-    fn write(&self, text: &str) {
+    fn write(&self, stderr: bool, text: &str) {
         let write = || {
-            let out: &mut dyn Write = if self.json { &mut io::stderr() } else { &mut io::stdout() };
+            let out: &mut dyn Write = if stderr { &mut io::stderr() } else { &mut io::stdout() };
             let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
         };
         match self.bar.borrow().upgrade() {
@@ -95,10 +99,10 @@ impl Terminal {
     }
 
     fn read_line(&self, question: &str, flag: &str) -> Result<String> {
-        self.write(question);
+        self.write(self.json, question);
         let answer = io::stdin().lines().next().and_then(io::Result::ok);
         if answer.is_none() || !io::stdin().is_terminal() {
-            self.write("\n");
+            self.write(self.json, "\n");
         }
         answer.ok_or_else(|| format!("Standard input has no answer. In a script, pass {flag}."))
     }
@@ -146,12 +150,25 @@ impl Terminal {
         self.result.borrow_mut().insert(name.to_owned(), serde_json::to_value(value).unwrap_or_default());
     }
 
-    /// Prints the error and the JSON object of `--json`, if any, and returns the exit code.
+    /// Prints the error on standard error, and the JSON object of `--json`, if any. Returns the exit code.
     pub fn finish(self, result: Result) -> ExitCode {
+        self.finish_on(true, result)
+    }
+
+    /// Like [`Terminal::finish`], but the error goes with the other text, where scripts for redis-cli look for it.
+    pub fn finish_like_redis_cli(self, result: Result) -> ExitCode {
+        let stderr = self.json;
+        self.finish_on(stderr, result)
+    }
+
+    fn finish_on(self, stderr: bool, result: Result) -> ExitCode {
         self.record("ok", result.is_ok());
         if let Err(error) = &result {
             self.record("error", error.trim_start_matches("*** "));
-            self.say(format_args!("{}{error}", if error.starts_with("***") { "" } else { "[ERR] " }));
+            self.say_on(
+                stderr,
+                format_args!("{}{error}", if error.starts_with("***") { "" } else { "[ERR] " }),
+            );
         }
         if self.json
             && let Err(error) = writeln!(io::stdout(), "{:#}", Value::Object(self.result.take()))

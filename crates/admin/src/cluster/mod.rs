@@ -74,7 +74,7 @@ pub fn run_with(
             admin.out.login(common.user.or(login.user), common.pass.or(login.password), common.askpass)?;
         admin.carry_out(verb)
     });
-    Some(admin.out.finish(result))
+    Some(admin.out.finish_like_redis_cli(result))
 }
 
 impl Admin {
