@@ -8,12 +8,13 @@ use std::net::IpAddr;
 use redoubt_admin::Result;
 use redoubt_admin::deployment::findings::Gravity;
 use redoubt_admin::deployment::{Deployment, Member, Mode, Node, address_in, field};
-use redoubt_admin::link::{Address, Info, Link, Login, fields, is_error, text};
+use redoubt_admin::link::{Address, Info, Link, Login, fields, is_error};
 use redoubt_admin::terminal::{joined, printable};
 
 use crate::args::Target;
 use crate::ctl::Ctl;
 use crate::membership;
+use crate::settings::newcomer;
 
 #[derive(Debug, clap::Args)]
 #[command(allow_missing_positional = true)]
@@ -80,7 +81,9 @@ fn find(ctl: &Ctl, deployment: &Deployment, name: &str) -> Result<Vec<Newcomer>>
             Err(error) if error.contains("Connection refused") => closed.push(address),
             Err(error) => {
                 return Err(format!(
-                    "{error}\nIt needs the deployment's passwords and authority: see `redoubtctl init --join`."
+                    "{error}\nIt needs the deployment's passwords and authority. `redoubtctl init --join` writes them from \
+                     `deployment.json`, where `nodes` and `sentinels` are the administrators' passwords: enter those that \
+                     you have changed."
                 ));
             }
         }
@@ -158,10 +161,7 @@ impl Newcomer {
         if !is_brought_in {
             demand_empty(&link)?;
         }
-        let Some(master) = deployment.masters().map(|node| &node.member).find(|member| member.answers())
-        else {
-            return Ok(());
-        };
+        let Some(master) = model(deployment) else { return Ok(()) };
         let is_loopback = |host: &str| host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
         if !is_cluster && is_loopback(&master.host) && !is_loopback(&address.host) {
             return Err(format!(
@@ -169,8 +169,7 @@ impl Newcomer {
                  other hosts reach."
             ));
         }
-        demand_login(ctl, &link, master)?;
-        demand_same_passwords(&link, master)
+        demand_login(ctl, &link, master)
     }
 
     /// Whether the node has been told to follow this master, even if it has not reached it yet.
@@ -214,30 +213,28 @@ fn demand_login(ctl: &Ctl, link: &Link, master: &Member) -> Result {
     ))
 }
 
-/// Refuses a node with a user that the master lacks, or that has other passwords there: a revoked password would open
-/// the node's copy of the data. Other differences between users are left to the findings.
-fn demand_same_passwords(link: &Link, master: &Member) -> Result {
-    fn ways_in(rules: &str) -> BTreeSet<&str> {
-        rules.split(' ').filter(|word| word.starts_with('#') || matches!(*word, "on" | "nopass")).collect()
+/// A master that answers, from which new nodes get their users.
+fn model(deployment: &Deployment) -> Option<&Member> {
+    deployment.masters().map(|node| &node.member).find(|member| member.answers())
+}
+
+/// Prints the plan, which begins with the users that the new nodes lack. If the operator agrees, copies those users.
+fn begin(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer], steps: Vec<String>) -> Result<bool> {
+    let master = model(deployment).ok_or("No master answers. See `redoubtctl status`.")?;
+    let (mut plan, mut links) = (Vec::new(), Vec::new());
+    for node in newcomers.iter().filter(|node| !node.is_sentinel() && !node.has_role(deployment)) {
+        let link = ctl.connect(&node.address)?;
+        let names = joined(newcomer::lacking(&link, master)?.iter().map(|(name, _)| name), ", ");
+        if !names.is_empty() {
+            plan.push(printable(&format!("Give {} these users of {master}: {names}.", node.address)));
+            links.push(link);
+        }
     }
-    let Some(users) = &master.users else { return Ok(()) };
-    let list = link.try_call("ACL LIST")?;
-    let lines: Vec<String> = list.as_slice().unwrap_or_default().iter().map(text).collect();
-    let stale: Vec<&str> = lines
-        .iter()
-        .filter_map(|line| line.strip_prefix("user ")?.split_once(' '))
-        .filter(|(name, rules)| ways_in(rules) != ways_in(field(users, name)))
-        .map(|(name, _)| name)
-        .collect();
-    if stale.is_empty() {
-        return Ok(());
+    plan.extend(steps);
+    if !ctl.agree_to(&plan)? {
+        return Ok(false);
     }
-    Err(format!(
-        "These users of node {} have other passwords on {master}, or are off or missing on one of the two: {}. Make the \
-         node's `user` lines agree with the master's ACL LIST, and restart it. Enter new passwords in `deployment.json` too.",
-        link.address,
-        printable(&stale.join(", "))
-    ))
+    links.iter().try_for_each(|link| newcomer::copy_users(ctl, link, master)).map(|()| true)
 }
 
 /// Refuses a node that has data, or that belongs to other nodes.
@@ -283,7 +280,7 @@ fn join_sentinels(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer]) ->
     }
     steps.extend((!sentinels.is_empty()).then(|| format!("Set the quorum of all Sentinels to {quorum}.")));
     steps.push("Wait until the copies are complete, and all Sentinels know the new members.".into());
-    if !ctl.agree_to(&steps)? {
+    if !begin(ctl, deployment, newcomers, steps)? {
         return Ok(false);
     }
     for node in nodes {
@@ -435,7 +432,7 @@ fn join_cluster(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer], as_s
     let spreading =
         "If the loss of one host would then stop the cluster, spread masters and replicas over the hosts.";
     let texts: Vec<String> = steps.iter().map(|(text, _)| text.clone()).chain([spreading.into()]).collect();
-    if !ctl.agree_to(&texts)? {
+    if !begin(ctl, deployment, newcomers, texts)? {
         return Ok(false);
     }
     for (_, words) in &steps {
@@ -445,8 +442,7 @@ fn join_cluster(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer], as_s
     let now = ctl.survey()?;
     let losses = now.losses();
     if now.hosts().iter().any(|host| !losses.of_host(host).is_harmless()) {
-        // No share is this far from even, so no slot moves.
-        ctl.cluster_verb(&["rebalance", &entry, "--spread", "--threshold", "1e15"])?;
+        ctl.cluster_verb(&["rebalance", &entry, "--spread-only"])?;
     }
     Ok(true)
 }

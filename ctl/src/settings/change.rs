@@ -105,6 +105,15 @@ fn has_file(member: &Member, kind: Kind) -> bool {
     kind == Kind::Sentinels || !member.info.get("config_file").is_empty()
 }
 
+/// Has a member write its file of users. Returns `false` if it keeps its users with its directives.
+pub fn save_users_file(link: &Link) -> Result<bool> {
+    let reply = link.try_call("ACL SAVE")?;
+    match is_error(&reply, "not configured to use an ACL file") {
+        true => Ok(false),
+        false => link.accept(reply).map(|_| true),
+    }
+}
+
 impl Reached<'_> {
     /// Runs a command. An error reply becomes an `Err`.
     pub fn call(&self, command: &[String]) -> Result<Value> {
@@ -116,11 +125,8 @@ impl Reached<'_> {
     }
 
     fn save(&self, saves: Saves) -> Result {
-        if saves == Saves::Users {
-            let reply = self.link.try_call("ACL SAVE")?;
-            if !is_error(&reply, "not configured to use an ACL file") {
-                return self.link.accept(reply).map(drop);
-            }
+        if saves == Saves::Users && save_users_file(&self.link)? {
+            return Ok(());
         }
         match self.kind {
             Kind::Sentinels => self.link.call("SENTINEL FLUSHCONFIG").map(drop),

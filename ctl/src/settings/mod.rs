@@ -6,6 +6,7 @@
 mod change;
 pub mod config;
 mod logins;
+pub mod newcomer;
 pub mod password;
 mod rules;
 pub mod user;

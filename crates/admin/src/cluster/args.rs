@@ -262,6 +262,10 @@ pub(crate) struct Rebalance {
     /// Also spread masters and replicas over the hosts, by failovers and by giving replicas other masters
     #[arg(long = "cluster-spread", alias = "spread")]
     pub spread: bool,
+    /// Only spread, and move no slot
+    #[arg(long = "cluster-spread-only", alias = "spread-only")]
+    #[arg(conflicts_with_all = ["weights", "use_empty", "threshold"])]
+    pub spread_only: bool,
     #[command(flatten)]
     pub moving: Moving,
 }

@@ -20,7 +20,9 @@ pub(super) fn run(admin: &Admin, args: &Rebalance) -> Result {
     let pairs = || has.iter().zip(&wanted);
     let is_off =
         pairs().any(|(has, wants)| has.abs_diff(*wants) as f64 * 100.0 > args.threshold * *has as f64);
-    if is_off || note.request == REQUEST {
+    if args.spread_only {
+        admin.out.record("moves", [(); 0]);
+    } else if is_off || note.request == REQUEST {
         let (nodes, total) =
             (pairs().filter(|(has, wants)| *has + *wants > 0).count(), weights.iter().sum::<f64>());
         admin.out.say(format_args!(">>> Rebalancing across {nodes} nodes. Total weight = {total:.2}"));
@@ -38,7 +40,7 @@ pub(super) fn run(admin: &Admin, args: &Rebalance) -> Result {
             admin.out.say("*** Masters without slots take part only with --cluster-use-empty-masters.");
         }
     }
-    if args.spread {
+    if args.spread || args.spread_only {
         spread(admin, &mut survey)?;
     }
     admin.stops_here();
