@@ -160,8 +160,8 @@ impl<'a> Removal<'a> {
                     or_empty_it.unwrap_or_default()
                 ),
                 false => format!(
-                    "{member} is a master that no replica has replaced, so it may have the last copy. Start it, or see \
-                     `redoubtctl status`."
+                    "{member} is a master that no replica has replaced, so it may have the last copy. Wait for the \
+                     failover, or start it. `redoubtctl status` shows what holds a failover up."
                 ),
             });
         }

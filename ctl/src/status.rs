@@ -42,6 +42,12 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     match findings.first() {
         Some(worst) if worst.gravity == Gravity::Outage => Err(ctl.answer_no("Clients are refused.")),
         Some(_) if args.strict => Err(ctl.answer_no("There are findings (--strict).")),
+        _ if deployment
+            .masters()
+            .any(|master| matches!(master.member.absence, Some(Absence::Refused(_)))) =>
+        {
+            Err("A master refuses the login, so it is not known whether clients are served.".into())
+        }
         _ => Ok(()),
     }
 }

@@ -45,13 +45,14 @@ async fn a_directive_is_set_on_all_members_and_in_their_files_or_on_none() {
     tell(&sentinels[2], "SENTINEL SET mymaster parallel-syncs 7").await;
     let run = at(entry, "config diff").await;
     run.ends(3, &["timeout", "3000", "parallel-syncs", "(secret 1)", "differ in 3 of"]);
-    assert!(!run.out.contains("hunter2"));
+    assert!(!run.out.contains("hunter2") && run.err.contains("differ in 3 of"));
     tell(&nodes[1], "CONFIG SET masterauth ").await;
 
     at(entry, "config set timeout 2000 --dry-run").await.ends(0, &["on 3 nodes", "Dry run"]);
     at(entry, "config set timeout 2000").await.ends(1, &["pass --yes"]);
     at(entry, "config set timeout soon --yes").await.ends(1, &["taken back on all"]);
     at(entry, "config set timeuot 1 --yes").await.ends(1, &["has no directive `timeuot`"]);
+    at(entry, "config set down-after-milliseconds 10 --dry-run").await.ends(0, &["is in milliseconds"]);
     at(entry, "config set port 1 --yes").await.ends(1, &["needs its own"]);
     at(entry, "config set http-port 9121 --yes").await.ends(1, &["cannot share one `http-port`"]);
     at(entry, "config set requirepass x --yes").await.ends(1, &["redoubtctl password"]);

@@ -173,6 +173,7 @@ fn with_netns_sentinels_are_set_up_and_the_masters_dead_host_is_replaced() {
         );
         assert!(site.ask("10.0.0.1:6379", "CONFIG GET masterauth").unwrap_err().starts_with("NOPERM"));
         site.until("remove 10.0.0.1 --yes", 3, "is a master").await;
+        site.until("status --pass wrong", 1, "refuses the login").await;
 
         site.programs.remove(&0);
         site.until("remove 10.0.0.1 --dry-run", 0, "Make Sentinel 10.0.0.3:26379 forget").await;
@@ -219,6 +220,10 @@ fn with_netns_an_open_deployment_grows_and_shrinks_and_takes_no_node_with_data()
             // A node that could not log in again must not be stopped for a while, but it may go for good.
             site.answer("10.0.0.2:6379", "CONFIG SET masterauth wrong").await;
             site.until("can-stop 10.0.0.1:26379 --json 10.0.0.2", 3, "`masterauth` that is wrong").await;
+            // A survey that begins at a Sentinel which has forgotten the others still finds them.
+            site.answer("10.0.0.3:26379", "SENTINEL RESET mymaster").await;
+            let status = site.ctl("status 10.0.0.3:26379").await;
+            assert!(status.out.contains("10.0.0.4:26379"), "{}", status.out);
             site.until("remove 10.0.0.2 --yes --json", 0, r#""removed""#).await;
             assert!(!site.healthy().await.contains("10.0.0.2:"));
             assert!(site.answer("10.0.0.4:26379", "SENTINEL MASTER mymaster").await.contains("quorum 2"));
@@ -251,12 +256,17 @@ fn with_netns_a_cluster_is_set_up_gets_a_dead_host_replaced_and_grows() {
         };
         wait::calmly_until("the keys are copied", LIMIT, copied).await.unwrap();
 
+        site.until("user set reports on >secret ~* +@read --yes", 0, "[OK]").await;
         site.programs.remove(&0);
         site.until("remove 10.0.0.1 --yes", 0, "have forgotten 10.0.0.1:6379, 10.0.0.1:6380").await;
         site.init("10.0.0.4 --replaces 10.0.0.1 --join").await;
         site.start(3);
         site.until("add 10.0.0.4 --yes", 0, "know 10.0.0.4:6379, 10.0.0.4:6380").await;
         assert!(!site.healthy().await.contains("10.0.0.1:"));
+        // The user was made after `init`, and the new host has it in its files too.
+        assert!(
+            fs::read_to_string(site.folder(3).join("node-6380.conf")).unwrap().contains("user reports on")
+        );
 
         fs::remove_dir_all(site.folder(0)).unwrap();
         site.init("10.0.0.1 --join").await;

@@ -268,6 +268,11 @@ fn set(ctl: &Ctl, deployment: &Deployment, args: &Set) -> Result {
             warn(ctl, format!("{member} uses {used}, and will at once evict keys or refuse writes."));
         }
     }
+    if matches!(name, "down-after-milliseconds" | "cluster-node-timeout")
+        && value.parse().is_ok_and(|ms: u64| ms < 500)
+    {
+        warn(ctl, format!("`{name}` is in milliseconds. With {value}, a short stall causes a failover."));
+    }
     let shown = if is_secret(name) && !value.is_empty() { "(secret)".into() } else { format!("{value:?}") };
     let plan = [
         format!("Set `{name}` to {shown} on {} {}.", members.len(), kind.name()),

@@ -10,7 +10,8 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
     if let Some(longest) = left.into_iter().max() {
         let text =
             format!("Automatic failover is paused for another {} on {}.", span(longest), listed(&members));
-        found.add(Risk, "failover-paused", members, text, "Run `redoubtctl resume` when the work is done.");
+        let fix = "Run `redoubtctl resume` when the work is done, or now if a master has to be replaced.";
+        found.add(Risk, "failover-paused", members, text, fix);
     }
     for host in deployment.hosts() {
         let drained = || deployment.nodes.iter().filter(|node| node.member.host == host && node.is_drained());

@@ -51,14 +51,15 @@ fn judge_member(member: &Member, kind: &str, found: &mut Found) {
     match &member.absence {
         Some(Absence::Down(why)) => {
             let (gravity, name) = if is_master { (Outage, "master-down") } else { (Degraded, "member-down") };
+            let first = if is_master { "Wait for the failover, or start it" } else { "Start it" };
+            let when = if is_master { " once a replica has taken over" } else { "" };
             let fix = format!(
-                "Start it, and see its log. If it is gone for good, run `redoubtctl remove {member}`."
+                "{first}, and see its log. If it is gone for good, run `redoubtctl remove {member}`{when}."
             );
             found.add(gravity, name, [member], format!("{kind} {member} is down. {why}"), fix);
         }
         Some(Absence::Refused(why)) => {
-            let fix =
-                "Give it the same users and passwords as the other members, or log in otherwise (--help).";
+            let fix = "Check your login (--help). If other members take it, give this one the same users and passwords.";
             // Protected mode turns away every client from another host.
             let gravity = if is_master && why.contains("DENIED") { Outage } else { Degraded };
             found.add(

@@ -128,7 +128,16 @@ fn judge_set(deployment: &Deployment, answering: &[&Sentinel], found: &mut Found
             "The in-sync set cannot change, so no failover is possible: {}.",
             field(&sentinel.insync, "why")
         );
-        let fix = "Start the members that are down. If they are gone for good, see docs/in-sync.md.";
+        let fix = match deployment.members().all(Member::answers) {
+            false => {
+                "Start the members that are down. If they are gone for good, see docs/in-sync.md.".into()
+            }
+            true => format!(
+                "All members run, so if this lasts it needs your decision, as after a power cut: `SENTINEL FAILOVER {} \
+                 ACCEPT-LOSS` goes on with the best copy, which may lack the latest writes (docs/in-sync.md).",
+                deployment.name
+            ),
+        };
         found.add(Degraded, "set-blocked", [&sentinel.member], text, fix);
     } else if let Some(sentinel) = in_state("changing") {
         found.add(
