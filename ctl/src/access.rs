@@ -9,6 +9,8 @@ use redoubt_admin::link::{Address, Login};
 use redoubt_admin::tls::TlsFlags;
 use redoubt_wire::directives::{self, Directive};
 
+use crate::args::Options;
+
 const SYSTEM_FILE: &str = "/etc/redoubt/redoubtctl.conf";
 const DEFAULT_PORT: u16 = 6379;
 const DIRECTIVES: [&str; 12] = [
@@ -39,6 +41,29 @@ pub struct Access {
 }
 
 impl Access {
+    /// The settings of the file, overridden by the environment and by the command line with its ADDRESS.
+    pub fn from_options(options: &Options, address: Option<&str>) -> Result<Access> {
+        let mut access = Access::load(options.config.as_deref())?;
+        access.login.password = options.pass.clone().or(access.login.password);
+        if let Some(address) = address {
+            access.aim_at(address)?;
+        }
+        if access.addresses.is_empty() {
+            return Err(
+                "No member is named. Pass ADDRESS, such as 10.0.0.1:6379, or write `address HOST:PORT` into \
+                        /etc/redoubt/redoubtctl.conf."
+                    .into(),
+            );
+        }
+        access.login.user = options.user.clone().or(access.login.user);
+        let sentinel = &mut access.sentinel_login;
+        sentinel.user = options.sentinel_user.clone().or(sentinel.user.take());
+        sentinel.password = std::env::var("REDOUBTCTL_SENTINEL_AUTH").ok().or(sentinel.password.take());
+        access.master_name = options.master_name.clone().or(access.master_name);
+        access.tls = options.tls.clone().or(access.tls);
+        Ok(access)
+    }
+
     /// Reads the file that the operator names, or else the first of the default files that is not empty.
     pub fn load(named: Option<&Path>) -> Result<Access> {
         let home = std::env::var_os("HOME").map(|home| Path::new(&home).join(".config"));

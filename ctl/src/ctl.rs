@@ -23,7 +23,7 @@ const SURVEY_PAUSE: Duration = Duration::from_millis(100);
 /// One run of the program. It dereferences to the [`Admin`], which has the terminal and opens links.
 pub struct Ctl {
     admin: Admin,
-    options: Options,
+    pub options: Options,
     entry: RefCell<Entry>,
     /// The file that addresses and passwords were read from.
     pub file: Option<PathBuf>,
@@ -55,29 +55,16 @@ impl Ctl {
     /// Settles the addresses, logins and certificates with which the verb reaches `target`.
     pub fn at(&mut self, target: &Target) -> Result<&Ctl> {
         let options = &self.options;
-        let mut access = Access::load(options.config.as_deref())?;
-        access.login.password = options.pass.clone().or(access.login.password);
-        if let Some(address) = &target.address {
-            access.aim_at(address)?;
-        }
-        if access.addresses.is_empty() {
-            return Err(
-                "No member is named. Pass ADDRESS, such as 10.0.0.1:6379, or write `address HOST:PORT` into \
-                        /etc/redoubt/redoubtctl.conf."
-                    .into(),
-            );
-        }
-        let user = options.user.clone().or(access.login.user);
-        self.admin.login = self.admin.out.login(user, access.login.password, options.askpass)?;
-        let user = options.sentinel_user.clone().or(access.sentinel_login.user);
-        let password = std::env::var("REDOUBTCTL_SENTINEL_AUTH").ok().or(access.sentinel_login.password);
+        let access = Access::from_options(options, target.address.as_deref())?;
+        self.admin.login = self.admin.out.login(access.login.user, access.login.password, options.askpass)?;
+        let Login { user, password } = access.sentinel_login;
         if user.is_some() || password.is_some() {
             self.admin.sentinel_login = Some(self.admin.out.login(user, password, false)?);
         }
-        self.admin.tls = options.tls.clone().or(access.tls).load()?;
+        self.admin.tls = access.tls.load()?;
         self.entry.replace(Entry {
             addresses: access.addresses,
-            master_name: options.master_name.clone().or(access.master_name),
+            master_name: access.master_name,
             silence: Duration::from_millis(options.probe_timeout_ms),
         });
         self.file = access.file;

@@ -9,6 +9,7 @@ mod args;
 mod backup;
 mod can_stop;
 mod ctl;
+mod filter;
 mod history;
 mod init;
 mod maintenance;
@@ -18,6 +19,7 @@ mod remove;
 mod restore;
 mod settings;
 mod span;
+mod sides;
 mod status;
 mod table;
 
