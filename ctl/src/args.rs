@@ -74,6 +74,8 @@ pub enum Verb {
     Backup(crate::backup::Arguments),
     /// Replace the data with those of a backup, a snapshot or an append-only file
     Restore(crate::restore::Arguments),
+    /// Compare the data of two deployments, or of each master and its replicas
+    Verify(crate::verify::Arguments),
     /// Show, compare or set the directives of all members
     Config(crate::settings::config::Arguments),
     /// Show, compare or change the users of all members

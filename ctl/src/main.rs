@@ -22,6 +22,7 @@ mod span;
 mod sides;
 mod status;
 mod table;
+mod verify;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -65,6 +66,7 @@ fn carry_out(ctl: &mut Ctl, verb: Verb) -> Result {
 
         Verb::Backup(args) => backup::run(ctl.at(&args.target)?, &args),
         Verb::Restore(args) => restore::run(ctl.at(&args.target)?, &args),
+        Verb::Verify(args) => verify::run(ctl, &args),
         Verb::Config(args) => settings::config::run(ctl.at(&args.target)?, &args),
         Verb::User(args) => settings::user::run(ctl.at(&args.target)?, &args),
         Verb::Password(args) => settings::password::run(ctl.at(&args.target)?, &args),

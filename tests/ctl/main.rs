@@ -10,6 +10,7 @@ mod monitoring;
 mod settings;
 mod setup;
 mod status;
+mod verify;
 
 mod history;
 

@@ -31,6 +31,14 @@ const NOT_A_SKETCH: CommandError =
 const CORRUPT: CommandError =
     CommandError(std::borrow::Cow::Borrowed("INVALIDOBJ Corrupted HLL object detected"));
 
+/// The registers of the HyperLogLog that a string holds, whatever its encoding; `None` if it holds none.
+pub fn registers_of(string: &[u8]) -> Option<Vec<u8>> {
+    Sketch::encoding_of(string)?;
+    let mut registers = [0; REGISTERS];
+    Sketch::from_bytes(string.to_vec())?.merge_into(&mut registers).ok()?;
+    Some(registers.to_vec())
+}
+
 /// A copy of the HyperLogLog sketch in an object.
 fn sketch_in(object: &Object) -> Result<Sketch, CommandError> {
     if object.kind() != Kind::String {

@@ -1,0 +1,89 @@
+//! Compares the libraries of functions. In a cluster each master has its own copy of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use redoubt_admin::Result;
+use redoubt_admin::link::{Address, is_error, text};
+use redoubt_admin::terminal::{joined, printable};
+
+use super::reader::Pair;
+use super::replies::{bytes, fingerprint, items, named};
+use super::report::{Difference, Event, Events, Subject};
+use super::settle::Window;
+use super::source::{Source, is_passing};
+
+/// The libraries of one side.
+#[derive(Default)]
+struct Libraries {
+    masters: Vec<Address>,
+    /// For each library's name, the masters that have it, each with a fingerprint of the code.
+    copies: BTreeMap<Vec<u8>, BTreeMap<Address, u64>>,
+    refusal: Option<String>,
+}
+
+/// Reports each library that differs at every look of a window.
+pub fn compare(pair: &mut Pair<'_>, events: &Events) -> Result {
+    let (mut window, mut is_last, mut suspects) = (None, false, None::<BTreeSet<Vec<u8>>>);
+    loop {
+        let [a, b] = pair.sources().map(|source| source.patiently(|| list(source)));
+        let sides = [a?, b?];
+        if let Some(why) = sides.iter().find_map(|side| side.refusal.clone()) {
+            events.send(Event::Unreadable(
+                Subject::Functions,
+                format!("{why}. --no-functions leaves them out"),
+            ));
+            return Ok(());
+        }
+        let all = || sides.iter().flat_map(|side| side.copies.keys().cloned()).collect::<BTreeSet<_>>();
+        let suspects = suspects.get_or_insert_with(|| {
+            events.send(Event::Libraries(all()));
+            all()
+        });
+        suspects.retain(|name| difference(name, &sides, pair.names()).is_some());
+        if is_last || suspects.is_empty() {
+            for name in &*suspects {
+                let found =
+                    difference(name, &sides, pair.names()).map(|how| Difference { kind: "function", how });
+                events.send(Event::Differs(Subject::Library(name.clone()), found.into_iter().collect()));
+            }
+            return Ok(());
+        }
+        is_last = window.get_or_insert_with(|| Window::open(pair)).next_is_last(pair)?;
+    }
+}
+
+fn list(source: &Source<'_>) -> Result<Libraries> {
+    let mut libraries = Libraries::default();
+    for master in &source.masters().all {
+        let link = source.connect(&master.address)?;
+        let reply = link.try_call("FUNCTION LIST WITHCODE")?;
+        if is_passing(&reply) {
+            link.accept(reply.clone())?;
+        }
+        // A server before Redis 7.0 has no functions.
+        if reply.error_text().is_some() && !is_error(&reply, "unknown command") {
+            libraries.refusal = Some(format!("{} replied: {}", master.address, printable(&text(&reply))));
+        }
+        for library in items(&reply) {
+            let copies = libraries.copies.entry(bytes(named(library, "library_name")).to_vec()).or_default();
+            copies.insert(master.address.clone(), fingerprint(named(library, "library_code")));
+        }
+        libraries.masters.push(master.address.clone());
+    }
+    Ok(libraries)
+}
+
+/// Says how a library differs. One that only some masters of the first side have need not be on all of the second.
+fn difference(name: &[u8], sides: &[Libraries; 2], names: [&str; 2]) -> Option<String> {
+    let (ours, theirs) = match sides.each_ref().map(|side| side.copies.get(name)) {
+        [Some(ours), Some(theirs)] => (ours, theirs),
+        [None, None] => return None,
+        [ours, _] => return Some(format!("only in {}", names[usize::from(ours.is_none())])),
+    };
+    if ours.values().collect::<BTreeSet<_>>() != theirs.values().collect() {
+        return Some("its code differs".into());
+    }
+    let lacking: Vec<_> = sides[1].masters.iter().filter(|master| !theirs.contains_key(master)).collect();
+    (ours.len() == sides[0].masters.len() && !lacking.is_empty())
+        .then(|| format!("missing on {}", joined(lacking, ", ")))
+}

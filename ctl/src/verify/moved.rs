@@ -1,0 +1,43 @@
+//! What a move that is under way leaves on its target: its position, and expiry times that are deferred.
+
+use std::collections::BTreeMap;
+
+use redoubt_admin::Result;
+use redoubt_admin::deployment::Mode;
+use redoubt_wire::slots::SLOT_COUNT;
+
+use super::reader::{Questions, Reader};
+use super::replies::{Keep, bytes, items};
+use crate::filter::POSITION_PREFIX;
+
+/// A move adds this to expiry times until it ends, so that only the source decides when a key goes.
+const DEFERRAL_MS: i64 = 50_000_000_000_000;
+
+/// The source's time, if `at_ms` is a deferred one.
+pub fn true_time(at_ms: i64) -> Option<i64> {
+    at_ms.checked_sub(DEFERRAL_MS).filter(|at_ms| (1..1 << 42).contains(at_ms))
+}
+
+/// For each replication id, the offset up to which a move has written that stream to the side of `reader`.
+pub fn positions(reader: &mut Reader<'_>, mode: Mode) -> Result<BTreeMap<String, u64>> {
+    let mut questions = Questions::new(0);
+    let key = format!("{POSITION_PREFIX}{}", if mode == Mode::Cluster { "checkpoint" } else { "position" });
+    // A checkpoint begins with four bytes for each slot.
+    let (key, start) = (key.as_bytes(), (4 * usize::from(SLOT_COUNT)).to_string());
+    match mode {
+        Mode::Cluster => questions.push(key, &[b"GETRANGE", key, start.as_bytes(), b"-1"], Keep::NAMES),
+        _ => questions.push(key, &[b"ZRANGEBYSCORE", key, b"0", b"0"], Keep::NAMES),
+    }
+    let reply = reader.ask(&questions)?.remove(0);
+    let marks = String::from_utf8_lossy(bytes(items(&reply).first().unwrap_or(&reply)));
+    let mut positions = BTreeMap::new();
+    for run in marks.split(';') {
+        if let [_, _, history, offset, ..] = run.split(' ').collect::<Vec<_>>()[..]
+            && let Ok(offset) = offset.parse::<u64>()
+        {
+            let lowest = positions.entry(history.to_owned()).or_insert(offset);
+            *lowest = offset.min(*lowest);
+        }
+    }
+    Ok(positions)
+}
