@@ -4,9 +4,9 @@ mod with_peers {
     use std::path::Path;
 
     use redoubt_lab::client::LONG_TIMEOUT;
-    use redoubt_lab::dataset;
     use redoubt_lab::scratch::Scratch;
     use redoubt_lab::server::{Server, ServerSpec};
+    use redoubt_lab::{dataset, wait};
 
     use crate::interop_replication::{ours, peer};
     use crate::resync::{logged, scratch};
@@ -101,6 +101,62 @@ mod with_peers {
                     dataset::difference(&contents, &dataset::contents(reader.addr()).await.unwrap()),
                     None
                 );
+            }
+        }
+    }
+
+    /// Sends two messages of idempotent producers, the first of which the second trims away. Returns their entries.
+    async fn produce(server: &Server, key: &str) -> [String; 2] {
+        let first = server.ask(&["XADD", key, "IDMP", "p", "1", "*", "a", "1"]).await.unwrap();
+        [first, server.ask(&["XADD", key, "IDMPAUTO", "p", "MAXLEN", "1", "*", "b", "2"]).await.unwrap()]
+    }
+
+    #[tokio::test]
+    async fn idempotent_producers_are_recognised_after_a_failover_to_redis_and_from_it() {
+        let redis = peer("redis-8.8");
+        for (master, replica) in [(&redis, &ours()), (&ours(), &redis)] {
+            let scratch = scratch();
+            let master = start(&scratch, "master", master, "stream-idmp-duration 9000").await;
+            let replica = start(&scratch, "replica", replica, "stream-idmp-duration 9000").await;
+            run(&master, "XGROUP CREATE early g 0 MKSTREAM").await;
+            let early = produce(&master, "early").await;
+            run(&master, "XREADGROUP GROUP g c STREAMS early >").await;
+            follow(&replica, master.port()).await;
+            replica.follows(&master, LONG_TIMEOUT).await.unwrap();
+            let late = produce(&master, "late").await;
+            assert_eq!(produce(&master, "late").await, late);
+            dataset::assert_same(&master, &replica).await.unwrap();
+            run(&replica, "REPLICAOF NO ONE").await;
+            assert_eq!([produce(&replica, "early").await, produce(&replica, "late").await], [early, late]);
+        }
+    }
+
+    #[tokio::test]
+    async fn idempotent_producers_go_from_the_files_of_a_node_to_redis_and_their_entries_to_valkey() {
+        for line in ["appendonly no", "appendonly yes\naof-use-rdb-preamble no"] {
+            let scratch = scratch();
+            let mut node = start(&scratch, "node", &ours(), "stream-idmp-duration 9000").await;
+            let entries = produce(&node, "s").await;
+            let valkey = start(&scratch, "valkey", &peer("valkey-9.1"), "").await;
+            follow(&valkey, node.port()).await;
+            dataset::assert_same(&node, &valkey).await.unwrap();
+            for directive in line.lines().rev() {
+                run(&node, &format!("CONFIG SET {directive}")).await;
+            }
+            let is_rewritten = async || {
+                let info = node.info("persistence").await.unwrap();
+                let busy = ["aof_rewrite_in_progress", "aof_rewrite_scheduled", "rdb_bgsave_in_progress"];
+                busy.into_iter().find(|field| info[*field] != "0").map_or(Ok(()), Err)
+            };
+            wait::until("the file is written", LONG_TIMEOUT, is_rewritten).await.unwrap();
+            run(&node, "SAVE").await;
+            node.terminate().await.unwrap();
+            for (name, program) in [("again", ours()), ("redis", peer("redis-8.8"))] {
+                let mut reader =
+                    start(&scratch, name, &program, &format!("{line}\ndir {:?}", node.dir())).await;
+                assert_eq!(produce(&reader, "s").await, entries, "{name} with {line}");
+                assert_eq!(reader.ask::<u64>(&["XLEN", "s"]).await.unwrap(), 1);
+                reader.terminate().await.unwrap();
             }
         }
     }

@@ -13,9 +13,16 @@ impl Engine {
     }
 
     /// One step of the active expiry cycle on database `db`: checks the keys with an expiry in some buckets that have
-    /// any, and deletes the expired ones, and some expired fields. Returns how many it checked and how many it deleted.
-    /// A replica checks only the keys that it expires itself.
+    /// any, and deletes the expired ones, some expired fields, and some old records of streams. Returns how many it
+    /// checked and how many it deleted.
     pub fn expire_step(&mut self, db: usize, buckets: usize) -> (usize, usize) {
+        let records = self.forget_records_step(db);
+        let (checked, deleted) = self.expire_keys_step(db, buckets);
+        (checked + records, deleted + records)
+    }
+
+    /// The part of [`Engine::expire_step`] for keys and fields. A replica checks only the keys that it expires itself.
+    fn expire_keys_step(&mut self, db: usize, buckets: usize) -> (usize, usize) {
         if !self.dataset.own_expiring.is_empty() && !self.writes_paused() {
             return self.expire_own(buckets);
         }

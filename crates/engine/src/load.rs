@@ -144,6 +144,7 @@ impl Settings {
             set: self.set_limits(),
             hash: self.hash_limits(),
             sorted_set: self.sorted_set_limits(),
+            retention: self.retention(),
         }
     }
 }

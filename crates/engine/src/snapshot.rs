@@ -127,7 +127,7 @@ pub struct Snapshot {
 impl Snapshot {
     /// Begins a snapshot of this instant; `None` while another one is in progress.
     pub fn begin(engine: &mut Engine, options: &WriteOptions, preamble: &Preamble<'_>) -> Option<Snapshot> {
-        let version = version_holding(options.version, engine.dataset.keyspace.has_expiring_fields());
+        let version = version_holding(options.version, &engine.dataset.keyspace);
         let options = &WriteOptions { version, ..options.clone() };
         let encode = EncodeOptions { version: options.version, compression: options.compression };
         let early = Early::Rdb { encoder: Encoder::new(&encode), selected: None };

@@ -30,8 +30,8 @@ use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::{SLOT_COUNT, key_slot};
 
 use super::bit_tree::BitTree;
-use super::expiring_hashes::ExpiringHashes;
 use super::object::Object;
+use super::schedules::Schedules;
 use super::slot_counts::SlotCounts;
 use super::slot_tables::SlotTables;
 use super::table::{Hint, ObjectMut, Opened, Stats, Table};
@@ -65,7 +65,7 @@ impl Layout {
 #[derive(Debug)]
 pub struct Database {
     tables: Tables,
-    pub(super) expiring_hashes: ExpiringHashes,
+    pub(super) schedules: Schedules,
     hasher: RandomState,
 }
 
@@ -123,7 +123,7 @@ impl Database {
                 expiring: ExpiringSlots::default(),
             }),
         };
-        Database { tables, expiring_hashes: ExpiringHashes::new(&hasher), hasher }
+        Database { tables, schedules: Schedules::new(&hasher), hasher }
     }
 
     /// The layout of the database's keys.
@@ -291,7 +291,7 @@ impl Database {
     /// Adds an object whose key is not in the database.
     #[inline]
     pub fn insert(&mut self, hash: u64, object: Object) {
-        self.expiring_hashes.add(&object);
+        self.schedules.add(&object);
         match &mut self.tables {
             Tables::One(table) => table.insert(hash, object),
             Tables::BySlot(slots) => {
@@ -322,7 +322,7 @@ impl Database {
                 object
             }
         };
-        self.expiring_hashes.remove(&object);
+        self.schedules.remove(&object);
         Some(object)
     }
 

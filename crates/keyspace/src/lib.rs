@@ -14,10 +14,10 @@
 
 mod bit_tree;
 pub mod database;
-mod expiring_hashes;
 mod hashed;
 mod moving;
 pub mod object;
+mod schedules;
 mod slot_counts;
 mod slot_tables;
 pub mod snapshot;

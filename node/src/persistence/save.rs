@@ -248,7 +248,7 @@ impl Shared {
 pub(crate) fn begin(core: &mut Core, now_ms: i64, for_valkey: bool) -> Option<Snapshot> {
     let mut options = write_options(core);
     if for_valkey {
-        options.version = version_for_valkey(options.version, core.engine.keyspace().has_expiring_fields());
+        options.version = version_for_valkey(options.version, core.engine.keyspace());
     }
     let place = core.stream_position();
     let preamble = preamble(place.as_ref(), now_ms);

@@ -3,8 +3,8 @@
 //! The keys are ordinary writes. So they reach replicas, append-only files and an in-sync set as all others do.
 
 use redoubt_persist::rdb::{
-    EncodeOptions, Encoder, Head, Item, RdbKey, VALKEY_VERSION, VERSION_OF_EXPIRING_FIELDS, dump_payload,
-    payload_version,
+    COMMON_VERSION, EncodeOptions, Encoder, Head, Item, RdbKey, VALKEY_VERSION, VERSION_OF_EXPIRING_FIELDS,
+    VERSION_OF_PRODUCERS, dump_payload, payload_version,
 };
 use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::key_slot;
@@ -41,7 +41,7 @@ impl Packer {
     pub fn pack(&mut self, key: &RdbKey) -> Vec<u8> {
         self.encoder.value(Head::Payload, (&key.value).into());
         let payload = self.encoder.take_payload();
-        if self.is_valkey && has_expiring_fields(&payload) {
+        if self.is_valkey && payload_version(&payload) > Some(COMMON_VERSION) {
             let options = EncodeOptions { version: VALKEY_VERSION, ..EncodeOptions::default() };
             return dump_payload((&key.value).into(), &options);
         }
@@ -51,7 +51,8 @@ impl Packer {
 
 /// Whether a payload of [`Packer::pack`] is that of a hash with fields that expire.
 pub fn has_expiring_fields(payload: &[u8]) -> bool {
-    payload_version(payload).is_some_and(|version| version >= VERSION_OF_EXPIRING_FIELDS)
+    payload_version(payload)
+        .is_some_and(|version| version >= VERSION_OF_EXPIRING_FIELDS && version != VERSION_OF_PRODUCERS)
 }
 
 /// A master that gets keys.

@@ -80,7 +80,7 @@ fn change<R>(
     let result = change(hash, &limits);
     if hash.next_expiry_ms() != next_expiry_ms {
         drop(object);
-        cx.reschedule_fields(key);
+        cx.reschedule(key);
     }
     result
 }

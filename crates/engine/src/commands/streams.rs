@@ -9,6 +9,7 @@ mod effects;
 mod groups;
 mod info;
 mod pending;
+mod producers;
 mod range;
 mod read;
 mod release;
@@ -30,6 +31,7 @@ pub const ROWS: &[Row] = &[
     (&table::XACKDEL, remove::xackdel),
     (&table::XADD, add::xadd),
     (&table::XAUTOCLAIM, claim::xautoclaim),
+    (&table::XCFGSET, producers::xcfgset),
     (&table::XCLAIM, claim::xclaim),
     (&table::XDEL, add::xdel),
     (&table::XDELEX, remove::xdelex),
@@ -40,6 +42,7 @@ pub const ROWS: &[Row] = &[
     (&table::XGROUP_DESTROY, groups::destroy),
     (&table::XGROUP_HELP, |_, args, reply| help(args, groups::HELP, reply)),
     (&table::XGROUP_SETID, groups::set_id),
+    (&table::XIDMPRECORD, producers::xidmprecord),
     (&table::XINFO, container),
     (&table::XINFO_CONSUMERS, info::consumers),
     (&table::XINFO_GROUPS, info::groups),

@@ -172,10 +172,6 @@ fixed! {
         "slowlog-entry-max-argc" = "32",
         "slowlog-entry-max-string-len" = "128",
     }
-    Warn "XADD has no option IDMP" {
-        "stream-idmp-duration" = "100",
-        "stream-idmp-maxsize" = "100",
-    }
     Warn "arrays and vector sets are not supported" {
         "array-slice-size" = "4096",
         "array-sparse-kmax" = "10",

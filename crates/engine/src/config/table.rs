@@ -441,6 +441,10 @@ directives! {
     "stream-node-max-bytes" stream_node_max_bytes: u64 = 4096, mem(0, LONG_MAX);
     /// Entries of a stream's node at which the next entry begins a new one; 0 for no limit.
     "stream-node-max-entries" stream_node_max_entries: u64 = 100, int(0, LONG_MAX);
+    /// Seconds for which a stream recognises a message of XADD IDMP that is sent again.
+    "stream-idmp-duration" stream_idmp_duration_secs: u32 = 100, int(1, 86_400);
+    /// Messages of each producer that a stream recognises at most.
+    "stream-idmp-maxsize" stream_idmp_max_records: u32 = 100, int(1, 10_000);
     /// Longest sparse form of a HyperLogLog, in bytes.
     "hll-sparse-max-bytes" hll_sparse_max_bytes: u64 = 3000, mem(0, LONG_MAX);
 

@@ -274,6 +274,8 @@ const OTHER_VALUES: &[(&str, &str)] = &[
     ("zset-max-listpack-value", "2"),
     ("stream-node-max-bytes", "2kb"),
     ("stream-node-max-entries", "2"),
+    ("stream-idmp-duration", "2"),
+    ("stream-idmp-maxsize", "2"),
     ("hll-sparse-max-bytes", "2kb"),
     ("tracking-table-max-keys", "2"),
     ("notify-keyspace-events", "\"AKEn\""),

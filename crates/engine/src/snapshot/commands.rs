@@ -2,7 +2,7 @@
 
 use redoubt_keyspace::object::{Object, ValueRef};
 use redoubt_values::Entry;
-use redoubt_values::stream::{Stream, StreamId};
+use redoubt_values::stream::{Producers, Stream, StreamId};
 use redoubt_wire::resp::double::DoubleText;
 use redoubt_wire::resp::value::encode_command;
 
@@ -113,12 +113,14 @@ impl Commands {
         // Create an empty stream whose last ID is still 0-0.
         encode_command(out, &[b"XGROUP", b"CREATE", key, b"", b"0", b"MKSTREAM"]);
         encode_command(out, &[&b"XGROUP"[..], b"DESTROY", key, b""]);
-        // Only an entry that exists can be claimed, so entries that are pending but deleted get a temporary
-        // placeholder.
+        // Only an entry that exists can be claimed or recorded for a producer, so deleted entries that are still
+        // referred to get a temporary placeholder.
+        let producers = || stream.stored_producers().into_iter().flat_map(|producers| producers.all());
+        let recorded = producers().flat_map(|records| records.iter().map(|(_, entry)| entry));
         let pending =
             stream.groups().iter().flat_map(|group| group.pending().iter().map(|pending| pending.id));
         let deleted: std::collections::BTreeSet<StreamId> =
-            pending.filter(|id| log.entry(*id).is_none()).collect();
+            pending.chain(recorded).filter(|id| log.entry(*id).is_none()).collect();
         let mut stand_ins = deleted.iter().peekable();
         for entry in log.range(StreamId::MIN, StreamId::MAX).map(Some).chain([None]) {
             while let Some(id) = stand_ins.next_if(|id| entry.is_none_or(|entry| **id < entry.id)) {
@@ -148,6 +150,16 @@ impl Commands {
                     out,
                     &[claim, [b"TIME", time.as_bytes(), b"RETRYCOUNT", &times, b"JUSTID", b"FORCE"]].concat(),
                 );
+                pass(out)?;
+            }
+        }
+        if let Some(retention) = stream.stored_producers().map(Producers::retention) {
+            let [secs, most] = [retention.duration_secs, retention.max_records].map(|n| count(n.into()));
+            encode_command(out, &[b"XCFGSET", key, b"IDMP-DURATION", &secs, b"IDMP-MAXSIZE", &most]);
+        }
+        for records in producers() {
+            for (message, entry) in records.iter() {
+                encode_command(out, &[b"XIDMPRECORD", key, records.name(), message, &entry.text()]);
                 pass(out)?;
             }
         }

@@ -29,7 +29,7 @@ impl Replaced {
         preamble: &Preamble<'_>,
         write: &mut impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        let version = version_holding(options.version, self.keyspace.has_expiring_fields());
+        let version = version_holding(options.version, &self.keyspace);
         let mut writer = RdbWriter::new(&WriteOptions { version, ..options.clone() });
         writer.preamble(preamble);
         self.libraries.iter().for_each(|source| writer.function(source));

@@ -13,8 +13,8 @@ use redoubt_values::entry::canonical_int;
 use redoubt_values::lzf::Compressor;
 
 use super::{
-    COMMON_VERSION, DEFAULT_VERSION, MAX_WRITE_VERSION, MIN_WRITE_VERSION, VALKEY_VERSION,
-    VERSION_OF_EXPIRING_FIELDS, crc64, encoding, kind, opcode, values,
+    COMMON_VERSION, DEFAULT_VERSION, MIN_WRITE_VERSION, VALKEY_VERSION, VERSION_OF_EXPIRING_FIELDS,
+    VERSION_OF_PRODUCERS, crc64, encoding, kind, opcode, values,
 };
 
 /// Strings up to this length are not worth compressing (the limit Redis uses).
@@ -26,7 +26,7 @@ const LENGTH_64: u8 = 0x81;
 /// Options for writing values in RDB format.
 #[derive(Debug, Clone)]
 pub struct EncodeOptions {
-    /// The RDB version whose types may be used, 9 to 12 (others count as the nearest) or Valkey's 80.
+    /// The RDB version whose types may be used, 9 to 13 (others count as the nearest) or Valkey's 80.
     pub version: u32,
     /// Whether to compress strings (`rdbcompression`).
     pub compression: bool,
@@ -86,7 +86,7 @@ impl Encoder {
         let version = if for_valkey { COMMON_VERSION } else { options.version };
         Encoder {
             out: Vec::new(),
-            version: version.clamp(MIN_WRITE_VERSION, MAX_WRITE_VERSION),
+            version: version.clamp(MIN_WRITE_VERSION, VERSION_OF_PRODUCERS),
             for_valkey,
             compressor: options.compression.then(Compressor::new),
         }
@@ -136,6 +136,7 @@ impl Encoder {
         let version = match self.out.first() {
             _ if self.for_valkey => VALKEY_VERSION,
             Some(&(kind::HASH_EXPIRING | kind::HASH_LISTPACK_EXPIRING)) => VERSION_OF_EXPIRING_FIELDS,
+            Some(&kind::STREAM_LISTPACKS_4) => VERSION_OF_PRODUCERS,
             _ => self.version,
         };
         self.out.extend_from_slice(&(version as u16).to_le_bytes());

@@ -1,5 +1,5 @@
 //! The RDB format: reading every version up to 14 and Valkey's 80 and 81, writing version 10 or, if asked to, another
-//! from 9 to 12 or Valkey's 80.
+//! from 9 to 12 or Valkey's 80. Some data need version 12 or 13.
 //!
 //! A file is `REDIS` and four digits of version (for Valkey's own versions `VALKEY` and three), then records that start
 //! with a byte each: an opcode (244 to
@@ -18,6 +18,8 @@
 //! What the types and opcodes mean was taken from what Redis documents and writes.
 
 use std::ops::RangeInclusive;
+
+use redoubt_keyspace::Keyspace;
 
 mod crc64;
 mod dump;
@@ -44,7 +46,7 @@ pub use write::{Preamble, RdbWriter, Replication, WriteOptions};
 
 /// The newest Redis RDB version that can be read.
 pub const MAX_VERSION: u32 = 14;
-/// The newest Redis RDB version that can be written.
+/// The newest Redis RDB version that `rdb-version` may ask for.
 pub const MAX_WRITE_VERSION: u32 = 12;
 /// Valkey's own versions that can be read: those of its releases 9.0 and 9.2. They share the types of
 /// values with Redis's version 11.
@@ -58,18 +60,28 @@ pub const DEFAULT_VERSION: u32 = 10;
 /// The RDB version of a file or payload that holds expiring fields, whichever Redis version was asked for: no earlier
 /// one has a type for them.
 pub const VERSION_OF_EXPIRING_FIELDS: u32 = 12;
+/// The RDB version of a file or payload that holds the idempotent producers of a stream. Valkey's versions cannot hold
+/// them, and leave them out.
+pub const VERSION_OF_PRODUCERS: u32 = 13;
 /// The oldest RDB version that can be written. Since then, only the value types listed in this file have changed.
 pub const MIN_WRITE_VERSION: u32 = 9;
 
 /// The RDB version in which to write data when `asked` is wanted: the oldest one of the same server (Redis or Valkey)
 /// that can hold them.
-pub fn version_holding(asked: u32, has_expiring_fields: bool) -> u32 {
-    if has_expiring_fields { asked.max(VERSION_OF_EXPIRING_FIELDS) } else { asked }
+pub fn version_holding(asked: u32, data: &Keyspace) -> u32 {
+    match (data.has_idempotent_streams(), data.has_expiring_fields()) {
+        (true, _) => asked.max(VERSION_OF_PRODUCERS),
+        (false, true) => asked.max(VERSION_OF_EXPIRING_FIELDS),
+        (false, false) => asked,
+    }
 }
 
 /// Like [`version_holding`], for data that Valkey has to load. It refuses Redis's versions from 12 on.
-pub fn version_for_valkey(asked: u32, has_expiring_fields: bool) -> u32 {
-    if has_expiring_fields { VALKEY_VERSION } else { asked.min(COMMON_VERSION) }
+pub fn version_for_valkey(asked: u32, data: &Keyspace) -> u32 {
+    match version_holding(COMMON_VERSION, data) {
+        COMMON_VERSION => asked.min(COMMON_VERSION),
+        _ => VALKEY_VERSION,
+    }
 }
 
 /// Whether a value of this RDB version can be read.

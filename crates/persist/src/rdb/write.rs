@@ -12,7 +12,7 @@ use super::{Crc64, DEFAULT_VERSION, VALKEY_VERSION, opcode, values};
 /// Options for writing an RDB.
 #[derive(Debug, Clone)]
 pub struct WriteOptions {
-    /// The RDB version, 9 to 12 (others count as the nearest) or Valkey's 80.
+    /// The RDB version, 9 to 13 (others count as the nearest) or Valkey's 80.
     pub version: u32,
     /// Whether to compress strings (`rdbcompression`).
     pub compression: bool,

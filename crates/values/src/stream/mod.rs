@@ -8,6 +8,7 @@ mod id;
 mod log;
 mod named;
 mod node;
+mod producers;
 mod sorted;
 #[cfg(test)]
 mod tests;
@@ -18,6 +19,7 @@ pub use self::id::{IdText, StreamId};
 pub use self::log::Log;
 pub use self::named::Named;
 pub use self::node::{Node, NodeLimits, StreamEntry};
+pub use self::producers::{Producers, Records, Retention};
 pub use self::sorted::Sorted;
 pub use self::trim::{Trim, TrimTo};
 use super::entry::Entry;
@@ -28,6 +30,8 @@ pub struct Stream {
     /// The stream's entries.
     pub log: Log,
     groups: Sorted<Group>,
+    /// The stream's idempotent producers, if it has ever had any.
+    pub producers: Option<Box<Producers>>,
 }
 
 impl Stream {
@@ -53,7 +57,15 @@ impl Stream {
 
     /// The stream's memory in bytes besides its own size, estimated from `samples` of its nodes (0: all of them).
     pub fn memory_usage(&self, samples: usize) -> usize {
-        self.log.memory_usage(samples) + self.groups().iter().map(Group::memory_usage).sum::<usize>()
+        let producers = self.producers.as_deref().map_or(0, Producers::memory_usage);
+        producers
+            + self.log.memory_usage(samples)
+            + self.groups().iter().map(Group::memory_usage).sum::<usize>()
+    }
+
+    /// The stream's idempotent producers, if files have to hold them.
+    pub fn stored_producers(&self) -> Option<&Producers> {
+        self.producers.as_deref().filter(|producers| producers.must_be_stored())
     }
 
     /// Calls `visit` with the two parts of each entry's ID, and its fields, each followed by its value.
@@ -92,6 +104,6 @@ impl Stream {
 impl From<Log> for Stream {
     /// A stream without consumer groups.
     fn from(log: Log) -> Self {
-        Stream { log, groups: Sorted::default() }
+        Stream { log, groups: Sorted::default(), producers: None }
     }
 }

@@ -237,6 +237,18 @@ async fn a_first_snapshot_with_functions_expiring_fields_and_a_migration_opens_w
 }
 
 #[tokio::test]
+async fn a_first_snapshot_with_idempotent_producers_opens_whole() {
+    let mut disk = Disk::new();
+    disk.config.appendonly = false;
+    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/NEW-commands/dump.rdb");
+    fs::copy(stored, disk.path("dump.rdb")).unwrap();
+    let stage = disk.start().unwrap();
+    assert_eq!(stage.run("XADD s IDMP p m * a 1"), "$15\r\n4102444800000-1\r\n");
+    assert_eq!(stage.run("XADD s IDMPAUTO q * b 2"), "$15\r\n4102444800000-2\r\n");
+    assert!(stage.run("XINFO STREAM s").contains("idmp-maxsize\r\n:7\r\n"));
+}
+
+#[tokio::test]
 async fn a_base_that_is_cut_off_is_damage_although_its_increment_is_empty() {
     let disk = Disk::new();
     let base = &commands(&["SET a 1", "SET b 2"])[..40];

@@ -185,9 +185,14 @@ impl Cx<'_> {
         self.engine.expire_earliest_fields(self.session.db, key)
     }
 
-    /// Tells the timer that the earliest expiry among the fields of the hash at `key` has changed.
-    pub(crate) fn reschedule_fields(&mut self, key: &[u8]) {
+    /// Tells the timer that the earliest expiry among the fields of a hash, or the records of a stream, has changed.
+    pub(crate) fn reschedule(&mut self, key: &[u8]) {
         self.engine.dataset.keyspace.reschedule(self.session.db, key);
+    }
+
+    /// Makes the client's WAIT and WAITAOF cover all writes so far, for a reply that reports another connection's write.
+    pub(crate) fn adopt_earlier_writes(&mut self) {
+        self.session.write_offset = self.engine.effects.offset();
     }
 
     /// Counts hash fields that were deleted because their new expiry lay in the past.

@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 
 use super::super::Cx;
 use super::super::args::{self, is};
+use super::producers::{self, Message};
 use super::remove::{References, Removal};
 use super::{INVALID_ID, parse_id};
 use crate::config::KeyspaceEvents;
@@ -68,21 +69,24 @@ struct TrimOption {
 
 /// The options of XADD and XTRIM.
 #[derive(Debug)]
-struct Options {
+struct Options<'a> {
     trim: Option<TrimOption>,
     must_exist: bool,
     /// The option KEEPREF, DELREF or ACKED, which Redis 7.2 lacks.
     references: Option<References>,
+    /// The option IDMP or IDMPAUTO of XADD.
+    message: Option<Message<'a>>,
     /// The ID argument of XADD, which ends its options.
     id: Option<NewId>,
     /// The index at which the options end: that of XADD's ID.
     end: usize,
 }
 
-impl Options {
+impl<'a> Options<'a> {
     #[inline(always)]
-    fn parse(cx: &Cx<'_>, args: &[&[u8]], adds: bool) -> Result<Options, CommandError> {
-        let mut options = Options { trim: None, must_exist: false, references: None, id: None, end: 2 };
+    fn parse(cx: &Cx<'_>, args: &[&'a [u8]], adds: bool) -> Result<Options<'a>, CommandError> {
+        let mut options =
+            Options { trim: None, must_exist: false, references: None, message: None, id: None, end: 2 };
         let mut limit = None;
         while let Some(word) = args.get(options.end) {
             let at = options.end;
@@ -122,8 +126,15 @@ impl Options {
             {
                 options.references = Some(references);
                 options.end += 1;
+            } else if adds && let Some(len) = Message::parse(&args[at..], &mut options.message)? {
+                options.end += len;
             } else if adds {
                 options.id = Some(NewId::parse(word)?);
+                if options.message.is_some() && !cx.is_replayed() {
+                    return Err(CommandError::new(
+                        "ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs",
+                    ));
+                }
                 break;
             } else {
                 return Err(SYNTAX);
@@ -219,7 +230,8 @@ fn effect(
     cx.effect(&words);
 }
 
-/// XADD key [NOMKSTREAM] [KEEPREF|DELREF|ACKED] [MAXLEN|MINID [=|~] threshold [LIMIT count]] *|id field value ….
+/// XADD key [NOMKSTREAM] [KEEPREF|DELREF|ACKED] [IDMP producer message | IDMPAUTO producer]
+/// [MAXLEN|MINID [=|~] threshold [LIMIT count]] *|id field value ….
 pub fn xadd(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let key = args[1];
     let options = Options::parse(cx, args, true)?;
@@ -231,6 +243,15 @@ pub fn xadd(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     if new_id == NewId::Given(StreamId::MIN) {
         return Err(CommandError::new("ERR The ID specified in XADD must be greater than 0-0"));
     }
+    let message = options.message.map(|message| (message.producer, message.id(pairs)));
+    if let Some((producer, message)) = &message
+        && new_id == NewId::Auto
+        && producers::answer_duplicate(cx, key, producer, message, reply)?
+    {
+        return Ok(());
+    }
+    // The record of a message is replicated between its entry and the trim, which may remove that entry.
+    let references = options.references.or(message.as_ref().map(|_| References::Keep));
     let (limits, now_ms) = (cx.settings().stream_limits(), cx.now_ms());
     let (mut trimmed, mut removal, is_replayed) = (None, None, cx.is_replayed());
     let mut add = |stream: &mut Stream| {
@@ -249,7 +270,7 @@ pub fn xadd(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
             return Err(CommandError::new("ERR Elements are too large to be stored"));
         }
         log.push(id, pairs, &limits);
-        match (options.trim, options.references) {
+        match (options.trim, references) {
             (Some(option), None) => trimmed = Some((option, trim(log, &option.trim))),
             (Some(option), Some(references)) => {
                 removal = Some(Removal::trim(stream, &option.trim, references, is_replayed))
@@ -273,11 +294,14 @@ pub fn xadd(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     if trimmed.as_ref().is_some_and(|(_, trimmed)| trimmed.count > 0) {
         cx.note(key, KeyspaceEvents::STREAM, "xtrim");
     }
-    let id = id.text();
-    if options.references.is_none() {
+    let (entry, id) = (id, id.text());
+    if references.is_none() {
         effect(cx, args, Some((options.end, &id)), trimmed.as_ref());
     } else {
         cx.effect(&[&[&b"XADD"[..], key, &id], pairs].concat());
+    }
+    if let Some((producer, message)) = &message {
+        producers::record(cx, key, producer, message, entry)?;
     }
     if let Some(removal) = removal.filter(|removal| removal.count > 0) {
         cx.note(key, KeyspaceEvents::STREAM, "xtrim");

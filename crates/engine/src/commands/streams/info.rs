@@ -1,7 +1,7 @@
 //! XINFO.
 
 use redoubt_values::Stream;
-use redoubt_values::stream::{Consumer, Group, StreamId};
+use redoubt_values::stream::{Consumer, Group, Producers, StreamId};
 use redoubt_wire::resp::reply::Reply;
 
 use super::super::Cx;
@@ -102,7 +102,9 @@ pub fn stream(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         _ => return Err(unknown_form(args)),
     };
     let log = &stream.log;
-    reply.map(if full.is_some() { 9 } else { 10 });
+    // Clients made for Redis 7.2 refuse fields that they do not know, so only a stream with producers has theirs.
+    let of_producers = stream.producers.as_deref().map(producer_fields);
+    reply.map(if full.is_some() { 9 } else { 10 } + of_producers.map_or(0, |fields| fields.len()));
     integer_field("length", log.len() as i64, reply);
     integer_field("radix-tree-keys", log.node_count() as i64, reply);
     integer_field("radix-tree-nodes", log.tree_node_count() as i64, reply);
@@ -110,6 +112,9 @@ pub fn stream(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     id_field("max-deleted-entry-id", log.max_deleted_id, reply);
     integer_field("entries-added", log.entries_added as i64, reply);
     id_field("recorded-first-entry-id", log.first_entry_id().unwrap_or_default(), reply);
+    for (name, value) in of_producers.into_iter().flatten() {
+        integer_field(name, value.try_into().unwrap_or(i64::MAX), reply);
+    }
     if let Some(count) = full {
         field("entries", reply);
         reply_entries(log.range(StreamId::MIN, StreamId::MAX).take(count), reply);
@@ -132,6 +137,17 @@ pub fn stream(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         None => reply.null(),
     }
     Ok(())
+}
+
+fn producer_fields(producers: &Producers) -> [(&'static str, u64); 6] {
+    [
+        ("idmp-duration", producers.retention().duration_secs.into()),
+        ("idmp-maxsize", producers.retention().max_records.into()),
+        ("pids-tracked", producers.all().len() as u64),
+        ("iids-tracked", producers.record_count() as u64),
+        ("iids-added", producers.added),
+        ("iids-duplicates", producers.duplicates),
+    ]
 }
 
 fn reply_full_group(stream: &Stream, group: &Group, count: usize, reply: &mut Reply) {

@@ -77,6 +77,12 @@ pub static XADD: CommandSpec = on_stream(
     key("key", 0),
     flag("nomkstream", "NOMKSTREAM").since("6.2.0").optional(),
     REFERENCES.since("8.2.0"),
+    one_of(
+        "idmp",
+        &[string("pid").token("IDMPAUTO"), block("idmp", &[string("pid"), string("iid")]).token("IDMP")],
+    )
+    .since("8.6.0")
+    .optional(),
     TRIM.optional(),
     one_of("id-selector", &[flag("auto-id", "*"), string("id")]),
     block("data", &[string("field"), string("value")]).multiple(),
@@ -101,6 +107,22 @@ pub static XAUTOCLAIM: CommandSpec = on_stream(
     string("start"),
     integer("count").token("COUNT").optional(),
     flag("justid", "JUSTID").optional(),
+]);
+
+/// The spec of `XCFGSET`.
+pub static XCFGSET: CommandSpec = on_stream(
+    "xcfgset",
+    -2,
+    "8.6.0",
+    "O(N) in the records that a change forgets",
+    "Sets for how long a stream recognises the messages of idempotent producers, and how many of them.",
+    flags![WRITE FAST],
+)
+.keys(&[key_at(1, access![RW UPDATE])])
+.args(&[
+    key("key", 0),
+    integer("idmp-duration").token("IDMP-DURATION").optional(),
+    integer("idmp-maxsize").token("IDMP-MAXSIZE").optional(),
 ]);
 
 /// The spec of `XCLAIM`.
@@ -239,6 +261,18 @@ pub static XGROUP_SETID: CommandSpec = on_stream(
     ID_OR_LAST,
     integer("entriesread").shown_as("entries-read").token("ENTRIESREAD").optional(),
 ]);
+
+/// The spec of `XIDMPRECORD`.
+pub static XIDMPRECORD: CommandSpec = on_stream(
+    "xidmprecord",
+    5,
+    "8.6.2",
+    "O(log N)",
+    "Records which entry a message of an idempotent producer became: for replication.",
+    flags![WRITE DENYOOM FAST],
+)
+.keys(&[key_at(1, access![RW UPDATE])])
+.args(&[key("key", 0), string("pid"), string("iid"), string("stream-id")]);
 
 /// The spec of `XINFO`.
 pub static XINFO: CommandSpec = command(

@@ -27,10 +27,31 @@ fn newer_stream(kind: u8, end: &[u8]) -> Vec<u8> {
 fn streams_of_redis_8_6_and_8_8_are_read() {
     let expected = read(&newer_stream(21, b"")).expect("the older form");
     for bytes in
-        [newer_stream(26, b"\x40\x64\x40\x64\x00\x02\x01"), newer_stream(27, b"\x00\x07\x09\x00\x02\x01")]
+        [newer_stream(26, b"\x40\x64\x40\x64\0\0\0"), newer_stream(27, b"\x00\x40\x64\x40\x64\0\0\0")]
     {
         assert_eq!(read(&bytes).expect("known"), expected);
         assert_eq!(read_in_chunks(&bytes, 1).expect("known"), expected);
+    }
+}
+
+#[test]
+fn idempotent_producers_are_read_and_checked() {
+    // The first producer has no record: Redis leaves out those that have expired.
+    let bytes = newer_stream(26, b"\x07\x09\x02\x01o\x00\x01p\x01\x01m\x05\x06\x03\x04");
+    let items = read(&bytes).expect("known");
+    assert!(items[0].contains("duration_secs: 7, max_records: 9"), "{items:?}");
+    assert!(
+        items[0].contains("added: 3, duplicates: 4") && items[0].contains("record_count: 1"),
+        "{items:?}"
+    );
+    assert_eq!(read_in_chunks(&bytes, 1).expect("known"), items);
+    for (end, text) in [
+        (&b"\x00\x09\0\0\0"[..], "duration out of range"),
+        (b"\x07\x00\0\0\0", "max entries out of range"),
+        (b"\x07\x09\x01\x01p\x01\x01m\0\0\0\0", "empty ID"),
+    ] {
+        let error = read(&newer_stream(26, end)).expect_err("refused").to_string();
+        assert!(error.contains(text), "{error}");
     }
 }
 
@@ -43,7 +64,6 @@ fn a_released_entry_must_be_pending() {
 #[test]
 fn data_of_redis_8_8_that_a_node_cannot_hold_are_refused_by_name() {
     for (bytes, name) in [
-        (newer_stream(27, b"\x00\x07\x09\x01"), "in key 's' -> the stream has records of XADD IDMP"),
         (file(14, b"\x1c\x01a\x01\x00\x00\x03\x01x"), "key 'a' in database 0 is a sparse array"),
         (file(14, b"\x07\x01v\x81\xbd\xe7\x2d\xa2\xbb\x1e\xb4\x00"), "key 'v' in database 0 is a vector set"),
         (file(9, b"\x07\x01j\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03"), "of the module type 'ReJSON-RL'"),

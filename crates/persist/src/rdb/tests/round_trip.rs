@@ -164,7 +164,7 @@ fn long_strings_are_compressed_piece_by_piece() {
 
 #[test]
 fn versions_are_kept_within_what_can_be_written() {
-    for (asked, written) in [(0, "REDIS0009"), (11, "REDIS0011"), (99, "REDIS0012")] {
+    for (asked, written) in [(0, "REDIS0009"), (11, "REDIS0011"), (99, "REDIS0013")] {
         let writer = RdbWriter::new(&WriteOptions { version: asked, ..Default::default() });
         assert!(writer.finish().starts_with(written.as_bytes()));
     }

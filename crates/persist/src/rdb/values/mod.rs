@@ -15,12 +15,14 @@
 mod expiring_hash;
 mod hash;
 mod list;
+mod producers;
 mod set;
 mod sorted_set;
 mod stream;
 mod string;
 
 use redoubt_keyspace::object::{Value, ValueRef};
+use redoubt_values::stream::Retention;
 use redoubt_values::{HashLimits, ListLimits, SetLimits, SortedSetLimits};
 
 use super::encode::{Encoder, Head};
@@ -38,6 +40,8 @@ pub struct ValueLimits {
     pub hash: HashLimits,
     /// The size limits for sorted set encodings, and the sorted sets' hash seed.
     pub sorted_set: SortedSetLimits,
+    /// The retention of a stream that has none of its own.
+    pub retention: Retention,
 }
 
 impl ValueLimits {
@@ -48,6 +52,7 @@ impl ValueLimits {
             set: SetLimits::with_seed(seed),
             hash: HashLimits::with_seed(seed),
             sorted_set: SortedSetLimits::with_seed(seed),
+            retention: Retention::DEFAULT,
         }
     }
 }

@@ -7,20 +7,19 @@
 //! pending:   count, then for each its ID (16 bytes), when it was delivered (8 bytes), how often
 //! consumers: count, then for each its name, when it was seen, when active (since version 11), the IDs it has pending
 //! released:  since version 14, behind each group's consumers: count, then the IDs that XNACK has released
-//! producers: since version 13, at the end: two settings of XADD IDMP, the count of producers with their records, two counters
+//! producers: since version 13, at the end (`producers.rs`)
 //! ```
 //!
-//! A stream with producers is refused, since a node could not hold them. Released entries are written as those of a
-//! consumer with the empty name, which every version reads.
+//! Released entries are written as those of a consumer with the empty name, which every version reads.
 
 use redoubt_keyspace::object::Value;
 use redoubt_values::stream::{Consumer, Group, Node, StreamId};
 use redoubt_values::{ListPack, Stream};
 
 use super::super::encode::{Encoder, Head};
-use super::super::kind;
 use super::super::scan::{Scan, Scanner};
-use super::{Pause, ValueLimits};
+use super::super::{VERSION_OF_PRODUCERS, kind};
+use super::{Pause, ValueLimits, producers};
 
 /// Writes a stream in RDB format.
 pub(super) fn encode<E>(
@@ -29,7 +28,12 @@ pub(super) fn encode<E>(
     stream: &Stream,
     pause: &mut Pause<'_, E>,
 ) -> Result<(), E> {
+    // A payload names its version at its end, so it can take a newer one than was asked for.
+    let holds_producers =
+        out.version() >= VERSION_OF_PRODUCERS || matches!(head, Head::Payload) && !out.for_valkey;
+    let stored_producers = stream.stored_producers().filter(|_| holds_producers);
     let kind = match out.version() {
+        _ if stored_producers.is_some() => kind::STREAM_LISTPACKS_4,
         0..=9 => kind::STREAM_LISTPACKS,
         10 => kind::STREAM_LISTPACKS_2,
         _ => kind::STREAM_LISTPACKS_3,
@@ -68,7 +72,7 @@ pub(super) fn encode<E>(
             encode_consumer(out, consumer, kind, pause)?;
         }
     }
-    Ok(())
+    stored_producers.map_or(Ok(()), |stored| producers::encode(out, stored, pause))
 }
 
 fn encode_consumer<E>(
@@ -79,7 +83,7 @@ fn encode_consumer<E>(
 ) -> Result<(), E> {
     out.text(consumer.name());
     out.out.extend_from_slice(&consumer.seen_ms.to_le_bytes());
-    if kind == kind::STREAM_LISTPACKS_3 {
+    if kind >= kind::STREAM_LISTPACKS_3 {
         out.out.extend_from_slice(&consumer.active_ms.unwrap_or(-1).to_le_bytes());
     }
     out.length(consumer.pending().len() as u64);
@@ -98,9 +102,6 @@ fn id(out: &mut Encoder, id: StreamId) {
     out.length(id.seq);
 }
 
-const HAS_PRODUCERS: &str = "the stream has records of XADD IDMP, which this server does not hold. Stop using that option at the \
-    source, wait for the stream's idmp-duration, and save again.";
-
 /// A stream being read. Its state is boxed, since it is larger than that of other types.
 pub(super) struct Reader(Box<Loading>);
 
@@ -114,8 +115,8 @@ impl Reader {
             .then(|| Reader(Box::new(Loading::new(kind))))
     }
 
-    pub(super) fn read(&mut self, scanner: &mut Scanner, _limits: &ValueLimits) -> Scan<Option<Value>> {
-        self.0.read(scanner)
+    pub(super) fn read(&mut self, scanner: &mut Scanner, limits: &ValueLimits) -> Scan<Option<Value>> {
+        self.0.read(scanner, limits)
     }
 }
 
@@ -127,6 +128,7 @@ struct Loading {
     numbers: Vec<u64>,
     groups_left: u64,
     group: Option<LoadedGroup>,
+    producers: producers::Reader,
     step: Step,
 }
 
@@ -179,10 +181,7 @@ enum Step {
     Released {
         left: u64,
     },
-    /// Next to read: the settings of idempotent producers, and their count.
     Producers,
-    /// Next to read: the counters of idempotent adds.
-    ProducerCounters,
     End,
 }
 
@@ -206,7 +205,15 @@ struct LoadedPending {
 impl Loading {
     fn new(kind: u8) -> Self {
         let (stream, numbers) = (Stream::new(), Vec::new());
-        Loading { kind, stream, numbers, groups_left: 0, group: None, step: Step::NodeCount }
+        Loading {
+            kind,
+            stream,
+            numbers,
+            groups_left: 0,
+            group: None,
+            producers: producers::Reader::new(),
+            step: Step::NodeCount,
+        }
     }
 
     /// Reads `N` numbers.
@@ -224,7 +231,7 @@ impl Loading {
         self.group.as_mut().expect("a group's name comes before all else of it")
     }
 
-    fn read(&mut self, scanner: &mut Scanner) -> Scan<Option<Value>> {
+    fn read(&mut self, scanner: &mut Scanner, limits: &ValueLimits) -> Scan<Option<Value>> {
         loop {
             self.step = match self.step {
                 Step::NodeCount => Step::Nodes { left: scanner.number()? },
@@ -251,11 +258,10 @@ impl Loading {
                     Step::Producers
                 }
                 Step::Groups if self.groups_left == 0 => Step::End,
-                Step::Producers => match self.numbers(scanner)? {
-                    [_, _, 0] => Step::ProducerCounters,
-                    _ => return Err(scanner.corrupt(HAS_PRODUCERS).into()),
-                },
-                Step::ProducerCounters => self.numbers::<2>(scanner).map(|_| Step::End)?,
+                Step::Producers => {
+                    self.stream.producers = self.producers.read(scanner, limits.retention)?;
+                    Step::End
+                }
                 Step::End => {
                     return Ok(Some(Value::Stream(Box::new(std::mem::take(&mut self.stream)))));
                 }
