@@ -12,6 +12,7 @@ mod writers;
 mod clients;
 mod comeback;
 mod compare;
+mod databases;
 mod failover;
 mod guides;
 mod harness;

@@ -255,6 +255,28 @@ impl Link {
     pub fn info(&self, line: &str) -> Result<Info> {
         Ok(Info(text(&self.call(line)?)))
     }
+
+    /// Database 0, and the server's other databases that hold keys, in order.
+    pub fn databases(&self) -> Result<Vec<u32>> {
+        let others = self.info("INFO keyspace")?.other_databases();
+        Ok([0].into_iter().chain(others.into_iter().map(|(db, _)| db)).collect())
+    }
+
+    /// The number of keys in all databases.
+    pub fn count_keys(&self) -> Result<u64> {
+        let others = self.info("INFO keyspace")?.other_databases();
+        Ok(self.count("DBSIZE")? + others.iter().map(|(_, keys)| keys).sum::<u64>())
+    }
+
+    /// Runs `work` with database `db` selected. Before and after it, the link is in database 0.
+    pub fn in_database<T>(&self, db: u32, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        if db == 0 {
+            return work();
+        }
+        self.call(format!("SELECT {db}")).map_err(|error| format!("Cannot select database {db}. {error}"))?;
+        let (done, back) = (work(), self.call("SELECT 0"));
+        done.and_then(|done| back.map(|_| done))
+    }
 }
 
 /// An INFO reply: lines of the form `name:value`.
@@ -282,11 +304,12 @@ impl Info {
         self.0.contains(part)
     }
 
-    /// A database other than 0 that holds keys.
-    pub fn other_database(&self) -> Option<u32> {
-        let numbers =
-            self.0.lines().filter_map(|line| line.strip_prefix("db")?.split_once(':')?.0.parse().ok());
-        numbers.into_iter().find(|db| *db != 0)
+    /// The databases other than 0 that hold keys, in order, each with the number of its keys.
+    pub fn other_databases(&self) -> Vec<(u32, u64)> {
+        let database = |(name, value): (&str, &str)| {
+            Some((name.strip_prefix("db")?.parse().ok()?, part(value, "keys").parse().ok()?))
+        };
+        self.fields().filter_map(database).filter(|(db, _)| *db != 0).collect()
     }
 }
 

@@ -86,14 +86,14 @@ impl Endpoints {
 }
 
 impl SlotMap {
-    /// Routes a command, and returns its slot if it has keys. `holds` says whether a key is here; it is called only
-    /// while the slot's keys move.
+    /// Routes a command, and returns its slot if it has keys. `holds` says whether a key, given with its index, is
+    /// here; it is called only while the slot's keys move.
     pub fn route<'k>(
         &self,
         keys: impl Iterator<Item = &'k [u8]> + Clone,
         request: Request,
         when_down: WhenDown,
-        holds: impl Fn(&[u8]) -> bool,
+        holds: impl Fn(usize, &[u8]) -> bool,
     ) -> Result<Option<u16>, Refused<'_>> {
         let Some(first) = keys.clone().next() else { return Ok(None) };
         let slot = key_slot(first);
@@ -117,7 +117,12 @@ impl SlotMap {
             if request.migrates {
                 return Ok(Some(slot));
             }
-            let missing = || keys.clone().filter(|key| !request.sharded_pubsub && !holds(key)).count();
+            let missing = || {
+                keys.clone()
+                    .enumerate()
+                    .filter(|(at, key)| !request.sharded_pubsub && !holds(*at, key))
+                    .count()
+            };
             if let Some(to) = to {
                 return match missing() {
                     0 => Ok(Some(slot)),
@@ -170,7 +175,7 @@ mod tests {
     }
 
     fn ask(map: &SlotMap, keys: &[&[u8]], request: Request, held: &[&[u8]]) -> String {
-        let routed = map.route(keys.iter().copied(), request, DOWN, |key| held.contains(&key));
+        let routed = map.route(keys.iter().copied(), request, DOWN, |_, key| held.contains(&key));
         routed.map_or_else(|refused| refused.text(Audience::default()), |_| "here".into())
     }
 
@@ -186,7 +191,7 @@ mod tests {
             "CROSSSLOT Keys in request don't hash to the same slot"
         );
         assert_eq!(ask(&map, &[b"{bar}1", b"{bar}2"], plain, &[]), "here");
-        let refused = map.route([FOO].into_iter(), plain, DOWN, |_| true).unwrap_err();
+        let refused = map.route([FOO].into_iter(), plain, DOWN, |_, _| true).unwrap_err();
         let nameless = Audience { endpoints: Endpoints::Hostname, tls: false };
         assert_eq!(refused.text(nameless), "MOVED 12182 ?:7000");
         let unknown = Audience { endpoints: Endpoints::Unknown, tls: true };
@@ -230,7 +235,7 @@ mod tests {
         let mut map = map(0, &[]);
         map.ok = false;
         let reads = WhenDown { reads: true, sharded_pubsub: false };
-        let route = |request, when_down| map.route([BAR].into_iter(), request, when_down, |_| true);
+        let route = |request, when_down| map.route([BAR].into_iter(), request, when_down, |_, _| true);
         let plain = Request::default();
         assert_eq!(route(plain, DOWN), Err(Refused::Down));
         assert_eq!(route(plain, reads), Ok(Some(5061)));

@@ -271,7 +271,7 @@ impl Engine {
         self.running.effects_seen += 1;
         if !self.running.applying {
             self.effects.append(db, args);
-            self.export_effect(args);
+            self.export_effect(db, args);
             if !self.settings.config.replica_read_only {
                 self.replication.note_own_change();
             }

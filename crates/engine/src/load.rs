@@ -158,6 +158,13 @@ pub struct Replayer {
     queue: Option<Vec<Queued>>,
 }
 
+impl Replayer {
+    /// The database that the replayed commands have selected.
+    pub(crate) fn db(&self) -> usize {
+        self.session.db
+    }
+}
+
 /// The reason why a command of the append-only file could not be replayed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplayError {

@@ -63,7 +63,7 @@ fn lacks_database(link: &Link, contents: &Contents) -> Result<Option<String>> {
     }
     Ok(Some(format!(
         "cannot select database {highest} ({}). The source has the databases {}: restore one of them with \
-         --database, or raise `databases` outside of a cluster.",
+         --database, or raise `databases`, or in a cluster `cluster-databases`.",
         text(&reply),
         joined(contents.databases.keys(), ", ")
     )))

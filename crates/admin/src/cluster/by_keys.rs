@@ -76,12 +76,7 @@ pub(super) fn tell_master(node: &Node, slots: &[u16], state: &str) -> Result {
 
 impl<'a> Carrier<'a> {
     pub fn between(admin: &'a Admin, keys: &'a Keys, source: &'a Node, target: &'a Node) -> Result<Self> {
-        // Valkey 9 has several databases in a cluster. A node drops the keys that it still holds of a slot that it loses.
-        if let Some(db) = source.link.info("INFO keyspace")?.other_database() {
-            return Err(format!(
-                "{source} has keys in database {db}. Only an atomic migration takes them along."
-            ));
-        }
+        target.demand_database(source.link.databases()?.pop().unwrap_or(0), source)?;
         Ok(Carrier {
             admin,
             keys,
@@ -92,8 +87,14 @@ impl<'a> Carrier<'a> {
         })
     }
 
-    /// Moves all keys of the slots, which must be marked MIGRATING or IMPORTING on the source.
+    /// Moves all keys of the slots, which must be marked MIGRATING or IMPORTING on the source. From then on no other
+    /// database gets keys of them there.
     pub fn empty(&self, slots: &[u16]) -> Result {
+        let empty = |db| self.source.in_database(db, || self.empty_database(db, slots));
+        self.source.databases()?.into_iter().try_for_each(empty)
+    }
+
+    fn empty_database(&self, db: u32, slots: &[u16]) -> Result {
         let mut left = slots.to_vec();
         while !left.is_empty() {
             let ask = left.iter().map(|slot| format!("CLUSTER GETKEYSINSLOT {slot} {}", self.keys.pipeline));
@@ -101,7 +102,7 @@ impl<'a> Carrier<'a> {
             for (slot, reply) in std::mem::take(&mut left).into_iter().zip(&replies) {
                 let keys = strings(reply);
                 if !keys.is_empty() {
-                    self.carry(&keys)?;
+                    self.carry(db, &keys)?;
                     left.push(slot);
                 }
             }
@@ -109,21 +110,21 @@ impl<'a> Carrier<'a> {
         Ok(())
     }
 
-    /// Moves the given keys. A key that the target already holds with the same value is not a conflict: an earlier run
-    /// moved it.
-    pub fn carry(&self, keys: &[&[u8]]) -> Result {
-        let mut reply = self.migrate(keys, self.keys.replace)?;
+    /// Moves the given keys of database `db`, which is selected on the source. A key that the target already holds with
+    /// the same value is not a conflict: an earlier run moved it.
+    pub fn carry(&self, db: u32, keys: &[&[u8]]) -> Result {
+        let mut reply = self.migrate(db, keys, self.keys.replace)?;
         if is_error(&reply, "BUSYKEY") {
-            self.refuse_conflicts(keys)?;
-            reply = self.migrate(keys, true)?;
+            self.target.in_database(db, || self.refuse_conflicts(db, keys))?;
+            reply = self.migrate(db, keys, true)?;
         }
         self.source.accept(reply).map(drop)
     }
 
-    fn migrate(&self, keys: &[&[u8]], replace: bool) -> Result<Value> {
+    fn migrate(&self, db: u32, keys: &[&[u8]], replace: bool) -> Result<Value> {
         let (port, timeout) = (self.way.port.to_string(), self.admin.timeout.as_millis().to_string());
-        let login = &self.admin.login;
-        let mut words = vec!["MIGRATE", &self.way.host, &port, "", "0", &timeout];
+        let (login, db) = (&self.admin.login, db.to_string());
+        let mut words = vec!["MIGRATE", &self.way.host, &port, "", &db, &timeout];
         words.extend(self.copy.then_some("COPY"));
         words.extend(replace.then_some("REPLACE"));
         words.extend(login.password.is_some().then_some(if login.user.is_some() { "AUTH2" } else { "AUTH" }));
@@ -133,7 +134,7 @@ impl<'a> Carrier<'a> {
         self.source.try_words(&command)
     }
 
-    fn refuse_conflicts(&self, keys: &[&[u8]]) -> Result {
+    fn refuse_conflicts(&self, db: u32, keys: &[&[u8]]) -> Result {
         let mut conflicts = Vec::new();
         for key in keys {
             if value(self.source, key)?
@@ -146,8 +147,9 @@ impl<'a> Carrier<'a> {
         if conflicts.is_empty() {
             return Ok(());
         }
+        let place = if db == 0 { String::new() } else { format!(" of database {db}") };
         Err(format!(
-            "*** Found {} key(s) in both source node and target node having different values.\n    Source node: {}\n    \
+            "*** Found {} key(s){place} in both source node and target node having different values.\n    Source node: {}\n    \
              Target node: {}\n    - {}\nDelete one copy of each, or pass --cluster-replace to keep the source's.",
             conflicts.len(),
             self.source.address,

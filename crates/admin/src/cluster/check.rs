@@ -40,7 +40,7 @@ pub(super) fn run(admin: &Admin, args: &Check) -> Result {
 pub(super) fn info(admin: &Admin, survey: &Survey) -> Result {
     let (mut total, mut masters) = (0, Vec::new());
     for node in survey.masters() {
-        let (id, keys, slots) = (node.me.id.as_str(), node.link.count("DBSIZE")?, node.me.slots.len());
+        let (id, keys, slots) = (node.me.id.as_str(), node.link.count_keys()?, node.me.slots.len());
         let replicas = survey.replicas_of(node.me.id).count();
         admin
             .out

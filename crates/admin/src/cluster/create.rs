@@ -43,7 +43,7 @@ pub(super) fn run(admin: &Admin, args: &Create) -> Result {
         let fits = node.view.keys().all(|id| survey.get(*id).is_some())
             && node.me.slots.without(&part.slots).is_empty()
             && (node.is_master() || node.me.master == part.master);
-        if !fits || node.link.count("DBSIZE")? > 0 {
+        if !fits || node.link.count_keys()? > 0 {
             return Err(node.not_empty());
         }
     }

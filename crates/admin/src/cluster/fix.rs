@@ -342,6 +342,6 @@ impl Repair<'_> {
     }
 
     fn count(&self, node: &Node) -> Result<u64> {
-        node.link.count(format!("CLUSTER COUNTKEYSINSLOT {}", self.slot))
+        Ok(node.count_keys(&[self.slot].into_iter().collect())?[0].1)
     }
 }

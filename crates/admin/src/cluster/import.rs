@@ -28,7 +28,7 @@ pub(super) fn run(admin: &Admin, args: &Import) -> Result {
             "The source node should not be a cluster node. `backup` and `restore` copy a cluster.".into()
         );
     }
-    if let Some(db) = info.other_database() {
+    if let Some((db, _)) = info.other_databases().first() {
         out.say(format_args!("[WARNING] {} has keys in DB {db} too. Only DB 0 is imported.", args.from));
     }
     let total = source.count("DBSIZE")?;
@@ -79,7 +79,7 @@ pub(super) fn run(admin: &Admin, args: &Import) -> Result {
         for (node, keys) in survey.nodes.iter().zip(by_owner) {
             let Some((_, carrier)) = carriers.iter().find(|(owner, _)| *owner == node) else { continue };
             for keys in keys.chunks(args.keys.pipeline as usize) {
-                carrier.carry(keys)?;
+                carrier.carry(0, keys)?;
                 keys.iter().for_each(|key| {
                     out.detail(format_args!("Migrating {} to {node}: OK", key.escape_ascii()))
                 });

@@ -25,7 +25,7 @@ pub(super) fn add(admin: &Admin, args: &AddNode) -> Result {
     let knows_strangers =
         new.view.keys().any(|id| *id != new.me.id && !survey.nodes[0].view.contains_key(id));
     let fits = match new.is_master() {
-        true => new.me.slots.is_empty() && new.link.count("DBSIZE")? == 0,
+        true => new.me.slots.is_empty() && new.link.count_keys()? == 0,
         false => new.me.master == master,
     };
     if knows_strangers || !fits {
@@ -148,7 +148,7 @@ fn refuse_to_lose_keys(survey: &Survey, id: NodeId) -> Result {
     let mut holds_keys = survey.is_target(id);
     for node in survey.masters() {
         holds_keys |= match node.me.id == id {
-            true => !node.me.importing.is_empty() || node.link.count("DBSIZE")? > 0,
+            true => !node.me.importing.is_empty() || node.link.count_keys()? > 0,
             false => atomic::running(node)?.iter().any(|job| job.target() == id.as_str()),
         };
     }

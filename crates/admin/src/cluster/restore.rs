@@ -34,27 +34,24 @@ pub(super) fn run(admin: &Admin, args: &Restore) -> Result {
         ));
     }
     out.record("left_out", left_out);
-    let (mut total, mut libraries) = (0u64, BTreeSet::new());
+    let (mut total, mut highest_db, mut libraries) = (0u64, 0, BTreeSet::new());
     source.read(admin, |item| {
         match item {
-            Item::Key(key) if key.db != 0 => {
-                let (directory, db) = (args.directory.display(), key.db);
-                return Err(format!(
-                    "{directory} has keys in database {db}. Only database 0 can be restored."
-                ));
-            }
-            Item::Key(_) => total += 1,
+            Item::Key(key) => (total, highest_db) = (total + 1, highest_db.max(key.db)),
             Item::Function(code) => drop(libraries.insert(code)),
             _ => {}
         }
         Ok(())
     })?;
+    for node in &survey.nodes {
+        node.demand_database(highest_db, args.directory.display())?;
+    }
     out.say(format_args!("*** Restoring {total} keys and {} function libraries", libraries.len()));
     out.record("keys", total);
     if admin.stops_here() {
         return Ok(());
     }
-    let present = survey.masters().map(|node| node.link.count("DBSIZE")).sum::<Result<u64>>()?;
+    let present = survey.masters().map(|node| node.link.count_keys()).sum::<Result<u64>>()?;
     if present > 0 {
         let fate = if args.replace { "are overwritten" } else { "keep their values" };
         out.say(format_args!("*** The cluster holds {present} keys. Those that the backup has too {fate}."));

@@ -4,6 +4,7 @@
 //! importing in both cases. Old keys that were merged would undo every deletion since the reshard. So strays go to the owner only where
 //! the nodes show that they are current. All others are set aside as a backup, from which `restore` can still merge them.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -19,8 +20,11 @@ use crate::{Admin, Result};
 
 /// The number of keys that one round trip reads or deletes.
 const KEYS_PER_BATCH: usize = 100;
-/// The RDB version that holds every value, also hashes with fields that expire.
+/// The RDB version that holds hashes with fields that expire. It leaves out the short-lived records of XADD IDMP.
 const RDB_VERSION: u32 = 12;
+
+/// The names of keys, by database.
+type Names = BTreeMap<u32, Vec<Vec<u8>>>;
 
 /// The stray keys of one master that may be out of date.
 struct Strays<'a> {
@@ -76,8 +80,9 @@ pub(super) fn set_aside(admin: &Admin, survey: &Survey, slots: &SlotSet) -> Resu
         directory.display()
     ));
     for (strays, names) in all.iter().zip(&names) {
-        for keys in names.chunks(KEYS_PER_BATCH) {
-            strays.node.link.call_all(&asking(keys, &[b"UNLINK"]))?;
+        let link = &strays.node.link;
+        for (db, keys) in batches(names) {
+            link.in_database(db, || link.call_all(&asking(keys, &[b"UNLINK"])))?;
         }
     }
     Ok(())
@@ -115,22 +120,26 @@ impl<'a> Strays<'a> {
     }
 
     /// Writes the stray keys into an RDB file, and returns their names.
-    fn save(&self, survey: &Survey, path: &Path) -> Result<Vec<Vec<u8>>> {
-        let (node, mut names) = (self.node, Vec::new());
+    fn save(&self, survey: &Survey, path: &Path) -> Result<Names> {
+        let (node, databases, mut names) = (self.node, self.node.link.databases()?, Names::new());
         for &(slot, count) in &self.counts {
             // A node lets clients access keys of another node's slot only while it imports the slot.
             if node.me.importing.iter().all(|open| open.0 != slot) {
                 node.set_slots(&[slot], &format!("IMPORTING {}", survey.nodes[survey.owner(slot)?].me.id))?;
             }
-            let reply = node.link.call(format!("CLUSTER GETKEYSINSLOT {slot} {count}"))?;
-            names.extend(strings(&reply).into_iter().map(<[u8]>::to_vec));
+            for &db in &databases {
+                let list = || node.link.call(format!("CLUSTER GETKEYSINSLOT {slot} {count}"));
+                let reply = node.link.in_database(db, list)?;
+                names.entry(db).or_default().extend(strings(&reply).into_iter().map(<[u8]>::to_vec));
+            }
         }
         let mut file = File::create(path).map_err(cannot_write(path))?;
         let mut writer = RdbWriter::new(&WriteOptions { version: RDB_VERSION, ..WriteOptions::default() });
         let options = ReadOptions::with_limits(ValueLimits::with_seed(rand::random()));
-        writer.keys().select_db(0);
-        for keys in names.chunks(KEYS_PER_BATCH) {
-            let replies = node.link.call_all(&asking(keys, &[b"PTTL", b"DUMP"]))?;
+        for (db, keys) in batches(&names) {
+            writer.keys().select_db(db);
+            let replies =
+                node.link.in_database(db, || node.link.call_all(&asking(keys, &[b"PTTL", b"DUMP"])))?;
             for (key, [_, left_ms, _, payload]) in keys.iter().zip(replies.as_chunks().0) {
                 // The key has expired.
                 let Some(payload) = payload.as_bytes() else { continue };
@@ -158,6 +167,11 @@ fn started_empty(node: &Node) -> Result<bool> {
     Ok(info.get("rdb_last_load_keys_loaded") == "0"
         && info.get("aof_enabled") == "0"
         && !node.was_replica()?)
+}
+
+/// Splits names into groups for one round trip, each with its database.
+fn batches(names: &Names) -> impl Iterator<Item = (u32, &[Vec<u8>])> {
+    names.iter().flat_map(|(db, names)| names.chunks(KEYS_PER_BATCH).map(|keys| (*db, keys)))
 }
 
 /// A batch that runs each of the commands on each key, preceded by ASKING.

@@ -89,11 +89,29 @@ impl Node {
             .map(drop)
     }
 
-    /// The number of keys that the node holds in each of the slots.
+    /// The number of keys that the node holds in each of the slots, in all databases.
     pub fn count_keys(&self, slots: &SlotSet) -> Result<Vec<(u16, u64)>> {
         let batch: Batch = slots.iter().map(|slot| format!("CLUSTER COUNTKEYSINSLOT {slot}")).collect();
-        let replies = self.link.call_all(&batch)?;
-        slots.iter().zip(replies).map(|(slot, reply)| Ok((slot, self.link.number(&reply)?))).collect()
+        let mut counts: Vec<(u16, u64)> = slots.iter().map(|slot| (slot, 0)).collect();
+        if counts.is_empty() {
+            return Ok(counts);
+        }
+        for db in self.link.databases()? {
+            let replies = self.link.in_database(db, || self.link.call_all(&batch))?;
+            for ((_, count), reply) in counts.iter_mut().zip(replies) {
+                *count += self.link.number(&reply)?;
+            }
+        }
+        Ok(counts)
+    }
+
+    /// Fails unless the node has database `db`, for which there are keys at `origin`.
+    pub fn demand_database(&self, db: u32, origin: impl std::fmt::Display) -> Result {
+        self.link.in_database(db, || Ok(())).map_err(|error| {
+            format!(
+                "{origin} has keys in database {db}. {error}\nThat node needs `cluster-databases` above {db}."
+            )
+        })
     }
 
     /// How many keys MIGRATE has brought to this node, or to its master, since this node started.

@@ -9,11 +9,12 @@ use redoubt_wire::slots::key_slot;
 use smallvec::SmallVec;
 
 use crate::Engine;
-use crate::commands::Command;
 use crate::commands::keys::{BeginSearch, FindKeys, KeySpec};
 use crate::commands::spec::Flags;
+use crate::commands::{Command, args};
 use crate::error::{CommandError, Handled};
 use crate::session::Session;
+use crate::transaction::Queued;
 
 type Keys<'a> = SmallVec<[&'a [u8]; 8]>;
 
@@ -103,8 +104,13 @@ impl Engine {
         let Some(member) = &self.cluster else { return Ok(None) };
         let mut keys = Keys::new();
         gather_keys(command, args, &mut keys);
+        // Each database that the transaction selects, with the index of its first key.
+        let mut selections = Vec::new();
         if command.spec.name == "exec" {
-            session.tx.queue.iter().for_each(|queued| gather_keys(queued.command, &queued.args(), &mut keys));
+            for queued in &session.tx.queue {
+                selections.extend(self.selected_by(queued).map(|db| (keys.len(), db)));
+                gather_keys(queued.command, &queued.args(), &mut keys);
+            }
         }
         let request = Request {
             writes: flags.has(Flags::WRITE),
@@ -118,10 +124,40 @@ impl Engine {
             reads: self.settings.config.cluster_allow_reads_when_down,
             sharded_pubsub: self.settings.config.cluster_allow_pubsubshard_when_down,
         };
+        let db_of = |at: usize| match command.spec.name {
+            "exec" => {
+                selections[..selections.partition_point(|(first, _)| *first <= at)].last().map(|(_, db)| *db)
+            }
+            _ if session.tx.open && self.dataset.keyspace.databases() > 1 => {
+                session.tx.queue.iter().rev().find_map(|queued| self.selected_by(queued))
+            }
+            _ => None,
+        };
         // While a slot migrates key by key, its source answers CLUSTERSCAN, although the cursor is not a key that it
         // holds.
-        let holds = |key: &[u8]| command.spec.name == "clusterscan" || self.live_kind(0, key).is_some();
+        let holds = |at, key: &[u8]| {
+            command.spec.name == "clusterscan"
+                || self.live_kind(db_of(at).unwrap_or(session.db), key).is_some()
+        };
         member.map.route(keys.iter().copied(), request, when_down, holds)
+    }
+
+    /// The database that a queued command selects, if it is a SELECT that will succeed.
+    fn selected_by(&self, queued: &Queued) -> Option<usize> {
+        let index = (queued.command.spec.name == "select").then(|| args::int(queued.args()[1]))?.ok()?;
+        usize::try_from(index).ok().filter(|db| *db < self.dataset.keyspace.databases())
+    }
+
+    /// Refuses to reach into another database while the slot of `key`, or else of the running command, moves key by
+    /// key. The command was routed by the keys of its own database, and those of the other may be on the other node.
+    pub(crate) fn not_while_slot_moves(&self, key: Option<&[u8]>) -> Handled {
+        let Some(member) = &self.cluster else { return Ok(()) };
+        let moves =
+            |slot| member.map.migrating_to(slot).is_some() || member.map.importing_from(slot).is_some();
+        match key.map(key_slot).or(member.slot).is_some_and(moves) {
+            true => Err(CommandError::new(Refused::TryAgain.text(Default::default()))),
+            false => Ok(()),
+        }
     }
 
     /// Ends the routing of a client's command, which began at tick `began_ns` and has a reply of `reply_bytes`.

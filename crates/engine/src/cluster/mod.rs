@@ -275,7 +275,7 @@ impl Engine {
                 return true;
             }
             left -= self.drop_keys(slot, left).max(1);
-            if let (Some(member), 0) = (&mut self.cluster, self.dataset.keyspace.table(0).slot_len(slot)) {
+            if let (Some(member), 0) = (&mut self.cluster, self.dataset.keyspace.slot_len(slot)) {
                 member.lost.remove(slot);
             }
         }
@@ -287,22 +287,33 @@ impl Engine {
         self.remove_keys(slot, most, None)
     }
 
-    /// Deletes keys of a slot, on this node and its replicas, and returns how many. Their values are moved to `kept`,
-    /// or freed.
+    /// Deletes up to `most` keys of a slot, on this node and its replicas, and returns how many. Their values are moved
+    /// to `kept`, or freed.
     fn remove_keys(&mut self, slot: u16, most: usize, mut kept: Option<&mut Keyspace>) -> usize {
-        let keys = self.dataset.keyspace.table(0).stored_keys(slot, most, rand::Rng::random(&mut self.rng));
+        let databases = 0..self.dataset.keyspace.databases();
+        databases.fold(0, |done, db| done + self.remove_keys_in(db, slot, most - done, kept.as_deref_mut()))
+    }
+
+    fn remove_keys_in(
+        &mut self,
+        db: usize,
+        slot: u16,
+        most: usize,
+        mut kept: Option<&mut Keyspace>,
+    ) -> usize {
+        let keys = self.dataset.keyspace.table(db).stored_keys(slot, most, rand::Rng::random(&mut self.rng));
         for key in &keys {
-            let Some(object) = self.dataset.keyspace.remove(0, key) else { continue };
+            let Some(object) = self.dataset.keyspace.remove(db, key) else { continue };
             match &mut kept {
-                Some(kept) => _ = kept.put(0, object),
+                Some(kept) => _ = kept.put(db, object),
                 None => self.dataset.keyspace.discard(object),
             }
             self.figures.stats.dirty += 1;
-            self.tell_of_change(0, key, false);
+            self.tell_of_change(db, key, false);
         }
         if !keys.is_empty() {
             let names = keys.iter().map(|key| &**key);
-            self.effects.append(0, &std::iter::once(&b"DEL"[..]).chain(names).collect::<Vec<_>>());
+            self.effects.append(db, &std::iter::once(&b"DEL"[..]).chain(names).collect::<Vec<_>>());
             self.effects.end_unit();
         }
         keys.len()
@@ -358,7 +369,7 @@ impl Engine {
     /// be the last copy, since the files may be a backup.
     fn set_foreign_keys_aside(&mut self, choose: impl FnOnce(&mut Cluster, Now, &SlotSet) -> SlotSet) {
         let Some(member) = &self.cluster else { return };
-        let keys = self.dataset.keyspace.table(0);
+        let keys = &self.dataset.keyspace;
         let occupied = SlotSet::full().iter().filter(|slot| keys.slot_len(*slot) > 0).collect();
         let slots = member.visit(|cluster, now| choose(cluster, now, &occupied));
         let Some(first) = slots.iter().next() else { return };

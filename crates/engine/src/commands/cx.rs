@@ -91,6 +91,11 @@ impl<'e> Cx<'e> {
         self.engine.scripts.is_calling
     }
 
+    /// Refuses to reach into another database while the slot of `key`, or else of the running script, moves key by key.
+    pub(crate) fn not_while_slot_moves(&self, key: Option<&[u8]>) -> Handled {
+        if self.is_replayed() { Ok(()) } else { self.engine.not_while_slot_moves(key) }
+    }
+
     /// Fails with the error `text` if the node is in cluster mode.
     pub(crate) fn not_in_cluster(&self, text: &str) -> Handled {
         self.engine.not_in_cluster(text)

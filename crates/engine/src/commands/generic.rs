@@ -40,12 +40,26 @@ fn db_index(cx: &Cx<'_>, arg: &[u8], not_a_number: CommandError) -> Result<usize
     usize::try_from(index).ok().filter(|i| *i < databases).ok_or(error::DB_OUT_OF_RANGE)
 }
 
+/// The database in which a call of MOVE, or of COPY with DB, writes its last key. `name` is the command's.
+pub(crate) fn target_db(name: &str, args: &[&[u8]]) -> Option<usize> {
+    let index = match name {
+        "move" => args.get(2)?,
+        "copy" => &args.get(3..)?.windows(2).rfind(|option| is(option[0], "db"))?[1],
+        _ => return None,
+    };
+    args::int(index).ok()?.try_into().ok()
+}
+
 /// SELECT index.
 fn select(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    if super::args::int(args[1])? != 0 {
+    if args::int(args[1])? != 0 && cx.keyspace().databases() == 1 {
         cx.not_in_cluster("ERR SELECT is not allowed in cluster mode")?;
     }
-    cx.session.db = db_index(cx, args[1], error::NOT_INTEGER)?;
+    let db = db_index(cx, args[1], error::NOT_INTEGER)?;
+    if db != cx.db() && cx.in_script() {
+        cx.not_while_slot_moves(None)?;
+    }
+    cx.session.db = db;
     reply.ok();
     Ok(())
 }
@@ -206,13 +220,16 @@ fn rename(cx: &mut Cx<'_>, args: &[&[u8]], only_absent: bool, reply: &mut Reply)
 
 /// MOVE key db.
 fn move_key(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.not_in_cluster("ERR MOVE is not allowed in cluster mode")?;
+    if cx.keyspace().databases() == 1 {
+        cx.not_in_cluster("ERR MOVE is not allowed in cluster mode")?;
+    }
     let key = args[1];
     let from = cx.db();
     let to = db_index(cx, args[2], error::NOT_INTEGER)?;
     if from == to {
         return Err(error::SAME_OBJECT);
     }
+    cx.not_while_slot_moves(Some(key))?;
     let absent = cx.peek_in(to, key).is_none();
     if !cx.exists_for_write(key) || !absent {
         reply.integer(0);
@@ -248,6 +265,9 @@ fn copy(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     }
     if source_db == target_db && from == to {
         return Err(error::SAME_OBJECT);
+    }
+    if source_db != target_db {
+        cx.not_while_slot_moves(Some(to))?;
     }
     let Some(object) = cx.read(from) else {
         reply.integer(0);

@@ -45,13 +45,13 @@ impl Codec<String> for Announced {
 }
 
 impl Config {
-    /// Adapts the configuration to cluster mode: keeps only database 0, and refuses those of `directives` that would
+    /// Adapts the configuration to cluster mode: takes `cluster-databases` for `databases`, and refuses those of `directives` that would
     /// give the node a role.
     pub fn fit_to_cluster(&mut self, directives: &[Directive]) -> Result<(), ConfigError> {
         if !self.cluster_enabled {
             return Ok(());
         }
-        self.databases = 1;
+        self.databases = self.cluster_databases;
         let blame = |(name, is_set, mend): (&str, bool, &str)| {
             let names =
                 |line: &&Directive| super::row(line.name.as_bytes()).is_some_and(|row| row.name == name);
@@ -84,6 +84,7 @@ mod tests {
     #[test]
     fn what_does_not_go_with_a_cluster_is_refused() {
         assert_eq!(fitted("databases 16").unwrap().databases, 1);
+        assert_eq!(fitted("cluster-databases 4\ndatabases 16").unwrap().databases, 4);
         for (line, why) in [
             ("slaveof localhost 7000", "replicaof directive not allowed in cluster mode"),
             ("master-rejoin-guard yes", "not allowed in cluster mode"),

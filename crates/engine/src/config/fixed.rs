@@ -104,9 +104,6 @@ fixed! {
     Warn "texts are compared byte by byte" {
         "locale-collate" = "",
     }
-    Refuse "a cluster has database 0 only. Move the keys of other databases there, or use Sentinels" {
-        "cluster-databases" = "1",
-    }
     Refuse "clients and nodes are told the same address. Use cluster-announce-hostname for clients" {
         "cluster-announce-client-ipv4" = "",
         "cluster-announce-client-ipv6" = "",

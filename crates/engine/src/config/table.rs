@@ -339,6 +339,8 @@ directives! {
 
     /// Makes the node a member of a cluster, which shares the keys among its masters.
     "cluster-enabled" [IMMUTABLE] cluster_enabled: bool = false, YesNo;
+    /// Number of databases in a cluster, in place of `databases`.
+    "cluster-databases" [IMMUTABLE] cluster_databases: u32 = 1, int(1, INT_MAX);
     /// File in which the node keeps its id and what it knows of its cluster, relative to `dir`.
     "cluster-config-file" [IMMUTABLE] cluster_config_file: PathBuf = PathBuf::from("nodes.conf"), Text;
     /// Port of the bus, on which nodes speak to each other; 0 for 10000 above `port`.

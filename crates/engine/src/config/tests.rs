@@ -226,6 +226,7 @@ const OTHER_VALUES: &[(&str, &str)] = &[
     ("min-replicas-to-write", "1"),
     ("min-replicas-max-lag", "0"),
     ("cluster-enabled", "yes"),
+    ("cluster-databases", "4"),
     ("cluster-config-file", "\"/var/nodes.conf\""),
     ("cluster-port", "7100"),
     ("cluster-node-timeout", "1000"),

@@ -1,8 +1,8 @@
 //! The data that the source of a migration sends: the keys of its slots, and the writes to keys that it has sent. Both
 //! are commands.
 //!
-//! A walker goes through the slots in scan order. It needs no snapshot, since nobody reads the target's copy before it
-//! is complete:
+//! A walker goes through the slots in scan order, one database after the other. It needs no snapshot, since nobody
+//! reads the target's copy before it is complete:
 //!
 //! - A write to keys behind the walker is sent after them.
 //! - A write to keys ahead of the walker is left out: the walker will find its result.
@@ -10,12 +10,15 @@
 //!   are sent again at the end.
 //!
 //! So a migration copies nothing in advance, and runs beside snapshots and other migrations.
+//!
+//! The commands of each step begin and end in database 0. So a target gets no SELECT unless other databases are in use.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use redoubt_cluster::migration::Name;
-use redoubt_keyspace::database::{Database, slot_at, start_of};
+use redoubt_keyspace::Keyspace;
+use redoubt_keyspace::database::{slot_at, start_of};
 use redoubt_keyspace::object::{Object, ValueRef};
 use redoubt_keyspace::trash::SIZE_SAMPLES;
 use redoubt_persist::rdb::{EncodeOptions, dump_payload};
@@ -25,6 +28,7 @@ use smallvec::SmallVec;
 
 use crate::Engine;
 use crate::commands::COMMANDS;
+use crate::commands::generic::target_db;
 use crate::snapshot::commands::{Commands, argument};
 
 /// The number of keys visited each time the lock is held.
@@ -36,11 +40,12 @@ const WHOLE_BYTES: usize = 64 * 1024;
 #[derive(Debug)]
 pub(super) struct Export {
     slots: Arc<SlotSet>,
-    /// The walker's position; `None` when it has finished.
-    from: Option<u64>,
-    spoiled: BTreeSet<Box<[u8]>>,
+    /// The walker's database, and its position there; `None` when it has finished.
+    from: Option<(usize, u64)>,
+    /// The spoiled keys, each with its database.
+    spoiled: BTreeSet<(usize, Box<[u8]>)>,
     /// The encoded writes that wait to be sent to the target.
-    writes: Vec<u8>,
+    writes: Commands,
 }
 
 /// The keys that one step of an export has read.
@@ -49,12 +54,12 @@ pub struct Batch {
     /// The number of keys in the batch.
     pub keys: u64,
     /// The commands for short strings, which are encoded at once.
-    commands: Vec<u8>,
+    commands: Commands,
     /// The keys and values of the next MSET, and the number of pairs.
     pairs: Vec<u8>,
     pair_count: usize,
-    /// The values other than short strings, which are encoded outside of the lock.
-    frozen: Vec<Object>,
+    /// The values other than short strings, which are encoded outside of the lock, with their databases.
+    frozen: Vec<(usize, Object)>,
     frozen_bytes: usize,
     version: u32,
 }
@@ -66,33 +71,37 @@ impl Batch {
     /// The first error of `send`.
     pub fn encode<E>(self, mut send: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
         let options = EncodeOptions { version: self.version, compression: false };
-        let mut commands = Commands::in_db(0, self.commands);
-        for object in self.frozen {
+        let mut commands = self.commands;
+        for (db, object) in self.frozen {
             // Redis and Valkey, which may be replicas of the target, have no payload for expiring fields in common.
             let has_expiring_fields =
                 matches!(object.value(), ValueRef::Hash(hash) if hash.next_expiry_ms().is_some());
             if has_expiring_fields || object.memory_usage(SIZE_SAMPLES) > WHOLE_BYTES {
-                commands.object(0, &object, &mut |out| match out.len() < WHOLE_BYTES {
+                commands.object(db, &object, &mut |out| match out.len() < WHOLE_BYTES {
                     true => Ok(()),
                     false => send(out).map(|()| out.clear()),
                 })?;
             } else {
                 let at_ms = object.expiry_ms().map_or(0, |at| at.max(1)).to_string();
                 let payload = dump_payload(object.value(), &options);
+                commands.select(db);
                 encode_command(
                     &mut commands.out,
                     &[b"RESTORE", object.key(), at_ms.as_bytes(), &payload, b"ABSTTL"],
                 );
             }
         }
+        commands.select(0);
         send(&commands.out)
     }
 
     fn has_room(&self, most_bytes: usize) -> bool {
-        self.keys < KEYS_PER_TURN && self.commands.len() + self.pairs.len() + self.frozen_bytes < most_bytes
+        self.keys < KEYS_PER_TURN
+            && self.commands.out.len() + self.pairs.len() + self.frozen_bytes < most_bytes
     }
 
-    fn add(&mut self, object: &Object) {
+    /// Adds a key of database `db`. [`Batch::end_slot`] has to come between the keys of two databases.
+    fn add(&mut self, db: usize, object: &Object) {
         self.keys += 1;
         let mut digits = itoa::Buffer::new();
         let value = match object.value() {
@@ -100,13 +109,14 @@ impl Batch {
             ValueRef::Bytes(bytes) => bytes,
             _ => {
                 self.frozen_bytes += object.memory_usage(SIZE_SAMPLES);
-                return self.frozen.push(object.duplicate(object.key()));
+                return self.frozen.push((db, object.duplicate(object.key())));
             }
         };
+        self.commands.select(db);
         if let Some(at_ms) = object.expiry_ms() {
             let mut digits = itoa::Buffer::new();
             encode_command(
-                &mut self.commands,
+                &mut self.commands.out,
                 &[b"SET", object.key(), value, b"PXAT", digits.format(at_ms.max(1)).as_bytes()],
             );
         } else {
@@ -120,48 +130,54 @@ impl Batch {
     fn end_slot(&mut self) {
         if self.pair_count > 0 {
             let words = 1 + 2 * std::mem::take(&mut self.pair_count);
-            self.commands.extend_from_slice(format!("*{words}\r\n").as_bytes());
-            argument(&mut self.commands, b"MSET");
-            self.commands.append(&mut self.pairs);
+            self.commands.out.extend_from_slice(format!("*{words}\r\n").as_bytes());
+            argument(&mut self.commands.out, b"MSET");
+            self.commands.out.append(&mut self.pairs);
         }
     }
 }
 
 impl Export {
-    fn has_sent(&self, keys: &Database, key: &[u8]) -> bool {
+    fn has_sent(&self, keyspace: &Keyspace, db: usize, key: &[u8]) -> bool {
+        let keys = keyspace.table(db);
         let position = keys.position(keys.hash(key));
         self.slots.contains(slot_at(position))
-            && self.from.is_none_or(|from| position < from)
-            && !self.spoiled.contains(key)
+            && self.from.is_none_or(|from| (db, position) < from)
+            && (self.spoiled.is_empty() || !self.spoiled.contains(&(db, Box::from(key))))
     }
 
-    /// The scan position at which the first exported slot from `slot` on begins.
-    fn next_start(&self, slot: u16) -> Option<u64> {
-        (slot..redoubt_wire::slots::SLOT_COUNT).find(|slot| self.slots.contains(*slot)).map(start_of)
+    /// The walker's position at the first exported slot from `slot` on, or else in the next database that has keys.
+    fn next_start(&self, keyspace: &Keyspace, db: usize, slot: u16) -> Option<(usize, u64)> {
+        if let Some(slot) = (slot..redoubt_wire::slots::SLOT_COUNT).find(|slot| self.slots.contains(*slot)) {
+            return Some((db, start_of(slot)));
+        }
+        let db = (db + 1..keyspace.databases()).find(|db| !keyspace.table(*db).is_empty())?;
+        Some((db, start_of(self.slots.iter().next()?)))
     }
 }
 
 impl Engine {
     /// Begins to read the slots of a job. Returns how many keys they have.
     pub fn begin_export(&mut self, name: Name, slots: Arc<SlotSet>) -> u64 {
-        let keys = slots.iter().map(|slot| self.dataset.keyspace.table(0).slot_len(slot) as u64).sum();
-        let from = slots.iter().next().map(start_of);
-        self.resharding
-            .exports
-            .insert(name, Export { slots, from, spoiled: BTreeSet::new(), writes: Vec::new() });
+        let keys = slots.iter().map(|slot| self.dataset.keyspace.slot_len(slot) as u64).sum();
+        let from = slots.iter().next().map(|slot| (0, start_of(slot)));
+        let export = Export { slots, from, spoiled: BTreeSet::new(), writes: Commands::in_first_db() };
+        self.resharding.exports.insert(name, export);
         keys
     }
 
     /// Reads one step of an export: the writes since the last step, followed by further keys of about `most_bytes`.
     pub fn read_export(&mut self, name: Name, most_bytes: usize) -> (Vec<u8>, Batch) {
-        let mut batch = Batch { version: self.settings.config.rdb_version, ..Batch::default() };
+        let (keyspace, version) = (&mut self.dataset.keyspace, self.settings.config.rdb_version);
+        let mut batch = Batch { version, commands: Commands::in_first_db(), ..Batch::default() };
         let Some(export) = self.resharding.exports.get_mut(&name) else { return (Vec::new(), batch) };
-        while let Some(from) = export.from
+        while let Some((db, from)) = export.from
             && batch.has_room(most_bytes)
         {
-            export.from = self.dataset.keyspace.walk_slot(from, |object| batch.add(object)).or_else(|| {
+            let next = keyspace.walk_slot(db, from, |object| batch.add(db, object));
+            export.from = next.map(|next| (db, next)).or_else(|| {
                 batch.end_slot();
-                export.next_start(slot_at(from) + 1)
+                export.next_start(keyspace, db, slot_at(from) + 1)
             });
         }
         batch.end_slot();
@@ -170,48 +186,61 @@ impl Engine {
         let resends = batch.has_room(most_bytes);
         while resends
             && batch.has_room(usize::MAX)
-            && let Some(key) = export.spoiled.pop_first()
+            && let Some((db, key)) = export.spoiled.pop_first()
         {
-            encode_command(&mut batch.commands, &[&b"UNLINK"[..], &key]);
-            self.dataset.keyspace.find(0, &key).into_iter().for_each(|object| batch.add(object));
+            batch.commands.select(db);
+            encode_command(&mut batch.commands.out, &[&b"UNLINK"[..], &key]);
+            keyspace.find(db, &key).into_iter().for_each(|object| batch.add(db, object));
             batch.end_slot();
         }
-        (std::mem::take(&mut export.writes), batch)
+        export.writes.select(0);
+        (std::mem::take(&mut export.writes.out), batch)
     }
 
     /// The approximate number of bytes that a job has still to send; `None` while its walker is under way.
     pub fn export_backlog(&self, name: Name) -> Option<usize> {
         let export = self.resharding.exports.get(&name).filter(|export| export.from.is_none())?;
-        let size = |key: &[u8]| {
-            1 + self.dataset.keyspace.find(0, key).map_or(0, |object| object.memory_usage(SIZE_SAMPLES))
+        let size = |(db, key): &(usize, Box<[u8]>)| {
+            1 + self.dataset.keyspace.find(*db, key).map_or(0, |object| object.memory_usage(SIZE_SAMPLES))
         };
         // The final step must be able to send all spoiled keys.
         (export.spoiled.len() < KEYS_PER_TURN as usize)
-            .then(|| export.writes.len() + export.spoiled.iter().map(|key| size(key)).sum::<usize>())
+            .then(|| export.writes.out.len() + export.spoiled.iter().map(size).sum::<usize>())
     }
 
-    /// Passes an effect to the running exports.
+    /// Passes an effect on database `db` to the running exports.
     #[inline]
-    pub(crate) fn export_effect(&mut self, args: &[&[u8]]) {
+    pub(crate) fn export_effect(&mut self, db: usize, args: &[&[u8]]) {
         if !self.resharding.exports.is_empty() {
-            self.sort_effect(args);
+            self.sort_effect(db, args);
         }
     }
 
-    fn sort_effect(&mut self, args: &[&[u8]]) {
+    fn sort_effect(&mut self, db: usize, args: &[&[u8]]) {
         let Ok(command) = COMMANDS.resolve_of_master(args) else { return };
-        let (named, keys) = (command.spec.keys_of(args).unwrap_or_default(), self.dataset.keyspace.table(0));
+        let keys = command.spec.keys_of(args).unwrap_or_default();
+        let mut named: SmallVec<[(usize, &[u8]); 8]> =
+            keys.iter().map(|key| (db, args[key.position])).collect();
+        if let Some(target) = target_db(command.spec.name, args)
+            && let Some((_, key)) = named.pop()
+        {
+            // MOVE changes its key in both databases.
+            named.extend((command.spec.name == "move").then_some((db, key)));
+            named.push((target, key));
+        }
+        let keyspace = &self.dataset.keyspace;
         let limit = self.settings.config.client_output_buffer_limit.replica.hard_bytes;
         let mut overrun = Vec::new();
         for (name, export) in &mut self.resharding.exports {
-            let sent: SmallVec<[&[u8]; 8]> =
-                named.iter().map(|key| args[key.position]).filter(|key| export.has_sent(keys, key)).collect();
+            let sent: SmallVec<[(usize, &[u8]); 8]> =
+                named.iter().copied().filter(|(db, key)| export.has_sent(keyspace, *db, key)).collect();
             // SORT reads keys that it does not name, so the target cannot replay it.
             if sent.len() < named.len() || command.spec.name == "sort" {
-                export.spoiled.extend(sent.into_iter().map(Box::from));
+                export.spoiled.extend(sent.into_iter().map(|(db, key)| (db, Box::from(key))));
             } else if !sent.is_empty() {
-                encode_command(&mut export.writes, args);
-                overrun.extend((limit > 0 && export.writes.len() as u64 > limit).then_some(*name));
+                export.writes.select(db);
+                encode_command(&mut export.writes.out, args);
+                overrun.extend((limit > 0 && export.writes.out.len() as u64 > limit).then_some(*name));
             }
         }
         for name in overrun {

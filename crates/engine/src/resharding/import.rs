@@ -153,12 +153,18 @@ impl Engine {
                             self.import_library(Purpose::Check, code, libraries)?
                         }
                         [b"LIBRARY", b"LOAD", code] => self.import_library(Purpose::Load, code, libraries)?,
+                        [b"SELECT", db] => self.replay(replayer, &args, self.running.now_ms).map_err(|_| {
+                            format!(
+                                "The slots have keys in database {:.20}, which the target lacks: raise its cluster-databases",
+                                String::from_utf8_lossy(db)
+                            )
+                        })?,
                         _ => {
                             self.store_command(replayer, slots, &args).map_err(|why| {
                                 let command = String::from_utf8_lossy(args[0]);
                                 format!("The target cannot replay {command:.40}: {why}")
                             })?;
-                            self.effects.append(0, &args);
+                            self.effects.append(replayer.db(), &args);
                             self.effects.end_unit();
                         }
                     }
@@ -184,7 +190,11 @@ impl Engine {
             for [key, value] in pairs {
                 let mut object = Object::new_string(key, value, None);
                 object.set_lru(access);
-                self.dataset.keyspace.put_within(slots, object).then_some(()).ok_or(FOREIGN)?;
+                self.dataset
+                    .keyspace
+                    .put_within(replayer.db(), slots, object)
+                    .then_some(())
+                    .ok_or(FOREIGN)?;
             }
             self.figures.stats.dirty += pairs.len() as u64;
             return Ok(());

@@ -111,7 +111,7 @@ impl Data for Engine {
     }
 
     fn first_with_keys(&self, slots: &SlotSet) -> Option<u16> {
-        slots.iter().find(|slot| self.dataset.keyspace.table(0).stored_len(*slot) > 0)
+        slots.iter().find(|slot| self.dataset.keyspace.stored_len(*slot) > 0)
     }
 }
 

@@ -48,10 +48,15 @@ fn the_copy_equals_the_slots_whatever_is_written_during_the_walk() {
         "XREADGROUP GROUP g c STREAMS $1 >",
         "PFADD $1 $2",
         "PFCOUNT $1",
+        "XADD $1 IDMP p $2 MAXLEN 1 * f v",
+        "MOVE $1 $db",
+        "COPY $1 $2 DB $db REPLACE",
+        "SELECT $db",
     ];
     let keys: Vec<String> =
         ["a", "b", "stays"].iter().flat_map(|tag| (0..40).map(move |n| format!("{{{tag}}}{n}"))).collect();
-    for seed in 0..10 {
+    for seed in 0..20 {
+        let databases: &[&str] = if seed < 10 { &["0"] } else { &["0", "1", "7"] };
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         let (name, slots) = (Name::random(&mut rng), Arc::new(slots_of(&["a", "b"])));
         let (mut source, mut target) = (by_slot(), by_slot());
@@ -62,6 +67,7 @@ fn the_copy_equals_the_slots_whatever_is_written_during_the_walk() {
         for turn in 0..=100 {
             for _ in 0..rng.random_range(0..30) {
                 let line = WRITES.choose(&mut rng).unwrap().replace("$1", keys.choose(&mut rng).unwrap());
+                let line = line.replace("$db", databases.choose(&mut rng).unwrap());
                 source.run(&line.replace("$2", keys.choose(&mut rng).unwrap()));
             }
             source.now_ms += 3;
@@ -71,6 +77,7 @@ fn the_copy_equals_the_slots_whatever_is_written_during_the_walk() {
             }
             let (writes, batch) = source.engine.read_export(name, if turn < 100 { 1 } else { usize::MAX });
             let mut send = |bytes: &[u8]| {
+                assert!(databases.len() > 1 || !bytes.windows(6).any(|word| word == b"SELECT"));
                 bytes
                     .chunks(97)
                     .try_for_each(|piece| target.engine.store(&mut import, &slots, piece.to_vec()))
@@ -81,8 +88,12 @@ fn the_copy_equals_the_slots_whatever_is_written_during_the_walk() {
         source.engine.delete_moved_keys(&slots_of(&["stays"]));
         target.now_ms = source.now_ms;
         assert!(source.engine.dataset.keyspace.len() > 20);
-        for key in keys.iter().map(String::as_str).chain(["{a}long"]) {
-            for line in [format!("DEBUG DIGEST-VALUE {key}"), format!("PEXPIRETIME {key}")] {
+        assert_eq!(source.engine.dataset.keyspace.stored_len(key_slot(b"stays")), 0);
+        let names = || keys.iter().map(String::as_str).chain(["{a}long"]);
+        for (db, key) in databases.iter().flat_map(|db| names().map(move |key| (db, key))) {
+            for line in
+                [format!("SELECT {db}"), format!("DEBUG DIGEST-VALUE {key}"), format!("PEXPIRETIME {key}")]
+            {
                 let expected = source.run(&line);
                 assert!(!expected.starts_with('-'), "{expected}");
                 assert_eq!(target.run(&line), expected, "seed {seed}: {line}");
@@ -99,7 +110,7 @@ fn an_import_changes_nothing_outside_of_its_slots() {
         "MSET own 2",
         "DEL a own",
         "FLUSHALL",
-        "SELECT 1",
+        "SELECT 16",
         "MULTI",
         "MSET a",
         "MSET",

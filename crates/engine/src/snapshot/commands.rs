@@ -30,9 +30,16 @@ pub(crate) fn argument(out: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 impl Commands {
-    /// Commands that are appended to `out`, for a reader that is in database `db`.
-    pub(crate) fn in_db(db: usize, out: Vec<u8>) -> Commands {
-        Commands { out, db: Some(db) }
+    /// Commands for a reader that is in database 0.
+    pub(crate) fn in_first_db() -> Commands {
+        Commands { out: Vec::new(), db: Some(0) }
+    }
+
+    /// Writes a SELECT, unless the reader is in database `db` already.
+    pub(crate) fn select(&mut self, db: usize) {
+        if self.db.replace(db) != Some(db) {
+            encode_command(&mut self.out, &[b"SELECT", itoa::Buffer::new().format(db).as_bytes()]);
+        }
     }
 
     /// Writes the commands that recreate `object` in database `db`. `pass` is called now and then, and may take the
@@ -47,9 +54,7 @@ impl Commands {
         pass: &mut impl FnMut(&mut Vec<u8>) -> Result<(), E>,
     ) -> Result<(), E> {
         let (key, mut digits) = (object.key(), itoa::Buffer::new());
-        if self.db.replace(db) != Some(db) {
-            encode_command(&mut self.out, &[b"SELECT", digits.format(db).as_bytes()]);
-        }
+        self.select(db);
         match object.value() {
             ValueRef::Int(number) => {
                 encode_command(&mut self.out, &[b"SET", key, digits.format(number).as_bytes()]);

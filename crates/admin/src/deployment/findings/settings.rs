@@ -8,13 +8,14 @@ use crate::deployment::{Deployment, Member};
 use crate::terminal::joined;
 
 /// The directives whose change at a failover clients would notice, or that decide what survives a crash.
-const NOTICEABLE: [&str; 21] = [
+const NOTICEABLE: [&str; 22] = [
     "appendfsync",
     "appendonly",
     "busy-reply-threshold",
     "client-output-buffer-limit",
     "client-query-buffer-limit",
     "cluster-allow-reads-when-down",
+    "cluster-databases",
     "cluster-node-timeout",
     "cluster-require-full-coverage",
     "databases",

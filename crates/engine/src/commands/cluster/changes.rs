@@ -124,7 +124,7 @@ pub(super) fn set_slot(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Ha
         [word, id] if is(word, "migrating") => SlotChange::Migrating(other(id)?),
         [word, id] if is(word, "importing") => SlotChange::Importing(other(id)?),
         [word, id] if is(word, "node") => {
-            SlotChange::Node { owner: node(id)?, holds_keys: cx.keyspace().table(0).slot_len(slot) > 0 }
+            SlotChange::Node { owner: node(id)?, holds_keys: cx.keyspace().slot_len(slot) > 0 }
         }
         [word] if is(word, "stable") => SlotChange::Stable,
         _ => return Err(refusal("Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP")),

@@ -149,7 +149,7 @@ pub(super) fn handover(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Ha
 
 /// Refuses to move a slot key by key while an atomic migration moves it, or still has keys of it to delete.
 pub(super) fn check_unmoved(cx: &Cx<'_>, slot: u16) -> Handled {
-    let keys = cx.keyspace().table(0);
+    let keys = cx.keyspace();
     let is_busy = |job: &&Job| {
         job.slots.contains(slot) && (!job.phase.is_decided() || keys.stored_len(slot) > keys.slot_len(slot))
     };

@@ -50,7 +50,7 @@ pub(super) fn scan(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handle
         let is_beyond = |slot: &u16| only.is_some() || !map.is_of_my_shard(*slot);
         let end = (first + 1..SLOT_COUNT).find(is_beyond).map(start_of);
         let is_within = |position: &u64| end.is_none_or(|end| *position < end);
-        let (table, mut next, mut visited) = (cx.keyspace().table(0), Some(from), 0);
+        let (table, mut next, mut visited) = (cx.keyspace().table(cx.db()), Some(from), 0);
         while let Some(from) = next.filter(|_| visited < count) {
             let mut seen = 0;
             let cursor = table.scan(from.reverse_bits(), |object| {

@@ -72,18 +72,19 @@ pub(super) fn trim_slots(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> 
     Ok(())
 }
 
-/// Deletes the keys of `slots`, hidden ones too, and calls `commit` for each.
+/// Deletes the keys of `slots` in all databases, hidden ones too, and calls `commit` for each.
 fn delete_keys(cx: &mut Cx<'_>, slots: &SlotSet, commit: fn(&mut Cx<'_>, &[u8])) {
-    if cx.keyspace().table(0).layout() == Layout::BySlot {
-        for slot in slots.iter() {
-            let keys = cx.keyspace().table(0).stored_keys(slot, usize::MAX, 0);
-            delete(cx, keys, commit);
-        }
-        return;
-    }
-    // A standalone node may replicate a cluster member, or load its file. Valkey empties a slot in all databases.
     let selected = cx.db();
     for db in 0..cx.keyspace().databases() {
+        cx.session.db = db;
+        if cx.keyspace().table(db).layout() == Layout::BySlot {
+            for slot in slots.iter() {
+                let keys = cx.keyspace().table(db).stored_keys(slot, usize::MAX, 0);
+                delete(cx, keys, commit);
+            }
+            continue;
+        }
+        // A standalone node may replicate a cluster member, or load its file.
         let (mut keys, mut cursor) = (Vec::new(), 0);
         loop {
             cursor = cx.keyspace().table(db).scan(cursor, |object| {
@@ -95,7 +96,6 @@ fn delete_keys(cx: &mut Cx<'_>, slots: &SlotSet, commit: fn(&mut Cx<'_>, &[u8]))
                 break;
             }
         }
-        cx.session.db = db;
         delete(cx, keys, commit);
     }
     cx.session.db = selected;

@@ -17,7 +17,7 @@ pub(super) fn slot_stats(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> 
     let member = cx.member()?;
     let metrics = if cx.config().cluster_slot_stats_enabled { &METRICS[..] } else { &METRICS[..1] };
     let figures = |slot| {
-        let (keys, costs) = (cx.keyspace().table(0).slot_len(slot), member.stats.of(slot));
+        let (keys, costs) = (cx.keyspace().slot_len(slot), member.stats.of(slot));
         [keys as u64, costs.cpu_ns / 1000, costs.bytes_in, costs.bytes_out].map(|figure| figure as i64)
     };
     let mut slots: Vec<u16> = (0..SLOT_COUNT).filter(|slot| member.map.is_of_my_shard(*slot)).collect();

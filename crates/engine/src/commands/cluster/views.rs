@@ -14,20 +14,20 @@ pub(super) fn failure_reports(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply
     Ok(())
 }
 
-/// CLUSTER COUNTKEYSINSLOT slot.
+/// CLUSTER COUNTKEYSINSLOT slot, in the selected database.
 pub(super) fn count_keys(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     cx.member()?;
     let slot = as_slot(args::int(args[2])?).ok_or_else(|| refusal("Invalid slot"))?;
-    reply.integer(cx.keyspace().table(0).slot_len(slot) as i64);
+    reply.integer(cx.keyspace().table(cx.db()).slot_len(slot) as i64);
     Ok(())
 }
 
-/// CLUSTER GETKEYSINSLOT slot count.
+/// CLUSTER GETKEYSINSLOT slot count, in the selected database.
 pub(super) fn list_keys(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     cx.member()?;
     let wanted = as_slot(args::int(args[2])?).zip(usize::try_from(args::int(args[3])?).ok());
     let (slot, count) = wanted.ok_or_else(|| refusal("Invalid slot or number of keys"))?;
-    let keys = cx.keyspace().table(0).slot_keys(slot, count);
+    let keys = cx.keyspace().table(cx.db()).slot_keys(slot, count);
     reply.array(keys.len());
     keys.iter().for_each(|key| reply.bulk(key));
     Ok(())
