@@ -217,6 +217,29 @@ impl Database {
         }
     }
 
+    /// Moves the tables of `taken` into a database of their own, in which none is hidden; `None` if they have no keys.
+    pub(super) fn split_off(&mut self, taken: &SlotSet) -> Option<Database> {
+        let taken: Vec<u16> = taken.iter().filter(|slot| self.stored_len(*slot) > 0).collect();
+        let Tables::BySlot(from) = &mut self.tables else { return None };
+        let mut other = (!taken.is_empty()).then(|| Database::new(Layout::BySlot, self.hasher.clone()))?;
+        let Tables::BySlot(to) = &mut other.tables else { return None };
+        for counts in from.hidden.iter_mut().map(|hidden| &mut hidden.counts).chain([&mut from.counts]) {
+            to.counts.add(&counts.split_off(taken.iter().copied()));
+        }
+        for slot in taken.into_iter().map(usize::from) {
+            let table = to.tables.get_or_make(slot, &self.hasher);
+            std::mem::swap(table, from.tables.get_or_make(slot, &self.hasher));
+            if table.expiring() > 0 {
+                from.expiring.keys -= table.expiring();
+                from.expiring.slots.remove(slot);
+                to.expiring.keys += table.expiring();
+                to.expiring.slots.insert(slot);
+            }
+        }
+        self.schedules.remove_all(&other);
+        Some(other)
+    }
+
     #[inline]
     fn hidden(&self) -> Option<&Hidden> {
         if let Tables::BySlot(slots) = &self.tables { slots.hidden.as_deref() } else { None }

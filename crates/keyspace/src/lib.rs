@@ -228,11 +228,17 @@ impl Keyspace {
         slot.avg_ttl_ms = 0;
         let empty = Database::new(slot.keys.layout(), self.hasher.clone());
         let keys = std::mem::replace(&mut slot.keys, empty);
-        match (&mut self.walk, slot.walk.take()) {
+        let place = slot.walk.take();
+        self.discard_tables(keys, place);
+        count
+    }
+
+    /// Leaves removed tables to be freed later. A snapshot that has come to `place` in their database finishes them first.
+    fn discard_tables(&mut self, keys: Database, place: Option<DbWalk>) {
+        match (&mut self.walk, place) {
             (Some(walk), Some(place)) => walk.orphans.push(Orphan { keys, walk: place }),
             _ => self.trash.push(Trash::Database(keys.into())),
         }
-        count
     }
 
     /// An empty keyspace with the same number of databases and the same hashing.

@@ -23,6 +23,18 @@ impl Keyspace {
         self.dbs.iter().map(|db| db.keys.stored_len(slot)).sum()
     }
 
+    /// Removes the keys of these slots from all databases by handing their tables over whole, as [`Keyspace::flush`]
+    /// does. Returns how many there were.
+    pub fn flush_slots(&mut self, slots: &SlotSet) -> usize {
+        let before = self.len();
+        for db in 0..self.dbs.len() {
+            if let Some(keys) = self.dbs[db].keys.split_off(slots) {
+                self.discard_tables(keys, self.dbs[db].walk);
+            }
+        }
+        before - self.len()
+    }
+
     /// One step of a walk through the slot that position `from` lies in. Returns the next position, or `None` at the
     /// slot's end.
     pub fn walk_slot(&mut self, db: usize, from: u64, mut visit: impl FnMut(&Object)) -> Option<u64> {

@@ -9,6 +9,7 @@ use ahash::RandomState;
 use redoubt_values::schedule::{LATEST_MS, Schedule};
 
 use super::Keyspace;
+use super::database::Database;
 use super::object::{Object, ValueRef};
 
 /// The keys of the values with expiring parts, the earliest expiry first.
@@ -52,6 +53,17 @@ impl Schedules {
     pub(super) fn remove(&mut self, object: &Object) {
         if let Some((kind, _)) = place_of(object) {
             self.by_kind[kind].remove(object.key());
+        }
+    }
+
+    /// Records that all objects of `removed` were taken out of the database.
+    pub(super) fn remove_all(&mut self, removed: &Database) {
+        let mut cursor = 0;
+        while self.by_kind.iter().any(|schedule| !schedule.is_empty()) {
+            cursor = removed.scan(cursor, |object| self.remove(object));
+            if cursor == 0 {
+                break;
+            }
         }
     }
 }

@@ -74,10 +74,15 @@ pub(super) fn trim_slots(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> 
 
 /// Deletes the keys of `slots` in all databases, hidden ones too, and calls `commit` for each.
 fn delete_keys(cx: &mut Cx<'_>, slots: &SlotSet, commit: fn(&mut Cx<'_>, &[u8])) {
+    let is_by_slot = cx.keyspace().table(0).layout() == Layout::BySlot;
+    // After a migration, Redis makes its replicas trim millions of keys with one command.
+    if is_by_slot && cx.flush_slots_unobserved(slots) {
+        return;
+    }
     let selected = cx.db();
     for db in 0..cx.keyspace().databases() {
         cx.session.db = db;
-        if cx.keyspace().table(db).layout() == Layout::BySlot {
+        if is_by_slot {
             for slot in slots.iter() {
                 let keys = cx.keyspace().table(db).stored_keys(slot, usize::MAX, 0);
                 delete(cx, keys, commit);
@@ -115,7 +120,37 @@ mod tests {
 
     use super::*;
     use crate::load::Loading;
+    use crate::snapshot::Snapshot;
     use crate::testing::Harness;
+
+    #[test]
+    fn tables_that_are_trimmed_whole_leave_no_trace_but_in_a_running_snapshot() {
+        let mut h = Harness::new();
+        h.engine.dataset.keyspace = Keyspace::with_layout(Layout::BySlot, 2, [1, 2, 3, 4]);
+        for db in 0..2 {
+            h.run(&format!("SELECT {db}"));
+            for tag in ["b", "bar", "foo"] {
+                (0..100).for_each(|n| drop(h.run(&format!("SET {{{tag}}}{n} 1 EX 100"))));
+                h.run(&format!("HSETEX {tag} EX 100 FIELDS 1 f v"));
+            }
+        }
+        h.engine.dataset.keyspace.hide([key_slot(b"bar")].into_iter().collect());
+        let mut snapshot = Snapshot::begin_commands(&mut h.engine).unwrap();
+        h.engine.dataset.keyspace.snapshot_step(50);
+        h.engine.dataset.loading = Loading::Exclusive;
+        let args = ["TRIMSLOTS", "RANGES", "1", "0", "9000"].map(str::as_bytes);
+        h.engine.replay(&mut h.engine.replayer(), &args, h.now_ms).unwrap();
+        h.engine.dataset.loading = Loading::No;
+        let keyspace = &h.engine.dataset.keyspace;
+        assert_eq!(
+            (keyspace.len(), keyspace.table(1).expiring(), keyspace.expiring_hashes(1).len()),
+            (202, 100, 1)
+        );
+        h.run("SET {b}new 1");
+        while snapshot.turn(&mut h.engine, || 0) {}
+        assert_eq!(snapshot.drain(&mut |_| Ok::<(), ()>(())), Ok(606));
+        assert_eq!(h.run("DBSIZE"), ":102\r\n");
+    }
 
     #[test]
     fn a_file_of_either_peer_deletes_the_keys_of_slots_with_and_without_a_cluster() {

@@ -11,6 +11,7 @@ use crate::error::CommandError;
 use redoubt_keyspace::Keyspace;
 use redoubt_keyspace::object::{Kind, Object};
 use redoubt_keyspace::table::Opened;
+use redoubt_wire::slot_set::SlotSet;
 
 impl Cx<'_> {
     /// The live object at `key`; counts as an access.
@@ -255,6 +256,18 @@ impl Cx<'_> {
     /// Empties database `db`, and returns how many keys it held.
     pub(crate) fn flush_db(&mut self, db: usize) -> usize {
         self.engine.flush_db(db)
+    }
+
+    /// Removes the keys of `slots` table by table, unless a client or the stream has to hear of each key. Returns
+    /// whether it did.
+    pub(crate) fn flush_slots_unobserved(&mut self, slots: &SlotSet) -> bool {
+        let is_unobserved = self.is_replayed()
+            && self.engine.clients.watch.is_empty()
+            && self.engine.settings.events().is_empty();
+        if is_unobserved {
+            self.engine.figures.stats.dirty += self.engine.dataset.keyspace.flush_slots(slots) as u64;
+        }
+        is_unobserved
     }
 
     /// Exchanges two databases, and notifies the clients that watch their keys.
