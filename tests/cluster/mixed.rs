@@ -89,6 +89,42 @@ mod with_peers {
         assert!(findings.is_clean(), "{findings}");
     }
 
+    #[tokio::test]
+    async fn nodes_and_valkey_learn_each_others_zones() {
+        share_zones("valkey-9.1", 3).await;
+    }
+
+    #[tokio::test]
+    async fn nodes_learn_each_others_zones_beside_redis() {
+        share_zones("redis-8.8", 2).await;
+    }
+
+    /// Gives zones to the first `count` members of a cluster of two nodes and a peer, and changes them.
+    async fn share_zones(name: &str, count: usize) {
+        let peer = peers::installed().into_iter().find(|peer| peer.name == name).expect(peers::HINT).program;
+        let shards = vec![vec![crate::node()], vec![crate::node()], vec![peer]];
+        let shape =
+            Shape { node_timeout_ms: 60_000, ..Shape::mixed(shards) }.line("cluster-ping-interval 100");
+        let cluster = Cluster::start(&shape, crate::scratch()).await.unwrap();
+        let zoned = &cluster.nodes[..count];
+        for zones in [["zone-a", "zone b,=", "zone-c"], ["", "zone-d", "zone-e"]] {
+            for (node, zone) in zoned.iter().zip(zones) {
+                let () = node.ask(&["CONFIG", "SET", "availability-zone", zone]).await.unwrap();
+            }
+            let zones: Vec<&str> = zones.into_iter().take(count).filter(|zone| !zone.is_empty()).collect();
+            for (node, view) in zoned.iter().flat_map(|node| [(node, "SLOTS"), (node, "SHARDS")]) {
+                let look = async || {
+                    let text = format!("{:?}", node.ask::<redis::Value>(&["CLUSTER", view]).await.unwrap());
+                    let is_right = text.matches("availability-zone").count() == zones.len()
+                        && zones.iter().all(|zone| text.contains(zone));
+                    if is_right { Ok(()) } else { Err(text) }
+                };
+                wait::until(&format!("{} shows {zones:?}", node.name()), LIMIT, look).await.unwrap();
+            }
+        }
+        cluster.settled().await.unwrap();
+    }
+
     async fn everybody_hears_everybody(cluster: &Cluster) {
         // Valkey drops the message of another Valkey that has not pinged it yet, which may take long. No Redoubt node
         // is involved in that.

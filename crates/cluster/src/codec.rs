@@ -44,6 +44,7 @@ const HOSTNAME: u16 = 0;
 const NODENAME: u16 = 1;
 const FORGOTTEN: u16 = 2;
 const SHARD: u16 = 3;
+const ZONE: u16 = 8;
 /// Redoubt's own extension types, far from the numbers that Redis and Valkey assign in sequence.
 const PRIORITY: u16 = 0x5201;
 const MIGRATING: u16 = 0x5202;
@@ -228,6 +229,7 @@ fn read_extensions(fields: &mut Fields<'_>, count: u16) -> Result<Vec<Extension>
         all.push(match kind {
             HOSTNAME => Extension::Hostname(text(data.0, is_address_char)),
             NODENAME => Extension::Nodename(text(data.0, is_name_char)),
+            ZONE => Extension::Zone(text(data.0, |byte| !byte.is_ascii_control())),
             FORGOTTEN | SHARD => match (kind, data.id(), data.u64()) {
                 (SHARD, Some(shard), _) => Extension::Shard(shard),
                 (_, Some(node), Ok(ttl_s)) => Extension::Forgotten { node, ttl_s },
@@ -349,8 +351,12 @@ fn write_extension(extension: &Extension, out: &mut Vec<u8>) {
         out.extend_from_slice(&[0; 2]);
     };
     match extension {
-        Extension::Hostname(text) | Extension::Nodename(text) => {
-            open(if matches!(extension, Extension::Hostname(_)) { HOSTNAME } else { NODENAME });
+        Extension::Hostname(text) | Extension::Nodename(text) | Extension::Zone(text) => {
+            open(match extension {
+                Extension::Hostname(_) => HOSTNAME,
+                Extension::Nodename(_) => NODENAME,
+                _ => ZONE,
+            });
             out.extend_from_slice(text.as_bytes());
             out.push(0);
         }

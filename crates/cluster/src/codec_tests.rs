@@ -145,6 +145,7 @@ fn extension() -> impl Strategy<Value = Extension> {
     prop_oneof![
         name("[a-z.-]{1,40}").prop_map(Extension::Hostname),
         name("[a-z0-9_/]{1,40}").prop_map(Extension::Nodename),
+        name("[a-z0-9 ,-]{1,40}").prop_map(Extension::Zone),
         (node_id(), any::<u64>()).prop_map(|(node, ttl_s)| Extension::Forgotten { node, ttl_s }),
         node_id().prop_map(Extension::Shard),
         (any::<bool>(), node_id(), slots()).prop_map(|(importing, peer, slots)| Extension::OpenSlots {

@@ -110,6 +110,11 @@ impl Cluster {
         if !me.is_replica() || self.disk.told().master.is_some() {
             all.push(Extension::Shard(me.shard));
         }
+        // Redis, and Valkey before 9.1, would log a warning for each heartbeat that names a zone.
+        let knows_zones = |node: &Node| node.refusals || !node.zone.is_empty();
+        if !me.zone.is_empty() && to.is_some_and(|to| knows_zones(&self.members[to])) {
+            all.push(Extension::Zone(me.zone.clone()));
+        }
         // Redis logs a warning for each unknown extension. It does not understand vote refusals either, so the
         // `refusals` flag identifies it.
         let is_rival = |node: &Node| node.refusals && me.is_replica() && node.master() == me.master();
@@ -208,11 +213,12 @@ impl Cluster {
     /// Processes the extensions of a member's heartbeat.
     pub(super) fn take_extensions(&mut self, from: Key, extensions: &[Extension]) {
         let (mut hostname, mut nodename, mut shard) = (Text::default(), Text::default(), None);
-        let mut priority = 0;
+        let (mut zone, mut priority) = (Text::default(), 0);
         for extension in extensions {
             match extension {
                 Extension::Hostname(name) => hostname = name.clone(),
                 Extension::Nodename(name) => nodename = name.clone(),
+                Extension::Zone(name) => zone = name.clone(),
                 Extension::Forgotten { node, ttl_s } => self.told_to_forget(node, *ttl_s),
                 Extension::Shard(id) => shard = Some(*id),
                 Extension::Priority(told) => priority = *told,
@@ -226,9 +232,9 @@ impl Cluster {
         let Some(node) = self.members.get(from).filter(|_| !extensions.is_empty()) else { return };
         // A replica belongs to its master's shard, even if it has not learned that shard's id yet.
         let shard = node.master().map(|master| self.members[master].shard).or(shard).unwrap_or(node.shard);
-        if (&node.hostname, &node.nodename, node.shard) != (&hostname, &nodename, shard) {
+        if (&node.hostname, &node.nodename, &node.zone, node.shard) != (&hostname, &nodename, &zone, shard) {
             let node = &mut self.members[from];
-            (node.hostname, node.nodename, node.shard) = (hostname, nodename, shard);
+            (node.hostname, node.nodename, node.zone, node.shard) = (hostname, nodename, zone, shard);
             for (_, replica) in self.members.iter_mut().filter(|(_, node)| node.master() == Some(from)) {
                 replica.shard = shard;
             }

@@ -153,6 +153,8 @@ pub struct Config {
     pub hostname: Text,
     /// `cluster-announce-human-nodename`, or empty.
     pub nodename: Text,
+    /// `availability-zone`, or empty.
+    pub zone: Text,
 }
 
 impl Default for Config {
@@ -177,6 +179,7 @@ impl Default for Config {
             bus_port: 16379,
             hostname: Text::default(),
             nodename: Text::default(),
+            zone: Text::default(),
         }
     }
 }
@@ -405,13 +408,13 @@ impl Cluster {
             self.follow_master();
         }
         self.wake_at(now.ms);
-        let Config { announce_ip, tcp_port, tls_port, bus_port, hostname, nodename, .. } = &self.config;
+        let Config { announce_ip, tcp_port, tls_port, bus_port, hostname, nodename, zone, .. } = &self.config;
         let me = &mut self.members[self.me];
         if !announce_ip.is_empty() {
             me.ip = announce_ip.clone();
         }
         (me.tcp_port, me.tls_port, me.bus_port) = (*tcp_port, *tls_port, *bus_port);
-        (me.hostname, me.nodename) = (hostname.clone(), nodename.clone());
+        (me.hostname, me.nodename, me.zone) = (hostname.clone(), nodename.clone(), zone.clone());
         me.no_failover = self.config.replica_no_failover;
         self.changed();
         self.finish();

@@ -50,6 +50,7 @@ pub(super) struct Node {
     pub bus_port: u16,
     pub hostname: Text,
     pub nodename: Text,
+    pub zone: Text,
     pub role: Role,
     pub health: Health,
     /// The time since which the node's health has not been [`Health::Up`].
@@ -128,6 +129,7 @@ impl Node {
             bus_port: 0,
             hostname: Text::default(),
             nodename: Text::default(),
+            zone: Text::default(),
             role: Role::Master,
             health: Health::Up,
             ailing_since: 0,

@@ -333,6 +333,7 @@ impl Cluster {
             (node.ip, node.tcp_port, node.tls_port, node.bus_port) =
                 (line.ip.clone(), line.tcp_port, line.tls_port, line.bus_port);
             (node.hostname, node.nodename) = (line.hostname.clone(), line.nodename.clone());
+            node.zone = line.zone.clone();
             node.no_failover = line.flags.any(Flags::NO_FAILOVER);
             if !line.flags.any(Flags::REPLICA) {
                 node.config_epoch = line.config_epoch;
@@ -393,6 +394,7 @@ impl Cluster {
             bus_port: node.bus_port,
             hostname: node.hostname.clone(),
             nodename: node.nodename.clone(),
+            zone: node.zone.clone(),
             shard: Some(node.shard),
             flags: if mine { node.flags().without(Flags::NO_ADDRESS) | Flags::MYSELF } else { node.flags() },
             master: node.master().map(|master| self.members[master].id),

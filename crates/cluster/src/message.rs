@@ -154,6 +154,8 @@ pub enum Extension {
     Hostname(Text),
     /// The sender's human-readable name.
     Nodename(Text),
+    /// The sender's availability zone.
+    Zone(Text),
     /// A forgotten node, which must not be added again for a while.
     Forgotten {
         /// The forgotten node's id.

@@ -8,7 +8,8 @@
 //! ```
 //!
 //! The line of the node that wrote the file has the flag `myself`, and names the slots that are on their way to or from
-//! other nodes. Files of Redis 3 and later, and of Valkey, are read; what is written can be read by Redis 7.0 and later.
+//! other nodes. Files of Redis 3 and later, and of Valkey, are read; what is written can be read by Redis 7.0 and later,
+//! unless a node has an availability zone.
 //!
 //! The file decides whether a node may vote and what it owns. So a line that cannot be understood is an error, with its
 //! number, and nothing is made up in its place.
@@ -66,6 +67,8 @@ pub struct NodeLine {
     pub hostname: Text,
     /// The node's human-readable name, or empty.
     pub nodename: Text,
+    /// The node's availability zone, or empty.
+    pub zone: Text,
     /// The node's shard id. Files of Redis 7.0 and older have none.
     pub shard: Option<NodeId>,
     /// The node's role and health.
@@ -99,6 +102,7 @@ impl NodeLine {
             bus_port: 0,
             hostname: Text::default(),
             nodename: Text::default(),
+            zone: Text::default(),
             shard: None,
             flags: Flags(0),
             master: None,
@@ -221,6 +225,10 @@ impl NodeLine {
             if !self.nodename.is_empty() {
                 let _ = write!(out, ",nodename={}", self.nodename);
             }
+            // A zone that the file cannot hold comes again with its node's next heartbeat.
+            if !self.zone.is_empty() && self.zone.bytes().all(is_name_char) {
+                let _ = write!(out, ",availability-zone={}", self.zone);
+            }
             if let Some(shard) = &self.shard {
                 let _ = write!(out, ",shard-id={shard}");
             }
@@ -289,8 +297,9 @@ fn read_address(node: &mut NodeLine, word: &str, tls: bool) -> Result<(), String
             "nodename" => node.nodename = read_text(value, is_name_char).unwrap_or_default(),
             "tcp-port" => tcp_port = Some(read_port(value)?),
             "tls-port" => tls_port = Some(read_port(value)?),
-            // Ignore the fields in which Valkey 9 keeps its zone, and addresses for clients outside its network.
-            "client-ipv4" | "client-ipv6" | "client-tcp-port" | "client-tls-port" | "availability-zone" => {}
+            "availability-zone" => node.zone = read_text(value, is_name_char).unwrap_or_default(),
+            // Ignore the fields in which Valkey keeps addresses for clients outside its network.
+            "client-ipv4" | "client-ipv6" | "client-tcp-port" | "client-tls-port" => {}
             _ => return Err(format!("unknown field '{name}'")),
         }
     }

@@ -36,12 +36,13 @@ fn a_file_of_redis_7_0_is_read_whole() {
 }
 
 #[test]
-fn fields_of_valkey_9_are_passed_over() {
+fn the_zone_of_valkey_9_is_kept_and_its_other_fields_are_passed_over() {
     let address = "10.0.0.1:7000@17000,,availability-zone=a,client-tcp-port=1,client-tls-port=2";
     let conf = parse(&format!(
         "{A} {address} myself,master - 0 0 1 connected 0\nvars currentEpoch 1 lastVoteEpoch 0\n"
     ));
     assert_eq!(conf.nodes[0].tcp_port, 7000);
+    assert!(conf.to_text().contains(",availability-zone=a "));
 }
 
 #[test]

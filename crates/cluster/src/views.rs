@@ -1,6 +1,6 @@
 //! The read-only subcommands of CLUSTER, which describe the cluster to clients.
 //!
-//! The reply formats are those of Redis 7.2.
+//! The reply formats are those of Redis 7.2, with Valkey's `availability-zone` for a node that has one.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -168,6 +168,9 @@ impl Cluster {
         if endpoints != Endpoints::Hostname && !node.hostname.is_empty() {
             others.push(("hostname", &node.hostname));
         }
+        if !node.zone.is_empty() {
+            others.push(("availability-zone", &node.zone));
+        }
         reply.map(others.len());
         for (name, value) in others {
             reply.bulk(name.as_bytes());
@@ -211,7 +214,7 @@ impl Cluster {
         let ports = [("port", node.tcp_port), ("tls-port", node.tls_port)];
         let ports = ports.into_iter().filter(|(_, port)| *port != 0);
         let named = !node.hostname.is_empty();
-        reply.map(6 + ports.clone().count() + usize::from(named));
+        reply.map(6 + ports.clone().count() + usize::from(named) + usize::from(!node.zone.is_empty()));
         let text = |name: &str, value: &str, reply: &mut Reply| {
             reply.bulk(name.as_bytes());
             reply.bulk(value.as_bytes());
@@ -230,6 +233,9 @@ impl Cluster {
         reply.bulk(b"replication-offset");
         reply.integer(offset as i64);
         text("health", health, reply);
+        if !node.zone.is_empty() {
+            text("availability-zone", &node.zone, reply);
+        }
     }
 
     /// CLUSTER LINKS. `buffered` tells how many bytes wait on a connection.

@@ -54,6 +54,7 @@ impl Settings {
             bus_port: announced(config.cluster_announce_bus_port, config.bus_port().unwrap_or_default()),
             hostname: config.cluster_announce_hostname.as_str().into(),
             nodename: config.cluster_announce_human_nodename.as_str().into(),
+            zone: config.availability_zone.as_str().into(),
         };
         Settings {
             machine,
