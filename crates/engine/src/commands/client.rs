@@ -131,6 +131,15 @@ mod tests {
             "{list}"
         );
         assert_eq!(h.run_as(other, "CLIENT LIST ID 1 7").matches("id=").count(), 1);
+        h.run_as(other, "SELECT 3");
+        h.run_as(other, "CLIENT SETNAME bob");
+        for filters in
+            ["NAME bob", "DB 3 FLAGS N", "ID 1 2 SKIPME yes", "NOT-ADDR 127.0.0.1:50001 IP 127.0.0.1"]
+        {
+            let list = h.run(&format!("CLIENT LIST {filters}"));
+            assert!(list.contains("\nid=2 ") && !list.contains("\nid=1 "), "{filters}: {list}");
+        }
+        assert_eq!(h.run("CLIENT LIST ID 1 x"), "-ERR Invalid client ID\r\n");
         assert_eq!(h.run("CLIENT LIST TYPE pubsub"), "$0\r\n\r\n");
         assert_eq!(h.run("CLIENT LIST TYPE x"), "-ERR Unknown client type 'x'\r\n");
     }

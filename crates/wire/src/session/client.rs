@@ -1,6 +1,6 @@
 //! CLIENT: the subcommands that a node and a Sentinel both have.
 
-use super::kill::{Candidate, ClientType, KillFilter};
+use super::kill::{Candidate, Filter, Known, NO_ID};
 use super::options::{BAD_NAME, LibraryField, PauseRequest, UnblockRequest, is_printable, on_or_off};
 use super::tracking::{PrefixChange, Tracking};
 use super::{Host, ReplyMode, SYNTAX};
@@ -29,6 +29,11 @@ pub trait ClientHost: Host {
 
     /// A connection's line in CLIENT LIST, without the line end.
     fn line(&self, client: &Self::Client) -> String;
+
+    /// The number of databases, which the filter DB is checked against.
+    fn databases(&self) -> usize {
+        1
+    }
 
     /// Whether CLIENT KILL leaves this connection open even if the filters match. A Sentinel spares none.
     fn is_spared(&self, _client: &Self::Client) -> bool {
@@ -124,21 +129,32 @@ fn change(host: &mut impl ClientHost, spec: &CommandSpec, args: &[&[u8]]) -> Res
     Ok(())
 }
 
-/// The connections that the options of CLIENT LIST select: all, `TYPE type`, or `ID client-id …`.
-fn listed<'h, H: ClientHost>(host: &'h H, options: &[&[u8]]) -> Result<Vec<&'h H::Client>, String> {
-    match options {
-        [] => Ok(host.clients()),
-        [option, kind] if option.eq_ignore_ascii_case(b"type") => {
-            let kind = ClientType::parse(kind)?;
-            Ok(host.clients().into_iter().filter(|client| H::candidate(client).kind == kind).collect())
-        }
-        [option, ids @ ..] if option.eq_ignore_ascii_case(b"id") && !ids.is_empty() => {
-            let ids: Option<Vec<i64>> = ids.iter().map(|id| parse_integer(id)).collect();
-            let ids = ids.ok_or("ERR Invalid client ID")?;
-            Ok(ids.into_iter().filter_map(|id| host.client(id.try_into().ok()?)).collect())
-        }
-        _ => Err(SYNTAX.into()),
+/// The connections that the filters of CLIENT LIST select. With `ID client-id …` alone they keep the order of the call.
+fn listed<'h, H: ClientHost>(host: &'h H, words: &[&[u8]]) -> Result<Vec<&'h H::Client>, String> {
+    let ids =
+        words.split_first().filter(|(option, ids)| option.eq_ignore_ascii_case(b"id") && !ids.is_empty());
+    if let Some(ids) =
+        ids.and_then(|(_, ids)| ids.iter().map(|id| parse_integer(id)).collect::<Option<Vec<_>>>())
+    {
+        return Ok(ids.into_iter().filter_map(|id| host.client(id.try_into().ok()?)).collect());
     }
+    let known = Known { has_user: &|user| host.users().get(user).is_some(), databases: host.databases() };
+    match Filter::of_list(words, known) {
+        Ok(filter) => Ok(selected(host, &filter)),
+        // Redis takes all words after ID for ids.
+        Err(error) if error == SYNTAX && ids.is_some() => Err(NO_ID.into()),
+        Err(error) => Err(error),
+    }
+}
+
+/// The connections that match a filter, in the order of their ids.
+fn selected<'h, H: ClientHost>(host: &'h H, filter: &Filter<'_>) -> Vec<&'h H::Client> {
+    let mut clients = match filter.ids() {
+        Some(ids) => ids.iter().filter_map(|id| host.client(*id)).collect(),
+        None => host.clients(),
+    };
+    clients.retain(|client| filter.fits(&H::candidate(client), || host.line(client), host.caller_id()));
+    clients
 }
 
 fn write_lines<'h, H: ClientHost>(
@@ -152,15 +168,10 @@ fn write_lines<'h, H: ClientHost>(
 
 /// CLIENT KILL addr, and CLIENT KILL filter value …
 fn kill<H: ClientHost>(host: &mut H, words: &[&[u8]], reply: &mut Reply) -> Result<(), String> {
-    let filter = KillFilter::parse(words, |user| host.users().get(user).is_some())?;
-    let clients = filter.id().map_or_else(|| host.clients(), |id| host.client(id).into_iter().collect());
-    let victims: Vec<u64> = clients
-        .into_iter()
-        .filter(|client| !host.is_spared(client))
-        .map(H::candidate)
-        .filter(|candidate| filter.fits(candidate, host.caller_id()))
-        .map(|candidate| candidate.id)
-        .collect();
+    let known = Known { has_user: &|user| host.users().get(user).is_some(), databases: host.databases() };
+    let filter = Filter::of_kill(words, known)?;
+    let victims = selected(host, &filter).into_iter().filter(|client| !host.is_spared(client));
+    let victims: Vec<u64> = victims.map(|client| H::candidate(client).id).collect();
     victims.iter().for_each(|id| host.close(*id));
     filter.answer(victims.len(), reply);
     Ok(())

@@ -100,6 +100,10 @@ impl ClientHost for Cx<'_> {
         line(session, self.now_ms())
     }
 
+    fn databases(&self) -> usize {
+        self.keyspace().databases()
+    }
+
     /// A Sentinel closes all clients of a master that hands over. The client whose SHUTDOWN began the handover stays
     /// connected, so that it gets the error if the shutdown fails.
     fn is_spared(&self, session: &Session) -> bool {

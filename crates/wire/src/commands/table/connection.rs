@@ -1,6 +1,8 @@
 //! Commands about connections.
 
-use crate::commands::spec::{CommandSpec, Group, acl, block, command, flag, flags, integer, one_of, string};
+use crate::commands::spec::{
+    Argument, CommandSpec, Group, acl, block, command, flag, flags, integer, one_of, string,
+};
 
 /// The spec of `AUTH`.
 pub static AUTH: CommandSpec = command(
@@ -77,6 +79,35 @@ pub static CLIENT_INFO: CommandSpec =
         .acl(acl![CONNECTION])
         .tips(&["nondeterministic_output"]);
 
+/// The filters that Redis 7.4 and Valkey have added to CLIENT KILL, and that CLIENT LIST takes too.
+const NEWER_FILTERS: Argument = one_of(
+    "newer-filter",
+    &[
+        integer("maxage").token("MAXAGE"),
+        integer("idle").token("IDLE"),
+        string("name").token("NAME"),
+        string("flags").token("FLAGS"),
+        string("lib-name").token("LIB-NAME"),
+        string("lib-ver").token("LIB-VER"),
+        integer("db").token("DB"),
+        string("capa").token("CAPA"),
+        string("ip").token("IP"),
+        string("not-type").token("NOT-TYPE"),
+        integer("not-id").token("NOT-ID").multiple(),
+        string("not-user").token("NOT-USER"),
+        string("not-addr").token("NOT-ADDR"),
+        string("not-laddr").token("NOT-LADDR"),
+        string("not-name").token("NOT-NAME"),
+        string("not-flags").token("NOT-FLAGS"),
+        string("not-lib-name").token("NOT-LIB-NAME"),
+        string("not-lib-ver").token("NOT-LIB-VER"),
+        integer("not-db").token("NOT-DB"),
+        string("not-capa").token("NOT-CAPA"),
+        string("not-ip").token("NOT-IP"),
+    ],
+)
+.optional();
+
 /// The spec of `CLIENT KILL`.
 pub static CLIENT_KILL: CommandSpec = command(
     "kill",
@@ -114,6 +145,7 @@ pub static CLIENT_KILL: CommandSpec = command(
                 string("addr").token("ADDR").shown_as("ip:port").optional(),
                 string("laddr").token("LADDR").shown_as("ip:port").since("6.2.0").optional(),
                 one_of("skipme", &[flag("yes", "YES"), flag("no", "NO")]).token("SKIPME").optional(),
+                NEWER_FILTERS,
             ],
         )
         .multiple(),
@@ -147,6 +179,11 @@ pub static CLIENT_LIST: CommandSpec = command(
     .since("5.0.0")
     .optional(),
     integer("client-id").token("ID").since("6.2.0").optional().multiple(),
+    string("username").token("USER").optional(),
+    string("addr").token("ADDR").shown_as("ip:port").optional(),
+    string("laddr").token("LADDR").shown_as("ip:port").optional(),
+    one_of("skipme", &[flag("yes", "YES"), flag("no", "NO")]).token("SKIPME").optional(),
+    NEWER_FILTERS.multiple(),
 ]);
 
 /// The spec of `CLIENT NO-EVICT`.
