@@ -103,6 +103,8 @@ pub struct Memory {
     pub active: usize,
     /// Bytes in physical memory, by the allocator's count.
     pub resident: usize,
+    /// Bytes in unused pages that the allocator has offered back to the system.
+    pub muzzy: usize,
     /// The total memory of the machine, in bytes.
     pub system: usize,
 }

@@ -81,6 +81,10 @@ pub struct Stats {
     pub closed_for_input: u64,
     /// Clients closed for `client-output-buffer-limit`.
     pub closed_for_output: u64,
+    /// The times that a reply buffer was found to have grown when it was sent.
+    pub reply_buffer_expands: u64,
+    /// The times that a reply buffer was freed or cut down for its size.
+    pub reply_buffer_shrinks: u64,
     /// The time during which memory was above `maxmemory`, in ns, without the current period.
     pub over_limit_ns: u64,
     /// The tick at which the current period above `maxmemory` began.

@@ -26,7 +26,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicIsize};
 
-use tikv_jemalloc_ctl::{background_thread, epoch, stats};
+use tikv_jemalloc_ctl::{background_thread, epoch, raw, stats};
 use tikv_jemallocator::Jemalloc;
 
 /// How far a thread's count of allocated bytes may run ahead of the global one before it is published.
@@ -242,6 +242,8 @@ pub struct AllocatorFigures {
     pub active: usize,
     /// Bytes in physical memory, including jemalloc's own data and unreturned pages.
     pub resident: usize,
+    /// Bytes in unused pages that the system may take back, but that count as resident until it does.
+    pub muzzy: usize,
     /// Bytes of address space that are kept for reuse without physical memory behind them.
     pub retained: usize,
     /// Bytes in jemalloc's own data structures.
@@ -254,10 +256,14 @@ pub struct AllocatorFigures {
 /// Returns jemalloc's error if it was built without statistics.
 pub fn allocator_figures() -> Result<AllocatorFigures, tikv_jemalloc_ctl::Error> {
     epoch::advance()?;
+    // SAFETY: both names end with a zero, and jemalloc documents both values as `size_t`. 4096 stands for all arenas.
+    let (muzzy_pages, page_bytes): (usize, usize) =
+        unsafe { (raw::read(b"stats.arenas.4096.pmuzzy\0")?, raw::read(b"arenas.page\0")?) };
     Ok(AllocatorFigures {
         allocated: stats::allocated::read()?,
         active: stats::active::read()?,
         resident: stats::resident::read()?,
+        muzzy: muzzy_pages * page_bytes,
         retained: stats::retained::read()?,
         metadata: stats::metadata::read()?,
     })

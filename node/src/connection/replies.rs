@@ -38,6 +38,7 @@ use std::collections::VecDeque;
 use redoubt_engine::session::Buffers;
 use redoubt_wire::resp::reply::{Protocol, Reply};
 
+use super::traffic::Traffic;
 use super::workspace::KEEP_BYTES;
 use crate::replication::insync::Hold;
 
@@ -58,6 +59,8 @@ pub struct Replies {
     /// Set when the in-sync set has failed to confirm a reply: this many bytes are still to be sent, and nothing after
     /// them.
     last_bytes: Option<usize>,
+    /// The buffer's capacity after the last write to the socket.
+    last_capacity: usize,
 }
 
 /// A barrier: the replies from a position on wait for the disk or the in-sync set.
@@ -103,6 +106,7 @@ impl Default for Replies {
             barriers: VecDeque::new(),
             lifted: 0,
             last_bytes: None,
+            last_capacity: 0,
         }
     }
 }
@@ -197,6 +201,15 @@ impl Replies {
             self.sent = 0;
             buf.shrink_to(2 * buf.len());
         }
+    }
+
+    /// Like [`Replies::advance`], and counts the write and any change of the buffer's size.
+    #[inline]
+    pub fn advance_counted(&mut self, n: usize, traffic: &mut Traffic) {
+        let capacity = self.capacity();
+        self.advance(n);
+        traffic.written(n, capacity > self.last_capacity, self.capacity() < capacity);
+        self.last_capacity = self.capacity();
     }
 
     /// Discards the pending output, which nobody will read.
@@ -319,6 +332,18 @@ impl Replies {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_buffer_is_counted_when_it_grows_and_when_it_is_freed() {
+        let (mut replies, mut traffic) = (Replies::default(), Traffic::default());
+        for bytes in [100, 100, 4 * KEEP_BYTES] {
+            replies.writer().buf.resize(bytes, 0);
+            replies.advance_counted(bytes, &mut traffic);
+        }
+        let mut stats = redoubt_engine::stats::Stats::default();
+        traffic.count(&mut stats);
+        assert_eq!((stats.reply_buffer_expands, stats.reply_buffer_shrinks), (2, 1));
+    }
 
     #[test]
     fn what_stands_behind_a_hole_waits_until_it_is_filled() {

@@ -87,10 +87,7 @@ impl<S: Socket> Connection<S> {
                 break;
             }
             match Pin::new(&mut self.socket).poll_write(cx, replies.sendable()) {
-                Poll::Ready(Ok(n)) if n > 0 => {
-                    self.traffic.written(n);
-                    replies.advance(n);
-                }
+                Poll::Ready(Ok(n)) if n > 0 => replies.advance_counted(n, &mut self.traffic),
                 Poll::Ready(_) => self.output_ended = true,
                 Poll::Pending => {
                     result = Poll::Pending;

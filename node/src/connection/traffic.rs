@@ -16,6 +16,8 @@ pub struct Traffic {
     output_bytes: u64,
     reads: u32,
     writes: u32,
+    expands: u32,
+    shrinks: u32,
 }
 
 impl Traffic {
@@ -26,9 +28,11 @@ impl Traffic {
         self.reads += 1;
     }
 
-    /// Counts a write of `n` bytes.
+    /// Counts a write of `n` bytes, and whether the reply buffer had grown before it and has shrunk after it.
     #[inline]
-    pub fn written(&mut self, n: usize) {
+    pub fn written(&mut self, n: usize, had_grown: bool, has_shrunk: bool) {
+        self.expands += u32::from(had_grown);
+        self.shrinks += u32::from(has_shrunk);
         self.output_bytes += n as u64;
         self.writes += 1;
     }
@@ -45,6 +49,8 @@ impl Traffic {
         stats.net_output_bytes += self.output_bytes;
         stats.reads_processed += u64::from(self.reads);
         stats.writes_processed += u64::from(self.writes);
+        stats.reply_buffer_expands += u64::from(self.expands);
+        stats.reply_buffer_shrinks += u64::from(self.shrinks);
         *self = Traffic::default();
     }
 }

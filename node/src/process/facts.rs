@@ -66,6 +66,7 @@ pub fn memory_now() -> Memory {
         allocated: figures.allocated,
         active: figures.active,
         resident: figures.resident,
+        muzzy: figures.muzzy,
         system: total_kib.unwrap_or(0) * 1024,
     }
 }

@@ -318,6 +318,8 @@ fn stats(cx: &Cx<'_>, out: &mut Lines) {
         ("io_threaded_writes_processed", &(s.writes_processed * by_threads)),
         ("client_query_buffer_limit_disconnections", &s.closed_for_input),
         ("client_output_buffer_limit_disconnections", &s.closed_for_output),
+        ("reply_buffer_shrinks", &s.reply_buffer_shrinks),
+        ("reply_buffer_expands", &s.reply_buffer_expands),
         ("eventloop_cycles", &s.cycles.count),
         ("eventloop_duration_sum", &(s.cycles.ns / 1000)),
         ("eventloop_duration_cmd_sum", &command_us),

@@ -140,6 +140,7 @@ pub(super) fn info_section(cx: &Cx<'_>, out: &mut Lines) {
         ("allocator_allocated", &m.allocated),
         ("allocator_active", &m.active),
         ("allocator_resident", &m.resident),
+        ("allocator_muzzy", &m.muzzy),
         ("total_system_memory", &m.system),
         ("total_system_memory_human", &human(m.system)),
         ("used_memory_lua", &vm_eval),
@@ -308,9 +309,9 @@ fn doctor(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
 fn malloc_stats(_cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     let figures = redoubt_values::memory::allocator_figures()
         .map_err(|error| CommandError::new(format!("ERR the allocator has no figures: {error}")))?;
-    let AllocatorFigures { allocated, active, resident, retained, metadata } = figures;
+    let AllocatorFigures { allocated, active, resident, muzzy, retained, metadata } = figures;
     let report = format!(
-        "jemalloc\nAllocated: {allocated}, active: {active}, metadata: {metadata}, resident: {resident}, retained: {retained}\n"
+        "jemalloc\nAllocated: {allocated}, active: {active}, metadata: {metadata}, resident: {resident}, muzzy: {muzzy}, retained: {retained}\n"
     );
     reply.verbatim("txt", report.as_bytes());
     Ok(())

@@ -233,7 +233,10 @@ impl<'a> Test<'a> {
             "db" => match number(&upper)? {
                 db if (0..known.databases as i64).contains(&db) => Test::Db(db),
                 _ => {
-                    return Err(format!("ERR {upper} number should be between 0 and {}", known.databases - 1));
+                    return Err(format!(
+                        "ERR {upper} number should be between 0 and {}",
+                        known.databases - 1
+                    ));
                 }
             },
             name @ ("maxage" | "idle") if name == option => match number(name)? {
