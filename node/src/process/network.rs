@@ -18,6 +18,7 @@ pub fn addresses(config: &Config) -> Addresses<'_> {
         backlog: config.tcp_backlog,
         unixsocket: config.unixsocket.as_deref(),
         unixsocketperm: config.unixsocketperm,
+        unixsocketgroup: &config.unixsocketgroup,
     }
 }
 

@@ -40,6 +40,7 @@ pub(crate) fn addresses<'a>(settings: &'a Settings, network: &'a Network) -> Add
         backlog: settings.backlog,
         unixsocket: settings.unixsocket.as_deref(),
         unixsocketperm: settings.unixsocketperm,
+        unixsocketgroup: &settings.unixsocketgroup,
     }
 }
 

@@ -113,9 +113,6 @@ fixed! {
     Refuse "a master always expires and evicts keys. Import into a replica, or leave the directive out" {
         "import-mode" = "no",
     }
-    Refuse "the socket has the group of the process. Put it into a folder of that group with the setgid bit" {
-        "unixsocketgroup" = "",
-    }
     Warn "the log may name keys and quote commands that fail" {
         "hide-user-data-from-log" = "no",
     }

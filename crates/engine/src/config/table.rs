@@ -89,6 +89,8 @@ directives! {
     "unixsocket" [IMMUTABLE] unixsocket: Option<PathBuf> = None, Text;
     /// Permission bits of the Unix socket in octal; 0 leaves them to the umask.
     "unixsocketperm" [IMMUTABLE] unixsocketperm: u32 = 0, Octal { max: 0o777 };
+    /// Group that owns the Unix socket; empty for that of the process.
+    "unixsocketgroup" [IMMUTABLE] unixsocketgroup: String = String::new(), Text;
     /// Connections that the kernel may hold before they are accepted.
     "tcp-backlog" [IMMUTABLE] tcp_backlog: u32 = 511, int(0, INT_MAX);
     /// Seconds after which an idle client is closed; 0 never closes it.

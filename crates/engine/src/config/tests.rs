@@ -113,6 +113,7 @@ const OTHER_VALUES: &[(&str, &str)] = &[
     ("protected-mode", "no"),
     ("unixsocket", "\"/tmp/redoubt.sock\""),
     ("unixsocketperm", "755"),
+    ("unixsocketgroup", "\"app\""),
     ("tcp-backlog", "128"),
     ("timeout", "60"),
     ("tcp-keepalive", "0"),

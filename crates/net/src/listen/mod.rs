@@ -50,6 +50,16 @@ pub enum ListenError {
         /// The operating system's error.
         source: io::Error,
     },
+    /// The Unix socket cannot be given to the group of `unixsocketgroup`.
+    #[error(
+        "Failed giving the Unix socket to the group '{group}': {source}. Set 'unixsocketgroup' to a group of this program's user."
+    )]
+    Group {
+        /// The group's name.
+        group: String,
+        /// The operating system's error.
+        source: io::Error,
+    },
 }
 
 /// The addresses on which a program listens for clients.
@@ -67,6 +77,8 @@ pub struct Addresses<'a> {
     pub unixsocket: Option<&'a Path>,
     /// The value of `unixsocketperm`; 0 leaves the mode to the umask.
     pub unixsocketperm: u32,
+    /// The value of `unixsocketgroup`; empty for the group of the process.
+    pub unixsocketgroup: &'a str,
 }
 
 /// The bound sockets.
@@ -83,9 +95,16 @@ impl Addresses<'_> {
     pub fn listen(self, certificates: &Certificates) -> Result<Listeners, ListenError> {
         let mut tcp = Ports::new(Handle::current(), certificates.clone(), Audience::Clients);
         self.move_to(&mut tcp)?;
-        let unix = self.unixsocket.map(|path| match bind_unix(path, self.unixsocketperm) {
-            Ok(listener) => Ok((listener, format!("{}:0", path.display()))),
-            Err(source) => Err(ListenError::Unix { path: path.into(), source }),
+        let unix = self.unixsocket.map(|path| {
+            let failed = |source| ListenError::Unix { path: path.into(), source };
+            let listener = bind_unix(path).map_err(failed)?;
+            // Set the group before the mode, which may open the socket to its group.
+            let group = self.unixsocketgroup;
+            set_group(path, group).map_err(|source| ListenError::Group { group: group.into(), source })?;
+            if self.unixsocketperm != 0 {
+                fs::set_permissions(path, fs::Permissions::from_mode(self.unixsocketperm)).map_err(failed)?;
+            }
+            Ok::<_, ListenError>((listener, format!("{}:0", path.display())))
         });
         let unix = unix.transpose()?;
         if unix.is_none() && tcp.addresses().is_empty() {
@@ -150,7 +169,7 @@ pub fn tune(stream: &impl AsFd, keepalive_s: u64) {
     }
 }
 
-fn bind_unix(path: &Path, mode: u32) -> io::Result<UnixListener> {
+fn bind_unix(path: &Path) -> io::Result<UnixListener> {
     // Remove a Unix socket left by an earlier run. Any other kind of file at its path means that the path is wrong.
     match fs::symlink_metadata(path) {
         Ok(found) if found.file_type().is_socket() => fs::remove_file(path)?,
@@ -163,11 +182,17 @@ fn bind_unix(path: &Path, mode: u32) -> io::Result<UnixListener> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(error),
     }
-    let listener = UnixListener::bind(path)?;
-    if mode != 0 {
-        fs::set_permissions(path, fs::Permissions::from_mode(mode))?;
+    UnixListener::bind(path)
+}
+
+/// Gives a Unix socket to the group of this name, unless the name is empty.
+fn set_group(path: &Path, name: &str) -> io::Result<()> {
+    if name.is_empty() {
+        return Ok(());
     }
-    Ok(listener)
+    let group =
+        nix::unistd::Group::from_name(name)?.ok_or_else(|| io::Error::other("there is no such group"))?;
+    std::os::unix::fs::lchown(path, None, Some(group.gid.as_raw()))
 }
 
 /// Binds a TCP listener. An IPv6 socket accepts only IPv6, so that both families can have the same port.

@@ -32,10 +32,10 @@ async fn a_socket_takes_the_place_of_an_old_one_and_of_nothing_else() {
     let folder = tempfile::tempdir().unwrap();
     let (socket, file) = (folder.path().join("s.sock"), folder.path().join("s.conf"));
     for _ in 0..2 {
-        drop(bind_unix(&socket, 0).unwrap());
+        drop(bind_unix(&socket).unwrap());
     }
     fs::write(&file, "port 1").unwrap();
-    assert!(bind_unix(&file, 0).is_err());
+    assert!(bind_unix(&file).is_err());
     assert_eq!(fs::read(&file).unwrap(), b"port 1");
 }
 
@@ -123,4 +123,28 @@ async fn another_thread_and_the_task_continue_each_others_writes() {
     server.write_all(&bytes[sent..]).await.unwrap();
     drop((server, sender));
     assert!(reader.await.unwrap().unwrap() == bytes);
+}
+
+#[tokio::test]
+async fn a_unix_socket_gets_its_group_or_is_refused() {
+    use std::os::unix::fs::MetadataExt;
+
+    use nix::unistd::{Gid, Group, Uid, getgroups};
+
+    let folder = tempfile::tempdir().unwrap();
+    let (path, (_, certificates, _)) = (folder.path().join("socket"), ports());
+    let listen = |unixsocketgroup: &str| {
+        let (unixsocket, unixsocketperm) = (Some(path.as_path()), 0o660);
+        Addresses { bind: &[], port: 0, tls_port: 0, backlog: 1, unixsocket, unixsocketperm, unixsocketgroup }
+            .listen(&certificates)
+    };
+    // Only root may choose a group that it is no member of.
+    let others = if Uid::effective().is_root() { vec![Gid::from_raw(1)] } else { getgroups().unwrap() };
+    let group =
+        others.into_iter().rev().chain([Gid::effective()]).find_map(|gid| Group::from_gid(gid).unwrap());
+    let group = group.expect("the user's group has a name");
+    listen(&group.name).unwrap();
+    let found = fs::metadata(&path).unwrap();
+    assert_eq!((found.gid(), found.mode() & 0o777), (group.gid.as_raw(), 0o660));
+    assert!(listen("no such").unwrap_err().to_string().contains("group 'no such': there is no such group"));
 }

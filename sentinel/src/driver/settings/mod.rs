@@ -52,6 +52,8 @@ pub struct Settings {
     pub unixsocket: Option<PathBuf>,
     /// The Unix socket's mode; 0 leaves it to the umask.
     pub unixsocketperm: u32,
+    /// The group that owns the Unix socket; empty for that of the process.
+    pub unixsocketgroup: String,
     /// Log file; standard output if none.
     pub logfile: Option<PathBuf>,
     /// The form of log lines.
@@ -90,7 +92,7 @@ pub struct Settings {
     pub(super) renames: Renames,
     /// The directives that were accepted but have no effect.
     pub without_effect: Vec<String>,
-    /// Warnings about values that may not be what they look like, such as those in typographic quotes.
+    /// Warnings about values that are replaced, or may not be what they look like, such as those in typographic quotes.
     pub suspicions: Vec<String>,
 }
 
@@ -102,6 +104,7 @@ impl Default for Settings {
             protected_mode: false,
             unixsocket: None,
             unixsocketperm: 0,
+            unixsocketgroup: String::new(),
             logfile: None,
             log_format: Format::Redis,
             syslog: None,
@@ -127,7 +130,7 @@ impl Default for Settings {
 }
 
 /// The directives that have an effect and are read in this module.
-const OWN: [&str; 21] = [
+const OWN: [&str; 22] = [
     "bind-source-addr",
     "client-output-buffer-limit",
     "client-query-buffer-limit",
@@ -148,6 +151,7 @@ const OWN: [&str; 21] = [
     "timeout",
     "unauthenticated-timeout",
     "unixsocket",
+    "unixsocketgroup",
     "unixsocketperm",
 ];
 /// The directives that have an effect and are read in other modules.
@@ -226,6 +230,7 @@ impl Settings {
     fn apply(&mut self, name: &str, args: &[&str], config: &mut Config) -> Result<(), String> {
         match (name, args) {
             ("unixsocket", &[path]) => self.unixsocket = (!path.is_empty()).then(|| path.into()),
+            ("unixsocketgroup", &[group]) => self.unixsocketgroup = group.into(),
             ("unixsocketperm", &[mode]) => {
                 let mode = u32::from_str_radix(mode, 8).ok().filter(|m| *m <= 0o1777);
                 self.unixsocketperm = mode.ok_or("argument couldn't be parsed into an integer")?;
@@ -248,6 +253,11 @@ impl Settings {
                     // `legacy` is Valkey's name for Redis's log format.
                     "redis" | "legacy" => Format::Redis,
                     "json" => Format::Json,
+                    "logfmt" => {
+                        self.suspicions
+                            .push("'log-format logfmt' is not available: the log has Redis's format.".into());
+                        Format::Redis
+                    }
                     _ => return Err("argument(s) must be one of the following: redis, json".into()),
                 };
             }
@@ -428,6 +438,8 @@ mod tests {
     fn valkeys_name_for_the_log_format_is_taken() {
         let (settings, _) = load("log-format json\nlog-format legacy").unwrap();
         assert!(matches!(settings.log_format, Format::Redis));
+        let (settings, _) = load("log-format logfmt").unwrap();
+        assert!(matches!(settings.log_format, Format::Redis) && settings.suspicions[0].contains("logfmt"));
     }
 
     #[test]

@@ -23,7 +23,7 @@ fn tuning_draws_a_warning_and_what_would_be_less_safe_is_refused() {
         assert_eq!((loaded.config, loaded.warnings.len()), (Config::default(), 1), "{line}");
     }
     assert_eq!(config("maxmemory-policy allkeys-lrm"), config("maxmemory-policy allkeys-lru"));
-    for line in ["import-mode yes", "unixsocketgroup app", "cluster-announce-client-ipv4 10.0.0.1"] {
+    for line in ["import-mode yes", "cluster-announce-client-ipv4 10.0.0.1"] {
         assert!(load_error(line).starts_with("not available: "), "{line}");
     }
 }
