@@ -48,7 +48,7 @@ mod with_peers {
     use redoubt_lab::bench::peers;
     use redoubt_lab::cluster::{Cluster, LIMIT, Shape, key_in};
     use redoubt_lab::server::Server;
-    use redoubt_lab::wait;
+    use redoubt_lab::{client, wait};
 
     /// A cluster whose masters 0 and 1 run the peer's program, and whose replicas 2 and 3 run Redoubt.
     async fn behind(name: &str) -> Cluster {
@@ -95,6 +95,48 @@ mod with_peers {
         replicas_have(&cluster, [4, 0]).await;
         run(&cluster.nodes[1], "CLUSTER MIGRATION IMPORT 5 6").await;
         replicas_have(&cluster, [0, 4]).await;
+    }
+
+    #[tokio::test]
+    async fn replicas_have_the_data_of_their_masters_after_a_migration_under_writes() {
+        for name in ["redis-8.8", "valkey-9.1"] {
+            let cluster = behind(name).await;
+            // Valkey's digest leaves out that fields expire.
+            run(&cluster.nodes[0], &format!("DEL {{{}}}HSE", key_in(5))).await;
+            let mut link = client::connect(cluster.nodes[0].addr(), LIMIT).await.unwrap();
+            let mut write = async |rounds: std::ops::Range<u64>| {
+                let (mut writes, tags) = (redis::pipe(), [4, 5, 6].map(key_in));
+                for (round, tag) in rounds.flat_map(|round| tags.iter().map(move |tag| (round, tag))) {
+                    writes.incr(format!("{{{tag}}}{round}"), 1).rpush(format!("{{{tag}}}list"), round);
+                    writes.cmd("XADD").arg(format!("{{{tag}}}stream")).arg(&["*", "a", "b"]);
+                }
+                writes.exec_async(&mut link).await
+            };
+            write(0..200).await.unwrap();
+            let target = cluster.id(1).await.unwrap();
+            match name {
+                "redis-8.8" => run(&cluster.nodes[1], "CLUSTER MIGRATION IMPORT 5 6").await,
+                _ => {
+                    run(&cluster.nodes[0], &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 5 6 NODE {target}"))
+                        .await
+                }
+            }
+            let is_moved = async || match write(0..10).await {
+                Ok(()) => Err("the source takes the writes"),
+                Err(_) => Ok(()),
+            };
+            wait::until("the slots have moved", LIMIT, is_moved).await.unwrap();
+            replicas_have(&cluster, [202, 407]).await;
+            for (master, replica) in [(0, 2), (1, 3)] {
+                let is_equal = async || {
+                    let digest =
+                        async |node: usize| cluster.nodes[node].ask::<String>(&["DEBUG", "DIGEST"]).await;
+                    let both = [digest(master).await.unwrap(), digest(replica).await.unwrap()];
+                    if both[0] == both[1] { Ok(()) } else { Err(format!("{both:?}")) }
+                };
+                wait::until(&format!("node {replica} equals its {name}"), LIMIT, is_equal).await.unwrap();
+            }
+        }
     }
 
     #[tokio::test]

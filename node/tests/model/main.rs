@@ -19,6 +19,7 @@ mod sorted_sets;
 mod streams;
 mod templates;
 mod twins;
+mod writes;
 
 use dice::{Dice, Words, words};
 use server::Program::{self, Redis7, Redis8, Valkey9};
@@ -107,4 +108,11 @@ fn with_peers_and_with_redis_server_additions_of_redis_8_to_streams() {
 #[test]
 fn with_peers_and_with_redis_server_additions_of_valkey_9() {
     compare_newer(Valkey9, templates::OF_VALKEY_9);
+}
+
+#[test]
+fn with_peers_idempotent_producers() {
+    run(Twins::start_with_followers(Redis8, Redis8), &[], |dice| {
+        templates::commands(dice, templates::PRODUCERS)
+    });
 }

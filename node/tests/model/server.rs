@@ -76,8 +76,15 @@ impl Server {
         Client::connect(self.dir.path())
     }
 
-    /// Starts a replica of this server. Servers have only Unix sockets, so threads relay a loopback port to ours.
+    /// Starts a replica of this server.
     pub fn start_replica(&self, program: Program) -> Server {
+        let mut replica = Server::start(program, &["--replicaof", "127.0.0.1", &self.open_port()], None);
+        replica.wait_for_info("master_link_status:up");
+        replica
+    }
+
+    /// Makes this server reachable at a loopback port. Servers have only Unix sockets, so threads relay the bytes.
+    pub fn open_port(&self) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let port = listener.local_addr().expect("its number").port().to_string();
         let socket = self.dir.path().join("socket");
@@ -94,9 +101,7 @@ impl Server {
                 std::thread::spawn(move || _ = std::io::copy(&mut &master, &mut &replica));
             }
         });
-        let mut replica = Server::start(program, &["--replicaof", "127.0.0.1", &port], None);
-        replica.wait_for_info("master_link_status:up");
-        replica
+        port
     }
 
     /// Runs a command, which must not fail.

@@ -245,6 +245,25 @@ pub const GROUPS: &[Type] = &[Type {
     ],
 }];
 
+/// The idempotent producers of Redis 8.6. The streams begin in the far future, so that `*` does not depend on the clock
+/// and no record expires.
+pub const PRODUCERS: &[Type] = &[Type {
+    name: "produced",
+    commands: &[
+        "XADD key 9000000000000-* f el",
+        "XADD key NOMKSTREAM IDMP p|q|el a|b|c|d|el * f el",
+        "XADD key NOMKSTREAM IDMP p|q a|b|c|d MAXLEN 0|3|9 KEEPREF|DELREF|| * f el",
+        "XADD key NOMKSTREAM IDMPAUTO p|q * f|g x|y f|g x|y",
+        "XADD key NOMKSTREAM IDMPAUTO p|el * pairs",
+        "XADD key NOMKSTREAM IDMP|IDMPAUTO p IDMP|IDMPAUTO|a p|*|5-* a|* *|5-1|f x|",
+        "XIDMPRECORD key r a|b 9000000000000-0|9000000000000-1|9000000000000-9|x",
+        "XCFGSET key IDMP-MAXSIZE 2|3|100|100|0|10001|x IDMP-DURATION|IDMP-MAXSIZE|x 100|500|0|",
+        "XLEN key ; DEL key|x|x|x|x",
+        "COPY key key REPLACE|",
+        "XRANGE key - +",
+    ],
+}];
+
 /// The commands that Valkey 9.1 has added.
 pub const OF_VALKEY_9: &[Type] = &[
     Type {

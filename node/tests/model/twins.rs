@@ -44,7 +44,12 @@ impl Twins {
     /// Starts the servers for commands that Redis 7 lacks: it must still understand our effects, and a node must follow
     /// the peer.
     pub fn start_for_newer_commands(peer: Program) -> Twins {
-        let mut twins = Twins::with_replica(peer, Program::Redis7);
+        Twins::start_with_followers(peer, Program::Redis7)
+    }
+
+    /// Starts the servers with a `replica` that must understand our effects, and a node that must follow the peer.
+    pub fn start_with_followers(peer: Program, replica: Program) -> Twins {
+        let mut twins = Twins::with_replica(peer, replica);
         twins.followers = Some([peer, Program::Ours].map(|program| twins.servers[0].start_replica(program)));
         twins
     }
@@ -225,6 +230,7 @@ pub fn contents(server: &mut Server, key: &[u8]) -> String {
         b"stream" if key.starts_with(b"groups") => {
             pending = [b"g", b"h"].map(|group| pending_entries(server, key, group)).concat()
         }
+        b"stream" if key.starts_with(b"produced") => pending = producers(server, key),
         b"stream" => questions.extend([b"g", b"h"].map(|group| words([b"XPENDING", key, group]))),
         b"hash" if key.starts_with(b"expiring") => {
             let fields = server.sorted("HKEYS", &[key]);
@@ -237,6 +243,26 @@ pub fn contents(server: &mut Server, key: &[u8]) -> String {
     }
     server.client.send(&questions);
     questions.iter().map(|_| server.client.reply().escape_ascii().to_string()).chain([pending]).collect()
+}
+
+/// A stream's retention, and its numbers of producers and records. A node leaves them out for a stream without any.
+fn producers(server: &mut Server, key: &[u8]) -> String {
+    let info = server.run("XINFO STREAM", &[key]);
+    let pairs: Vec<(Value, Value)> = match info {
+        Value::Map(pairs) => pairs,
+        flat => flat
+            .as_slice()
+            .expect("fields")
+            .chunks(2)
+            .map(|pair| (pair[0].clone(), pair[1].clone()))
+            .collect(),
+    };
+    let fields = [("idmp-duration", 100), ("idmp-maxsize", 100), ("pids-tracked", 0), ("iids-tracked", 0)];
+    let figure = |(name, usual): (&str, i64)| {
+        let found = pairs.iter().find(|(field, _)| field.as_bytes() == Some(name.as_bytes()));
+        found.and_then(|(_, figure)| figure.as_integer()).unwrap_or(usual)
+    };
+    format!("{:?}", fields.map(figure))
 }
 
 /// The pending entries of a group, each with its consumer and its delivery count.
