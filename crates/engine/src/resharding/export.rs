@@ -73,10 +73,14 @@ impl Batch {
         let options = EncodeOptions { version: self.version, compression: false };
         let mut commands = self.commands;
         for (db, object) in self.frozen {
-            // Redis and Valkey, which may be replicas of the target, have no payload for expiring fields in common.
-            let has_expiring_fields =
-                matches!(object.value(), ValueRef::Hash(hash) if hash.next_expiry_ms().is_some());
-            if has_expiring_fields || object.memory_usage(SIZE_SAMPLES) > WHOLE_BYTES {
+            // Redis and Valkey, which may be replicas of the target, have no payload in common for expiring fields or
+            // for idempotent producers.
+            let lacks_payload = match object.value() {
+                ValueRef::Hash(hash) => hash.next_expiry_ms().is_some(),
+                ValueRef::Stream(stream) => stream.stored_producers().is_some(),
+                _ => false,
+            };
+            if lacks_payload || object.memory_usage(SIZE_SAMPLES) > WHOLE_BYTES {
                 commands.object(db, &object, &mut |out| match out.len() < WHOLE_BYTES {
                     true => Ok(()),
                     false => send(out).map(|()| out.clear()),

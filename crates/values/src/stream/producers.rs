@@ -45,6 +45,8 @@ impl Keyed for Dated {
 pub struct Records {
     by_message: Sorted<Named<StreamId>>,
     by_entry: Sorted<Dated>,
+    /// The total length of the messages' IDs.
+    id_bytes: usize,
 }
 
 impl Records {
@@ -64,6 +66,7 @@ impl Records {
 
     fn forget_oldest(&mut self) {
         if let Some(oldest) = self.by_entry.first().cloned() {
+            self.id_bytes -= oldest.1.len();
             self.by_message.remove(&oldest.1[..]);
             self.by_entry.remove(oldest);
         }
@@ -84,6 +87,8 @@ pub struct Producers {
     /// The producers in the order of their oldest records.
     by_oldest: Sorted<Dated>,
     record_count: usize,
+    /// The total length of the producers' names and the messages' IDs.
+    name_bytes: usize,
 }
 
 impl Producers {
@@ -97,6 +102,7 @@ impl Producers {
             by_name: Sorted::default(),
             by_oldest: Sorted::default(),
             record_count: 0,
+            name_bytes: 0,
         }
     }
 
@@ -137,11 +143,14 @@ impl Producers {
         self.added = self.added.saturating_add(1);
         if self.by_name.get(producer).is_none() {
             self.by_name.add(Named::with_name(producer, Records::default()));
+            self.name_bytes += producer.len();
         }
         let max_records = self.retention.max_records as usize;
         self.change(producer, |records| {
             if let Some(earlier) = records.by_message.insert(Named::with_name(message, entry)) {
                 records.by_entry.remove((*earlier, SmallVec::from_slice(message)));
+            } else {
+                records.id_bytes += message.len();
             }
             records.by_entry.add((entry, SmallVec::from_slice(message)));
             if records.count() > max_records {
@@ -170,18 +179,23 @@ impl Producers {
         count
     }
 
-    /// The producers' memory in bytes, estimated from their number and that of their records.
+    /// The producers' memory in bytes, estimated. Each name is stored twice.
     pub fn memory_usage(&self) -> usize {
         let per_producer = size_of::<Named<Records>>() + size_of::<Records>() + size_of::<Dated>();
         let per_record = size_of::<Named<StreamId>>() + size_of::<StreamId>() + size_of::<Dated>();
-        size_of::<Self>() + self.by_name.len() * per_producer + self.record_count * per_record
+        size_of::<Self>()
+            + self.by_name.len() * per_producer
+            + self.record_count * per_record
+            + 2 * self.name_bytes
     }
 
     /// Changes the records of a producer, and keeps the count and the order of producers in step.
     fn change(&mut self, producer: &[u8], change: impl FnOnce(&mut Records)) {
         let Some(records) = self.by_name.get_mut(producer) else { return };
         let (count_before, oldest_before) = (records.count(), records.oldest());
+        self.name_bytes -= records.id_bytes;
         change(records);
+        self.name_bytes += records.id_bytes;
         self.record_count = self.record_count + records.count() - count_before;
         let oldest = records.oldest();
         if oldest == oldest_before {
@@ -192,7 +206,10 @@ impl Producers {
         }
         match oldest {
             Some(entry) => _ = self.by_oldest.add((entry, SmallVec::from_slice(producer))),
-            None => _ = self.by_name.remove(producer),
+            None => {
+                self.by_name.remove(producer);
+                self.name_bytes -= producer.len();
+            }
         }
     }
 }
@@ -233,6 +250,7 @@ mod tests {
                 prop_assert_eq!(&contents(&producers), &model);
                 prop_assert_eq!(contents(&frozen.0), frozen.1);
                 prop_assert_eq!(producers.record_count(), model.len());
+                prop_assert_eq!(producers.name_bytes, model.len() + producers.all().len());
                 prop_assert_eq!(producers.next_expiry_ms(), model.values().min().map(|ms| *ms as i64 + 2000));
                 prop_assert!(producers.all().iter().all(|records| records.count() > 0));
                 prop_assert_eq!(producers.entry_of(&[0], &[0]).map(|entry| entry.ms), model.get(&(0, 0)).copied());

@@ -8,7 +8,7 @@ use crate::deployment::{Deployment, Member};
 use crate::terminal::joined;
 
 /// The directives whose change at a failover clients would notice, or that decide what survives a crash.
-const NOTICEABLE: [&str; 22] = [
+const NOTICEABLE: [&str; 24] = [
     "appendfsync",
     "appendonly",
     "busy-reply-threshold",
@@ -29,6 +29,8 @@ const NOTICEABLE: [&str; 22] = [
     "repl-backlog-size",
     "save",
     "stop-writes-on-bgsave-error",
+    "stream-idmp-duration",
+    "stream-idmp-maxsize",
     "timeout",
     "tls-auth-clients",
 ];

@@ -190,15 +190,14 @@ pub fn xcfgset(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         duration_secs: duration_secs.unwrap_or(producers.retention().duration_secs),
         max_records: max_records.unwrap_or(producers.retention().max_records),
     };
-    let changes = retention != producers.retention();
     producers.set_retention(retention);
     producers.has_own_retention = retention != usual;
     drop(object);
     cx.reschedule(key);
-    if changes {
-        cx.commit_quietly(key);
-        cx.effect(args);
-    }
+    cx.commit_quietly(key);
+    // A replica's directives may differ, so it gets both values, even if neither has changed here.
+    let [secs, most] = [retention.duration_secs, retention.max_records].map(|number| number.to_string());
+    cx.effect(&[b"XCFGSET", key, b"IDMP-DURATION", secs.as_bytes(), b"IDMP-MAXSIZE", most.as_bytes()]);
     reply.ok();
     Ok(())
 }
@@ -308,7 +307,8 @@ mod tests {
         }
         assert_ne!(h.run("XADD s IDMP p m * a 1"), FIRST);
         for (seconds, expected) in [(5, [13, 13, 80]), (100, [10; 3])] {
-            h.run(&format!("XCFGSET s IDMP-DURATION {seconds}"));
+            let line = format!("XCFGSET s IDMP-DURATION {seconds}");
+            assert_eq!(h.effects_of(&line), format!("{line} IDMP-MAXSIZE 100"));
             assert_eq!(versions(&mut h), expected, "{seconds}");
         }
         h.run("XADD s IDMP p m * a 1");
