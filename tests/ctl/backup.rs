@@ -371,3 +371,25 @@ async fn with_peers_a_backup_goes_through_redis_and_valkey_and_back() {
     let (at,): (i64,) = ours[0].ask(&["HPEXPIRETIME", "hash", "FIELDS", "1", "a"]).await.unwrap();
     assert_eq!(at, 4_000_000_000_000);
 }
+
+#[tokio::test]
+async fn with_peers_and_with_redis_server_idempotent_producers_are_restored_where_they_exist() {
+    let (scratch, add) = (scratch(), ["XADD", "s", "IDMP", "p", "m", "*", "a", "1"]);
+    let source = alone(&scratch, "source", &node(), &["stream-idmp-duration 9000"]).await;
+    let entry: String = source.ask(&add).await.unwrap();
+    let backup = back_up(&source, &scratch.path().join("backups")).await;
+    let peer =
+        |name| peers::installed().into_iter().find(|peer| peer.name == name).expect(peers::HINT).program;
+    for name in ["redis-debian", "valkey-9.1"] {
+        let target = alone(&scratch, name, &peer(name), &[]).await;
+        verb("restore", &target, &backup, "--yes")
+            .await
+            .ends(0, &["not the records and settings of XADD IDMP"]);
+        assert_eq!(target.ask::<u64>(&["XLEN", "s"]).await.unwrap(), 1);
+    }
+    for (name, program) in [("ours", node()), ("redis-8.8", peer("redis-8.8"))] {
+        let target = alone(&scratch, name, &program, &[]).await;
+        verb("restore", &target, &backup, "--yes").await.ends(0, &[]);
+        assert_eq!(target.ask::<String>(&add).await.unwrap(), entry, "{name}");
+    }
+}

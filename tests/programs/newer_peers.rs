@@ -3,7 +3,7 @@
 mod with_peers {
     use std::path::Path;
 
-    use redoubt_lab::client::LONG_TIMEOUT;
+    use redoubt_lab::client::{self, LONG_TIMEOUT};
     use redoubt_lab::scratch::Scratch;
     use redoubt_lab::server::{Server, ServerSpec};
     use redoubt_lab::{dataset, wait};
@@ -158,6 +158,51 @@ mod with_peers {
                 assert_eq!(reader.ask::<u64>(&["XLEN", "s"]).await.unwrap(), 1);
                 reader.terminate().await.unwrap();
             }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_valkey_that_follows_a_node_gets_all_entries_of_idempotent_producers() {
+        for line in ["", "dual-channel-replication-enabled yes"] {
+            let scratch = scratch();
+            let own = format!("{line}\nstream-idmp-duration 9000");
+            let old = start(&scratch, "old", &ours(), &own).await;
+            let new = start(&scratch, "new", &ours(), &own).await;
+            let valkey = start(&scratch, "valkey", &peer("valkey-9.1"), line).await;
+            for replica in [&new, &valkey] {
+                follow(replica, old.port()).await;
+                replica.follows(&old, LONG_TIMEOUT).await.unwrap();
+            }
+            let entries = produce(&old, "s").await;
+            let script =
+                "redis.call('xadd', 't', 'idmp', 'p', 'm', '*', 'a', 1) return redis.call('incr', 'n')";
+            let _: u64 = old.ask(&["EVAL", script, "0"]).await.unwrap();
+            let payload: Vec<u8> = old.ask(&["DUMP", "s"]).await.unwrap();
+            let mut link = client::connect(old.addr(), LONG_TIMEOUT).await.unwrap();
+            redis::cmd("RESTORE").arg("copy").arg(0).arg(payload).exec_async(&mut link).await.unwrap();
+            for replica in [&new, &valkey] {
+                dataset::assert_same(&old, replica).await.unwrap();
+            }
+            // The new master takes writes before it knows of the Valkey.
+            run(&new, "REPLICAOF NO ONE").await;
+            assert_eq!([produce(&new, "s").await, produce(&new, "copy").await], [entries.clone(), entries]);
+            produce(&new, "late").await;
+            follow(&valkey, new.port()).await;
+            valkey.follows(&new, LONG_TIMEOUT).await.unwrap();
+            dataset::assert_same(&new, &valkey).await.unwrap();
+            assert_eq!(new.info("stats").await.unwrap()["sync_full"], "1");
+        }
+    }
+
+    #[tokio::test]
+    async fn with_redis_server_migrate_leaves_out_the_records_that_a_target_cannot_hold() {
+        let scratch = scratch();
+        let node = start(&scratch, "node", &ours(), "stream-idmp-duration 9000").await;
+        produce(&node, "s").await;
+        for name in ["redis-debian", "valkey-9.1"] {
+            let target = start(&scratch, name, &peer(name), "").await;
+            run(&node, &format!("MIGRATE 127.0.0.1 {} s 0 50000 COPY", target.port())).await;
+            assert_eq!(target.ask::<u64>(&["XLEN", "s"]).await.unwrap(), 1);
         }
     }
 

@@ -16,6 +16,7 @@ use super::Engine;
 use super::error::{CommandError, Handled, WRONG_TYPE};
 use super::load::Loading;
 use crate::config::KeyspaceEvents;
+use crate::effects::Effects;
 use crate::parts::{Running, Settings};
 
 /// How a key lookup affects the object's access field (LRU or LFU) and the hit statistics.
@@ -268,9 +269,20 @@ impl Engine {
     /// its own changes: it passes on its master's stream.
     #[inline]
     pub fn effect(&mut self, db: usize, args: &[&[u8]]) {
+        self.effect_by(Effects::append, db, args);
+    }
+
+    /// Appends an effect like [`Engine::effect`], with the given method of the stream.
+    #[inline(always)]
+    pub(crate) fn effect_by(
+        &mut self,
+        append: impl FnOnce(&mut Effects, usize, &[&[u8]]),
+        db: usize,
+        args: &[&[u8]],
+    ) {
         self.running.effects_seen += 1;
         if !self.running.applying {
-            self.effects.append(db, args);
+            append(&mut self.effects, db, args);
             self.export_effect(db, args);
             if !self.settings.config.replica_read_only {
                 self.replication.note_own_change();

@@ -8,6 +8,9 @@
 //! Each unit also records its audience and the database in which it begins, since replicas and the append-only file
 //! read the same bytes and each skips the units that are not for it (`crates/replication/src/stream/`). On a replica,
 //! whose stream is its master's, clients' writes are for the node's own file alone.
+//!
+//! A replica discards a whole MULTI that holds a command which it does not know. Once a Valkey has followed the node,
+//! the effects that Valkey lacks therefore come after their unit, each as a unit of its own.
 
 use redoubt_replication::stream::{Audience, Part, Stretch, join};
 use redoubt_wire::resp::value::encode_command;
@@ -50,6 +53,12 @@ pub struct Effects {
     /// The replication offset after the last byte appended, which WAIT waits for. Without a reader each effect advances
     /// it by one, so that it still shows that there was a write.
     offset: u64,
+    /// A Valkey has followed this node.
+    has_valkey: bool,
+    /// The effects that come after the open unit, each with its database.
+    after_unit: Vec<(usize, Vec<Vec<u8>>)>,
+    /// The offset behind the last effect that Valkey lacks and that stayed in its unit.
+    valkey_continues_from: u64,
 }
 
 impl Effects {
@@ -76,6 +85,7 @@ impl Effects {
     /// Sets the replication offset, for a sync, a promotion or the master's stream.
     pub fn set_offset(&mut self, offset: u64) {
         self.offset = offset;
+        self.valkey_continues_from = self.valkey_continues_from.min(offset);
     }
 
     /// The database that the stream's reader is in; `None` if the next effect selects one.
@@ -92,6 +102,22 @@ impl Effects {
     #[inline]
     pub fn append(&mut self, db: usize, args: &[&[u8]]) {
         if self.reach == Reach::All { self.add(db, args) } else { self.add_for_some(db, args) }
+    }
+
+    /// Appends an effect whose command Valkey does not know.
+    pub fn append_unknown_to_valkey(&mut self, db: usize, args: &[&[u8]]) {
+        if self.has_valkey && self.wanted && !self.own && self.reach == Reach::All {
+            self.after_unit.push((db, args.iter().map(|arg| arg.to_vec()).collect()));
+        } else {
+            self.append(db, args);
+            self.valkey_continues_from = self.offset;
+        }
+    }
+
+    /// Notes that a Valkey follows this node. Returns the lowest offset from which it can apply the whole stream.
+    pub fn admit_valkey(&mut self) -> u64 {
+        self.has_valkey = true;
+        self.valkey_continues_from
     }
 
     /// Appends an effect that is only for replicas, or only for the append-only file. A unit has one audience, so it is
@@ -165,10 +191,24 @@ impl Effects {
     /// Ends the unit, and wraps it in MULTI and EXEC if it holds more than one effect. Returns how many it held.
     #[inline]
     pub fn end_unit(&mut self) -> usize {
+        if !self.after_unit.is_empty() {
+            return self.end_unit_and_those_after();
+        }
         if self.unit_effects == 0 || !self.wanted {
             return std::mem::take(&mut self.unit_effects);
         }
         self.end_unit_for(if self.own { Audience::File } else { Audience::All })
+    }
+
+    #[cold]
+    fn end_unit_and_those_after(&mut self) -> usize {
+        let after = std::mem::take(&mut self.after_unit);
+        let mut effects = self.end_unit();
+        for (db, args) in after {
+            self.add(db, &args.iter().map(Vec::as_slice).collect::<Vec<_>>());
+            effects += self.end_unit();
+        }
+        effects
     }
 
     #[inline]

@@ -16,7 +16,8 @@ use parking_lot::Mutex;
 use redoubt_keyspace::object::{Object, ValueRef};
 use redoubt_keyspace::snapshot::SnapshotSink;
 use redoubt_persist::rdb::{
-    EncodeOptions, Encoder, Head, KeyMeta, Preamble, RdbWriter, WriteOptions, version_holding,
+    EncodeOptions, Encoder, Head, KeyMeta, Preamble, RdbWriter, WriteOptions, version_for_valkey,
+    version_holding,
 };
 use redoubt_wire::resp::value::encode_command;
 pub use replaced::Replaced;
@@ -128,7 +129,21 @@ impl Snapshot {
     /// Begins a snapshot of this instant; `None` while another one is in progress.
     pub fn begin(engine: &mut Engine, options: &WriteOptions, preamble: &Preamble<'_>) -> Option<Snapshot> {
         let version = version_holding(options.version, &engine.dataset.keyspace);
-        let options = &WriteOptions { version, ..options.clone() };
+        Snapshot::begin_in(engine, &WriteOptions { version, ..options.clone() }, preamble)
+    }
+
+    /// Like [`Snapshot::begin`], in a version that Valkey loads.
+    pub fn begin_for_valkey(
+        engine: &mut Engine,
+        options: &WriteOptions,
+        preamble: &Preamble<'_>,
+    ) -> Option<Snapshot> {
+        let version = version_for_valkey(options.version, &engine.dataset.keyspace);
+        Snapshot::begin_in(engine, &WriteOptions { version, ..options.clone() }, preamble)
+    }
+
+    /// Begins a snapshot in exactly the version of `options`.
+    fn begin_in(engine: &mut Engine, options: &WriteOptions, preamble: &Preamble<'_>) -> Option<Snapshot> {
         let encode = EncodeOptions { version: options.version, compression: options.compression };
         let early = Early::Rdb { encoder: Encoder::new(&encode), selected: None };
         let (emitted, notes) = Snapshot::cut(engine, early)?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use redoubt_admin::Result;
-use redoubt_admin::backup::send::{Form, Packer, has_expiring_fields};
+use redoubt_admin::backup::send::{Form, PRODUCERS_LEFT_OUT, Packer, has_expiring_fields};
 use redoubt_admin::backup::source::Source;
 use redoubt_admin::deployment::{Deployment, Node};
 use redoubt_admin::terminal::printable;
@@ -50,11 +50,13 @@ pub struct Share {
 impl Contents {
     pub fn read(ctl: &Ctl, source: &Source, deployment: &Deployment) -> Result<Contents> {
         let shards = 0..deployment.shards.len();
-        let mut packers: Vec<_> = shards.clone().map(|at| Packer::new(form_for(deployment, at))).collect();
+        let forms: Vec<_> = shards.clone().map(|at| form_for(deployment, at)).collect();
+        let mut packers: Vec<_> = forms.iter().copied().map(Packer::new).collect();
         let mut contents =
             Contents { shares: shards.map(|_| Share::default()).collect(), ..Contents::default() };
         let now_ms = chrono::Utc::now().timestamp_millis();
         let warn = |text: String| ctl.out.say(format_args!("[WARNING] {}", printable(&text)));
+        let mut loses_producers = false;
         source.read(ctl, |item| {
             match item {
                 Item::Key(key) if key.expiry_ms.is_some_and(|at| at < now_ms) => {
@@ -68,6 +70,7 @@ impl Contents {
                     let at =
                         at.ok_or_else(|| format!("Slot {slot} has no owner. Run `redoubtctl cluster fix`."))?;
                     *contents.databases.entry(key.db).or_default() += 1;
+                    loses_producers |= key.has_producers() && !forms[at].takes_producers;
                     contents.shares[at].add(packers[at].pack(&key), key);
                 }
                 Item::Function(code) => {
@@ -89,6 +92,9 @@ impl Contents {
             }
             Ok(())
         })?;
+        if loses_producers {
+            warn(PRODUCERS_LEFT_OUT.into());
+        }
         Ok(contents)
     }
 
@@ -131,7 +137,12 @@ pub fn form_for(deployment: &Deployment, shard: usize) -> Form {
     };
     let version = deployment.nodes.iter().filter(|node| node.shard == shard).map(newest).min();
     let is_valkey = release_of(deployment.master_of(shard), "valkey_version").is_some();
-    Form { version: version.unwrap_or(DEFAULT_VERSION), is_valkey }
+    let takes_producers =
+        deployment.nodes.iter().filter(|node| node.shard == shard && node.member.answers()).all(|node| {
+            !node.setting("stream-idmp-duration").is_empty()
+                || release_of(node, "redis_version") >= Some((8, 6))
+        });
+    Form { version: version.unwrap_or(DEFAULT_VERSION), is_valkey, takes_producers }
 }
 
 /// The major and the minor number of a version in a node's INFO.

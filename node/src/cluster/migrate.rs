@@ -10,7 +10,9 @@ use parking_lot::Mutex;
 use redoubt_engine::commands::migrate::{Courier, Destination, Parcel, Receipt, UNREACHABLE};
 use redoubt_engine::session::ClientId;
 use redoubt_net::tls::Certificates;
-use redoubt_persist::rdb::{EncodeOptions, PayloadError, VALKEY_VERSION, dump_payload};
+use redoubt_persist::rdb::{
+    EncodeOptions, PayloadError, VALKEY_VERSION, dump_payload, dump_without_producers,
+};
 use redoubt_wire::resp::reply::Reply;
 
 use super::peer::Peer;
@@ -158,13 +160,16 @@ impl Connection {
         }
         self.db = parcel.to_db;
         let mut unsent: Vec<usize> = (0..parcel.objects.len()).collect();
-        // Valkey refuses Redis's payloads of expiring fields because of their version, so those keys are sent again in
-        // Valkey's version.
-        for version in [parcel.encode.version, VALKEY_VERSION] {
+        // A key whose payload is refused for its version is sent again: without idempotent producers, which Valkey and
+        // older Redis lack, and at last in the version in which Valkey takes expiring fields.
+        let own = parcel.encode.version;
+        for (attempt, version) in [own, own, VALKEY_VERSION].into_iter().enumerate() {
+            let (dump, is_last) =
+                (if attempt == 0 { dump_payload } else { dump_without_producers }, attempt == 2);
             let encode = EncodeOptions { version, ..parcel.encode.clone() };
             for object in unsent.iter().map(|at| &parcel.objects[*at]) {
                 let ttl_ms = object.expiry_ms().map_or(0, |at| (at - parcel.now_ms).max(1)).to_string();
-                let payload = dump_payload(object.value(), &encode);
+                let payload = dump(object.value(), &encode);
                 let args = [parcel.verb, object.key(), ttl_ms.as_bytes(), &payload, b"REPLACE"];
                 self.peer.queue(&args[..4 + usize::from(parcel.replace)]).map_err(writing)?;
             }
@@ -172,9 +177,7 @@ impl Connection {
             for at in std::mem::take(&mut unsent) {
                 match self.peer.reply().map_err(reading)? {
                     Ok(_) => receipt.confirmed.push(at),
-                    Err(text)
-                        if version != VALKEY_VERSION && text.ends_with(&PayloadError::Footer.to_string()) =>
-                    {
+                    Err(text) if !is_last && text.ends_with(&PayloadError::Footer.to_string()) => {
                         unsent.push(at)
                     }
                     Err(text) => _ = receipt.error.get_or_insert(refusal(text)),

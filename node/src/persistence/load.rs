@@ -193,6 +193,13 @@ impl Shared {
         })?;
         notice!("Done loading RDB, keys loaded: {}, keys expired: {}.", figures.kept, figures.expired);
         notice!("DB loaded from disk: {:.3} seconds", started.elapsed().as_secs_f64());
+        if self.lock().engine.keyspace().has_idempotent_streams() {
+            notice!(
+                "Some streams have records of XADD IDMP, or settings that differ from stream-idmp-duration and \
+                 stream-idmp-maxsize. While they do, snapshots have RDB version 13, which needs Redis 8.6. XINFO STREAM \
+                 shows the settings, and XCFGSET with the directives' values removes them"
+            );
+        }
         Ok(())
     }
 

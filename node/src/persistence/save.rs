@@ -14,7 +14,7 @@ use redoubt_engine::load::Loading;
 use redoubt_engine::snapshot::Snapshot;
 use redoubt_persist::aof::BaseFormat;
 use redoubt_persist::rdb::{
-    FileOptions, Preamble, RdbError, RdbFileWriter, RdbWriter, Replication, WriteOptions, version_for_valkey,
+    FileOptions, Preamble, RdbError, RdbFileWriter, RdbWriter, Replication, WriteOptions,
 };
 use redoubt_wire::{notice, warning};
 
@@ -246,13 +246,11 @@ impl Shared {
 
 /// Begins a snapshot of the current dataset, if need be in a version `for_valkey`; `None` while there is another.
 pub(crate) fn begin(core: &mut Core, now_ms: i64, for_valkey: bool) -> Option<Snapshot> {
-    let mut options = write_options(core);
-    if for_valkey {
-        options.version = version_for_valkey(options.version, core.engine.keyspace());
-    }
+    let options = write_options(core);
     let place = core.stream_position();
     let preamble = preamble(place.as_ref(), now_ms);
-    Snapshot::begin(&mut core.engine, &options, &preamble)
+    let begin = if for_valkey { Snapshot::begin_for_valkey } else { Snapshot::begin };
+    begin(&mut core.engine, &options, &preamble)
 }
 
 /// Begins a snapshot of the current dataset for the base of an append-only file; `None` while there is another.

@@ -23,6 +23,8 @@ pub struct Form {
     pub version: u32,
     /// The master is Valkey, which has a form of its own for fields that expire.
     pub is_valkey: bool,
+    /// The master takes the idempotent producers of streams. Otherwise they are left out.
+    pub takes_producers: bool,
 }
 
 /// Makes the payloads of RESTORE.
@@ -33,8 +35,12 @@ pub struct Packer {
 
 impl Packer {
     /// A packer for a master that takes this form.
-    pub fn new(Form { version, is_valkey }: Form) -> Packer {
-        Packer { encoder: Encoder::new(&EncodeOptions { version, ..EncodeOptions::default() }), is_valkey }
+    pub fn new(Form { version, is_valkey, takes_producers }: Form) -> Packer {
+        let mut encoder = Encoder::new(&EncodeOptions { version, ..EncodeOptions::default() });
+        if !takes_producers {
+            encoder.leave_out_producers();
+        }
+        Packer { encoder, is_valkey }
     }
 
     /// The payload of a key's value.
@@ -54,6 +60,10 @@ pub fn has_expiring_fields(payload: &[u8]) -> bool {
     payload_version(payload)
         .is_some_and(|version| version >= VERSION_OF_EXPIRING_FIELDS && version != VERSION_OF_PRODUCERS)
 }
+
+/// The warning for a restore in which streams go to a master that does not take their producers.
+pub const PRODUCERS_LEFT_OUT: &str = "Streams get their entries and groups, but not the records and settings of XADD IDMP: a \
+                                      member lacks that feature. A message that a producer repeats is added again.";
 
 /// A master that gets keys.
 pub struct Receiver<'a> {

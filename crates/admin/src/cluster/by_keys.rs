@@ -4,7 +4,7 @@
 //! source is marked MIGRATING, so that a redirected client is accepted. Then the keys move. Then the target is the
 //! first node to be told that it owns the slot, so that the slot always has an owner.
 
-use redoubt_persist::rdb::{EncodeOptions, ReadOptions, ValueLimits, dump_payload, parse_payload};
+use redoubt_persist::rdb::{EncodeOptions, ReadOptions, ValueLimits, dump_without_producers, parse_payload};
 use redoubt_wire::resp::value::Value;
 use redoubt_wire::slot_set::SlotSet;
 
@@ -199,6 +199,7 @@ fn field<'a>(map: &'a Value, name: &str) -> Option<&'a Value> {
 }
 
 /// A key's value, in a form that is equal only for equal values. Servers encode a value differently, so it is encoded anew.
+/// The records of idempotent producers are left out, since a target may have none.
 fn value(link: &Link, key: &[u8]) -> Result<Option<Vec<u8>>> {
     // A stand-alone server refuses ASKING and does not need it, so an error reply is ignored.
     link.try_call("ASKING")?;
@@ -208,5 +209,7 @@ fn value(link: &Link, key: &[u8]) -> Result<Option<Vec<u8>>> {
     }
     let Value::Bulk(payload) = link.accept(reply)? else { return Ok(None) };
     let parsed = parse_payload(&payload, &ReadOptions::with_limits(ValueLimits::with_seed(0)));
-    Ok(Some(parsed.map_or(payload, |value| dump_payload((&value).into(), &EncodeOptions::default()))))
+    Ok(Some(
+        parsed.map_or(payload, |value| dump_without_producers((&value).into(), &EncodeOptions::default())),
+    ))
 }

@@ -9,8 +9,9 @@ use redoubt_persist::rdb::{DEFAULT_VERSION, Item};
 use super::args::Restore;
 use super::check;
 use super::survey::ranges_text;
-use crate::backup::send::{Form, Receiver, send_keys, send_libraries};
+use crate::backup::send::{Form, PRODUCERS_LEFT_OUT, Receiver, send_keys, send_libraries};
 use crate::backup::source::Source;
+use crate::link::strings;
 use crate::{Admin, Result};
 
 pub(super) fn run(admin: &Admin, args: &Restore) -> Result {
@@ -35,16 +36,26 @@ pub(super) fn run(admin: &Admin, args: &Restore) -> Result {
     }
     out.record("left_out", left_out);
     let (mut total, mut highest_db, mut libraries) = (0u64, 0, BTreeSet::new());
+    let mut holds_producers = false;
     source.read(admin, |item| {
         match item {
-            Item::Key(key) => (total, highest_db) = (total + 1, highest_db.max(key.db)),
+            Item::Key(key) => {
+                (total, highest_db) = (total + 1, highest_db.max(key.db));
+                holds_producers |= key.has_producers();
+            }
             Item::Function(code) => drop(libraries.insert(code)),
             _ => {}
         }
         Ok(())
     })?;
+    let mut takes_producers = holds_producers;
     for node in &survey.nodes {
         node.demand_database(highest_db, args.directory.display())?;
+        takes_producers = takes_producers
+            && !strings(&node.link.try_call("COMMAND LIST FILTERBY PATTERN xcfgset")?).is_empty();
+    }
+    if holds_producers && !takes_producers {
+        out.say(format_args!("[WARNING] {PRODUCERS_LEFT_OUT}"));
     }
     out.say(format_args!("*** Restoring {total} keys and {} function libraries", libraries.len()));
     out.record("keys", total);
@@ -62,7 +73,8 @@ pub(super) fn run(admin: &Admin, args: &Restore) -> Result {
     for node in survey.masters() {
         send_libraries(&node.link, libraries.iter(), args.replace)?;
         let is_valkey = !node.link.info("INFO server")?.get("valkey_version").is_empty();
-        masters.push(Receiver::new(&node.link, &node.me.slots, Form { version: DEFAULT_VERSION, is_valkey }));
+        let form = Form { version: DEFAULT_VERSION, is_valkey, takes_producers };
+        masters.push(Receiver::new(&node.link, &node.me.slots, form));
     }
     let kept = send_keys(admin, &source, masters, args.replace)?;
     out.record("kept", kept);

@@ -2,7 +2,8 @@
 
 use redoubt_keyspace::object::{Object, Value};
 use redoubt_persist::rdb::{
-    COMMON_VERSION, EncodeOptions, ReadOptions, dump_payload, parse_payload, payload_version,
+    COMMON_VERSION, EncodeOptions, ReadOptions, dump_payload, dump_without_producers, parse_payload,
+    payload_version,
 };
 use redoubt_values::Hash;
 use redoubt_wire::resp::reply::Reply;
@@ -125,6 +126,9 @@ fn restore(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 
 /// Appends the effect of RESTORE with an absolute expiry time, since a replica's clock may differ. A payload that only
 /// Redis or only Valkey reads is replaced with one of `rdb-version`.
+///
+/// A stream with idempotent producers is sent without them, and then again with them. A replica that cannot read the
+/// second payload keeps the first.
 fn replicate(cx: &mut Cx<'_>, args: &[&[u8]], value: &Value, expiry_ms: Option<i64>, absolute: bool) {
     let is_foreign = |version| version > COMMON_VERSION && version != cx.config().rdb_version;
     let own = (!cx.is_replayed() && payload_version(args[3]).is_some_and(is_foreign))
@@ -135,6 +139,13 @@ fn replicate(cx: &mut Cx<'_>, args: &[&[u8]], value: &Value, expiry_ms: Option<i
     if let Some(expiry_ms) = expiry_ms.filter(|_| !absolute) {
         effect[2] = digits.format(expiry_ms).as_bytes();
         effect.push(b"ABSTTL");
+    }
+    if own.is_some() && matches!(value, Value::Stream(stream) if stream.stored_producers().is_some()) {
+        let (mut first, plain) =
+            (effect.clone(), dump_without_producers(value.into(), &encode_options(cx.config())));
+        first[3] = &plain;
+        cx.effect(&first);
+        effect.push(b"REPLACE");
     }
     cx.effect(&effect);
 }

@@ -260,7 +260,16 @@ fn sync(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
 }
 
 /// Turns the connection into a replica's; all its further output comes from the replication feed.
-fn attach(cx: &mut Cx<'_>, psync: Option<(&[u8], &[u8])>, reply: &mut Reply) -> Handled {
+fn attach(cx: &mut Cx<'_>, mut psync: Option<(&[u8], &[u8])>, reply: &mut Reply) -> Handled {
+    let options = &cx.session.replica_options;
+    if options.snapshot_filter().for_valkey && !options.is_tool() {
+        // Valkey would discard some of the earlier units, so from before them it gets a snapshot. PSYNC names the first
+        // byte that the replica lacks.
+        let lowest = cx.admit_valkey() as i64;
+        if psync.is_some_and(|(_, next)| args::int(next).is_ok_and(|next| next <= lowest)) {
+            psync = Some((b"?", b"-1"));
+        }
+    }
     let now_ms = cx.monotonic_ms();
     let (replication, session) = cx.replication_and_session();
     if session.class == Class::Replica {

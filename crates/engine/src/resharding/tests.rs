@@ -103,6 +103,24 @@ fn the_copy_equals_the_slots_whatever_is_written_during_the_walk() {
 }
 
 #[test]
+fn a_stream_with_records_moves_without_a_payload_that_older_replicas_would_refuse() {
+    let (mut source, mut target, slots) = (by_slot(), by_slot(), Arc::new(slots_of(&["a"])));
+    let name = Name::random(&mut Xoshiro256PlusPlus::seed_from_u64(0));
+    let mut import = Import::new(target.client, &target.engine);
+    let entry = source.run("XADD a IDMP p m * f v");
+    source.engine.begin_export(name, slots.clone());
+    target.engine.effects.set_wanted(true);
+    let (_, batch) = source.engine.read_export(name, usize::MAX);
+    batch.encode(|bytes: &[u8]| target.engine.store(&mut import, &slots, bytes.to_vec())).unwrap();
+    let effects = String::from_utf8_lossy(target.engine.effects.bytes()).into_owned();
+    assert!(
+        effects.contains("XADD") && !effects.contains("RESTORE") && !effects.contains("MULTI"),
+        "{effects}"
+    );
+    assert_eq!(target.run("XADD a IDMP p m * f v"), entry);
+}
+
+#[test]
 fn an_import_changes_nothing_outside_of_its_slots() {
     let mut h = by_slot();
     h.run("SET own 1");

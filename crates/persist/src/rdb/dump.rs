@@ -34,6 +34,14 @@ pub fn dump_payload(value: ValueRef<'_>, options: &EncodeOptions) -> Vec<u8> {
     encoder.take_payload()
 }
 
+/// Like [`dump_payload`], for a server that has no idempotent producers.
+pub fn dump_without_producers(value: ValueRef<'_>, options: &EncodeOptions) -> Vec<u8> {
+    let mut encoder = Encoder::new(options);
+    encoder.leave_out_producers();
+    encoder.value(Head::Payload, value);
+    encoder.take_payload()
+}
+
 /// Parses the value in a payload. `options.checksum` says whether its checksum is verified.
 ///
 /// # Errors

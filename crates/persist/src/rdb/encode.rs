@@ -76,6 +76,8 @@ pub struct Encoder {
     version: u32,
     /// The output has Valkey's own RDB version: Redis's types of `version`, and Valkey's for expiring fields.
     pub(super) for_valkey: bool,
+    /// A payload may take a newer version for the idempotent producers of a stream.
+    pub(super) keeps_producers: bool,
     pub(super) compressor: Option<Compressor>,
 }
 
@@ -88,8 +90,14 @@ impl Encoder {
             out: Vec::new(),
             version: version.clamp(MIN_WRITE_VERSION, VERSION_OF_PRODUCERS),
             for_valkey,
+            keeps_producers: !for_valkey,
             compressor: options.compression.then(Compressor::new),
         }
+    }
+
+    /// Leaves the idempotent producers of streams out of payloads, for a server that has none.
+    pub fn leave_out_producers(&mut self) {
+        self.keeps_producers = false;
     }
 
     /// Writes the record that assigns the following keys to database `db`.

@@ -35,7 +35,10 @@ mod ziplist;
 mod zipmap;
 
 pub use crc64::{Crc64, crc64};
-pub use dump::{PayloadError, dump_libraries, dump_payload, parse_libraries, parse_payload, payload_version};
+pub use dump::{
+    PayloadError, dump_libraries, dump_payload, dump_without_producers, parse_libraries, parse_payload,
+    payload_version,
+};
 pub use encode::{EncodeOptions, Encoder, Head, KeyMeta};
 pub use error::{InKey, RdbError};
 pub use file::{FileOptions, RdbFileWriter, is_being_written, temporary_name};
@@ -76,12 +79,10 @@ pub fn version_holding(asked: u32, data: &Keyspace) -> u32 {
     }
 }
 
-/// Like [`version_holding`], for data that Valkey has to load. It refuses Redis's versions from 12 on.
+/// Like [`version_holding`], for data that Valkey has to load. It refuses Redis's versions from 12 on, and gets no
+/// idempotent producers.
 pub fn version_for_valkey(asked: u32, data: &Keyspace) -> u32 {
-    match version_holding(COMMON_VERSION, data) {
-        COMMON_VERSION => asked.min(COMMON_VERSION),
-        _ => VALKEY_VERSION,
-    }
+    if data.has_expiring_fields() { VALKEY_VERSION } else { asked.min(COMMON_VERSION) }
 }
 
 /// Whether a value of this RDB version can be read.

@@ -112,6 +112,13 @@ pub struct RdbKey {
     pub value: Value,
 }
 
+impl RdbKey {
+    /// Whether the value is a stream with records or settings of idempotent producers.
+    pub fn has_producers(&self) -> bool {
+        matches!(&self.value, Value::Stream(stream) if stream.stored_producers().is_some())
+    }
+}
+
 /// The result of checking the file's checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Checksum {

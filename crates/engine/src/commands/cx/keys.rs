@@ -7,6 +7,7 @@ use crate::access::Access;
 use crate::blocking::WaitForKeys;
 use crate::commands::sorted_sets::pop::{End, Popped};
 use crate::config::KeyspaceEvents;
+use crate::effects::Effects;
 use crate::error::CommandError;
 use redoubt_keyspace::Keyspace;
 use redoubt_keyspace::object::{Kind, Object};
@@ -78,6 +79,11 @@ impl Cx<'_> {
     /// Appends an effect on the selected database.
     pub fn effect(&mut self, args: &[&[u8]]) {
         self.engine.effect(self.session.db, args);
+    }
+
+    /// Appends an effect whose command Valkey does not know. It may be replayed after the later effects of its unit.
+    pub(crate) fn effect_unknown_to_valkey(&mut self, args: &[&[u8]]) {
+        self.engine.effect_by(Effects::append_unknown_to_valkey, self.session.db, args);
     }
 
     /// Records a change like [`Cx::commit`], but publishes no keyspace event.

@@ -40,6 +40,11 @@ impl Cx<'_> {
         self.engine.effects.offset()
     }
 
+    /// Notes that a Valkey follows this node. Returns the lowest offset from which it can apply the whole stream.
+    pub(crate) fn admit_valkey(&mut self) -> u64 {
+        self.engine.effects.admit_valkey()
+    }
+
     /// Sends the replicas a command that changes no data.
     pub(crate) fn replicate(&mut self, args: &[&[u8]]) {
         self.engine.effects.append_bare(args);

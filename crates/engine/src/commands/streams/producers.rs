@@ -3,6 +3,9 @@
 //! Each node forgets records by its own clock, as in Redis, so a replica may still have one that its master lacks. Only
 //! the master therefore decides what is a duplicate. Our replicas get a plain XADD and an XIDMPRECORD, and nothing for a
 //! duplicate. Redis sends XADD with the option: with the entry's ID if it has added one, and with `*` if it has not.
+//!
+//! For a Valkey's sake, XIDMPRECORD and XCFGSET may follow their transaction (`effects.rs`). When they are replayed, the
+//! entry or the stream may therefore be gone.
 
 use std::ops::RangeInclusive;
 
@@ -129,8 +132,13 @@ pub(super) fn record(
     producers_of(as_stream_mut(&mut object)?, usual).record(producer, message, entry);
     drop(object);
     cx.reschedule(key);
-    cx.effect(&[b"XIDMPRECORD", key, producer, message, &entry.text()]);
+    cx.effect_unknown_to_valkey(&[b"XIDMPRECORD", key, producer, message, &entry.text()]);
     Ok(())
+}
+
+/// Whether the command is replayed, and its transaction has removed the stream.
+fn is_outdated(cx: &mut Cx<'_>, key: &[u8]) -> bool {
+    cx.is_replayed() && cx.open(key).is_none_or(|mut object| as_stream_mut(&mut object).is_err())
 }
 
 /// XIDMPRECORD key producer message entry.
@@ -141,15 +149,20 @@ pub fn xidmprecord(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handle
             return Err(CommandError::new(format!("ERR {name} ID must be non-empty")));
         }
     }
+    if is_outdated(cx, key) {
+        reply.ok();
+        return Ok(());
+    }
+    let is_replayed = cx.is_replayed();
     let mut object = cx.open(key).ok_or(NO_SUCH_KEY)?;
     let stream = as_stream_mut(&mut object)?;
-    if stream.log.entry(entry).is_none() {
+    if stream.log.entry(entry).is_none() && !is_replayed {
         return Err(CommandError::new("ERR No such message in stream"));
     }
     let known = stream.producers.as_ref().and_then(|producers| producers.entry_of(producer, message));
     drop(object);
     if known != Some(entry) {
-        if known.is_some() && !cx.is_replayed() {
+        if known.is_some() && !is_replayed {
             return Err(CommandError::new(
                 "ERR IID already exists for this producer with a different stream ID",
             ));
@@ -164,6 +177,10 @@ pub fn xidmprecord(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handle
 /// XCFGSET key [IDMP-DURATION seconds] [IDMP-MAXSIZE count].
 pub fn xcfgset(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let (key, usual) = (args[1], cx.settings().retention());
+    if is_outdated(cx, key) {
+        reply.ok();
+        return Ok(());
+    }
     let mut object = cx.open(key).ok_or(NO_SUCH_KEY)?;
     let stream = as_stream_mut(&mut object)?;
     let (mut duration_secs, mut max_records) = (None, None);
@@ -197,7 +214,14 @@ pub fn xcfgset(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     cx.commit_quietly(key);
     // A replica's directives may differ, so it gets both values, even if neither has changed here.
     let [secs, most] = [retention.duration_secs, retention.max_records].map(|number| number.to_string());
-    cx.effect(&[b"XCFGSET", key, b"IDMP-DURATION", secs.as_bytes(), b"IDMP-MAXSIZE", most.as_bytes()]);
+    cx.effect_unknown_to_valkey(&[
+        b"XCFGSET",
+        key,
+        b"IDMP-DURATION",
+        secs.as_bytes(),
+        b"IDMP-MAXSIZE",
+        most.as_bytes(),
+    ]);
     reply.ok();
     Ok(())
 }
@@ -279,6 +303,43 @@ mod tests {
     }
 
     #[test]
+    fn records_follow_their_transaction_once_a_valkey_is_a_replica() {
+        let (mut h, mut replica) = (Harness::new(), Harness::new());
+        let valkey = h.connect();
+        h.run_as(valkey, "REPLCONF version 9.1.0");
+        h.run_as(valkey, "PSYNC ? -1");
+        for line in ["MULTI", "XADD s IDMP p m MAXLEN 0 * a 1", "XADD t IDMP p m * a 1"] {
+            h.run(line);
+        }
+        h.run("XCFGSET t IDMP-MAXSIZE 5");
+        h.run("DEL t");
+        let effects = h.effects_of("EXEC");
+        assert_eq!(
+            effects.replace("1700000000000-0", "ID"),
+            "MULTI; XADD s ID a 1; XTRIM s MAXLEN 0; XADD t ID a 1; DEL t; EXEC; XIDMPRECORD s p m ID; \
+             XIDMPRECORD t p m ID; XCFGSET t IDMP-DURATION 100 IDMP-MAXSIZE 5"
+        );
+        assert_eq!(h.session().write_offset, h.engine.effects.offset());
+        effects.split("; ").for_each(|line| replay(&mut replica, line));
+        assert_eq!(replica.run("XADD s IDMP p m * a 1") + &replica.run("XLEN s"), format!("{FIRST}:0\r\n"));
+    }
+
+    #[test]
+    fn the_retention_in_a_payload_is_the_streams_own_only_if_it_differs_from_the_directives() {
+        let mut source = Harness::new();
+        source.run("XADD s 1-1 a 1");
+        source.run("XCFGSET s IDMP-DURATION 300");
+        for (seconds, version) in [(300, 10), (100, 13)] {
+            let mut h = Harness::new();
+            h.run(&format!("CONFIG SET stream-idmp-duration {seconds}"));
+            h.run_args(h.client, &[b"RESTORE", b"s", b"0", &dump(&mut source)]);
+            assert_eq!(payload_version(&dump(&mut h)), Some(version));
+            h.run(&format!("XCFGSET s IDMP-DURATION {seconds}"));
+            assert_eq!(version_holding(10, &h.engine.dataset.keyspace), 10);
+        }
+    }
+
+    #[test]
     fn automatic_ids_are_those_of_redis() {
         for (pairs, expected) in [
             (&["a", "b"][..], 0xd6d9_0858_9f09_6a89_4709_6f2d_dd9d_c09c_u128),
@@ -300,13 +361,13 @@ mod tests {
             [payload, version_holding(10, keyspace), version_for_valkey(10, keyspace)]
         };
         h.run("XADD s IDMP p m * a 1");
-        for (later_ms, expected) in [(99_999, [13, 13, 80]), (100_000, [10; 3])] {
+        for (later_ms, expected) in [(99_999, [13, 13, 10]), (100_000, [10; 3])] {
             h.engine.running.now_ms = h.now_ms + later_ms;
             h.engine.expire_step(0, 1);
             assert_eq!(versions(&mut h), expected, "{later_ms}");
         }
         assert_ne!(h.run("XADD s IDMP p m * a 1"), FIRST);
-        for (seconds, expected) in [(5, [13, 13, 80]), (100, [10; 3])] {
+        for (seconds, expected) in [(5, [13, 13, 10]), (100, [10; 3])] {
             let line = format!("XCFGSET s IDMP-DURATION {seconds}");
             assert_eq!(h.effects_of(&line), format!("{line} IDMP-MAXSIZE 100"));
             assert_eq!(versions(&mut h), expected, "{seconds}");

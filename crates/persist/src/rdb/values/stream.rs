@@ -29,8 +29,10 @@ pub(super) fn encode<E>(
     pause: &mut Pause<'_, E>,
 ) -> Result<(), E> {
     // A payload names its version at its end, so it can take a newer one than was asked for.
-    let holds_producers =
-        out.version() >= VERSION_OF_PRODUCERS || matches!(head, Head::Payload) && !out.for_valkey;
+    let holds_producers = match head {
+        Head::Payload => out.keeps_producers,
+        Head::Key { .. } => out.version() >= VERSION_OF_PRODUCERS,
+    };
     let stored_producers = stream.stored_producers().filter(|_| holds_producers);
     let kind = match out.version() {
         _ if stored_producers.is_some() => kind::STREAM_LISTPACKS_4,
