@@ -332,6 +332,7 @@ impl Shared {
                 // Schedule a save: a crash must not bring back the data that FLUSHALL deleted.
                 core.snapshot_points.save_waits |= !core.engine.settings.config.save.is_empty();
             }
+            Output::CancelSave => _ = core.call_off_save(),
             Output::SetAside(data) => self.set_aside(core, data),
             Output::AbortShutdown => drop(self.control.send(Control::AbortShutdown)),
             Output::Log(text) => redoubt_wire::warning!("{text}"),

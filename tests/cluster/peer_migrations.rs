@@ -42,6 +42,10 @@ async fn clusterscan_finds_the_keys_of_all_shards_and_flushslot_deletes_those_of
     assert!(refused.to_string().contains("the slot 0 is served by this node"), "{refused}");
     let () = cluster.nodes[0].ask(&["CLUSTER", "FLUSHSLOT", "1"]).await.unwrap();
     assert_eq!(scan(&[]).await.len(), 160);
+
+    let () = cluster.nodes[0].ask(&["CLUSTER", "SETSLOT", "1", "STABLE", "TIMEOUT", "500"]).await.unwrap();
+    let refused = cluster.nodes[0].ask::<()>(&["SHUTDOWN", "SAFE"]).await.unwrap_err();
+    assert!(refused.to_string().contains("Errors trying to SHUTDOWN"), "{refused}");
 }
 
 mod with_peers {

@@ -118,6 +118,22 @@ async fn what_a_killed_node_left_behind_is_cleared_at_the_next_start() {
 }
 
 #[tokio::test]
+async fn a_cancelled_save_leaves_no_file_and_is_no_failure() {
+    let scratch = scratch();
+    let node = node(&scratch).await;
+    node.ask::<String>(&["BGSAVE", "CANCEL"]).await.expect_err("there is no save");
+    let _: String = node.ask(&["DEBUG", "POPULATE", "1000"]).await.unwrap();
+    let _: String = node.ask(&["CONFIG", "SET", "rdb-key-save-delay", "1000000"]).await.unwrap();
+    let _: String = node.ask(&["BGSAVE"]).await.unwrap();
+    assert_eq!(node.ask::<String>(&["BGSAVE", "CANCEL"]).await.unwrap(), "Background saving cancelled");
+    let ended = async || if saves(&node).await { Err("it goes on") } else { Ok(()) };
+    wait::until("the save has ended", LIMIT, ended).await.unwrap();
+    let data = scratch.path().join("data");
+    assert!(leftovers(&data) == 0 && !data.join("dump.rdb").exists());
+    assert_eq!(node.info("persistence").await.unwrap()["rdb_last_bgsave_status"], "ok");
+}
+
+#[tokio::test]
 async fn an_rdb_file_that_cannot_be_looked_at_ends_the_start() {
     let scratch = scratch();
     let mut node = node(&scratch).await;

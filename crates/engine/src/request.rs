@@ -187,6 +187,8 @@ pub enum Output {
     Unpaused,
     /// FLUSHALL: the snapshot in progress is no longer wanted, by the file or by replicas.
     FlushedAll,
+    /// BGSAVE CANCEL: call off the save in progress.
+    CancelSave,
     /// Set aside a dataset that the node has given up, since it may be the last copy.
     SetAside(Box<Replaced>),
     /// SHUTDOWN ABORT: call off the shutdown in progress.

@@ -3,6 +3,7 @@
 use std::sync::LazyLock;
 
 use redoubt_wire::resp::reply::Reply;
+use redoubt_wire::slots::SLOT_COUNT;
 
 use super::args::is;
 use super::help::help;
@@ -10,6 +11,7 @@ use super::introspection::{COMMAND_HELP, Catalogue};
 use super::spec::CommandSpec;
 use super::{COMMANDS, Cx, Row, table};
 use crate::error::{CommandError, Handled, SYNTAX};
+use crate::facts::Purpose;
 use crate::request::{Output, Shutdown, Task};
 use crate::session::Class;
 
@@ -96,31 +98,49 @@ fn save(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// BGSAVE [SCHEDULE].
+/// BGSAVE [SCHEDULE|CANCEL].
 fn bgsave(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let schedule = match args[1..] {
         [] => false,
         [option] if is(option, "schedule") => true,
+        [option] if is(option, "cancel") => return cancel_save(cx, reply),
         _ => return Err(SYNTAX),
     };
     cx.pend(Task::Bgsave { schedule }, reply);
     Ok(())
 }
 
-/// SHUTDOWN [NOSAVE|SAVE] [NOW] [FORCE] [FAILOVER] [ABORT].
+/// BGSAVE CANCEL. It spares the save of a shutdown, and one that is only scheduled, since that may be FLUSHALL's.
+fn cancel_save(cx: &mut Cx<'_>, reply: &mut Reply) -> Handled {
+    if !cx.facts().persistence.cuts_for(Purpose::Save) || cx.facts().process.shutdown.is_some() {
+        return Err(CommandError::new("ERR Background saving is currently not in progress"));
+    }
+    cx.output(Output::CancelSave);
+    reply.simple("Background saving cancelled");
+    Ok(())
+}
+
+/// SHUTDOWN [NOSAVE|SAVE] [NOW] [FORCE] [SAFE] [FAILOVER] [ABORT].
 fn shutdown(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let mut how = Shutdown::default();
-    let mut abort = false;
+    let (mut abort, mut safe) = (false, false);
     for option in &args[1..] {
         match option.to_ascii_lowercase().as_slice() {
             b"nosave" if how.save != Some(true) => how.save = Some(false),
             b"save" if how.save != Some(false) => how.save = Some(true),
             b"now" => how.now = true,
             b"force" => how.force = true,
+            b"safe" => safe = true,
             b"failover" => how.failover = true,
             b"abort" => abort = true,
             _ => return Err(SYNTAX),
         }
+    }
+    let has_slots = || cx.member().is_ok_and(|member| (0..SLOT_COUNT).any(|slot| member.map.is_mine(slot)));
+    if safe && !abort && !how.force && has_slots() {
+        let why = "SHUTDOWN SAFE is refused: this master has slots. Send CLUSTER FAILOVER to a replica first";
+        cx.output(Output::Log(why.into()));
+        return Err(CommandError::new("ERR Errors trying to SHUTDOWN. Check logs."));
     }
     if let (Some(busy), false) = (&mut cx.scripts_mut().busy, abort) {
         // A half-run script must not be saved. The script's thread ends the process, so there is no reply.
@@ -132,7 +152,7 @@ fn shutdown(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         cx.pend(Task::Shutdown(how), reply);
         return Ok(());
     }
-    if how != Shutdown::default() {
+    if safe || how != Shutdown::default() {
         return Err(SYNTAX);
     }
     if cx.facts().process.shutdown.is_none() {

@@ -110,7 +110,7 @@ pub(super) fn set_epoch(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> H
     order(cx, Command::SetConfigEpoch(epoch), reply)
 }
 
-/// CLUSTER SETSLOT slot (IMPORTING node | MIGRATING node | NODE node | STABLE).
+/// CLUSTER SETSLOT slot (IMPORTING node | MIGRATING node | NODE node | STABLE) [TIMEOUT ms].
 pub(super) fn set_slot(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     // A Valkey master sends its replicas each SETSLOT. Ignore it: our replicas learn slot owners from the bus.
     if cx.is_replayed() {
@@ -120,7 +120,12 @@ pub(super) fn set_slot(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Ha
     let slot = slot(args[2])?;
     super::migrations::check_unmoved(cx, slot)?;
     let other = |id| node(id).map_err(|_| about("I don't know about node", id));
-    let change = match args[3..] {
+    // Valkey's TIMEOUT limits the wait for replicas, and a node never waits for them here.
+    let action = match &args[3..] {
+        [action @ .., word, ms] if is(word, "timeout") && args::int(ms).is_ok_and(|ms| ms >= 0) => action,
+        action => action,
+    };
+    let change = match *action {
         [word, id] if is(word, "migrating") => SlotChange::Migrating(other(id)?),
         [word, id] if is(word, "importing") => SlotChange::Importing(other(id)?),
         [word, id] if is(word, "node") => {

@@ -330,6 +330,7 @@ pub static CLUSTER_SETSLOT: CommandSpec =
                     flag("stable", "STABLE"),
                 ],
             ),
+            integer("timeout").token("TIMEOUT").optional(),
         ]);
 
 /// The spec of `CLUSTER SHARDS`.

@@ -12,7 +12,11 @@ const FLUSH_TYPE: Argument =
 pub static BGSAVE: CommandSpec =
     command("bgsave", -1, Group::Server, "1.0.0", "O(1)", "Saves a snapshot in the background.")
         .flags(flags![NO_ASYNC_LOADING ADMIN NOSCRIPT])
-        .args(&[flag("schedule", "SCHEDULE").since("3.2.2").optional()]);
+        .args(&[one_of(
+            "operation",
+            &[flag("schedule", "SCHEDULE").since("3.2.2"), flag("cancel", "CANCEL")],
+        )
+        .optional()]);
 
 /// The spec of `CONFIG`.
 pub static CONFIG: CommandSpec = command(
