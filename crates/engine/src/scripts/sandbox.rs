@@ -40,6 +40,7 @@ const LIBRARIES: &[(&str, Natives, Natives)] = &[
     ("table", &[], &[("insert", refuse_view)]),
     ("string", &[], STRING_GUARDS),
     ("math", random::NATIVES, &[]),
+    ("os", &[("clock", clock)], &[]),
     ("bit", bit::NATIVES, &[]),
     ("struct", structs::NATIVES, &[]),
     ("cmsgpack", msgpack::NATIVES, &[]),
@@ -135,6 +136,12 @@ impl Sandbox {
         lua.get(views);
         lua.push_field(metatable, "__index", Kind::Table)
     }
+}
+
+/// `os.clock`: the process's CPU time in seconds. It is the only function of `os` in Redis 7.4 and Valkey.
+fn clock(lua: &mut Stack<'_>, host: &mut Host<'_>) -> Result<usize, Raise> {
+    let cpu = (host.job.engine().figures.facts.cpu)();
+    lua.return_number((cpu.user_us + cpu.system_us) as f64 / 1e6)
 }
 
 /// The stack indexes of the tables that all views share.

@@ -56,9 +56,20 @@ fn no_script_changes_what_the_next_one_sees() {
             "collectgarbage('stop') return {collectgarbage('setpause', 1), collectgarbage('setstepmul', 1)}";
         assert_eq!(eval(&mut h, script), "*2 :200 :200");
     }
-    for name in ["os", "io", "debug", "require", "package", "newproxy", "dofile", "loadfile", "print"] {
+    for name in ["io", "debug", "require", "package", "newproxy", "dofile", "loadfile", "print"] {
         assert!(eval(&mut h, &format!("return {name}")).contains("nonexistent global variable"), "{name}");
     }
+}
+
+#[test]
+fn os_has_only_a_clock_and_libraries_can_read_valkeys_constants() {
+    let mut h = Harness::new();
+    let script = "local n = 0 for _ in pairs(os) do n = n + 1 end return {n, math.floor(os.clock())}";
+    assert_eq!(eval(&mut h, script), "*2 :1 :0");
+    let code = "#!lua name=l\\nlocal v = server.SERVER_NAME .. server.VALKEY_VERSION .. server.VALKEY_VERSION_NUM \
+                server.register_function('f', function() return v end)";
+    h.run(&format!("FUNCTION LOAD \"{code}\""));
+    assert_eq!(h.run("FCALL f 0"), "$18\r\nredoubt9.1.0590080\r\n");
 }
 
 #[test]

@@ -29,6 +29,9 @@ pub const NATIVES: Natives = &[
     ("acl_check_cmd", is_permitted),
 ];
 
+/// The release of Valkey whose commands scripts can expect.
+const VALKEY_VERSION: &str = "9.1.0";
+
 /// The log levels of `redis.log`, indexed by their numbers.
 const LEVELS: [(&str, Level); 4] = [
     ("LOG_DEBUG", Level::Debug),
@@ -70,12 +73,14 @@ fn add_log_and_version(lua: &mut Stack<'_>, table: usize) {
         lua.push_number(number as f64);
         lua.set_field(table, name);
     }
-    lua.push_bytes(REDIS_VERSION.as_bytes());
-    lua.set_field(table, "REDIS_VERSION");
-    lua.push_number(
-        REDIS_VERSION.split('.').fold(0.0, |all, part| all * 256.0 + part.parse().unwrap_or(0.0)),
-    );
-    lua.set_field(table, "REDIS_VERSION_NUM");
+    lua.push_bytes(b"redoubt");
+    lua.set_field(table, "SERVER_NAME");
+    for (name, version) in [("REDIS_VERSION", REDIS_VERSION), ("VALKEY_VERSION", VALKEY_VERSION)] {
+        lua.push_bytes(version.as_bytes());
+        lua.set_field(table, name);
+        lua.push_number(version.split('.').fold(0.0, |all, part| all * 256.0 + part.parse().unwrap_or(0.0)));
+        lua.set_field(table, &format!("{name}_NUM"));
+    }
 }
 
 /// Calls `work` with the Lua arguments as the arguments of a command. Numbers get all their digits; Lua itself would
