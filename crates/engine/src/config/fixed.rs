@@ -153,6 +153,19 @@ fixed! {
         "prefetch-batch-max-size" = "16",
         "max-new-connections-per-cycle" = "10",
         "events-per-io-thread" [HIDDEN] = "2",
+        "io-threads-always-active" [HIDDEN] = "no",
+    }
+    Warn "the node itself decides which values it copies into replies" {
+        "min-io-threads-avoid-copy-reply" [HIDDEN] = "7",
+        "min-string-size-avoid-copy-reply" [HIDDEN] = "16384",
+        "min-string-size-avoid-copy-reply-threaded" [HIDDEN] = "65536",
+    }
+    Warn "a command deletes the expired keys that it meets, also in a transaction or a script" {
+        "lazyexpire-nested-arbitrary-keys" [HIDDEN] = "yes",
+    }
+    Warn "these serve only Valkey's own tests" {
+        "debug-context" [HIDDEN] = "",
+        "enable-debug-assert" [HIDDEN] = "no",
     }
     Warn "connections use plain TCP" {
         "mptcp" = "no",

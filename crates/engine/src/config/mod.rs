@@ -181,11 +181,13 @@ impl Config {
     /// Applies a directive of a file, if it is bound to a field.
     fn take(&mut self, row: &Row, directive: &Directive, source: Source) -> Result<(), ValueError> {
         let args: Vec<&[u8]> = directive.args.iter().map(Vec::as_slice).collect();
-        row.check_count(&args)?;
-        let Standing::Live(binding) = &row.standing else { return Ok(()) };
-        if let Some(substitute) = Substitute::of(row.name, &directive.args) {
+        if let (Standing::Live(binding), Some(substitute)) =
+            (&row.standing, Substitute::of(row.name, &directive.args))
+        {
             return binding.set(self, &[substitute.ours.as_bytes()], source);
         }
+        row.check_count(&args)?;
+        let Standing::Live(binding) = &row.standing else { return Ok(()) };
         // One quoted argument may hold all values: `save "60 1"`, as command lines pass it.
         if let ([one], true) = (args.as_slice(), row.rules.has(Rules::MULTI_ARG))
             && !one.is_empty()

@@ -11,6 +11,7 @@ use super::row::{Codec, ValueError};
 /// A directive value that only a newer Redis or Valkey has, and the value that this node uses instead.
 pub(super) struct Substitute {
     directive: &'static str,
+    /// The words of the newer value. A line may have any of them.
     theirs: &'static str,
     /// The value that this node uses instead.
     pub ours: &'static str,
@@ -25,6 +26,7 @@ const fn substitute(directive: &'static str, theirs: &'static str, ours: &'stati
 const SUBSTITUTES: &[Substitute] = &[
     Substitute { is_synonym: true, ..substitute("log-format", "legacy", "redis") },
     substitute("log-format", "logfmt", "redis"),
+    substitute("cluster-slot-stats-enabled", "cpu net mem", "yes"),
     substitute("maxmemory-policy", "allkeys-lrm", "allkeys-lru"),
     substitute("maxmemory-policy", "volatile-lrm", "volatile-lru"),
     substitute("repl-diskless-load", "flushdb", "disabled"),
@@ -34,10 +36,11 @@ const SUBSTITUTES: &[Substitute] = &[
 impl Substitute {
     /// The substitute for these arguments of a directive, if they need one.
     pub fn of(directive: &str, args: &[Vec<u8>]) -> Option<&'static Substitute> {
-        let [value] = args else { return None };
-        SUBSTITUTES
-            .iter()
-            .find(|known| known.directive == directive && value.eq_ignore_ascii_case(known.theirs.as_bytes()))
+        SUBSTITUTES.iter().find(|known| {
+            let is_theirs =
+                |arg: &Vec<u8>| known.theirs.split(' ').any(|word| arg.eq_ignore_ascii_case(word.as_bytes()));
+            known.directive == directive && !args.is_empty() && args.iter().all(is_theirs)
+        })
     }
 }
 

@@ -23,6 +23,14 @@ fn tuning_draws_a_warning_and_what_would_be_less_safe_is_refused() {
         assert_eq!((loaded.config, loaded.warnings.len()), (Config::default(), 1), "{line}");
     }
     assert_eq!(config("maxmemory-policy allkeys-lrm"), config("maxmemory-policy allkeys-lru"));
+    assert_eq!(config("cluster-slot-stats-enabled cpu net"), config("cluster-slot-stats-enabled yes"));
+    assert_eq!(
+        config("lazyexpire-nested-arbitrary-keys no\nio-threads-always-active yes"),
+        Config::default()
+    );
+    for line in ["shutdown-on-sigterm safe", "notify-keyspace-events Koc"] {
+        load_error(line);
+    }
     for line in ["import-mode yes", "cluster-announce-client-ipv4 10.0.0.1"] {
         assert!(load_error(line).starts_with("not available: "), "{line}");
     }
