@@ -99,8 +99,15 @@ mod with_peers {
         share_zones("redis-8.8", 2).await;
     }
 
+    #[tokio::test]
+    async fn a_valkey_that_has_told_no_zone_is_told_none() {
+        let cluster = share_zones("valkey-9.1", 2).await;
+        let shards: redis::Value = cluster.nodes[2].ask(&["CLUSTER", "SHARDS"]).await.unwrap();
+        assert!(!format!("{shards:?}").contains("zone-d"), "{shards:?}");
+    }
+
     /// Gives zones to the first `count` members of a cluster of two nodes and a peer, and changes them.
-    async fn share_zones(name: &str, count: usize) {
+    async fn share_zones(name: &str, count: usize) -> Cluster {
         let peer = peers::installed().into_iter().find(|peer| peer.name == name).expect(peers::HINT).program;
         let shards = vec![vec![crate::node()], vec![crate::node()], vec![peer]];
         let shape =
@@ -123,6 +130,9 @@ mod with_peers {
             }
         }
         cluster.settled().await.unwrap();
+        let log = cluster.nodes[2].log();
+        assert!(!log.contains("unknown extension"), "{log}");
+        cluster
     }
 
     async fn everybody_hears_everybody(cluster: &Cluster) {

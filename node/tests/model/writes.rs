@@ -44,11 +44,12 @@ const COMMON: &str = r##"
     FCALL up 1 n; FUNCTION RESTORE @functions REPLACE; FUNCTION DELETE lib; FUNCTION FLUSH
 "##;
 
+/// The entries of `produced` lie in the future, since each server forgets old records by its own timer.
 const OF_REDIS: &str = "
     DELEX s2 IFEQ z; INCREX n BYINT 5 UBOUND 100 EX 9000; XNACK groups g FAIL IDS 1 1-4; XCLAIM groups g ann 0 1-4
     XACKDEL groups g IDS 1 1-5; XDELEX groups DELREF IDS 1 1-6
-    XADD produced 1-1 a 1; XCFGSET produced IDMP-MAXSIZE 5; XADD produced IDMP p m * a 2; XADD produced IDMP p m * a 2
-    XADD produced IDMPAUTO q * a 3; XIDMPRECORD produced r m 1-1
+    XADD produced 4102444800000-1 a 1; XCFGSET produced IDMP-MAXSIZE 5; XADD produced IDMP p m * a 2
+    XADD produced IDMP p m * a 2; XADD produced IDMPAUTO q * a 3; XIDMPRECORD produced r m 4102444800000-1
 ";
 const OF_VALKEY: &str = "DELIFEQ s2 z";
 const LAST: &str = "SWAPDB 0 1; FLUSHDB; FLUSHALL";
