@@ -71,10 +71,16 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         saved = Some(taken.0);
         deployment = survey_again(ctl, &planned).map_err(unchanged)?;
     }
+    let way_back =
+        saved.map(|path| format!(" The earlier data are in {}.", path.display())).unwrap_or_default();
+    if !args.merge {
+        // A tool that is killed can say nothing afterwards.
+        ctl.out.say(format_args!(
+            "*** From now on the data are incomplete. If this is interrupted, run it again.{way_back}"
+        ));
+    }
     replace(ctl, &deployment, &origin, &contents, args).map_err(|error| {
-        let way_back = saved.map(|path| format!(" The earlier data are in {}.", path.display()));
-        let mut text =
-            format!("{error}\nThe restore is not complete: run it again.{}", way_back.unwrap_or_default());
+        let mut text = format!("{error}\nThe restore is not complete: run it again.{way_back}");
         if !older.is_empty() {
             text.push_str(
                 "\nIf this run repeats one that failed, the data from before that one are in one of: ",
@@ -111,7 +117,7 @@ fn examine(ctl: &Ctl, deployment: &Deployment, args: &Arguments) -> Result<(Orig
     if contents.keys() == 0 && (contents.libraries.is_empty() || args.database.is_some()) {
         let place = args.database.map_or(String::new(), |db| format!("database {db} of "));
         return Err(format!(
-            "There are no keys in {place}{}. To empty a deployment, use FLUSHALL.",
+            "There are no keys in {place}{}. Name an older backup, or empty a deployment with FLUSHALL.",
             origin.name
         ));
     }

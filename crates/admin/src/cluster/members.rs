@@ -119,7 +119,7 @@ pub(super) fn delete(admin: &Admin, args: &DelNode) -> Result {
         }
     }
     for node in survey.absent.iter().filter(|node| node.id != id) {
-        out.say(format_args!("[WARNING] {node} was not told. Run this again when it is back."));
+        out.say(format_args!("[WARNING] {node} was not told. If it stays, run this again when it is back."));
     }
     Ok(())
 }

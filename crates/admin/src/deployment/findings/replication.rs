@@ -41,7 +41,7 @@ fn judge_master(master: &Node, found: &mut Found) {
     } else if matches!(info.get("insync_state"), "waiting" | "stalled") {
         (
             "it has no word from its in-sync set or from most Sentinels".into(),
-            "Start the members that are down.",
+            "Start the members that are down. If all run, see the findings on the set, and SENTINEL INSYNC.",
         )
     } else if info.number("insync_replicas").is_some_and(|count| count < master.number("min-sync-replicas")) {
         (
