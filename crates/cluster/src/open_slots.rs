@@ -66,7 +66,7 @@ impl Cluster {
         self.table.importing.retain(|slot, _| !mine.contains(*slot));
         let count = self.table.migrating.len() + self.table.importing.len();
         if count > 0 {
-            let text = format!("Taking over {count} open slots. `redoubt-node cluster fix` ends their move.");
+            let text = format!("Taking over {count} open slots. `redoubtctl cluster fix` ends their move.");
             self.log(Level::Notice, text);
         }
     }

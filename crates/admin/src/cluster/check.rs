@@ -32,7 +32,7 @@ pub(super) fn run(admin: &Admin, args: &Check) -> Result {
     info(admin, &survey)?;
     match first_unmet(admin, &survey, Demand::Replicas, args.search_owners)? {
         None => Ok(()),
-        Some(Demand::Slots) => Err(please_fix("with `redoubt-node cluster fix`")),
+        Some(Demand::Slots) => Err(please_fix("with `redoubtctl cluster fix`")),
         Some(_) => Err(please_fix("as the lines above say")),
     }
 }
@@ -192,7 +192,7 @@ pub(super) fn show_nodes(admin: &Admin, survey: &Survey, findings: &[Finding]) {
     if !layout.risks(|_| String::new()).is_empty()
         && (layout.part_replicas().is_some() || layout.part_masters().is_some())
     {
-        admin.out.say("*** `redoubt-node cluster rebalance --cluster-spread` places the nodes better.");
+        admin.out.say("*** `redoubtctl cluster rebalance --cluster-spread` places the nodes better.");
     }
 }
 

@@ -307,7 +307,7 @@ impl Repair<'_> {
                 Carrier::between(self.admin, &keys, keeper, target)?.empty(&[slot]).map_err(|error| {
                     format!(
                         "{error}\nSlot {slot} stays open, and clients reach all its keys. Fix the cause and run this again, or \
-                         take the slot back with `redoubt-node cluster fix --cluster-undo`."
+                         take the slot back with `redoubtctl cluster fix --cluster-undo`."
                     )
                 })?;
                 hand_over(self.survey, &[slot], target)?;

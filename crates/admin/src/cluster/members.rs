@@ -154,7 +154,7 @@ fn refuse_to_lose_keys(survey: &Survey, id: NodeId) -> Result {
     }
     match holds_keys {
         true => Err(format!(
-            "Node {id} is not empty! It holds keys, or slots are moving to it. Run `redoubt-node cluster fix \
+            "Node {id} is not empty! It holds keys, or slots are moving to it. Run `redoubtctl cluster fix \
              --cluster-search-multiple-owners` first."
         )),
         false => Ok(()),

@@ -51,7 +51,7 @@ pub(super) fn set_aside(admin: &Admin, survey: &Survey, slots: &SlotSet) -> Resu
     }
     admin.out.say(
         "*** They may come from an old snapshot, and merging them would bring deleted keys back. If you know that they are current, \
-         run `redoubt-node cluster fix --cluster-merge-stray-keys`.",
+         run `redoubtctl cluster fix --cluster-merge-stray-keys`.",
     );
     if admin.dry_run {
         admin.out.say(">>> Setting these keys aside in a backup");
@@ -75,7 +75,7 @@ pub(super) fn set_aside(admin: &Admin, survey: &Survey, slots: &SlotSet) -> Resu
         .map_err(cannot_write(&directory))?;
     admin.out.record("set_aside", &directory);
     admin.out.say(format_args!(
-        ">>> The keys are set aside. `redoubt-node cluster restore {} {}` would merge them.",
+        ">>> The keys are set aside. `redoubtctl cluster restore {} {}` would merge them.",
         survey.nodes[0],
         directory.display()
     ));

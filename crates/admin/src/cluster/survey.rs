@@ -293,7 +293,7 @@ impl Survey {
     /// The index in `nodes` of the slot's owner.
     pub fn owner(&self, slot: u16) -> Result<usize> {
         let owner = self.nodes.iter().position(|node| node.me.slots.contains(slot));
-        owner.ok_or_else(|| format!("Slot {slot} has no owner. Run `redoubt-node cluster fix`."))
+        owner.ok_or_else(|| format!("Slot {slot} has no owner. Run `redoubtctl cluster fix`."))
     }
 
     fn lacking_news(&self) -> Option<String> {

@@ -55,7 +55,7 @@ impl<'a> Plan<'a> {
             // deleted long ago.
             if let Some((slot, _)) = target.count_keys(&step.slots)?.into_iter().find(|(_, keys)| *keys > 0) {
                 return Err(format!(
-                    "{target} holds stray keys of slot {slot}. Run `redoubt-node cluster fix --cluster-search-multiple-owners` first."
+                    "{target} holds stray keys of slot {slot}. Run `redoubtctl cluster fix --cluster-search-multiple-owners` first."
                 ));
             }
             let is_atomic = !how.key_by_key && atomic::is_possible(source, target)?;
@@ -79,7 +79,7 @@ impl<'a> Plan<'a> {
         let (start, bar) = (Instant::now(), admin.out.progress(all.len() as u64, "slots"));
         for (step, is_atomic) in &self.moves {
             self.carry(admin, survey, step, *is_atomic, &bar).map_err(|error| {
-                format!("{error}\nWhen that is fixed, run this again to go on, or `redoubt-node cluster fix` to stop here.")
+                format!("{error}\nWhen that is fixed, run this again to go on, or `redoubtctl cluster fix` to stop here.")
             })?;
         }
         drop(bar);

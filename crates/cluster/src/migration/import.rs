@@ -62,9 +62,8 @@ impl Migrations {
         }
         let open = host.open_slots().common(&slots).iter().next();
         if let Some(slot) = open.or_else(|| host.data.first_with_keys(&slots)) {
-            let why = format!(
-                "slot {slot} is open on the target, or has keys there: run `redoubt-node cluster fix`"
-            );
+            let why =
+                format!("slot {slot} is open on the target, or has keys there: run `redoubtctl cluster fix`");
             self.job(name).into_iter().for_each(|job| job.fail(host.now, &why));
             return Ok(Answer::Refused(why));
         }

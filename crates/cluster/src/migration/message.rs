@@ -153,7 +153,7 @@ impl Answer {
             Answer::Refused(why) => why,
             Answer::Foreign => {
                 "The other node is no redoubt-node with atomic slot migration: move the slots key by key, \
-                as `redoubt-node cluster reshard` and `redis-cli --cluster reshard` do"
+                as `redoubtctl cluster reshard` and `redis-cli --cluster reshard` do"
                     .into()
             }
             _ => "The other node has given the migration up: its CLUSTER GETSLOTMIGRATIONS says why".into(),

@@ -257,7 +257,10 @@ impl Engine {
             _ if !self.settings.config.cluster_enabled => {}
             Some(records) if self.dataset.incoming.is_some() => self.resharding.incoming = records,
             Some(records) => self.resharding.set_records(records),
-            None => self.output(Output::Log("The data hold a note on slot migrations that cannot be read: run `redoubt-node cluster check`".into())),
+            None => self.output(Output::Log(
+                "The data hold a note on slot migrations that cannot be read: run `redoubtctl cluster check`"
+                    .into(),
+            )),
         }
     }
 
