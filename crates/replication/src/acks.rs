@@ -61,12 +61,12 @@ impl Feed {
 
     /// The number of online replicas that have applied the stream up to `offset` (WAIT).
     pub fn count_acks(&self, offset: u64) -> usize {
-        self.replicas.values().filter(|r| r.is_online() && r.ack_offset >= offset).count()
+        self.keepers().filter(|r| r.is_online() && r.ack_offset >= offset).count()
     }
 
     /// The number of online replicas whose AOF is on disk up to `offset` (WAITAOF).
     pub fn count_fsynced(&self, offset: u64) -> usize {
-        self.replicas.values().filter(|r| r.is_online() && r.fsynced_offset >= offset).count()
+        self.keepers().filter(|r| r.is_online() && r.fsynced_offset >= offset).count()
     }
 
     /// Puts GETACK into the stream, even if the stream is paused or about to be.
@@ -103,7 +103,7 @@ impl Feed {
     /// Describes for the log each replica, in any state, that has not acknowledged exactly the stream up to `offset`:
     /// its name and what it lacks.
     pub fn lagging(&self, now_ms: u64, offset: u64) -> Vec<String> {
-        let lags = |r: &&Replica| !self.has_all(r, offset);
+        let lags = |r: &&Replica| !r.options.is_observer && !self.has_all(r, offset);
         let describe = |r: &Replica| {
             let ReplicaInfo { state, ack_offset, lag_seconds, .. } = r.info(now_ms);
             let behind = offset as i64 - ack_offset as i64;

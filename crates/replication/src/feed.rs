@@ -466,10 +466,15 @@ impl Feed {
         self.config.min_replicas_to_write > 0 && self.config.min_replicas_max_lag_ms > 0
     }
 
+    /// The replicas that keep a copy of the data.
+    pub(super) fn keepers(&self) -> impl Iterator<Item = &Replica> {
+        self.replicas.values().filter(|replica| !replica.options.is_observer)
+    }
+
     pub(super) fn refresh_good_replicas(&mut self, now_ms: u64) {
         let max_lag = self.config.min_replicas_max_lag_ms;
         let good = |r: &&Replica| r.is_online() && now_ms.saturating_sub(r.ack_ms) / 1000 * 1000 <= max_lag;
-        self.good_replicas = self.replicas.values().filter(good).count();
+        self.good_replicas = self.keepers().filter(good).count();
     }
 
     /// The next action for the driver, in order.

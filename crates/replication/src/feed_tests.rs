@@ -130,6 +130,24 @@ fn an_acknowledgement_of_all_but_the_getack_is_one_of_everything() {
 }
 
 #[test]
+fn an_observer_counts_as_no_replica_and_nothing_waits_for_it() {
+    for is_observer in [false, true] {
+        let mut bench = Bench::new(|config| {
+            (config.min_replicas_to_write, config.diskless_sync_delay_ms) = (1, 0);
+        });
+        let options = ReplicaOptions { capabilities: EOF, is_observer, ..ReplicaOptions::default() };
+        let id = bench.sync_with(0, &options).expect("accepted");
+        bench.feed.snapshot_started(0).expect("asked for");
+        bench.feed.snapshot_finished(0, true);
+        bench.feed.handle_ack(0, id, 0, None);
+        let end = bench.feed.append(1, b"a write");
+        assert_eq!(bench.feed.enough_good_replicas(), !is_observer);
+        assert_eq!(bench.feed.count_acks(0), usize::from(!is_observer));
+        assert_eq!(bench.feed.lagging(2, end).is_empty(), is_observer);
+    }
+}
+
+#[test]
 fn after_a_snapshot_that_failed_the_next_one_waits_longer_each_time() {
     let mut bench = Bench::new(|config| config.diskless_sync = false);
     let mut now_ms = 0;

@@ -64,6 +64,9 @@ pub struct ReplicaOptions {
     pub speaks_dual_channel: bool,
     /// `capa introduction`: the replica wants the master to describe itself in the reply to its `version`.
     pub wants_introduction: bool,
+    /// `capa observer`: a tool reads the stream and keeps no copy, so it counts for neither WAIT nor
+    /// `min-replicas-to-write`, and a shutdown does not wait for it.
+    pub is_observer: bool,
     /// The major number of the replica's `version`; 0 if it has not said.
     pub major_version: u32,
     /// `rdb-channel`: this is a replica's second connection, for a snapshot.
@@ -129,6 +132,7 @@ impl ReplicaOptions {
                     self.speaks_rdb_channel |= value.eq_ignore_ascii_case(b"rdb-channel-repl");
                     self.speaks_dual_channel |= value.eq_ignore_ascii_case(b"dual-channel");
                     self.wants_introduction |= value.eq_ignore_ascii_case(b"introduction");
+                    self.is_observer |= value.eq_ignore_ascii_case(b"observer");
                     Ok(())
                 }
                 b"ack" => return acknowledgement(&args[2 * i..]),
