@@ -76,6 +76,8 @@ pub enum Verb {
     Restore(crate::restore::Arguments),
     /// Compare the data of two deployments, or of each master and its replicas
     Verify(crate::verify::Arguments),
+    /// Copy a deployment or a file into another deployment, follow its writes, and cut over
+    Move(crate::moving::Arguments),
     /// Show, compare or set the directives of all members
     Config(crate::settings::config::Arguments),
     /// Show, compare or change the users of all members

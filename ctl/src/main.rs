@@ -14,12 +14,13 @@ mod history;
 mod init;
 mod maintenance;
 mod membership;
+mod moving;
 mod pages;
 mod remove;
 mod restore;
 mod settings;
-mod span;
 mod sides;
+mod span;
 mod status;
 mod table;
 mod verify;
@@ -67,6 +68,7 @@ fn carry_out(ctl: &mut Ctl, verb: Verb) -> Result {
         Verb::Backup(args) => backup::run(ctl.at(&args.target)?, &args),
         Verb::Restore(args) => restore::run(ctl.at(&args.target)?, &args),
         Verb::Verify(args) => verify::run(ctl, &args),
+        Verb::Move(args) => moving::run(ctl, &args),
         Verb::Config(args) => settings::config::run(ctl.at(&args.target)?, &args),
         Verb::User(args) => settings::user::run(ctl.at(&args.target)?, &args),
         Verb::Password(args) => settings::password::run(ctl.at(&args.target)?, &args),

@@ -4,10 +4,10 @@
 //! get the keys as ordinary writes. So no node restarts, no role changes, and to the guard, an in-sync set and the
 //! Sentinels a restore looks like any other load.
 
-mod contents;
+pub mod contents;
 mod fit;
 mod origin;
-mod replay;
+pub mod replay;
 
 use std::path::{Path, PathBuf};
 

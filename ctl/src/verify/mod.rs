@@ -104,7 +104,9 @@ impl Rules {
 
     /// The time at which something expires once a move has ended.
     fn undeferred(&self, at_ms: i64) -> i64 {
-        moved::true_time(at_ms).inspect(|_| self.met_deferral.store(true, Relaxed)).unwrap_or(at_ms)
+        crate::moving::expiry::true_time(at_ms)
+            .inspect(|_| self.met_deferral.store(true, Relaxed))
+            .unwrap_or(at_ms)
     }
 
     fn expiry_command(&self) -> &'static [u8] {

@@ -1,4 +1,4 @@
-//! What a move that is under way leaves on its target: its position, and expiry times that are deferred.
+//! Reads the position that a move which is under way keeps on its target.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +9,6 @@ use redoubt_wire::slots::SLOT_COUNT;
 use super::reader::{Questions, Reader};
 use super::replies::{Keep, bytes, items};
 use crate::filter::POSITION_PREFIX;
-
-/// A move adds this to expiry times until it ends, so that only the source decides when a key goes.
-const DEFERRAL_MS: i64 = 50_000_000_000_000;
-
-/// The source's time, if `at_ms` is a deferred one.
-pub fn true_time(at_ms: i64) -> Option<i64> {
-    at_ms.checked_sub(DEFERRAL_MS).filter(|at_ms| (1..1 << 42).contains(at_ms))
-}
 
 /// For each replication id, the offset up to which a move has written that stream to the side of `reader`.
 pub fn positions(reader: &mut Reader<'_>, mode: Mode) -> Result<BTreeMap<String, u64>> {

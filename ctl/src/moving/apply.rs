@@ -1,0 +1,239 @@
+//! Turns the commands of a source shard's stream into the writer's rounds.
+
+use std::cell::RefCell;
+
+use redoubt_persist::rdb::payload_version;
+use redoubt_wire::resp::value::encode_command;
+use redoubt_wire::slot_set::SlotSet;
+use redoubt_wire::slots::key_slot;
+
+use super::follow::{Follower, Reader};
+use super::merge::{self, Keys};
+use super::outline::{FOOTER_BYTES, Outline};
+use super::position::{Mark, Point};
+use super::rules::{Action, Rules, Write};
+use super::spool::{Command, Extent};
+use super::target::Job;
+use super::writer::stopped;
+use super::{Fault, Outcome, check, expiry, now_ms, sweep};
+
+/// The place of the command that was just read: the index of its reader, and the offset at which it begins.
+#[derive(Clone, Copy)]
+struct Place {
+    index: usize,
+    start: u64,
+}
+
+impl Reader {
+    /// Whether the transaction that has just begun has arrived up to its EXEC.
+    fn has_whole_transaction(&mut self) -> Outcome<bool> {
+        let (start, mut command, mut is_whole) = (self.cursor.at, Command::default(), false);
+        while !is_whole && self.cursor.command(&mut command)? {
+            is_whole = command.args()[0].eq_ignore_ascii_case(b"exec");
+        }
+        self.cursor.at = start;
+        Ok(is_whole)
+    }
+}
+
+impl Follower<'_> {
+    /// Adds a lane's commands to the round. Returns whether it stopped because the round is full.
+    pub fn read(&mut self, index: usize) -> Outcome<bool> {
+        let (mut command, mut in_transaction, now_ms) = (Command::default(), false, now_ms());
+        loop {
+            if self.writer.is_overfull() || self.writer.is_full() && !in_transaction {
+                return Ok(true);
+            }
+            let place = Place { index, start: self.readers[index].cursor.at };
+            if self.job.args.merge && place.start >= self.readers[index].foreign.1 {
+                self.find_foreign_keys(index)?;
+            }
+            let reader = &mut self.readers[index];
+            if !reader.cursor.command(&mut command).map_err(Fault::Final)? {
+                return Ok(false);
+            }
+            let (args, end, marks) = (command.args(), reader.cursor.at, &self.writer.marks);
+            let (owned, foreign) = (&reader.lane.shard.slots, &reader.foreign.0);
+            let lacks = |slot: u16| {
+                owned.contains(slot) && marks[usize::from(slot)].at.is_some_and(|at| at.offset < end)
+            };
+            let is_foreign = &|db, key: &[u8]| !foreign.is_empty() && foreign.contains(&(db, key.to_vec()));
+            let by_slot = self.writer.target.is_cluster;
+            let rules = Rules { scope: &self.job.scope, by_slot, catalog: &self.catalog, is_foreign };
+            let lacking = |slots: &SlotSet| slots.iter().filter(|slot| lacks(*slot)).collect::<SlotSet>();
+            match rules.judge(reader.db, &args, lacks) {
+                Action::Skip => {}
+                Action::Select(db) => reader.db = db,
+                Action::Begin => {
+                    in_transaction = reader.has_whole_transaction()?;
+                    if !in_transaction {
+                        reader.cursor.at = place.start;
+                        return Ok(false);
+                    }
+                }
+                Action::End => in_transaction = false,
+                Action::Libraries => (self.libraries_differ, self.writes) = (true, self.writes + 1),
+                Action::Write(writes) => {
+                    self.writes += 1;
+                    for write in writes {
+                        self.defer_compared_fields(place, &write)?;
+                        self.write(place, write, &command.far, now_ms).map_err(|fault| match fault {
+                            fault if self.writer.has_failed => fault,
+                            Fault::Final(why) | Fault::Passing(why) => self.give_up(place, &why),
+                        })?;
+                    }
+                }
+                Action::Flush(db, slots) => {
+                    let slots = lacking(&slots);
+                    self.flush(place, &slots, db)?;
+                }
+                Action::CopyAgain => {
+                    let slots = lacking(&SlotSet::full());
+                    if !slots.is_empty() {
+                        self.advance_to(place);
+                        self.writer.commit_with(&slots, Mark::stale)?;
+                        return Err(Fault::Passing("The source has swapped two databases.".into()));
+                    }
+                }
+                Action::Refuse(why) => return Err(self.give_up(place, &check::cannot_carry(&args, &why))),
+            }
+        }
+    }
+
+    /// Asks the target which of the keys that a lane's next commands name are its own.
+    fn find_foreign_keys(&mut self, index: usize) -> Outcome {
+        let (reader, named) = (&mut self.readers[index], RefCell::new(Keys::new()));
+        let is_foreign = &|db, key: &[u8]| {
+            named.borrow_mut().insert((db, key.to_vec()));
+            false
+        };
+        let rules = Rules { scope: &self.job.scope, by_slot: false, catalog: &self.catalog, is_foreign };
+        let (start, mut db, mut command) = (reader.cursor.at, reader.db, Command::default());
+        while named.borrow().len() < merge::KEYS_AT_ONCE
+            && reader.cursor.command(&mut command).map_err(Fault::Final)?
+        {
+            if let Action::Select(selected) = rules.judge(db, &command.args(), |_| true) {
+                db = selected;
+            }
+        }
+        let end = std::mem::replace(&mut reader.cursor.at, start);
+        reader.foreign = (merge::foreign_among(&mut self.writer.target, named.take())?, end);
+        Ok(())
+    }
+
+    /// Defers again the times of the fields that a command compares with a deferred time. They have their true times if
+    /// a cut-over has begun.
+    fn defer_compared_fields(&mut self, place: Place, Write { slot, db, words, .. }: &Write<'_>) -> Outcome {
+        let has_true_times = self.writer.marks[usize::from(*slot)].due_ms.is_some();
+        let Some(fields) = has_true_times.then(|| expiry::compared_fields(words)).flatten() else {
+            return Ok(());
+        };
+        self.advance_to(place);
+        self.writer.commit()?;
+        let (key, count) = (&*words[1], fields.len().to_string());
+        let head = [b"HPEXPIRETIME", key, b"FIELDS", count.as_bytes()];
+        let question: Vec<&[u8]> = head.into_iter().chain(fields.iter().map(|field| &**field)).collect();
+        let times = self.writer.target.call_all(&[Job::of(*db, &question)])?.remove(0);
+        for (field, time) in fields.iter().zip(times.as_slice().unwrap_or_default()) {
+            if let Some(Ok(at_ms)) = time.as_integer().filter(|at_ms| *at_ms > 0).map(expiry::defer) {
+                let at = at_ms.to_string();
+                self.writer.push(
+                    *slot,
+                    *db,
+                    &[b"HPEXPIREAT", key, at.as_bytes(), b"FIELDS", b"1", field],
+                    &[],
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, place: Place, write: Write<'_>, far: &[Extent], now_ms: i64) -> Outcome {
+        let Write { slot, db, mut words, keys } = write;
+        if let Err(why) = expiry::defer_in(&mut words, now_ms) {
+            let args: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
+            return Err(Fault::Final(check::cannot_carry(&args, &why)));
+        }
+        let is_removal = words[0].eq_ignore_ascii_case(b"del") || words[0].eq_ignore_ascii_case(b"unlink");
+        for (db, key) in keys {
+            self.writer.note(key_slot(key), db, key, is_removal);
+            if let Some((names, spool)) = self.written_keys.as_mut().filter(|_| !is_removal) {
+                encode_command(names, &[db.to_string().as_bytes(), key]);
+                if names.len() >= 1 << 16 {
+                    spool.append(&std::mem::take(names))?;
+                }
+            }
+        }
+        match &words[..] {
+            [name, key, at, payload, ..] if **name == *b"RESTORE" && payload.len() > FOOTER_BYTES => {
+                if let Some(payload) = Extent::behind(payload, far) {
+                    return self.restore_in_pieces(place, db, key, at, payload);
+                }
+                let (value, version) = (&payload[..payload.len() - FOOTER_BYTES], payload_version(payload));
+                self.job.packer.whole(key, at, value, version.unwrap_or(0), &mut |words, far| {
+                    self.writer.push(slot, db, words, far);
+                    Ok(())
+                })
+            }
+            _ => {
+                self.writer.push(slot, db, &words, far);
+                Ok(())
+            }
+        }
+    }
+
+    /// Carries out a RESTORE whose payload lies on disk. That takes many rounds, and the slot is stale until the last.
+    fn restore_in_pieces(
+        &mut self,
+        place: Place,
+        db: u32,
+        name: &[u8],
+        at: &[u8],
+        payload: &Extent,
+    ) -> Outcome {
+        let ((mut outline, key), slot) = (Outline::of_payload(db, name, payload)?, key_slot(name));
+        self.advance_to(place);
+        let (writer, mark) = (&mut self.writer, usize::from(slot));
+        let before = writer.marks[mark];
+        writer.marks[mark] = before.stale();
+        self.job.packer.key(&mut outline, &key, &mut |words, far| {
+            writer.commit_if_full()?;
+            writer.push(slot, db, words, far);
+            Ok(())
+        })?;
+        if at != b"0" {
+            writer.push(slot, db, &[b"PEXPIREAT", name, at], &[]);
+        }
+        writer.marks[mark] = before;
+        Ok(())
+    }
+
+    /// Makes the marks say that the slots have all that was read, up to the command at `place`.
+    fn advance_to(&mut self, Place { index, start }: Place) {
+        let end = std::mem::replace(&mut self.readers[index].cursor.at, start);
+        self.readers.iter().for_each(|reader| reader.advance(&mut self.writer.marks));
+        self.readers[index].cursor.at = end;
+    }
+
+    /// Ends the run at a command that cannot be carried over. More such commands may follow it, so the whole shard has to
+    /// be copied again.
+    fn give_up(&mut self, place: Place, why: &str) -> Fault {
+        self.advance_to(place);
+        stopped(why, self.writer.commit_with(&self.readers[place.index].lane.shard.slots, Mark::stale))
+    }
+
+    /// Carries out a command that empties these slots.
+    fn flush(&mut self, place: Place, slots: &SlotSet, db: Option<u32>) -> Outcome {
+        if slots.is_empty() {
+            return Ok(());
+        }
+        self.writes += 1;
+        self.advance_to(place);
+        self.writer.commit()?;
+        let due_ms = slots.iter().filter_map(|slot| self.writer.marks[usize::from(slot)].due_ms).min();
+        sweep::sweep(self.job, &mut self.writer, slots, db)?;
+        let Reader { lane, cursor, db, .. } = &self.readers[place.index];
+        let at = Some(Point { history: lane.lineage.history, offset: cursor.at, db: *db });
+        self.writer.commit_with(slots, |_| Mark { at, due_ms })
+    }
+}

@@ -1,0 +1,409 @@
+//! Ends a move: gives the keys their true expiry times, holds the source's writes, applies the last of them, and removes
+//! the move's own keys.
+//!
+//! The hold has to be short, and there may be millions of expiry times. So all that lie far enough ahead are restored
+//! before it, and the marks say until when that is harmless. Only the keys that expire soon, or that are written
+//! meanwhile, are left for the hold.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use redoubt_admin::deployment::Mode;
+use redoubt_admin::link::{Link, strings, text};
+use redoubt_wire::resp::number::parse_integer;
+use redoubt_wire::resp::value::encode_command;
+use redoubt_wire::slot_set::SlotSet;
+use redoubt_wire::slots::key_slot;
+
+use super::about::{self, About, REPLICAS_WAIT_MS, Watched};
+use super::follow::Follower;
+use super::refusal::{self, Former};
+use super::spool::{Command, Cursor, Spool};
+use super::target::Job;
+use super::writer::Writer;
+use super::{Fault, Move, Outcome, Patience, check, expiry, layout, now_ms, sweep};
+
+/// An expiry time counts as far if it lies this much ahead, and a further millisecond for every five keys. Half of that
+/// is the time that the cut-over may take, and half allows for clocks that differ.
+const FAR_MS: i64 = 120_000;
+/// The marks' `due_ms` is lowered in steps of this size, since each step changes all marks.
+const DUE_STEP_MS: i64 = 10_000;
+/// The writes are held once catching up takes no longer than this, or than a quarter of `--hold` after many attempts.
+const CAUGHT_UP: Duration = Duration::from_millis(500);
+const ATTEMPTS: usize = 10;
+const TOO_SLOW: &str =
+    "The target does not keep up with the source's writes. Wait for fewer of them, or raise --hold.";
+/// The keys, and the hashes, that are asked for at once.
+const KEYS_AT_ONCE: usize = 4096;
+const HASHES_AT_ONCE: usize = 64;
+
+/// Gives keys and fields their true expiry times.
+struct Restorer {
+    /// Times before this one stay deferred.
+    from_ms: i64,
+    /// The marks' `due_ms` once a time is restored. A time that is near lowers it.
+    due_ms: i64,
+    /// The target has hashes with fields that expire.
+    has_fields: bool,
+    has_begun: bool,
+}
+
+impl Restorer {
+    /// Returns `None` if nothing on the target expires. `times` gets the number of keys, and returns `from_ms`
+    /// and `due_ms`.
+    fn new(job: &Move<'_>, times: impl FnOnce(u64) -> (i64, i64)) -> Outcome<Option<Restorer>> {
+        let shards = layout::look(&job.to)?;
+        let sum = |figure| shards.iter().map(|shard| shard.sum(figure)).sum::<u64>();
+        let (has_fields, (from_ms, due_ms)) =
+            (sum("subexpiry") + sum("keys_with_volatile_items") > 0, times(sum("keys")));
+        Ok((has_fields || sum("expires") > 0).then_some(Restorer {
+            from_ms,
+            due_ms,
+            has_fields,
+            has_begun: false,
+        }))
+    }
+
+    /// A restorer that leaves no time deferred.
+    fn of_all(job: &Move<'_>) -> Outcome<Option<Restorer>> {
+        Restorer::new(job, |_| (0, now_ms() + FAR_MS))
+    }
+
+    /// Restores the times of these keys. Returns the keys of which a time stays deferred.
+    fn restore<'k>(
+        &mut self,
+        writer: &mut Writer<'_>,
+        db: u32,
+        keys: &'k [Vec<u8>],
+    ) -> Outcome<Vec<&'k [u8]>> {
+        let ask = |name: &[u8]| keys.iter().map(|key| Job::of(db, &[name, key])).collect::<Vec<_>>();
+        let mut left = Vec::new();
+        for (key, time) in keys.iter().zip(writer.target.call_all(&ask(b"PEXPIRETIME"))?) {
+            if !self.restore_one(writer, db, key, None, time.as_integer()) {
+                left.push(&key[..]);
+            }
+        }
+        if self.has_fields {
+            let types = keys.iter().zip(writer.target.call_all(&ask(b"TYPE"))?);
+            let mut hashes: Vec<_> = types
+                .filter(|(_, kind)| text(kind) == "hash")
+                .map(|(key, _)| (&key[..], "0".to_owned()))
+                .collect();
+            while !hashes.is_empty() {
+                let some = hashes.split_off(hashes.len().saturating_sub(HASHES_AT_ONCE));
+                hashes.extend(self.restore_fields(writer, db, some, &mut left)?);
+                writer.commit_if_full()?;
+            }
+        }
+        writer.commit_if_full()?;
+        Ok(left)
+    }
+
+    /// Restores the times of the next fields of each hash, from its cursor on. Returns the hashes that have more.
+    fn restore_fields<'k>(
+        &mut self,
+        writer: &mut Writer<'_>,
+        db: u32,
+        hashes: Vec<(&'k [u8], String)>,
+        left: &mut Vec<&'k [u8]>,
+    ) -> Outcome<Vec<(&'k [u8], String)>> {
+        let scan = |(key, cursor): &(&[u8], String)| {
+            Job::of(db, &[b"HSCAN", key, cursor.as_bytes(), b"COUNT", b"1000", b"NOVALUES"])
+        };
+        let pages = writer.target.call_all(&hashes.iter().map(scan).collect::<Vec<_>>())?;
+        let (mut unfinished, mut asked, mut jobs) = (Vec::new(), Vec::new(), Vec::new());
+        for ((key, _), page) in hashes.into_iter().zip(&pages) {
+            let Some([cursor, names]) = page.as_slice() else { continue };
+            unfinished.extend(Some((key, text(cursor))).filter(|(_, cursor)| cursor != "0"));
+            let (names, count) = (strings(names), strings(names).len().to_string());
+            if !names.is_empty() {
+                jobs.push(Job::of(
+                    db,
+                    &[&[b"HPEXPIRETIME", key, b"FIELDS", count.as_bytes()], &names[..]].concat(),
+                ));
+                asked.push((key, names));
+            }
+        }
+        for ((key, names), times) in asked.into_iter().zip(writer.target.call_all(&jobs)?) {
+            for (name, time) in names.into_iter().zip(times.as_slice().unwrap_or_default()) {
+                if !self.restore_one(writer, db, key, Some(name), time.as_integer())
+                    && left.last() != Some(&key)
+                {
+                    left.push(key);
+                }
+            }
+        }
+        Ok(unfinished)
+    }
+
+    /// Restores the time of a key or of its field. Returns `false` if it stays deferred.
+    fn restore_one(
+        &mut self,
+        writer: &mut Writer<'_>,
+        db: u32,
+        key: &[u8],
+        field: Option<&[u8]>,
+        time: Option<i64>,
+    ) -> bool {
+        let Some(at_ms) = time.and_then(expiry::true_time) else { return true };
+        if at_ms < self.from_ms {
+            return false;
+        }
+        let due_ms = at_ms - FAR_MS / 2;
+        let is_nearer = due_ms < self.due_ms && self.due_ms > 0;
+        if is_nearer {
+            self.due_ms = if due_ms > now_ms() { due_ms / DUE_STEP_MS * DUE_STEP_MS } else { 0 };
+        }
+        if !std::mem::replace(&mut self.has_begun, true) || is_nearer {
+            writer
+                .marks
+                .iter_mut()
+                .for_each(|it| it.due_ms = Some(it.due_ms.unwrap_or(i64::MAX).min(self.due_ms)));
+        }
+        let (slot, at) = (key_slot(key), at_ms.to_string());
+        match field {
+            None => writer.push(slot, db, &[b"PEXPIREAT", key, at.as_bytes()], &[]),
+            Some(field) => {
+                writer.push(slot, db, &[b"HPEXPIREAT", key, at.as_bytes(), b"FIELDS", b"1", field], &[])
+            }
+        }
+        true
+    }
+}
+
+/// Gives all keys their true expiry times.
+pub fn restore_all(job: &Move<'_>, writer: &mut Writer<'_>) -> Outcome {
+    if let Some(mut restorer) = Restorer::of_all(job)? {
+        sweep::walk(job, &SlotSet::full(), |db, keys| restorer.restore(writer, db, &keys).map(drop))?;
+    }
+    writer.commit()
+}
+
+/// Fails unless the target still has all that was written. Warns if its replicas do not.
+pub fn demand_kept(job: &Move<'_>, writer: &mut Writer<'_>) -> Outcome {
+    for master in writer.target.wait_for_replicas(REPLICAS_WAIT_MS)? {
+        job.say(format_args!("[WARNING] Not all replicas of {master} have confirmed the last writes yet."));
+    }
+    writer.demand_intact()
+}
+
+impl Follower<'_> {
+    pub fn cut_over(&mut self) -> Outcome {
+        let job = self.job;
+        self.demand_right_to_hold()?;
+        self.follow_closely(None)?;
+        let (left, restored_ms) = (Spool::new(0), now_ms());
+        let far = |keys: u64| FAR_MS + keys as i64 / 5 + 2 * job.args.hold_ms as i64;
+        if let Some(mut restorer) =
+            Restorer::new(job, |keys| (restored_ms + far(keys), restored_ms + far(keys) / 2))?
+        {
+            job.say(">>> Giving the keys their true expiry times");
+            sweep::walk(job, &SlotSet::full(), |db, keys| {
+                let mut names = Vec::new();
+                for key in restorer.restore(&mut self.writer, db, &keys)? {
+                    encode_command(&mut names, &[db.to_string().as_bytes(), key]);
+                }
+                left.append(&names).map_err(Fault::Final)
+            })?;
+            self.writer.commit()?;
+        }
+        self.written_keys = Some((Vec::new(), left.clone()));
+        let nodes = self.source_nodes()?;
+        self.follow_closely(Some(ATTEMPTS))?;
+        self.watch()?;
+
+        job.say(">>> Holding the source's writes");
+        let (start, mut changed) = (Instant::now(), Vec::new());
+        let outcome =
+            self.hold(job.args.hold_ms).and_then(|()| self.finish(start, &left, &nodes, &mut changed));
+        let (refuses, is_proven) = outcome.map_err(|fault| self.give_back(start, &changed, fault))?;
+        if refuses {
+            self.release();
+        }
+        job.ctl.out.record("held_ms", start.elapsed().as_millis() as u64);
+        job.ctl.out.record("source_refuses_writes", refuses);
+        job.ctl.out.record("has_every_write", is_proven);
+        let to = &job.to.name;
+        job.say(match is_proven {
+            true => format!("[OK] The target has every write. Switch the applications to {to} now."),
+            false => format!(
+                "[WARNING] {} Switch the applications to {to} if `redoubtctl verify` finds no difference.",
+                check::UNPROVEN
+            ),
+        });
+        if refuses {
+            job.say(format_args!(
+                "The source held its writes for {} ms, and now refuses them. `redoubtctl config set {} {}` would \
+                 let it take writes again.",
+                start.elapsed().as_millis(),
+                self.from.name,
+                changed[0].directive()
+            ));
+        } else {
+            let until = chrono::Local::now()
+                + (Duration::from_millis(job.args.hold_ms).saturating_sub(start.elapsed()));
+            job.say(format_args!(
+                "[WARNING] The source holds its writes until {}. What it takes after that is not moved.",
+                until.format("%H:%M:%S")
+            ));
+        }
+        Ok(())
+    }
+
+    /// Holds the writes of the source's masters for this long.
+    fn hold(&self, ms: u64) -> Outcome {
+        let mut masters = self.readers.iter().map(|reader| &reader.lane.shard.link);
+        let held = masters.try_for_each(|link| link.call(format!("CLIENT PAUSE {ms} WRITE")).map(drop));
+        held.map_err(|why| Fault::Final(format!("{why}\nThe source's writes cannot be held.")))
+    }
+
+    /// Ends the hold. Where that fails, it ends at its time limit.
+    fn release(&self) {
+        self.readers.iter().for_each(|reader| drop(reader.lane.shard.link.call("CLIENT UNPAUSE")));
+    }
+
+    fn demand_right_to_hold(&self) -> Outcome {
+        match self.readers.iter().map(|reader| &reader.lane.shard).find(|it| it.info.get("role") != "master")
+        {
+            Some(shard) => Err(Fault::Final(format!(
+                "Node {} is a replica, and cannot hold writes. Name its master.",
+                shard.link.address
+            ))),
+            None => self.hold(0),
+        }
+    }
+
+    /// Lets the source take writes again after a cut-over has failed, and returns the fault to report.
+    fn give_back(&mut self, start: Instant, changed: &[Former], fault: Fault) -> Fault {
+        let is_late = start.elapsed().as_millis() >= self.job.args.hold_ms.into();
+        // The run that has taken the move over may have told the applications to switch.
+        if About::read(&mut self.writer.target).is_ok_and(|about| about.run() != self.writer.run) {
+            changed.iter().for_each(|former| former.warn(self.job));
+        } else {
+            refusal::take_back(self.job, self.from, changed);
+            self.release();
+        }
+        match fault {
+            Fault::Passing(why) if is_late => Fault::Final(format!(
+                "{why}\nThe cut-over took longer than --hold. Raise that, and run this again."
+            )),
+            fault => fault,
+        }
+    }
+
+    /// Follows until all slots are followed, and the target is only a moment behind.
+    fn follow_closely(&mut self, attempts: Option<usize>) -> Outcome {
+        let (mut patience, mut quickest) = (Patience::new(self.job.ctl.timeout), Duration::MAX);
+        for attempt in 0.. {
+            let start = Instant::now();
+            self.catch_up(None)?;
+            let is_late = attempt >= attempts.unwrap_or(0);
+            let allowed =
+                CAUGHT_UP.max(Duration::from_millis(if is_late { self.job.args.hold_ms / 4 } else { 0 }));
+            match self.missing_slots().iter().next() {
+                Some(slot) => patience.wait(&unsettled(slot))?,
+                None if start.elapsed() <= allowed => break,
+                None if start.elapsed() < quickest => {
+                    (patience, quickest) = (Patience::new(self.job.ctl.timeout), start.elapsed());
+                }
+                None if is_late => patience.wait(TOO_SLOW)?,
+                None => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Connects to all nodes of the source that answer, since a replica may be promoted later.
+    fn source_nodes(&self) -> Outcome<Vec<Link>> {
+        let deployment = self.from.survey()?;
+        for shard in self.readers.iter().map(|reader| &reader.lane.shard) {
+            if !deployment.masters().any(|node| node.member.info.get("run_id") == shard.info.get("run_id")) {
+                return Err(format!("Node {} is no master any more.", shard.link.address).into());
+            }
+        }
+        // The replicas of a server without Sentinels may be of any use to their operator, and are left alone.
+        let counts = |node: &&_| deployment.mode != Mode::Standalone || deployment.is_master(node);
+        let nodes = deployment.nodes.iter().filter(counts).filter(|node| node.member.answers());
+        Ok(nodes.map(|node| self.from.connect(&node.member.address)).collect::<Result<_, _>>()?)
+    }
+
+    /// Does all that has to happen while the source's writes are held. Each node that may now refuse writes is added to
+    /// `changed`. Returns whether all nodes do, and whether the source is known to have told of all its writes.
+    fn finish(
+        &mut self,
+        start: Instant,
+        left: &Arc<Spool>,
+        nodes: &[Link],
+        changed: &mut Vec<Former>,
+    ) -> Outcome<(bool, bool)> {
+        let (job, deadline) = (self.job, start + Duration::from_millis(self.job.args.hold_ms));
+        self.catch_up(Some(deadline))?;
+        self.watch()?;
+        self.demand_all_slots()?;
+        self.is_ending = true;
+        let writes = self.writes;
+        self.restore_listed(left)?;
+        self.copy_libraries()?;
+        demand_kept(job, &mut self.writer)?;
+        // A source of which only a part has moved still has to serve the rest.
+        let refuses = job.scope.is_everything() && refusal::refuse_writes(&mut self.writer, nodes, changed)?;
+        if !refuses {
+            refusal::take_back(job, self.from, &std::mem::take(changed));
+        }
+        let mut is_proven = true;
+        for reader in self.readers.iter().filter(|_| job.args.scan) {
+            is_proven &= check::demand_events(&reader.lane.shard)?;
+        }
+        self.catch_up(Some(deadline))?;
+        self.watch()?;
+        self.demand_all_slots()?;
+        // Sentinels may have taken a master that holds writes for dead, and not all of them know of the failover yet.
+        let is_master =
+            |link: &&Link| link.info("INFO replication").is_ok_and(|info| info.get("role") == "master");
+        if self.readers[0].lane.shard.mode == Mode::Sentinel && nodes.iter().filter(is_master).count() > 1 {
+            return Err(Fault::Passing("The source is failing over.".into()));
+        }
+        if self.writes != writes || deadline < Instant::now() {
+            return Err(Fault::Passing("The source has taken writes although they were to be held.".into()));
+        }
+        let record = about::remove(job, &mut self.writer)?;
+        if !refuses && deadline < Instant::now() {
+            // With its record the move can go on, from a new copy.
+            let watched = Watched::read(&mut self.writer.target)?;
+            if !watched.about.exists() {
+                watched.set(&self.writer.target, record.fields())?;
+            }
+            return Err(Fault::Passing(
+                "The source may have taken writes while the move was being ended.".into(),
+            ));
+        }
+        Ok((refuses, is_proven))
+    }
+
+    fn demand_all_slots(&self) -> Outcome {
+        self.missing_slots().iter().next().map_or(Ok(()), |slot| Err(Fault::Passing(unsettled(slot))))
+    }
+
+    /// Restores the times of the keys that the spool lists, and of those that were written since.
+    fn restore_listed(&mut self, left: &Arc<Spool>) -> Outcome {
+        left.append(&self.written_keys.take().map(|(names, _)| names).unwrap_or_default())?;
+        let Some(mut restorer) = Restorer::of_all(self.job)? else { return Ok(()) };
+        let (mut cursor, mut command) = (Cursor::new(left, 0), Command::default());
+        while cursor.at < cursor.end {
+            let mut keys = std::collections::BTreeMap::<u32, std::collections::BTreeSet<Vec<u8>>>::new();
+            for _ in 0..KEYS_AT_ONCE {
+                if let (true, [db, key]) = (cursor.command(&mut command)?, &command.args()[..]) {
+                    keys.entry(parse_integer(db).unwrap_or(0) as u32).or_default().insert(key.to_vec());
+                }
+            }
+            for (db, keys) in keys {
+                restorer.restore(&mut self.writer, db, &Vec::from_iter(keys))?;
+            }
+        }
+        self.writer.commit()
+    }
+}
+
+fn unsettled(slot: u16) -> String {
+    format!("Slot {slot} of the source is being migrated or has no owner. See `redoubtctl cluster check`.")
+}

@@ -1,0 +1,274 @@
+//! `move`: copies a deployment or a file into another deployment of any shape, and follows the source's writes.
+//!
+//! ```text
+//! source shard ─► tap ─► spool on disk ─► rules ─► writer ─► one transaction for each slot ─► target
+//!                                                               └ with the slot's mark
+//! ```
+//!
+//! The target keeps the move's position with its data (`position.rs`, `writer.rs`), so nothing is applied twice or
+//! missed, and this program has no state. It works in *passes*. A pass reads the marks, copies the slots that the source
+//! cannot continue (`source.rs`), and then follows (`follow.rs`, `apply.rs`). Whatever goes wrong on either side ends the pass, and
+//! the next one begins exactly as a new run would. `expiry.rs` keeps keys from expiring ahead of the stream, and
+//! `cut_over.rs` ends the move.
+
+mod about;
+mod apply;
+mod check;
+mod cut_over;
+pub mod expiry;
+mod follow;
+mod layout;
+mod merge;
+mod outline;
+mod packer;
+mod passes;
+mod position;
+mod refusal;
+mod rules;
+mod scan;
+mod snapshot;
+mod source;
+mod spool;
+mod streams;
+mod sweep;
+mod tap;
+mod target;
+mod writer;
+
+use std::fmt::Display;
+use std::fs::File;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use packer::Packer;
+use passes::Passes;
+use redoubt_admin::Result;
+use redoubt_admin::deployment::Deployment;
+use redoubt_admin::terminal::{joined, printable};
+use redoubt_wire::slot_set::SlotSet;
+use rules::Scope;
+use snapshot::Snapshot;
+use source::Source;
+use spool::{Spool, Stop};
+
+use crate::ctl::Ctl;
+use crate::filter::Filter;
+use crate::restore::replay;
+use crate::sides::{self, Side};
+
+/// The first and the longest pause before something is tried again.
+const FIRST_PAUSE: Duration = Duration::from_millis(2);
+const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+const REPORT_PERIOD: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Args)]
+#[command(after_help = sides::HELP)]
+pub struct Arguments {
+    /// The deployment to copy; or a snapshot, an append-only file or its folder
+    #[arg(value_name = "FROM")]
+    from: String,
+    /// The deployment that gets the data
+    #[arg(value_name = "TO")]
+    to: String,
+    /// End the move: hold the source's writes, apply the last one, and say when to switch
+    #[arg(long)]
+    cut_over: bool,
+    /// The longest time for which the cut-over holds writes
+    #[arg(long = "hold", value_name = "TIME", requires = "cut_over")]
+    #[arg(default_value = "30s", value_parser = crate::span::timeout)]
+    hold_ms: u64,
+    /// End the move without a cut-over. The target keeps the keys that it has
+    #[arg(long, conflicts_with_all = [
+        "cut_over", "merge", "scan", "into_db", "allow_shrink", "skip_memory_check", "patterns", "exceptions", "databases"
+    ])]
+    abandon: bool,
+    /// Move into a target that has other keys, and remember the name of each key that is written
+    #[arg(long)]
+    merge: bool,
+    /// The target's database for the one that --db names
+    #[arg(long, value_name = "N", requires = "databases")]
+    into_db: Option<u32>,
+    /// The most bytes to send to the target in a second, such as 20mb
+    #[arg(long, value_name = "SIZE", value_parser = rate)]
+    rate_limit: Option<u64>,
+    /// Read the source with SCAN, DUMP and keyspace events, since it refuses PSYNC
+    #[arg(long)]
+    scan: bool,
+    /// Follow a source that has restarted with less than half of its keys, and delete the others on the target
+    #[arg(long)]
+    allow_shrink: bool,
+    /// Begin even if the target's memory seems too small
+    #[arg(long)]
+    skip_memory_check: bool,
+    #[command(flatten)]
+    filter: Filter,
+}
+
+/// What stays the same during a run.
+pub struct Move<'a> {
+    ctl: &'a Ctl,
+    args: &'a Arguments,
+    scope: Scope,
+    to: Side,
+    /// The target as it was when the run began.
+    target: Deployment,
+    packer: Packer,
+}
+
+/// The reason why a pass ends.
+#[derive(Debug)]
+pub enum Fault {
+    /// A new pass may succeed.
+    Passing(String),
+    /// The operator has to act.
+    Final(String),
+}
+
+pub type Outcome<T = ()> = std::result::Result<T, Fault>;
+
+/// Growing pauses, up to a limit on their sum.
+struct Patience {
+    since: Option<Instant>,
+    pause: Duration,
+    limit: Duration,
+}
+
+/// Says when the next line of progress is due.
+struct Ticker(Instant);
+
+pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
+    if args.into_db.is_some() && args.filter.databases.len() != 1 {
+        return Err("--into-db takes the keys of one database. Name just one with --db.".into());
+    }
+    let is_file = !args.from.starts_with('@') && Path::new(&args.from).exists();
+    if is_file && (args.cut_over || args.scan || args.allow_shrink) {
+        return Err(
+            "--cut-over, --scan and --allow-shrink do not apply to a file. Its move ends by itself.".into()
+        );
+    }
+    if !is_file && !args.from.starts_with('@') && !args.from.contains(':') {
+        return Err(format!("{} is neither a file nor an address such as 10.0.0.1:6379.", args.from));
+    }
+    let (from, to) = match is_file {
+        true => (None, Side::only(ctl, Some(&args.to))?),
+        false => Side::both(ctl, &args.from, &args.to).map(|[from, to]| (Some(from), to))?,
+    };
+    // The first answer also names the Sentinels, which spares the survey the wait for their hello.
+    let target = to.masters().and_then(|_| to.survey())?;
+    let (scope, packer) =
+        (Scope { filter: args.filter.clone(), into_db: args.into_db }, Packer::new(&target, !is_file));
+    let job = &Move { ctl, args, scope, to, target, packer };
+    let mut passes = Passes::new(job);
+    let outcome = match from {
+        _ if args.abandon => passes.repeat(|passes| passes.abandon(from.as_ref())),
+        Some(side) => {
+            side.masters()?;
+            let mut source = Source::new(side);
+            passes.repeat(|passes| passes.follow(&mut source))
+        }
+        None => {
+            open_file(job).and_then(|(path, snapshot)| passes.repeat(|passes| passes.load(&path, &snapshot)))
+        }
+    };
+    outcome.map_err(|(Fault::Passing(why) | Fault::Final(why))| {
+        let unchanged = if passes.has_begun() { "" } else { "\nNothing was changed." };
+        format!("{}{unchanged}", joined(why.lines().map(printable), "\n"))
+    })
+}
+
+/// Reads the file that is the source. Returns its path without symbolic links, and its keys.
+fn open_file(job: &Move<'_>) -> Outcome<(String, Arc<Snapshot>)> {
+    let unreadable = |error| Fault::Final(format!("Cannot read {}: {error}", job.args.from));
+    let mut path = Path::new(&job.args.from).canonicalize().map_err(unreadable)?;
+    if path.is_dir() {
+        let files = path.read_dir().map_err(unreadable)?.flatten().map(|entry| entry.path());
+        let [manifest] = &files.filter(|file| replay::is_manifest(file)).collect::<Vec<_>>()[..] else {
+            let fix = "Name a file in it, or bring a backup back with `redoubtctl restore`.";
+            return Err(Fault::Final(format!(
+                "{} is not the folder of one append-only file. {fix}",
+                path.display()
+            )));
+        };
+        path = manifest.clone();
+    }
+    let file = match path.extension().is_some_and(|ending| ending == "aof" || ending == "manifest") {
+        true => replay::into_snapshot(job.ctl, &path).map_err(Fault::Final)?,
+        false => File::open(&path).map_err(unreadable)?,
+    };
+    let (name, spool) = (path.display().to_string(), Spool::of_file(file).map_err(unreadable)?);
+    Ok((name.clone(), Arc::new(Snapshot::inspect(name, spool, SlotSet::full(), &job.scope, &job.packer)?)))
+}
+
+impl Move<'_> {
+    /// Prints a line that may hold a member's text.
+    fn say(&self, line: impl Display) {
+        self.ctl.out.say(printable(&line.to_string()));
+    }
+}
+
+impl From<String> for Fault {
+    /// The error of a connection or of a command, which passes unless rights are missing.
+    fn from(why: String) -> Fault {
+        let is_denied = ["NOAUTH", "WRONGPASS", "NOPERM"].iter().any(|code| why.contains(code));
+        if is_denied { Fault::Final(why) } else { Fault::Passing(why) }
+    }
+}
+
+impl From<Stop> for Fault {
+    fn from(stop: Stop) -> Fault {
+        Fault::Final(match stop {
+            Stop::Short => "the data are cut off before their end.".into(),
+            Stop::Bad(why) => format!("{}.", why.trim_end_matches('.')),
+        })
+    }
+}
+
+impl Patience {
+    fn new(limit: Duration) -> Patience {
+        Patience { since: None, pause: FIRST_PAUSE, limit }
+    }
+
+    /// Pauses, or fails if `obstacle` or others like it have lasted too long.
+    fn wait(&mut self, obstacle: &str) -> Outcome {
+        let waited = self.since.get_or_insert_with(Instant::now).elapsed();
+        // The pause shows the number of attempts, of which a single one may take longer than the limit.
+        if waited > self.limit && self.pause >= 8 * FIRST_PAUSE {
+            return Err(Fault::Final(format!(
+                "Gave up after {waited:.0?} (--timeout): {obstacle}\nWhen that is fixed, run this again to go on."
+            )));
+        }
+        std::thread::sleep(self.pause);
+        self.pause = (self.pause * 2).min(LONGEST_PAUSE);
+        Ok(())
+    }
+}
+
+impl Ticker {
+    fn new() -> Ticker {
+        Ticker(Instant::now())
+    }
+
+    fn is_due(&mut self) -> bool {
+        let is_due = self.0.elapsed() >= REPORT_PERIOD;
+        if is_due {
+            self.0 = Instant::now();
+        }
+        is_due
+    }
+}
+
+fn rate(text: &str) -> Result<u64> {
+    let bytes = redoubt_wire::directives::memory(text.as_bytes()).filter(|bytes| *bytes >= 1000);
+    bytes.ok_or_else(|| "write a size of at least 1k, such as 20mb".into())
+}
+
+fn now_ms() -> i64 {
+    chrono::Utc::now().timestamp_millis()
+}
+
+/// Waits for a thread, and passes on its panic if it had one.
+fn joined_thread<T>(thread: std::thread::ScopedJoinHandle<'_, T>) -> T {
+    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}

@@ -1,0 +1,126 @@
+//! Makes the source's nodes refuse writes at the end of a move, and takes that back if the move does not end.
+//!
+//! The former settings go into the move's record before any node is changed. So the next run can take the change back
+//! after a kill.
+
+use redoubt_admin::Result;
+use redoubt_admin::deployment::field;
+use redoubt_admin::link::{Address, Link, fields};
+
+use super::about::{About, Watched};
+use super::writer::Writer;
+use super::{Move, Outcome};
+use crate::sides::Side;
+
+const REPLICAS: &str = "min-replicas-to-write";
+const LAG: &str = "min-replicas-max-lag";
+/// No master has this many replicas, so with it as `min-replicas-to-write` every write is refused. It also replaces a
+/// `min-replicas-max-lag` of 0, which would turn that rule off.
+const UNREACHABLE: u64 = 1000;
+/// The start of a field of the record. The node's address follows, and the value is its two former settings.
+const FIELD_PREFIX: &str = "refusing ";
+
+/// The settings that a node had before the cut-over.
+#[derive(Clone)]
+pub struct Former {
+    address: Address,
+    replicas: u64,
+    lag: u64,
+}
+
+impl Former {
+    /// The node's present settings. Fails if it does not show them.
+    fn read(link: &Link) -> Result<Former> {
+        let settings = fields(&link.call("CONFIG GET min-replicas-*")?);
+        let number = |name| field(&settings, name).parse::<u64>().map_err(|error| error.to_string());
+        Ok(Former { address: link.address.clone(), replicas: number(REPLICAS)?, lag: number(LAG)? })
+    }
+
+    fn recorded(about: &About) -> impl Iterator<Item = Former> {
+        about.fields().iter().filter_map(|(name, value)| {
+            let (address, (replicas, lag)) = (name.strip_prefix(FIELD_PREFIX)?, value.split_once(' ')?);
+            let (replicas, lag) = (replicas.parse().ok()?, lag.parse().ok()?);
+            Some(Former { address: address.parse().ok()?, replicas, lag })
+        })
+    }
+
+    /// The directive with which the node takes writes again.
+    pub fn directive(&self) -> String {
+        format!("{REPLICAS} {}", if self.replicas == UNREACHABLE { 0 } else { self.replicas })
+    }
+
+    pub fn warn(&self, job: &Move<'_>) {
+        job.say(format_args!(
+            "[WARNING] Node {} may still refuse writes. To end that, send it `CONFIG SET {}`.",
+            self.address,
+            self.directive()
+        ));
+    }
+
+    fn refuse(&self, link: &Link) -> Result {
+        if self.lag == 0 {
+            set(link, LAG, UNREACHABLE)?;
+        }
+        set(link, REPLICAS, UNREACHABLE)
+    }
+
+    /// Puts back the settings that still have the cut-over's value. The connection is new, since the cut-over may have
+    /// failed because the old one broke.
+    fn put_back(&self, from: &Side) -> Result {
+        let link = from.connect(&self.address)?;
+        let present = Former::read(&link)?;
+        let settings = [(REPLICAS, present.replicas, self.replicas), (LAG, present.lag, self.lag)];
+        let mut changed =
+            settings.into_iter().filter(|(_, now, before)| *now == UNREACHABLE && now != before);
+        changed.try_for_each(|(name, _, before)| set(&link, name, before))
+    }
+}
+
+fn set(link: &Link, name: &str, value: u64) -> Result {
+    link.call(format!("CONFIG SET {name} {value}")).map(drop)
+}
+
+/// Makes the nodes refuse writes, and returns whether all do. Each node that may do so is added to `changed`.
+pub fn refuse_writes(writer: &mut Writer<'_>, nodes: &[Link], changed: &mut Vec<Former>) -> Outcome<bool> {
+    let present = nodes.iter().map(Former::read).collect::<Result<Vec<_>>>();
+    let Some(mut all) = present.ok().filter(|all| !all.is_empty()) else { return Ok(false) };
+    let watched = Watched::read_own(writer)?;
+    // A node that an earlier cut-over has left refusing no longer shows its own settings.
+    for former in Former::recorded(&watched.about) {
+        let left = all.iter_mut().filter(|it| it.address == former.address && it.replicas == UNREACHABLE);
+        left.for_each(|it| *it = former.clone());
+    }
+    let entry =
+        |it: &Former| (format!("{FIELD_PREFIX}{}", it.address), format!("{} {}", it.replicas, it.lag));
+    watched.set(&writer.target, &all.iter().map(entry).collect())?;
+    Ok(nodes.iter().zip(all).all(|(link, former)| {
+        changed.push(former.clone());
+        former.refuse(link).is_ok()
+    }))
+}
+
+/// Lets these nodes take writes again, and names each for which that fails.
+pub fn take_back(job: &Move<'_>, from: &Side, changed: &[Former]) {
+    changed.iter().filter(|former| former.put_back(from).is_err()).for_each(|former| former.warn(job));
+}
+
+/// The step of the plan for a move whose cut-over was interrupted.
+pub fn step(about: &About) -> Option<String> {
+    let step = "Let the source take writes again, if an interrupted cut-over has left it refusing them.";
+    Former::recorded(about).next().map(|_| step.into())
+}
+
+/// Lets the nodes that the record names take writes again. The source's login goes only to its own members.
+pub fn take_back_recorded(job: &Move<'_>, from: Option<&Side>, about: &About) {
+    let recorded: Vec<Former> = Former::recorded(about).collect();
+    let source = from.filter(|_| !recorded.is_empty()).and_then(|side| Some((side, side.survey().ok()?)));
+    for former in recorded {
+        let is_put_back = source.as_ref().is_some_and(|(side, deployment)| {
+            let mut members = deployment.nodes.iter().map(|node| &node.member);
+            members.any(|it| it.address == former.address && it.answers()) && former.put_back(side).is_ok()
+        });
+        if !is_put_back {
+            former.warn(job);
+        }
+    }
+}

@@ -1,0 +1,320 @@
+//! Temporary files between the source and the target, and readers of them.
+//!
+//! A master drops a replica that keeps it waiting, so all that it sends goes to disk at once, however slow the target
+//! is. The files have no names, and vanish with the process. A long argument never enters memory: a *placeholder* stands
+//! for it in its command, until its [`Extent`] is sent.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+
+use redoubt_admin::Result;
+use redoubt_wire::resp::number::parse_integer;
+
+/// A spool gives its disk back one file at a time.
+const FILE_BYTES: u64 = 256 << 20;
+const WINDOW_BYTES: u64 = 128 << 10;
+/// Beyond this many bytes of one command, its long arguments stay on disk.
+const COMMAND_BYTES: u64 = 4 << 20;
+const SHORT_ARGUMENT_BYTES: u64 = 1024;
+/// The longest line that announces a count or a length.
+const HEADER_BYTES: u64 = 24;
+
+static PLACEHOLDER: LazyLock<[u8; 16]> = LazyLock::new(rand::random);
+
+/// Bytes that one thread appends and others read, by their offsets.
+pub struct Spool(Mutex<Files>);
+
+struct Files {
+    files: VecDeque<File>,
+    file_bytes: u64,
+    range: Range<u64>,
+}
+
+/// A part of a spool.
+#[derive(Clone)]
+pub struct Extent {
+    pub spool: Arc<Spool>,
+    pub range: Range<u64>,
+}
+
+/// A reader of a spool.
+pub struct Cursor {
+    pub spool: Arc<Spool>,
+    /// The offset of the next byte.
+    pub at: u64,
+    /// The offset at which reading stops.
+    pub end: u64,
+    window: Vec<u8>,
+    window_at: u64,
+}
+
+/// The reason why a cursor returns nothing.
+#[derive(Debug)]
+pub enum Stop {
+    /// The bytes end too early.
+    Short,
+    Bad(String),
+}
+
+pub type Parsed<T = ()> = std::result::Result<T, Stop>;
+
+/// A command that was read from a spool.
+#[derive(Default)]
+pub struct Command {
+    bytes: Vec<u8>,
+    ends: Vec<usize>,
+    /// The arguments for which placeholders stand.
+    pub far: Vec<Extent>,
+}
+
+impl Spool {
+    /// An empty spool, whose first byte will have this offset.
+    pub fn new(offset: u64) -> Arc<Spool> {
+        Arc::new(Spool(Mutex::new(Files {
+            files: VecDeque::new(),
+            file_bytes: FILE_BYTES,
+            range: offset..offset,
+        })))
+    }
+
+    /// A spool that reads an existing file.
+    pub fn of_file(file: File) -> io::Result<Arc<Spool>> {
+        let range = 0..file.metadata()?.len();
+        Ok(Arc::new(Spool(Mutex::new(Files { files: [file].into(), file_bytes: u64::MAX, range }))))
+    }
+
+    fn files(&self) -> MutexGuard<'_, Files> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn range(&self) -> Range<u64> {
+        self.files().range.clone()
+    }
+
+    pub fn append(&self, mut bytes: &[u8]) -> Result {
+        let no_room =
+            |error| format!("Cannot write a temporary file: {error}. Set TMPDIR to a folder with room.");
+        let mut it = self.files();
+        while !bytes.is_empty() {
+            let (index, within, len) = it.locate(it.range.end, bytes.len());
+            if index == it.files.len() {
+                it.files.push_back(tempfile::tempfile().map_err(no_room)?);
+            }
+            it.files[index].write_all_at(&bytes[..len], within).map_err(no_room)?;
+            it.range.end += len as u64;
+            bytes = &bytes[len..];
+        }
+        Ok(())
+    }
+
+    fn read(&self, mut offset: u64, mut into: &mut [u8]) -> io::Result<()> {
+        let it = self.files();
+        if offset < it.range.start || offset + into.len() as u64 > it.range.end {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        while !into.is_empty() {
+            let (index, within, len) = it.locate(offset, into.len());
+            it.files[index].read_exact_at(&mut into[..len], within)?;
+            (offset, into) = (offset + len as u64, &mut into[len..]);
+        }
+        Ok(())
+    }
+
+    /// Frees the files that end before `offset`.
+    pub fn release(&self, offset: u64) {
+        let mut it = self.files();
+        while it.files.len() > 1 && it.range.start + it.file_bytes <= offset {
+            it.files.pop_front();
+            it.range.start += it.file_bytes;
+        }
+    }
+}
+
+impl Files {
+    /// The file that holds `offset`, the offset within it, and how many of `len` bytes lie there.
+    fn locate(&self, offset: u64, len: usize) -> (usize, u64, usize) {
+        let from_start = offset - self.range.start;
+        let within = from_start % self.file_bytes;
+        ((from_start / self.file_bytes) as usize, within, (len as u64).min(self.file_bytes - within) as usize)
+    }
+}
+
+impl Extent {
+    pub fn bytes(&self) -> u64 {
+        self.range.end - self.range.start
+    }
+
+    /// Hands the bytes to `take`, at most `chunk_bytes` at a time.
+    pub fn read<E>(
+        &self,
+        chunk_bytes: u64,
+        failed: impl Fn(io::Error) -> E,
+        mut take: impl FnMut(&[u8]) -> std::result::Result<(), E>,
+    ) -> std::result::Result<(), E> {
+        let mut buffer = vec![0; self.bytes().min(chunk_bytes) as usize];
+        self.range.clone().step_by(chunk_bytes as usize).try_for_each(|offset| {
+            let chunk = &mut buffer[..(self.range.end - offset).min(chunk_bytes) as usize];
+            self.spool.read(offset, chunk).map_err(&failed)?;
+            take(chunk)
+        })
+    }
+
+    /// Adds the extent to `far`, and returns the argument that stands for it.
+    pub fn placeholder(self, far: &mut Vec<Extent>) -> Vec<u8> {
+        far.push(self);
+        [&PLACEHOLDER[..], &(far.len() as u64 - 1).to_le_bytes()].concat()
+    }
+
+    /// The one of `far` for which this argument stands.
+    pub fn behind<'a>(argument: &[u8], far: &'a [Extent]) -> Option<&'a Extent> {
+        far.get(u64::from_le_bytes(argument.strip_prefix(&*PLACEHOLDER)?.try_into().ok()?) as usize)
+    }
+}
+
+pub fn is_placeholder(argument: &[u8]) -> bool {
+    argument.len() == 24 && argument.starts_with(&*PLACEHOLDER)
+}
+
+impl Cursor {
+    /// A cursor that reads from `at` to the spool's present end.
+    pub fn new(spool: &Arc<Spool>, at: u64) -> Cursor {
+        Cursor { spool: spool.clone(), at, end: spool.range().end, window: Vec::new(), window_at: at }
+    }
+
+    /// The bytes of a range, wherever the cursor is.
+    #[inline]
+    pub fn view(&mut self, Range { start, end }: Range<u64>) -> Parsed<&[u8]> {
+        if end > self.end {
+            return Err(Stop::Short);
+        }
+        if start < self.window_at || end > self.window_at + self.window.len() as u64 {
+            self.move_window(start, end)?;
+        }
+        Ok(&self.window[(start - self.window_at) as usize..(end - self.window_at) as usize])
+    }
+
+    #[cold]
+    fn move_window(&mut self, start: u64, end: u64) -> Parsed {
+        let len = (end - start).max(WINDOW_BYTES).min(self.end - start) as usize;
+        self.window.resize(len, 0);
+        self.window.shrink_to(len.max(WINDOW_BYTES as usize));
+        self.window_at = start;
+        self.spool.read(start, &mut self.window).map_err(|error| Stop::Bad(error.to_string()))
+    }
+
+    /// Passes over `len` bytes, and returns where they lie.
+    #[inline]
+    pub fn skip(&mut self, len: u64) -> Parsed<Range<u64>> {
+        let end = self.at.checked_add(len).filter(|end| *end <= self.end).ok_or(Stop::Short)?;
+        Ok(std::mem::replace(&mut self.at, end)..end)
+    }
+
+    #[inline]
+    pub fn take(&mut self, len: u64) -> Parsed<&[u8]> {
+        let range = self.skip(len)?;
+        self.view(range)
+    }
+
+    #[inline]
+    pub fn array<const N: usize>(&mut self) -> Parsed<[u8; N]> {
+        self.take(N as u64)?.try_into().map_err(|_| Stop::Short)
+    }
+
+    /// Reads the next command of a replication stream. Returns `false`, and stays, if it has not arrived whole.
+    pub fn command(&mut self, command: &mut Command) -> Result<bool> {
+        let start = self.at;
+        match self.read_command(command) {
+            Ok(()) => Ok(true),
+            Err(Stop::Short) => {
+                self.at = start;
+                Ok(false)
+            }
+            Err(Stop::Bad(why)) => Err(format!("Cannot read the source's stream at offset {start}: {why}.")),
+        }
+    }
+
+    fn read_command(&mut self, command: &mut Command) -> Parsed {
+        command.bytes.clear();
+        command.ends.clear();
+        command.far.clear();
+        for _ in 0..self.header(b'*', 1)? {
+            let len = self.header(b'$', 0)?;
+            let range = self.skip(len)?;
+            if len > SHORT_ARGUMENT_BYTES && command.bytes.len() as u64 + len > COMMAND_BYTES {
+                let placeholder = Extent { spool: self.spool.clone(), range }.placeholder(&mut command.far);
+                command.bytes.extend(placeholder);
+            } else {
+                command.bytes.extend_from_slice(self.view(range)?);
+            }
+            command.ends.push(command.bytes.len());
+            self.skip(2)?;
+        }
+        Ok(())
+    }
+
+    fn header(&mut self, marker: u8, least: u64) -> Parsed<u64> {
+        let line = self.view(self.at..(self.at + HEADER_BYTES).min(self.end).max(self.at))?;
+        let bad = || Stop::Bad("it holds no command".into());
+        let Some(len) = line.iter().position(|byte| *byte == b'\n') else {
+            return Err(if (line.len() as u64) < HEADER_BYTES { Stop::Short } else { bad() });
+        };
+        let digits = line[..len].strip_prefix(&[marker]).and_then(|rest| rest.strip_suffix(b"\r"));
+        let number = digits.and_then(parse_integer).and_then(|number| u64::try_from(number).ok());
+        self.at += len as u64 + 1;
+        number.filter(|number| *number >= least).ok_or_else(bad)
+    }
+}
+
+impl Command {
+    /// The arguments, with the command's name first.
+    pub fn args(&self) -> Vec<&[u8]> {
+        let mut start = 0;
+        self.ends.iter().map(|end| &self.bytes[std::mem::replace(&mut start, *end)..*end]).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use redoubt_wire::resp::value::encode_command;
+
+    use super::*;
+
+    #[test]
+    fn a_command_is_read_once_it_is_whole_and_across_files() {
+        let (spool, mut bytes, mut command) = (Spool::new(100), Vec::new(), Command::default());
+        spool.files().file_bytes = 7;
+        encode_command(&mut bytes, &["SET", "key", ""]);
+        let mut cursor = Cursor::new(&spool, 100);
+        for byte in &bytes {
+            assert!(!cursor.command(&mut command).unwrap() && cursor.at == 100);
+            spool.append(&[*byte]).unwrap();
+            cursor.end += 1;
+        }
+        assert!(cursor.command(&mut command).unwrap() && cursor.at == cursor.end);
+        assert_eq!(command.args(), [&b"SET"[..], b"key", b""]);
+        spool.release(115);
+        assert_eq!(spool.range().start, 114);
+        assert!(Cursor::new(&spool, 100).command(&mut command).is_err());
+        assert!(Cursor::new(&spool, 117).command(&mut command).is_err());
+    }
+
+    #[test]
+    fn a_long_argument_stays_on_disk() {
+        let (spool, mut bytes, mut command) = (Spool::new(0), Vec::new(), Command::default());
+        let long: Vec<u8> = (0..=COMMAND_BYTES).map(|at| (at % 251) as u8).collect();
+        encode_command(&mut bytes, &[b"SET", &b"key"[..], &long, b"NX"]);
+        spool.append(&bytes).unwrap();
+        assert!(Cursor::new(&spool, 0).command(&mut command).unwrap());
+        let (args, mut read) = (command.args(), Vec::new());
+        assert!(
+            is_placeholder(args[2]) && args[3] == b"NX" && Extent::behind(args[1], &command.far).is_none()
+        );
+        let take = |chunk: &[u8]| io::Write::write_all(&mut read, chunk);
+        Extent::behind(args[2], &command.far).unwrap().read(1 << 20, |error| error, take).unwrap();
+        assert!(read == long);
+    }
+}
