@@ -7,6 +7,7 @@ mod backup;
 mod check_config;
 mod hosts;
 mod monitoring;
+mod moving;
 mod settings;
 mod setup;
 mod status;
