@@ -1,6 +1,7 @@
 //! Changes while an address is held: its interface is down for a while, and netlink events are lost.
 
 use redoubt_vip_hook::platform::addresses::Addresses;
+use redoubt_vip_hook::platform::fence::Kernel;
 use redoubt_vip_hook::platform::netlink::{Connection, Family};
 
 use super::*;
@@ -96,6 +97,36 @@ fn with_netns_a_client_that_comes_between_two_holders_is_refused_and_not_left_wa
                         let end = std::io::Read::read(&mut waiting, &mut [0]).unwrap_err();
                         assert_eq!(end.kind(), std::io::ErrorKind::ConnectionReset);
                     }
+                });
+            }
+        },
+    );
+}
+
+#[test]
+fn with_netns_an_address_that_is_drained_serves_its_connections_and_refuses_new_ones() {
+    isolated(
+        "change::with_netns_an_address_that_is_drained_serves_its_connections_and_refuses_new_ones",
+        || {
+            let net = Net::new(2).unwrap();
+            let (a, b) = (net.host(0), net.host(1));
+            let listener = a.run(|| std::net::TcpListener::bind(("::", 7)).unwrap());
+            for address in [vip(), vip6()] {
+                let to = SocketAddr::new(address.address, 7);
+                let connect =
+                    || b.run(|| std::net::TcpStream::connect_timeout(&to, LIMIT).map_err(|e| e.kind()));
+                on(a, vec![address.clone()], async |platform| {
+                    platform.hold(&address, clock::now() + LONG_LEASE).unwrap();
+                    let mut client = connect().unwrap();
+                    let (mut served, _) = listener.accept().unwrap();
+                    Kernel::open().unwrap().refuse_connections(address.address, LONG_LEASE).unwrap();
+                    assert_eq!(connect().unwrap_err(), std::io::ErrorKind::ConnectionRefused);
+                    std::io::Write::write_all(&mut client, b"x").unwrap();
+                    served.set_read_timeout(Some(LIMIT)).unwrap();
+                    std::io::Read::read_exact(&mut served, &mut [0]).unwrap();
+                    // The wait ends although the connection does not.
+                    platform.drain(&address);
+                    platform.release(&address).unwrap();
                 });
             }
         },

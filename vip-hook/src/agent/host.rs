@@ -26,7 +26,7 @@ pub enum HostEvent {
     },
 }
 
-/// The host's operations. All but [`Host::next`] return quickly.
+/// The host's operations. All but [`Host::next`] and [`Host::drain`] return quickly.
 pub trait Host {
     /// Watches and fences these addresses from now on. Addresses that are no longer among them have been dropped
     /// before.
@@ -40,6 +40,9 @@ pub trait Host {
     /// # Errors
     /// Fails if the kernel refuses, or if the lease of an [`Action::Hold`] has already ended.
     fn act(&mut self, address: &VirtualAddress, action: Action) -> Result<(), String>;
+
+    /// Gives the connections of an address that is about to be dropped a moment to end, well within its lease.
+    fn drain(&mut self, address: &VirtualAddress);
 
     /// The current state of a virtual address on this host.
     ///

@@ -41,6 +41,10 @@ impl Host for Linux {
         done.map_err(|e| e.to_string())
     }
 
+    fn drain(&mut self, address: &VirtualAddress) {
+        self.platform.drain(address);
+    }
+
     fn state(&mut self, address: &VirtualAddress) -> Result<AddressState, String> {
         self.platform.state(address).map_err(|e| e.to_string())
     }

@@ -126,6 +126,8 @@ struct Agent<H> {
     /// The addresses of this host, except the virtual ones.
     own: Vec<IpAddr>,
     stopping: Option<Now>,
+    /// The end of the last wait for an address's connections. That wait does not count as a stall of the process.
+    drained_at: Now,
 }
 
 /// The maximum interval at which the loop checks the conditions that raise no event.
@@ -169,6 +171,7 @@ impl<H: Host> Agent<H> {
             watched: Vec::new(),
             own: Vec::new(),
             stopping: None,
+            drained_at: Now::ZERO,
         }
     }
 
@@ -188,7 +191,7 @@ impl<H: Host> Agent<H> {
                 heard = self.host.next(), if may_hear => self.heard(heard),
                 () = wake => {}
             }
-            let late = clock::now().saturating_sub(due.max(asleep));
+            let late = clock::now().saturating_sub(due.max(asleep).max(self.drained_at));
             if late >= LATE {
                 log::warning!("This process was kept from running for {} ms", late.as_millis());
             }
@@ -330,6 +333,10 @@ impl<H: Host> Agent<H> {
                 }
                 Output::Platform { index, action } => {
                     let Some(address) = running.holder.address(index).cloned() else { continue };
+                    if action == Action::Drop {
+                        self.host.drain(&address);
+                        self.drained_at = clock::now();
+                    }
                     let begun = clock::now();
                     let result = self.host.act(&address, action);
                     let took = clock::now() - begun;

@@ -1,7 +1,7 @@
 //! Linux: addresses, the kernel's lease, ARP and neighbour discovery, behind one interface.
 //!
 //! [`Platform`] does what the state machine wants done to this host and tells it what happens there. Its calls are
-//! short exchanges with the kernel; only [`Platform::next`] waits. It needs CAP_NET_ADMIN and CAP_NET_RAW, no program
+//! short exchanges with the kernel; only [`Platform::next`] and [`Platform::drain`] wait. It needs CAP_NET_ADMIN and CAP_NET_RAW, no program
 //! of the system, and a tokio runtime with I/O.
 //!
 //! - [`fence`]: the kernel itself ends an address's traffic when its lease is over.
@@ -46,6 +46,10 @@ use crate::core::types::{AddressState, Now, VirtualAddress};
 const LIFETIME_FUZZ: Duration = Duration::from_millis(300);
 /// By how much the kernel may end an address's lifetime late: its work is put off to the next whole second.
 const LIFETIME_DELAY_S: u32 = 1;
+/// The longest wait for an address's connections to end before it is released.
+const DRAIN: Duration = Duration::from_millis(100);
+/// The part of every lease that a wait for connections leaves untouched, so that other masters' leases are renewed in time.
+const DRAIN_RESERVE: Duration = Duration::from_millis(150);
 /// The number of attempts to read a list that changes while it is read.
 const LIST_ATTEMPTS: usize = 10;
 
@@ -175,6 +179,18 @@ impl Platform {
             let _ = self.close_fence(address);
         }
         kept
+    }
+
+    /// Prepares the release of an address: refuses new connections, and gives the node a moment to answer and close
+    /// the others. The wait stays within the lease, so it changes nothing about who may hold the address.
+    pub fn drain(&mut self, address: &VirtualAddress) {
+        let Ok(fence) = &mut self.fence else { return };
+        let Some(first_end) = fence.first_end().filter(|_| fence.is_open(address.address)) else { return };
+        let limit = first_end.saturating_sub(clock::now() + DRAIN_RESERVE).min(DRAIN);
+        // Ignore errors: the release then resets the connections.
+        if !limit.is_zero() && fence.refuse_connections(address.address, limit + fence::SHORTEST).is_ok() {
+            let _ = connections::wait_for_end(address.address, limit);
+        }
     }
 
     /// Stops answering for an address at once, then removes it where this program had added it.

@@ -60,6 +60,8 @@ pub(super) struct PlayedHost {
 }
 
 impl Host for PlayedHost {
+    fn drain(&mut self, _address: &VirtualAddress) {}
+
     fn configure(&mut self, addresses: &[VirtualAddress]) -> Result<(), String> {
         lock(&self.hosted).watched = addresses.iter().map(|address| address.address).collect();
         Ok(())

@@ -27,6 +27,7 @@
 //!
 //! For some milliseconds after a release, clients still send to this host. A dropped SYN would cost them a second. So for a moment
 //! the address is in the set `left`, and TCP to it is reset: the client tries again at once. That needs Linux 5.11.
+//! While connections get their last replies before a release, the set `closing` refuses new ones in the same way.
 //!
 //! # Other ways in
 //!
@@ -305,6 +306,19 @@ impl Kernel {
             Err(BatchError { message: 1, errno: Errno::ENOENT }) => Ok(None),
             Err(error) => Err(refused(opening.address)(error)),
         }
+    }
+
+    /// The end of the first of the leases that still run.
+    pub fn first_end(&self) -> Option<Now> {
+        self.live.values().copied().filter(|ends| *ends > clock::now()).min()
+    }
+
+    /// Refuses new TCP connections to an address for the time `span`.
+    pub fn refuse_connections(&mut self, address: IpAddr, span: Duration) -> Result<()> {
+        let mut batch = Batch::new(TABLE);
+        batch.put(TableFamily::Netdev, Set::Closing, address, Some(span));
+        let what = || format!("cannot refuse connections to {address}");
+        self.connection.batch(batch.finish()).map_err(|error| PlatformError::kernel(what())(error.errno))
     }
 
     /// Closes the fence for an address at once; nothing happens if it was not open.

@@ -68,11 +68,13 @@ pub(super) enum Set {
     Live,
     /// The addresses for which the fence is about to be opened; this set by itself opens nothing.
     Permit,
+    /// The addresses that this host is about to release, and for which it takes no new connections.
+    Closing,
     /// The addresses that this host has just released.
     Left,
 }
 
-const SETS: [Set; 4] = [Set::Guarded, Set::Live, Set::Permit, Set::Left];
+const SETS: [Set; 5] = [Set::Guarded, Set::Live, Set::Permit, Set::Closing, Set::Left];
 
 /// Which kind of address a set holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,6 +113,8 @@ impl Set {
             (Set::Live, Kind::V6) => "live6",
             (Set::Permit, Kind::V4) => "permit4",
             (Set::Permit, Kind::V6) => "permit6",
+            (Set::Closing, Kind::V4) => "closing4",
+            (Set::Closing, Kind::V6) => "closing6",
             (Set::Left, Kind::V4) => "left4",
             (Set::Left, Kind::V6) => "left6",
         }
@@ -384,9 +388,13 @@ const PREROUTING: [Rule; 2] = [
     },
 ];
 
-/// The rules that reset TCP to a released address.
-const RESETS: [Rule; 2] =
-    [|a| reset_if_left(a, ETHERTYPE_IPV4, 16, Kind::V4), |a| reset_if_left(a, ETHERTYPE_IPV6, 24, Kind::V6)];
+/// The rules that reset TCP to a released address, and new connections to one that is about to be released.
+const RESETS: [Rule; 4] = [
+    |a| reset_if_left(a, Kind::V4),
+    |a| reset_if_left(a, Kind::V6),
+    |a| refuse_if_closing(a, Kind::V4),
+    |a| refuse_if_closing(a, Kind::V6),
+];
 
 /// The rules for outgoing frames that would tell others that this host has an address.
 const EGRESS: [Rule; 2] = [
@@ -427,18 +435,47 @@ fn neighbour_discovery(a: &mut Attributes<'_>, kind: u8) {
     drop_unless_live(a, Kind::V6);
 }
 
-fn reset_if_left(a: &mut Attributes<'_>, protocol: [u8; 2], destination_at: u32, kind: Kind) {
+fn reset_if_left(a: &mut Attributes<'_>, kind: Kind) {
+    tcp_to(a, Set::Left, kind);
+    lookup(a, Set::Live.name(kind), true);
+    reset(a);
+}
+
+fn refuse_if_closing(a: &mut Attributes<'_>, kind: Kind) {
+    const FLAGS_AT: u32 = 13;
+    const SYN: u8 = 0x02;
+    const ACK: u8 = 0x10;
+    tcp_to(a, Set::Closing, kind);
+    payload(a, Header::Transport, FLAGS_AT, 1);
+    // The expression computes (register & mask) ^ 0, on one byte.
+    expression(a, "bitwise", |a| {
+        a.be32(1, REGISTER);
+        a.be32(2, REGISTER);
+        a.be32(3, 1);
+        a.nest(4, |a| a.bytes(DATA_VALUE, &[SYN | ACK]));
+        a.nest(5, |a| a.bytes(DATA_VALUE, &[0]));
+    });
+    is(a, &[SYN]);
+    reset(a);
+}
+
+/// Matches TCP to an address in `set`, and leaves that address in the register.
+fn tcp_to(a: &mut Attributes<'_>, set: Set, kind: Kind) {
     const META_PKTTYPE: u32 = 19;
     const PACKET_HOST: u8 = 0;
     const IPPROTO_TCP: u8 = 6;
-    const REJECT_TCP_RST: u32 = 1;
+    let (protocol, destination_at) =
+        if kind == Kind::V4 { (ETHERTYPE_IPV4, 16) } else { (ETHERTYPE_IPV6, 24) };
     ethertype(a, protocol);
     // Match only frames addressed to this host: a switch may flood frames that are meant for the new holder.
     meta_is(a, META_PKTTYPE, &[PACKET_HOST]);
     meta_is(a, META_L4PROTO, &[IPPROTO_TCP]);
     payload(a, Header::Network, destination_at, kind.length());
-    lookup(a, Set::Left.name(kind), false);
-    lookup(a, Set::Live.name(kind), true);
+    lookup(a, set.name(kind), false);
+}
+
+fn reset(a: &mut Attributes<'_>) {
+    const REJECT_TCP_RST: u32 = 1;
     expression(a, "reject", |a| a.be32(1, REJECT_TCP_RST));
 }
 
