@@ -138,8 +138,9 @@ fn judge(history: &History, tolerated: &[&str]) {
         "{} requests, {} acknowledged writes, errors: {errors:?}",
         findings.requests, findings.acknowledged
     );
-    // The history has an error reply as its code, and any other error in the words of the client library.
-    let is_reply = |text: &str| text.bytes().all(|byte| byte.is_ascii_uppercase());
+    // The history has an error reply as its code, and any other error in the words of the client library. READONLY
+    // is part of a reconnect: the former master answers so before it closes a connection.
+    let is_reply = |text: &str| text.bytes().all(|byte| byte.is_ascii_uppercase()) && text != "READONLY";
     errors.retain(|text, _| (is_reply(text) || text.contains("timed out")) && !tolerated.contains(text));
     assert!(errors.is_empty(), "{errors:?}");
 }

@@ -117,6 +117,7 @@ async fn troubles_of_settings_and_users_are_named_with_fixes_that_work() {
             "ACL SETUSER nobody <other",
         ),
         (replica, "CONFIG SET timeout 900", "settings-differ", "config set timeout", "CONFIG SET timeout 0"),
+        (master, "CLIENT PAUSE 600000 WRITE", "master-refuses", "CLIENT UNPAUSE", "CLIENT UNPAUSE"),
         (master, "CONFIG SET maxmemory 1", "memory-full", "refuses writes", "CONFIG SET maxmemory 0"),
         (
             master,

@@ -67,9 +67,16 @@ impl Refused<'_> {
             Refused::Moved(slot, node) => ("MOVED", slot, node),
             Refused::Ask(slot, node) => ("ASK", slot, node),
         };
-        let host = audience.endpoints.choose(&node.ip, &node.hostname);
-        let port = if audience.tls { node.tls_port } else { node.tcp_port };
-        format!("{word} {slot} {host}:{port}")
+        format!("{word} {slot} {}", node.address(audience))
+    }
+}
+
+impl Endpoint {
+    /// The node's `host:port`, as redirections give it to a client.
+    pub fn address(&self, audience: Audience) -> String {
+        let host = audience.endpoints.choose(&self.ip, &self.hostname);
+        let port = if audience.tls { self.tls_port } else { self.tcp_port };
+        format!("{host}:{port}")
     }
 }
 

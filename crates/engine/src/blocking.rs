@@ -41,6 +41,7 @@ use redoubt_wire::resp::reply::Reply;
 use super::Engine;
 use super::commands::Command;
 use super::commands::long_double::LongDouble;
+use super::commands::spec::Flags;
 use super::error::CommandError;
 use super::execute::{Caller, Executed};
 use super::key_index::{KEY_OVERHEAD, KeyFigures, Ticket};
@@ -291,13 +292,19 @@ impl Engine {
     /// Unblocks all clients when the node follows another master: the data they wait for will not come, and they must
     /// find the new master.
     pub fn end_all_waits(&mut self) {
-        if self.has_handed_over() {
-            let waiting = self.clients.sessions.iter().filter(|session| session.wait.is_some());
-            return Vec::from_iter(waiting.map(|session| session.id))
-                .into_iter()
-                .for_each(|id| self.kill(id));
+        if self.sends_clients_away() {
+            return self.dismiss_waiting(CommandError::new(ROLE_CHANGED));
         }
-        for client in self.refuse_waits(|_, _, _| Some(CommandError::new(ROLE_CHANGED))) {
+        let redirection = self.redirection();
+        // A client that follows redirections stays connected. After READONLY it also goes on waiting to read.
+        self.refuse_waits(|session, command, _| {
+            let has_to_go = command.has(Flags::WRITE) || !session.reads_replicas;
+            redirection.clone().filter(|_| session.follows_redirects && has_to_go)
+        });
+        let is_closed = |session: &Session| redirection.is_none() || !session.follows_redirects;
+        for client in
+            self.refuse_waits(|session, _, _| is_closed(session).then(|| CommandError::new(ROLE_CHANGED)))
+        {
             if let Some(session) = self.clients.sessions.get_mut(client) {
                 session.close_asap = true;
             }

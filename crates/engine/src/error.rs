@@ -18,9 +18,9 @@ impl CommandError {
         CommandError(Cow::Owned(text.into()))
     }
 
-    /// Whether this is a cluster error that says that the keys are not served here.
+    /// Whether this is an error that says that the keys are not served here, and that clients act on.
     pub fn is_of_routing(&self) -> bool {
-        matches!(self.code(), "MOVED" | "ASK" | "TRYAGAIN" | "CROSSSLOT" | "CLUSTERDOWN")
+        matches!(self.code(), "MOVED" | "ASK" | "TRYAGAIN" | "CROSSSLOT" | "CLUSTERDOWN" | "REDIRECT")
     }
 
     /// Whether the error says that the arguments are not understood, whatever the data: a later version may have

@@ -61,10 +61,13 @@ impl Engine {
         }
         self.gates_of_call(session, command, args, flags)?;
         let write = flags.has(Flags::WRITE);
+        if session.follows_redirects && (write || (flags.has(Flags::READONLY) && !session.reads_replicas)) {
+            self.redirection().map_or(Ok(()), Err)?;
+        }
         // After a handover, refuse all commands on keys: reads would be stale, and a script without flags would fail at
         // its first write.
-        if self.has_handed_over() && is_about_keys(session, command) {
-            return Err(error::READ_ONLY);
+        if (self.has_handed_over() || session.dismissal.is_some()) && is_about_keys(session, command) {
+            return Err(self.refusal());
         }
         if write {
             self.may_write()?;

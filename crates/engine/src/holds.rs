@@ -37,6 +37,11 @@ impl Holds {
         !self.keys.is_empty() || self.slots.is_some()
     }
 
+    /// The slots that are being handed over.
+    pub(super) fn slots(&self) -> Option<&SlotSet> {
+        self.slots.as_deref()
+    }
+
     /// Whether `client` still has to wait for [`Output::Unpaused`].
     pub fn keeps(&self, client: ClientId) -> bool {
         self.waiting.contains(&client)
@@ -90,6 +95,7 @@ impl Engine {
     pub(super) fn hold_slots(&mut self, slots: Option<SlotSet>) {
         if self.clients.holds.slots.as_deref() != slots.as_ref() {
             self.clients.holds.slots = slots.map(Box::new);
+            self.clients.current_move = None;
             self.wake_held();
         }
     }

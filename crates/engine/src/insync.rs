@@ -71,14 +71,6 @@ impl Engine {
         self.hands_over && !self.is_master() && self.cluster.is_none()
     }
 
-    /// Closes the connection of a refused client that should look up the master again. Returns whether the client is
-    /// spared the error: after a handover, it only has to reconnect.
-    pub(super) fn sends_away(&self, session: &mut Session, error: &CommandError) -> bool {
-        let is_spared = self.hands_over && *error == error::READ_ONLY;
-        session.close_asap |= is_spared || *error == refused(Refusal::Stalled);
-        is_spared
-    }
-
     /// Checks whether this replica's data may have diverged from its master's.
     pub fn note_difference(&mut self) {
         let config = &self.settings.config;

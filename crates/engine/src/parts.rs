@@ -22,6 +22,7 @@ use crate::holds::Holds;
 use crate::key_index::KeyIndex;
 use crate::latency_monitor::LatencyMonitor;
 use crate::load::Loading;
+use crate::notifications::Move;
 use crate::own_expiry::OwnExpiring;
 use crate::pause::Pauses;
 use crate::pubsub::PubSub;
@@ -84,6 +85,10 @@ pub struct Clients {
     pub pauses: Pauses,
     /// The holds on keys and slots that are moving to another node.
     pub holds: Holds,
+    /// The move that the newest pause or hold is for, once a client was told of it.
+    pub(crate) current_move: Option<Arc<Move>>,
+    /// The Unix time in ms until which a node that has handed over dismisses its clients.
+    pub(crate) dismisses_until_ms: i64,
     /// The ACL users and their rules.
     pub acl: Acl,
     /// Decides which connections that spoke HTTP are logged.
@@ -102,6 +107,8 @@ impl Clients {
             dirty_watchers: Vec::new(),
             pauses: Pauses::default(),
             holds: Holds::default(),
+            current_move: None,
+            dismisses_until_ms: 0,
             acl,
             http_warnings: http::Warnings::default(),
         }

@@ -25,6 +25,21 @@ pub enum Reason {
     Leaving,
 }
 
+impl Reason {
+    const ALL: [Reason; 5] =
+        [Reason::Command, Reason::Shutdown, Reason::Reload, Reason::Failover, Reason::Leaving];
+
+    /// The reason's name in INFO's `paused_reason`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Reason::Command => "client_pause",
+            Reason::Shutdown | Reason::Leaving => "shutdown_in_progress",
+            Reason::Reload => "reload_in_progress",
+            Reason::Failover => "failover_in_progress",
+        }
+    }
+}
+
 /// One pause of commands: its end, and which commands it holds back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pause {
@@ -42,7 +57,9 @@ impl Pause {
 /// The pauses in force, at most one per reason.
 #[derive(Debug, Default)]
 pub struct Pauses {
-    by_reason: [Option<Pause>; 5],
+    by_reason: [Option<Pause>; Reason::ALL.len()],
+    /// A Sentinel has asked for the pause of [`Reason::Command`].
+    by_sentinel: bool,
 }
 
 impl Pauses {
@@ -71,10 +88,27 @@ impl Pauses {
         self.by_reason[reason as usize]
     }
 
+    /// The strictest pause in force at `now_ms`, and among equals the longest.
+    pub fn strictest(&self, now_ms: i64) -> Option<(Reason, Pause)> {
+        let pauses = Reason::ALL.into_iter().filter_map(|reason| Some((reason, self.get(reason)?)));
+        pauses
+            .filter(|(_, pause)| now_ms < pause.until_ms)
+            .max_by_key(|(_, pause)| (pause.all, pause.until_ms))
+    }
+
+    /// Whether the pause for `reason` is in force at `now_ms`.
+    pub(super) fn is_in_force(&self, reason: Reason, now_ms: i64) -> bool {
+        self.get(reason).is_some_and(|pause| now_ms < pause.until_ms)
+    }
+
     /// Whether a Sentinel's or a replica's pause for a handover is in force at `now_ms`.
     pub fn is_for_handover(&self, now_ms: i64) -> bool {
-        let pauses = [Reason::Command, Reason::Failover].map(|reason| self.get(reason));
-        pauses.into_iter().flatten().any(|pause| now_ms < pause.until_ms)
+        self.is_in_force(Reason::Command, now_ms) || self.is_in_force(Reason::Failover, now_ms)
+    }
+
+    /// Whether a CLIENT PAUSE is in force at `now_ms` that is known to be a Sentinel's, and not an operator's.
+    pub(super) fn is_by_sentinel(&self, now_ms: i64) -> bool {
+        self.by_sentinel && self.is_in_force(Reason::Command, now_ms)
     }
 
     fn forget_ended(&mut self, now_ms: i64) {
@@ -89,11 +123,21 @@ impl Engine {
     pub fn pause(&mut self, reason: Reason, pause: Pause) {
         self.clients.pauses.forget_ended(self.running.now_ms);
         let old = self.clients.pauses.get(reason);
+        if old.is_none() {
+            self.clients.current_move = None;
+        }
         self.clients.pauses.by_reason[reason as usize] = Some(Pause {
             until_ms: old.map_or(pause.until_ms, |old| old.until_ms.max(pause.until_ms)),
             all: pause.all || old.is_some_and(|old| old.all),
         });
         self.keep_paused_if_leaving();
+    }
+
+    /// CLIENT PAUSE, from a Sentinel or from another client.
+    pub(crate) fn pause_by_command(&mut self, pause: Pause, is_sentinel: bool) {
+        let pauses = &mut self.clients.pauses;
+        pauses.by_sentinel = is_sentinel || pauses.is_by_sentinel(self.running.now_ms);
+        self.pause(Reason::Command, pause);
     }
 
     /// Records that this master is shutting down and looking for a successor. A handover may be under way already.
@@ -194,6 +238,23 @@ mod tests {
             }
             assert_eq!(h.engine.clients.pauses.holds(h.now_ms), None);
         }
+    }
+
+    #[test]
+    fn info_shows_the_longest_pause() {
+        let mut h = Harness::new();
+        let shows = |h: &mut Harness, reason: &str, actions: &str, left_ms: i64| {
+            let lines = format!(
+                "paused_reason:{reason}\r\npaused_actions:{actions}\r\npaused_timeout_milliseconds:{left_ms}\r\n"
+            );
+            assert!(h.run("INFO clients").contains(&lines), "{lines}");
+        };
+        h.run("CLIENT PAUSE 300 WRITE");
+        shows(&mut h, "client_pause", "write", 300);
+        h.engine.pause(Reason::Failover, Pause { until_ms: h.now_ms + 500, all: false });
+        shows(&mut h, "failover_in_progress", "write", 500);
+        h.now_ms += 500;
+        shows(&mut h, "none", "none", 0);
     }
 
     #[test]

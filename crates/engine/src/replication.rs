@@ -75,6 +75,7 @@ impl Engine {
     /// Makes this node a replica of the given master.
     pub fn follow(&mut self, host: String, port: u16) {
         self.settle_unit();
+        self.note_demotion();
         let now_ms = self.monotonic_ms();
         let config = self.link_config(&host, port);
         self.replication.follow(now_ms, config);

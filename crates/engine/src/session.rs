@@ -17,6 +17,8 @@ pub use redoubt_wire::session::{Library, ReplyMode};
 use super::admission::Admission;
 use super::blocking::KeyWait;
 use super::commands::Command;
+use super::dismissal::Dismissal;
+use super::notifications::Move;
 use super::pubsub::Subscriptions;
 use super::transaction::Transaction;
 use crate::config::{OutputLimit, OutputLimits};
@@ -86,8 +88,16 @@ pub struct Session {
     pub no_touch: bool,
     /// ASKING: the next command may use a slot that is being imported.
     pub asking: bool,
-    /// READONLY: a cluster replica answers this client's reads.
+    /// READONLY: a replica answers this client's reads, and redirects only its writes.
     pub reads_replicas: bool,
+    /// CLIENT CAPA redirect: outside of a cluster, a replica sends this client to its master.
+    pub follows_redirects: bool,
+    /// CLIENT MAINT_NOTIFICATIONS is on.
+    pub wants_notifications: bool,
+    /// The move whose start the client was told of, until it is told of its end.
+    pub(super) announced: Option<Arc<Move>>,
+    /// The client is dismissed: its commands on keys are refused, and its connection is about to be closed.
+    pub dismissal: Option<Dismissal>,
     /// Close the connection once the reply is sent (QUIT, CLIENT KILL of itself, a replica that has lost its position).
     pub close_asap: bool,
     /// The client's transaction: its MULTI state, its queue, and the watched keys.
@@ -162,6 +172,10 @@ impl Session {
             no_touch: false,
             asking: false,
             reads_replicas: false,
+            follows_redirects: false,
+            wants_notifications: false,
+            announced: None,
+            dismissal: None,
             close_asap: false,
             tx: Transaction::default(),
             channels: Subscriptions::default(),
@@ -202,6 +216,28 @@ impl Session {
     #[inline]
     pub(super) fn is_unrestricted(&self) -> bool {
         self.unrestricted
+    }
+
+    /// The letters of the client's capabilities, as CLIENT LIST shows them.
+    pub fn capabilities(&self) -> &'static str {
+        if self.follows_redirects { "r" } else { "" }
+    }
+
+    /// Whether the client has named this library with CLIENT SETINFO. Frameworks append their own names to it.
+    pub(super) fn uses_library(&self, name: &str) -> bool {
+        self.library.as_ref().is_some_and(|library| library.name.starts_with(name.as_bytes()))
+    }
+
+    /// Whether the client has the name that Sentinels give their connections. Any client can take such a name, so it
+    /// must not grant a right.
+    pub(super) fn is_sentinel(&self) -> bool {
+        self.name.starts_with(b"sentinel-")
+            && (self.name.ends_with(b"-cmd") || self.name.ends_with(b"-pubsub"))
+    }
+
+    /// Whether the client waits for the outcome of its SHUTDOWN.
+    pub(super) fn is_in_shutdown(&self) -> bool {
+        self.blocked && self.last_command.is_some_and(|last| last.spec.name == "shutdown")
     }
 
     /// Whether the client has any subscription: in RESP2 such a client may only use pub/sub commands.

@@ -42,7 +42,7 @@ struct Row {
     acknowledged: usize,
     /// The number of lost writes; `None` if the keys could not be read.
     lost: Option<usize>,
-    /// The number of requests whose connection was closed or could not be made yet.
+    /// The number of requests that the former master refused, or whose connection was closed or could not be made yet.
     while_reconnecting: usize,
     /// Writes of which the client cannot know whether they took effect. Each also counts in `while_reconnecting` or
     /// `errors`.
@@ -138,8 +138,9 @@ fn scenario(options: &Options, kind: Kind, idle: bool) -> Result<Scenario> {
 impl Row {
     fn new(order: &Order, Measured { round, errors, pauses_ms }: Measured) -> Row {
         // The history records an error reply by its code, and any other error by the client library's message.
-        let is_error =
-            |text: &str| text.bytes().all(|byte| byte.is_ascii_uppercase()) || text.contains("timed out");
+        // READONLY is the former master's answer before it closes a connection.
+        let is_reply = |text: &str| text.bytes().all(|byte| byte.is_ascii_uppercase()) && text != "READONLY";
+        let is_error = |text: &str| is_reply(text) || text.contains("timed out");
         let (errors, reconnects): (BTreeMap<_, _>, _) =
             errors.into_iter().partition(|(text, _)| is_error(text));
         let fault = &order.scenario.faults[0];

@@ -80,6 +80,8 @@ pub struct Shape {
     pub addresses: Vec<IpAddr>,
     /// `down-after-milliseconds`.
     pub down_after_ms: u64,
+    /// The agents' `lease-ms`, unless it is the default.
+    pub lease_ms: Option<u64>,
     /// The client's pause between two writes, which is also the error of a measured outage.
     pub write_pause: Duration,
 }
@@ -92,6 +94,7 @@ impl Shape {
             mover: Mover::Agent(binaries::vip_hook()?),
             addresses: vec![VIP],
             down_after_ms: 1000,
+            lease_ms: None,
             write_pause: Duration::from_millis(1),
         })
     }
@@ -202,7 +205,8 @@ impl Site {
         let script = match &self.shape.mover {
             Mover::Agent(hook) => {
                 let agent = agent_config(&self.net.hosts()[..SERVERS], own, &self.shape.addresses, dir);
-                write("vip-hook.yaml", agent)?;
+                let lease = self.shape.lease_ms.map(|ms| format!("lease-ms: {ms}\n")).unwrap_or_default();
+                write("vip-hook.yaml", lease + &agent)?;
                 hook.clone()
             }
             Mover::Recipe => {
@@ -331,7 +335,7 @@ impl Site {
     }
 
     /// Sends a command to a server from its own host, and returns the reply.
-    fn ask<T: FromRedisValue + Send>(&self, host: usize, port: u16, words: &[&str]) -> Result<T> {
+    pub fn ask<T: FromRedisValue + Send>(&self, host: usize, port: u16, words: &[&str]) -> Result<T> {
         let host = self.net.host(host);
         let addr = SocketAddr::from((host.address, port));
         host.run(|| Blocking::connect(addr, ASK_LIMIT)?.ask(words)).map_err(LabError::redis(format!(

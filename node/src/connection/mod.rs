@@ -33,6 +33,7 @@ use std::task::{Context, Poll};
 
 use redoubt_engine::commands::client;
 use redoubt_engine::config::OutputLimit;
+use redoubt_engine::dismissal::Dismissal;
 use redoubt_engine::execute::{Executed, Progress};
 use redoubt_engine::request::{Hole, Unblock};
 use redoubt_engine::session::{Buffers, ClientId, Session};
@@ -103,7 +104,7 @@ enum Event {
     Progress,
     /// The client has ended its input.
     InputEnded,
-    /// CLIENT UNBLOCK has ended the client's wait.
+    /// CLIENT UNBLOCK or a dismissal has ended the client's wait.
     Unblock(Unblock),
     /// The reply that ends a wait for keys has arrived.
     Answer,
@@ -164,6 +165,8 @@ pub struct Connection<S> {
     output_ended: bool,
     /// The connection is to be closed when the replies are sent.
     closing: bool,
+    /// The state of a dismissed client, as of its last batch.
+    dismissal: Option<Dismissal>,
     /// The connection has freed input room that it did not use, and owns no buffer again until much arrives at once.
     is_slow: bool,
 }
@@ -194,6 +197,7 @@ impl<S: Socket> Connection<S> {
             input_ended: false,
             output_ended: false,
             closing: false,
+            dismissal: None,
             is_slow: false,
         }
     }
@@ -201,9 +205,9 @@ impl<S: Socket> Connection<S> {
     /// Serves the client until either side closes. The connection is to be dropped then.
     pub async fn serve(&mut self) {
         let mut wanted = READ_BYTES;
-        while !self.input_ended && !self.closing {
+        while !self.input_ended && !self.closing && self.dismissal.is_none() {
             match self.wait(wanted, usize::MAX).await {
-                Event::Read => {
+                Event::Read | Event::Unblock(_) => {
                     let input = self.work.as_ref().map_or(0, |work| work.input.pending().len());
                     let Some(missing) = self.execute().await else { return };
                     wanted = missing;
@@ -214,10 +218,13 @@ impl<S: Socket> Connection<S> {
                 }
                 Event::Close(Close::Now) => return,
                 Event::Close(Close::AfterReplies) => self.closing = true,
-                Event::Progress | Event::InputEnded | Event::Unblock(_) | Event::Answer => {}
+                Event::Progress | Event::InputEnded | Event::Answer => {}
             }
         }
-        Box::pin(self.finish()).await;
+        match self.dismissal {
+            Some(_) => Box::pin(self.part()).await,
+            None => Box::pin(self.finish()).await,
+        }
     }
 
     /// Executes all input that has arrived, in batches. Returns how much room the next read needs, and `None` if the
@@ -516,7 +523,7 @@ impl<S: Socket> Connection<S> {
             TurnEnd::Idle(missing) => input.free().max(missing).max(READ_BYTES),
             _ => input.free(),
         };
-        let replica = batch.session().replica;
+        let (replica, dismissal) = (batch.session().replica, batch.session().dismissal);
         drop(batch);
         let delivered = self.client.shared.deliver(&mut core);
         if answered > 0 {
@@ -532,6 +539,9 @@ impl<S: Socket> Connection<S> {
             if self.join_replicas().is_err() {
                 return (TurnEnd::Kill, false);
             }
+        } else if dismissal != self.dismissal {
+            drop(core);
+            self.note_dismissal(dismissal);
         }
         (turn, delivered.fed)
     }
@@ -575,6 +585,7 @@ fn warn_of_input(session: &Session, input: &[u8]) {
     warning!("Closing client that reached max query buffer length: {client} (qbuf initial bytes: {start})");
 }
 
+mod parting;
 mod resting;
 mod sending;
 #[cfg(test)]

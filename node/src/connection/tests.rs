@@ -528,3 +528,26 @@ async fn few_clients_own_a_buffer_and_only_while_they_use_it() {
     reads(&mut client, "+OK\r\n").await;
     assert_eq!(input_buffer(&stage, id), 0);
 }
+
+#[tokio::test]
+async fn a_dismissed_client_gets_an_answer_to_all_that_it_has_sent() {
+    let stage = Stage::new(Config::default());
+    let (connection, id, mut client) = stage.connect();
+    let served = serve(connection);
+    stage.run("CLIENT PAUSE 600000 WRITE");
+    client.write_all(b"INCR k\r\nGET k\r\n").await.unwrap();
+    until(|| stage.shared.lock().engine.clients.sessions.get(id).is_some_and(|session| session.blocked))
+        .await;
+    // This command is still in the socket when the client is dismissed.
+    client.try_write(b"INCR k\r\n").unwrap();
+    {
+        let mut core = stage.shared.lock();
+        core.engine.dismiss_all();
+        let _ = stage.shared.deliver(&mut core);
+    }
+    let mut replies = String::new();
+    within(client.read_to_string(&mut replies)).await.expect("the connection ends without a reset");
+    assert_eq!(replies.lines().filter(|line| line.starts_with("-READONLY ")).count(), 3);
+    ends(served).await;
+    assert_eq!(stage.run("EXISTS k"), ":0\r\n");
+}

@@ -25,7 +25,7 @@ enum Interrupt {
     InputEnded,
     /// The client was closed by CLIENT KILL or the like.
     Killed,
-    /// CLIENT UNBLOCK has ended the wait.
+    /// CLIENT UNBLOCK or a dismissal has ended the wait.
     Unblock(Unblock),
     /// The reply that ends a wait for keys has arrived.
     Answer,
@@ -107,8 +107,8 @@ impl<S: Socket> Connection<S> {
         });
         loop {
             match self.while_waiting(over.as_mut(), AHEAD_BYTES).await {
-                Ok(()) => return true,
-                Err(Interrupt::Unblock(_) | Interrupt::Answer) => {}
+                Ok(()) | Err(Interrupt::Unblock(_)) => return true,
+                Err(Interrupt::Answer) => {}
                 Err(Interrupt::InputEnded | Interrupt::Killed) => return false,
             }
         }

@@ -6,7 +6,7 @@
 //! if there are save points or it was asked to. From the beginning of the wait to the exit no write is
 //! taken, so that none is acknowledged that neither a replica nor the file gets. It is called off by
 //! SHUTDOWN ABORT, or if it cannot save, unless it was forced: a node that cannot keep its data does
-//! not throw them away.
+//! not throw them away. Once it is sure to exit, it answers what its clients have sent (`connection/parting.rs`).
 //!
 //! One shutdown runs at a time, on the control thread; a request made meanwhile joins it.
 
@@ -323,6 +323,8 @@ impl Attempt<'_> {
                 warning!("Error trying to save the DB. Exit anyway.");
             }
         }
+        // Block the control thread meanwhile, so that no timer starts a save or changes the files.
+        shared.dismiss_clients();
         shared.lock().leave_insync(synced, saved);
         shared.lock().seal_snapshot();
         shared.exit();

@@ -57,7 +57,7 @@ pub fn line(session: &Session, now_ms: i64) -> String {
     let queued_bytes = s.tx.memory();
     let user = if s.class == Class::Master { "(superuser)".into() } else { s.user().shown_name() };
     let (library, tracking) = (s.library.as_deref(), s.tracking.as_deref());
-    ClientLine {
+    let line = ClientLine {
         id: s.id,
         addr: &s.addr,
         laddr: &s.laddr,
@@ -99,8 +99,9 @@ pub fn line(session: &Session, now_ms: i64) -> String {
         protocol: s.protocol,
         lib_name: library.map_or(&[], |library| &library.name),
         lib_version: library.map_or(&[], |library| &library.version),
-    }
-    .to_string()
+    };
+    // Valkey has `capa` after `flags`. Here it comes last, so that the fields before it stay those of Redis.
+    format!("{line} capa={}", s.capabilities())
 }
 
 impl Engine {
@@ -127,7 +128,7 @@ mod tests {
         let list = h.run("CLIENT LIST");
         assert!(list.contains("\r\nid=1 addr=127.0.0.1:50001 laddr=127.0.0.1:6379 fd=-1 name= age=0 idle=0 flags=N db=0 sub=0 psub=0 ssub=0 multi=-1 qbuf=0 "), "{list}");
         assert!(
-            list.contains(" cmd=client|list user=default redir=-1 resp=2 lib-name= lib-ver=\nid=2 "),
+            list.contains(" cmd=client|list user=default redir=-1 resp=2 lib-name= lib-ver= capa=\nid=2 "),
             "{list}"
         );
         assert_eq!(h.run_as(other, "CLIENT LIST ID 1 7").matches("id=").count(), 1);

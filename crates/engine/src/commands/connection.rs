@@ -71,6 +71,7 @@ fn reset(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     session.no_touch = false;
     session.no_evict = false;
     session.reads_replicas = false;
+    session.wants_notifications = false;
     cx.log_out();
     reply.protocol = Protocol::Resp2;
     reply.simple("RESET");

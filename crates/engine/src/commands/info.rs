@@ -144,7 +144,7 @@ fn tls(cx: &Cx<'_>, out: &mut Lines) {
 }
 
 fn clients(cx: &Cx<'_>, out: &mut Lines) {
-    let (census, keys) = (cx.census(), cx.key_figures());
+    let (census, keys, pause) = (cx.census(), cx.key_figures(), cx.strictest_pause());
     out.fields(&[
         ("connected_clients", &census.connected),
         ("cluster_connections", &cx.member().map_or(0, |member| member.bus.links().waiting.len())),
@@ -159,6 +159,9 @@ fn clients(cx: &Cx<'_>, out: &mut Lines) {
         ("total_watched_keys", &keys.watched),
         ("total_blocking_keys", &keys.blocking),
         ("total_blocking_keys_on_nokey", &keys.blocking_on_loss),
+        ("paused_reason", &pause.map_or("none", |(reason, _)| reason.name())),
+        ("paused_actions", &pause.map_or("none", |(_, pause)| if pause.all { "all" } else { "write" })),
+        ("paused_timeout_milliseconds", &pause.map_or(0, |(_, pause)| pause.until_ms - cx.now_ms())),
     ]);
 }
 

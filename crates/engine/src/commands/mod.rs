@@ -15,6 +15,7 @@ pub mod acl;
 pub mod args;
 pub mod bits;
 pub mod client;
+mod client_capabilities;
 pub mod cluster;
 pub mod collection_scan;
 pub mod config;
@@ -223,6 +224,7 @@ fn rows() -> Vec<Row> {
         acl::ROWS,
         bits::ROWS,
         client::ROWS,
+        client_capabilities::ROWS,
         cluster::ROWS,
         config::ROWS,
         connection::ROWS,

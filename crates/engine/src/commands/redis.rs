@@ -1,5 +1,6 @@
 //! Names of all commands and subcommands of Redis 8.8 and Valkey 9.1, including those that this node lacks. Two are
-//! Redoubt's own: `history`, and `cluster|handover`, which nodes send each other.
+//! Redoubt's own: `history`, and `cluster|handover`, which nodes send each other. `client|maint_notifications` is
+//! Redis Enterprise's.
 //!
 //! ACL rules may name any of them: real configurations and ACL files do. A rule on a command that this node lacks is
 //! kept, for Redis to read and for the day when the command is added.
@@ -14,7 +15,8 @@ pub static NAMES: &[&str] = &[
     "bgsave", "bitcount", "bitfield", "bitfield_ro", "bitop", "bitpos", "blmove", "blmpop", "blpop", "brpop",
     "brpoplpush", "bzmpop", "bzpopmax", "bzpopmin", "client", "client|caching", "client|capa",
     "client|getname", "client|getredir", "client|help", "client|id", "client|import-source", "client|info",
-    "client|kill", "client|list", "client|no-evict", "client|no-touch", "client|pause", "client|reply",
+    "client|kill", "client|list", "client|maint_notifications", "client|no-evict", "client|no-touch",
+    "client|pause", "client|reply",
     "client|setinfo", "client|setname", "client|tracking", "client|trackinginfo", "client|unblock",
     "client|unpause", "cluster", "clusterscan", "cluster|addslots", "cluster|addslotsrange",
     "cluster|bumpepoch", "cluster|cancelslotmigrations", "cluster|count-failure-reports",

@@ -12,6 +12,7 @@ use crate::admission::Admission;
 use crate::commands::spec::Flags;
 use crate::commands::{COMMANDS, Command};
 use crate::error::{self, CommandError};
+use crate::pause::Reason;
 use crate::request::Output;
 use crate::session::{Class, Session};
 use crate::transaction::Queued;
@@ -44,8 +45,7 @@ impl Engine {
         };
         session.last_command = Some(command);
         if self.clients.holds.any() && self.clients.holds.hold_back(session, command, args) {
-            session.blocked = true;
-            return Err(Executed::Paused);
+            return Err(self.postpone(session, command, reply));
         }
         let saw_keys = self.running.saw_keys;
         let allowed = match command.spec.accepts(args.len()) {
@@ -59,14 +59,20 @@ impl Engine {
             if self.waits_for_debugger() {
                 return Err(Executed::Paused);
             }
+            // While FAILOVER swaps the roles both nodes are replicas, and would redirect a client to each other.
+            if error.code() == "REDIRECT" && self.clients.pauses.get(Reason::Failover).is_some() {
+                return Err(self.postpone(session, command, reply));
+            }
             self.turn_away(session, command, error, reply);
             return Err(Executed::Done);
         }
         if self.clients.pauses.any() && self.held_back(session, command, args) {
             // A paused command has read nothing yet, so it need not wait for the in-sync set.
             self.running.saw_keys = saw_keys;
-            session.blocked = true;
-            return Err(Executed::Paused);
+            return Err(self.postpone(session, command, reply));
+        }
+        if session.announced.is_some() {
+            self.announce_end(session, reply);
         }
         if session.tx.open && !runs_in_multi(command) {
             // Queue nothing in a failed transaction, or the gates would judge EXEC by commands that it will never run.
@@ -80,6 +86,21 @@ impl Engine {
         Ok(command)
     }
 
+    /// Handles a command that a pause or a hold keeps from running. A dismissed client cannot wait, and is refused.
+    #[cold]
+    fn postpone(&mut self, session: &mut Session, command: &'static Command, reply: &mut Reply) -> Executed {
+        if session.dismissal.is_some() {
+            self.turn_away(session, command, self.refusal(), reply);
+            return Executed::Done;
+        }
+        session.blocked = true;
+        // A library's relaxed timeout may be shorter than the time for which the command is meant to block.
+        if !command.has(Flags::BLOCKING) {
+            self.announce_move(session, reply);
+        }
+        Executed::Paused
+    }
+
     /// Handles a command that a gate has refused.
     #[cold]
     pub(super) fn turn_away(
@@ -89,7 +110,8 @@ impl Engine {
         error: CommandError,
         reply: &mut Reply,
     ) {
-        if !self.sends_away(session, &error) {
+        self.announce_end(session, reply);
+        if let Some(error) = self.send_away(session, error) {
             self.refuse(session, Some(command), error, reply);
         }
     }

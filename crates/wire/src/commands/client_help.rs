@@ -7,6 +7,10 @@ use crate::resp::reply::Reply;
 /// The help lines of each subcommand except HELP.
 const LINES: &[(&str, &[&str])] = &[
     ("caching", &["CACHING (YES|NO)", "    Say whether the keys of the next command are tracked."]),
+    (
+        "capa",
+        &["CAPA <capability> [...]", "    Declare what this client can handle: REDIRECT, from a replica."],
+    ),
     ("getname", &["GETNAME", "    Tell the name of this connection."]),
     ("getredir", &["GETREDIR", "    Tell where invalidation messages are sent: -1 without tracking."]),
     ("id", &["ID", "    Tell the number of this connection."]),
@@ -35,6 +39,13 @@ const LINES: &[(&str, &[&str])] = &[
         &[
             "LIST [<filter> <value> ...]",
             "    Describe all connections, or those that the filters of KILL fit (SKIPME: no by default).",
+        ],
+    ),
+    (
+        "maint_notifications",
+        &[
+            "MAINT_NOTIFICATIONS (ON|OFF) [MOVING-ENDPOINT-TYPE <type>]",
+            "    Ask for pushes when a planned move holds commands of this connection back.",
         ],
     ),
     ("no-evict", &["NO-EVICT (ON|OFF)", "    Exempt this connection from eviction."]),

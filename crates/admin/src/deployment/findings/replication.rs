@@ -36,7 +36,6 @@ fn judge_master(master: &Node, found: &mut Found) {
             "Start its replicas and Sentinels; see its log.",
         )
     } else if matches!(info.get("paused_actions"), "write" | "all") {
-        // Only peers have this field, so a pause of clients on a node of Redoubt goes unnoticed.
         ("its clients are paused".into(), "If no failover is running, run CLIENT UNPAUSE on it.")
     } else if matches!(info.get("insync_state"), "waiting" | "stalled") {
         (

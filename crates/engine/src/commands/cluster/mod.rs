@@ -131,9 +131,11 @@ const HELP: &[&str] = &[
     "    Lists the ranges of slots with their nodes.",
 ];
 
-/// ASKING, READONLY and READWRITE.
+/// ASKING, READONLY and READWRITE. Outside of a cluster the last two serve clients that follow redirections.
 fn choose_routing(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.member()?;
+    if !cx.session.follows_redirects || cx.command.spec.name == "asking" {
+        cx.member()?;
+    }
     match cx.command.spec.name {
         "asking" => cx.session.asking = true,
         name => cx.session.reads_replicas = name == "readonly",

@@ -1,9 +1,10 @@
-//! The context's methods for transactions, Pub/Sub, MONITOR and RESET.
+//! The context's methods for transactions, pauses, Pub/Sub, MONITOR and RESET.
 
 use super::Cx;
 use crate::commands::Command;
 use crate::error;
 use crate::execute::Caller;
+use crate::pause::{Pause, Reason};
 use crate::pubsub::PubSub;
 use crate::transaction::WatchedKey;
 use redoubt_wire::acl::Context;
@@ -53,6 +54,11 @@ impl Cx<'_> {
                 reply.error(&error.0);
             }
         }
+    }
+
+    /// The strictest pause in force.
+    pub(crate) fn strictest_pause(&self) -> Option<(Reason, Pause)> {
+        self.engine.clients.pauses.strictest(self.now_ms())
     }
 
     /// The subscriptions to channels and patterns.

@@ -107,16 +107,14 @@ impl ClientHost for Cx<'_> {
     /// A Sentinel closes all clients of a master that hands over. The client whose SHUTDOWN began the handover stays
     /// connected, so that it gets the error if the shutdown fails.
     fn is_spared(&self, session: &Session) -> bool {
-        self.engine.hands_over
-            && session.blocked
-            && session.last_command.is_some_and(|last| last.spec.name == "shutdown")
+        self.engine.hands_over && session.is_in_shutdown()
     }
 
     fn close(&mut self, id: ClientId) {
         if id == self.session.id {
             self.session.close_asap = true;
         } else {
-            self.engine.kill(id);
+            self.engine.kill_or_dismiss(id);
         }
     }
 
@@ -125,7 +123,7 @@ impl ClientHost for Cx<'_> {
     }
 
     fn pause(&mut self, PauseRequest { until_ms, all }: PauseRequest) {
-        self.engine.pause(Reason::Command, Pause { until_ms, all });
+        self.engine.pause_by_command(Pause { until_ms, all }, self.session.is_sentinel());
     }
 
     fn unpause(&mut self) {

@@ -16,6 +16,7 @@ pub static CLIENT: CommandSpec = command(
 .flags(flags![SENTINEL])
 .subcommands(&[
     &CLIENT_CACHING,
+    &CLIENT_CAPA,
     &CLIENT_GETNAME,
     &CLIENT_GETREDIR,
     &CLIENT_HELP,
@@ -23,6 +24,7 @@ pub static CLIENT: CommandSpec = command(
     &CLIENT_INFO,
     &CLIENT_KILL,
     &CLIENT_LIST,
+    &CLIENT_MAINT_NOTIFICATIONS,
     &CLIENT_NO_EVICT,
     &CLIENT_NO_TOUCH,
     &CLIENT_PAUSE,
@@ -33,6 +35,37 @@ pub static CLIENT: CommandSpec = command(
     &CLIENT_TRACKINGINFO,
     &CLIENT_UNBLOCK,
     &CLIENT_UNPAUSE,
+]);
+
+/// The spec of `CLIENT CAPA`.
+pub static CLIENT_CAPA: CommandSpec = command(
+    "capa",
+    -3,
+    Group::Connection,
+    "8.0.0",
+    "O(1)",
+    "Declares what this connection's client can handle.",
+)
+.of("client")
+.flags(flags![NOSCRIPT LOADING STALE ALLOW_BUSY])
+.acl(acl![CONNECTION])
+.args(&[string("capability").multiple()]);
+
+/// The spec of `CLIENT MAINT_NOTIFICATIONS`.
+pub static CLIENT_MAINT_NOTIFICATIONS: CommandSpec = command(
+    "maint_notifications",
+    -3,
+    Group::Connection,
+    "8.0.0",
+    "O(1)",
+    "Asks for pushes when a planned move holds this connection's commands back.",
+)
+.of("client")
+.flags(flags![NOSCRIPT LOADING STALE ALLOW_BUSY])
+.acl(acl![CONNECTION])
+.args(&[
+    one_of("enabled", &[flag("on", "ON"), flag("off", "OFF")]),
+    string("type").token("MOVING-ENDPOINT-TYPE").optional(),
 ]);
 
 /// The spec of `CLIENT NO-TOUCH`.

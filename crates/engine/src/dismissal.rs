@@ -1,0 +1,231 @@
+//! Dismissal: closing a client so that it knows the outcome of every command that it has sent.
+//!
+//! A node dismisses its clients when it exits, and when a Sentinel closes them after a handover. A dismissed client's
+//! commands on keys are refused, whether they were held by a pause, blocked, or still in the socket. The driver then
+//! closes the connection (`node/src/connection/parting.rs`).
+//!
+//! Libraries differ in what makes them repeat a command. The refusal takes the form that a library handles like the
+//! closed connection that follows it (`last_error`).
+
+use redoubt_insync::Refusal;
+
+use super::error::{self, CommandError};
+use super::insync::refused;
+use super::request::{EndOfWait, Output, Unblock};
+use super::session::{Class, ClientId, Session};
+use super::{Engine, Role};
+
+/// The time after a client's last command in which its next one is expected, in ms.
+const ACTIVE_MS: i64 = 1000;
+/// The time after a handover in which clients that still find this node are dismissed too, in ms.
+const LATECOMERS_MS: i64 = 1000;
+
+const STOPPING: &str = "READONLY This node is shutting down, and has not executed the command.";
+const STOPPING_IN_CLUSTER: &str = "CLUSTERDOWN This node is shutting down, and has not executed the command.";
+const RECONNECT: &str = "LOADING This node no longer serves, and has not executed the command. Reconnect.";
+
+/// The state of a dismissed client, which decides when its connection is closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dismissal {
+    /// No command is expected from the client.
+    Idle,
+    /// The client's next command may be on its way, and would be in doubt if the connection closed now.
+    Active,
+    /// A command of the client was refused, so the client knows that it has to leave.
+    Refused,
+}
+
+impl Engine {
+    /// Dismisses all ordinary clients of a node that is about to exit. A client in SHUTDOWN expects no reply.
+    pub fn dismiss_all(&mut self) {
+        self.dismiss_waiting(self.refusal());
+        let is_served = |session: &&Session| {
+            session.class == Class::Normal && !session.is_sentinel() && !session.is_in_shutdown()
+        };
+        let clients =
+            Vec::from_iter(self.clients.sessions.iter().filter(is_served).map(|session| session.id));
+        clients.into_iter().for_each(|client| self.dismiss(client));
+    }
+
+    /// Whether a dismissed client is still connected.
+    pub fn has_dismissed_clients(&self) -> bool {
+        self.clients.sessions.iter().any(|session| session.dismissal.is_some())
+    }
+
+    /// Closes a client for CLIENT KILL: at once, unless this node has just handed over.
+    pub(crate) fn kill_or_dismiss(&mut self, client: ClientId) {
+        let is_served = |session: &Session| session.class == Class::Normal && !session.is_sentinel();
+        if self.sends_clients_away() && self.clients.sessions.get(client).is_some_and(is_served) {
+            self.dismiss(client);
+        } else {
+            self.kill(client);
+        }
+    }
+
+    fn dismiss(&mut self, client: ClientId) {
+        let Some(session) = self.clients.sessions.get_mut(client) else { return };
+        // An agent polls with INFO and ROLE, and takes the end of its connection as a hint to ask at once.
+        let polls = session.last_command.is_some_and(|last| matches!(last.spec.name, "info" | "role"));
+        let is_active = !polls && self.running.now_ms - session.active_ms < ACTIVE_MS;
+        session.dismissal.get_or_insert(if is_active { Dismissal::Active } else { Dismissal::Idle });
+        // The order ends a WAIT, and wakes any other connection, which then finds its session dismissed.
+        self.output(Output::Unblock { client, how: EndOfWait::Order(Unblock::Timeout) });
+    }
+
+    /// Ends all waits for keys with `error`, and dismisses their clients.
+    pub(super) fn dismiss_waiting(&mut self, error: CommandError) {
+        let redirection = self.redirection();
+        let refused = self.refuse_waits(|session, _, _| {
+            redirection
+                .clone()
+                .filter(|_| session.follows_redirects)
+                .or_else(|| last_error(session, error.clone()))
+        });
+        for client in refused {
+            if let Some(session) = self.clients.sessions.get_mut(client) {
+                session.dismissal = Some(Dismissal::Refused);
+            }
+        }
+        let unanswered = self.clients.sessions.iter().filter(|session| session.wait.is_some());
+        Vec::from_iter(unanswered.map(|session| session.id)).into_iter().for_each(|client| self.kill(client));
+    }
+
+    /// Notes whether the demotion that is about to happen ends a Sentinel's handover.
+    pub(super) fn note_demotion(&mut self) {
+        if self.is_master() && self.clients.pauses.is_by_sentinel(self.running.now_ms) {
+            self.clients.dismisses_until_ms = self.running.now_ms + LATECOMERS_MS;
+        }
+    }
+
+    /// Whether this node has just handed over under Sentinels, so that its clients have to look for the master.
+    pub(super) fn sends_clients_away(&self) -> bool {
+        self.has_handed_over() || (!self.is_master() && self.running.now_ms < self.clients.dismisses_until_ms)
+    }
+
+    /// The error for a command that a node no longer runs, since it has handed over or is about to exit.
+    #[cold]
+    pub(super) fn refusal(&self) -> CommandError {
+        match (&self.cluster, self.sends_clients_away()) {
+            (Some(_), _) => CommandError::new(STOPPING_IN_CLUSTER),
+            (None, false) => CommandError::new(STOPPING),
+            (None, true) => error::READ_ONLY,
+        }
+    }
+
+    /// The error that sends a client with CLIENT CAPA redirect to the master, on a replica outside of a cluster.
+    #[cold]
+    pub(super) fn redirection(&self) -> Option<CommandError> {
+        let (Role::Replica { host, port, .. }, None) = (&self.role, &self.cluster) else { return None };
+        Some(CommandError::new(format!("REDIRECT {host}:{port}")))
+    }
+
+    /// Closes the connection of a refused client that should look up the master again. Returns the error that the
+    /// client gets, if any.
+    pub(super) fn send_away(&self, session: &mut Session, error: CommandError) -> Option<CommandError> {
+        session.close_asap |= error == refused(Refusal::Stalled);
+        let has_to_leave = match session.dismissal {
+            Some(_) => error.code() == "READONLY" || error.is_of_routing(),
+            None => error == error::READ_ONLY && self.sends_clients_away(),
+        };
+        if !has_to_leave {
+            return Some(error);
+        }
+        session.dismissal = Some(Dismissal::Refused);
+        let error = last_error(session, error);
+        session.close_asap |= error.is_none();
+        error
+    }
+}
+
+/// The form of a dismissed client's `error` that does not disturb the application more than a closed connection.
+fn last_error(session: &Session, error: CommandError) -> Option<CommandError> {
+    if error.is_of_routing() {
+        Some(error)
+    } else if session.uses_library("ioredis") || session.uses_library("Lettuce") {
+        // These libraries send unanswered commands again after a reconnect, but pass an error on to the application.
+        None
+    } else if session.uses_library("redis-py") {
+        // redis-py reconnects and applies its retry policy after LOADING, but not after READONLY.
+        Some(CommandError::new(RECONNECT))
+    } else {
+        Some(error)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Harness;
+
+    const READ_ONLY: &str = "-READONLY You can't write against a read only replica.\r\n";
+
+    /// Pauses and demotes the node, and closes its clients, as a Sentinel does that has the connection name `name`.
+    fn hand_over(h: &mut Harness, name: &str) {
+        let sentinel = h.connect();
+        let setname = format!("CLIENT SETNAME {name}");
+        for line in
+            [&setname, "CLIENT PAUSE 4000 WRITE", "REPLICAOF 10.0.0.2 6379", "CLIENT KILL TYPE normal"]
+        {
+            assert!(!h.run_as(sentinel, line).starts_with('-'), "{line}");
+        }
+    }
+
+    fn dismissal(h: &Harness, client: ClientId) -> Option<Dismissal> {
+        h.engine.clients.sessions.get(client).expect("it is connected").dismissal
+    }
+
+    #[test]
+    fn after_a_handover_each_library_is_refused_in_the_form_that_it_handles() {
+        let reconnect = format!("-{RECONNECT}\r\n");
+        for (line, reply) in [
+            ("PING", READ_ONLY),
+            ("CLIENT SETINFO LIB-NAME redis-py(django)", &reconnect),
+            ("CLIENT SETINFO LIB-NAME ioredis", ""),
+            ("CLIENT CAPA redirect", "-REDIRECT 10.0.0.2:6379\r\n"),
+        ] {
+            let mut h = Harness::new();
+            h.run(line);
+            hand_over(&mut h, "sentinel-0123abcd-cmd");
+            assert_eq!(dismissal(&h, h.client), Some(Dismissal::Active));
+            assert_eq!(h.run("INCR n"), reply);
+            assert_eq!(dismissal(&h, h.client), Some(Dismissal::Refused));
+            assert_eq!(h.session().close_asap, reply.is_empty());
+        }
+    }
+
+    #[test]
+    fn any_other_kill_is_immediate() {
+        let mut h = Harness::new();
+        hand_over(&mut h, "operator");
+        assert!(h.engine.clients.sessions.get(h.client).is_none());
+    }
+
+    #[test]
+    fn a_client_that_comes_just_after_a_handover_is_dismissed_and_a_later_one_is_not() {
+        let mut h = Harness::new();
+        hand_over(&mut h, "sentinel-0123abcd-cmd");
+        for expected in [Some(Dismissal::Refused), None] {
+            let client = h.connect();
+            assert_eq!(h.run_as(client, "INCR n"), READ_ONLY);
+            assert_eq!(dismissal(&h, client), expected);
+            h.now_ms += LATECOMERS_MS;
+        }
+    }
+
+    #[test]
+    fn a_node_that_exits_answers_blocked_and_paused_clients() {
+        let mut h = Harness::new();
+        let (blocked, stopping) = (h.connect(), format!("-{STOPPING}\r\n"));
+        h.run_as(blocked, "BLPOP list 0");
+        h.run("CLIENT PAUSE 9000 ALL");
+        h.engine.running.now_ms += ACTIVE_MS;
+        h.engine.dismiss_all();
+        assert_eq!(h.answers(), [(blocked, stopping.clone())]);
+        assert_eq!(dismissal(&h, h.client), Some(Dismissal::Idle));
+        for line in ["PING", "GET k", "SET k v", "PUBLISH a b"] {
+            assert_eq!(h.run(line), stopping);
+        }
+        [blocked, h.client].into_iter().for_each(|client| h.engine.disconnect(client));
+        assert!(!h.engine.has_dismissed_clients());
+    }
+}

@@ -1,0 +1,86 @@
+//! The end of a dismissed client's connection (`crates/engine/src/dismissal.rs`).
+//!
+//! A command that crosses the closing on the wire is in doubt for its client. So the connection closes when the client
+//! is least likely to send: together with the refusal of its last command, or when it has been quiet for a moment.
+
+use std::time::Duration;
+
+use redoubt_engine::dismissal::Dismissal;
+use socket2::SockRef;
+use tokio::io::AsyncWriteExt;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::{Connection, Event, Socket};
+use crate::clock;
+use crate::connection::outbox::Close;
+use crate::connection::workspace::READ_BYTES;
+use crate::shared::Shared;
+
+/// The time for which an active client's next command is waited for. An agent keeps a virtual IP for twice as long.
+const NEXT_COMMAND: Duration = Duration::from_millis(50);
+/// The time that a client gets to finish sending, and again to take its replies. A node that exits waits so long in all.
+const LIMIT: Duration = Duration::from_secs(1);
+/// The time for which input is discarded after the last reply. Closing a socket with unread input resets the
+/// connection, which destroys replies that are still on their way.
+const LINGER: Duration = Duration::from_millis(200);
+
+impl Shared {
+    /// Stops accepting, dismisses all clients, and blocks until their connections have ended or [`LIMIT`] is over.
+    pub(crate) fn dismiss_clients(&self) {
+        self.stop_accepting();
+        {
+            let mut core = self.lock();
+            core.engine.running.now_ms = clock::unix_ms();
+            core.engine.dismiss_all();
+            let _ = self.deliver(&mut core);
+        }
+        self.flush_replicas();
+        let since = Instant::now();
+        while self.visit().engine.has_dismissed_clients() && since.elapsed() < LIMIT {
+            std::thread::sleep(Duration::from_millis(2));
+        }
+    }
+}
+
+impl<S: Socket> Connection<S> {
+    /// Takes over the session's state after a batch, before its replies are sent.
+    #[cold]
+    pub(super) fn note_dismissal(&mut self, dismissal: Option<Dismissal>) {
+        self.dismissal = dismissal;
+        if dismissal == Some(Dismissal::Refused) {
+            // The cork puts the refusal and the FIN into one packet. The error of a socket that is not TCP is ignored.
+            let _ = SockRef::from(&self.socket.as_fd()).set_tcp_cork(true);
+        }
+    }
+
+    /// Answers all that the client has sent, and ends the connection.
+    pub(super) async fn part(&mut self) {
+        let (since, mut wanted) = (Instant::now(), READ_BYTES);
+        while !self.input_ended && !self.closing && since.elapsed() < LIMIT {
+            // Yield, so that the event loop notices input that has just arrived.
+            tokio::task::yield_now().await;
+            let is_sending = self.work.as_ref().is_some_and(|work| !work.input.pending().is_empty());
+            let wait = match self.dismissal {
+                _ if is_sending => LIMIT,
+                Some(Dismissal::Active) => NEXT_COMMAND,
+                _ => Duration::ZERO,
+            };
+            match timeout_at(since + wait, self.wait(wanted, usize::MAX)).await {
+                Ok(Event::Read) => match self.execute().await {
+                    Some(missing) => wanted = missing,
+                    None => return,
+                },
+                Ok(Event::Close(Close::Now)) => return,
+                Ok(Event::Close(Close::AfterReplies)) | Err(_) => break,
+                Ok(Event::Progress | Event::InputEnded | Event::Unblock(_) | Event::Answer) => {}
+            }
+        }
+        let lingers = self.dismissal == Some(Dismissal::Refused) || self.waiting() > 0;
+        // The connection ends whatever becomes of these steps, so their errors are ignored.
+        let _ = timeout(LIMIT, self.finish()).await;
+        let _ = self.socket.shutdown().await;
+        if lingers {
+            let _ = timeout(LINGER, tokio::io::copy(&mut self.socket, &mut tokio::io::sink())).await;
+        }
+    }
+}

@@ -1,0 +1,67 @@
+// A writer with node-redis that never repeats a write: planned.js KEY address|sentinel|cluster HOST:PORT...
+//
+// It appends numbers to the list KEY. Each line of standard input is answered once further writes were acknowledged. At
+// the end of the input it prints its counts as JSON.
+
+const { subscribe } = require("node:diagnostics_channel");
+const { createInterface } = require("node:readline");
+const { setTimeout: sleep } = require("node:timers/promises");
+const { DisconnectsClientError, ErrorReply, createClient, createCluster, createSentinel } = require("redis");
+
+const [key, mode, ...servers] = process.argv.slice(2);
+const addresses = servers.map((server) => server.split(":")).map(([host, port]) => ({ host, port: Number(port) }));
+const [acknowledged, inDoubt, errors, pushes] = [[], new Set(), {}, { starts: 0, ends: 0 }];
+let [stop, givenUp] = [false, 0];
+
+subscribe("node-redis:maintenance", ({ notification }) => pushes[notification.includes("ING") ? "starts" : "ends"]++);
+
+const client = {
+  address: () => createClient({ socket: addresses[0] }),
+  sentinel: () => createSentinel({ name: "mymaster", sentinelRootNodes: addresses, maxCommandRediscovers: 0 }),
+  cluster: () => createCluster({ rootNodes: addresses.map((socket) => ({ socket })) }),
+}[mode]();
+client.on("error", () => {});
+
+async function answerLines() {
+  for await (const _ of createInterface({ input: process.stdin })) {
+    const goal = acknowledged.length + 20;
+    while (acknowledged.length < goal) await sleep(10);
+    console.log("flows");
+  }
+  stop = true;
+}
+
+async function write() {
+  await client.connect();
+  answerLines();
+  for (let number = 1; !stop; number++) {
+    try {
+      await client.rPush(key, String(number));
+      acknowledged.push(number);
+      await sleep(2);
+    } catch (error) {
+      const isReply = error instanceof ErrorReply;
+      // When a Sentinel announces the new master first, the library itself drops the connection with the held write. By
+      // default it then repeats the write, so that one must not be stored.
+      if (error instanceof DisconnectsClientError) givenUp++;
+      else if (!isReply && error.code !== "ECONNREFUSED" && !error.message.includes("waiting to be sent")) inDoubt.add(number);
+      const name = isReply ? error.message.split(" ")[0] : error.message;
+      errors[name] = (errors[name] ?? 0) + 1;
+      await sleep(10);
+    }
+  }
+  const stored = (await client.lRange(key, 0, -1)).map(Number);
+  const [once, known] = [new Set(stored), new Set([...acknowledged, ...inDoubt])];
+  const counts = {
+    acknowledged: acknowledged.length,
+    in_doubt: inDoubt.size,
+    given_up: givenUp,
+    lost: acknowledged.filter((number) => !once.has(number)).length,
+    doubled: stored.length - once.size,
+    refused_but_stored: stored.filter((number) => !known.has(number)).length,
+  };
+  console.log(JSON.stringify({ ...counts, ...pushes, errors }));
+  process.exit();
+}
+
+write();

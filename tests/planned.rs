@@ -1,0 +1,259 @@
+//! Planned restarts and switchovers under real client libraries whose writes must not be repeated.
+//!
+//! No write may be lost or doubled, and none may be in doubt for a client that takes the maintenance pushes. A client
+//! that the machine stalls for longer than the node waits does meet a closed connection. So a series with a write in
+//! doubt is repeated, four times at most; without the node's last answers every restart would put writes in doubt.
+
+mod interpreters;
+mod repeats;
+
+use std::ffi::OsStr;
+use std::net::SocketAddr;
+use std::process::Stdio;
+use std::time::Duration;
+
+use nix::sys::signal::Signal;
+use redoubt_lab::binaries::Binaries;
+use redoubt_lab::cluster::reshard::Way;
+use redoubt_lab::cluster::{self, Cluster};
+use redoubt_lab::deployment::{self, Deployment, MASTER_NAME};
+use redoubt_lab::netns::isolated;
+use redoubt_lab::scratch::Scratch;
+use redoubt_lab::server::{Server, ServerSpec};
+use redoubt_lab::vip::site::{NODE_PORT, SENTINEL_PORT, VIP};
+use redoubt_lab::vip::{self, Site};
+use redoubt_lab::wait;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
+use tokio::process::{Child, ChildStdout, Command};
+
+const LIMIT: Duration = Duration::from_secs(60);
+/// The failure timeouts, so long that a stall of the machine causes no failover.
+const NEVER_DOWN_MS: u64 = 30_000;
+const LINES: [&str; 2] = ["appendonly yes", "shutdown-on-sigterm failover"];
+const SWITCHOVER: [&str; 4] = ["SENTINEL", "FAILOVER", MASTER_NAME, "COORDINATED"];
+
+fn restarts() -> u64 {
+    repeats::count("REDOUBT_PLANNED_RESTARTS", 2, 50)
+}
+
+fn scratch() -> Scratch {
+    Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap()
+}
+
+/// A writer in a process of its own.
+struct Writer {
+    name: &'static str,
+    process: Child,
+    lines: Lines<BufReader<ChildStdout>>,
+}
+
+impl Writer {
+    async fn line(&mut self) -> String {
+        let line = tokio::time::timeout(LIMIT, self.lines.next_line()).await;
+        line.ok().and_then(Result::unwrap).unwrap_or_else(|| panic!("{} does not write", self.name))
+    }
+}
+
+/// redis-py, node-redis and a plain RESP2 client.
+struct Writers([Writer; 3]);
+
+impl Writers {
+    /// Starts the writers, with lists in slot 0. `command` makes the command that runs a program on the clients' host.
+    async fn start(
+        series: u32,
+        mode: &str,
+        servers: &[SocketAddr],
+        command: impl Fn(&OsStr) -> Command,
+    ) -> Writers {
+        let writers =
+            [("redis-py", Some("3")), ("node-redis", None), ("plain", Some("2"))].map(|(name, protocol)| {
+                let (program, script) = match protocol {
+                    Some(_) => (interpreters::python(), interpreters::script("python", "planned.py")),
+                    None => ("node".into(), interpreters::script("node", "planned.js")),
+                };
+                let mut command = command(program.as_os_str());
+                command.arg(script).arg(format!("{{3560}}{name}:{series}")).args(protocol).arg(mode);
+                command
+                    .args(servers.iter().map(ToString::to_string))
+                    .env("NODE_PATH", interpreters::node_modules());
+                let mut process =
+                    command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+                let lines = BufReader::new(process.stdout.take().unwrap()).lines();
+                Writer { name, process, lines }
+            });
+        let mut writers = Writers(writers);
+        writers.flow().await;
+        writers
+    }
+
+    /// Waits until each writer has had further writes acknowledged.
+    async fn flow(&mut self) {
+        for writer in &mut self.0 {
+            writer.process.stdin.as_mut().unwrap().write_all(b"\n").await.unwrap();
+        }
+        for writer in &mut self.0 {
+            assert_eq!(writer.line().await, "flows");
+        }
+    }
+
+    /// Stops the writers and checks their counts. Returns whether those that take the pushes had some, in pairs, and
+    /// no write in doubt.
+    async fn are_sure(self, what: &str) -> bool {
+        let mut are_sure = true;
+        for mut writer in self.0 {
+            drop(writer.process.stdin.take());
+            let counts: serde_json::Value = serde_json::from_str(&writer.line().await).unwrap();
+            println!("{what}, {} restarts, {}: {counts}", restarts(), writer.name);
+            for name in ["lost", "doubled", "refused_but_stored"] {
+                assert_eq!(counts[name], 0, "{name} of {}", writer.name);
+            }
+            let count = |name: &str| counts[name].as_u64().unwrap_or(0);
+            let are_paired = (count("ends")..=count("ends") + count("given_up")).contains(&count("starts"));
+            are_sure &=
+                writer.name == "plain" || (count("in_doubt") == 0 && count("starts") > 0 && are_paired);
+        }
+        are_sure
+    }
+}
+
+/// Runs a series until its writers were sure of every write.
+async fn until_sure(mut series: impl AsyncFnMut(u32) -> bool) {
+    for number in 0..5 {
+        if series(number).await {
+            return;
+        }
+    }
+    panic!("each of five series had a write in doubt, or pushes that do not pair");
+}
+
+async fn restart(node: &mut Server) {
+    node.terminate().await.unwrap();
+    node.restart().await.unwrap();
+}
+
+/// Asks for a switchover until the master, whose INFO `info` returns, is a replica. A stall can call one off.
+async fn switch_over(ask: impl AsyncFn() -> bool, info: impl AsyncFn() -> String) {
+    let is_replica = async || info().await.contains("role:slave").then_some(()).ok_or("it is the master");
+    let attempt = async || match ask().await {
+        true => {
+            wait::until("the role changes", LIMIT / 6, is_replica).await.map_err(|error| error.to_string())
+        }
+        false => is_replica().await.map_err(String::from),
+    };
+    wait::calmly_until("the master has handed over", LIMIT, attempt).await.unwrap();
+}
+
+async fn under_sentinels(set_size: u32) {
+    let shape = deployment::Shape {
+        down_after_ms: NEVER_DOWN_MS,
+        ..deployment::Shape::usual(Binaries::locate(None, None).unwrap())
+    };
+    let adapt = |_, node| {
+        LINES.into_iter().fold(node, ServerSpec::line).line(format!("target-sync-replicas {set_size}"))
+    };
+    let mut deployment = Deployment::start_adapted(&shape, scratch(), adapt, |_, one| one).await.unwrap();
+    until_sure(async |series| {
+        let sentinels = deployment.sentinel_addrs();
+        let mut writers =
+            Writers::start(series, "sentinel", &sentinels, |program| Command::new(program)).await;
+        for _ in 0..restarts() {
+            let master = deployment.settled(LIMIT).await.unwrap();
+            restart(&mut deployment.nodes[master]).await;
+            writers.flow().await;
+        }
+        let master = deployment.settled(LIMIT).await.unwrap();
+        let ask = async || deployment.sentinels[0].ask::<()>(&SWITCHOVER).await.is_ok();
+        // The Sentinel may close the connection that asks.
+        let info = async || deployment.nodes[master].ask(&["INFO", "replication"]).await.unwrap_or_default();
+        switch_over(ask, info).await;
+        writers.flow().await;
+        writers.are_sure(&format!("Sentinels, set of {set_size}")).await
+    })
+    .await;
+}
+
+mod with_python_with_node_js {
+    use super::*;
+
+    #[tokio::test]
+    async fn clients_of_sentinels_have_no_write_in_doubt() {
+        under_sentinels(0).await;
+    }
+
+    #[tokio::test]
+    async fn clients_of_an_in_sync_set_have_no_write_in_doubt() {
+        under_sentinels(1).await;
+    }
+
+    #[tokio::test]
+    async fn clients_of_a_cluster_have_no_write_in_doubt() {
+        let program = Binaries::locate(None, None).unwrap().node;
+        let shape = cluster::Shape { node_timeout_ms: NEVER_DOWN_MS, ..cluster::Shape::of(&program, 3, 1) };
+        let shape = LINES.into_iter().fold(shape, cluster::Shape::line);
+        let mut cluster = Cluster::start(&shape, scratch()).await.unwrap();
+        until_sure(async |series| {
+            let nodes = Vec::from_iter(cluster.nodes.iter().map(Server::addr));
+            let mut writers =
+                Writers::start(series, "cluster", &nodes, |program| Command::new(program)).await;
+            for _ in 0..restarts() {
+                let master = cluster.owner(0).await.unwrap();
+                restart(&mut cluster.nodes[master]).await;
+                cluster.settled().await.unwrap();
+                writers.flow().await;
+            }
+            let (from, to) =
+                (cluster.owner(0).await.unwrap(), cluster.owner(cluster::SLOTS - 1).await.unwrap());
+            for (from, to) in [(from, to), (to, from)] {
+                cluster.reshard(from, to, 1, Way::Atomic).await.unwrap();
+                cluster.settled().await.unwrap();
+                writers.flow().await;
+            }
+            writers.are_sure("cluster").await
+        })
+        .await;
+    }
+
+    #[test]
+    fn with_netns_clients_of_a_virtual_ip_have_no_write_in_doubt() {
+        isolated(
+            "with_python_with_node_js::with_netns_clients_of_a_virtual_ip_have_no_write_in_doubt",
+            || {
+                tokio::runtime::Builder::new_current_thread()
+                    .enable_all()
+                    .build()
+                    .unwrap()
+                    .block_on(on_site());
+            },
+        );
+    }
+}
+
+async fn on_site() {
+    /// The host of the site that has only clients.
+    const CLIENTS: usize = 3;
+    let write_pause = Duration::from_millis(20);
+    // With the default lease, a stall of the machine takes the address away.
+    let lease_ms = Some(1200);
+    let shape =
+        vip::Shape { down_after_ms: NEVER_DOWN_MS, lease_ms, write_pause, ..vip::Shape::usual().unwrap() };
+    let mut site = Site::start(shape, scratch()).await.unwrap();
+    until_sure(async |series| {
+        let on_host = |program: &OsStr| site.net.host(CLIENTS).command(program).into();
+        let mut writers = Writers::start(series, "address", &[(VIP, NODE_PORT).into()], on_host).await;
+        for _ in 0..restarts() {
+            let master = site.settled().await.unwrap();
+            site.ask::<()>(master, NODE_PORT, &["CONFIG", "SET", "shutdown-on-sigterm", "failover"]).unwrap();
+            site.node(master).signal(Signal::SIGTERM).unwrap();
+            site.node(master).ended(LIMIT).await.unwrap();
+            site.start_node(master).unwrap();
+            writers.flow().await;
+        }
+        let master = site.settled().await.unwrap();
+        let ask = async || site.ask::<()>(master, SENTINEL_PORT, &SWITCHOVER).is_ok();
+        switch_over(ask, async || site.ask(master, NODE_PORT, &["INFO", "replication"]).unwrap_or_default())
+            .await;
+        writers.flow().await;
+        writers.are_sure("virtual IP").await
+    })
+    .await;
+}
