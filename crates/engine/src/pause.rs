@@ -23,11 +23,23 @@ pub enum Reason {
     Failover,
     /// A master that is shutting down was paused for a handover, and its successor may have taken over.
     Leaving,
+    /// A master with an in-sync set has yielded, and the Sentinel has given the handover up. Another one may still
+    /// complete it, which would leave in doubt every write that runs meanwhile.
+    Yielded,
 }
 
+/// The length of the pause for [`Reason::Yielded`], in ms.
+const YIELDED_MS: i64 = 2000;
+
 impl Reason {
-    const ALL: [Reason; 5] =
-        [Reason::Command, Reason::Shutdown, Reason::Reload, Reason::Failover, Reason::Leaving];
+    const ALL: [Reason; 6] = [
+        Reason::Command,
+        Reason::Shutdown,
+        Reason::Reload,
+        Reason::Failover,
+        Reason::Leaving,
+        Reason::Yielded,
+    ];
 
     /// The reason's name in INFO's `paused_reason`.
     pub fn name(self) -> &'static str {
@@ -35,7 +47,7 @@ impl Reason {
             Reason::Command => "client_pause",
             Reason::Shutdown | Reason::Leaving => "shutdown_in_progress",
             Reason::Reload => "reload_in_progress",
-            Reason::Failover => "failover_in_progress",
+            Reason::Failover | Reason::Yielded => "failover_in_progress",
         }
     }
 }
@@ -106,9 +118,10 @@ impl Pauses {
         self.is_in_force(Reason::Command, now_ms) || self.is_in_force(Reason::Failover, now_ms)
     }
 
-    /// Whether a CLIENT PAUSE is in force at `now_ms` that is known to be a Sentinel's, and not an operator's.
+    /// Whether a pause is in force at `now_ms` that is known to go back to a Sentinel, and not to an operator.
     pub(super) fn is_by_sentinel(&self, now_ms: i64) -> bool {
-        self.by_sentinel && self.is_in_force(Reason::Command, now_ms)
+        (self.by_sentinel && self.is_in_force(Reason::Command, now_ms))
+            || self.is_in_force(Reason::Yielded, now_ms)
     }
 
     fn forget_ended(&mut self, now_ms: i64) {
@@ -160,8 +173,15 @@ impl Engine {
 
     /// Ends the pause for `reason`, and retries the commands that it held back.
     pub fn unpause(&mut self, reason: Reason) {
+        let now_ms = self.running.now_ms;
+        let has_yielded = reason == Reason::Command
+            && self.replication.feed.insync.has_yielded()
+            && self.clients.pauses.holds(now_ms).is_some();
         if self.clients.pauses.by_reason[reason as usize].take().is_some() {
             self.output(Output::Unpaused);
+        }
+        if has_yielded {
+            self.pause(Reason::Yielded, Pause { until_ms: now_ms + YIELDED_MS, all: false });
         }
         // A Sentinel also unpauses when it has lost contact with the replica that it promoted. Resuming writes is then
         // safe only with an in-sync set.
@@ -173,7 +193,8 @@ impl Engine {
     /// Forgets the pauses that are over, so that commands need not check them.
     pub(super) fn settle_pauses(&mut self) {
         self.clients.pauses.forget_ended(self.running.now_ms);
-        if self.hands_over && !self.is_master() {
+        if !self.is_master() {
+            self.unpause(Reason::Yielded);
             self.unpause(Reason::Leaving);
         }
     }
@@ -235,6 +256,31 @@ mod tests {
             match is_paused_first {
                 true => h.engine.end_leaving(),
                 false => h.engine.follow("10.0.0.1".into(), 6379),
+            }
+            assert_eq!(h.engine.clients.pauses.holds(h.now_ms), None);
+        }
+    }
+
+    #[test]
+    fn a_master_that_has_yielded_holds_writes_for_a_while_after_the_sentinel_has_given_up() {
+        for is_demoted in [false, true] {
+            let mut h = Harness::new();
+            let copy = h.engine.replication.feed.insync.copy();
+            for line in [
+                format!("REPLICAOF INSYNC '1 {copy} ask {copy}'"),
+                format!("REPLICAOF INSYNC '1 {copy} tell {copy} 1,0,0 1000 0'"),
+                "CLIENT PAUSE 4000 WRITE".into(),
+                format!("REPLICAOF INSYNC '2 {copy} yield'"),
+                "CLIENT UNPAUSE".into(),
+            ] {
+                assert_eq!(h.run(&line), "+OK\r\n", "{line}");
+            }
+            assert_eq!(h.engine.clients.pauses.holds(h.now_ms), Some(false));
+            if is_demoted {
+                h.run("REPLICAOF 10.0.0.2 6379");
+                assert!(h.engine.sends_clients_away());
+            } else {
+                h.now_ms += YIELDED_MS + 1000;
             }
             assert_eq!(h.engine.clients.pauses.holds(h.now_ms), None);
         }
