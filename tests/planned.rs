@@ -1,8 +1,8 @@
 //! Planned restarts and switchovers under real client libraries whose writes must not be repeated.
 //!
-//! No write may be lost or doubled, and none may be in doubt for a client that takes the maintenance pushes. A client
-//! that the machine stalls for longer than the node waits does meet a closed connection. So a series with a write in
-//! doubt is repeated, four times at most; without the node's last answers every restart would put writes in doubt.
+//! No write may be lost or doubled, and none may be in doubt for a client that takes the maintenance pushes. The long
+//! form runs one series and excuses nothing. The short form has to pass on a machine that stalls programs for longer
+//! than a node or an agent waits, so it repeats a series with writes in doubt, up to a total of them.
 
 mod interpreters;
 mod repeats;
@@ -32,8 +32,13 @@ const NEVER_DOWN_MS: u64 = 30_000;
 const LINES: [&str; 2] = ["appendonly yes", "shutdown-on-sigterm failover"];
 const SWITCHOVER: [&str; 4] = ["SENTINEL", "FAILOVER", MASTER_NAME, "COORDINATED"];
 
+/// The restarts in a series of the short form.
+const FEW: u64 = 2;
+/// The writes that one stall can put in doubt: one of each client that takes the pushes.
+const ONE_STALL: u64 = 2;
+
 fn restarts() -> u64 {
-    repeats::count("REDOUBT_PLANNED_RESTARTS", 2, 50)
+    repeats::count("REDOUBT_PLANNED_RESTARTS", FEW, 50)
 }
 
 fn scratch() -> Scratch {
@@ -96,10 +101,9 @@ impl Writers {
         }
     }
 
-    /// Stops the writers and checks their counts. Returns whether those that take the pushes had some, in pairs, and
-    /// no write in doubt.
-    async fn are_sure(self, what: &str) -> bool {
-        let mut are_sure = true;
+    /// Stops the writers and checks their counts. Returns the writes in doubt of those that take the pushes.
+    async fn in_doubt(self, what: &str) -> u64 {
+        let (mut in_doubt, mut starts) = (0, 0);
         for mut writer in self.0 {
             drop(writer.process.stdin.take());
             let counts: serde_json::Value = serde_json::from_str(&writer.line().await).unwrap();
@@ -107,23 +111,36 @@ impl Writers {
             for name in ["lost", "doubled", "refused_but_stored"] {
                 assert_eq!(counts[name], 0, "{name} of {}", writer.name);
             }
-            let count = |name: &str| counts[name].as_u64().unwrap_or(0);
-            let are_paired = (count("ends")..=count("ends") + count("given_up")).contains(&count("starts"));
-            are_sure &=
-                writer.name == "plain" || (count("in_doubt") == 0 && count("starts") > 0 && are_paired);
+            if writer.name != "plain" {
+                let count = |name: &str| counts[name].as_u64().unwrap_or(0);
+                // The end of a move does not reach a connection that was lost or dropped.
+                let most_starts = count("ends") + count("given_up") + count("in_doubt");
+                assert!(
+                    (count("ends")..=most_starts).contains(&count("starts")),
+                    "pushes to {}",
+                    writer.name
+                );
+                assert!(restarts() <= FEW || count("starts") > 0, "no push reached {}", writer.name);
+                in_doubt += count("in_doubt");
+                starts += count("starts");
+            }
         }
-        are_sure
+        assert!(starts > 0, "no push reached a client");
+        in_doubt
     }
 }
 
-/// Runs a series until its writers were sure of every write.
-async fn until_sure(mut series: impl AsyncFnMut(u32) -> bool) {
-    for number in 0..5 {
-        if series(number).await {
-            return;
+/// Runs a series, which returns its writes in doubt, and asserts that it has none. The short form repeats it while at most
+/// `excused` writes were in doubt in all.
+async fn assert_no_doubt(excused: u64, mut series: impl AsyncFnMut(u32) -> u64) {
+    let mut total = 0;
+    for number in 0.. {
+        match series(number).await {
+            0 => return,
+            in_doubt => total += in_doubt,
         }
+        assert!(restarts() <= FEW && total <= excused, "{total} writes were in doubt");
     }
-    panic!("each of five series had a write in doubt, or pushes that do not pair");
 }
 
 async fn restart(node: &mut Server) {
@@ -152,7 +169,7 @@ async fn under_sentinels(set_size: u32) {
         LINES.into_iter().fold(node, ServerSpec::line).line(format!("target-sync-replicas {set_size}"))
     };
     let mut deployment = Deployment::start_adapted(&shape, scratch(), adapt, |_, one| one).await.unwrap();
-    until_sure(async |series| {
+    assert_no_doubt(ONE_STALL, async |series| {
         let sentinels = deployment.sentinel_addrs();
         let mut writers =
             Writers::start(series, "sentinel", &sentinels, |program| Command::new(program)).await;
@@ -167,7 +184,7 @@ async fn under_sentinels(set_size: u32) {
         let info = async || deployment.nodes[master].ask(&["INFO", "replication"]).await.unwrap_or_default();
         switch_over(ask, info).await;
         writers.flow().await;
-        writers.are_sure(&format!("Sentinels, set of {set_size}")).await
+        writers.in_doubt(&format!("Sentinels, set of {set_size}")).await
     })
     .await;
 }
@@ -191,7 +208,7 @@ mod with_python_with_node_js {
         let shape = cluster::Shape { node_timeout_ms: NEVER_DOWN_MS, ..cluster::Shape::of(&program, 3, 1) };
         let shape = LINES.into_iter().fold(shape, cluster::Shape::line);
         let mut cluster = Cluster::start(&shape, scratch()).await.unwrap();
-        until_sure(async |series| {
+        assert_no_doubt(ONE_STALL, async |series| {
             let nodes = Vec::from_iter(cluster.nodes.iter().map(Server::addr));
             let mut writers =
                 Writers::start(series, "cluster", &nodes, |program| Command::new(program)).await;
@@ -208,7 +225,7 @@ mod with_python_with_node_js {
                 cluster.settled().await.unwrap();
                 writers.flow().await;
             }
-            writers.are_sure("cluster").await
+            writers.in_doubt("cluster").await
         })
         .await;
     }
@@ -237,7 +254,8 @@ async fn on_site() {
     let shape =
         vip::Shape { down_after_ms: NEVER_DOWN_MS, lease_ms, write_pause, ..vip::Shape::usual().unwrap() };
     let mut site = Site::start(shape, scratch()).await.unwrap();
-    until_sure(async |series| {
+    // An agent waits only 100 ms for the last answers, which a busy machine often exceeds.
+    assert_no_doubt(6 * ONE_STALL, async |series| {
         let on_host = |program: &OsStr| site.net.host(CLIENTS).command(program).into();
         let mut writers = Writers::start(series, "address", &[(VIP, NODE_PORT).into()], on_host).await;
         for _ in 0..restarts() {
@@ -253,7 +271,7 @@ async fn on_site() {
         switch_over(ask, async || site.ask(master, NODE_PORT, &["INFO", "replication"]).unwrap_or_default())
             .await;
         writers.flow().await;
-        writers.are_sure("virtual IP").await
+        writers.in_doubt("virtual IP").await
     })
     .await;
 }

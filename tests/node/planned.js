@@ -4,14 +4,22 @@
 // the end of the input it prints its counts as JSON.
 
 const { subscribe } = require("node:diagnostics_channel");
+const { Socket } = require("node:net");
 const { createInterface } = require("node:readline");
 const { setTimeout: sleep } = require("node:timers/promises");
 const { DisconnectsClientError, ErrorReply, createClient, createCluster, createSentinel } = require("redis");
 
 const [key, mode, ...servers] = process.argv.slice(2);
 const addresses = servers.map((server) => server.split(":")).map(([host, port]) => ({ host, port: Number(port) }));
-const [acknowledged, inDoubt, errors, pushes] = [[], new Set(), {}, { starts: 0, ends: 0 }];
-let [stop, givenUp] = [false, 0];
+const [acknowledged, inDoubt, givenUp, errors, pushes] = [[], new Set(), [], {}, { starts: 0, ends: 0 }];
+let [stop, isSent] = [false, false];
+
+// The library raises errors both before and after sending, so the sockets are watched to tell the two apart.
+const send = Socket.prototype.write;
+Socket.prototype.write = function (bytes, ...rest) {
+  isSent ||= bytes.includes("RPUSH");
+  return send.call(this, bytes, ...rest);
+};
 
 subscribe("node-redis:maintenance", ({ notification }) => pushes[notification.includes("ING") ? "starts" : "ends"]++);
 
@@ -35,27 +43,31 @@ async function write() {
   await client.connect();
   answerLines();
   for (let number = 1; !stop; number++) {
+    isSent = false;
     try {
       await client.rPush(key, String(number));
-      acknowledged.push(number);
+      // The test fails if the watch misses writes, since they are then not counted.
+      if (isSent) acknowledged.push(number);
       await sleep(2);
     } catch (error) {
       const isReply = error instanceof ErrorReply;
       // When a Sentinel announces the new master first, the library itself drops the connection with the held write. By
-      // default it then repeats the write, so that one must not be stored.
-      if (error instanceof DisconnectsClientError) givenUp++;
-      else if (!isReply && error.code !== "ECONNREFUSED" && !error.message.includes("waiting to be sent")) inDoubt.add(number);
+      // default it then repeats the write, so one that turns out to be stored counts as in doubt.
+      if (error instanceof DisconnectsClientError) givenUp.push(number);
+      else if (isSent && !isReply) inDoubt.add(number);
       const name = isReply ? error.message.split(" ")[0] : error.message;
       errors[name] = (errors[name] ?? 0) + 1;
       await sleep(10);
     }
   }
   const stored = (await client.lRange(key, 0, -1)).map(Number);
-  const [once, known] = [new Set(stored), new Set([...acknowledged, ...inDoubt])];
+  const once = new Set(stored);
+  givenUp.filter((number) => once.has(number)).forEach((number) => inDoubt.add(number));
+  const known = new Set([...acknowledged, ...inDoubt]);
   const counts = {
     acknowledged: acknowledged.length,
     in_doubt: inDoubt.size,
-    given_up: givenUp,
+    given_up: givenUp.length,
     lost: acknowledged.filter((number) => !once.has(number)).length,
     doubled: stored.length - once.size,
     refused_but_stored: stored.filter((number) => !known.has(number)).length,

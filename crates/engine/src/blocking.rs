@@ -45,6 +45,7 @@ use super::commands::spec::Flags;
 use super::error::CommandError;
 use super::execute::{Caller, Executed};
 use super::key_index::{KEY_OVERHEAD, KeyFigures, Ticket};
+use super::pause::Reason;
 use super::request::{EndOfWait, Output, Unblock};
 use super::session::{ClientId, Session};
 use super::transaction::Queued;
@@ -81,7 +82,7 @@ pub struct KeyWait {
 }
 
 /// The error for clients that were blocked when the node's role changed.
-const ROLE_CHANGED: &str =
+pub(super) const ROLE_CHANGED: &str =
     "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
 
 /// Reads a timeout in seconds, which may have a fraction; 0 is no limit.
@@ -293,15 +294,16 @@ impl Engine {
     /// find the new master.
     pub fn end_all_waits(&mut self) {
         if self.sends_clients_away() {
-            return self.dismiss_waiting(CommandError::new(ROLE_CHANGED));
+            let waiting = self.clients.sessions.iter().filter(|session| session.wait.is_some());
+            let waiting = Vec::from_iter(waiting.map(|session| session.id));
+            return waiting.into_iter().for_each(|client| self.dismiss(client));
         }
-        let redirection = self.redirection();
-        // A client that follows redirections stays connected. After READONLY it also goes on waiting to read.
-        self.refuse_waits(|session, command, _| {
-            let has_to_go = command.has(Flags::WRITE) || !session.reads_replicas;
-            redirection.clone().filter(|_| session.follows_redirects && has_to_go)
-        });
-        let is_closed = |session: &Session| redirection.is_none() || !session.follows_redirects;
+        // The target of a FAILOVER is no master yet, and would send a redirected client back.
+        if self.clients.pauses.get(Reason::Failover).is_none() {
+            self.redirect_waits();
+        }
+        let redirects = self.redirection().is_some();
+        let is_closed = |session: &Session| !(redirects && session.follows_redirects);
         for client in
             self.refuse_waits(|session, _, _| is_closed(session).then(|| CommandError::new(ROLE_CHANGED)))
         {
@@ -309,6 +311,16 @@ impl Engine {
                 session.close_asap = true;
             }
         }
+    }
+
+    /// Sends the blocked clients that follow redirections to this replica's master. They stay connected, and after
+    /// READONLY they go on waiting to read.
+    pub(super) fn redirect_waits(&mut self) {
+        let redirection = self.redirection();
+        self.refuse_waits(|session, command, _| {
+            let has_to_go = command.has(Flags::WRITE) || !session.reads_replicas;
+            redirection.clone().filter(|_| session.follows_redirects && has_to_go)
+        });
     }
 
     /// Ends the waits for which `judge`, given the first key of each, returns an error. Returns their clients.
@@ -323,20 +335,27 @@ impl Engine {
         let refused: std::collections::BTreeMap<_, _> =
             self.clients.sessions.iter().filter_map(verdict).collect();
         for (client, error) in &refused {
-            let Some(mut session) = self.clients.sessions.take(*client) else { continue };
-            if let Some(wait) = session.wait.take() {
-                let mut reply = Reply::new(session.protocol);
-                let stats = &mut self.figures.stats.by_command[wait.command.command.index];
-                stats.calls += 1;
-                stats.failed += 1;
-                self.figures.stats.commands += 1;
-                self.figures.stats.count_error(error.code());
-                reply.error(&error.0);
-                self.end_with(&mut session, &wait, reply);
-            }
-            self.clients.sessions.put(session);
+            self.refuse_wait(*client, Some(error));
         }
         refused.into_keys().collect()
+    }
+
+    /// Ends a client's wait for keys with `error`. Without one the command gets no reply, so the client must be closed.
+    pub(super) fn refuse_wait(&mut self, client: ClientId, error: Option<&CommandError>) {
+        let Some(mut session) = self.clients.sessions.take(client) else { return };
+        if let Some(wait) = session.wait.take() {
+            let mut reply = Reply::new(session.protocol);
+            let stats = &mut self.figures.stats.by_command[wait.command.command.index];
+            stats.calls += 1;
+            stats.failed += 1;
+            self.figures.stats.commands += 1;
+            if let Some(error) = error {
+                self.figures.stats.count_error(error.code());
+                reply.error(&error.0);
+            }
+            self.end_with(&mut session, &wait, reply);
+        }
+        self.clients.sessions.put(session);
     }
 }
 

@@ -9,6 +9,7 @@
 
 use redoubt_insync::Refusal;
 
+use super::blocking::ROLE_CHANGED;
 use super::error::{self, CommandError};
 use super::insync::refused;
 use super::request::{EndOfWait, Output, Unblock};
@@ -22,7 +23,9 @@ const LATECOMERS_MS: i64 = 1000;
 
 const STOPPING: &str = "READONLY This node is shutting down, and has not executed the command.";
 const STOPPING_IN_CLUSTER: &str = "CLUSTERDOWN This node is shutting down, and has not executed the command.";
-const RECONNECT: &str = "LOADING This node no longer serves, and has not executed the command. Reconnect.";
+/// The refusal that makes redis-py reconnect and apply its retry policy.
+pub(super) const RECONNECT: &str =
+    "LOADING This node no longer serves, and has not executed the command. Reconnect.";
 
 /// The state of a dismissed client, which decides when its connection is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +41,6 @@ pub enum Dismissal {
 impl Engine {
     /// Dismisses all ordinary clients of a node that is about to exit. A client in SHUTDOWN expects no reply.
     pub fn dismiss_all(&mut self) {
-        self.dismiss_waiting(self.refusal());
         let is_served = |session: &&Session| {
             session.class == Class::Normal && !session.is_sentinel() && !session.is_in_shutdown()
         };
@@ -62,8 +64,12 @@ impl Engine {
         }
     }
 
-    fn dismiss(&mut self, client: ClientId) {
+    /// Dismisses one client, and ends any wait that it is in.
+    pub(super) fn dismiss(&mut self, client: ClientId) {
         let Some(session) = self.clients.sessions.get_mut(client) else { return };
+        if session.wait.is_some() {
+            return self.dismiss_blocked(client);
+        }
         // An agent polls with INFO and ROLE, and takes the end of its connection as a hint to ask at once.
         let polls = session.last_command.is_some_and(|last| matches!(last.spec.name, "info" | "role"));
         let is_active = !polls && self.running.now_ms - session.active_ms < ACTIVE_MS;
@@ -72,22 +78,15 @@ impl Engine {
         self.output(Output::Unblock { client, how: EndOfWait::Order(Unblock::Timeout) });
     }
 
-    /// Ends all waits for keys with `error`, and dismisses their clients.
-    pub(super) fn dismiss_waiting(&mut self, error: CommandError) {
+    /// Dismisses a client that waits for keys, and refuses its command.
+    fn dismiss_blocked(&mut self, client: ClientId) {
+        let error = if self.sends_clients_away() { CommandError::new(ROLE_CHANGED) } else { self.refusal() };
         let redirection = self.redirection();
-        let refused = self.refuse_waits(|session, _, _| {
-            redirection
-                .clone()
-                .filter(|_| session.follows_redirects)
-                .or_else(|| last_error(session, error.clone()))
-        });
-        for client in refused {
-            if let Some(session) = self.clients.sessions.get_mut(client) {
-                session.dismissal = Some(Dismissal::Refused);
-            }
-        }
-        let unanswered = self.clients.sessions.iter().filter(|session| session.wait.is_some());
-        Vec::from_iter(unanswered.map(|session| session.id)).into_iter().for_each(|client| self.kill(client));
+        let Some(session) = self.clients.sessions.get_mut(client) else { return };
+        let error = last_error(session, redirection.filter(|_| session.follows_redirects).unwrap_or(error));
+        session.dismissal = Some(Dismissal::Refused);
+        session.close_asap |= error.is_none();
+        self.refuse_wait(client, error.as_ref());
     }
 
     /// Notes whether the demotion that is about to happen ends a Sentinel's handover.
@@ -139,13 +138,14 @@ impl Engine {
 
 /// The form of a dismissed client's `error` that does not disturb the application more than a closed connection.
 fn last_error(session: &Session, error: CommandError) -> Option<CommandError> {
-    if error.is_of_routing() {
-        Some(error)
-    } else if session.uses_library("ioredis") || session.uses_library("Lettuce") {
-        // These libraries send unanswered commands again after a reconnect, but pass an error on to the application.
+    // These libraries send unanswered commands again after a reconnect, but pass an error on to the application.
+    // ioredis handles all errors of a cluster, and Lettuce only redirections.
+    let wants_silence = (session.uses_library("ioredis") && !error.is_of_routing())
+        || (session.uses_library("Lettuce") && !matches!(error.code(), "MOVED" | "ASK" | "REDIRECT"));
+    if wants_silence {
         None
-    } else if session.uses_library("redis-py") {
-        // redis-py reconnects and applies its retry policy after LOADING, but not after READONLY.
+    } else if session.uses_library("redis-py") && !error.is_of_routing() && !session.is_amid_writes() {
+        // redis-py retries after LOADING but not after READONLY, and it would repeat a pipeline from its beginning.
         Some(CommandError::new(RECONNECT))
     } else {
         Some(error)
@@ -163,9 +163,8 @@ mod tests {
     fn hand_over(h: &mut Harness, name: &str) {
         let sentinel = h.connect();
         let setname = format!("CLIENT SETNAME {name}");
-        for line in
-            [&setname, "CLIENT PAUSE 4000 WRITE", "REPLICAOF 10.0.0.2 6379", "CLIENT KILL TYPE normal"]
-        {
+        let demotion = ["REPLICAOF 10.0.0.2 6379", "CLIENT KILL TYPE normal", "CLIENT UNPAUSE"];
+        for line in [&setname, "CLIENT PAUSE 4000 WRITE"].into_iter().chain(demotion) {
             assert!(!h.run_as(sentinel, line).starts_with('-'), "{line}");
         }
     }
@@ -191,6 +190,65 @@ mod tests {
             assert_eq!(dismissal(&h, h.client), Some(Dismissal::Refused));
             assert_eq!(h.session().close_asap, reply.is_empty());
         }
+    }
+
+    #[test]
+    fn a_dismissed_client_publishes_nothing() {
+        let mut h = Harness::new();
+        let other = h.connect();
+        h.run_as(other, "MULTI");
+        h.run_as(other, "PUBLISH a b");
+        hand_over(&mut h, "sentinel-0123abcd-cmd");
+        assert_eq!(h.run("PUBLISH a b"), READ_ONLY);
+        assert_eq!(dismissal(&h, h.client), Some(Dismissal::Refused));
+        assert!(h.run_as(other, "EXEC").starts_with("-EXECABORT Transaction discarded because of: READONLY"));
+    }
+
+    #[test]
+    fn redis_py_is_told_to_repeat_a_transaction_that_a_handover_cuts() {
+        let mut h = Harness::new();
+        for line in ["CLIENT SETINFO LIB-NAME redis-py", "MULTI", "INCR n"] {
+            h.run(line);
+        }
+        hand_over(&mut h, "sentinel-0123abcd-cmd");
+        assert_eq!(h.run("EXEC"), format!("-{RECONNECT}\r\n"));
+    }
+
+    #[test]
+    fn in_a_cluster_lettuce_gets_only_redirections() {
+        let (down, moved) = (STOPPING_IN_CLUSTER, "MOVED 1 10.0.0.2:6379");
+        for (library, error, is_sent) in [
+            ("Lettuce", down, false),
+            ("Lettuce", moved, true),
+            ("ioredis", down, true),
+            ("redis-py", down, true),
+        ] {
+            let mut h = Harness::new();
+            h.run(&format!("CLIENT SETINFO LIB-NAME {library}"));
+            let error = CommandError::new(error);
+            assert_eq!(last_error(h.session(), error.clone()), is_sent.then_some(error), "{library}");
+        }
+    }
+
+    #[test]
+    fn a_blocked_client_that_gets_no_refusal_still_gets_its_earlier_replies() {
+        let mut h = Harness::new();
+        h.run("CLIENT SETINFO LIB-NAME ioredis");
+        h.run("BLPOP list 0");
+        hand_over(&mut h, "sentinel-0123abcd-cmd");
+        assert_eq!(h.answers(), [(h.client, String::new())]);
+        assert!(h.session().close_asap);
+    }
+
+    #[test]
+    fn a_kill_ends_a_wait_that_began_after_the_handover() {
+        let mut h = Harness::new();
+        hand_over(&mut h, "sentinel-0123abcd-cmd");
+        let (reader, operator) = (h.connect(), h.connect());
+        assert_eq!(h.run_as(reader, "XREAD BLOCK 0 STREAMS log $"), "");
+        assert_eq!(h.run_as(operator, &format!("CLIENT KILL ID {reader}")), ":1\r\n");
+        assert_eq!(h.answers(), [(reader, format!("-{ROLE_CHANGED}\r\n"))]);
+        assert_eq!(dismissal(&h, reader), Some(Dismissal::Refused));
     }
 
     #[test]

@@ -69,6 +69,10 @@ impl Engine {
         if (self.has_handed_over() || session.dismissal.is_some()) && is_about_keys(session, command) {
             return Err(self.refusal());
         }
+        // A message of a dismissed client would not reach the subscribers, who are moving to the new master too.
+        if session.dismissal.is_some() && flags.has(Flags::MAY_REPLICATE) {
+            return Err(self.refusal());
+        }
         if write {
             self.may_write()?;
         } else if command.spec.name == "ping" {

@@ -2,7 +2,8 @@
 //!
 //! Only a client whose command a move holds back is notified. The start is pushed when the command is held, and the end
 //! right before its reply, whatever became of the move. So the two always pair, and idle, blocked and subscribed
-//! clients keep their own timeouts.
+//! clients keep their own timeouts. A library's relaxed timeout replaces even a longer one of the application, so the
+//! end also comes when a move outlasts its announced time.
 //!
 //! MOVING is never sent. After one, node-redis 6.4 hangs for good when it next loses its connection. redis-py 8.2
 //! reconnects before it returns a reply, and so reports an executed write as failed if the address is just moving.
@@ -17,7 +18,7 @@ use super::Engine;
 use super::pause::Reason;
 use super::session::{ReplyMode, Session};
 
-/// The time that FAILING_OVER announces, in seconds: a Sentinel's longest pause, rounded up.
+/// The time for which a move is announced, in seconds: a Sentinel's longest pause, rounded up.
 const FAILOVER_SECS: i64 = 5;
 /// The list of shards that FAILING_OVER and FAILED_OVER name.
 const SHARDS: &[u8] = b"[\"1\"]";
@@ -28,6 +29,8 @@ pub(crate) struct Move {
     /// The sequence number of the start; the end has the next one. Clients drop a number that they have seen from any
     /// node, so it follows from the time.
     number: i64,
+    /// The Unix time in ms at which the announced time is over.
+    pub(super) until_ms: i64,
     /// The slots that may move; none outside of a cluster.
     slots: SlotSet,
     /// The new owners with their slots, once the move is over.
@@ -35,14 +38,19 @@ pub(crate) struct Move {
 }
 
 impl Engine {
-    /// Tells a client whose command is held back that a move has begun, if a move is the reason.
+    /// Tells a client whose command is held back that a move has begun, if a move is the reason, or that the announced
+    /// time is over.
     #[cold]
     pub(super) fn announce_move(&mut self, session: &mut Session, reply: &mut Reply) {
+        let now_ms = self.running.now_ms;
+        if session.announced_until_ms().is_some_and(|until_ms| now_ms >= until_ms) {
+            self.announce_end(session, reply);
+        }
         let listens = session.wants_notifications && reply.resp3() && session.reply_mode == ReplyMode::On;
         if !listens || session.announced.is_some() {
             return;
         }
-        let Some(current) = self.current_move() else { return };
+        let Some(current) = self.current_move().filter(|current| now_ms < current.until_ms) else { return };
         if self.cluster.is_some() {
             begin_push(reply, "SMIGRATING", current.number, 1);
             reply.bulk(listed(&current.slots).as_bytes());
@@ -69,8 +77,8 @@ impl Engine {
                 }
                 _ => migrating.cloned().unwrap_or_default(),
             };
-            let outcome = OnceLock::new();
-            self.clients.current_move = Some(Arc::new(Move { number: 2 * now_ms, slots, outcome }));
+            let (until_ms, outcome) = (now_ms + FAILOVER_SECS * 1000, OnceLock::new());
+            self.clients.current_move = Some(Arc::new(Move { number: 2 * now_ms, until_ms, slots, outcome }));
         }
         self.clients.current_move.clone()
     }
@@ -132,6 +140,7 @@ mod tests {
 
     use super::*;
     use crate::execute::Executed;
+    use crate::pause::Pause;
     use crate::testing::Harness;
 
     /// Submits a write that a pause holds back, and returns what the client is sent meanwhile.
@@ -173,6 +182,17 @@ mod tests {
             assert!(h.run("INCR n").starts_with(&end), "{ending}");
             assert!(!h.run("INCR n").starts_with('>'));
         }
+    }
+
+    #[test]
+    fn a_move_that_outlasts_its_time_gives_clients_their_own_timeouts_back() {
+        let mut h = paused_by("sentinel-0123abcd-cmd");
+        h.engine.pause(Reason::Failover, Pause::WRITES);
+        assert!(held(&mut h).contains("FAILING_OVER"));
+        h.now_ms = h.session().announced_until_ms().expect("a move is announced");
+        assert_eq!(held(&mut h).matches("FAIL").count(), 1);
+        assert_eq!(h.session().announced_until_ms(), None);
+        assert_eq!(held(&mut h), "");
     }
 
     #[test]

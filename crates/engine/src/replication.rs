@@ -156,7 +156,8 @@ impl Engine {
                 self.promote();
                 self.output(Output::RoleChanged);
             }
-            FailoverStep::Done | FailoverStep::GivenUp => {}
+            FailoverStep::Done => self.redirect_waits(),
+            FailoverStep::GivenUp => {}
         }
         self.unpause(Reason::Failover);
     }

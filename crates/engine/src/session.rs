@@ -98,6 +98,8 @@ pub struct Session {
     pub(super) announced: Option<Arc<Move>>,
     /// The client is dismissed: its commands on keys are refused, and its connection is about to be closed.
     pub dismissal: Option<Dismissal>,
+    /// The value of `write_offset` when the client's input was last empty.
+    write_offset_at_rest: u64,
     /// Close the connection once the reply is sent (QUIT, CLIENT KILL of itself, a replica that has lost its position).
     pub close_asap: bool,
     /// The client's transaction: its MULTI state, its queue, and the watched keys.
@@ -176,6 +178,7 @@ impl Session {
             wants_notifications: false,
             announced: None,
             dismissal: None,
+            write_offset_at_rest: 0,
             close_asap: false,
             tx: Transaction::default(),
             channels: Subscriptions::default(),
@@ -221,6 +224,24 @@ impl Session {
     /// The letters of the client's capabilities, as CLIENT LIST shows them.
     pub fn capabilities(&self) -> &'static str {
         if self.follows_redirects { "r" } else { "" }
+    }
+
+    /// Notes that all of the client's input is executed, so that its next command probably begins a new pipeline.
+    #[inline]
+    pub fn note_empty_input(&mut self) {
+        if self.dismissal.is_none() {
+            self.write_offset_at_rest = self.write_offset;
+        }
+    }
+
+    /// Whether a write of the client's current pipeline was executed.
+    pub(super) fn is_amid_writes(&self) -> bool {
+        self.write_offset != self.write_offset_at_rest
+    }
+
+    /// The Unix time in ms at which the client is told that a move has ended, even if its command is still held back.
+    pub fn announced_until_ms(&self) -> Option<i64> {
+        self.announced.as_ref().map(|announced| announced.until_ms)
     }
 
     /// Whether the client has named this library with CLIENT SETINFO. Frameworks append their own names to it.

@@ -514,6 +514,9 @@ impl<S: Socket> Connection<S> {
             }
         }
         self.limit = *batch.output_limit();
+        if input.pending().is_empty() {
+            batch.session().note_empty_input();
+        }
         let buffers = &mut batch.session().buffers;
         buffers.input = input.pending().len();
         buffers.input_free = match turn {

@@ -134,20 +134,20 @@ impl Shared {
         blocking(move || shared.save(false)).await
     }
 
-    /// Waits until a pause or a hold ends, after which the command of `client` may be able to run.
+    /// Waits until a pause or a hold ends, after which the command of `client` may be able to run, or until the client
+    /// is due a maintenance notification.
     pub async fn pause_over(&self, client: ClientId) {
         let ended = self.unpaused.notified();
         let now_ms = clock::unix_ms();
         let end_ms = {
-            let engine = &self.lock().engine;
-            engine.clients.pauses.next_end_ms(now_ms).or(engine
-                .clients
-                .holds
-                .keeps(client)
-                .then_some(i64::MAX))
+            let clients = &self.lock().engine.clients;
+            let end_ms =
+                clients.pauses.next_end_ms(now_ms).or(clients.holds.keeps(client).then_some(i64::MAX));
+            let push_ms = clients.sessions.get(client).and_then(|session| session.announced_until_ms());
+            end_ms.map(|end_ms| end_ms.min(push_ms.unwrap_or(i64::MAX)))
         };
         let Some(end_ms) = end_ms else { return };
-        let left = Duration::from_millis((end_ms - now_ms) as u64);
+        let left = Duration::from_millis((end_ms - now_ms).max(1) as u64);
         // A pause without an end time is ended explicitly, which wakes this wait.
         let _ = tokio::time::timeout(left, ended).await;
     }

@@ -529,6 +529,12 @@ async fn few_clients_own_a_buffer_and_only_while_they_use_it() {
     assert_eq!(input_buffer(&stage, id), 0);
 }
 
+fn dismiss_all(stage: &Stage) {
+    let mut core = stage.shared.lock();
+    core.engine.dismiss_all();
+    let _ = stage.shared.deliver(&mut core);
+}
+
 #[tokio::test]
 async fn a_dismissed_client_gets_an_answer_to_all_that_it_has_sent() {
     let stage = Stage::new(Config::default());
@@ -540,14 +546,46 @@ async fn a_dismissed_client_gets_an_answer_to_all_that_it_has_sent() {
         .await;
     // This command is still in the socket when the client is dismissed.
     client.try_write(b"INCR k\r\n").unwrap();
-    {
-        let mut core = stage.shared.lock();
-        core.engine.dismiss_all();
-        let _ = stage.shared.deliver(&mut core);
-    }
+    dismiss_all(&stage);
     let mut replies = String::new();
     within(client.read_to_string(&mut replies)).await.expect("the connection ends without a reset");
     assert_eq!(replies.lines().filter(|line| line.starts_with("-READONLY ")).count(), 3);
     ends(served).await;
     assert_eq!(stage.run("EXISTS k"), ":0\r\n");
+}
+
+#[tokio::test]
+async fn redis_py_is_not_told_to_repeat_a_pipeline_whose_first_write_was_executed() {
+    for (first, answer, refusal) in [("INCR k", ":2", "-READONLY "), ("EXISTS k", ":1", "-LOADING ")] {
+        let stage = Stage::new(Config::default());
+        let (connection, _, mut client) = stage.connect();
+        let served = serve(connection);
+        client.write_all(b"CLIENT SETINFO LIB-NAME redis-py\r\nINCR k\r\n").await.unwrap();
+        reads(&mut client, "+OK\r\n:1\r\n").await;
+        let pipeline = format!("{first}\r\nCLIENT PAUSE 600000 WRITE\r\nINCR k\r\nINCR k\r\n");
+        client.write_all(pipeline.as_bytes()).await.unwrap();
+        reads(&mut client, &format!("{answer}\r\n+OK\r\n")).await;
+        dismiss_all(&stage);
+        let mut replies = String::new();
+        within(client.read_to_string(&mut replies)).await.expect("the connection ends without a reset");
+        assert_eq!(replies.lines().filter(|line| line.starts_with(refusal)).count(), 2, "{replies}");
+        ends(served).await;
+    }
+}
+
+#[tokio::test]
+async fn a_held_client_is_woken_when_the_announced_time_of_a_move_is_over() {
+    let stage = Stage::new(Config::default());
+    let (connection, _, mut client) = stage.connect();
+    let served = serve(connection);
+    let lines = "HELLO 3\r\nCLIENT MAINT_NOTIFICATIONS ON\r\nCLIENT SETNAME sentinel-0123abcd-cmd\r\n\
+                 CLIENT PAUSE 600000 WRITE\r\nINCR k\r\n";
+    client.write_all(lines.as_bytes()).await.unwrap();
+    let mut seen = Vec::new();
+    while !String::from_utf8_lossy(&seen).contains("FAILED_OVER") {
+        assert_ne!(within(client.read_buf(&mut seen)).await.unwrap(), 0);
+    }
+    assert_eq!(stage.run("EXISTS k"), ":0\r\n");
+    drop(client);
+    ends(served).await;
 }

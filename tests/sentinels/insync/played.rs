@@ -301,7 +301,7 @@ async fn ask_for_handover(master: &Server) -> (TcpStream, TcpStream) {
 }
 
 #[tokio::test]
-async fn after_a_handover_clients_get_no_error_and_the_operator_hears_of_a_failed_save() {
+async fn after_a_handover_only_unexecuted_commands_are_refused_and_the_operator_hears_of_a_failed_save() {
     let Pair { master, replica, _scratch } = pair("1,0,0", &[]).await;
     std::fs::create_dir(master.dir().join("dump.rdb")).unwrap();
     let sleeper = send(&master, "BLPOP none 0\r\n", "blpop").await;
@@ -312,10 +312,10 @@ async fn after_a_handover_clients_get_no_error_and_the_operator_hears_of_a_faile
         format!("MULTI\r\nSLAVEOF 127.0.0.1 {}\r\nCLIENT KILL TYPE normal\r\nEXEC\r\n", replica.port());
     let mut late = TcpStream::connect(master.addr()).await.unwrap();
     late.write_all(format!("{demotion}EVAL \"redis.call('del','k')\" 0\r\n").as_bytes()).await.unwrap();
-    for stream in [late, held, sleeper] {
-        let text = rest(stream).await;
-        assert!(!text.contains('-'), "{text}");
-    }
+    assert!(rest(late).await.lines().last().is_some_and(|line| line.starts_with("-READONLY ")));
+    assert!(rest(sleeper).await.starts_with("-UNBLOCKED "));
+    let text = rest(held).await;
+    assert!(!text.contains('-'), "{text}");
     assert!(rest(operator).await.starts_with("-ERR Errors trying to SHUTDOWN"));
 }
 

@@ -47,7 +47,7 @@ mod tests {
     #[test]
     fn a_replica_redirects_the_clients_that_can_follow() {
         let mut h = Harness::new();
-        assert!(h.run("READONLY").starts_with("-ERR This instance has cluster support disabled"));
+        assert!(h.run("ASKING").starts_with("-ERR This instance has cluster support disabled"));
         assert_eq!(h.run("CLIENT CAPA future"), "+OK\r\n");
         assert!(h.run("CLIENT INFO").contains(" capa=\n"));
         assert_eq!(h.run("CLIENT CAPA future REDIRECT"), "+OK\r\n");
@@ -83,7 +83,7 @@ mod tests {
         h.run("CLIENT CAPA redirect");
         h.run("BLPOP list 0");
         let (reader, other) = (h.connect(), h.connect());
-        for line in ["CLIENT CAPA redirect", "READONLY", "XREAD BLOCK 0 STREAMS log $"] {
+        for line in ["READONLY", "CLIENT CAPA redirect", "XREAD BLOCK 0 STREAMS log $"] {
             h.run_as(reader, line);
         }
         h.run_as(other, "REPLICAOF 10.0.0.2 6379");

@@ -11,6 +11,7 @@ use crate::Engine;
 use crate::admission::Admission;
 use crate::commands::spec::Flags;
 use crate::commands::{COMMANDS, Command};
+use crate::dismissal::RECONNECT;
 use crate::error::{self, CommandError};
 use crate::pause::Reason;
 use crate::request::Output;
@@ -141,8 +142,8 @@ impl Engine {
             if command.spec.name == "exec" {
                 self.clients.discard(session);
             }
-            // A refused EXEC says that it ends its transaction. Cluster clients need routing errors unchanged.
-            if command.spec.name == "exec" && !error.is_of_routing() {
+            // A refused EXEC says that it ends its transaction, unless the error makes the library try elsewhere.
+            if command.spec.name == "exec" && !error.is_of_routing() && error.0 != RECONNECT {
                 let text = format!("EXECABORT Transaction discarded because of: {}", error.0);
                 self.figures.stats.count_error("EXECABORT");
                 return reply.error(&text);

@@ -240,3 +240,19 @@ fn a_restarted_master_that_has_changed_its_data_cannot_go_back() {
     assert!(psync.starts_with(&format!("PSYNC {own} ")), "{psync}");
     assert!(h.run("INFO replication").contains("master_repl_offset:148\r\n"));
 }
+
+#[test]
+fn a_failover_redirects_blocked_clients_only_once_its_target_is_the_master() {
+    for (end, answer) in
+        [(FailoverStep::Done, Some("-REDIRECT 10.0.0.2:6379\r\n")), (FailoverStep::Refused, None)]
+    {
+        let mut h = Harness::new();
+        h.run("CLIENT CAPA redirect");
+        h.run("BLPOP list 0");
+        h.engine.pause(Reason::Failover, Pause::WRITES);
+        h.engine.take_failover_step(FailoverStep::Follow("10.0.0.2".into(), 6379));
+        assert_eq!(h.answers(), []);
+        h.engine.take_failover_step(end);
+        assert_eq!(h.answers(), Vec::from_iter(answer.map(|text| (h.client, text.to_string()))));
+    }
+}

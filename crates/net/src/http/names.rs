@@ -291,6 +291,7 @@ const OWN_RENAMED: &[(&str, &str)] = &[
 /// Times, each with its metric and the number of its units in a second.
 const IN_SECONDS: &[(&str, &str, f64)] = &[
     ("latest_fork_usec", "redis_latest_fork_seconds", 1e6),
+    ("paused_timeout_milliseconds", "redoubt_paused_timeout_seconds", 1e3),
     ("shutdown_in_milliseconds", "redoubt_shutdown_in_seconds", 1e3),
     ("expire_cycle_cpu_milliseconds", "redoubt_expire_cycle_cpu_seconds_total", 1e3),
     ("total_eviction_exceeded_time", "redoubt_eviction_exceeded_seconds_total", 1e3),
@@ -308,6 +309,8 @@ const OF_MASTER: &[(&str, &str)] = &[
 
 /// Fields that are one of a few words.
 const STATES: &[&str] = &[
+    "paused_reason",
+    "paused_actions",
     "master_failover_state",
     "master_rejoin_guard",
     "master_sync_held",

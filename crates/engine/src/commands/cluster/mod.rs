@@ -131,9 +131,9 @@ const HELP: &[&str] = &[
     "    Lists the ranges of slots with their nodes.",
 ];
 
-/// ASKING, READONLY and READWRITE. Outside of a cluster the last two serve clients that follow redirections.
+/// ASKING, READONLY and READWRITE. As in Valkey, the last two also work outside of a cluster, for CLIENT CAPA redirect.
 fn choose_routing(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    if !cx.session.follows_redirects || cx.command.spec.name == "asking" {
+    if cx.command.spec.name == "asking" {
         cx.member()?;
     }
     match cx.command.spec.name {
