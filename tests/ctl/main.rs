@@ -5,6 +5,7 @@ mod repeats;
 
 mod backup;
 mod check_config;
+mod from_redis;
 mod hosts;
 mod monitoring;
 mod moving;
