@@ -327,32 +327,38 @@ async fn cluster_of(peer: &Peer) -> Cluster {
 
 async fn over_and_back_in_a_cluster(peer: &Peer) {
     let mut cluster = cluster_of(peer).await;
-    cluster.add(&node()).await.unwrap();
-    let model = start(cluster.scratch(), "model", &peer.program, "").await;
-    let (old, new) = (&cluster.nodes[0], &cluster.nodes[3]);
-    if let Some((name, value)) = line_for(peer).split_once(' ') {
-        let () = new.ask(&["CONFIG", "SET", name, value]).await.unwrap();
+    for _ in 0..3 {
+        let added = cluster.add(&node()).await.unwrap();
+        if let Some((name, value)) = line_for(peer).split_once(' ') {
+            let () = cluster.nodes[added].ask(&["CONFIG", "SET", name, value]).await.unwrap();
+        }
     }
-    fill(&model, peer).await;
-    copy_into(old, &model, "before:").await;
-    let words = [("10.0.0.1:7000", old.addr().to_string()), ("10.0.0.4:7000", new.addr().to_string())];
-    let (reader, steps) = (Reader::new(peer, &words), steps("A Redis Cluster"));
+    let model = start(cluster.scratch(), "model", &peer.program, "").await;
+    let ((old, new), steps) = (cluster.nodes.split_at(3), steps("A Redis Cluster"));
     assert_eq!(steps.len(), 3);
+    // Types a step for the first shards, one for each of `masters`, which then have that role.
+    let type_step = async |step: usize, masters: &[Server], replicas: &[Server]| {
+        for at in 0..masters.len() {
+            let words = [
+                ("10.0.0.1:7000", old[at].addr().to_string()),
+                ("10.0.0.4:7000", new[at].addr().to_string()),
+            ];
+            Reader::new(peer, &words).types(&steps[step]).await;
+            replicas[at].follows(&masters[at], LIMIT).await.unwrap();
+        }
+        cluster.settled().await.unwrap();
+    };
     let copies = ["--match", "{*", "--no-functions"];
+    fill(&model, peer).await;
+    copy_into(&old[0], &model, "before:").await;
 
-    reader.types(&steps[0]).await;
-    new.follows(old, LIMIT).await.unwrap();
-    cluster.settled().await.unwrap();
-    reader.types(&steps[1]).await;
-    old.follows(new, LIMIT).await.unwrap();
-    cluster.settled().await.unwrap();
-    assert_equal(&model, new, &copies).await;
+    type_step(0, old, new).await;
+    type_step(1, &new[..1], old).await;
+    assert_equal(&model, &new[0], &copies).await;
 
-    copy_into(new, &model, "after:").await;
-    reader.types(&steps[2]).await;
-    new.follows(old, LIMIT).await.unwrap();
-    cluster.settled().await.unwrap();
-    assert_equal(&model, old, &copies).await;
+    copy_into(&new[0], &model, "after:").await;
+    type_step(2, &old[..1], new).await;
+    assert_equal(&model, &old[0], &copies).await;
 }
 
 /// Runs all trials with a peer, and compares the result with its row in the page.
@@ -379,7 +385,7 @@ async fn check_row(program: PathBuf) {
     }
 }
 
-fn installed(name: &str) -> PathBuf {
+pub fn installed(name: &str) -> PathBuf {
     peers::installed().into_iter().find(|peer| peer.name == name).expect(peers::HINT).program
 }
 

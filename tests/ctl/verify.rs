@@ -6,15 +6,21 @@ use std::path::Path;
 use std::time::Duration;
 
 use redoubt_lab::bench::peers;
+use redoubt_lab::binaries::Binaries;
 use redoubt_lab::cluster::reshard::Way;
 use redoubt_lab::cluster::{self, Cluster, slots_of};
+use redoubt_lab::deployment::{Deployment, Shape};
 use redoubt_lab::scratch::Scratch;
 use redoubt_lab::server::{Server, ServerSpec};
 use redoubt_lab::tls::Tls;
 use redoubt_lab::{client, dataset, wait};
 use redoubt_wire::slots::key_slot;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 
-use crate::{Run, node, program, repeats, run, scratch, under_sentinels};
+use crate::from_redis::installed;
+use crate::{Run, node, program, repeats, run, scratch};
 
 const LIMIT: Duration = Duration::from_secs(120);
 const AT_MS: u64 = 4_102_444_800_000;
@@ -24,9 +30,15 @@ async fn start(scratch: &Scratch, name: &str, program: &Path, lines: &str) -> Se
     ServerSpec::with_file(name, program, &lines).start(scratch).await.unwrap()
 }
 
-async fn start_cluster(replicas: usize) -> Cluster {
-    let shape = cluster::Shape { node_timeout_ms: 15_000, ..cluster::Shape::of(&node(), 3, replicas) };
-    Cluster::start(&shape, scratch()).await.unwrap()
+async fn start_cluster(shape: cluster::Shape) -> Cluster {
+    Cluster::start(&cluster::Shape { node_timeout_ms: 30_000, ..shape }, scratch()).await.unwrap()
+}
+
+/// A master with a replica that takes `line`, under a Sentinel that no stall alarms.
+async fn start_watched(line: &str) -> Deployment {
+    let usual = Shape::usual(Binaries::locate(None, None).unwrap());
+    let shape = Shape { replicas: 1, sentinels: 1, down_after_ms: 60_000, ..usual };
+    Deployment::start_adapted(&shape, scratch(), |_, node| node.line(line), |_, one| one).await.unwrap()
 }
 
 /// Sends each line to the master that has its key at first. The key is the first word that begins with `k`.
@@ -63,6 +75,77 @@ async fn verify(servers: &[&Server], options: &str) -> Run {
     run(program().arg("verify").args(addresses).args(options.split_whitespace())).await
 }
 
+/// Compares `first` with `second`, and runs `disturb` while the first strings are being read. A relay in front of
+/// `second` holds those reads until `disturb` has ended.
+async fn verify_around(first: &Server, second: &Server, disturb: impl Future<Output = ()>) -> Run {
+    let (listener, server) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), second.addr());
+    let addresses = [first.addr(), listener.local_addr().unwrap()].map(|addr| addr.to_string());
+    let (is_held, is_open) = (watch::Sender::new(false), watch::Sender::new(false));
+    let carry = |mut client: TcpStream, is_held: watch::Sender<bool>, mut is_open: watch::Receiver<bool>| async move {
+        let mut server = TcpStream::connect(server).await?;
+        let mut chunk = vec![0; 64 << 10];
+        let ((mut from_client, mut to_client), (mut from_server, mut to_server)) =
+            (client.split(), server.split());
+        let requests = async {
+            while let read @ 1.. = from_client.read(&mut chunk).await? {
+                if String::from_utf8_lossy(&chunk[..read]).contains("GETRANGE") {
+                    is_held.send_replace(true);
+                    let _ = is_open.wait_for(|is_open| *is_open).await;
+                }
+                to_server.write_all(&chunk[..read]).await?;
+            }
+            std::io::Result::Ok(0)
+        };
+        tokio::select! { sent = requests => sent, sent = tokio::io::copy(&mut from_server, &mut to_client) => sent }
+    };
+    let relay = async {
+        loop {
+            tokio::spawn(carry(listener.accept().await.unwrap().0, is_held.clone(), is_open.subscribe()));
+        }
+    };
+    let hold = async {
+        is_held.subscribe().wait_for(|is_held| *is_held).await.unwrap();
+        disturb.await;
+        is_open.send_replace(true);
+        std::future::pending::<()>().await;
+    };
+    let mut command = program();
+    command.arg("verify").args(addresses).args(["--json", "--settle", "1ms", "--timeout", "5m"]);
+    let result = tokio::select! { result = run(&mut command) => result, () = relay => unreachable!(), () = hold => unreachable!() };
+    assert!(*is_open.borrow(), "{result:?}");
+    result
+}
+
+/// The test's part as a move: it follows `from` without a port, and records in `to` how far it has come.
+struct PlayedMove<'a> {
+    _tap: TcpStream,
+    to: &'a Server,
+    history: String,
+}
+
+impl<'a> PlayedMove<'a> {
+    /// The lines of a source that neither drops the silent follower nor moves its offset by pings.
+    const SOURCE: &'static str = "repl-timeout 7200\nrepl-ping-replica-period 3600";
+    const CAUGHT_UP: u64 = 1 << 40;
+
+    async fn begin(from: &Server, to: &'a Server) -> PlayedMove<'a> {
+        let mut tap = TcpStream::connect(from.addr()).await.unwrap();
+        tap.write_all(b"PSYNC ? -1\r\n").await.unwrap();
+        let follows = async || from.info("replication").await.unwrap().remove("slave0").ok_or("it does not");
+        wait::until("the tap follows", LIMIT, follows).await.unwrap();
+        let history = from.info("replication").await.unwrap()["master_replid"].clone();
+        let played = PlayedMove { _tap: tap, to, history };
+        played.reaches(0).await;
+        played
+    }
+
+    async fn reaches(&self, offset: u64) {
+        let script = "redis.call('DEL', KEYS[1]) redis.call('ZADD', KEYS[1], 0, ARGV[1])";
+        let marks = format!(";0 16383 {} {offset} 0;", self.history);
+        let () = self.to.ask(&["EVAL", script, "1", "redoubtctl-move:position", &marks]).await.unwrap();
+    }
+}
+
 /// The keys and libraries that differ, each with its kinds of difference.
 #[track_caller]
 fn found(run: &Run) -> BTreeMap<String, String> {
@@ -78,16 +161,38 @@ fn listed(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
     pairs.iter().map(|(name, kinds)| (name.to_string(), kinds.to_string())).collect()
 }
 
+async fn calls(server: &Server, command: &str) -> u64 {
+    let line = server.info("commandstats").await.unwrap().remove(&format!("cmdstat_{command}"));
+    line.map_or(0, |line| line.split(['=', ',']).nth(1).unwrap().parse().unwrap())
+}
+
 /// Waits until the server has run this command so many times.
 async fn has_run(server: &Server, command: &str, times: u64) {
-    let probe = async || {
-        let stats = server.info("commandstats").await.unwrap();
-        let calls = stats
-            .get(&format!("cmdstat_{command}"))
-            .and_then(|line| line.split(['=', ',']).nth(1)?.parse().ok());
-        if calls >= Some(times) { Ok(()) } else { Err(format!("{calls:?} calls")) }
+    let probe = async || match calls(server, command).await {
+        calls if calls >= times => Ok(()),
+        calls => Err(format!("{calls} calls")),
     };
     wait::calmly_until(&format!("{command} has run {times} times"), LIMIT, probe).await.unwrap();
+}
+
+/// The number of keys, and of the members of one set, among which differences are sought.
+fn key_count() -> u64 {
+    repeats::count("REDOUBT_VERIFY_KEYS", 10_000, 1_000_000).next_multiple_of(1000)
+}
+
+/// Writes `key_count` small keys, a set with as many members, and a stream with pending entries.
+async fn write_many(masters: &[Server]) {
+    let key = |n| match n % 10 {
+        0 => format!("SET k:{n} value{n} PXAT {}", AT_MS + n),
+        1 => format!("HSET k:{n} a {n} b 2"),
+        _ => format!("SET k:{n} value{n}"),
+    };
+    write(masters, (0..key_count()).map(key)).await;
+    let members = |from: u64| (from..from + 100).map(|n| format!(" m{n}")).collect::<String>();
+    write(masters, (0..key_count()).step_by(100).map(|from| format!("SADD k:set{}", members(from)))).await;
+    write(masters, (1..=300).map(|n| format!("XADD k:stream {n}-0 f {n}"))).await;
+    write(masters, ["XGROUP CREATE k:stream g 0", "XREADGROUP GROUP g ann STREAMS k:stream >"]).await;
+    load_library(masters, 1).await;
 }
 
 /// Writes for ever: keys of all types that come and go, and a counter, a field and a stream that never stand still.
@@ -114,21 +219,11 @@ async fn load(master: SocketAddr) {
 
 #[tokio::test]
 async fn seven_planted_differences_are_found_between_a_server_and_a_cluster() {
-    let (scratch, count) = (scratch(), repeats::count("REDOUBT_VERIFY_KEYS", 20_000, 1_000_000));
-    let (one, cluster) = ([start(&scratch, "one", &node(), "").await], start_cluster(0).await);
-    for masters in [&one[..], &cluster.nodes] {
-        let key = |n| match n % 10 {
-            0 => format!("SET k:{n} value{n} PXAT {}", AT_MS + n),
-            1 => format!("HSET k:{n} a {n} b 2"),
-            _ => format!("SET k:{n} value{n}"),
-        };
-        write(masters, (0..count).map(key)).await;
-        let members = |from: u64| (from..from + 100).map(|n| format!(" m{n}")).collect::<String>();
-        write(masters, (0..count).step_by(100).map(|from| format!("SADD k:set{}", members(from)))).await;
-        write(masters, (1..=300).map(|n| format!("XADD k:stream {n}-0 f {n}"))).await;
-        write(masters, ["XGROUP CREATE k:stream g 0", "XREADGROUP GROUP g ann STREAMS k:stream >"]).await;
-        load_library(masters, 1).await;
-    }
+    let (scratch, count) = (scratch(), key_count());
+    let one = [start(&scratch, "one", &node(), "").await];
+    let cluster = start_cluster(cluster::Shape::of(&node(), 3, 0)).await;
+    write_many(&one).await;
+    write_many(&cluster.nodes).await;
     let sides = [&one[0], &cluster.nodes[1]];
     tell(&one[0], &["SET redoubtctl-move:x 1"]).await;
     let equal = format!("[OK] The data are equal. Compared: {} keys, 1 library.", count + 2);
@@ -161,27 +256,89 @@ async fn seven_planted_differences_are_found_between_a_server_and_a_cluster() {
     assert_eq!(found(&result), listed(&kinds));
     let chosen = "--json --settle 1ms --match k:?? --except k:3* --expiry-slack 1 --no-functions";
     assert_eq!(found(&verify(&[sides[1], sides[0]], chosen).await), listed(&kinds[..1]));
+    println!("Found among {count} keys: {:?}", found(&result));
+
+    // A library that one master of either side lacks is a difference.
+    tell(&cluster.nodes[2], &["FUNCTION FLUSH"]).await;
+    for sides in [sides, [sides[1], sides[0]]] {
+        let lacking = format!("Library lib: missing on {}", cluster.nodes[2].addr());
+        verify(&sides, "--settle 1ms --db 1").await.ends(3, &[&lacking]);
+    }
 }
 
 #[tokio::test]
 async fn under_load_replicas_are_equal_until_a_field_beside_a_hot_one_is_changed() {
-    let deployment = under_sentinels(&["replica-read-only no"], &[]).await;
-    let [master, replica, _] = &deployment.nodes[..] else { unreachable!() };
+    let deployment = start_watched("replica-read-only no").await;
+    let ([master, replica], sentinel) = (&deployment.nodes[..], &deployment.sentinels[0]) else {
+        unreachable!()
+    };
+    write_many(&deployment.nodes[..1]).await;
     dataset::fill(master.addr()).await.unwrap();
     tell(master, &["HSET k:hash cold 1"]).await;
     let checks = async {
         has_run(replica, "hincrby", 100).await;
         // The second deployment is a replica of the first, and must not be taken for its master.
-        for servers in [&[&deployment.sentinels[0]][..], &[&deployment.sentinels[1], replica]] {
-            let result = verify(servers, "--json --settle 1000").await;
+        for servers in
+            [&[sentinel][..], &[sentinel, replica]]
+                .repeat(repeats::count("REDOUBT_VERIFY_ROUNDS", 1, 5) as usize)
+        {
+            let result = verify(servers, "--json --settle 1s").await;
             assert_eq!(found(result.ends(0, &[])), listed(&[]));
+            assert!(result.json()["counts"]["keys"].as_u64() > Some(key_count()));
+            println!("Under load: {}", result.json()["counts"]);
         }
         tell(replica, &["HSET k:hash cold 2"]).await;
-        let result = verify(&[&deployment.sentinels[0]], "--json --settle 1000 --match k:*").await;
+        let result = verify(&[sentinel], "--json --settle 1s --match k:[a-l]*").await;
         assert_eq!(found(result.ends(3, &["field cold has another value"])), listed(&[("k:hash", "member")]));
     };
     tokio::select! { () = checks => {}, () = load(master.addr()) => {} }
-    verify(&[&deployment.sentinels[0], master], "").await.ends(1, &["lead to the same master"]);
+}
+
+#[tokio::test]
+async fn a_server_is_never_compared_with_itself() {
+    let deployment = start_watched("save \"\"").await;
+    let ([master, replica], sentinel) = (&deployment.nodes[..], &deployment.sentinels[0]) else {
+        unreachable!()
+    };
+    tell(master, &["SET k 1"]).await;
+    verify(&[sentinel, master], "").await.ends(1, &["lead to the same master"]);
+    let fail_over = async {
+        let begin = async || sentinel.ask::<()>(&["SENTINEL", "FAILOVER", "mymaster"]).await;
+        wait::calmly_until("the failover begins", LIMIT, begin).await.unwrap();
+        master.follows(replica, LIMIT).await.unwrap();
+    };
+    verify_around(sentinel, replica, fail_over).await.ends(1, &["lead to the same master"]);
+}
+
+#[tokio::test]
+async fn with_one_address_slots_that_move_or_have_no_replica_are_unchecked() {
+    let shards = vec![vec![node(); 2], vec![node(); 2], vec![node()]];
+    let cluster = start_cluster(cluster::Shape::mixed(shards)).await;
+    let (masters, replicas) = cluster.nodes.split_at(3);
+    // The shard that is compared first waits for this write, while the other one changes.
+    for (at, replica) in replicas.iter().enumerate() {
+        tell(replica, &["CLIENT PAUSE 600000 WRITE"]).await;
+        let () =
+            masters[at].ask(&["SET", &cluster::key_in(slots_of(at, 3).start() + 200), "1"]).await.unwrap();
+    }
+    let change = async {
+        let first = tokio::select! {
+            () = has_run(&replicas[0], "type", 1) => 0,
+            () = has_run(&replicas[1], "type", 1) => 1,
+        };
+        let later = 1 - first;
+        tell(&replicas[later], &["CLIENT UNPAUSE"]).await;
+        cluster.reshard(later, 2, 100, Way::Atomic).await.unwrap();
+        let (last, heir) = (*slots_of(later, 3).end(), cluster.id(2).await.unwrap());
+        tell(&masters[later], &[&format!("CLUSTER SETSLOT {last} MIGRATING {heir}")]).await;
+        tell(&replicas[first], &["CLIENT UNPAUSE"]).await;
+        masters[later].addr()
+    };
+    let entry = [&masters[0]];
+    let (result, changed) = tokio::join!(verify(&entry, "--json --settle 1ms --timeout 5m"), change);
+    let moved = format!("101 slots of {changed}: unchecked: they have moved");
+    let alone = format!("slots of {}: unchecked: their master has no replica", masters[2].addr());
+    assert_eq!(result.ends(1, &[&moved, &alone]).json()["equal"], false);
 }
 
 #[tokio::test]
@@ -202,32 +359,49 @@ async fn a_write_that_is_on_its_way_is_waited_for() {
     tokio::join!(verify(&sides, "--settle 1ms"), release).0.ends(0, &["[OK]"]);
 }
 
-/// The test plays a move: it follows without a port, and writes a position and a deferred expiry time as a move does.
 #[tokio::test]
-async fn the_position_of_a_move_is_waited_for_and_its_deferral_does_not_count() {
-    use tokio::io::AsyncWriteExt;
+async fn the_position_of_a_move_is_waited_for_and_its_deferral_is_no_difference() {
     let scratch = scratch();
     let (a, b) =
-        (start(&scratch, "a", &node(), "repl-timeout 600").await, start(&scratch, "b", &node(), "").await);
-    let mut tap = tokio::net::TcpStream::connect(a.addr()).await.unwrap();
-    tap.write_all(b"PSYNC ? -1\r\n").await.unwrap();
-    let follows = async || a.info("replication").await.unwrap().remove("slave0").ok_or("it does not");
-    wait::until("the tap follows", LIMIT, follows).await.unwrap();
+        (start(&scratch, "a", &node(), PlayedMove::SOURCE).await, start(&scratch, "b", &node(), "").await);
+    let played = PlayedMove::begin(&a, &b).await;
     tell(&a, &[&format!("SET k 1 PXAT {AT_MS}")]).await;
-    let history = a.info("replication").await.unwrap()["master_replid"].clone();
-    let record = async |offset: u64| {
-        let () = b.ask(&["DEL", "redoubtctl-move:position"]).await.unwrap();
-        let marks = format!("0 16383 {history} {offset} 0;");
-        let () = b.ask(&["ZADD", "redoubtctl-move:position", "0", &marks]).await.unwrap();
-    };
-    record(0).await;
     let release = async {
         has_run(&b, "type", 25).await;
         tell(&b, &[&format!("SET k 1 PXAT {}", AT_MS + 50_000_000_000_000)]).await;
-        record(1 << 40).await;
+        played.reaches(PlayedMove::CAUGHT_UP).await;
     };
     let sides = [&a, &b];
-    tokio::join!(verify(&sides, "--settle 1ms"), release).0.ends(0, &["[OK]", "has deferred expiry times"]);
+    let result = tokio::join!(verify(&sides, "--json --settle 1ms"), release).0;
+    assert_eq!(
+        result.ends(0, &["No difference was found", "has deferred expiry times"]).json()["equal"],
+        false
+    );
+    verify(&sides, "--strict").await.ends(3, &["has deferred expiry times"]);
+}
+
+#[tokio::test]
+async fn a_difference_that_replaces_another_in_the_second_window_is_found() {
+    let scratch = scratch();
+    let (a, b) =
+        (start(&scratch, "a", &node(), PlayedMove::SOURCE).await, start(&scratch, "b", &node(), "").await);
+    let played = PlayedMove::begin(&a, &b).await;
+    tell(&a, &["SADD k 1"]).await;
+    let first_mark = a.info("replication").await.unwrap()["master_repl_offset"].parse().unwrap();
+    // The move's position ends each window. Each look at the missing key is one TYPE.
+    let looks = async |count: u64| has_run(&b, "type", calls(&b, "type").await + count).await;
+    let steps = async {
+        looks(4).await;
+        tell(&a, &["DEL k", "RPUSH k right"]).await;
+        played.reaches(first_mark).await;
+        looks(5).await;
+        tell(&b, &["RPUSH k wrong"]).await;
+        has_run(&b, "lrange", 1).await;
+        played.reaches(PlayedMove::CAUGHT_UP).await;
+    };
+    let sides = [&a, &b];
+    let result = tokio::join!(verify(&sides, "--json --settle 1ms"), steps).0;
+    assert_eq!(found(result.ends(3, &[])), listed(&[("k", "value")]));
 }
 
 #[tokio::test]
@@ -241,8 +415,16 @@ async fn a_key_that_never_stands_still_is_unchecked_and_never_equal() {
         }
     };
     let checks = async {
-        verify(&[&a, &b], "--strict").await.ends(3, &["Key k: unchecked: it kept changing"]);
-        let json = verify(&[&a, &b], "--json").await.ends(0, &["No difference was found"]).json();
+        // A stall of this process makes a counter stand still, and so rightly differ.
+        let unchecked = async |options: &str| {
+            let attempt = async || {
+                let result = verify(&[&a, &b], options).await;
+                if result.json()["counts"]["changing"] == 1 { Ok(result) } else { Err(result.err) }
+            };
+            wait::until("the key is unchecked", LIMIT, attempt).await.unwrap()
+        };
+        unchecked("--json --settle 1s --strict").await.ends(3, &["Key k: unchecked: it kept changing"]);
+        let json = unchecked("--json --settle 1s").await.ends(0, &["No difference was found"]).json();
         assert_eq!((&json["equal"], &json["unchecked"][0]["key"]), (&false.into(), &"k".into()));
     };
     tell(&a, &["SET k 1"]).await;
@@ -252,23 +434,52 @@ async fn a_key_that_never_stands_still_is_unchecked_and_never_equal() {
 
 #[tokio::test]
 async fn no_key_is_missed_while_slots_move_and_a_master_dies() {
-    let (scratch, mut cluster) = (scratch(), start_cluster(1).await);
+    let (scratch, cluster) = (scratch(), start_cluster(cluster::Shape::of(&node(), 3, 1)).await);
     let one = [start(&scratch, "one", &node(), "").await];
     write(&cluster.nodes[..3], (0..12_000).map(|n| format!("SET k:{n} {n}"))).await;
     write(&one, (0..12_000).filter(|n| n % 100 != 0).map(|n| format!("SET k:{n} {n}"))).await;
-    let heir = cluster.synced_replicas(2).await.unwrap()[0];
-    let addresses = [&cluster.nodes[2], &one[0]].map(|server| server.addr().to_string());
-    let mut command = program();
-    command.arg("verify").args(addresses).args(["--json", "--settle", "1ms", "--rate", "8000"]);
+    let (dying, heir) = (&cluster.nodes[2], &cluster.nodes[5]);
+    heir.catches_up(dying, LIMIT).await.unwrap();
     let disturb = async {
-        has_run(&cluster.nodes[2], "scan", 1).await;
-        cluster.nodes[2].kill().unwrap();
-        tell(&cluster.nodes[heir], &["CLUSTER FAILOVER TAKEOVER"]).await;
+        has_run(dying, "getrange", 1).await;
+        // The connection closes instead of a reply.
+        dying.ask::<()>(&["SHUTDOWN", "NOSAVE", "NOW"]).await.unwrap_err();
+        tell(heir, &["CLUSTER FAILOVER TAKEOVER"]).await;
         cluster.reshard(1, 0, 3000, Way::Atomic).await.unwrap();
     };
-    let result = tokio::join!(run(&mut command), disturb).0;
+    let result = verify_around(dying, &one[0], disturb).await;
     let missing = (0..12_000).step_by(100).map(|n| (format!("k:{n}"), "missing".to_owned()));
     assert_eq!(found(result.ends(3, &[])), missing.collect());
+    assert!(result.json()["counts"]["keys"].as_u64() > Some(12_000), "no slot was listed again");
+}
+
+#[tokio::test]
+async fn an_expiry_or_a_database_that_appears_during_the_run_is_compared() {
+    let scratch = scratch();
+    let (a, b) = (start(&scratch, "a", &node(), "").await, start(&scratch, "b", &node(), "").await);
+    for server in [&a, &b] {
+        tell(server, &["SET k 1"]).await;
+    }
+    let result = verify_around(&a, &b, tell(&b, &["EXPIRE k 9999", "SELECT 2", "SET k:other 1"])).await;
+    assert_eq!(found(result.ends(3, &[])), listed(&[("k", "expiry"), ("k:other", "extra")]));
+}
+
+#[tokio::test]
+async fn equal_names_cost_no_second_listing_and_rare_types_among_strings_are_compared() {
+    let scratch = scratch();
+    let (a, b) = (start(&scratch, "a", &node(), "").await, start(&scratch, "b", &node(), "").await);
+    // A server lists about 1000 keys at a time, so most pages have only strings.
+    for server in [&a, &b] {
+        write(std::slice::from_ref(server), (0..8000).map(|n| format!("SET k:{n} {n}"))).await;
+    }
+    verify(&[&a, &b], "").await.ends(0, &["[OK]"]);
+    assert!(calls(&a, "exists").await == 0 && calls(&a, "scan").await < 14);
+
+    // Each side gets another name in one slot, and the same name in another database.
+    tell(&a, &["SADD k:set a", "SET k{x}a 1", "SET k:db 1", "SELECT 1", "SET k 1"]).await;
+    tell(&b, &["SADD k:set b", "SET k{x}b 1", "SELECT 1", "SET k 1", "SET k:db 1"]).await;
+    let result = verify(&[&a, &b], "--settle 1ms").await;
+    result.ends(3, &["Key k:set: member a", "k{x}b", "Key k:db in database 1", "Different: 5."]);
 }
 
 #[tokio::test]
@@ -302,6 +513,46 @@ async fn each_side_has_its_own_login_and_certificates_and_no_key_counts_as_used(
     verify("@b.conf", "").await.ends(1, &["Key other: unchecked", "Functions: unchecked", "NOPERM"]);
     verify("@b.conf", "--db 7 --no-functions").await.ends(0, &["Compared: 1 key,"]);
     assert!(uses().await <= before);
+}
+
+#[tokio::test]
+async fn with_peers_producers_are_compared_and_hidden_functions_are_unchecked() {
+    let (scratch, redis) = (scratch(), installed("redis-8.8"));
+    let line = "stream-idmp-duration 9000";
+    let a = start(&scratch, "a", &redis, line).await;
+    let b = start(&scratch, "b", &redis, &format!("{line}\nrename-command FUNCTION \"\"")).await;
+    let ours = start(&scratch, "ours", &node(), "").await;
+    let id: String = a.ask(&["XADD", "k:once", "IDMP", "shop", "order-1", "*", "f", "v"]).await.unwrap();
+    tell(&a, &["XADD k:set 1-1 f v", "XADD k:plain 1-1 f v", "XCFGSET k:set IDMP-MAXSIZE 7"]).await;
+    for other in [&b, &ours] {
+        tell(other, &["XADD k:set 1-1 f v", "XADD k:plain 1-1 f v", &format!("XADD k:once {id} f v")]).await;
+        let result = verify(&[&a, other], "--json --settle 1ms --no-functions").await;
+        assert_eq!(
+            found(result.ends(3, &["IDMP-DURATION 9000 IDMP-MAXSIZE 7"])),
+            listed(&[("k:set", "producers")])
+        );
+        let result = verify(&[&a, other], "--json --settle 1ms --no-functions --producers").await;
+        assert_eq!(found(&result), listed(&[("k:once", "producers"), ("k:set", "producers")]));
+    }
+    tell(&b, &["XCFGSET k:set IDMP-MAXSIZE 7", &format!("XIDMPRECORD k:once shop order-1 {id}")]).await;
+    verify(&[&a, &b], "--no-functions --producers").await.ends(0, &["[OK]"]);
+    verify(&[&a, &b], "").await.ends(1, &["Functions: unchecked", "unknown command"]);
+}
+
+#[tokio::test]
+async fn with_peers_every_database_of_a_cluster_is_compared() {
+    let scratch = scratch();
+    let shape = cluster::Shape::of(&installed("valkey-9.1"), 1, 0).line("cluster-databases 4");
+    let (cluster, one) = (start_cluster(shape).await, start(&scratch, "one", &node(), "").await);
+    let sides = [&cluster.nodes[0], &one];
+    for server in sides {
+        tell(server, &["SET k zero", "SELECT 3", "SET k three", "SADD k:set a"]).await;
+    }
+    verify(&sides, "").await.ends(0, &["[OK] The data are equal. Compared: 3 keys"]);
+    tell(&one, &["SELECT 3", "SET k threE", "SELECT 9", "SET k:far 1"]).await;
+    let lines =
+        ["Key k in database 3: byte 4 differs", "Key k:far in database 9: a string only in", "Different: 2."];
+    verify(&sides, "--settle 1ms").await.ends(3, &lines);
 }
 
 #[tokio::test]

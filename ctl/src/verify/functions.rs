@@ -60,8 +60,10 @@ fn list(source: &Source<'_>) -> Result<Libraries> {
         if is_passing(&reply) {
             link.accept(reply.clone())?;
         }
-        // A server before Redis 7.0 has no functions.
-        if reply.error_text().is_some() && !is_error(&reply, "unknown command") {
+        // A server before Redis 7.0 has no functions. A later one may only have renamed the command.
+        let is_old =
+            || link.try_call("HELLO 2").is_ok_and(|hello| bytes(named(&hello, "version")).starts_with(b"6."));
+        if reply.error_text().is_some() && !(is_error(&reply, "unknown command") && is_old()) {
             libraries.refusal = Some(format!("{} replied: {}", master.address, printable(&text(&reply))));
         }
         for library in items(&reply) {
@@ -73,7 +75,7 @@ fn list(source: &Source<'_>) -> Result<Libraries> {
     Ok(libraries)
 }
 
-/// Says how a library differs. One that only some masters of the first side have need not be on all of the second.
+/// Says how a library differs.
 fn difference(name: &[u8], sides: &[Libraries; 2], names: [&str; 2]) -> Option<String> {
     let (ours, theirs) = match sides.each_ref().map(|side| side.copies.get(name)) {
         [Some(ours), Some(theirs)] => (ours, theirs),
@@ -83,7 +85,9 @@ fn difference(name: &[u8], sides: &[Libraries; 2], names: [&str; 2]) -> Option<S
     if ours.values().collect::<BTreeSet<_>>() != theirs.values().collect() {
         return Some("its code differs".into());
     }
-    let lacking: Vec<_> = sides[1].masters.iter().filter(|master| !theirs.contains_key(master)).collect();
-    (ours.len() == sides[0].masters.len() && !lacking.is_empty())
-        .then(|| format!("missing on {}", joined(lacking, ", ")))
+    let masters =
+        sides.iter().zip([ours, theirs]).flat_map(|(side, has)| side.masters.iter().map(move |it| (it, has)));
+    let lacking: Vec<_> =
+        masters.filter(|(master, has)| !has.contains_key(master)).map(|(master, _)| master).collect();
+    (!lacking.is_empty()).then(|| format!("missing on {}", joined(lacking, ", ")))
 }

@@ -18,10 +18,12 @@ mod source;
 mod sweep;
 mod walk;
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use clap::value_parser;
+use part::Retention;
 use reader::Pair;
 use redoubt_admin::Result;
 use redoubt_admin::terminal::printable;
@@ -55,10 +57,13 @@ pub struct Arguments {
     /// Also compare how often pending entries were delivered, which replicas are not always told
     #[arg(long)]
     deliveries: bool,
+    /// Also compare how many messages of idempotent producers each stream remembers
+    #[arg(long)]
+    producers: bool,
     /// Do not compare functions
     #[arg(long)]
     no_functions: bool,
-    /// Exit with 3 also if a key never stands still, and so stays unchecked
+    /// Exit with 3 also if a key never stands still, and so stays unchecked, or if a move has not ended
     #[arg(long)]
     strict: bool,
     /// The most keys a second, of both sides together
@@ -74,6 +79,9 @@ pub struct Rules {
     rate: Option<u64>,
     expiry_slack_ms: u64,
     counts_deliveries: bool,
+    counts_records: bool,
+    /// The retentions that the directives of either side give a stream.
+    usual_retentions: BTreeSet<Retention>,
     has_expiry_times: bool,
     has_usage: bool,
     has_dump: bool,
@@ -94,6 +102,8 @@ impl Rules {
                 RELATIVE_SLACK_MS
             }),
             counts_deliveries: args.deliveries,
+            counts_records: args.producers,
+            usual_retentions: &facts[0].retentions | &facts[1].retentions,
             has_expiry_times,
             has_usage: !facts.iter().any(|facts| facts.lacks_usage),
             has_dump: !facts.iter().any(|facts| facts.lacks_dump),
@@ -131,6 +141,16 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     report.conclude(ctl, result, args.strict)
 }
 
+fn demand_distinct(facts: &[Facts; 2], [a, b]: [&str; 2]) -> Result {
+    match facts[0].servers.is_disjoint(&facts[1].servers) {
+        true => Ok(()),
+        false => Err(format!(
+            "{a} and {b} lead to the same master, or did after a failover. To compare masters with their replicas, \
+             name only one."
+        )),
+    }
+}
+
 fn compare_replicas(ctl: &Ctl, args: &Arguments, side: &Side, report: &mut Report) -> Result {
     let deployment = side.survey()?;
     let shards = deployment.shards.iter().enumerate().filter(|(_, shard)| !shard.slots.is_empty());
@@ -140,7 +160,8 @@ fn compare_replicas(ctl: &Ctl, args: &Arguments, side: &Side, report: &mut Repor
     for (at, shard) in shards {
         let master = &deployment.master_of(at).member;
         if deployment.replicas_of(at).next().is_none() {
-            ctl.out.say(format_args!("[WARNING] Master {master} has no replica to compare with."));
+            let slots = Subject::Slots(master.to_string(), shard.slots.len());
+            report.take(ctl, Event::Unreadable(slots, "their master has no replica".into()));
         }
         for replica in deployment.replicas_of(at).map(|node| &node.member) {
             if let Some(absence) = master.absence.as_ref().or(replica.absence.as_ref()) {
@@ -165,12 +186,7 @@ fn compare(
     report: &mut Report,
 ) -> Result {
     let (facts, names) = ([sources[0].facts()?, sources[1].facts()?], sources.map(|it| it.name.as_str()));
-    if !facts[0].servers.is_disjoint(&facts[1].servers) {
-        return Err(format!(
-            "{} and {} lead to the same master. To compare masters with their replicas, name only one.",
-            names[0], names[1]
-        ));
-    }
+    demand_distinct(&facts, names)?;
     let sizes = facts.each_ref().map(|facts| {
         facts
             .keys
@@ -197,15 +213,26 @@ fn compare(
         return Ok(());
     }
     report.follow(ctl, names, sizes[0] + sizes[1], |events| {
-        Sweep { sources, facts: &facts, rules, filter: &args.filter, events }.run(slots)?;
-        if args.no_functions { Ok(()) } else { functions::compare(&mut Pair::new(sources, rules), events) }
+        let sweep =
+            |facts: &[Facts; 2]| Sweep { sources, facts, rules, filter: &args.filter, events }.run(slots);
+        // A failover may have made the sides one, and then they are equal whatever they held.
+        let facts_now = || -> Result<[Facts; 2]> {
+            let [a, b] =
+                sources.map(|source| source.patiently(|| source.refresh().and_then(|()| source.facts())));
+            let facts = [a?, b?];
+            demand_distinct(&facts, names).map(|()| facts)
+        };
+        sweep(&facts)?;
+        let mut later = facts_now()?;
+        Facts::keep_unswept(&mut later, &facts);
+        if later.iter().flat_map(|it| it.keys.keys()).any(|db| args.filter.takes_database(*db)) {
+            sweep(&later)?;
+        }
+        if !args.no_functions {
+            functions::compare(&mut Pair::new(sources, rules), events)?;
+        }
+        facts_now().map(drop)
     })?;
-    if rules.met_deferral.load(Relaxed) {
-        ctl.out.record("deferred", true);
-        ctl.out.say(
-            "[WARNING] A move has deferred expiry times, which were compared as it will set them. Until it has \
-             ended, no such key expires on its target.",
-        );
-    }
+    report.has_deferral |= rules.met_deferral.load(Relaxed);
     Ok(())
 }

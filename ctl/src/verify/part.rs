@@ -17,6 +17,9 @@ use super::report::{Difference, shown};
 /// The id of an entry of a stream.
 pub type Id = (u64, u64);
 
+/// For how many seconds a stream remembers the messages of idempotent producers, and how many of each.
+pub type Retention = (i64, i64);
+
 /// The types whose members are found by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Collection {
@@ -43,6 +46,10 @@ pub enum Part {
     Member(Collection, Vec<u8>),
     /// The highest id that a stream has given out.
     LastId,
+    /// A stream's retention, unless it is that of the directives.
+    Retention,
+    /// The number of messages of idempotent producers that a stream remembers. No command lists them.
+    Records,
     Entry(Id),
     /// Whether a consumer group exists, and how far it has read.
     Group(Vec<u8>),
@@ -76,7 +83,7 @@ impl Part {
                 push(&[b"LRANGE", key, &first, &last], Keep::VALUES);
             }
             Part::Member(kind, name) => ask_members(*kind, key, std::slice::from_ref(name), rules, questions),
-            Part::LastId => push(&[b"XINFO", b"STREAM", key], Keep::VALUES),
+            Part::LastId | Part::Retention | Part::Records => push(&[b"XINFO", b"STREAM", key], Keep::VALUES),
             Part::Entry(id) => {
                 push(&[b"XRANGE", key, id_text(*id).as_bytes(), id_text(*id).as_bytes()], Keep::VALUES)
             }
@@ -111,6 +118,14 @@ impl Part {
                 Member::Field(value, expiry) => Value::Array(vec![value.clone(), Value::Integer(expiry)]),
             },
             Part::LastId => named(reply, "last-generated-id").clone(),
+            // Redis shows these fields for every stream, a node once the stream has used them, and Valkey never.
+            Part::Retention => {
+                let number = |name| named(reply, name).as_integer();
+                let own = number("idmp-duration").zip(number("idmp-maxsize"));
+                let own = own.filter(|retention| !rules.usual_retentions.contains(retention));
+                own.map_or(Value::Null, |own| Value::Array([own.0, own.1].map(Value::Integer).into()))
+            }
+            Part::Records => Value::Integer(named(reply, "iids-tracked").as_integer().unwrap_or(0)),
             Part::Entry(_) => items(reply).first().cloned().unwrap_or(Value::Null),
             Part::Group(name) => {
                 let group = items(reply).iter().find(|group| bytes(named(group, "name")) == name);
@@ -173,6 +188,16 @@ impl Part {
                 ("member", format!("member {} has the score {}", shown(name), each(&plain)))
             }
             Part::LastId => ("entry", format!("the last id is {}", each(&plain))),
+            Part::Retention => {
+                let settings = |state: &Value| match items(state) {
+                    [secs, most] => format!("IDMP-DURATION {} IDMP-MAXSIZE {}", plain(secs), plain(most)),
+                    _ => "the usual settings".into(),
+                };
+                ("producers", format!("producers have {}", each(&settings)))
+            }
+            Part::Records => {
+                ("producers", format!("the producers' remembered messages are {}", each(&plain)))
+            }
             Part::Entry(id) if is_one_sided => ("entry", only(format!("entry {}", id_text(*id)))),
             Part::Entry(id) => ("entry", format!("entry {} has other fields or values", id_text(*id))),
             Part::Group(name) if is_one_sided => ("group", only(format!("group {}", shown(name)))),

@@ -21,15 +21,19 @@ pub struct Keep {
     up_to: usize,
     /// The number of bytes at the string's end that do not count.
     tail: usize,
+    /// In an inner array every second string is a value, of which less is kept.
+    has_pairs: bool,
 }
 
 impl Keep {
     /// For values that are only compared.
-    pub const VALUES: Keep = Keep { up_to: 512, tail: 0 };
+    pub const VALUES: Keep = Keep { up_to: 512, tail: 0, has_pairs: false };
     /// For names that are sent back in a command, and for pieces of strings.
-    pub const NAMES: Keep = Keep { up_to: 4 << 20, tail: 0 };
+    pub const NAMES: Keep = Keep { up_to: 4 << 20, tail: 0, has_pairs: false };
+    /// For a page of HSCAN or ZSCAN.
+    pub const PAIRS: Keep = Keep { has_pairs: true, ..Keep::NAMES };
     /// For a payload of DUMP, whose version and checksum differ between programs.
-    pub const PAYLOAD: Keep = Keep { up_to: 2048, tail: 10 };
+    pub const PAYLOAD: Keep = Keep { up_to: 2048, tail: 10, has_pairs: false };
 }
 
 /// Reads one reply of RESP2. `line` is a buffer that calls share.
@@ -57,7 +61,10 @@ fn receive_within(
         (b'$' | b'*', Some(-1)) => Ok(Value::Null),
         (b'$', Some(len @ 0..)) => receive_string(stream, len as usize, keep),
         (b'*', Some(count @ 0..)) if depth > 0 => {
-            let items = (0..count).map(|_| receive_within(stream, keep, line, depth - 1));
+            let items = (0..count).map(|at| {
+                let is_value = keep.has_pairs && depth < DEEPEST && at % 2 == 1;
+                receive_within(stream, if is_value { Keep::VALUES } else { keep }, line, depth - 1)
+            });
             items.collect::<io::Result<_>>().map(Value::Array)
         }
         _ => Err(malformed()),
@@ -167,6 +174,17 @@ mod tests {
         let [a, b, c] = ["a", "a", "c"].map(|end| bulk(&format!("{long}{end}"), Keep::VALUES));
         assert!(a == b && a != c && is_hashed(&a) && size(&a) > 200_000);
         assert_ne!(fingerprint(&a), fingerprint(&c));
+    }
+
+    #[test]
+    fn a_page_of_a_hash_keeps_its_names_and_not_its_values() {
+        let long = format!("$9000\r\n{}\r\n", "x".repeat(9000));
+        let wire = format!("*2\r\n$1\r\n0\r\n*4\r\n{}", long.repeat(4));
+        let page = receive(&mut wire.as_bytes(), Keep::PAIRS, &mut Vec::new()).unwrap();
+        assert_eq!(
+            items(&items(&page)[1]).iter().map(is_hashed).collect::<Vec<_>>(),
+            [false, true, false, true]
+        );
     }
 
     #[test]

@@ -68,6 +68,8 @@ impl Events {
 /// The findings of a run.
 #[derive(Default)]
 pub struct Report {
+    /// A side has expiry times that a move has deferred.
+    pub has_deferral: bool,
     keys: u64,
     libraries: BTreeSet<Vec<u8>>,
     has_positions: bool,
@@ -170,7 +172,9 @@ impl Report {
         let Report { keys, different, changing, unreadable, .. } = self;
         let libraries = self.libraries.len();
         let counts = json!({ "keys": keys, "libraries": libraries, "different": different, "changing": changing, "unreadable": unreadable });
-        ctl.out.record("equal", result.is_ok() && different + changing + unreadable == 0);
+        ctl.out
+            .record("equal", result.is_ok() && different + changing + unreadable == 0 && !self.has_deferral);
+        ctl.out.record("deferred", self.has_deferral);
         ctl.out.record("counts", counts);
         ctl.out.record("differences", self.differences);
         ctl.out.record("unchecked", self.unchecked);
@@ -192,12 +196,17 @@ impl Report {
         if unreadable > 0 {
             return Err(format!("Not everything could be compared: see above. {figures}"));
         }
-        if changing == 0 {
+        if changing == 0 && !self.has_deferral {
             ctl.out.say(format_args!("[OK] The data are equal. {compared}"));
             return Ok(());
         }
-        let verdict =
-            format!("No difference was found, but keys that keep changing are unchecked. {figures}");
+        let reservation = match self.has_deferral {
+            true => {
+                "a move has deferred expiry times, and until it has ended no such key expires on its target"
+            }
+            false => "keys that keep changing are unchecked",
+        };
+        let verdict = format!("No difference was found, but {reservation}. {figures}");
         if is_strict {
             return Err(ctl.answer_no(verdict));
         }

@@ -6,8 +6,8 @@
 //! | during a window | verdict |
 //! |---|---|
 //! | neither side changed | differs |
-//! | one side changed, in the last window | differs: the other side does not follow |
-//! | both changed, in the last window | unchecked |
+//! | one side changed, in a later window | differs: the other side does not follow |
+//! | both changed, in a later window | unchecked |
 
 use std::time::{Duration, Instant};
 
@@ -20,7 +20,8 @@ use super::reader::{Pair, Questions};
 use super::report::{Difference, Event, Events, Subject};
 use super::walk::{BATCH_BYTES, Outcome, PART_BYTES, examine, memory_of, refusal_of};
 
-const WINDOWS: usize = 2;
+/// A third window is only for parts that were found during the second.
+const WINDOWS: usize = 3;
 /// A key that comes and goes could be seen on one side only by chance, but hardly this often in a row.
 const LEAST_LOOKS: usize = 10;
 const LONGEST_PAUSE: Duration = Duration::from_millis(200);
@@ -48,6 +49,8 @@ struct Watch {
     unchanged: [Option<u64>; 2],
     /// The difference at the window's last look.
     difference: Option<Box<Difference>>,
+    /// The part was known at the first look of a window.
+    has_baseline: bool,
     is_done: bool,
 }
 
@@ -76,6 +79,7 @@ impl Suspect {
             expected_bytes,
             unchanged: [None; 2],
             difference: None,
+            has_baseline: false,
             is_done: false,
         };
         // A member that both sides have is met in the scan of each.
@@ -128,7 +132,7 @@ impl Window {
 pub fn settle(pair: &mut Pair<'_>, mut suspects: Vec<Suspect>, events: &Events) -> Result {
     suspects.sort_by(|a, b| (a.db, &a.key).cmp(&(b.db, &b.key)));
     suspects.dedup_by(|a, b| (a.db, &a.key) == (b.db, &b.key));
-    for windows_left in (0..WINDOWS).rev() {
+    for number in 0..WINDOWS {
         if suspects.is_empty() {
             break;
         }
@@ -140,7 +144,7 @@ pub fn settle(pair: &mut Pair<'_>, mut suspects: Vec<Suspect>, events: &Events) 
             is_over = window.next_is_last(pair)?;
             look(pair, &mut suspects, if is_over { Look::Last } else { Look::Between }, events)?;
         }
-        let least_unchanged = if windows_left > 0 { 2 } else { 1 };
+        let least_unchanged = if number == 0 { 2 } else { 1 };
         suspects.retain_mut(|suspect| {
             let watches = suspect.watches.iter_mut();
             let proven = watches.filter(|watch| watch.unchanged.iter().flatten().count() >= least_unchanged);
@@ -149,6 +153,11 @@ pub fn settle(pair: &mut Pair<'_>, mut suspects: Vec<Suspect>, events: &Events) 
             let is_open = differences.is_empty();
             if !is_open {
                 events.send(Event::Differs(suspect.subject(), differences));
+            }
+            let has_new_part = suspect.watches.iter().any(|watch| !watch.has_baseline);
+            if is_open && number > 0 && !has_new_part {
+                events.send(Event::Changing(suspect.subject()));
+                return false;
             }
             is_open
         });
@@ -219,6 +228,7 @@ impl Watch {
             let kept = unchanged.filter(|first| part.is_same(*first, print, rules));
             *unchanged = if look == Look::First { Some(print) } else { kept };
         }
+        self.has_baseline |= look == Look::First;
         if look == Look::Last && !self.is_done {
             self.difference = Some(part.describe(states.each_ref(), pair.names()).into());
         }

@@ -1,19 +1,23 @@
 //! One side of a comparison: its servers, what they hold, and which commands they allow.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use redoubt_admin::Result;
 use redoubt_admin::deployment::Mode;
 use redoubt_admin::link::{Address, Info, Link, is_error, part, text};
+use redoubt_wire::resp::number::parse_integer;
 use redoubt_wire::resp::value::Value;
 
+use super::part::Retention;
+use super::replies::{bytes, named};
 use crate::filter::POSITION_PREFIX;
 use crate::sides::{Masters, Side};
 
 /// Without INFO, databases are tried one by one up to this number.
 const MOST_DATABASES: u32 = 1024;
+const DEFAULT_RETENTION: Retention = (100, 100);
 
 /// The servers from which one side's data are read: a deployment's masters, or one fixed node.
 pub struct Source<'a> {
@@ -22,6 +26,8 @@ pub struct Source<'a> {
     /// The source is one node, and follows neither failovers nor slots that move.
     pub is_fixed: bool,
     masters: Mutex<Arc<Masters>>,
+    /// The addresses of the masters that a later search has replaced.
+    former: Mutex<BTreeSet<Address>>,
 }
 
 /// What a source's servers say before the comparison.
@@ -31,7 +37,7 @@ pub struct Facts {
     pub keys: BTreeMap<u32, u64>,
     /// The databases in which keys may have an expiry time.
     pub expiring: BTreeSet<u32>,
-    /// The servers' run ids, or else their addresses.
+    /// The servers' run ids and addresses, and the addresses of all masters before them.
     pub servers: BTreeSet<String>,
     /// A server lacks or denies PEXPIRETIME, which came with Redis 7.0.
     pub lacks_expiry_times: bool,
@@ -39,6 +45,8 @@ pub struct Facts {
     pub lacks_usage: bool,
     /// No server has fields that expire.
     pub lacks_field_expiry: bool,
+    /// The servers' `stream-idmp-duration` and `stream-idmp-maxsize`, or else Redis's defaults.
+    pub retentions: BTreeSet<Retention>,
     pub warnings: Vec<String>,
 }
 
@@ -50,24 +58,26 @@ impl<'a> Source<'a> {
         {
             return Err(format!("No node of {} has slot {slot}. See `redoubtctl cluster check`.", side.name));
         }
-        Ok(Source { name: side.name.clone(), side, is_fixed: false, masters: Mutex::new(masters.into()) })
+        let masters = Mutex::new(masters.into());
+        Ok(Source { name: side.name.clone(), side, is_fixed: false, masters, former: Mutex::default() })
     }
 
     pub fn of_node(side: &'a Side, mode: Mode, address: &Address) -> Source<'a> {
         let masters = Mutex::new(Masters::one(mode, address).into());
-        Source { name: address.to_string(), side, is_fixed: true, masters }
+        Source { name: address.to_string(), side, is_fixed: true, masters, former: Mutex::default() }
     }
 
     /// The masters as they were last found.
     pub fn masters(&self) -> Arc<Masters> {
-        self.masters.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.masters).clone()
     }
 
     /// Finds the masters again.
     pub fn refresh(&self) -> Result {
         if !self.is_fixed {
             let found = self.side.masters()?.into();
-            *self.masters.lock().unwrap_or_else(PoisonError::into_inner) = found;
+            let before = std::mem::replace(&mut *lock(&self.masters), found);
+            lock(&self.former).extend(before.all.iter().map(|master| master.address.clone()));
         }
         Ok(())
     }
@@ -102,12 +112,15 @@ impl<'a> Source<'a> {
     /// Asks each master once. A server that cannot be reached now is an error.
     pub fn facts(&self) -> Result<Facts> {
         let mut facts = Facts { lacks_field_expiry: true, ..Facts::default() };
+        facts.servers.extend(lock(&self.former).iter().map(Address::to_string));
         for master in &self.masters().all {
             let (link, spares_keys) = self.open(&master.address)?;
             let reply = link.try_call("INFO")?;
             let info = Info(if reply.error_text().is_none() { text(&reply) } else { String::new() });
             facts.learn_commands(&link)?;
             facts.learn_databases(&link, &info)?;
+            facts.retentions.insert(retention(&link)?);
+            facts.servers.insert(master.address.to_string());
             facts.servers.insert(match info.get("run_id") {
                 "" => format!("{} {}", link.ip, link.address.port),
                 id => id.to_owned(),
@@ -127,6 +140,15 @@ impl<'a> Source<'a> {
 }
 
 impl Facts {
+    /// Keeps only the databases for which a sweep that began with `earlier` is not enough: those that had no keys
+    /// then, and on the first side those in which no key had an expiry time, and one has now.
+    pub fn keep_unswept(now: &mut [Facts; 2], earlier: &[Facts; 2]) {
+        let expiring = |facts: &[Facts; 2]| &facts[0].expiring | &facts[1].expiring;
+        let newly_expiring = &expiring(now) - &expiring(earlier);
+        now[0].keys.retain(|db, _| !earlier[0].keys.contains_key(db) || newly_expiring.contains(db));
+        now[1].keys.retain(|db, _| !earlier[1].keys.contains_key(db));
+    }
+
     fn learn_commands(&mut self, link: &Link) -> Result {
         let key = format!("{POSITION_PREFIX}none");
         let lines = ["PEXPIRETIME #", "DUMP #", "MEMORY USAGE #", "HPEXPIRETIME # FIELDS 1 f"];
@@ -166,6 +188,17 @@ impl Facts {
         }
         Ok(())
     }
+}
+
+/// The retention of a stream that XCFGSET has not changed.
+fn retention(link: &Link) -> Result<Retention> {
+    let reply = link.try_call("CONFIG GET stream-idmp-*")?;
+    let number = |name| parse_integer(bytes(named(&reply, name)));
+    Ok(number("stream-idmp-duration").zip(number("stream-idmp-maxsize")).unwrap_or(DEFAULT_RETENTION))
+}
+
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Selects a database on a link that is still in database 0, or on its way up from there. Returns whether the server has that database.

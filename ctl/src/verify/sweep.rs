@@ -1,19 +1,21 @@
 //! Lists the keys of both sides, and sorts out those that are plainly equal.
 //!
-//! The first side's keys are compared. Of the second side's keys it remains to ask whether the first has them. A scan
-//! is worth nothing if its server was replaced or gave slots away, so those slots are scanned again.
+//! The first side's keys are compared. Of the second side's keys it remains to ask whether the first has them, which is
+//! needed only in slots where the sides have listed different names. A scan is worth nothing if its server was replaced
+//! or gave slots away, so those slots are scanned again.
 
 use std::collections::HashSet;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use redoubt_admin::Result;
 use redoubt_admin::deployment::Mode;
-use redoubt_admin::link::{Address, Batch, Link, text};
+use redoubt_admin::link::{Address, Batch, Link, is_error, text};
 use redoubt_wire::resp::value::Value;
 use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::{SLOT_COUNT, key_slot};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Rules;
 use super::part::{expiry_in, is_same_expiry};
@@ -21,7 +23,7 @@ use super::reader::{Pair, Questions};
 use super::replies::{Keep, bytes, items};
 use super::report::{Event, Events, Subject};
 use super::settle::{Suspect, settle};
-use super::source::{Backoff, Facts, Source, is_passing, select};
+use super::source::{Backoff, Facts, Source, is_passing, lock, select};
 use super::walk::examine;
 use crate::filter::{Filter, is_position};
 use crate::sides::Masters;
@@ -46,9 +48,26 @@ pub struct Sweep<'a> {
     pub events: &'a Events,
 }
 
+/// What a scan does with the keys that it lists.
+#[derive(Clone, Copy, PartialEq)]
+enum Task {
+    /// Compares the first side's keys, and adds their names to the balances.
+    Compare,
+    /// Subtracts the second side's names from the balances.
+    Tally,
+    /// Asks the first side for the second side's keys.
+    FindExtra,
+}
+
+impl Task {
+    fn side(self) -> usize {
+        usize::from(self != Task::Compare)
+    }
+}
+
 /// One server's keys in one database.
 struct Scan {
-    side: usize,
+    task: Task,
     db: u32,
     address: Address,
     /// The slots whose keys count, unless all do.
@@ -63,6 +82,8 @@ struct Shared {
     broken: Mutex<Vec<(Scan, String)>>,
     has_failed: AtomicBool,
     listed: AtomicU64,
+    /// For each slot, a sum of the hashes of names. It ends as 0 if both sides have listed the same ones.
+    balances: Vec<AtomicU64>,
     start: Instant,
 }
 
@@ -70,13 +91,20 @@ impl Sweep<'_> {
     /// Compares the keys in these slots.
     pub fn run(&self, slots: &SlotSet) -> Result {
         let (suspects, broken, has_failed, listed) = Default::default();
-        let shared = Shared { suspects, broken, has_failed, listed, start: Instant::now() };
+        let balances = (0..SLOT_COUNT).map(|_| AtomicU64::new(0)).collect();
+        let shared = Shared { suspects, broken, has_failed, listed, balances, start: Instant::now() };
         let mut left = [slots.clone(), slots.clone()];
         let (mut scans_done, mut backoff) = (0, Backoff::new(self.sources[0].side.timeout));
         while scans_done < MOST_SCANS && left.iter().any(|slots| !slots.is_empty()) {
             let (before, listed) = (self.sources.map(Source::masters), shared.listed.load(Relaxed));
-            let by_side = [0, 1].map(|side| self.scans(side, &before[side], &left[side]));
-            self.work_off(by_side, &shared)?;
+            let scans = |task: Task, slots: &SlotSet| self.scans(task, &before[task.side()], slots);
+            let mut both = scans(Task::Compare, &left[0]);
+            both.extend(scans(Task::Tally, &left[1]));
+            self.work_off(both, &shared)?;
+            let uneven: SlotSet = (0..SLOT_COUNT)
+                .filter(|slot| shared.balances[usize::from(*slot)].swap(0, Relaxed) != 0)
+                .collect();
+            self.work_off(scans(Task::FindExtra, &uneven.common(&left[1])), &shared)?;
             let broken = std::mem::take(&mut *lock(&shared.broken));
             match broken.first() {
                 Some((_, error)) if shared.listed.load(Relaxed) == listed => backoff.pause(error)?,
@@ -85,15 +113,19 @@ impl Sweep<'_> {
             for (side, source) in self.sources.into_iter().enumerate() {
                 source.patiently(|| source.refresh())?;
                 let has_broken =
-                    |at: &Address| broken.iter().any(|(it, _)| it.side == side && it.address == *at);
+                    |at: &Address| broken.iter().any(|(it, _)| it.task.side() == side && it.address == *at);
                 left[side] = left[side].without(&kept_slots(&before[side], &source.masters(), has_broken));
             }
         }
-        for (source, left) in self.sources.into_iter().zip(left) {
+        for (side, (source, left)) in self.sources.into_iter().zip(left).enumerate() {
+            // A replica has no slots of its own.
+            if source.is_fixed && side == 1 && left.is_empty() {
+                continue;
+            }
             let mut unsure = source.patiently(|| open_slots(source))?.common(slots);
             unsure.extend(&left);
             if !unsure.is_empty() {
-                let why = "they are moving, or their master keeps changing, so keys may have been missed";
+                let why = "they have moved or are moving, or CLUSTER NODES is refused, so keys may have been missed";
                 self.events
                     .send(Event::Unreadable(Subject::Slots(source.name.clone(), unsure.len()), why.into()));
             }
@@ -102,17 +134,17 @@ impl Sweep<'_> {
         settle(&mut Pair::new(self.sources, self.rules), suspects, self.events)
     }
 
-    fn scans(&self, side: usize, masters: &Masters, slots: &SlotSet) -> Vec<Scan> {
-        let databases = self.facts[side].keys.keys().filter(|db| self.filter.takes_database(**db));
+    fn scans(&self, task: Task, masters: &Masters, slots: &SlotSet) -> Vec<Scan> {
+        let databases = self.facts[task.side()].keys.keys().filter(|db| self.filter.takes_database(**db));
         let owners = masters.all.iter().filter(|master| !master.slots.common(slots).is_empty());
         let slots = (*slots != SlotSet::full()).then(|| slots.clone());
-        let scan = |db, address: &Address| Scan { side, db, address: address.clone(), slots: slots.clone() };
+        let scan = |db, address: &Address| Scan { task, db, address: address.clone(), slots: slots.clone() };
         databases.flat_map(|db| owners.clone().map(|master| scan(*db, &master.address))).collect()
     }
 
-    fn work_off(&self, [first, second]: [Vec<Scan>; 2], shared: &Shared) -> Result {
-        let count = first.len() + second.len();
-        let queue = Mutex::new(first.into_iter().chain(second));
+    fn work_off(&self, scans: Vec<Scan>, shared: &Shared) -> Result {
+        let count = scans.len();
+        let queue = Mutex::new(scans.into_iter());
         let work = || -> Result {
             let mut pair = Pair::new(self.sources, self.rules);
             let next = || lock(&queue).next();
@@ -130,9 +162,9 @@ impl Sweep<'_> {
     }
 
     fn scan(&self, pair: &mut Pair<'_>, scan: Scan, shared: &Shared) -> Result {
-        let mut pages = Pages { link: None, is_asked: false };
+        let mut pages = Pages { link: None, awaited: 0, has_other_types: false };
         while !shared.has_failed.load(Relaxed) {
-            let replies = match pages.next(self.sources[scan.side], &scan) {
+            let replies = match pages.next(self.sources[scan.task.side()], &scan) {
                 Ok(None) => break,
                 Ok(Some(replies)) => replies,
                 Err(error) => {
@@ -148,21 +180,34 @@ impl Sweep<'_> {
                 |key: &&[u8]| scan.slots.as_ref().is_none_or(|slots| slots.contains(key_slot(key)));
             let keys: Vec<&[u8]> =
                 listed(&replies[0]).filter(|key| self.filter.takes_key(key)).filter(is_in_slots).collect();
-            let strings = replies.get(1).map(|reply| listed(reply).collect::<Vec<_>>()).unwrap_or_default();
-            // Most pages have nothing but strings, and then need no set.
-            let strings: Option<HashSet<&[u8]>> = (strings != keys).then(|| strings.into_iter().collect());
+            let strings: Option<HashSet<&[u8]>> = replies.get(1).map(|reply| listed(reply).collect());
             for keys in keys.chunks(PAGE_KEYS) {
-                let open = match scan.side {
-                    0 => self.not_plainly_equal(pair, scan.db, keys, strings.as_ref())?,
-                    _ => not_in_first(pair, scan.db, keys)?,
+                let open = match scan.task {
+                    Task::Compare => {
+                        shared.book(scan.db, keys, 1);
+                        self.not_plainly_equal(
+                            pair,
+                            scan.db,
+                            keys,
+                            strings.as_ref(),
+                            &mut pages.has_other_types,
+                        )?
+                    }
+                    Task::Tally => {
+                        shared.book(scan.db, keys, -1);
+                        continue;
+                    }
+                    Task::FindExtra => not_in_first(pair, scan.db, keys)?,
                 };
                 let outcomes = open.iter().zip(examine(pair, scan.db, &open)?);
                 let suspects = outcomes.filter_map(|(key, outcome)| Suspect::after(scan.db, key, outcome));
                 self.keep(pair, suspects.collect(), shared)?;
             }
             let (count, positions) = (listed(&replies[0]).len() as u64, listed(&replies[0]).any(is_position));
-            let compared = if scan.side == 0 { keys.len() as u64 } else { 0 };
-            self.events.send(Event::Listed { count, compared, has_positions: positions });
+            let compared = if scan.task == Task::Compare { keys.len() as u64 } else { 0 };
+            if scan.task != Task::FindExtra {
+                self.events.send(Event::Listed { count, compared, has_positions: positions });
+            }
             let so_far = shared.listed.fetch_add(count, Relaxed) + count;
             if let Some(rate) = self.rules.rate {
                 let due = Duration::from_secs_f64(so_far as f64 / rate as f64);
@@ -173,13 +218,14 @@ impl Sweep<'_> {
     }
 
     /// Compares short strings, which most keys are, and returns all other keys with those that differ. `strings` are
-    /// the keys that were strings a moment ago, unless all were.
+    /// the keys that were strings a moment ago; without them, all are taken for strings.
     fn not_plainly_equal<'k>(
         &self,
         pair: &mut Pair<'_>,
         db: u32,
         keys: &[&'k [u8]],
         strings: Option<&HashSet<&[u8]>>,
+        has_other_types: &mut bool,
     ) -> Result<Vec<&'k [u8]>> {
         let (strings, mut open): (Vec<&[u8]>, Vec<&[u8]>) =
             keys.iter().copied().partition(|key| strings.is_none_or(|strings| strings.contains(key)));
@@ -192,6 +238,8 @@ impl Sweep<'_> {
             }
         }
         let [ours, theirs] = pair.ask([&questions; 2])?;
+        *has_other_types |=
+            ours.iter().any(|reply| reply.error_text().is_some() && is_error(reply, "WRONGTYPE"));
         let width = 1 + usize::from(may_expire);
         let is_equal = |a: &[Value], b: &[Value]| {
             // GETRANGE answers alike for an empty string and for no key.
@@ -222,6 +270,16 @@ impl Sweep<'_> {
     }
 }
 
+impl Shared {
+    /// Adds names to the balances of their slots, or with a `sign` of -1 subtracts them.
+    fn book(&self, db: u32, keys: &[&[u8]], sign: i64) {
+        for key in keys {
+            let amount = xxh3_64_with_seed(key, db.into()).wrapping_mul(sign as u64);
+            self.balances[usize::from(key_slot(key))].fetch_add(amount, Relaxed);
+        }
+    }
+}
+
 /// The keys that the first side does not have.
 fn not_in_first<'k>(pair: &mut Pair<'_>, db: u32, keys: &[&'k [u8]]) -> Result<Vec<&'k [u8]>> {
     let is_cluster = pair.sources()[0].masters().mode == Mode::Cluster;
@@ -242,40 +300,44 @@ fn not_in_first<'k>(pair: &mut Pair<'_>, db: u32, keys: &[&'k [u8]]) -> Result<V
 /// The pages of one scan. The server lists the next page while this one is compared.
 struct Pages {
     link: Option<Link>,
-    is_asked: bool,
+    /// The number of replies for the page that was asked for.
+    awaited: usize,
+    /// A key that is no string was met. From then on each page is listed twice, so that GETRANGE causes no errors.
+    has_other_types: bool,
 }
 
 impl Pages {
-    /// The reply of SCAN, and on the first side also that of the same SCAN for strings only.
+    /// The reply of SCAN, and that of the same SCAN for strings only if there are other types among keys to compare.
     ///
     /// # Errors
     /// The scan has broken off, and has to begin again.
     fn next(&mut self, source: &Source<'_>, scan: &Scan) -> Result<Option<Vec<Value>>> {
-        let batch = |cursor: &[u8]| {
+        let ask = |link: &Link, cursor: &[u8], with_types: bool| {
             let (mut batch, count) = (Batch::default(), PAGE_KEYS.to_string());
             batch.push(&[b"SCAN", cursor, b"COUNT", count.as_bytes()]);
-            if scan.side == 0 {
+            if with_types {
                 batch.push(&[b"SCAN", cursor, b"COUNT", count.as_bytes(), b"TYPE", b"string"]);
             }
-            batch
+            link.send(&batch).map(|()| batch.count)
         };
         if self.link.is_none() {
             let link = self.link.insert(source.connect(&scan.address)?);
-            self.is_asked = select(link, scan.db)?;
-            if self.is_asked {
-                link.send(&batch(b"0"))?;
+            if select(link, scan.db)? {
+                self.awaited = ask(link, b"0", scan.task == Task::Compare)?;
             }
         }
-        let Some(link) = self.link.as_ref().filter(|_| self.is_asked) else { return Ok(None) };
-        let count = batch(b"").count;
-        let replies: Vec<Value> =
+        let count = std::mem::take(&mut self.awaited);
+        let Some(link) = self.link.as_ref().filter(|_| count > 0) else { return Ok(None) };
+        let mut replies: Vec<Value> =
             link.with_stream(|stream| (0..count).map(|_| Ok(stream.receive()?)).collect())?;
         if is_passing(&replies[0]) {
             link.accept(replies[0].clone())?;
         }
-        let cursor = items(&replies[0]).first().map(bytes).filter(|cursor| *cursor != b"0");
-        self.is_asked = cursor.is_some();
-        cursor.map_or(Ok(()), |cursor| link.send(&batch(cursor)))?;
+        replies.dedup();
+        self.has_other_types |= replies.len() > 1;
+        if let Some(cursor) = items(&replies[0]).first().map(bytes).filter(|cursor| *cursor != b"0") {
+            self.awaited = ask(link, cursor, self.has_other_types)?;
+        }
         Ok(Some(replies))
     }
 }
@@ -290,20 +352,24 @@ fn kept_slots(before: &Masters, after: &Masters, has_broken: impl Fn(&Address) -
     kept
 }
 
-/// The slots that are being moved key by key. Such a key may have left one node before its scan, and reached the other
-/// after that one's.
+/// The slots that a master is giving away key by key, or by its own word no longer has. A key of theirs may have left one
+/// node before its scan, and reached the other after that one's.
 fn open_slots(source: &Source<'_>) -> Result<SlotSet> {
     let (masters, mut open) = (source.masters(), SlotSet::default());
-    for master in masters.all.iter().filter(|_| masters.mode == Mode::Cluster && !source.is_fixed) {
+    for master in masters.all.iter().filter(|_| masters.mode == Mode::Cluster) {
         let nodes = text(&source.connect(&master.address)?.try_call("CLUSTER NODES")?);
+        let own =
+            nodes.lines().find(|line| line.split(' ').nth(2).is_some_and(|flags| flags.contains("myself")));
+        let range = |word: &str| {
+            let (first, last) = word.split_once('-').unwrap_or((word, word));
+            Some(first.parse::<u16>().ok()?..=last.parse::<u16>().ok()?.min(SLOT_COUNT - 1))
+        };
+        let owned: SlotSet = own.unwrap_or_default().split(' ').skip(8).filter_map(range).flatten().collect();
+        open.extend(&master.slots.without(&owned));
         let marks = nodes.split_whitespace().filter_map(|word| word.strip_prefix('[')?.split_once("->-"));
         open.extend(
             &marks.filter_map(|(slot, _)| slot.parse().ok().filter(|slot| *slot < SLOT_COUNT)).collect(),
         );
     }
     Ok(open)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -175,9 +175,10 @@ impl<'k> Walk<'k> {
                     Collection::SortedSet => b"ZSCAN",
                     Collection::Hash => b"HSCAN",
                 };
+                let keep = if *kind == Collection::Set { Keep::NAMES } else { Keep::PAIRS };
                 for (questions, cursor) in questions.iter_mut().zip(cursors) {
                     if let Some(cursor) = cursor {
-                        questions.push(key, &[command, key, cursor, b"COUNT", &count()], Keep::NAMES);
+                        questions.push(key, &[command, key, cursor, b"COUNT", &count()], keep);
                     }
                 }
             }
@@ -290,7 +291,8 @@ impl<'k> Walk<'k> {
         match usage[0].zip(usage[1]).map(|(a, b)| a.max(b)) {
             Some(bytes @ ..=SMALL_BYTES) => {
                 (self.count, self.element_bytes) = ((bytes / 8).clamp(16, 128), ELEMENT_BYTES);
-                if rules.has_dump && kind != b"string" {
+                // The payload of a stream may leave its producers out.
+                if rules.has_dump && kind != b"string" && kind != b"stream" {
                     return Step::Dump { kind, bytes };
                 }
             }
@@ -337,7 +339,12 @@ impl<'k> Walk<'k> {
     }
 
     fn take_stream(&mut self, replies: [&[Value]; 2], rules: &Rules) -> Step {
-        self.check(Part::LastId, size(&replies[0][0]).max(size(&replies[1][0])), replies, rules);
+        let expected = size(&replies[0][0]).max(size(&replies[1][0]));
+        for part in
+            [Part::LastId, Part::Retention].into_iter().chain(rules.counts_records.then_some(Part::Records))
+        {
+            self.check(part, expected, replies, rules);
+        }
         let last = replies.map(|replies| id_in(&Part::LastId.read(replies, rules)).unwrap_or_default());
         let lists = replies.map(|replies| &replies[1..]);
         let mut groups: BTreeMap<&[u8], [Option<&Value>; 2]> = BTreeMap::new();
