@@ -74,12 +74,18 @@ pub fn built(name: &str) -> Result<PathBuf> {
 
 /// The hook program given, or else Redoubt's own, rebuilt as by [`Binaries::locate_and_build`].
 pub fn vip_hook_built(asked: Option<PathBuf>) -> Result<PathBuf> {
+    given_or_built(asked, VIP_HOOK)
+}
+
+/// The `redoubtctl` given, or else Redoubt's own, rebuilt as by [`Binaries::locate_and_build`].
+pub fn ctl_built(asked: Option<PathBuf>) -> Result<PathBuf> {
+    given_or_built(asked, "redoubtctl")
+}
+
+fn given_or_built(asked: Option<PathBuf>, name: &str) -> Result<PathBuf> {
     match asked {
         Some(path) => std::path::absolute(&path).map_err(LabError::file("resolve", &path)),
-        None => {
-            build(&[VIP_HOOK], &own_dir()?)?;
-            vip_hook()
-        }
+        None => build(&[name], &own_dir()?).and_then(|()| built(name)),
     }
 }
 

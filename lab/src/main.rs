@@ -134,6 +134,8 @@ enum BenchVerb {
     Saves(cli::bench_saves::SavesArgs),
     /// How long an empty replica takes to copy two million small keys.
     Sync(cli::bench_sync::SyncArgs),
+    /// How long `redoubtctl move` and `verify` take beside Redis's own full synchronisation, and in how much memory.
+    Move(cli::bench_move::MoveArgs),
     /// What an idle TLS connection costs, and whether a storm of handshakes makes a master look down.
     ///
     /// The memory is measured for every server, the storms for the first. Exit status 3: a storm caused a failover.
@@ -146,6 +148,7 @@ impl Verb {
         match self {
             Verb::Bench(BenchVerb::Clients(_)) => Some("the libraries in `bench clients` connect without it"),
             Verb::Bench(BenchVerb::Watch(_)) => Some("the masters that `bench watch` plays do not encrypt"),
+            Verb::Bench(BenchVerb::Move(_)) => Some("`bench move` gives redoubtctl no certificates"),
             Verb::Bench(BenchVerb::Speed(args)) if args.floor => Some("the loop of --floor does not encrypt"),
             Verb::Demo(_) | Verb::Compare(_) | Verb::Bench(_) => None,
             _ => Some("only demo, compare and bench take it"),
@@ -249,6 +252,7 @@ async fn dispatch(verb: Verb) -> Result<()> {
         Verb::Bench(BenchVerb::Pauses(args)) => cli::bench_pauses::run(args).await,
         Verb::Bench(BenchVerb::Saves(args)) => cli::bench_saves::run(args).await,
         Verb::Bench(BenchVerb::Sync(args)) => cli::bench_sync::run(args).await,
+        Verb::Bench(BenchVerb::Move(args)) => cli::bench_move::run(args).await,
         Verb::Bench(BenchVerb::Tls(args)) => cli::bench_tls::run(args).await,
         Verb::Bench(BenchVerb::Reshard(args)) => cli::bench_reshard::run(args).await,
         Verb::Report { folder } => report::write_again(&folder).map(|summary| print!("{summary}")),

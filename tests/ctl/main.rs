@@ -4,6 +4,7 @@
 mod repeats;
 
 mod backup;
+mod bench_move;
 mod check_config;
 mod from_redis;
 mod hosts;

@@ -9,6 +9,7 @@ pub mod insync;
 pub mod loadgen;
 pub mod loss;
 pub mod memory;
+pub mod moving;
 pub mod pauses;
 pub mod peers;
 pub mod procfs;

@@ -36,13 +36,22 @@ fn cpu_ticks_ns(pid: u32) -> Result<u64> {
 
 /// Resident memory of `pid` in bytes.
 pub fn resident_bytes(pid: u32) -> Result<u64> {
+    status_bytes(pid, "VmRSS:")
+}
+
+/// The highest resident memory of `pid` since it began its program, in bytes.
+pub fn peak_resident_bytes(pid: u32) -> Result<u64> {
+    status_bytes(pid, "VmHWM:")
+}
+
+fn status_bytes(pid: u32, field: &str) -> Result<u64> {
     let path = format!("/proc/{pid}/status");
     let text = fs::read_to_string(&path).map_err(LabError::io(format!("cannot read {path}")))?;
     text.lines()
-        .find_map(|line| line.strip_prefix("VmRSS:"))
+        .find_map(|line| line.strip_prefix(field))
         .and_then(|rest| rest.split_whitespace().next()?.parse::<u64>().ok())
         .map(|kib| kib * 1024)
-        .ok_or_else(|| LabError::Other(format!("{path} has no VmRSS line")))
+        .ok_or_else(|| LabError::Other(format!("{path} has no line {field}")))
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use crate::error::{LabError, Result};
 use crate::scratch::Scratch;
 use crate::server::{Server, ServerSpec};
 
-const SMALL: Request<'_> = Request { line: "SET key:# $", value_size: 16 };
+pub(super) const SMALL: Request<'_> = Request { line: "SET key:# $", value_size: 16 };
 const SYNC_LIMIT: Duration = Duration::from_secs(600);
 
 /// The options of `bench sync`.
@@ -63,7 +63,8 @@ pub async fn run(options: &Options) -> Result<Vec<Syncs>> {
     Ok(masters.into_iter().map(|(_, syncs)| syncs).collect())
 }
 
-async fn copy(master: &Server, replica: &Server, keys: u64) -> Result<Duration> {
+/// Makes `replica` copy `master`, which has `keys` keys, and returns how long that took.
+pub(super) async fn copy(master: &Server, replica: &Server, keys: u64) -> Result<Duration> {
     let started = Instant::now();
     replica.ask::<()>(&["REPLICAOF", "127.0.0.1", &master.port().to_string()]).await?;
     replica.follows(master, SYNC_LIMIT).await?;

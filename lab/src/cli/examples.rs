@@ -37,6 +37,7 @@ const EXAMPLES: &[(&str, &str, &str)] = &[
     ("bench pauses", "Grow a table to a million keys", "--keys 1000000"),
     ("bench saves", "Compare with the installed Redis and Valkey", "--peers --rounds 3"),
     ("bench sync", "Compare with the installed Redis and Valkey", "--peers"),
+    ("bench move", "Measure the tool's memory with one large value", "--keys 0 --large 1gb --rounds 1"),
     ("history check", "List every wrong answer of a round", "--all history-1.jsonl"),
     ("sim", "Search on two cores for a seed that breaks a rule", "--failovers 100000 --jobs 2"),
     ("sim", "Replay one seed, event by event", "--seed 17 --trace"),

@@ -5,6 +5,7 @@ pub mod bench_failover;
 pub mod bench_insync;
 pub mod bench_loss;
 pub mod bench_memory;
+pub mod bench_move;
 pub mod bench_pauses;
 pub mod bench_reshard;
 pub mod bench_restarts;
