@@ -352,6 +352,8 @@ fn cpu(cx: &Cx<'_>, out: &mut Lines) {
         ("used_cpu_user_children", cpu.children_user_us),
         ("used_cpu_sys_main_thread", cpu.thread_system_us),
         ("used_cpu_user_main_thread", cpu.thread_user_us),
+        // Valkey's main thread runs all commands, so its counterpart is the time in which the engine ran them.
+        ("used_active_time_main_thread", cx.stats().cycles.ns / 1000),
     ] {
         out.field(name, &format_args!("{}.{:06}", us / 1_000_000, us % 1_000_000));
     }

@@ -220,6 +220,7 @@ const EXPORTER_RENAMED: &[(&str, &str)] = &[
     ("repl_backlog_histlen", "repl_backlog_history_bytes"),
     ("used_cpu_sys", "cpu_sys_seconds_total"),
     ("used_cpu_user", "cpu_user_seconds_total"),
+    ("used_active_time_main_thread", "active_time_main_thread_seconds_total"),
     ("used_cpu_sys_children", "cpu_sys_children_seconds_total"),
     ("used_cpu_user_children", "cpu_user_children_seconds_total"),
     ("cluster_stats_messages_sent", "cluster_messages_sent_total"),
