@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use xxhash_rust::xxh3::Xxh3Default;
+use redoubt_engine::commands::streams::message_id;
 
 use super::expiry::Words;
 use super::spool::is_placeholder;
@@ -38,7 +38,7 @@ pub fn for_a_master<'a>(args: &[&'a [u8]]) -> Result<Vec<Words<'a>>, &'static st
         _ if *entry == b"*" => return Ok(Vec::new()),
         [id] => Cow::Borrowed(*id),
         _ if pairs.iter().any(|word| is_placeholder(word)) => return Err(TOO_LONG),
-        _ => Cow::Owned(digest(pairs).to_vec()),
+        _ => Cow::Owned(message_id(pairs).to_vec()),
     };
     // Only an entry that exists can be recorded, so the trim comes last.
     let mut commands = vec![words(&[head, rest]), words(&[&[b"XIDMPRECORD", head[1], producer]])];
@@ -53,23 +53,6 @@ pub fn is_harmless(line: &str, error: &str) -> bool {
     let name = line.split(' ').next().unwrap_or_default().to_ascii_lowercase();
     let causes = ["IID already exists", "No such message", "no such key", "WRONGTYPE"];
     matches!(&name[..], "xidmprecord" | "xcfgset") && causes.iter().any(|cause| error.contains(cause))
-}
-
-/// The ID that IDMPAUTO gives a message with these fields and values.
-fn digest(pairs: &[&[u8]]) -> [u8; 16] {
-    let halves = |number: u128| [number as u64, (number >> 64) as u64];
-    let (mut sums, mut parity) = ([0u64; 2], 0u128);
-    for [field, value] in pairs.as_chunks().0 {
-        let mut hasher = Xxh3Default::new();
-        [*field, &(field.len() as u64).to_le_bytes(), *value]
-            .into_iter()
-            .for_each(|part| hasher.update(part));
-        let hash = hasher.digest128();
-        sums = [0, 1].map(|half| sums[half].wrapping_add(halves(hash)[half]));
-        parity ^= hash;
-    }
-    let [low, high] = [0, 1].map(|half| u128::from(sums[half] ^ halves(parity)[1 - half].rotate_left(1)));
-    (high << 64 | low).to_le_bytes()
 }
 
 #[cfg(test)]

@@ -113,7 +113,7 @@ async fn with_peers_all_types_and_writes_move_through_redis_and_valkey_and_back(
 async fn with_peers_idempotent_producers_go_on_at_the_target() {
     let (scratch, redis) = (scratch(), peer("redis-8.8"));
     let source = alone(&scratch, "source", &redis, &["stream-idmp-duration 3600"]).await;
-    let target = alone(&scratch, "target", &redis, &["stream-idmp-duration 3600"]).await;
+    let target = alone(&scratch, "target", &node(), &["stream-idmp-duration 3600"]).await;
     let early = ["XADD small IDMP p 1 * a 1", "XADD long IDMPAUTO p * a 1"];
     let late = ["XADD small IDMP p 2 MAXLEN 0 * a 2", "XADD long IDMPAUTO p MAXLEN ~ 9000 * b 2 c 3"];
     send(&source, &format!("XADD long * a {};", "w".repeat(300)).repeat(1000)).await;
@@ -134,9 +134,9 @@ async fn with_peers_idempotent_producers_go_on_at_the_target() {
 }
 
 #[tokio::test]
-async fn with_peers_several_databases_move_into_a_cluster_that_has_them() {
+async fn several_databases_move_into_a_cluster_that_has_them() {
     let scratch = scratch();
-    let shape = Shape { node_timeout_ms: FAILURE_TIMEOUT_MS, ..Shape::mixed(vec![vec![peer("valkey-9.1")]]) };
+    let shape = Shape { node_timeout_ms: FAILURE_TIMEOUT_MS, ..Shape::mixed(vec![vec![node()]]) };
     let target = Cluster::start(&shape.line("cluster-databases 4"), crate::scratch()).await.unwrap();
     let source = alone(&scratch, "source", &node(), &[]).await;
     send(&source, "SET a 0; SELECT 1; SET a 1 EX 900; SELECT 2; SET flushed 1").await;

@@ -17,6 +17,7 @@ mod remove;
 #[cfg(test)]
 mod tests;
 
+pub use producers::message_id;
 use redoubt_values::stream::{StreamEntry, StreamId};
 use redoubt_wire::resp::reply::Reply;
 

@@ -69,13 +69,13 @@ impl<'a> Message<'a> {
 
     /// The message's ID, given its fields and values.
     pub fn id(&self, pairs: &[&[u8]]) -> SmallVec<[u8; 16]> {
-        self.given_id.map_or_else(|| digest(pairs).into(), SmallVec::from_slice)
+        self.given_id.map_or_else(|| message_id(pairs).into(), SmallVec::from_slice)
     }
 }
 
 /// The ID that IDMPAUTO gives a message, whatever the order of its fields. It has to be the one that Redis computes,
 /// since a producer may repeat a message to a node that has replaced a Redis.
-fn digest(pairs: &[&[u8]]) -> [u8; 16] {
+pub fn message_id(pairs: &[&[u8]]) -> [u8; 16] {
     let halves = |number: u128| [number as u64, (number >> 64) as u64];
     let (mut sums, mut parity) = ([0u64; 2], 0u128);
     for [field, value] in pairs.as_chunks().0 {
@@ -348,7 +348,7 @@ mod tests {
             (&["c", "d", "c", "d"], 0xd445_1ac6_727e_abc2_5cc5_138a_556e_1bba),
         ] {
             let pairs: Vec<&[u8]> = pairs.iter().map(|word| word.as_bytes()).collect();
-            assert_eq!(digest(&pairs), expected.to_be_bytes());
+            assert_eq!(message_id(&pairs), expected.to_be_bytes());
         }
     }
 
