@@ -240,7 +240,7 @@ async fn a_first_snapshot_with_functions_expiring_fields_and_a_migration_opens_w
 async fn a_first_snapshot_with_idempotent_producers_opens_whole() {
     let mut disk = Disk::new();
     disk.config.appendonly = false;
-    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/NEW-commands/dump.rdb");
+    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/1980607/dump.rdb");
     fs::copy(stored, disk.path("dump.rdb")).unwrap();
     let stage = disk.start().unwrap();
     assert_eq!(stage.run("XADD s IDMP p m * a 1"), "$15\r\n4102444800000-1\r\n");
