@@ -42,6 +42,7 @@ pub async fn run(args: VipArgs) -> Result<()> {
         addresses: vec![vip::site::VIP],
         down_after_ms: args.deployment.down_after_ms,
         write_pause: std::time::Duration::from_millis(1),
+        lease_ms: None,
     };
     let mut suites = vec![("redoubt-vip-hook".to_string(), own.clone())];
     if args.peer_real {
