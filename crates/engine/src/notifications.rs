@@ -176,6 +176,7 @@ mod tests {
             );
             assert_eq!(held(&mut h), "");
             let other = h.connect();
+            h.run_as(other, "CLIENT SETNAME sentinel-0123abcd-cmd");
             h.run_as(other, ending);
             h.now_ms += 4000;
             let end = format!(">3\r\n$11\r\nFAILED_OVER\r\n:{}\r\n$5\r\n[\"1\"]\r\n{answer}", number + 1);

@@ -9,12 +9,16 @@
 
 use super::Engine;
 use super::request::Output;
+use super::session::Session;
 
 /// The reason for a pause. Pauses for different reasons do not shorten each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// A client has sent CLIENT PAUSE.
+    /// A client that is no Sentinel has sent CLIENT PAUSE.
     Command,
+    /// A Sentinel has sent CLIENT PAUSE, for a handover. Another client's CLIENT UNPAUSE must not let writes run that the
+    /// successor lacks, and the Sentinel's must not end the pause of a backup or a cut-over.
+    Sentinel,
     /// A shutdown waits for lagging replicas.
     Shutdown,
     /// DEBUG RELOAD or DEBUG LOADAOF is under way.
@@ -32,8 +36,9 @@ pub enum Reason {
 const YIELDED_MS: i64 = 2000;
 
 impl Reason {
-    const ALL: [Reason; 6] = [
+    const ALL: [Reason; 7] = [
         Reason::Command,
+        Reason::Sentinel,
         Reason::Shutdown,
         Reason::Reload,
         Reason::Failover,
@@ -41,10 +46,15 @@ impl Reason {
         Reason::Yielded,
     ];
 
+    /// The pause that this client's CLIENT PAUSE begins, and its CLIENT UNPAUSE ends.
+    pub(crate) fn of_client(session: &Session) -> Reason {
+        if session.is_sentinel() { Reason::Sentinel } else { Reason::Command }
+    }
+
     /// The reason's name in INFO's `paused_reason`.
     pub fn name(self) -> &'static str {
         match self {
-            Reason::Command => "client_pause",
+            Reason::Command | Reason::Sentinel => "client_pause",
             Reason::Shutdown | Reason::Leaving => "shutdown_in_progress",
             Reason::Reload => "reload_in_progress",
             Reason::Failover | Reason::Yielded => "failover_in_progress",
@@ -70,8 +80,6 @@ impl Pause {
 #[derive(Debug, Default)]
 pub struct Pauses {
     by_reason: [Option<Pause>; Reason::ALL.len()],
-    /// A Sentinel has asked for the pause of [`Reason::Command`].
-    by_sentinel: bool,
 }
 
 impl Pauses {
@@ -115,13 +123,13 @@ impl Pauses {
 
     /// Whether a Sentinel's or a replica's pause for a handover is in force at `now_ms`.
     pub fn is_for_handover(&self, now_ms: i64) -> bool {
-        self.is_in_force(Reason::Command, now_ms) || self.is_in_force(Reason::Failover, now_ms)
+        // A Sentinel that may not name its connection counts as any client.
+        [Reason::Command, Reason::Sentinel, Reason::Failover].iter().any(|it| self.is_in_force(*it, now_ms))
     }
 
     /// Whether a pause is in force at `now_ms` that is known to go back to a Sentinel, and not to an operator.
     pub(super) fn is_by_sentinel(&self, now_ms: i64) -> bool {
-        (self.by_sentinel && self.is_in_force(Reason::Command, now_ms))
-            || self.is_in_force(Reason::Yielded, now_ms)
+        self.is_in_force(Reason::Sentinel, now_ms) || self.is_in_force(Reason::Yielded, now_ms)
     }
 
     fn forget_ended(&mut self, now_ms: i64) {
@@ -146,13 +154,6 @@ impl Engine {
         self.keep_paused_if_leaving();
     }
 
-    /// CLIENT PAUSE, from a Sentinel or from another client.
-    pub(crate) fn pause_by_command(&mut self, pause: Pause, is_sentinel: bool) {
-        let pauses = &mut self.clients.pauses;
-        pauses.by_sentinel = is_sentinel || pauses.is_by_sentinel(self.running.now_ms);
-        self.pause(Reason::Command, pause);
-    }
-
     /// Records that this master is shutting down and looking for a successor. A handover may be under way already.
     pub fn begin_leaving(&mut self) {
         self.hands_over = true;
@@ -174,7 +175,8 @@ impl Engine {
     /// Ends the pause for `reason`, and retries the commands that it held back.
     pub fn unpause(&mut self, reason: Reason) {
         let now_ms = self.running.now_ms;
-        let has_yielded = reason == Reason::Command
+        let by_command = matches!(reason, Reason::Command | Reason::Sentinel);
+        let has_yielded = by_command
             && self.replication.feed.insync.has_yielded()
             && self.clients.pauses.holds(now_ms).is_some();
         if self.clients.pauses.by_reason[reason as usize].take().is_some() {
@@ -185,7 +187,7 @@ impl Engine {
         }
         // A Sentinel also unpauses when it has lost contact with the replica that it promoted. Resuming writes is then
         // safe only with an in-sync set.
-        if reason == Reason::Command && self.replication.feed.insync.replies_wait() {
+        if by_command && self.replication.feed.insync.replies_wait() {
             self.unpause(Reason::Leaving);
         }
     }
@@ -283,6 +285,22 @@ mod tests {
                 h.now_ms += YIELDED_MS + 1000;
             }
             assert_eq!(h.engine.clients.pauses.holds(h.now_ms), None);
+        }
+    }
+
+    #[test]
+    fn a_sentinel_and_another_client_do_not_end_each_others_pause() {
+        for [first, second] in [["sentinel-1-cmd", "tool"], ["tool", "sentinel-1-cmd"]] {
+            let mut h = Harness::new();
+            let mut send = |name: &str, line: &str| {
+                h.run(&format!("CLIENT SETNAME {name}"));
+                assert_eq!(h.run(line), "+OK\r\n");
+                h.engine.clients.pauses.holds(h.now_ms).is_some()
+            };
+            assert!(send(first, "CLIENT PAUSE 4000 WRITE"));
+            assert!(send(second, "CLIENT PAUSE 4000 WRITE"));
+            assert!(send(second, "CLIENT UNPAUSE"));
+            assert!(!send(first, "CLIENT UNPAUSE"));
         }
     }
 

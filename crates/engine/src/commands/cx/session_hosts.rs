@@ -123,11 +123,11 @@ impl ClientHost for Cx<'_> {
     }
 
     fn pause(&mut self, PauseRequest { until_ms, all }: PauseRequest) {
-        self.engine.pause_by_command(Pause { until_ms, all }, self.session.is_sentinel());
+        self.engine.pause(Reason::of_client(self.session), Pause { until_ms, all });
     }
 
     fn unpause(&mut self) {
-        self.engine.unpause(Reason::Command);
+        self.engine.unpause(Reason::of_client(self.session));
     }
 
     /// Ends a wait for replicas or for keys. A client that waits for the end of a pause keeps waiting.
