@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use redoubt_admin::deployment::Mode;
-use redoubt_admin::link::{fields, is_error, part, text};
+use redoubt_admin::link::{Link, fields, is_error, part, text};
 use redoubt_admin::terminal::joined;
 use redoubt_wire::slot_set::SlotSet;
 
@@ -24,6 +24,8 @@ const UNSPLITTABLE: &str = "bitop blmove brpoplpush copy geosearchstore lmove pf
                             sdiffstore sinterstore sunionstore zdiffstore zinterstore zrangestore zunionstore";
 /// Write commands that a master passes on as commands which every target has.
 const REWRITTEN: &str = "delex delifeq increx msetex";
+const MIXED: &str = "The target's nodes run different programs or versions. A replica that lacks a command drops \
+                     other writes with it, so run `redoubtctl verify` on the target afterwards.";
 /// The warnings for a source that is scanned: for every one, and for one that refuses CONFIG.
 const UNSEEN: &str =
     "No event tells of XACK, XCLAIM or XREADGROUP, so a stream's pending entries may differ afterwards.";
@@ -64,8 +66,8 @@ pub fn check(
     let highest_db = snapshots.iter().filter_map(|snapshot| snapshot.databases.last()).max();
     let has_databases = highest_db.map_or(Ok(()), |db| demand_database(target, *db));
     let mut outcomes = vec![has_databases.and_then(|()| demand_room_for_names(job, target, snapshots))];
+    outcomes.extend(target_nodes(job)?.iter().map(|link| demand_commands(link, snapshots)));
     for shard in &shards {
-        outcomes.push(demand_commands(shard, snapshots));
         outcomes.push(demand_memory(job, shard, snapshots));
         outcomes.push(demand_types(shard, snapshots));
         let present = about::libraries_of([shard])?;
@@ -105,8 +107,18 @@ pub fn taken(db: u32, key: &[u8], fix: &str) -> Fault {
     Fault::Final(format!("The target has the key '{}' in database {db} already. {fix}", key.escape_ascii()))
 }
 
-fn demand_commands(shard: &Shard, snapshots: &[Arc<Snapshot>]) -> Outcome {
-    let (catalog, node) = (shard.catalog()?, &shard.link.address);
+/// Connects to one node of the target for each program and version. Replicas count, since one drops a whole transaction
+/// for a command that it lacks.
+fn target_nodes(job: &Move<'_>) -> Outcome<Vec<Link>> {
+    let mut seen = std::collections::BTreeSet::new();
+    let members = job.target.nodes.iter().map(|node| &node.member).filter(|member| member.answers());
+    let versions = ["redis_version", "valkey_version", "redoubt_version"];
+    let kinds = members.filter(|member| seen.insert(versions.map(|field| member.info.get(field))));
+    Ok(kinds.map(|member| job.to.connect(&member.address)).collect::<Result<_, _>>()?)
+}
+
+fn demand_commands(link: &Link, snapshots: &[Arc<Snapshot>]) -> Outcome {
+    let (catalog, node) = (Shard::catalog(link)?, &link.address);
     let lacks = |name| !catalog.is_empty() && !catalog.contains_key(name);
     let hash = snapshots.iter().find_map(|snapshot| snapshot.expiring_hash.as_ref());
     let stream = snapshots.iter().find_map(|snapshot| snapshot.idempotent_stream.as_ref());
@@ -170,11 +182,15 @@ fn demand_types(shard: &Shard, snapshots: &[Arc<Snapshot>]) -> Outcome {
 /// Fails if a write that the source has sent so far cannot be carried over, and warns of what may stop the move later.
 pub fn check_writes(job: &Move<'_>, lanes: &[Lane]) -> Outcome {
     let Some(first) = lanes.first() else { return Ok(()) };
-    let (known, offered) = (first.shard.catalog()?, layout::look(&job.to)?[0].catalog()?);
+    let (known, offered) =
+        (Shard::catalog(&first.shard.link)?, Shard::catalog(&layout::look(&job.to)?[0].link)?);
     let by_slot = job.target.mode == Mode::Cluster;
     let rules = Rules { scope: &job.scope, by_slot, catalog: &known, is_foreign: &|_, _| false };
     let may_cross = job.scope.has_patterns() || by_slot && first.shard.mode != Mode::Cluster;
     let mut warnings = std::collections::BTreeSet::new();
+    if target_nodes(job)?.len() > 1 {
+        warnings.insert(MIXED.to_owned());
+    }
     for lane in lanes {
         if job.args.scan {
             warnings.insert(UNSEEN.to_owned());

@@ -216,7 +216,7 @@ impl Follower<'_> {
         let (start, mut changed) = (Instant::now(), Vec::new());
         let outcome =
             self.hold(job.args.hold_ms).and_then(|()| self.finish(start, &left, &nodes, &mut changed));
-        let (refuses, is_proven) = outcome.map_err(|fault| self.give_back(start, &changed, fault))?;
+        let (refuses, is_proven) = outcome.map_err(|fault| self.give_back(start, &nodes, &changed, fault))?;
         if refuses {
             self.release();
         }
@@ -243,7 +243,8 @@ impl Follower<'_> {
             let until = chrono::Local::now()
                 + (Duration::from_millis(job.args.hold_ms).saturating_sub(start.elapsed()));
             job.say(format_args!(
-                "[WARNING] The source holds its writes until {}. What it takes after that is not moved.",
+                "[WARNING] The source holds its writes until {}, or until CLIENT UNPAUSE or a failover. What it \
+                 takes after that is not moved.",
                 until.format("%H:%M:%S")
             ));
         }
@@ -274,14 +275,17 @@ impl Follower<'_> {
     }
 
     /// Lets the source take writes again after a cut-over has failed, and returns the fault to report.
-    fn give_back(&mut self, start: Instant, changed: &[Former], fault: Fault) -> Fault {
+    fn give_back(&mut self, start: Instant, nodes: &[Link], changed: &[Former], fault: Fault) -> Fault {
         let is_late = start.elapsed().as_millis() >= self.job.args.hold_ms.into();
         // The run that has taken the move over may have told the applications to switch.
         if About::read(&mut self.writer.target).is_ok_and(|about| about.run() != self.writer.run) {
             changed.iter().for_each(|former| former.warn(self.job));
         } else {
             refusal::take_back(self.job, self.from, changed);
-            self.release();
+            // A master that is being replaced would acknowledge the held writes, and lose them.
+            if !self.is_failing_over(nodes) {
+                self.release();
+            }
         }
         match fault {
             Fault::Passing(why) if is_late => Fault::Final(format!(
@@ -357,10 +361,7 @@ impl Follower<'_> {
         self.catch_up(Some(deadline))?;
         self.watch()?;
         self.demand_all_slots()?;
-        // Sentinels may have taken a master that holds writes for dead, and not all of them know of the failover yet.
-        let is_master =
-            |link: &&Link| link.info("INFO replication").is_ok_and(|info| info.get("role") == "master");
-        if self.readers[0].lane.shard.mode == Mode::Sentinel && nodes.iter().filter(is_master).count() > 1 {
+        if self.is_failing_over(nodes) {
             return Err(Fault::Passing("The source is failing over.".into()));
         }
         if self.writes != writes || deadline < Instant::now() {
@@ -378,6 +379,13 @@ impl Follower<'_> {
             ));
         }
         Ok((refuses, is_proven))
+    }
+
+    /// Sentinels may have taken a master that holds writes for dead, and not all of them know of the failover yet.
+    fn is_failing_over(&self, nodes: &[Link]) -> bool {
+        let is_master =
+            |link: &&Link| link.info("INFO replication").is_ok_and(|info| info.get("role") == "master");
+        self.readers[0].lane.shard.mode == Mode::Sentinel && nodes.iter().filter(is_master).count() > 1
     }
 
     fn demand_all_slots(&self) -> Outcome {

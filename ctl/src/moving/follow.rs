@@ -180,7 +180,11 @@ impl<'a> Follower<'a> {
         writer: Writer<'a>,
         lanes: Vec<Lane>,
     ) -> Outcome<Follower<'a>> {
-        let catalog = lanes.first().map(|lane| lane.shard.catalog()).transpose()?.unwrap_or_default();
+        let catalog = lanes
+            .first()
+            .map(|lane| layout::Shard::catalog(&lane.shard.link))
+            .transpose()?
+            .unwrap_or_default();
         let mut masters = [Vec::new(), Vec::new()];
         masters[0].extend(lanes.iter().map(|lane| lane.shard.link.address.clone()));
         masters[1].extend(writer.target.links.iter().map(|link| link.address.clone()));

@@ -69,8 +69,8 @@ impl Shard {
     }
 
     /// The server's commands; none if it does not list them.
-    pub fn catalog(&self) -> Outcome<Catalog> {
-        let reply = self.link.try_call("COMMAND")?;
+    pub fn catalog(link: &Link) -> Outcome<Catalog> {
+        let reply = link.try_call("COMMAND")?;
         let listed = reply.as_slice().unwrap_or_default().iter().filter_map(|command| {
             let [name, _, flags, first, last, step, ..] = command.as_slice()? else { return None };
             let has = |flag| flags.as_slice().unwrap_or_default().iter().any(|it| text(it) == flag);

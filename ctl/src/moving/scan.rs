@@ -79,7 +79,7 @@ impl Dumper {
         let info = self.link.info("INFO commandstats")?;
         let calls =
             |name| redoubt_admin::link::part(info.get(&format!("cmdstat_{name}")), "calls").to_owned();
-        Ok(["flushall", "flushdb", "swapdb"].map(calls).join(" "))
+        Ok(["flushall", "flushdb", "swapdb", "xcfgset", "xidmprecord"].map(calls).join(" "))
     }
 }
 

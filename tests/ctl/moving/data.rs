@@ -131,6 +131,11 @@ async fn with_peers_idempotent_producers_go_on_at_the_target() {
     assert_equal(from_ref(&source), from_ref(&target)).await;
     let valkey = alone(&scratch, "valkey", &peer("valkey-9.1"), &[]).await;
     move_to(&source, &valkey, "").await.ends(1, &["idempotent producers", "Nothing was changed."]);
+    // As a replica it would drop the tool's whole transactions.
+    let master = alone(&scratch, "master", &node(), &[]).await;
+    send(&valkey, &format!("REPLICAOF 127.0.0.1 {}", master.port())).await;
+    valkey.catches_up(&master, super::LIMIT).await.unwrap();
+    move_to(&source, &master, "").await.ends(1, &[&format!("{} has no streams with", valkey.port())]);
 }
 
 #[tokio::test]
