@@ -211,8 +211,9 @@ fn the_queue_outlives_the_process_however_it_ends() {
     // The script fails until the file `may` exists, and notes the event of each attempt.
     let script = r#"
         case "$1 $2" in "+set "*" quorum 3") ;; *) exit 0 ;; esac
+        [ -e $D/may ]; refused=$?
         echo "$SENTINEL_EVENT_ID" >>$D/attempts
-        [ -e $D/may ] || exit 1
+        [ $refused = 0 ] || exit 1
         echo yes >$D/done
     "#;
     let mut stage = Stage::start(script);
