@@ -79,17 +79,10 @@ pub struct Master {
 impl Side {
     /// The two deployments that the command line names. Nothing is connected yet.
     pub fn both(ctl: &Ctl, first: &str, second: &str) -> Result<[Side; 2]> {
-        let mut accesses = [access_to(ctl, Some(first))?, access_to(ctl, Some(second))?];
+        let mut accesses = [access_to(ctl, Some(first))?, second_access(ctl, second)?];
         let is_file = [first, second].map(|text| text.starts_with('@'));
         if is_file == [true, true] {
             refuse_unused_options(ctl)?;
-        }
-        // A password in a URL overrides the environment, as it does for the first deployment.
-        if let Ok(password) = std::env::var(SECOND_AUTH)
-            && !is_file[1]
-            && password_in(second).is_none()
-        {
-            accesses[1].login.password = Some(password);
         }
         // Certificates on the command line may be meant for one rediss:// beside one redis://.
         if (0..2).any(|at| !is_file[at] && accesses[at].tls.tls) {
@@ -101,11 +94,19 @@ impl Side {
 
     /// The one deployment that the command line names, or else the default file. Nothing is connected yet.
     pub fn only(ctl: &Ctl, text: Option<&str>) -> Result<Side> {
-        let is_file = text.is_some_and(|text| text.starts_with('@'));
+        Side::alone(ctl, access_to(ctl, text)?, text.is_some_and(|text| text.starts_with('@')))
+    }
+
+    /// The second deployment of a command line that has a file of data in the place of the first.
+    pub fn after_file(ctl: &Ctl, text: &str) -> Result<Side> {
+        Side::alone(ctl, second_access(ctl, text)?, text.starts_with('@'))
+    }
+
+    fn alone(ctl: &Ctl, access: Access, is_file: bool) -> Result<Side> {
         if is_file {
             refuse_unused_options(ctl)?;
         }
-        Side::new(ctl, access_to(ctl, text)?, is_file)
+        Side::new(ctl, access, is_file)
     }
 
     fn new(ctl: &Ctl, access: Access, is_file: bool) -> Result<Side> {
@@ -323,6 +324,18 @@ fn introduce(link: &Link) -> Result<(Mode, bool)> {
         _ => Mode::Standalone,
     };
     Ok((mode, role == "master"))
+}
+
+fn second_access(ctl: &Ctl, text: &str) -> Result<Access> {
+    let mut access = access_to(ctl, Some(text))?;
+    // A password in a URL overrides the environment, as it does for the first deployment.
+    if let Ok(password) = std::env::var(SECOND_AUTH)
+        && !text.starts_with('@')
+        && password_in(text).is_none()
+    {
+        access.login.password = Some(password);
+    }
+    Ok(access)
 }
 
 fn access_to(ctl: &Ctl, text: Option<&str>) -> Result<Access> {

@@ -55,6 +55,14 @@ pub fn demand_faithful(target: &Target<'_>) -> Outcome {
     Ok(())
 }
 
+/// Fails if the source is a replica, whose writes a cut-over cannot hold.
+pub fn demand_masters<'s>(source: impl IntoIterator<Item = &'s Shard>) -> Outcome {
+    source.into_iter().find(|shard| shard.info.get("role") != "master").map_or(Ok(()), |shard| {
+        let node = &shard.link.address;
+        Err(Fault::Final(format!("Node {node} is a replica, and cannot hold writes. Name its master.")))
+    })
+}
+
 /// Fails with all reasons why the target cannot take these snapshots and libraries.
 pub fn check(
     job: &Move<'_>,
@@ -98,7 +106,11 @@ fn demand_room_for_names(job: &Move<'_>, target: &mut Target<'_>, snapshots: &[A
 
 /// Fails if the target has a key of the move's choice.
 pub fn demand_no_keys(job: &Move<'_>) -> Outcome {
-    let fix = "Empty the target, choose other keys with --match, --except or --db, or pass --merge.";
+    let fix = &format!(
+        "Is {} the right TO, and has the move not ended already? Then empty it, choose other keys with --match, \
+         --except or --db, or pass --merge.",
+        job.to.name
+    );
     sweep::walk(job, &SlotSet::full(), |db, keys| keys.first().map_or(Ok(()), |key| Err(taken(db, key, fix))))
 }
 

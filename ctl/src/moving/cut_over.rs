@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use redoubt_admin::deployment::Mode;
 use redoubt_admin::link::{Link, strings, text};
+use redoubt_admin::terminal::joined;
 use redoubt_wire::resp::number::parse_integer;
 use redoubt_wire::resp::value::encode_command;
 use redoubt_wire::slot_set::SlotSet;
@@ -190,7 +191,9 @@ pub fn demand_kept(job: &Move<'_>, writer: &mut Writer<'_>) -> Outcome {
 impl Follower<'_> {
     pub fn cut_over(&mut self) -> Outcome {
         let job = self.job;
-        self.demand_right_to_hold()?;
+        check::demand_masters(self.readers.iter().map(|reader| &reader.lane.shard))?;
+        // A missing right has to show before any expiry time is restored.
+        self.hold(0)?;
         self.follow_closely(None)?;
         let (left, restored_ms) = (Spool::new(0), now_ms());
         let far = |keys: u64| FAR_MS + keys as i64 / 5 + 2 * job.args.hold_ms as i64;
@@ -233,11 +236,11 @@ impl Follower<'_> {
         });
         if refuses {
             job.say(format_args!(
-                "The source held its writes for {} ms, and now refuses them. `redoubtctl config set {} {}` would \
-                 let it take writes again.",
+                "The source held its writes for {} ms, and now refuses them. To let it take writes again, send \
+                 `CONFIG SET {}` to {}.",
                 start.elapsed().as_millis(),
-                self.from.name,
-                changed[0].directive()
+                changed[0].directive(),
+                joined(nodes.iter().map(|link| &link.address), ", ")
             ));
         } else {
             let until = chrono::Local::now()
@@ -261,17 +264,6 @@ impl Follower<'_> {
     /// Ends the hold. Where that fails, it ends at its time limit.
     fn release(&self) {
         self.readers.iter().for_each(|reader| drop(reader.lane.shard.link.call("CLIENT UNPAUSE")));
-    }
-
-    fn demand_right_to_hold(&self) -> Outcome {
-        match self.readers.iter().map(|reader| &reader.lane.shard).find(|it| it.info.get("role") != "master")
-        {
-            Some(shard) => Err(Fault::Final(format!(
-                "Node {} is a replica, and cannot hold writes. Name its master.",
-                shard.link.address
-            ))),
-            None => self.hold(0),
-        }
     }
 
     /// Lets the source take writes again after a cut-over has failed, and returns the fault to report.

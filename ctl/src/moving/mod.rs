@@ -151,8 +151,11 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     if !is_file && !args.from.starts_with('@') && !args.from.contains(':') {
         return Err(format!("{} is neither a file nor an address such as 10.0.0.1:6379.", args.from));
     }
+    if !args.to.starts_with('@') && !args.to.contains(':') && args.to.contains('/') {
+        return Err(format!("TO is a deployment, and not {}. `redoubtctl backup` writes files.", args.to));
+    }
     let (from, to) = match is_file {
-        true => (None, Side::only(ctl, Some(&args.to))?),
+        true => (None, Side::after_file(ctl, &args.to)?),
         false => Side::both(ctl, &args.from, &args.to).map(|[from, to]| (Some(from), to))?,
     };
     // The first answer also names the Sentinels, which spares the survey the wait for their hello.
@@ -193,6 +196,7 @@ fn open_file(job: &Move<'_>) -> Outcome<(String, Arc<Snapshot>)> {
         };
         path = manifest.clone();
     }
+    replay::demand_whole(&path).map_err(Fault::Final)?;
     let file = match path.extension().is_some_and(|ending| ending == "aof" || ending == "manifest") {
         true => replay::into_snapshot(job.ctl, &path).map_err(Fault::Final)?,
         false => File::open(&path).map_err(unreadable)?,

@@ -99,7 +99,10 @@ impl<'a> Passes<'a> {
             return follower.cut_over();
         }
         self.has_caught_up = true;
-        job.say(">>> Following the source's writes. To end the move, run this again with --cut-over.");
+        job.say(
+            ">>> Following the source's writes. To end the move, run this again with --cut-over or --abandon. Until \
+             then no key expires on the target by itself, even if this is stopped.",
+        );
         loop {
             follower.step()?;
         }
@@ -116,6 +119,9 @@ impl<'a> Passes<'a> {
         {
             return Err(Fault::Final("FROM and TO are the same deployment.".into()));
         }
+        if job.args.cut_over {
+            check::demand_masters(&shards)?;
+        }
         // Any of these shows later that a source is the same: the name that was given, a master, or a history.
         let histories =
             shards.iter().flat_map(|it| ["master_replid", "master_replid2"].map(|name| it.info.get(name)));
@@ -127,9 +133,12 @@ impl<'a> Passes<'a> {
         let (about, from) = (About::read(target)?, &source.side.name.clone());
         let mut steps = Vec::from_iter(refusal::step(&about));
         if self.is_under_way(target, &about, about.source().split(' ').any(|name| names.contains(name)))? {
-            steps.push(format!(
-                "Go on with the move from {from}. Copy again each slot that it cannot continue."
-            ));
+            steps.push(format!("Go on with the move from {from}."));
+            steps.push(
+                "Where it cannot continue, DELETE the target's keys and copy them again. If the applications already \
+                 write to the target, use --abandon instead."
+                    .into(),
+            );
         } else {
             let lanes = source.attach(job, &vec![Mark::default(); SLOTS])?;
             let snapshots: Vec<_> = lanes.iter().filter_map(|lane| Some(lane.snapshot.clone()?.1)).collect();
@@ -146,9 +155,12 @@ impl<'a> Passes<'a> {
                 "Hold the source's writes for at most {} ms, and apply the last.",
                 job.args.hold_ms
             ));
-            if job.scope.is_everything() {
-                steps.push("Make the source refuse writes from then on (`min-replicas-to-write`).".into());
-            }
+            steps.push(match job.scope.is_everything() {
+                true => "Make the source refuse writes from then on (`min-replicas-to-write`).".into(),
+                false => "Leave the keys that are not chosen on the source, which takes writes again after the hold. \
+                          Those are NOT moved, so switch the applications before."
+                    .into(),
+            });
         }
         let others = names.iter().filter(|name| *name != from);
         self.agree(about, &format!("{from} {}", joined(others, " ")), &steps)
@@ -214,7 +226,7 @@ impl<'a> Passes<'a> {
         cut_over::restore_all(job, &mut writer)?;
         writer.demand_intact()?;
         about::remove(job, &mut writer)?;
-        job.say("[OK] The move is abandoned. The target keeps the keys that it has.");
+        job.say("[OK] The move is abandoned. The target keeps the keys that it has, which may not be all.");
         Ok(())
     }
 
@@ -228,7 +240,12 @@ impl<'a> Passes<'a> {
         self.is_untouched = false;
         let why = match about.exists() {
             true if !is_same_source => format!("is from {}", first_word(about)),
-            true if about.options() != self.options() => format!("has the options '{}'", about.options()),
+            true if about.options() != self.options() => {
+                return Err(Fault::Final(format!(
+                    "The move that is under way in the target has the options '{}'. Pass the same to go on with it.",
+                    about.options()
+                )));
+            }
             true => return Ok(true),
             false if has_marks(target)? => "has lost its record".into(),
             false => {
@@ -259,6 +276,11 @@ impl<'a> Passes<'a> {
         let shares = snapshots.iter().map(|snapshot| snapshot.share_of(&snapshot.slots));
         let (keys, memory) = shares.fold((0, 0u64), |sum, it| (sum.0 + it.0, sum.1.saturating_add(it.1)));
         self.job.ctl.out.record("keys", keys);
+        if keys == 0 {
+            self.job.say(format_args!(
+                "[WARNING] {from} has no key to move. Check the order of FROM and TO, and --match, --except and --db."
+            ));
+        }
         let to = &self.job.to.name;
         format!(
             "Copy {} keys (about {}) and the functions from {from} into {to}.",

@@ -34,6 +34,7 @@ impl Origin {
                     named.display()
                 ));
             }
+            replay::demand_whole(&path)?;
             if ends_in(&path, "aof") || ends_in(&path, "manifest") {
                 return Origin::of_append_only_file(ctl, path);
             }

@@ -36,6 +36,19 @@ pub fn is_manifest(file: &Path) -> bool {
     name.ends_with(MANIFEST) && !name.starts_with("temp-")
 }
 
+/// Fails if a manifest beside the file names it as one of several parts. Alone it would give outdated or wrong data.
+pub fn demand_whole(file: &Path) -> Result {
+    let beside = file.with_file_name("").read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
+    let mut wholes = beside.filter(|path| is_manifest(path)).filter_map(|manifest| files_of(&manifest).ok());
+    match wholes.any(|parts| parts.len() > 1 && parts.iter().any(|part| part == file)) {
+        true => Err(format!(
+            "{} is only a part of an append-only file. Name its folder. To take just this part, name a copy of it.",
+            file.display()
+        )),
+        false => Ok(()),
+    }
+}
+
 /// Replays the files that a manifest names, or a single file. Returns a snapshot in a temporary file without a name.
 pub fn into_snapshot(ctl: &Ctl, file: &Path) -> Result<File> {
     // If memory runs out all the same, as under a container's limit, the kernel is to end this process and not a node.

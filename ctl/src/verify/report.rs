@@ -71,6 +71,8 @@ pub struct Report {
     /// A side has expiry times that a move has deferred.
     pub has_deferral: bool,
     keys: u64,
+    /// A side has keys, whether or not they are chosen.
+    has_keys: bool,
     libraries: BTreeSet<Vec<u8>>,
     has_positions: bool,
     different: u64,
@@ -93,6 +95,7 @@ impl Report {
         compare: impl FnOnce(&Events) -> Result + Send,
     ) -> Result {
         (self.sides, self.reported) = (sides.map(String::from), HashSet::new());
+        self.has_keys |= total > 0;
         let (sender, receiver) = mpsc::sync_channel(64);
         let (bar, mut listed, mut last_line) =
             (ctl.out.progress(total, "keys of both sides"), 0, Instant::now());
@@ -183,6 +186,9 @@ impl Report {
             ctl.out.say(format_args!(
                 "Keys named {POSITION_PREFIX}… are the positions of a move, and were left out."
             ));
+        }
+        if self.has_keys && keys + different + changing + unreadable == 0 {
+            ctl.out.say("[WARNING] There are keys, but none was compared. Check --match, --except and --db.");
         }
         let compared = format!(
             "Compared: {}, {}.",

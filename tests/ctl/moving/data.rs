@@ -78,10 +78,13 @@ async fn all_types_and_writes_move_into_a_cluster_and_the_source_then_refuses_wr
     let moving = Moving::following(&source, &target.nodes[0], "").await;
     change(&source).await;
     until_reply(&target.nodes, "GET done", "1").await;
-    verify(&source, &target.nodes[0]).await;
+    let sides = [source.addr(), target.nodes[0].addr()].map(|address| address.to_string());
+    let during = crate::ctl(["verify", &sides[0], &sides[1]]).await;
+    during.ends(0, &["a move has deferred expiry times", "Different: 0. Unchecked: 0."]);
     let ended = move_to(&source, &target.nodes[1], "--cut-over --json").await;
     assert_eq!(ended.ends(0, &[SWITCH]).json()["source_refuses_writes"], true);
     moving.fails("Another run").await;
+    verify(&source, &target.nodes[0]).await;
     assert_equal(from_ref(&source), &target.nodes).await;
     assert!(source.ask::<()>(&["SET", "late", "1"]).await.unwrap_err().to_string().contains("NOREPLICAS"));
 }
@@ -162,6 +165,8 @@ async fn a_snapshot_and_an_append_only_file_move_and_a_damaged_one_changes_nothi
     let bytes = std::fs::read(source.dir().join("dump.rdb")).unwrap();
     std::fs::write(&cut, &bytes[..bytes.len() - 100]).unwrap();
     run(&mut command(cut.to_str().unwrap(), &target, "")).await.ends(1, &["cut off", "Nothing was changed."]);
+    let part = source.dir().join("appendonlydir/appendonly.aof.1.incr.aof");
+    run(&mut command(part.to_str().unwrap(), &target, "")).await.ends(1, &["only a part", "Name its folder"]);
     for name in ["dump.rdb", "appendonlydir"] {
         let path = source.dir().join(name);
         run(&mut command(path.to_str().unwrap(), &target, "--rate-limit 50mb"))
