@@ -14,10 +14,11 @@ const UNCOUNTED_BYTES: u64 = 64 * 1024;
 pub struct Traffic {
     input_bytes: u64,
     output_bytes: u64,
-    reads: u32,
-    writes: u32,
-    expands: u32,
-    shrinks: u32,
+    // These counters are narrow, since every idle connection has them. They saturate.
+    reads: u16,
+    writes: u16,
+    expands: u16,
+    shrinks: u16,
 }
 
 impl Traffic {
@@ -25,16 +26,16 @@ impl Traffic {
     #[inline]
     pub fn read(&mut self, n: usize) {
         self.input_bytes += n as u64;
-        self.reads += 1;
+        self.reads = self.reads.saturating_add(1);
     }
 
     /// Counts a write of `n` bytes, and whether the reply buffer had grown before it and has shrunk after it.
     #[inline]
     pub fn written(&mut self, n: usize, had_grown: bool, has_shrunk: bool) {
-        self.expands += u32::from(had_grown);
-        self.shrinks += u32::from(has_shrunk);
+        self.expands = self.expands.saturating_add(had_grown.into());
+        self.shrinks = self.shrinks.saturating_add(has_shrunk.into());
         self.output_bytes += n as u64;
-        self.writes += 1;
+        self.writes = self.writes.saturating_add(1);
     }
 
     /// Whether enough has been sent that INFO's counters should be updated.
