@@ -106,7 +106,7 @@ pub struct Arguments {
     filter: Filter,
 }
 
-/// What stays the same during a run.
+/// One run of `move`: its arguments and its target, which all passes share.
 pub struct Move<'a> {
     ctl: &'a Ctl,
     args: &'a Arguments,

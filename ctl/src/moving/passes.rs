@@ -21,7 +21,7 @@ use crate::table::size;
 /// This many passes that have written something and never caught up may each begin a new series of attempts.
 const FRESH_STARTS: usize = 10;
 
-/// What a run remembers from one pass to the next.
+/// The state that a run keeps from one pass to the next.
 pub struct Passes<'a> {
     job: &'a Move<'a>,
     /// This run's record of the move, once the operator has agreed to the plan.

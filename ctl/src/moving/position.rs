@@ -1,4 +1,4 @@
-//! What a target records about each slot, and when a source can continue from such a record.
+//! The mark that a target stores for each slot, and the rules for when a source can continue from it.
 //!
 //! A [`Mark`] states that the target's keys of a slot equal those of one source shard at one offset of its stream. Marks
 //! are stored in *cells*: one key for each slot of a cluster, and one for all slots otherwise. A cell changes in the

@@ -45,7 +45,7 @@ pub struct Rules<'a> {
     pub is_foreign: &'a dyn Fn(u32, &[u8]) -> bool,
 }
 
-/// What to do about a command.
+/// The move's handling of one command in the source's stream.
 pub enum Action<'a> {
     Skip,
     Select(u32),

@@ -50,7 +50,7 @@ struct Draft {
     snapshot: Option<(Point, Arc<Snapshot>)>,
 }
 
-/// What a thread needs to take a snapshot.
+/// The settings with which a thread takes the snapshot of a source master.
 #[derive(Clone, Copy)]
 struct Order<'a> {
     side: &'a Arc<Side>,

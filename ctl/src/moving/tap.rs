@@ -31,7 +31,7 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 /// A thread that appends a source shard's stream to a spool, until this is dropped.
 pub struct Tap(pub Arc<Feed>);
 
-/// What a tap shares with its thread.
+/// The state that a tap shares with the thread that reads the stream.
 pub struct Feed {
     pub spool: Arc<Spool>,
     state: Mutex<State>,

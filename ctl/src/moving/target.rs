@@ -42,7 +42,7 @@ pub struct Job {
     pub decisive: usize,
 }
 
-/// What is kept of the replies to a job.
+/// The parts of a job's replies that its sender needs.
 pub struct Answer {
     pub decisive: Value,
     /// The second reply was 1, which the guard of a transaction answers if it has found its ticket gone.

@@ -48,7 +48,7 @@ pub struct Sweep<'a> {
     pub events: &'a Events,
 }
 
-/// What a scan does with the keys that it lists.
+/// The way in which a scan treats the keys that it lists.
 #[derive(Clone, Copy, PartialEq)]
 enum Task {
     /// Compares the first side's keys, and adds their names to the balances.
