@@ -89,8 +89,13 @@ impl Cluster {
             ));
         }
         let Some(base) = kept.in_force() else {
-            return match me.wish.as_ref().filter(|_| !me.terms.settings.is_on()) {
+            return match &me.wish {
+                _ if me.terms.settings.is_on() => Ok(None),
                 Some(wish) => self.plan_start(me, wish.settings),
+                // The master agreed to a first record that nobody wants any more. One that ends the set releases it.
+                None if me.state == State::Waiting && me.promised > me.terms.epoch => {
+                    self.plan_start(me, Settings::default())
+                }
                 None => Ok(None),
             };
         };

@@ -253,6 +253,22 @@ fn a_set_that_waited_for_a_handover_starts_when_that_times_out() {
 }
 
 #[test]
+fn a_master_serves_again_when_its_set_is_turned_off_before_the_first_record_was_written() {
+    let sets = plan(1, 2).sets.map(|sets| Sets { toggles: true, ..sets });
+    let mut world = World::new(14, Plan { sets, ..plan(1, 2) }, None);
+    world.run_until(2990, |_| false);
+    // The engine agrees to be the master only after the bus has given up.
+    world.shards.stores[0].busy_until = world.now + 1500;
+    assert!(world.run_until(world.now + 500, |world| world.bus(0).unwrap().is_changing_record()));
+    world.net.routes.partition([0]);
+    world.run_until(world.now + 2000, |_| false);
+    world.configure_set(0, 0);
+    assert!(world.shards.stores[0].member.is_waiting());
+    world.become_whole();
+    assert!(!world.shards.stores[0].member.guards_keys());
+}
+
+#[test]
 fn a_first_record_that_crosses_a_usual_election_leaves_one_master() {
     for seed in 0..40 {
         let mut world = World::new(seed, plan(1, 2), None);
