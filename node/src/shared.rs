@@ -23,6 +23,7 @@ use redoubt_keyspace::Trash;
 use redoubt_net::http;
 use redoubt_net::listen::Ports;
 use redoubt_net::tls::Certificates;
+use redoubt_wire::resp::reply::Protocol;
 use redoubt_wire::service::{PidFile, Service};
 use redoubt_wire::warning;
 use tokio::sync::mpsc::UnboundedSender;
@@ -33,7 +34,7 @@ use super::replication::feeding::Feeding;
 use super::replication::writer::ReplicaWriter;
 use crate::connection::busy_script::BusyScript;
 use crate::connection::client_memory::ClientMemory;
-use crate::connection::outbox::{Close, Outbox, Verdict};
+use crate::connection::outbox::{Close, Outbox, Pushed};
 use crate::fault::Vital;
 use crate::persistence::aof::Aof;
 use crate::persistence::aside::Aside;
@@ -249,9 +250,8 @@ impl Shared {
         // Output for clients is routed last, when the stream has the batch and the position that the disk has to reach
         // is known.
         let mut mail = outputs.unwrap_or_default();
-        let is_mail = |output: &mut Output| {
-            matches!(output, Output::Push { .. } | Output::Unblock { .. } | Output::Close { .. })
-        };
+        let is_mail =
+            |output: &mut Output| !output.receivers().is_empty() || matches!(output, Output::Close { .. });
         for output in mail.extract_if(.., |output| !is_mail(output)) {
             self.route(core, output, None);
         }
@@ -268,11 +268,8 @@ impl Shared {
         }
         let delivered = self.feed_replicas(core);
         for output in mail {
-            if let (Output::Push { client, .. } | Output::Unblock { client, .. }, Some(place)) =
-                (&output, delivered.on_disk_at)
-                && let Some(outbox) = core.outboxes.get(client)
-            {
-                outbox.hold_until(place);
+            if let Some(place) = delivered.on_disk_at {
+                core.outboxes_of(&output).for_each(|outbox| outbox.hold_until(place));
                 // Wake the file's thread, since not every caller flushes afterwards.
                 self.aof.wake();
             }
@@ -284,24 +281,15 @@ impl Shared {
 
     /// Routes one output. Bytes for a client wait for `hold`, as the replies of its batch do.
     pub(crate) fn route(&self, core: &mut Core, output: Output, hold: Option<&Hold>) {
-        if let (Output::Push { client, .. } | Output::Unblock { client, .. }, Some(hold)) = (&output, hold)
-            && let Some(outbox) = core.outboxes.get(client)
-        {
-            outbox.hold_next(hold);
+        if let Some(hold) = hold {
+            core.outboxes_of(&output).for_each(|outbox| outbox.hold_next(hold));
         }
         match output {
-            Output::Push { client, bytes } => {
-                let limits = &core.engine.settings.config.client_output_buffer_limit;
-                if let (Some(outbox), Some(session)) =
-                    (core.outboxes.get(&client), core.engine.clients.sessions.get(client))
-                    && outbox.push(&bytes, session.output_limit(limits), core.engine.running.now_ms)
-                        == Verdict::TooMuch
-                {
-                    let client = client::line(session, core.engine.running.now_ms);
-                    note_output_overrun(&mut core.engine, &client);
-                    outbox.close(Close::Now);
+            Output::Push { client, bytes } => core.push(client, |_| &bytes),
+            Output::Broadcast { clients, mut messages } => {
+                for client in clients {
+                    core.push(client, |protocol| messages.encoded(protocol));
                 }
-                core.weigh_client(client);
             }
             Output::Close { client, after_reply } => {
                 self.stop_feeding(core, client);
@@ -365,6 +353,32 @@ impl Core {
         let outbox = Arc::new(Outbox::default());
         self.outboxes.insert(id, outbox.clone());
         (id, outbox)
+    }
+
+    /// The outboxes that get bytes from `output`.
+    fn outboxes_of(&self, output: &Output) -> impl Iterator<Item = &Arc<Outbox>> {
+        output.receivers().iter().filter_map(|client| self.outboxes.get(client))
+    }
+
+    /// Appends the bytes for a client's protocol to its outbox, or closes the client if it has too many unread.
+    #[inline]
+    fn push<'a>(&mut self, client: ClientId, bytes: impl FnOnce(Protocol) -> &'a [u8]) {
+        let (Some(outbox), Some(session)) =
+            (self.outboxes.get(&client), self.engine.clients.sessions.get(client))
+        else {
+            return;
+        };
+        let limit = session.output_limit(&self.engine.settings.config.client_output_buffer_limit);
+        match outbox.push(bytes(session.protocol), limit, self.engine.running.now_ms) {
+            Pushed::Fits => {}
+            Pushed::Grew => self.weigh_client(client),
+            Pushed::TooMuch => {
+                let line = client::line(session, self.engine.running.now_ms);
+                note_output_overrun(&mut self.engine, &line);
+                outbox.close(Close::Now);
+                self.weigh_client(client);
+            }
+        }
     }
 
     /// Forgets a connection.

@@ -48,11 +48,11 @@ mod look_ahead;
 pub mod lru;
 pub mod monitor;
 mod notifications;
-mod outputs;
 pub mod own_expiry;
 pub mod parts;
 pub mod pause;
 pub mod pubsub;
+mod pushes;
 mod quiet;
 pub mod redact;
 pub mod replication;
@@ -72,7 +72,6 @@ pub mod wait;
 
 use acl::Acl;
 use effects::Effects;
-use outputs::Outputs;
 use parts::{Clients, Dataset, DebugSwitches, Driver, Figures, Running, Settings};
 use redoubt_keyspace::Keyspace;
 use redoubt_keyspace::database::Layout;
@@ -125,7 +124,7 @@ pub struct Engine {
     /// The atomic slot migrations of this node.
     pub resharding: resharding::Resharding,
     /// The outputs that the driver has to carry out, in order.
-    outputs: Outputs,
+    outputs: Vec<Output>,
     /// The generator for every random choice.
     rng: Xoshiro256PlusPlus,
 }
@@ -164,7 +163,7 @@ impl Engine {
             replication,
             hands_over: false,
             resharding: resharding::Resharding::default(),
-            outputs: Outputs::default(),
+            outputs: Vec::new(),
             rng,
         }
     }
@@ -245,7 +244,7 @@ impl Engine {
 
     /// Takes the outputs without serving blocked clients: for changes that the driver itself has caused.
     pub fn take_pushes(&mut self) -> Vec<Output> {
-        std::mem::take(self.outputs.list_mut())
+        std::mem::take(&mut self.outputs)
     }
 
     /// Whether clients are still to be notified of changed keys.

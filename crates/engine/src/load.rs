@@ -244,7 +244,7 @@ impl Engine {
         self.scripts.error_is_counted = false;
         // A replayed FLUSHALL must not affect saves: data saved before the replay are an earlier state of the same
         // dataset.
-        self.outputs.list_mut().retain(|output| !matches!(output, Output::FlushedAll));
+        self.outputs.retain(|output| !matches!(output, Output::FlushedAll));
         let error = match (result, reply.buf.split_first()) {
             (Err(error), _) => Some(error),
             (Ok(()), Some((b'-', text))) => {

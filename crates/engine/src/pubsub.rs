@@ -14,7 +14,7 @@ use redoubt_wire::slots::key_slot;
 
 use super::Engine;
 use super::clients::ClientSet;
-use super::parts::Clients;
+use super::pushes::broadcast;
 use super::session::ClientId;
 
 /// The estimated memory of a subscription in the session and in the channel table, besides the name, in bytes.
@@ -146,9 +146,9 @@ impl PubSub {
 impl Engine {
     /// Delivers a message to all subscribers of `channel`, also by pattern; returns their number.
     pub fn publish(&mut self, channel: &[u8], message: &[u8]) -> usize {
-        let Clients { pubsub, sessions, .. } = &self.clients;
+        let pubsub = &self.clients.pubsub;
         let mut send =
-            |clients, words: &[&[u8]]| self.outputs.broadcast(sessions, &mut self.running, clients, words);
+            |clients, words: &[&[u8]]| broadcast(&mut self.outputs, &mut self.running, clients, words);
         let mut receivers = send(pubsub.subscribers(channel), &[b"message", channel, message]);
         for (pattern, clients) in pubsub.patterns().filter(|(pattern, _)| glob_match(pattern, channel, false))
         {
@@ -159,9 +159,8 @@ impl Engine {
 
     /// Delivers a message to all subscribers of the shard channel `channel`; returns their number.
     pub fn publish_in_shard(&mut self, channel: &[u8], message: &[u8]) -> usize {
-        let Clients { shard_pubsub, sessions, .. } = &self.clients;
-        let clients = shard_pubsub.subscribers(channel);
-        self.outputs.broadcast(sessions, &mut self.running, clients, &[b"smessage", channel, message])
+        let clients = self.clients.shard_pubsub.subscribers(channel);
+        broadcast(&mut self.outputs, &mut self.running, clients, &[b"smessage", channel, message])
     }
 
     /// Ends the subscriptions to the shard channels of slots that are `gone`, and notifies their clients. To be called

@@ -14,6 +14,7 @@ use redoubt_values::Blob;
 
 use super::commands::migrate::{Courier, Parcel};
 use super::commands::work::Work;
+pub use super::pushes::Messages;
 use super::resharding::import::Piece;
 use super::session::ClientId;
 use super::wait::Wait;
@@ -157,6 +158,13 @@ pub enum Output {
         /// The push, encoded in the client's protocol.
         bytes: Vec<u8>,
     },
+    /// Messages to push to several clients.
+    Broadcast {
+        /// The clients that get the messages.
+        clients: Vec<ClientId>,
+        /// The messages.
+        messages: Messages,
+    },
     /// Close a client's connection; if `after_reply`, only once its pending output is sent.
     Close {
         /// The client to close.
@@ -200,4 +208,16 @@ pub enum Output {
     ChangeReplicationId,
     /// A line for the log, at level warning.
     Log(String),
+}
+
+impl Output {
+    /// The clients whose connections get bytes from this output, or the end of their wait.
+    #[inline]
+    pub fn receivers(&self) -> &[ClientId] {
+        match self {
+            Output::Push { client, .. } | Output::Unblock { client, .. } => std::slice::from_ref(client),
+            Output::Broadcast { clients, .. } => clients,
+            _ => &[],
+        }
+    }
 }

@@ -87,6 +87,25 @@ impl Harness {
         self.engine.take_outputs().into_iter().filter_map(answer).collect()
     }
 
+    /// All bytes for clients outside of their batches since the last call, in order. Any other output is a fault.
+    pub fn mail(&mut self) -> Vec<(ClientId, String)> {
+        let mut mail = Vec::new();
+        let mut add = |client, bytes: &[u8]| mail.push((client, String::from_utf8_lossy(bytes).into_owned()));
+        for output in self.engine.take_outputs() {
+            match output {
+                Output::Push { client, bytes }
+                | Output::Unblock { client, how: EndOfWait::Answer(bytes) } => add(client, &bytes),
+                Output::Broadcast { clients, mut messages } => {
+                    for session in clients.into_iter().filter_map(|id| self.engine.clients.sessions.get(id)) {
+                        add(session.id, messages.encoded(session.protocol));
+                    }
+                }
+                other => panic!("{other:?} is no mail"),
+            }
+        }
+        mail
+    }
+
     /// Runs a command given in arguments.
     pub fn run_args(&mut self, client: ClientId, args: &[&[u8]]) -> Vec<u8> {
         let mut reply = Reply::new(Protocol::Resp2);

@@ -31,7 +31,7 @@ use redoubt_engine::session::ClientId;
 use redoubt_wire::log::Level;
 use redoubt_wire::notice;
 
-use super::outbox::{Close, Verdict};
+use super::outbox::{Close, Pushed};
 use super::worker;
 use crate::clock;
 use crate::shared::{Core, Shared};
@@ -124,7 +124,7 @@ impl Shared {
         let Some(outbox) = core.outboxes.get(&client).cloned() else { return };
         let limit = core.engine.settings.config.client_output_buffer_limit.normal;
         let send = move |bytes: &[u8]| {
-            if outbox.push(bytes, &limit, clock::unix_ms()) == Verdict::TooMuch {
+            if outbox.push(bytes, &limit, clock::unix_ms()) == Pushed::TooMuch {
                 outbox.close(Close::Now);
             }
         };

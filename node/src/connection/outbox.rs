@@ -50,6 +50,17 @@ pub enum Verdict {
     TooMuch,
 }
 
+/// The outcome of [`Outbox::push`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pushed {
+    /// [`Outbox::memory_usage`] is as it was.
+    Fits,
+    /// The outbox holds more memory now.
+    Grew,
+    /// The client's pending output exceeds its limit. The bytes are dropped, and the caller has to close the connection.
+    TooMuch,
+}
+
 /// Checks a client's pending output against an output buffer limit.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Overrun {
@@ -98,20 +109,23 @@ pub enum Mail {
 }
 
 impl Outbox {
-    /// Appends bytes for the client at Unix time `now_ms`, and returns whether its pending output, here and in the
-    /// connection, exceeds `limit`. The bytes are dropped then, and the caller has to close the connection.
-    pub fn push(&self, bytes: &[u8], limit: &OutputLimit, now_ms: i64) -> Verdict {
+    /// Appends bytes for the client at Unix time `now_ms`. Its pending output, here and in the connection, has to
+    /// stay within `limit`.
+    #[inline]
+    pub fn push(&self, bytes: &[u8], limit: &OutputLimit, now_ms: i64) -> Pushed {
         let mut state = self.state.lock();
         if state.close == Some(Close::Now) {
-            return Verdict::Fine;
+            return Pushed::Fits;
         }
         let waiting = state.bytes.len() + state.unsent + bytes.len();
-        let verdict = state.overrun.judge(waiting, limit, now_ms);
-        if verdict == Verdict::Fine {
-            state.bytes.extend_from_slice(bytes);
+        if state.overrun.judge(waiting, limit, now_ms) == Verdict::TooMuch {
+            return Pushed::TooMuch;
         }
+        let before = state.memory_usage();
+        state.bytes.extend_from_slice(bytes);
+        let pushed = if state.memory_usage() > before { Pushed::Grew } else { Pushed::Fits };
         wake(state);
-        verdict
+        pushed
     }
 
     /// Makes the bytes that are appended next wait for the in-sync set, since they reveal keys.
@@ -145,8 +159,7 @@ impl Outbox {
 
     /// The memory of the outbox's pending bytes.
     pub fn memory_usage(&self) -> usize {
-        let state = self.state.lock();
-        if state.bytes.is_empty() { 0 } else { state.bytes.capacity() }
+        self.state.lock().memory_usage()
     }
 
     /// Ends a blocked client's wait. An answer keeps its order among the bytes that others send.
@@ -228,6 +241,10 @@ impl Outbox {
 }
 
 impl State {
+    fn memory_usage(&self) -> usize {
+        if self.bytes.is_empty() { 0 } else { self.bytes.capacity() }
+    }
+
     fn move_bytes(&mut self, into: &mut Vec<u8>) {
         if into.is_empty() && into.capacity() < self.bytes.len() {
             std::mem::swap(into, &mut self.bytes);
@@ -281,17 +298,17 @@ mod tests {
     fn who_does_not_read_is_over_the_limit_at_once_or_after_a_while() {
         let limit = OutputLimit { hard_bytes: 10, soft_bytes: 4, soft_secs: 2 };
         let outbox = Outbox::default();
-        assert_eq!(outbox.push(b"12345", &limit, 0), Verdict::Fine);
-        assert_eq!(outbox.push(b"6", &limit, 1900), Verdict::Fine);
-        assert_eq!(outbox.push(b"7", &limit, 2100), Verdict::TooMuch);
+        assert_eq!(outbox.push(b"12345", &limit, 0), Pushed::Grew);
+        assert_eq!(outbox.push(b"6", &limit, 1900), Pushed::Fits);
+        assert_eq!(outbox.push(b"7", &limit, 2100), Pushed::TooMuch);
         let mut into = Vec::new();
         let mut cx = Context::from_waker(Waker::noop());
         assert_eq!(outbox.poll(&mut cx, &mut into), Poll::Ready(Mail::Bytes));
-        assert_eq!(outbox.push(b"1", &limit, 2200), Verdict::Fine);
+        assert_eq!(outbox.push(b"1", &limit, 2200), Pushed::Grew);
         outbox.set_unsent(10);
-        assert_eq!(outbox.push(b"2", &limit, 2300), Verdict::TooMuch);
+        assert_eq!(outbox.push(b"2", &limit, 2300), Pushed::TooMuch);
         outbox.close(Close::Now);
-        assert_eq!(outbox.push(b"3", &limit, 2400), Verdict::Fine, "it is on its way out, and told of once");
+        assert_eq!(outbox.push(b"3", &limit, 2400), Pushed::Fits, "it is on its way out, and told of once");
     }
 
     #[test]

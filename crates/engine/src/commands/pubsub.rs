@@ -177,19 +177,7 @@ fn numsub(pubsub: &PubSub, args: &[&[u8]], reply: &mut Reply) -> Handled {
 
 #[cfg(test)]
 mod tests {
-    use crate::request::Output;
     use crate::testing::Harness;
-
-    fn pushed(h: &mut Harness) -> Vec<(u64, String)> {
-        let outputs = h.engine.take_outputs();
-        outputs
-            .into_iter()
-            .map(|output| match output {
-                Output::Push { client, bytes } => (client, String::from_utf8(bytes).unwrap()),
-                other => panic!("{other:?}"),
-            })
-            .collect()
-    }
 
     #[test]
     fn a_message_reaches_subscribers_by_channel_and_by_pattern() {
@@ -202,7 +190,7 @@ mod tests {
         h.run_as(listener, "PSUBSCRIBE a*");
         assert_eq!(h.run("PUBLISH a x"), ":2\r\n");
         assert_eq!(
-            pushed(&mut h),
+            h.mail(),
             [(
                 listener,
                 "*3\r\n$7\r\nmessage\r\n$1\r\na\r\n$1\r\nx\r\n\

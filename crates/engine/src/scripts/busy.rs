@@ -124,7 +124,7 @@ impl Run<'_> {
         );
         self.engine.scripts.log(Level::Warning, &line);
         // `NoLongerBusy` is queued now, but delivered only when the script's batch is over.
-        self.engine.outputs.list_mut().insert(0, Output::NoLongerBusy);
+        self.engine.outputs.insert(0, Output::NoLongerBusy);
         Box::new(busy)
     }
 }

@@ -1,0 +1,127 @@
+//! The way of a push to its client: messages, events and invalidations.
+//!
+//! A message is encoded once, for all its receivers. Pushes that follow each other to the same receivers are joined, so
+//! that a pipeline costs each of them one delivery.
+
+use redoubt_wire::resp::reply::{Protocol, Reply};
+
+use crate::Engine;
+use crate::clients::ClientSet;
+use crate::parts::Running;
+use crate::request::Output;
+use crate::session::ClientId;
+
+/// Messages for several clients, in either protocol.
+#[derive(Debug, Default)]
+pub struct Messages {
+    bytes: Vec<u8>,
+    /// The offset of each message's first byte, which is all that differs between the protocols.
+    starts: Vec<usize>,
+}
+
+impl Messages {
+    fn add(&mut self, words: &[&[u8]]) {
+        self.starts.push(self.bytes.len());
+        self.bytes.reserve(words.iter().map(|word| word.len() + 32).sum());
+        append(&mut self.bytes, Protocol::Resp2, |reply| write_message(reply, words));
+    }
+
+    /// The messages as a client that speaks `protocol` gets them.
+    pub fn encoded(&mut self, protocol: Protocol) -> &[u8] {
+        let kind = if protocol == Protocol::Resp3 { b'>' } else { b'*' };
+        if self.starts.first().is_some_and(|start| self.bytes[*start] != kind) {
+            self.starts.iter().for_each(|start| self.bytes[*start] = kind);
+        }
+        &self.bytes
+    }
+}
+
+fn write_message(reply: &mut Reply, words: &[&[u8]]) {
+    reply.push(words.len());
+    words.iter().for_each(|word| reply.bulk(word));
+}
+
+/// Lets `write` add to `bytes` in the given protocol.
+fn append(bytes: &mut Vec<u8>, protocol: Protocol, write: impl FnOnce(&mut Reply)) {
+    let mut reply = Reply { buf: std::mem::take(bytes), protocol };
+    write(&mut reply);
+    *bytes = reply.buf;
+}
+
+/// Sends a message of `words` to all `clients`, and returns their number. The running client's follows its reply.
+pub(crate) fn broadcast(
+    outputs: &mut Vec<Output>,
+    running: &mut Running,
+    clients: &ClientSet,
+    words: &[&[u8]],
+) -> usize {
+    let own = running.current.filter(|(id, _)| clients.contains(*id));
+    if let Some((_, protocol)) = own {
+        append(&mut running.own_pushes, protocol, |reply| write_message(reply, words));
+    }
+    let others = || clients.into_iter().filter(|id| own.is_none_or(|(own, _)| own != **id));
+    match outputs.last_mut() {
+        Some(Output::Broadcast { clients, messages }) if clients.iter().eq(others()) => messages.add(words),
+        _ if others().next().is_none() => {}
+        _ => {
+            let (mut receivers, mut messages) = (Vec::with_capacity(clients.len()), Messages::default());
+            receivers.extend(others());
+            messages.add(words);
+            outputs.push(Output::Broadcast { clients: receivers, messages });
+        }
+    }
+    clients.len()
+}
+
+impl Engine {
+    /// Encodes a push for `client` in the protocol it speaks. The running client's follows its reply.
+    pub(crate) fn push_to(&mut self, client: ClientId, write: impl FnOnce(&mut Reply)) {
+        if let Some((_, protocol)) = self.running.current.filter(|(id, _)| *id == client) {
+            return append(&mut self.running.own_pushes, protocol, write);
+        }
+        let Some(protocol) = self.clients.sessions.get(client).map(|session| session.protocol) else {
+            return;
+        };
+        match self.outputs.last_mut() {
+            Some(Output::Push { client: last, bytes }) if *last == client => append(bytes, protocol, write),
+            _ => {
+                let mut bytes = Vec::new();
+                append(&mut bytes, protocol, write);
+                self.outputs.push(Output::Push { client, bytes });
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::Harness;
+
+    #[test]
+    fn pushes_to_the_same_clients_are_joined_but_never_overtake_their_other_outputs() {
+        let mut h = Harness::new();
+        let (waiting, other) = (h.connect(), h.connect());
+        for line in ["HELLO 3", "SUBSCRIBE c d", "BLPOP list 0"] {
+            h.run_as(waiting, line);
+        }
+        h.run_as(other, "SUBSCRIBE c");
+        for line in ["PUBLISH c 1", "PUBLISH c 2", "RPUSH list job", "PUBLISH c 3", "PUBLISH d 4"] {
+            h.run(line);
+        }
+        let text = |(client, text): (u64, String)| {
+            (client, text.replace("\r\n", " ").replace(" $7 message $1 c $1", ""))
+        };
+        let expected = [
+            (waiting, ">3 1 >3 2 "),
+            (other, "*3 1 *3 2 "),
+            (waiting, "*2 $4 list $3 job "),
+            (waiting, ">3 3 "),
+            (other, "*3 3 "),
+            (waiting, ">3 $7 message $1 d $1 4 "),
+        ];
+        assert_eq!(
+            Vec::from_iter(h.mail().into_iter().map(text)),
+            expected.map(|(id, text)| (id, text.to_string()))
+        );
+    }
+}
