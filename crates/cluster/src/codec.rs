@@ -267,6 +267,7 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) {
         Body::Heartbeat { gossip, extensions, .. } => (gossip.len() as u16, extensions.len() as u16),
         _ => (0, 0),
     };
+    out.reserve(HEADER_LEN + (usize::from(gossip_count) + usize::from(extension_count)) * GOSSIP_LEN);
     out.extend_from_slice(SIGNATURE);
     out.extend_from_slice(&[0; 4]);
     out.extend_from_slice(&VERSION.to_be_bytes());

@@ -51,11 +51,11 @@ pub(super) fn last_map(cluster: &mut Cluster) -> Arc<SlotMap> {
 }
 
 #[test]
-fn the_answer_of_a_master_sets_the_timer_for_the_next_ping() {
+fn a_master_is_pinged_again_at_the_next_multiple_of_the_interval() {
     let mut master = started(0);
     let conn = connect(&mut master, 1);
     hear(&mut master, conn, 1, pong(Vec::new()));
-    assert_eq!(master.poll_timeout(), 1 + master.config.node_timeout_ms / 20);
+    assert_eq!(master.poll_timeout(), master.config.node_timeout_ms / 20);
 }
 
 #[test]
@@ -130,6 +130,25 @@ fn a_manual_failover_waits_for_the_first_synchronisation_even_at_offset_zero() {
     assert!(!replica.may_take_over());
     replica.handle(at(2), Input::Replication { offset: 0, master_heard_at: 2 });
     assert!(replica.may_take_over());
+}
+
+#[test]
+fn a_candidate_repeats_no_fail_about_a_master_that_has_answered_since() {
+    for has_answered in [false, true] {
+        let mut replica = started(3);
+        let conn = connect(&mut replica, 0);
+        replica.set_loading(at(1), true);
+        hear(&mut replica, INBOUND, 1, Body::Fail(id(0)));
+        replica.handle_timeout(at(2));
+        if has_answered {
+            hear(&mut replica, conn, 0, pong(Vec::new()));
+        }
+        replica.set_loading(at(3), false);
+        let outputs = outputs(&mut replica);
+        let sends =
+            |body| outputs.iter().any(|o| matches!(o, Output::Send { message, .. } if message.body == body));
+        assert_eq!([Body::VoteRequest, Body::Fail(id(0))].map(sends), [true, !has_answered]);
+    }
 }
 
 #[test]

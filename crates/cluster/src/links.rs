@@ -3,11 +3,13 @@
 //! Each node opens a connection to each other one and sends its PINGs there; the answers come back the same way. So two
 //! connections join any two nodes, and a message to a node may take either.
 //!
-//! The masters decide that a master has failed, so they ping each other a twentieth of the node timeout after the last
-//! answer, where Redis waits half of it. The first PING that a dead master leaves unanswered is then sent soon after
-//! its death, and the timeout that begins there ends when it should (`failure`). Other PINGs are sent with the first
-//! timer after a third of the node timeout or a second. With many nodes that would be too much traffic, so a node sends
-//! at most about 200 PINGs a second.
+//! The masters decide that a master has failed, so they ping each other every twentieth of the node timeout, where
+//! Redis waits half of it. The first PING that a dead master leaves unanswered is then sent soon after its death, and
+//! the timeout that begins there ends when it should (`failure`). Other PINGs are sent every third of the node timeout,
+//! or every second. With many nodes that would be too much traffic, so a node sends at most about 200 PINGs a second.
+//!
+//! In all but large clusters, PINGs go out when the time of day is a multiple of their interval. So one wake-up serves
+//! all links, and also the PINGs of nodes whose hosts agree on the time. Nothing else depends on that agreement.
 
 use std::sync::Arc;
 
@@ -193,10 +195,9 @@ impl Cluster {
 
     fn tend_heartbeat(&mut self, key: Key) {
         let Some(node) = self.members.get(key) else { return };
-        let interval = self.ping_interval(node);
         let Some(link) = node.link.filter(|link| link.up) else { return };
         if node.asked_at.is_none() {
-            let at = node.pong_at.unwrap_or(link.since) + interval - self.ping_lead(node, interval);
+            let at = self.ping_after(node, node.pong_at.unwrap_or(link.since));
             if at <= self.now.ms {
                 self.ping(key, Heartbeat::Ping);
             } else {
@@ -205,12 +206,26 @@ impl Cluster {
         }
     }
 
-    /// After a node has answered, sets the timer for its next PING, if that PING must be sent on time.
+    /// Sets the timer for a node's next PING. In a large cluster that waits for the next timer, unless its interval is
+    /// configured.
     pub(super) fn plan_ping(&mut self, key: Key) {
-        let node = &self.members[key];
-        if self.is_watched(node) || self.config.ping_interval_ms.is_some() {
-            self.wake_at(self.now.ms + self.ping_interval(node));
+        if self.members.len() < LARGE || self.config.ping_interval_ms.is_some() {
+            self.wake_at(self.ping_after(&self.members[key], self.now.ms));
         }
+    }
+
+    /// The time for the PING that follows a node's answer at `answered`, at most an interval later.
+    fn ping_after(&self, node: &Node, answered: Ms) -> Ms {
+        let interval = self.ping_interval(node);
+        if self.members.len() < LARGE {
+            return self.next_multiple(answered, interval);
+        }
+        answered + interval - self.ping_lead(node, interval)
+    }
+
+    /// The first moment after `at` when the time of day is a multiple of `interval`.
+    fn next_multiple(&self, at: Ms, interval: Ms) -> Ms {
+        at + interval - self.unix_ms(at) % interval.max(1)
     }
 
     /// How much earlier than its interval a PING is sent. In a large cluster all nodes learn of the same last PONG, and
@@ -218,7 +233,7 @@ impl Cluster {
     /// few PINGs spare the others theirs.
     fn ping_lead(&self, node: &Node, interval: Ms) -> Ms {
         // Gossip carries times in whole seconds, so it saves no PINGs at shorter intervals.
-        if self.members.len() < LARGE || interval < 2 * ROUND_MS {
+        if interval < 2 * ROUND_MS {
             return 0;
         }
         let word = |node: &Node| node.id.as_bytes().first_chunk().map_or(0, |word| u64::from_le_bytes(*word));
@@ -252,13 +267,15 @@ impl Cluster {
         let asked_at = *node.asked_at.get_or_insert(now);
         self.heartbeat(link.conn, Some(key), kind);
         self.wake_at(asked_at + self.config.node_timeout_ms / 2);
+        // Set the timer now, so that the answer need not.
+        self.plan_ping(key);
     }
 
     /// Does the periodic work that is due once a second.
     pub(super) fn make_rounds(&mut self) {
         let now = self.now.ms;
         if self.next_round_at <= now {
-            self.next_round_at = now + ROUND_MS;
+            self.next_round_at = self.next_multiple(now, ROUND_MS);
             self.forgotten.retain(|_, until| *until > now);
             let longest = self
                 .members

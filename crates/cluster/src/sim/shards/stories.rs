@@ -350,3 +350,26 @@ fn a_replaced_master_that_accepts_a_loss_takes_no_slot_back_that_has_moved_on() 
     world.become_whole();
     assert!(world.shards.stores[0].is_routed_here(0) && world.shards.stores[1].is_routed_here(slot));
 }
+
+#[test]
+fn a_master_that_accepts_a_loss_in_a_migration_keeps_no_slot_for_which_it_was_outbid() {
+    let mut world = World::with_whole_sets(16, plan(2, 1));
+    let slot = world.first_slot(1);
+    let has_slot = |world: &World, host| world.newest_record(host).unwrap().slots.contains(slot);
+    world.move_key(1, 0, 1);
+    assert!(world.run_until(world.now + 3000, |world| has_slot(world, 1)));
+    world.shards.stores[0].files.dataset = super::store::Dataset::empty(world.shards.keys.len());
+    for host in [0, 2] {
+        world.kill(host, true);
+    }
+    world.run_until(world.now + 500, |_| false);
+    for host in [0, 2] {
+        world.start(host);
+    }
+    world.run_until(world.now + 3000, |_| false);
+    assert!(has_slot(&world, 0));
+    world.accept_loss_on(0);
+    assert!(world.run_until(world.now + 3000, |world| world.shards.promise.losses == 1));
+    assert!(!has_slot(&world, 0));
+    world.become_whole();
+}

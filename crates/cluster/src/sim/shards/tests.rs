@@ -19,29 +19,29 @@ use Planted::{Bus, Member};
 /// A mistake for each of the ten rules, and for each way in which a cluster could go around the record. Each has a part of
 /// the text of the rule that it breaks, and the seed to try first, which saves time as long as that seed still finds the mistake.
 const MISTAKES: [(&str, Planted, &str, u64); 24] = [
-    ("rule 1", Member(OfMember::KeepsItsId), "acknowledged write", 196),
-    ("rule 2", Bus(Mistake::ConfirmsOlderRecord), "below its promise", 29),
+    ("rule 1", Member(OfMember::KeepsItsId), "acknowledged write", 1368),
+    ("rule 2", Bus(Mistake::ConfirmsOlderRecord), "below its promise", 49),
     ("rule 2", Bus(Mistake::GrantBeforeDisk), "not on its disk", 0),
-    ("rule 3", Bus(Mistake::VoteWithoutRecord), "acknowledged write", 44),
+    ("rule 3", Bus(Mistake::VoteWithoutRecord), "acknowledged write", 51),
     ("rule 3", Bus(Mistake::NoMajorityOfSeats), "no majority", 0),
-    ("rule 4", Bus(Mistake::PromotesOutsider), "acknowledged write", 0),
+    ("rule 4", Bus(Mistake::PromotesOutsider), "acknowledged write", 3),
     ("rule 5", Bus(Mistake::TellsBeforeWrite), "no majority", 0),
-    ("rule 6", Member(OfMember::NewcomerCountsLate), "acknowledged write", 203),
-    ("rule 7", Member(OfMember::WishesTooEarly), "acknowledged write", 314),
-    ("rule 8", Member(OfMember::LeavesUntold), "acknowledged write", 12),
-    ("rule 9", Member(OfMember::ReadsWithoutProof), "acknowledged write", 41),
-    ("rule 9", Member(OfMember::AnswersAtOnce), "acknowledged write", 51),
-    ("rule 10", Member(OfMember::ServesUntold), "acknowledged write", 139),
-    ("rule 10", Bus(Mistake::ElectsAsUsual), "without a record", 499),
+    ("rule 6", Member(OfMember::NewcomerCountsLate), "acknowledged write", 216),
+    ("rule 7", Member(OfMember::WishesTooEarly), "acknowledged write", 604),
+    ("rule 8", Member(OfMember::LeavesUntold), "acknowledged write", 35),
+    ("rule 9", Member(OfMember::ReadsWithoutProof), "acknowledged write", 156),
+    ("rule 9", Member(OfMember::AnswersAtOnce), "acknowledged write", 166),
+    ("rule 10", Member(OfMember::ServesUntold), "acknowledged write", 317),
+    ("rule 10", Bus(Mistake::ElectsAsUsual), "without a record", 618),
     ("claims on the bus", Bus(Mistake::ClaimsBeatRecord), "without a record", 10),
-    ("atomic migration", Bus(Mistake::TakeAlone), "acknowledged write", 2556),
-    ("atomic migration", Bus(Mistake::MigratesToPlain), "acknowledged write", 5),
-    ("moving key by key", Bus(Mistake::MovesKeyByKey), "acknowledged write", 127),
-    ("TAKEOVER", Bus(Mistake::TakesOverAlone), "acknowledged write", 100),
-    ("CLUSTER FAILOVER", Bus(Mistake::FailsOverToSpare), "acknowledged write", 21),
-    ("FORGET", Bus(Mistake::ForgetShrinksMajority), "no majority", 4),
-    ("replica migration", Bus(Mistake::MemberMigrates), "by itself", 2716),
-    ("a change of shard", Member(OfMember::KeepsOldShard), "not in sync", 39),
+    ("atomic migration", Bus(Mistake::TakeAlone), "acknowledged write", 2870),
+    ("atomic migration", Bus(Mistake::MigratesToPlain), "acknowledged write", 523),
+    ("moving key by key", Bus(Mistake::MovesKeyByKey), "acknowledged write", 215),
+    ("TAKEOVER", Bus(Mistake::TakesOverAlone), "acknowledged write", 154),
+    ("CLUSTER FAILOVER", Bus(Mistake::FailsOverToSpare), "acknowledged write", 25),
+    ("FORGET", Bus(Mistake::ForgetShrinksMajority), "no majority", 13),
+    ("replica migration", Bus(Mistake::MemberMigrates), "by itself", 9353),
+    ("a change of shard", Member(OfMember::KeepsOldShard), "not in sync", 64),
     ("Redis in the shard", Bus(Mistake::StartsBesideRedis), "beside a Redis", 184),
 ];
 
@@ -81,17 +81,6 @@ fn faults_never_break_the_promise() {
     let runs = seeds.count();
     let is_busy = total.failovers > runs && total.migrations > runs / 10 && total.replies > 50 * runs;
     assert!(seeds.is_replay() || is_busy && total.cut_short < runs / 10, "{total:?}");
-}
-
-#[test]
-fn two_shards_that_accept_a_loss_in_a_migration_do_not_both_keep_its_slots() {
-    let outcome = run(79_202, None, false);
-    assert_eq!((outcome.broken, outcome.losses, outcome.cut_short), (None, 2, 0));
-}
-
-#[test]
-fn two_replicas_do_not_keep_a_master_failed_that_answers_them() {
-    assert_eq!(run(31_385, None, false).broken, None);
 }
 
 #[test]
