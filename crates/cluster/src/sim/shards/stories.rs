@@ -353,23 +353,27 @@ fn a_replaced_master_that_accepts_a_loss_takes_no_slot_back_that_has_moved_on() 
 
 #[test]
 fn a_master_that_accepts_a_loss_in_a_migration_keeps_no_slot_for_which_it_was_outbid() {
-    let mut world = World::with_whole_sets(16, plan(2, 1));
+    let mut world = World::with_whole_sets(16, plan(3, 1));
     let slot = world.first_slot(1);
-    let has_slot = |world: &World, host| world.newest_record(host).unwrap().slots.contains(slot);
+    let lists_slot = |world: &World, host| {
+        let bus = world.bus(host).unwrap();
+        bus.members[bus.me].slots.contains(slot)
+    };
     world.move_key(1, 0, 1);
-    assert!(world.run_until(world.now + 3000, |world| has_slot(world, 1)));
-    world.shards.stores[0].files.dataset = super::store::Dataset::empty(world.shards.keys.len());
-    for host in [0, 2] {
-        world.kill(host, true);
+    assert!(world.run_until(world.now + 3000, |world| lists_slot(world, 1)));
+    for host in [0, 3] {
+        world.kill(host, false);
     }
     world.run_until(world.now + 500, |_| false);
-    for host in [0, 2] {
+    for host in [0, 3] {
         world.start(host);
     }
     world.run_until(world.now + 3000, |_| false);
-    assert!(has_slot(&world, 0));
+    assert!(lists_slot(&world, 0) && lists_slot(&world, 1));
+    // Keep the target from settling the migration meanwhile.
+    world.net.routes.cut(0, 1);
     world.accept_loss_on(0);
     assert!(world.run_until(world.now + 3000, |world| world.shards.promise.losses == 1));
-    assert!(!has_slot(&world, 0));
+    assert!(!world.newest_record(0).unwrap().slots.contains(slot));
     world.become_whole();
 }
