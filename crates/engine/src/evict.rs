@@ -156,7 +156,9 @@ impl Engine {
     }
 
     /// Bytes in use that `maxmemory` does not bound: what slow readers keep of the stream beyond the backlog's size,
-    /// and what a slow snapshot keeps of old values. An eviction adds to both, so evicting for them would empty the dataset.
+    /// what a slow snapshot keeps of old values, and the pushes of the running batch. An eviction adds to each, so
+    /// evicting for them would empty the dataset.
+    ///
     /// Nor does it bound what clients hold beyond `maxmemory-clients`, which is about to be freed, or buffers that no client uses.
     pub fn not_counted_for_evict(&self) -> usize {
         self.replication.feed.stream().surplus_bytes()
@@ -164,6 +166,7 @@ impl Engine {
             + self.clients.sessions.spare_bytes
             + self.clients_limit().map_or(0, |limit| self.cached_bytes(limit).1)
             + self.dataset.keyspace.held_by_cut()
+            + self.output_bytes()
             + self.replication.ahead_bytes as usize
     }
 
@@ -325,6 +328,24 @@ mod tests {
         assert!(run(&mut e, c, 0, "SET b 1").starts_with("-OOM command not allowed"));
         assert_eq!(run(&mut e, c, 0, "GET a"), "$1\r\n1\r\n");
         assert_eq!(run(&mut e, c, 0, "DEL a"), ":1\r\n");
+    }
+
+    #[test]
+    fn nothing_is_evicted_for_pushes_until_the_driver_has_taken_them() {
+        let _turn = TURN.lock().unwrap();
+        let (mut e, c) = engine(MaxmemoryPolicy::AllkeysLru);
+        let long = "k".repeat(4000);
+        for (listen, cause) in [("SUBSCRIBE news", "PUBLISH news"), ("MONITOR", "ECHO")] {
+            USED.store(0, Relaxed);
+            let listener = e.connect("l", "s", -1, 0);
+            run(&mut e, c, 0, "SET key 1");
+            run(&mut e, listener, 0, listen);
+            run(&mut e, c, 0, &format!("{cause} {long}"));
+            USED.store(4000, Relaxed);
+            assert_eq!(run(&mut e, c, 0, "EXISTS key"), ":1\r\n", "{listen}");
+            e.take_outputs();
+            assert_eq!(run(&mut e, c, 0, "EXISTS key"), ":0\r\n", "{listen}");
+        }
     }
 
     #[test]

@@ -244,6 +244,7 @@ impl Engine {
 
     /// Takes the outputs without serving blocked clients: for changes that the driver itself has caused.
     pub fn take_pushes(&mut self) -> Vec<Output> {
+        self.running.pushed_bytes = 0;
         std::mem::take(&mut self.outputs)
     }
 

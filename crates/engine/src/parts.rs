@@ -223,6 +223,8 @@ pub struct Running {
     pub(crate) holes: Vec<Hole>,
     /// The bytes of strings that the running pipeline may still leave to the driver as holes, within its client's limits.
     pub(crate) lendable_bytes: usize,
+    /// The memory of the pushes to other clients that the driver has not taken yet.
+    pub(crate) pushed_bytes: usize,
     /// Pushes to the running client, which follow the reply of the running command.
     pub(crate) own_pushes: Vec<u8>,
     /// The number of bytes of `own_pushes` that are about keys evicted for the command, and go before its reply.

@@ -20,10 +20,14 @@ pub struct Messages {
 }
 
 impl Messages {
-    fn add(&mut self, words: &[&[u8]]) {
+    /// Appends a message, and returns the bytes of memory that this took.
+    fn add(&mut self, words: &[&[u8]]) -> usize {
+        let memory = |all: &Messages| all.bytes.capacity() + all.starts.capacity() * size_of::<usize>();
+        let before = memory(self);
         self.starts.push(self.bytes.len());
         self.bytes.reserve(words.iter().map(|word| word.len() + 32).sum());
         append(&mut self.bytes, Protocol::Resp2, |reply| write_message(reply, words));
+        memory(self) - before
     }
 
     /// The messages as a client that speaks `protocol` gets them.
@@ -60,16 +64,17 @@ pub(crate) fn broadcast(
         append(&mut running.own_pushes, protocol, |reply| write_message(reply, words));
     }
     let others = || clients.into_iter().filter(|id| own.is_none_or(|(own, _)| own != **id));
-    match outputs.last_mut() {
+    running.pushed_bytes += match outputs.last_mut() {
         Some(Output::Broadcast { clients, messages }) if clients.iter().eq(others()) => messages.add(words),
-        _ if others().next().is_none() => {}
+        _ if others().next().is_none() => 0,
         _ => {
             let (mut receivers, mut messages) = (Vec::with_capacity(clients.len()), Messages::default());
             receivers.extend(others());
-            messages.add(words);
+            let bytes = messages.add(words) + clients.len() * size_of::<ClientId>();
             outputs.push(Output::Broadcast { clients: receivers, messages });
+            bytes
         }
-    }
+    };
     clients.len()
 }
 
@@ -82,14 +87,21 @@ impl Engine {
         let Some(protocol) = self.clients.sessions.get(client).map(|session| session.protocol) else {
             return;
         };
-        match self.outputs.last_mut() {
-            Some(Output::Push { client: last, bytes }) if *last == client => append(bytes, protocol, write),
-            _ => {
-                let mut bytes = Vec::new();
-                append(&mut bytes, protocol, write);
-                self.outputs.push(Output::Push { client, bytes });
-            }
-        }
+        let is_ours = |last: &mut Output| matches!(last, Output::Push { client: to, .. } if *to == client);
+        let mut bytes = match self.outputs.pop_if(is_ours) {
+            Some(Output::Push { bytes, .. }) => bytes,
+            _ => Vec::new(),
+        };
+        let before = bytes.capacity();
+        append(&mut bytes, protocol, write);
+        self.running.pushed_bytes += bytes.capacity() - before;
+        self.outputs.push(Output::Push { client, bytes });
+    }
+
+    /// The memory of the outputs that the driver has not taken yet.
+    #[inline]
+    pub(crate) fn output_bytes(&self) -> usize {
+        self.running.pushed_bytes + self.outputs.capacity() * size_of::<Output>()
     }
 }
 
