@@ -344,7 +344,9 @@ impl Member {
         };
         // A master that was restored into an empty folder may know nothing of the in-sync set, and would ask to end it.
         let knows_nothing = std::mem::take(&mut self.awaits_restore) && !self.settings.is_on();
-        if self.is_waiting() || knows_nothing {
+        // The end of a set that never began only releases the master. Its directives may ask for one again by now.
+        let is_release = self.shard != 0 && !settings.is_on() && !self.is_on();
+        if self.is_waiting() && !is_release || knows_nothing {
             self.adopt(settings);
         }
         self.take_role(Role::Serving(Box::new(MasterState::new(

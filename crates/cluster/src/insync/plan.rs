@@ -296,7 +296,10 @@ impl Cluster {
                     "{name} cannot take part: it runs Redis, Valkey or an older Redoubt. Upgrade it, or move it to another shard"
                 ));
             } else if node.master() != Some(self.me) {
-                return Err(format!("{name} is in this shard, but does not follow this master"));
+                return Err(format!(
+                    "{name} is in this shard, but does not follow this master. If that lasts, give it CLUSTER REPLICATE {}",
+                    self.id()
+                ));
             } else if me.state == State::Waiting && !me.awaits_restore && node.offset > self.offset.max(1) {
                 return Err(format!(
                     "{name} holds more than this master, and should take over. Otherwise: {WAY_OUT}"

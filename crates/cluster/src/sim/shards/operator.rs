@@ -303,6 +303,12 @@ impl World {
             let is_held_up = says("holds more than this master");
             if says("cannot take part") || says("restarted in a migration") {
                 self.configure_set(host, 0);
+            } else if says("give it CLUSTER REPLICATE") && bus.members[bus.me].slot_count == 0 {
+                // Without slots and without a set, neither of two masters has a reason to follow the other.
+                let master = bus.id();
+                for other in hosts.iter().filter(|other| **other != host) {
+                    self.order(*other, Command::Replicate { master, holds_keys: false });
+                }
             }
             self.cancel_orphans(host);
             if resigns {

@@ -254,6 +254,23 @@ fn a_set_that_waited_for_a_handover_starts_when_that_times_out() {
 
 #[test]
 fn a_master_serves_again_when_its_set_is_turned_off_before_the_first_record_was_written() {
+    let mut world = turned_off_before_the_first_record();
+    world.become_whole();
+    assert!(!world.shards.stores[0].member.guards_keys());
+}
+
+#[test]
+fn the_record_that_releases_a_master_does_not_undo_a_new_wish_for_a_set() {
+    let mut world = turned_off_before_the_first_record();
+    world.make_peace();
+    assert!(world.run_until(world.now + 10_000, |world| world.bus(0).unwrap().is_changing_record()));
+    world.configure_set(0, 1);
+    world.become_whole();
+    assert!(world.bus(0).unwrap().serves_set());
+}
+
+/// A cluster whose master is cut off, and waits for a first record that its directives no longer ask for.
+fn turned_off_before_the_first_record() -> World {
     let sets = plan(1, 2).sets.map(|sets| Sets { toggles: true, ..sets });
     let mut world = World::new(14, Plan { sets, ..plan(1, 2) }, None);
     world.run_until(2990, |_| false);
@@ -264,8 +281,7 @@ fn a_master_serves_again_when_its_set_is_turned_off_before_the_first_record_was_
     world.run_until(world.now + 2000, |_| false);
     world.configure_set(0, 0);
     assert!(world.shards.stores[0].member.is_waiting());
-    world.become_whole();
-    assert!(!world.shards.stores[0].member.guards_keys());
+    world
 }
 
 #[test]
