@@ -12,7 +12,6 @@ use std::time::Duration;
 use redoubt_values::Blob;
 use tokio::time::timeout;
 
-use super::workspace::KEEP_BYTES;
 use super::{Connection, Socket};
 
 /// The maximum number of a string's chunks in one write.
@@ -72,15 +71,8 @@ impl<S: Socket> Connection<S> {
 
     /// Appends the string from byte `sent` on to the pending output, which then counts against the client's limits.
     fn copy_string(&mut self, string: &Blob, sent: usize) {
+        self.reserve_replies(|_| string.len() + 2 - sent);
         let Some(work) = &mut self.work else { return };
-        let left = string.len() + 2 - sent;
-        if left > KEEP_BYTES {
-            let mut core = self.client.shared.visit();
-            let before = work.replies.capacity();
-            work.replies.reserve(left);
-            let measured = if self.unsent > 0 { before } else { 0 };
-            work.spare = Some(core.spare_replies(work.spare.take(), work.replies.capacity() - measured));
-        }
         rest_of(string, sent).for_each(|piece| work.replies.fill(piece));
         self.send();
     }
@@ -164,6 +156,7 @@ mod tests {
     async fn no_byte_of_a_string_beyond_the_output_limit_is_sent() {
         let mut config = Config::default();
         config.client_output_buffer_limit.normal.hard_bytes = 1 << 20;
-        assert_eq!(replies(config, "GET longer").await.1, "");
+        assert_eq!(replies(config.clone(), "GET longer").await.1, "");
+        assert_eq!(replies(config, "MGET long longer").await.1, "");
     }
 }

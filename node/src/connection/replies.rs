@@ -166,9 +166,9 @@ impl Replies {
             && !self.has_failed()
     }
 
-    /// The capacity of the reply buffer, in bytes.
+    /// The capacity of the buffers before and after a hole, in bytes.
     pub fn capacity(&self) -> usize {
-        self.reply.buf.capacity()
+        self.reply.buf.capacity() + self.held.as_ref().map_or(0, |held| held.bytes.capacity())
     }
 
     /// The bytes that may be sent now.
@@ -305,9 +305,19 @@ impl Replies {
     /// Opens a hole at offset `at` of the writer's buffer: the bytes after it wait. `in_reply` says whether the reply
     /// has begun before it.
     pub fn hold_back(&mut self, at: usize, in_reply: bool) {
-        let bytes = self.reply.buf[at..].to_vec();
-        self.reply.buf.truncate(at);
-        self.held = Some(Held { bytes, start: at, released: 0, in_reply });
+        let buf = &mut self.reply.buf;
+        // Copy the shorter part.
+        self.held = Some(if at < buf.len() / 2 {
+            let before = buf[..at].to_vec();
+            Held { bytes: std::mem::replace(buf, before), start: 0, released: at, in_reply }
+        } else {
+            Held { bytes: buf.split_off(at), start: at, released: 0, in_reply }
+        });
+    }
+
+    /// The number of held bytes before the hole at offset `at`, or of all of them.
+    pub fn held_before(&self, at: Option<usize>) -> usize {
+        self.held.as_ref().map_or(0, |held| at.map_or(held.bytes.len(), |at| at - held.start) - held.released)
     }
 
     /// Releases the bytes before the next hole, which is at offset `at` of the buffer as the engine wrote it.
@@ -324,7 +334,7 @@ impl Replies {
         self.reply.buf.extend_from_slice(bytes);
     }
 
-    /// Makes room for `bytes` more bytes of the current hole.
+    /// Makes room for `bytes` more bytes of output.
     pub fn reserve(&mut self, bytes: usize) {
         self.reply.buf.reserve(bytes);
     }

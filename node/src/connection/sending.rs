@@ -11,7 +11,8 @@ use tokio::time::{sleep, timeout};
 use super::{Connection, Event, Socket, together};
 use crate::clock;
 use crate::connection::outbox::{Close, Overrun, Verdict};
-use crate::connection::workspace::READ_BYTES;
+use crate::connection::replies::Replies;
+use crate::connection::workspace::{KEEP_BYTES, READ_BYTES};
 
 /// The timeout for a closing client to read the next bytes of its last replies.
 const LAST_REPLIES: Duration = Duration::from_secs(10);
@@ -65,6 +66,18 @@ impl<S: Socket> Connection<S> {
     /// Whether there are bytes that may be sent now.
     pub(super) fn has_output(&self) -> bool {
         self.work.as_ref().is_some_and(|work| !work.replies.sendable().is_empty())
+    }
+
+    /// Makes room for `bytes` more bytes of output. No key is evicted for that before the client is measured.
+    pub(super) fn reserve_replies(&mut self, bytes: impl FnOnce(&Replies) -> usize) {
+        let Some(work) = &mut self.work else { return };
+        let bytes = bytes(&work.replies);
+        if bytes > KEEP_BYTES {
+            let mut core = self.client.shared.visit();
+            let measured = if self.unsent > 0 && work.spare.is_none() { work.replies.capacity() } else { 0 };
+            work.replies.reserve(bytes);
+            work.spare = Some(core.spare_replies(work.spare.take(), work.replies.capacity() - measured));
+        }
     }
 
     /// Writes as much output as it can without waiting.

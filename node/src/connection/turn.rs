@@ -4,7 +4,7 @@ use std::io;
 
 use redoubt_engine::commands::client;
 use redoubt_engine::execute::{Executed, Progress};
-use redoubt_engine::request::Hole;
+use redoubt_engine::request::{Hole, Task};
 use redoubt_engine::session::Buffers;
 use redoubt_net::tls::is_stray_handshake;
 use redoubt_values::memory::LOOK_AHEAD;
@@ -143,9 +143,12 @@ impl<S: Socket> Connection<S> {
                 break;
             }
             answered += usize::from(replies.position() > start);
-            // A client that is to be closed still gets the reply to its last command.
-            if batch.engine.has_holes() {
-                let list = batch.engine.take_holes();
+            let waiting = replies.charged();
+            let is_stranger = !limits.authenticated && waiting > UNAUTHENTICATED_BYTES;
+            let is_over = is_stranger || self.overrun.judge(waiting, &self.limit, now_ms) == Verdict::TooMuch;
+            let list = if batch.engine.has_holes() { batch.engine.take_holes() } else { Vec::new() };
+            // A client that is to be closed still has its tasks carried out, but is sent no string beyond its limit.
+            if list.iter().any(|hole| !is_over || !matches!(hole.task, Task::Send(_))) {
                 let in_reply = list.first().is_some_and(|hole| hole.at > start);
                 turn = TurnEnd::Holes(Box::new(Holes {
                     list,
@@ -155,9 +158,7 @@ impl<S: Socket> Connection<S> {
                 }));
                 break;
             }
-            let waiting = replies.charged();
-            let is_stranger = !limits.authenticated && waiting > UNAUTHENTICATED_BYTES;
-            if is_stranger || self.overrun.judge(waiting, &self.limit, now_ms) == Verdict::TooMuch {
+            if is_over {
                 let client = client::line(batch.session(), now_ms);
                 note_output_overrun(batch.engine, &client);
                 turn = TurnEnd::Kill;

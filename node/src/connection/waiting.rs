@@ -50,6 +50,7 @@ impl<S: Socket> Connection<S> {
             work.replies.hold_back(first.at, in_reply);
         }
         for hole in list {
+            self.reserve_replies(|replies| replies.held_before(Some(hole.at)));
             let Some(work) = &mut self.work else { return false };
             work.replies.release_until(hole.at);
             if let Task::Send(string) = &hole.task {
@@ -96,6 +97,7 @@ impl<S: Socket> Connection<S> {
                 work.replies.fill(&bytes);
             }
         }
+        self.reserve_replies(|replies| replies.held_before(None));
         if let Some(work) = &mut self.work {
             work.replies.release();
         }
