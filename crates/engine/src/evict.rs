@@ -355,6 +355,7 @@ mod tests {
         let (mut e, c) = engine(MaxmemoryPolicy::AllkeysLru);
         let replica = e.connect("r", "s", -1, 0);
         run(&mut e, replica, 0, "PSYNC ? -1");
+        e.take_outputs();
         let backlog = e.replication.feed.backlog().expect("there is a replica").clone();
         backlog.set_size_limit(0);
         let _lagging = backlog.reader(backlog.end());
