@@ -149,6 +149,12 @@ impl Cluster {
         appointed > 0 && self.summary().is_some_and(|me| me.is_told() && me.terms.epoch >= appointed)
     }
 
+    /// Whether the set of this node's shard is over, by the record of another master.
+    pub(crate) fn has_another_ended_set(&self) -> bool {
+        let end = self.own_kept().and_then(Kept::ended);
+        !self.has_set() && end.is_some_and(|end| end.master.addr != Some(self.id()))
+    }
+
     /// The newest record of this node's shard, if it is in force.
     pub(crate) fn record(&self) -> Option<&Arc<ShardRecord>> {
         self.own_kept()?.in_force()

@@ -174,6 +174,12 @@ pub(super) fn step(job: &mut Job, records: &mut Vec<Record>, host: &mut Host<'_>
                 "The source has been silent for repl-timeout: its CLUSTER GETSLOTMIGRATIONS may say why",
             );
         }
+        // Only the set could have confirmed this handover. The successor that ended it has answered for the shard.
+        Phase::Taking(_)
+            if job.shards.is_some() && !job.has_asked_source && host.bus.has_another_ended_set() =>
+        {
+            job.end(now, Outcome::Failed, "The target was replaced")
+        }
         _ if !host.may_decide() => return Some(Next::Wait),
         Phase::Receiving if job.saving == Saving::Asked => return Some(Next::Save),
         // No master of this shard can have answered "not taken": the set would have that answer's write instead of this record.
@@ -206,6 +212,7 @@ pub(super) fn step(job: &mut Job, records: &mut Vec<Record>, host: &mut Host<'_>
 
 pub(super) fn answered(job: &mut Job, host: &Host<'_>, answer: Answer) {
     let now = host.now;
+    job.has_asked_source |= job.phase == Phase::Inherited && !host.bus.has_set();
     match (job.phase, answer) {
         (Phase::Requesting, Answer::Ok) => job.enter(Phase::Expecting, now),
         (Phase::Requesting, answer) => job.fail(now, &answer.complaint()),

@@ -118,6 +118,8 @@ pub struct Job {
     pub peer: NodeId,
     /// The two shards, if they have in-sync sets.
     pub shards: Option<Shards>,
+    /// The target has asked the source about an inherited record, as it does only without an in-sync set.
+    pub(super) has_asked_source: bool,
     /// The slots being moved.
     pub slots: Arc<SlotSet>,
     /// The job's current phase.
@@ -162,6 +164,7 @@ impl Job {
             side,
             peer,
             shards,
+            has_asked_source: false,
             slots,
             phase,
             outcome: None,

@@ -77,7 +77,7 @@ fn faults_never_break_a_rule_beside_classic_nodes() {
 
 #[test]
 fn faults_never_break_a_rule_when_nodes_return_changed() {
-    campaign(false, true, Seeds::new("CLUSTER", 0..6, 2), |runs| runs);
+    campaign(false, true, Seeds::new("CLUSTER", 0..6, 4), |runs| runs);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use redoubt_insync::Settings;
 
 use super::Sets;
+use crate::migration::Phase;
 use crate::sim::World;
 use crate::sim::plan::Plan;
 use crate::{Command, Ms, Takeover};
@@ -391,5 +392,37 @@ fn a_master_that_accepts_a_loss_in_a_migration_keeps_no_slot_for_which_it_was_ou
     world.accept_loss_on(0);
     assert!(world.run_until(world.now + 3000, |world| world.shards.promise.losses == 1));
     assert!(!world.newest_record(0).unwrap().slots.contains(slot));
+    world.become_whole();
+}
+
+#[test]
+fn a_replaced_target_that_hears_of_the_end_of_its_set_finishes_no_handover() {
+    let sets = plan(3, 1).sets.map(|sets| Sets { toggles: true, ..sets });
+    let mut world = World::with_whole_sets(17, Plan { sets, ..plan(3, 1) });
+    let is_in = |world: &World, host: usize, phase: fn(Phase) -> bool| {
+        world.shards.stores[host].jobs.migrations.jobs().iter().any(|job| phase(job.phase))
+    };
+    // The target gives all its slots away first, so no claim of its successor makes it a replica.
+    for key in [2, 3] {
+        world.move_key(key, 1, 0);
+        world.run_until(world.now + 1000, |_| false);
+    }
+    let slot = world.first_slot(1);
+    world.move_key(1, 0, 1);
+    assert!(world.run_until(world.now + 3000, |world| is_in(world, 0, |phase| phase == Phase::Holding)));
+    world.net.routes.cut(1, 4);
+    assert!(
+        world.run_until(world.now + 100, |world| is_in(world, 1, |phase| matches!(phase, Phase::Taking(_))))
+    );
+    world.net.routes.partition([1]);
+    assert!(world.run_until(world.now + 5000, |world| world.bus(4).unwrap().serves_set()));
+    world.configure_set(4, 0);
+    assert!(world.run_until(world.now + 5000, |world| !is_in(world, 0, |_| true)));
+    world.net.routes.heal_all();
+    world.net.routes.cut(1, 0);
+    let has_given_up =
+        |world: &World| !is_in(world, 1, |phase| matches!(phase, Phase::Taking(_) | Phase::Serving));
+    assert!(world.run_until(world.now + 6000, has_given_up));
+    assert!(!world.run_until(world.now + 6000, |world| world.shards.stores[1].is_routed_here(slot)));
     world.become_whole();
 }
