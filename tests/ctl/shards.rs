@@ -1,5 +1,7 @@
 //! A cluster with in-sync sets, from its creation as one shard to its growth and back.
 
+use std::collections::HashMap;
+
 use redoubt_lab::cluster::{Cluster, LIMIT, Shape, key_in};
 use redoubt_lab::server::Server;
 use redoubt_lab::wait;
@@ -26,6 +28,15 @@ async fn whole(cluster: &Cluster) -> String {
 
 async fn replication(node: &Server, field: &str) -> String {
     node.info("replication").await.unwrap().remove(field).unwrap_or_default()
+}
+
+/// Waits until a node has a seat. Masters give a new node one at their leisure, since no client waits for that.
+async fn seated(node: &Server) {
+    let has_seat = async || match node.ask::<HashMap<String, String>>(&["CLUSTER", "INSYNC"]).await {
+        Ok(set) if !set["has-seat-for"].is_empty() => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    wait::calmly_until("the node has a seat", LIMIT, has_seat).await.unwrap();
 }
 
 #[tokio::test]
@@ -62,6 +73,7 @@ async fn one_shard_is_created_switched_grown_and_shrunk() {
     run(&cluster, &format!("cluster reshard @0 --from @3 --to @{spare} --slots 100 --yes"))
         .await
         .ends(0, &[]);
+    seated(&cluster.nodes[4]).await;
     run(&cluster, "cluster del-node @0 @4").await.ends(0, &["Moving the in-sync seats"]);
     run(&cluster, "cluster del-node @0 @3").await.ends(0, &[]);
     assert_eq!(cluster.nodes[spare].ask::<String>(&["GET", &key_in(0)]).await.unwrap(), "kept");
