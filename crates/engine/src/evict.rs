@@ -234,7 +234,7 @@ impl Engine {
                     table.sample(&mut rng, &mut consider);
                 }
             } else if table.expiring() > 0 {
-                let mut cursor = rng.next_u64();
+                let mut cursor = table.random_expiring_cursor(&mut rng);
                 // A sparse table may need several tries, and a full pass finds any key there is.
                 let mut ends = 0;
                 while found.get() == 0 && ends < 2 {

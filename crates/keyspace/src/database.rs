@@ -409,7 +409,7 @@ impl Database {
     }
 
     /// Hands the objects with an expiry in the next `steps` buckets that have any to `f`, and gives the next cursor; 0 starts, and 0
-    /// is the end. From a random cursor, it is a random sample. The cursor is the slot, and below it the cursor of the slot's table.
+    /// is the end. The cursor is the slot, and below it the cursor of the slot's table.
     pub fn sample_expiring(&self, cursor: u64, steps: usize, mut f: impl FnMut(&Object)) -> u64 {
         let slots = match &self.tables {
             Tables::One(table) => return table.sample_expiring(cursor, steps, f),
@@ -431,6 +431,15 @@ impl Database {
         cursor
     }
 
+    /// A cursor from which [`Database::sample_expiring`] gives a random sample. A random number would not do: in a slot
+    /// without such keys, it always leads to the first bucket of the next one.
+    pub fn random_expiring_cursor(&self, rng: &mut impl RngCore) -> u64 {
+        let Tables::BySlot(slots) = &self.tables else { return rng.next_u64() };
+        let found = slots.random(rng).and_then(|slot| slots.next_expiring(slot));
+        let slot = found.or_else(|| slots.next_expiring(0)).map_or(0, |(slot, _)| slot);
+        start_of(slot as u16) | rng.next_u64() >> 14
+    }
+
     /// A random object; `None` if the database has none.
     pub fn random(&self, rng: &mut impl RngCore) -> Option<&Object> {
         self.random_table(rng)?.random(rng)
@@ -447,11 +456,7 @@ impl Database {
     fn random_table(&self, rng: &mut impl RngCore) -> Option<&Table> {
         match &self.tables {
             Tables::One(table) => Some(table),
-            Tables::BySlot(slots) => {
-                let keys = slots.counts.total();
-                let slot = (keys > 0).then(|| slots.counts.slot_at(rng.random_range(0..keys))).flatten()?;
-                slots.tables.get(slot)
-            }
+            Tables::BySlot(slots) => slots.tables.get(slots.random(rng)?),
         }
     }
 
@@ -519,6 +524,12 @@ impl Slots {
 
     fn of(&self, hash: u64) -> Option<&Table> {
         self.tables.get(slot_of(hash))
+    }
+
+    /// A slot that is not hidden, drawn by its number of keys.
+    fn random(&self, rng: &mut impl RngCore) -> Option<usize> {
+        let keys = self.counts.total();
+        (keys > 0).then(|| self.counts.slot_at(rng.random_range(0..keys))).flatten()
     }
 
     /// The first slot from `from` on that is not hidden and has keys with an expiry, and its table.

@@ -126,3 +126,17 @@ fn a_sample_of_expiring_keys_finds_each_in_a_bounded_number_of_steps() {
     }
     assert_eq!(found.len(), 20);
 }
+
+#[test]
+fn random_samples_reach_every_key_with_an_expiry_although_few_slots_have_any() {
+    for layout in [Layout::Together, Layout::BySlot] {
+        let (mut db, mut rng) = (database(layout), Xoshiro256PlusPlus::seed_from_u64(1));
+        (0..2000).for_each(|n| put(&mut db, n, (n % 7 < 3).then_some(5)));
+        let mut seen = BTreeSet::new();
+        for _ in 0..20_000 {
+            let cursor = db.random_expiring_cursor(&mut rng);
+            db.sample_expiring(cursor, 1, |object| _ = seen.insert(object.key().to_vec()));
+        }
+        assert_eq!(seen.len(), db.expiring(), "{layout:?}");
+    }
+}
