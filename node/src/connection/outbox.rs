@@ -117,8 +117,12 @@ impl Outbox {
         if state.close == Some(Close::Now) {
             return Pushed::Fits;
         }
-        let waiting = state.bytes.len() + state.unsent + bytes.len();
-        if state.overrun.judge(waiting, limit, now_ms) == Verdict::TooMuch {
+        let waiting = state.bytes.len() + state.unsent;
+        if (waiting as u64) < limit.soft_bytes {
+            // The client has caught up since the last burst.
+            state.overrun = Overrun::default();
+        }
+        if state.overrun.judge(waiting + bytes.len(), limit, now_ms) == Verdict::TooMuch {
             return Pushed::TooMuch;
         }
         let before = state.memory_usage();
@@ -309,6 +313,16 @@ mod tests {
         assert_eq!(outbox.push(b"2", &limit, 2300), Pushed::TooMuch);
         outbox.close(Close::Now);
         assert_eq!(outbox.push(b"3", &limit, 2400), Pushed::Fits, "it is on its way out, and told of once");
+    }
+
+    #[test]
+    fn bursts_that_are_read_do_not_add_up_to_the_time_of_the_soft_limit() {
+        let (outbox, limit) =
+            (Outbox::default(), OutputLimit { hard_bytes: 10, soft_bytes: 4, soft_secs: 2 });
+        for now_ms in [0, 5000] {
+            assert_eq!(outbox.push(b"12345", &limit, now_ms), Pushed::Grew);
+            assert!(outbox.take(&mut Vec::new()));
+        }
     }
 
     #[test]
