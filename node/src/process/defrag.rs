@@ -75,19 +75,21 @@ fn run(shared: &Shared, mover: &mut Mover) {
     }
 }
 
+/// The time beyond `active-defrag-cycle-us` that still counts as a turn's work.
+const OVERRUN_NS: u64 = 5_000_000;
+
 fn run_pass(shared: &Shared, mover: &mut Mover, mut wanted: u32) {
     let (mut pass, mut measured) = (Pass::default(), Instant::now());
     loop {
         let (effort, worked_ns) = shared.background_turn(|core| {
             let start_ns = clock::monotonic_ns();
-            (
-                core.engine.defrag_turn(&mut pass, mover, wanted),
-                clock::monotonic_ns().saturating_sub(start_ns),
-            )
+            let effort = core.engine.defrag_turn(&mut pass, mover, wanted);
+            // A turn during which the process did not run must not cause a sleep of minutes.
+            let most_ns = u64::from(core.engine.settings.config.active_defrag_cycle_us) * 1000 + OVERRUN_NS;
+            (effort, clock::monotonic_ns().saturating_sub(start_ns).min(most_ns))
         });
         let Some(effort) = effort.map(u64::from) else { return };
-        // A turn during which the process did not run must not cause a sleep of minutes.
-        thread::sleep(Duration::from_nanos(worked_ns * (100 - effort) / effort).min(MEASURE_EVERY));
+        thread::sleep(Duration::from_nanos(worked_ns * (100 - effort) / effort));
         if measured.elapsed() >= MEASURE_EVERY {
             (wanted, measured) = (wanted_effort(shared, measure()).unwrap_or(0), Instant::now());
         }
