@@ -2,6 +2,9 @@
 //!
 //! The connection waits for a client that reads, so the string costs no memory. The rest is copied only if the client
 //! stops reading, since its next commands have to run, or if the reply may not be sent yet.
+//!
+//! Meanwhile all that waits beside the string counts as the client's memory. That includes the reply's later strings,
+//! since the keyspace may drop them at any time.
 
 use std::future::poll_fn;
 use std::io::IoSlice;
@@ -9,10 +12,12 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use redoubt_engine::session::Buffers;
 use redoubt_values::Blob;
 use tokio::time::timeout;
 
-use super::{Connection, Socket};
+use super::workspace::{KEEP_BYTES, READ_BYTES};
+use super::{Connection, Event, Socket};
 
 /// The maximum number of a string's chunks in one write.
 const PIECES_PER_WRITE: usize = 128;
@@ -20,8 +25,9 @@ const PIECES_PER_WRITE: usize = 128;
 const STALL: Duration = Duration::from_millis(100);
 
 impl<S: Socket> Connection<S> {
-    /// Fills the current hole with the rest of a bulk string. Returns whether the connection stays open.
-    pub(super) async fn send_string(&mut self, string: &Blob) -> bool {
+    /// Fills the current hole with the rest of a bulk string, which strings of `later_bytes` follow. Returns whether the
+    /// connection stays open.
+    pub(super) async fn send_string(&mut self, string: &Blob, later_bytes: usize) -> bool {
         // A client that has left earlier output unread is not waited for.
         if self.unsent > 0 {
             self.copy_string(string, 0);
@@ -31,7 +37,13 @@ impl<S: Socket> Connection<S> {
         loop {
             let write = poll_fn(|cx| match self.outbox.poll_kill(cx) {
                 Poll::Ready(()) => Poll::Ready(Err(())),
-                Poll::Pending => self.poll_string(cx, string, sent).map(Ok),
+                Poll::Pending => match self.poll_string(cx, string, sent) {
+                    Poll::Ready(taken) => Poll::Ready(Ok(taken)),
+                    Poll::Pending => {
+                        self.charge_for_waiting(later_bytes);
+                        self.poll_input_is_full(cx).map(|()| Ok(None))
+                    }
+                },
             });
             match timeout(STALL, write).await {
                 Ok(Ok(Some(n))) => sent += n,
@@ -69,6 +81,26 @@ impl<S: Socket> Connection<S> {
         Poll::Ready(Some(n - of_replies))
     }
 
+    /// Measures the client while its socket is full.
+    fn charge_for_waiting(&mut self, later_bytes: usize) {
+        let Some(work) = &mut self.work else { return };
+        let _spare = work.spare.take();
+        let unsent_capacity = work.replies.capacity() + later_bytes;
+        let output =
+            Buffers { unsent_capacity, ..work.replies.buffers(work.replies.waiting() + later_bytes) };
+        self.report_output(output, true);
+    }
+
+    /// Reads ahead, since many clients read nothing before they have written their whole pipeline. Ready when there is
+    /// no room for more.
+    fn poll_input_is_full(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        while matches!(self.poll_read(cx, READ_BYTES, KEEP_BYTES), Poll::Ready(Event::Read)) {}
+        if let Some(work) = &mut self.work {
+            work.input.return_scratch(0);
+        }
+        if self.pending_input().len() < KEEP_BYTES { Poll::Pending } else { Poll::Ready(()) }
+    }
+
     /// Appends the string from byte `sent` on to the pending output, which then counts against the client's limits.
     fn copy_string(&mut self, string: &Blob, sent: usize) {
         self.reserve_replies(|_| string.len() + 2 - sent);
@@ -89,6 +121,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
+    use crate::connection::turn::TurnEnd;
     use crate::testing::Stage;
 
     /// All that a client gets for `requests`, from a node with a string that a socket takes at once, and a longer one.
@@ -150,6 +183,35 @@ mod tests {
             }
         };
         timeout(Duration::from_secs(20), is_done).await.expect("the last command runs");
+    }
+
+    /// Runs `requests` up to the first wait for room in the socket. Returns whether the connection waits at all.
+    async fn waits(stage: &Stage, requests: &str) -> bool {
+        stage.run(&format!("MSET long {} short {}", "x".repeat(2_000_000), "x".repeat(60_000)));
+        let (mut connection, _, mut client) = stage.connect();
+        client.write_all(requests.as_bytes()).await.unwrap();
+        connection.wait(READ_BYTES, usize::MAX).await;
+        let (TurnEnd::Holes(holes), _) = connection.turn() else { panic!("no string is lent") };
+        let mut filling = std::pin::pin!(connection.fill(*holes));
+        // The runtime gets no turn meanwhile, so no timeout can end the wait.
+        poll_fn(|cx| Poll::Ready((0..10).all(|_| filling.as_mut().poll(cx).is_pending()))).await
+    }
+
+    #[tokio::test]
+    async fn a_client_that_is_still_writing_its_pipeline_is_not_waited_for() {
+        let stage = Stage::new(Config::default());
+        assert!(waits(&stage, "GET long\r\nPING\r\n").await);
+        assert!(!waits(&stage, &format!("GET long\r\n{}", "PING\r\n".repeat(12_000))).await);
+    }
+
+    #[tokio::test]
+    async fn all_that_waits_beside_a_string_counts_as_the_memory_of_its_client() {
+        let copies = " short".repeat(10);
+        for (before, after, evicted) in [("", "", 0), ("", " long", 1), (&copies, "", 1), ("", &copies, 1)] {
+            let stage = Stage::new(Config { maxmemory_clients: Share::Bytes(200_000), ..Config::default() });
+            waits(&stage, &format!("MGET{before} long{after}\r\n")).await;
+            assert_eq!(stage.shared.lock().engine.figures.stats.evicted_clients, evicted, "{before},{after}");
+        }
     }
 
     #[tokio::test]

@@ -107,7 +107,7 @@ impl<S: Socket> Connection<S> {
         if replies.is_barred() {
             replies.lift(self.client.shared.on_disk.reached());
         }
-        let mut result = Poll::Ready(());
+        let (mut result, before) = (Poll::Ready(()), replies.waiting());
         while !replies.sendable().is_empty() {
             if self.output_ended {
                 replies.discard();
@@ -129,19 +129,28 @@ impl<S: Socket> Connection<S> {
         }
         // The exemption of a long reply ends only after its client is measured.
         let _spare = work.spare.take_if(|_| !replies.is_barred());
-        if unsent != self.unsent {
+        let is_reading = replies.waiting() < before;
+        if unsent != self.unsent || is_reading && result.is_pending() {
             self.unsent = unsent;
             self.outbox.set_unsent(unsent);
-            // Update the session now, or CLIENT LIST and INFO would show the old figure until the client's next
-            // command.
-            let mut core = self.client.shared.visit();
-            if let Some(session) = core.engine.clients.sessions.get_mut(self.client.id) {
-                let Buffers { input, input_free, .. } = session.buffers;
-                session.buffers = Buffers { input, input_free, ..replies.buffers(unsent) };
-            }
-            core.weigh_client(self.client.id);
+            let output = replies.buffers(unsent);
+            self.report_output(output, is_reading);
         }
         result
+    }
+
+    /// Updates the session's figures of `output` between two batches, and measures the client. A client that
+    /// `is_reading` its replies is not idle.
+    pub(super) fn report_output(&self, output: Buffers, is_reading: bool) {
+        let mut core = self.client.shared.visit();
+        if let Some(session) = core.engine.clients.sessions.get_mut(self.client.id) {
+            let Buffers { input, input_free, .. } = session.buffers;
+            session.buffers = Buffers { input, input_free, ..output };
+            if is_reading {
+                session.active_ms = clock::unix_ms();
+            }
+        }
+        core.weigh_client(self.client.id);
     }
 
     /// Ready when the pending output is larger, or has waited for longer, than `client-output-buffer-limit` allows.

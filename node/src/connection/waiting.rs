@@ -49,12 +49,15 @@ impl<S: Socket> Connection<S> {
         if let (Some(work), Some(first)) = (&mut self.work, list.first()) {
             work.replies.hold_back(first.at, in_reply);
         }
+        let lent = |task: &Task| if let Task::Send(string) = task { string.len() } else { 0 };
+        let mut later_bytes: usize = list.iter().map(|hole| lent(&hole.task)).sum();
         for hole in list {
+            later_bytes -= lent(&hole.task);
             self.reserve_replies(|replies| replies.held_before(Some(hole.at)));
             let Some(work) = &mut self.work else { return false };
             work.replies.release_until(hole.at);
             if let Task::Send(string) = &hole.task {
-                if !silent && !self.send_string(string).await {
+                if !silent && !self.send_string(string, later_bytes).await {
                     return false;
                 }
                 continue;
