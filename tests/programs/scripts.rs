@@ -136,6 +136,21 @@ async fn a_new_connection_logs_in_and_kills_a_slow_script() {
 }
 
 #[tokio::test]
+async fn no_message_of_a_slow_script_follows_reset() {
+    let scratch = scratch();
+    let server = node(&scratch, "node", &["busy-reply-threshold 20"]).await;
+    let [mut runner, mut other, mut subscriber] = [&server; 3].map(Client::of);
+    subscriber.ask(&["SUBSCRIBE", "news"]);
+    runner.send(&["EVAL", "redis.call('publish', 'news', 'early') while true do end", "0"]);
+    other.hears(&["GET", "k"], "-BUSY ").await;
+    subscriber.send(&["RESET"]);
+    other.hears(&["GET", "k"], "-BUSY ").await;
+    assert_eq!(other.ask(&["SCRIPT", "KILL"]), "+OK");
+    assert!(subscriber.reply().ends_with(" early"));
+    assert_eq!(subscriber.reply(), "+RESET");
+}
+
+#[tokio::test]
 async fn shutdown_nosave_ends_a_script_that_has_written_and_keeps_none_of_it() {
     let scratch = scratch();
     let mut server = node(&scratch, "node", &["busy-reply-threshold 20", "appendonly yes"]).await;

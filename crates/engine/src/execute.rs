@@ -81,6 +81,9 @@ pub struct Batch<'e> {
     pub(super) session: Option<Box<Session>>,
     /// The last command gets no reply, and the replies for its holes are dropped as well.
     pub silent: bool,
+    /// A blocked command that this batch has served has pushed to the batch's own client. The driver has to deliver that
+    /// before the client's next command.
+    pub has_mail: bool,
     began: Beginning,
 }
 
@@ -124,6 +127,7 @@ impl Engine {
             engine: self,
             session: Some(session),
             silent: false,
+            has_mail: false,
         })
     }
 }
@@ -277,7 +281,9 @@ impl Batch<'_> {
             let frozen_ms =
                 engine.running.holes.iter().map(|hole| hole.task.freezes_us() / 1000).sum::<u64>() as i64;
             engine.running.now_ms += frozen_ms;
+            let earlier = engine.outputs.len();
             engine.serve_waiting();
+            self.has_mail |= engine.has_output_for(id, earlier);
             engine.running.now_ms -= frozen_ms;
             self.session = engine.clients.sessions.take(id);
         }

@@ -98,6 +98,11 @@ impl Engine {
         self.outputs.push(Output::Push { client, bytes });
     }
 
+    /// Whether one of the outputs that the driver has not taken yet is for `client`, apart from the first `skipped`.
+    pub(crate) fn has_output_for(&self, client: ClientId, skipped: usize) -> bool {
+        self.outputs.iter().skip(skipped).any(|output| output.receivers().contains(&client))
+    }
+
     /// The memory of the outputs that the driver has not taken yet.
     #[inline]
     pub(crate) fn output_bytes(&self) -> usize {

@@ -1,5 +1,7 @@
 //! Tests of a connection between a real engine and a client that the test plays.
 
+mod disk;
+
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -293,88 +295,38 @@ async fn an_idle_connection_holds_no_buffers() {
     assert!(bytes <= 288, "the task of a connection takes {bytes} bytes");
 }
 
-/// Executes the client's input, whose replies then wait for `place` to be on disk.
-async fn execute_until_on_disk(connection: &mut Connection<UnixStream>, place: u64) {
-    assert!(matches!(connection.wait(READ_BYTES, usize::MAX).await, Event::Read));
-    let first = connection.work.as_ref().expect("there is input").replies.position();
-    let (turn, _) = connection.turn();
-    connection.work.as_mut().expect("there are replies").replies.hold_until(first, place);
-    if let TurnEnd::Holes(holes) = turn {
-        assert!(connection.fill(*holes).await);
-    }
-}
-
 #[tokio::test]
-async fn a_reply_waits_for_the_disk_and_the_next_commands_do_not() {
+async fn the_event_of_a_served_client_comes_before_the_next_reply_of_the_one_that_served_it() {
     let stage = Stage::new(Config::default());
-    let (mut connection, _, mut client) = stage.connect();
-    client.write_all(b"SET a 1\r\n").await.unwrap();
-    execute_until_on_disk(&mut connection, 70).await;
-    client.write_all(b"SET b 2\r\n").await.unwrap();
-    execute_until_on_disk(&mut connection, 90).await;
-    let served = serve(connection);
-    client.write_all(b"INCR b\r\n").await.unwrap();
-    until(|| stage.run("GET b") == "$1\r\n3\r\n").await;
-    assert!(client.try_read(&mut [0]).is_err(), "nothing is on disk yet");
-    stage.shared.on_disk.raise(70);
-    reads(&mut client, "+OK\r\n").await;
-    yield_now().await;
-    assert!(client.try_read(&mut [0]).is_err(), "the second write is not on disk yet");
-    stage.shared.on_disk.raise(100);
-    reads(&mut client, "+OK\r\n:3\r\n").await;
-    drop(client);
-    ends(served).await;
-}
-
-#[tokio::test]
-async fn who_has_said_goodbye_gets_its_last_replies_when_they_are_on_disk() {
-    let stage = Stage::new(Config::default());
-    let (mut connection, _, mut client) = stage.connect();
-    client.write_all(b"SET a 1\r\n").await.unwrap();
-    execute_until_on_disk(&mut connection, 7).await;
-    client.write_all(b"QUIT\r\n").await.unwrap();
-    let served = serve(connection);
-    until(|| stage.run("CLIENT LIST").contains(" cmd=quit ")).await;
-    stage.shared.on_disk.raise(7);
-    reads(&mut client, "+OK\r\n+OK\r\n").await;
-    ends(served).await;
-}
-
-#[tokio::test]
-async fn replies_that_wait_for_the_disk_are_not_charged_to_the_client() {
-    let normal = OutputLimit { hard_bytes: 100_000, soft_bytes: 0, soft_secs: 0 };
-    let client_output_buffer_limit = OutputLimits { normal, ..OutputLimits::default() };
-    let stage = Stage::new(Config { client_output_buffer_limit, ..Config::default() });
-    stage.run(&format!("SET k {}", "x".repeat(60_000)));
-    let (mut connection, _, mut client) = stage.connect();
-    for place in 1..=3 {
-        client.write_all(b"GET k\r\n").await.unwrap();
-        execute_until_on_disk(&mut connection, place).await;
+    stage.run("CONFIG SET notify-keyspace-events El");
+    let mut ends = [stage.connect(), stage.connect()];
+    let lines =
+        ["BLPOP q 0\r\n", "HELLO 3\r\nSUBSCRIBE __keyevent@0__:lpop\r\nLPUSH q a\r\nRESET\r\nQUIT\r\n"];
+    for ((connection, _, client), line) in ends.iter_mut().zip(lines) {
+        client.write_all(line.as_bytes()).await.unwrap();
+        connection.wait(READ_BYTES, usize::MAX).await;
+        while matches!(connection.turn().0, TurnEnd::More) {}
     }
-    let served = serve(connection);
-    stage.shared.on_disk.raise(3);
-    reads(&mut client, &format!("$60000\r\n{}\r\n", "x".repeat(60_000)).repeat(3)).await;
-    drop(client);
-    ends(served).await;
+    let output = String::from_utf8_lossy(ends[1].0.work.as_ref().unwrap().replies.sendable());
+    assert!(output.ends_with(":lpop\r\n$1\r\nq\r\n+RESET\r\n+OK\r\n"), "{output}");
 }
 
 #[tokio::test]
-async fn a_slow_disk_does_not_let_replies_fill_the_memory() {
+async fn a_client_that_reads_a_long_reply_is_not_idle() {
     let stage = Stage::new(Config::default());
-    stage.run(&format!("SET k {}", "x".repeat(HELD_BYTES)));
-    let (mut connection, _, mut client) = stage.connect();
-    client.write_all(b"GET k\r\n").await.unwrap();
-    execute_until_on_disk(&mut connection, 7).await;
-    client.write_all(b"SET last 1\r\n").await.unwrap();
-    let served = serve(connection);
-    for _ in 0..100 {
-        yield_now().await;
-    }
-    assert_eq!(stage.run("EXISTS last"), ":0\r\n");
-    stage.shared.on_disk.raise(7);
-    reads(&mut client, &format!("${HELD_BYTES}\r\n{}\r\n+OK\r\n", "x".repeat(HELD_BYTES))).await;
-    drop(client);
-    ends(served).await;
+    stage.run(&format!("RPUSH list {}", "x".repeat(5_000_000)));
+    let (mut connection, id, mut client) = stage.connect();
+    client.write_all(b"LINDEX list 0\r\n").await.unwrap();
+    connection.wait(READ_BYTES, usize::MAX).await;
+    connection.execute().await;
+    let take_active_ms =
+        || std::mem::take(&mut stage.shared.lock().engine.clients.sessions.get_mut(id).unwrap().active_ms);
+    take_active_ms();
+    connection.send();
+    assert_eq!(take_active_ms(), 0);
+    tokio::spawn(async move { connection.serve().await });
+    client.read_exact(&mut vec![0; 2_000_000]).await.unwrap();
+    assert!(take_active_ms() > 0);
 }
 
 #[tokio::test]
@@ -422,49 +374,6 @@ async fn a_wait_for_a_key_ends_with_its_time_its_client_or_by_order() {
     ends(served).await;
     assert_eq!(stage.run("RPUSH k a"), ":1\r\n");
     assert_eq!(stage.run("LLEN k"), ":1\r\n", "nobody is left to take it");
-}
-
-#[tokio::test]
-async fn answers_events_and_invalidations_wait_for_the_disk_as_replies_do() {
-    for (asks, write, word) in [
-        ("BLPOP k 0", "RPUSH k a", "*2\r\n$1\r\nk\r\n$1\r\na\r\n"),
-        ("SUBSCRIBE __keyevent@0__:set", "SET k v", "*3\r\n$7\r\nmessage\r\n"),
-        (
-            "SUBSCRIBE c",
-            "EVAL \"redis.call('SET', 'k', 1) redis.call('PUBLISH', 'c', 1)\" 0",
-            "*3\r\n$7\r\nmessage\r\n",
-        ),
-        ("HELLO 3\r\nCLIENT TRACKING on BCAST", "SET k v", ">2\r\n$10\r\ninvalidate\r\n"),
-    ] {
-        // No thread syncs the file: the test plays the disk.
-        let dir = tempfile::tempdir().expect("a folder");
-        let config = Config { dir: dir.path().into(), appendonly: true, ..Config::default() };
-        let stage = Stage::new(config);
-        stage.run("CONFIG SET notify-keyspace-events EA appendfsync always");
-        stage.shared.open_file_at_start().expect("the folder can be written");
-        let (connection, id, mut client) = stage.connect();
-        let served = serve(connection);
-        client.write_all(format!("{asks}\r\n").as_bytes()).await.unwrap();
-        until(|| {
-            let core = stage.shared.lock();
-            let session = core.engine.clients.sessions.get(id).unwrap();
-            session.wait.is_some() || session.in_pubsub() || session.tracking.is_some()
-        })
-        .await;
-        if !asks.starts_with("BLPOP") {
-            assert!(within(client.read(&mut [0; 4096])).await.unwrap() > 0, "{asks} is answered");
-        }
-        stage.run(write);
-        until(|| stage.shared.lock().outboxes[&id].memory_usage() == 0).await;
-        yield_now().await;
-        yield_now().await;
-        assert!(client.try_read(&mut [0]).is_err(), "{write} is not on disk yet");
-        let end = stage.shared.lock().engine.replication.feed.stream().end();
-        stage.shared.on_disk.raise(end);
-        reads(&mut client, word).await;
-        drop(client);
-        ends(served).await;
-    }
 }
 
 #[tokio::test]

@@ -168,7 +168,7 @@ impl<S: Socket> Connection<S> {
                 turn = TurnEnd::Close;
                 break;
             }
-            if waiting > most_output {
+            if waiting > most_output || batch.has_mail {
                 break;
             }
         }

@@ -48,6 +48,10 @@ impl Engine {
         if self.clients.holds.any() && self.clients.holds.hold_back(session, command, args) {
             return Err(self.postpone(session, command, reply));
         }
+        // A busy script's messages leave only when it ends, and none may follow the reply to RESET.
+        if self.scripts.is_busy() && command.spec.name == "reset" && self.has_output_for(session.id, 0) {
+            return Err(self.postpone(session, command, reply));
+        }
         let saw_keys = self.running.saw_keys;
         let allowed = match command.spec.accepts(args.len()) {
             true => self.gates(session, command, args).and_then(|()| match session.admission {
