@@ -141,7 +141,7 @@ impl World {
     pub(super) fn has_slots_between_records(&self) -> bool {
         let records: Vec<_> = (0..self.hosts.len()).filter_map(|host| self.newest_record(host)).collect();
         let is_listed = |key| records.iter().any(|record| record.slots.contains(self.first_slot(key)));
-        self.shards.promise.migrations > 0 && !(0..self.shards.keys.len()).all(is_listed)
+        self.shards.promise.has_handed_over && !(0..self.shards.keys.len()).all(is_listed)
     }
 
     /// The hosts that hold a copy of a record's set, in memory or on their disks.

@@ -121,6 +121,7 @@ impl World {
         asked.remove(&name);
         self.trace_engine(host, || format!("{verb:?} of {name:?} is answered {answer:?}"));
         self.shards.promise.migrations += u64::from(verb == Verb::Done);
+        self.shards.promise.has_handed_over |= answer == Answer::Taken || verb == Verb::Done;
         self.with_migrations(host, |all, host| {
             let is_synced = verb == Verb::Sync && answer == Answer::Ok;
             match (verb, answer) {

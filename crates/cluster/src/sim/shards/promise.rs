@@ -59,6 +59,8 @@ pub(super) struct Promise {
     pub chosen: BTreeSet<CopyId>,
     /// A loss was accepted while slots moved, after which even their owner is in doubt.
     pub is_over: bool,
+    /// A source has given slots away, although its migration may never have ended.
+    pub has_handed_over: bool,
     pub replies: u64,
     pub failovers: u64,
     pub migrations: u64,
