@@ -382,7 +382,7 @@ async fn run(
         }
         Err(panic) => return Err(format!("Loading the DB ended by a fault of this program: {panic}")),
     }
-    // The bus speaks of this node's copy from its first message on.
+    // The bus must know this node's copy before it says that the node has loaded.
     shared.lock().recall_insync(memory, copy);
     if let Some(member) = member {
         member.data_loaded(&shared);

@@ -161,7 +161,9 @@ impl Core {
     /// Restores the in-sync state after the node has loaded its files, which hold `copy` if there is one.
     pub(crate) fn recall_insync(&mut self, memory: Memory, copy: Option<CopyId>) {
         let engine = &mut self.engine;
-        if let Some(copy) = copy {
+        // A node that has lost `nodes.conf` has left its shard's set. Its data may change without the set's knowledge.
+        let is_same_shard = memory.terms.shard == engine.replication.feed.insync.terms().shard;
+        if let Some(copy) = copy.filter(|_| is_same_shard) {
             notice!("The disk has all that copy {copy} has acknowledged: this node goes on as that copy");
             engine.replication.feed.insync.replace_copy(copy);
         }
