@@ -77,6 +77,7 @@ impl Cluster {
     pub fn set_loading(&mut self, now: Now, loading: bool) {
         self.look_at_clock(now);
         self.state.loading = loading;
+        self.note_own_data();
         self.finish();
     }
 

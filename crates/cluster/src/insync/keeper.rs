@@ -52,6 +52,7 @@ pub(super) struct Peer {
     pub appointed: u64,
     pub misses_master: bool,
     pub resigns: bool,
+    pub loads: bool,
     pub held: Option<Held>,
 }
 
@@ -163,9 +164,9 @@ impl Cluster {
         if note.shard == self.shard() {
             let own = &mut self.insync.own;
             own.promised_elsewhere = own.promised_elsewhere.max(note.promised);
-            let Note { seat, misses_master, resigns, held, .. } = *note;
+            let Note { seat, misses_master, resigns, loads, held, .. } = *note;
             let appointed = note.record.as_ref().map_or(0, |record| record.appointed);
-            let peer = Peer { at: self.now.ms, seat, appointed, misses_master, resigns, held };
+            let peer = Peer { at: self.now.ms, seat, appointed, misses_master, resigns, loads, held };
             own.peers.insert(self.members[sender].id, peer);
         }
     }
@@ -188,6 +189,7 @@ impl Cluster {
             told: kept.told,
             misses_master: kept.in_force().is_some_and(|record| self.misses_master(shard, record)),
             resigns: self.insync.resigns,
+            loads: self.state.loading,
             held: me.map(|me| Held {
                 copy: me.copy,
                 sealed_in: if me.is_sealed { me.terms.epoch } else { 0 },

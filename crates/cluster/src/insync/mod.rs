@@ -46,7 +46,7 @@ use keeper::Kept;
 pub use note::{Marks, Mode, Note, ShardRecord};
 #[cfg(test)]
 pub(crate) use note::{Verb, tests::sample as sample_note};
-use redoubt_insync::{Order, Settings, Summary};
+use redoubt_insync::{Order, Settings, State, Summary};
 
 use crate::id::NodeId;
 use crate::manual_failover::HandOver;
@@ -131,11 +131,17 @@ impl Cluster {
     pub fn set_summary(&mut self, now: Now, summary: Option<Summary>) {
         self.look_at_clock(now);
         self.insync.summary = summary;
-        (self.insync.dirty, self.state.dirty) = (true, true);
+        self.state.dirty = true;
+        self.note_own_data();
+        self.finish();
+    }
+
+    /// Has our shard told that the state of this node's data has changed.
+    pub(crate) fn note_own_data(&mut self) {
+        self.insync.dirty = true;
         if let Some(kept) = self.insync.kept.get_mut(&self.members[self.me].shard) {
             kept.spread_now();
         }
-        self.finish();
     }
 
     /// Whether only a record may change the roles and the slots of this node's shard.
@@ -220,7 +226,7 @@ impl Cluster {
         at <= self.now.ms
     }
 
-    /// Learns from the engine which record was told, and tells it of an end of the set that it has missed.
+    /// Learns from the engine which record was told, and tells it of a beginning or an end of the set that it has missed.
     fn take_summary(&mut self) {
         let Some(Summary { terms, wish, .. }) = self.summary() else { return };
         let (terms, shard) = (*terms, self.shard());
@@ -230,6 +236,16 @@ impl Cluster {
         self.keep(shard);
         if terms.shard == shard_number(shard) {
             self.note_told(shard, terms.epoch);
+        }
+        // A master that has lost both files about its set hears of it only from other nodes.
+        let told = self.keep(shard).told;
+        if let Some(record) = self.record().filter(|record| !record.is_first || told >= record.epoch)
+            && self.members[self.me].is_master()
+            && record.settings.is_on()
+            && record.epoch > terms.epoch
+            && self.summary().is_some_and(|me| me.state == State::Off && me.copy != record.master.copy)
+        {
+            self.assign_duty(Duty::Learn { epoch: record.epoch, settings: record.settings });
         }
         let end = self.own_kept().and_then(Kept::ended).cloned();
         let Some(end) = end.filter(|end| terms.settings.is_on() && end.epoch > terms.epoch) else {

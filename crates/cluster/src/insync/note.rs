@@ -111,6 +111,8 @@ pub struct Note {
     pub(crate) misses_master: bool,
     /// The sender wants to give up its seats.
     pub(crate) resigns: bool,
+    /// The sender is loading data, and may turn out to hold another copy than `held`.
+    pub(crate) loads: bool,
     pub(crate) held: Option<Held>,
     pub(crate) record: Option<Arc<ShardRecord>>,
 }
@@ -187,6 +189,7 @@ impl Note {
             told: parse_epoch(told)?,
             misses_master: has("misses"),
             resigns: has("resigns"),
+            loads: has("loads"),
             held: if held == "-" { None } else { Some(Held::parse(held, has("restored"))?) },
             record: match record {
                 [text] => Some(Arc::new(ShardRecord::parse(text)?)),
@@ -200,7 +203,12 @@ impl fmt::Display for Note {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Note { to, shard, step, epoch, seat, promised, told, held, .. } = self;
         let is_restored = held.is_some_and(|held| held.awaits_restore);
-        let flags = [("misses", self.misses_master), ("resigns", self.resigns), ("restored", is_restored)];
+        let flags = [
+            ("misses", self.misses_master),
+            ("resigns", self.resigns),
+            ("loads", self.loads),
+            ("restored", is_restored),
+        ];
         let flags = list_text(flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag));
         let held = list_text(held.map(|held| format!("{}/{}", held.copy, held.sealed_in)));
         let verb = VERBS[self.verb as usize].1;
@@ -218,7 +226,7 @@ pub(crate) mod tests {
     pub fn sample() -> String {
         let [a, b] = ["a", "b"].map(|digit| digit.repeat(40));
         format!(
-            "WRITE {a} {b} 77 9 00000000000000ff 9 7 misses,restored 000000000000000b/7 later 0-99,200-200 \
+            "WRITE {a} {b} 77 9 00000000000000ff 9 7 misses,loads,restored 000000000000000b/7 later 0-99,200-200 \
              9 7 0 1,0,0 500 000000000000000b@{b} 000000000000000a {a}/0000000000000001,{b}/0000000000000002 -"
         )
     }

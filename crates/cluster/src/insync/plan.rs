@@ -138,13 +138,14 @@ impl Cluster {
         let is_manual = matches!(cause, Cause::Forced | Cause::Switchover);
         let mistake = if is_manual { Mistake::FailsOverToSpare } else { Mistake::PromotesOutsider };
         if !base.has(me.copy) && !self.planted.is(mistake) {
-            return match self.member_in_reach(base) {
-                Some(_) => Ok(None),
-                None => Err(format!(
-                    "no member of the set ({}) is in reach with the data that it had. Bring one back. If the data are lost: {WAY_OUT}",
-                    base.holders().map(|holder| self.holder_name(holder)).collect::<Vec<_>>().join(", ")
-                )),
-            };
+            if self.member_in_reach(base).is_some() {
+                return Ok(None);
+            }
+            self.check_none_loads(base)?;
+            return Err(format!(
+                "no member of the set ({}) is in reach with the data that it had. Bring one back, and wait while it answers LOADING. If the data are lost: {WAY_OUT}",
+                base.holders().map(|holder| self.holder_name(holder)).collect::<Vec<_>>().join(", ")
+            ));
         }
         let mut plan = with_present(Purpose::Replace(cause));
         // A node whose disk fails could not claim the slots, and would only keep another member from doing so.
@@ -212,6 +213,19 @@ impl Cluster {
 
     pub(super) fn member_in_reach(&self, base: &ShardRecord) -> Option<Key> {
         self.members_heard(base, 0).first().map(|(key, _)| *key)
+    }
+
+    /// Checks that no node of the set is still loading its files. Only then does it know whether it is a member.
+    fn check_none_loads(&self, base: &ShardRecord) -> Result<(), String> {
+        let loads = |id: &NodeId| self.insync.own.peers.get(id).is_some_and(|peer| peer.loads);
+        let mut loading = base.holders().filter_map(|holder| self.members.find(&holder.addr.filter(loads)?));
+        match loading.find(|key| self.is_in_reach(*key)) {
+            Some(key) => Err(format!(
+                "{} is loading its files, which may have every acknowledged write. Wait for it, or stop it",
+                self.node_name(key)
+            )),
+            None => Ok(()),
+        }
     }
 
     /// This node, and the replicas of the set that can continue from it. One that is ahead needs a full synchronisation.
@@ -343,6 +357,7 @@ impl Cluster {
     /// all of them that are left have to vote, and the record gets new ones.
     pub(super) fn plan_loss(&self, me: &Summary) -> Result<Plan, String> {
         let base = self.record();
+        base.filter(|base| !base.has(me.copy)).map_or(Ok(()), |base| self.check_none_loads(base))?;
         let settings = [me.wish.as_ref().map(|wish| wish.settings), base.map(|base| base.settings)];
         let settings = settings.into_iter().flatten().next().unwrap_or(me.terms.settings);
         let plan = Plan::new(Purpose::Replace(Cause::AcceptLoss), me, settings);

@@ -68,8 +68,8 @@ impl Member {
         self.configure(self.settings);
     }
 
-    /// Handles a record of this shard that reached the node on the bus, and that no leader will tell it: one that was
-    /// in force when the node started, or one that has ended the set.
+    /// Handles a record of this shard that reached the node on the bus, and that no leader will tell it: one that is
+    /// in force although the node's files do not say so, or one that has ended the set.
     pub fn learn_record(&mut self, epoch: u64, settings: Settings) {
         if epoch <= self.terms.epoch || settings.is_on() == self.is_on() {
             return;

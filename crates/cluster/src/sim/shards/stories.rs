@@ -426,3 +426,36 @@ fn a_replaced_target_that_hears_of_the_end_of_its_set_finishes_no_handover() {
     assert!(!world.run_until(world.now + 6000, |world| world.shards.stores[1].is_routed_here(slot)));
     world.become_whole();
 }
+
+#[test]
+fn no_loss_is_accepted_while_a_replica_of_the_set_loads_its_files() {
+    let mut world = World::with_whole_sets(18, plan(1, 2));
+    let member = world.member_of_first_shard();
+    let spare = 3 - member;
+    for host in [0, member] {
+        world.kill(host, false);
+    }
+    world.shards.stores[member].files.claim = None;
+    world.start(member);
+    for (loads, why) in [(true, "is loading its files"), (false, "no member of the set")] {
+        world.ask(member, |bus, now| bus.set_loading(now, loads));
+        world.run_until(world.now + 3000, |_| false);
+        assert!(world.says(spare, "why").contains(why), "{}", world.says(spare, "why"));
+        assert_eq!(world.order(spare, Command::Failover(Takeover::AcceptLoss)), !loads);
+    }
+}
+
+#[test]
+fn a_master_that_has_lost_all_trace_of_its_set_serves_nothing_once_it_hears_of_it() {
+    let sets = plan(1, 2).sets.map(|sets| Sets { durable: 1.0, ..sets });
+    let mut world = World::with_whole_sets(19, Plan { sets, ..plan(1, 2) });
+    for host in [world.member_of_first_shard(), 0] {
+        world.kill(host, true);
+    }
+    let files = &mut world.shards.stores[0].files;
+    (files.directives, files.terms, files.claim, files.records) = Default::default();
+    world.start(0);
+    world.run_until(world.now + 1000, |_| false);
+    assert!(world.shards.stores[0].member.is_waiting());
+    world.become_whole();
+}
