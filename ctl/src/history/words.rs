@@ -58,7 +58,7 @@ fn of_failover(failover: &Failover) -> String {
         Some(Cause::Switchover) => " in a planned switchover",
         Some(Cause::Forced) => " in a forced failover",
         Some(Cause::Takeover) => " by CLUSTER FAILOVER TAKEOVER",
-        Some(Cause::AcceptLoss) => " by SENTINEL FAILOVER ACCEPT-LOSS",
+        Some(Cause::AcceptLoss) => " by a failover with ACCEPT-LOSS",
         None if *was_down => ", which a witness saw down (the leader's record is missing)",
         None => " for an unknown cause (the leader's record is missing)",
     };
