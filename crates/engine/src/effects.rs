@@ -246,9 +246,15 @@ impl Effects {
     pub fn clear(&mut self) {
         debug_assert_eq!(self.unit_effects, 0, "taken in the middle of a unit");
         self.bytes.clear();
-        // Shrink the buffer, so that one long value does not count against `maxmemory` for ever.
+        // Shrink the buffer, so that one long value does not take its memory for ever.
         self.bytes.shrink_to(4 << 20);
         self.parts.clear();
+    }
+
+    /// The bytes of the buffers, used or not.
+    #[inline]
+    pub fn memory_usage(&self) -> usize {
+        self.bytes.capacity() + self.parts.capacity() * size_of::<Stretch>()
     }
 
     /// Whether there are no effects to take.

@@ -156,8 +156,8 @@ impl Engine {
     }
 
     /// Bytes in use that `maxmemory` does not bound: what slow readers keep of the stream beyond the backlog's size,
-    /// what a slow snapshot keeps of old values, and the pushes of the running batch. An eviction adds to each, so
-    /// evicting for them would empty the dataset.
+    /// what a slow snapshot keeps of old values, and the pushes and effects of the running batch. An eviction adds to
+    /// each, so evicting for them would empty the dataset.
     ///
     /// Nor does it bound what clients hold beyond `maxmemory-clients`, which is about to be freed, or buffers that no client uses.
     pub fn not_counted_for_evict(&self) -> usize {
@@ -167,6 +167,7 @@ impl Engine {
             + self.clients_limit().map_or(0, |limit| self.cached_bytes(limit).1)
             + self.dataset.keyspace.held_by_cut()
             + self.output_bytes()
+            + self.effects.memory_usage()
             + self.replication.ahead_bytes as usize
     }
 
@@ -349,6 +350,22 @@ mod tests {
     }
 
     #[test]
+    fn nothing_is_evicted_for_the_effects_of_earlier_evictions() {
+        let _turn = TURN.lock().unwrap();
+        USED.store(0, Relaxed);
+        let (mut e, c) = engine(MaxmemoryPolicy::AllkeysLru);
+        (0..100).for_each(|n| drop(run(&mut e, c, 0, &format!("SET {n:0100} v"))));
+        e.effects.set_wanted(true);
+        USED.store(3000, Relaxed);
+        run(&mut e, c, 0, "GET k");
+        let evicted = e.figures.stats.evicted_keys;
+        assert!((1..50).contains(&evicted) && e.effects.bytes().len() > 1000);
+        USED.store(1000 + e.effects.bytes().len(), Relaxed);
+        run(&mut e, c, 0, "GET k");
+        assert_eq!(e.figures.stats.evicted_keys, evicted);
+    }
+
+    #[test]
     fn nothing_is_evicted_for_what_a_slow_replica_keeps_of_the_stream() {
         let _turn = TURN.lock().unwrap();
         USED.store(0, Relaxed);
@@ -360,7 +377,7 @@ mod tests {
         backlog.set_size_limit(0);
         let _lagging = backlog.reader(backlog.end());
         run(&mut e, c, 0, "SET key 1");
-        assert_eq!(e.not_counted_for_evict(), 0);
+        assert_eq!(e.not_counted_for_evict(), e.effects.memory_usage());
         let size = backlog.size_limit() as usize;
         backlog.append(&vec![b'x'; 3 * size]);
         assert!(e.not_counted_for_evict() >= 2 * size);
