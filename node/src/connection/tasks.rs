@@ -39,8 +39,7 @@ impl Shared {
             },
             Task::SaveFlushed => {
                 let shared = self.clone();
-                // If the scheduled save fails, or finds a snapshot in progress, it stays scheduled.
-                let _ = blocking(move || shared.save(true)).await;
+                blocking(move || shared.save_flushed()).await;
             }
             Task::Bgsave { schedule } => match self.background_save() {
                 Ok(()) => reply.simple("Background saving started"),

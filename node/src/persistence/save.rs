@@ -6,7 +6,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use redoubt_engine::config::Config;
 use redoubt_engine::facts::Purpose;
@@ -28,6 +28,9 @@ const RETRY_SECS: i64 = 5;
 
 /// The interval at which a delayed save checks whether the delay still applies, in µs.
 const DELAY_US: u64 = 50_000;
+
+/// The number of pauses in which FLUSHALL waits for another snapshot to end. They double from 1 ms, to 8 s in all.
+const FLUSH_PAUSES: u32 = 13;
 
 /// The error of a save that was called off.
 #[derive(Debug)]
@@ -92,6 +95,18 @@ impl Shared {
     pub fn save(&self, background: bool) -> Result<(), SaveError> {
         let save = self.lock().begin_save()?;
         self.finish_save(save, background)
+    }
+
+    /// Saves after FLUSHALL, once the snapshot that it has called off has ended. Blocks. The save stays scheduled if it
+    /// fails, or if the append-only file is being rewritten, which FLUSHALL does not call off.
+    pub fn save_flushed(&self) {
+        for pause in 0..FLUSH_PAUSES {
+            let is_busy = matches!(self.save(true), Err(SaveError::Busy));
+            if !is_busy || self.lock().engine.figures.facts.persistence.cuts_for(Purpose::Rewrite) {
+                return;
+            }
+            std::thread::sleep(Duration::from_millis(1 << pause));
+        }
     }
 
     /// Starts to write the current dataset to the RDB file in the background. When this returns, everybody sees the
@@ -362,6 +377,20 @@ pub struct StreamPosition {
 mod tests {
     use super::*;
     use crate::testing::Stage;
+
+    #[tokio::test]
+    async fn the_save_of_flushall_waits_for_the_one_that_it_has_called_off() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let config =
+            Config { dir: dir.path().into(), rdb_key_save_delay_us: 10_000_000, ..Config::default() };
+        let stage = Stage::new(config);
+        stage.run("SET k v");
+        stage.shared.background_save().expect("no other is under way");
+        stage.run("FLUSHALL");
+        stage.shared.save_flushed();
+        let scheduled = stage.shared.lock().snapshot_points.save_waits;
+        assert!(!scheduled && dir.path().join("dump.rdb").exists());
+    }
 
     #[tokio::test]
     async fn a_flushall_during_the_last_moments_of_a_save_is_saved_as_well() {
