@@ -62,7 +62,7 @@ fn with_netns_both_modes_lose_writes_in_a_partition_and_the_verdict_names_the_se
         assert_eq!(round.findings.lost > 0, series.target_sync_replicas == 0, "{}", round.folder);
         assert_eq!(round.requests.iter().filter(|point| point.is_lost).count(), round.findings.lost);
     }
-    assert!(read(&scratch, "run/report.json").contains("with `target-sync-replicas 1`, which lost none"));
+    assert!(read(&scratch, "run/report.json").contains("`target-sync-replicas 1`, which lost none"));
 }
 
 #[test]

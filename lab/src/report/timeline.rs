@@ -34,13 +34,18 @@ pub fn render(series: &[Column<'_>]) -> Markup {
         to_ms: rounds().map(|shown| shown.round.duration_ms - shown.zero_ms).fold(1.0, f64::max),
         latency: LatencyScale::around(succeeded.map(|point| point.latency_ms)),
     };
+    // Systems differ a hundredfold in these phases, so only the bars of one system share a scale.
+    let scale_ms = |system: &str| {
+        let of_system = drawn.iter().filter(|(column, _)| column.system == system);
+        of_system.map(|(_, shown)| after_detection_ms(shown)).fold(0.0, f64::max)
+    };
     html! {
         .timelines {
             @for (column, shown) in &drawn {
                 figure.(column.class()) {
                     h3 { span.badge { (column.side()) } " " (column.mode_name()) " " small { (column.deployment) " · round " (shown.number) } }
                     (Timeline { axes: &axes, shown }.plot(DOTS / drawn.len()))
-                    (legend(shown))
+                    (legend(shown, scale_ms(column.system)))
                 }
             }
         }
@@ -175,7 +180,7 @@ fn band(name: &str, content: &Markup) -> Markup {
     html! { svg.band { text.left x="-8" y="50%" { (name) } (canvas(content)) } }
 }
 
-fn legend(shown: &Shown<'_>) -> Markup {
+fn legend(shown: &Shown<'_>, scale_ms: f64) -> Markup {
     html! {
         figcaption.legend {
             (losses(shown))
@@ -186,7 +191,7 @@ fn legend(shown: &Shown<'_>) -> Markup {
             @if shown.round.outages.len() > 1 {
                 span { i.outage {} (if shown.round.phases.is_some() { "Other outages" } else { "Outages of all key ranges" }) }
             }
-            (enlarged(shown))
+            (enlarged(shown, scale_ms))
             @if shown.round.faults.len() > 1 {
                 .letters {
                     @for (letter, name) in ('A'..='Z').zip(&shown.faults) { span { b { (letter) } " " (clipped(name, 60)) } }
@@ -212,14 +217,17 @@ fn losses(shown: &Shown<'_>) -> Markup {
     }
 }
 
-/// The phases after detection on a scale of their own, since detection usually takes nearly all of the bar in the plot.
-fn enlarged(shown: &Shown<'_>) -> Markup {
-    let total_ms: f64 = shown.phases_ms.iter().skip(1).sum();
-    if total_ms <= 0.0 {
+fn after_detection_ms(shown: &Shown<'_>) -> f64 {
+    shown.phases_ms.iter().skip(1).sum()
+}
+
+/// The phases after detection on a scale up to `scale_ms`, since detection usually takes nearly all of the bar in the plot.
+fn enlarged(shown: &Shown<'_>, scale_ms: f64) -> Markup {
+    if after_detection_ms(shown) <= 0.0 {
         return html! {};
     }
-    let step = round_step((total_ms / 4.0).max(1.0));
-    let steps = (total_ms / step).ceil();
+    let step = round_step((scale_ms / 4.0).max(1.0));
+    let steps = (scale_ms / step).ceil();
     let ticks = (0..=steps as u32).map(f64::from).map(|at| (at / steps, format!("{} ms", number(at * step))));
     html! {
         .enlarged {

@@ -93,18 +93,24 @@ fn choice(own: &[&Column<'_>]) -> String {
     if own.iter().all(|column| is_lossless(column)) {
         return format!("choose {mode}{setting}, {reason}");
     }
+    // The set alone prevents the loss then, so a preference for one mode needs a reason of its own.
+    if target > 0 && sound.len() == 2 && mode != EITHER {
+        return format!("choose `target-sync-replicas {target}`, which lost none, and {mode} {reason}");
+    }
     format!(
         "choose {mode}{setting}, which lost none{}",
         if untried { ", or try `target-sync-replicas 1`" } else { "" }
     )
 }
 
+const EITHER: &str = "either mode";
+
 /// The better of two modes, and the reason.
 fn better(one: &Column<'_>, other: &Column<'_>) -> (String, String) {
     let longest = [one, other].map(|column| column.figure(&OUTAGE).map_or(0.0, |outage| outage.max));
     let longest = longest[0].max(longest[1]);
     if longest < NOTICEABLE_MS {
-        return ("either mode".into(), format!("since neither paused for more than {} ms", number(longest)));
+        return (EITHER.into(), format!("since neither paused for more than {} ms", number(longest)));
     }
     let wins = |metric: &Metric, gain: &str, unit: &str| {
         [(one, other), (other, one)].into_iter().find_map(|(winner, loser)| {
@@ -118,7 +124,7 @@ fn better(one: &Column<'_>, other: &Column<'_>) -> (String, String) {
         .or_else(|| wins(&UNSUCCESSFUL, "fewer failed requests", "%"));
     winner.unwrap_or_else(|| {
         (
-            "either mode".into(),
+            EITHER.into(),
             format!("since neither outage is clearly shorter ({} and {})", outage(one), outage(other)),
         )
     })
@@ -189,6 +195,10 @@ mod tests {
              `target-sync-replicas 1`, which lost none."
         );
         assert!(!verdict(&four([0; 4])).contains("target-sync-replicas"));
+        let mut all = four([287, 27, 0, 0]);
+        all[3] = series(Cluster, 1, &[500; 3], 0);
+        let end = "which lost none, and Cluster mode for its shorter outage (500 ms against 1,000 ms).";
+        assert!(verdict(&all).ends_with(end), "{}", verdict(&all));
     }
 
     #[test]
