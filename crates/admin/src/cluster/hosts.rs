@@ -51,6 +51,12 @@ impl Layout {
         risks
     }
 
+    /// Makes the next step choose a replica that `is_preferred`, among those of a shard that would do.
+    pub fn prefer(&mut self, is_preferred: impl Fn(usize) -> bool) -> &mut Layout {
+        self.shards.iter_mut().for_each(|shard| shard[1..].sort_by_key(|node| !is_preferred(*node)));
+        self
+    }
+
     /// Makes one step towards spreading each shard over hosts. Returns the replicas that change their master, each with
     /// its new master.
     pub fn part_replicas(&mut self) -> Option<Vec<(usize, usize)>> {
@@ -157,6 +163,15 @@ impl Layout {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_shard_gives_its_preferred_replica_away() {
+        for spare in [1, 2] {
+            let hosts = ["a", "b", "c", "d"].map(String::from).into();
+            let mut layout = Layout { hosts, shards: vec![vec![0, 1, 2], vec![3]], has_sets: true };
+            assert_eq!(layout.prefer(|node| node == spare).part_replicas(), Some(vec![(spare, 3)]));
+        }
+    }
 
     fn hosts(letters: &str) -> Vec<String> {
         letters.chars().map(String::from).collect()

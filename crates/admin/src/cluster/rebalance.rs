@@ -7,6 +7,8 @@ use super::args::Rebalance;
 use super::survey::{Node, Survey};
 use super::transfer::{self, Plan};
 use super::{check, shares};
+use crate::deployment::field;
+use crate::link::fields;
 use crate::{Admin, Result};
 
 const REQUEST: &str = "rebalance";
@@ -75,7 +77,9 @@ fn spread(admin: &Admin, survey: &mut Survey) -> Result {
         !admin.dry_run
     };
     loop {
-        if let Some(changes) = layout.part_replicas() {
+        // A shard misses a spare least, and only a member of its in-sync set can take over.
+        let members = members_of_sets(survey)?;
+        if let Some(changes) = layout.prefer(|node| !members.contains(&node)).part_replicas() {
             let mut changed = Vec::new();
             for (replica, master) in changes {
                 let (replica, master) = (&survey.nodes[replica], &survey.nodes[master]);
@@ -86,7 +90,7 @@ fn spread(admin: &Admin, survey: &mut Survey) -> Result {
             }
             changed.into_iter().try_for_each(|replica| until_in_sync(admin, replica))?;
             admin.settle(survey)?;
-        } else if let Some(promotions) = layout.part_masters() {
+        } else if let Some(promotions) = layout.prefer(|node| members.contains(&node)).part_masters() {
             for replica in promotions {
                 if announce(format!("Failing over to {}", survey.nodes[replica])) {
                     let former = survey.nodes[replica].me.master;
@@ -107,6 +111,15 @@ fn spread(admin: &Admin, survey: &mut Survey) -> Result {
         admin.out.say("[OK] Placed so, the cluster survives the loss of any one host.");
     }
     Ok(())
+}
+
+/// The replicas that are in an in-sync set, by their indexes in the survey.
+fn members_of_sets(survey: &Survey) -> Result<Vec<usize>> {
+    let mut ids = String::new();
+    for master in survey.masters() {
+        ids += field(&fields(&master.link.try_call("CLUSTER INSYNC")?), "replicas");
+    }
+    Ok((0..survey.nodes.len()).filter(|node| ids.contains(survey.nodes[*node].me.id.as_str())).collect())
 }
 
 fn until_in_sync(admin: &Admin, replica: &Node) -> Result {
