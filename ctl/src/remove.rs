@@ -45,6 +45,8 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     if !ctl.agree_to(&removal.plan())? {
         return Ok(());
     }
+    let names: Vec<String> = removal.leaving.iter().map(ToString::to_string).collect();
+    let ids: Vec<_> = removal.nodes(true).filter_map(|node| node.id).collect();
     // The question above may have been open for long, and a failover may have made a leaving node the master.
     let deployment = ctl.survey()?;
     let removal = Removal {
@@ -52,6 +54,10 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         deployment: &deployment,
     };
     removal.demand_safety(ctl, &args.host)?;
+    // Nodes that joined after another has died never hear of it, and this survey may have begun at one of them.
+    for id in ids.iter().filter(|id| deployment.nodes.iter().all(|node| node.id != Some(**id))) {
+        removal.forget(ctl, id.as_str())?;
+    }
     match deployment.mode {
         Mode::Cluster => removal.leave_cluster(ctl)?,
         _ => removal.leave_sentinels(ctl)?,
@@ -60,7 +66,6 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         Some(member) => Some(format!("{member} is still a member. If it runs, stop it and run this again.")),
         None => membership::unsettled(now),
     })?;
-    let names: Vec<String> = removal.leaving.iter().map(ToString::to_string).collect();
     ctl.out
         .say(format_args!("[OK] The members that answer have forgotten {}.", printable(&names.join(", "))));
     ctl.out.record("removed", names);
@@ -118,7 +123,7 @@ impl<'a> Removal<'a> {
             return (has_set && staying < 3 && self.leaving.iter().any(|member| member.answers())).then(|| {
                 format!(
                     "Only {staying} nodes would be left, and an in-sync set needs three to survive the loss of one. Add a node \
-                     first, or run `redoubtctl config set target-sync-replicas 0`."
+                     first, or do without failovers: `redoubtctl config set target-sync-replicas 0`."
                 )
             });
         }
@@ -211,14 +216,19 @@ impl<'a> Removal<'a> {
         steps.iter().map(|step| printable(step)).collect()
     }
 
-    fn leave_cluster(&self, ctl: &Ctl) -> Result {
+    /// Makes all nodes of a cluster forget one.
+    fn forget(&self, ctl: &Ctl, id: &str) -> Result {
         let entry = self.nodes(false).find(|node| node.member.answers()).ok_or("No other node answers.")?;
+        ctl.cluster_verb(&["del-node", &entry.member.to_string(), id])
+    }
+
+    fn leave_cluster(&self, ctl: &Ctl) -> Result {
         let mut leaving: Vec<&Node> = self.nodes(true).collect();
         // The replicas of an empty master go first, so that they need not copy another master.
         leaving.sort_by_key(|node| self.deployment.is_master(node));
         for node in leaving {
             let id = node.id.ok_or_else(|| format!("The id of {} is unknown.", node.member))?;
-            ctl.cluster_verb(&["del-node", &entry.member.to_string(), id.as_str()])?;
+            self.forget(ctl, id.as_str())?;
             shut_down(ctl, &node.member)?;
         }
         Ok(())

@@ -78,6 +78,32 @@ async fn one_shard_is_created_switched_grown_and_shrunk() {
     run(&cluster, "cluster del-node @0 @3").await.ends(0, &[]);
     assert_eq!(cluster.nodes[spare].ask::<String>(&["GET", &key_in(0)]).await.unwrap(), "kept");
     whole(&cluster).await;
+
+    let (stray, member) = (cluster.nodes[3].addr(), cluster.nodes[0].addr());
+    run(&cluster, &format!("config {stray},{member} set target-sync-replicas 0 --yes"))
+        .await
+        .ends(0, &["on 3 nodes", "cannot fail over by itself"]);
+    assert!(whole(&cluster).await.contains("config set target-sync-replicas 1"));
+}
+
+#[tokio::test]
+async fn a_dead_node_that_only_one_member_remembers_is_removed() {
+    let shape = Shape { node_timeout_ms: 15_000, ..Shape::of(&node(), 3, 0) };
+    let mut cluster = Cluster::start(&shape, scratch()).await.unwrap();
+    // Surveys after the first begin at the lowest address.
+    let last = (0..3).max_by_key(|node| cluster.nodes[*node].port()).unwrap();
+    let (file, dead) = (cluster.nodes[last].dir().join("nodes.conf"), "d".repeat(40));
+    cluster.nodes[last].terminate().await.unwrap();
+    let known = std::fs::read_to_string(&file).unwrap();
+    std::fs::write(file, format!("{dead} :0@0 master,fail,noaddr - 0 0 0 disconnected\n{known}")).unwrap();
+    cluster.nodes[last].revive().await.unwrap();
+    let removes = async || match run(&cluster, &format!("remove @{last} {dead} --yes")).await {
+        Run { code: 0, out, .. } => Ok(out),
+        run => Err(format!("{run:?}")),
+    };
+    let out = wait::calmly_until("the cluster serves, and lets the node go", LIMIT, removes).await.unwrap();
+    assert!(out.contains(&format!("have forgotten {dead}")), "{out}");
+    assert!(!cluster.nodes[last].ask::<String>(&["CLUSTER", "NODES"]).await.unwrap().contains(&dead));
 }
 
 #[tokio::test]

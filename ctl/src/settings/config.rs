@@ -273,6 +273,9 @@ fn set(ctl: &Ctl, deployment: &Deployment, args: &Set) -> Result {
     {
         warn(ctl, format!("`{name}` is in milliseconds. With {value}, a short stall causes a failover."));
     }
+    if (name, value.as_str()) == ("target-sync-replicas", "0") && deployment.needs_sets_to_fail_over() {
+        warn(ctl, "Without in-sync sets, a cluster of fewer than three shards cannot fail over by itself.");
+    }
     let shown = if is_secret(name) && !value.is_empty() { "(secret)".into() } else { format!("{value:?}") };
     let plan = [
         format!("Set `{name}` to {shown} on {} {}.", members.len(), kind.name()),

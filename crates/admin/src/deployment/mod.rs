@@ -233,6 +233,11 @@ impl Deployment {
         !self.master_of(node.shard).member.info.get("insync_set").is_empty()
     }
 
+    /// Whether this is a cluster with too few masters for a usual election after the loss of one.
+    pub fn needs_sets_to_fail_over(&self) -> bool {
+        self.mode == Mode::Cluster && self.masters().filter(|master| self.serves(master)).count() < 3
+    }
+
     /// The replies of SENTINEL INSYNC or CLUSTER INSYNC about a shard. In a cluster a master that serves knows best, so
     /// its reply stands alone.
     pub fn set_reports(&self, shard: usize) -> Vec<(&Member, &Fields)> {

@@ -61,10 +61,12 @@ pub fn survey(admin: &Admin, entry: &Entry) -> Result<Deployment> {
     Ok(deployment)
 }
 
-/// Returns the first address at which a member answers, with what it says.
+/// Returns the first address at which a member answers, with what it says. A cluster node that knows no other and has no
+/// slot comes last, since it may have lost its files or been removed.
 fn enter(prober: &Prober, entry: &Entry) -> Result<(Address, Introduction)> {
     let mut jobs = Jobs::new(entry.silence.max(FIRST_ANSWER));
     let (mut untried, mut errors) = (entry.addresses.iter().cloned(), BTreeMap::new());
+    let mut stray = None;
     loop {
         let result = match untried.next() {
             Some(address) => {
@@ -79,13 +81,21 @@ fn enter(prober: &Prober, entry: &Entry) -> Result<(Address, Introduction)> {
             },
         };
         match result {
+            Some((Ok(introduction), address)) if is_stray(&introduction) => {
+                stray.get_or_insert((address, introduction));
+            }
             Some((Ok(introduction), address)) => return Ok((address, introduction)),
             Some((Err(error), address)) => drop(errors.insert(address, error)),
             None => {}
         }
     }
     let error = |address: &Address| errors.get(address).cloned().unwrap_or_else(|| is_silent(address));
-    Err(crate::terminal::joined(entry.addresses.iter().take(10).map(error), "\n"))
+    stray.ok_or_else(|| crate::terminal::joined(entry.addresses.iter().take(10).map(error), "\n"))
+}
+
+fn is_stray(introduction: &Introduction) -> bool {
+    let Introduction::Cluster(_, view) = introduction else { return false };
+    view.len() == 1 && view.values().all(|me| me.ranges.is_empty())
 }
 
 fn is_silent(address: &Address) -> String {

@@ -61,7 +61,7 @@ fn judge_member(member: &Member, kind: &str, found: &mut Found) {
     match &member.absence {
         Some(Absence::Down(why)) => {
             let (gravity, name) = if is_master { (Outage, "master-down") } else { (Degraded, "member-down") };
-            let first = if is_master { "Wait for the failover, or start it" } else { "Start it" };
+            let first = if is_master { "Start it unless a failover follows" } else { "Start it" };
             let when = if is_master { " once a replica has taken over" } else { "" };
             let fix = format!(
                 "{first}, and see its log. If it is gone for good, run `redoubtctl remove {member}`{when}."

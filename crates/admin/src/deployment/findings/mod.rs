@@ -102,6 +102,8 @@ fn judge_hosts(deployment: &Deployment, found: &mut Found) {
     if !losses.of(|_| false).is_harmless() {
         return;
     }
+    let lacks_sets = deployment.needs_sets_to_fail_over()
+        && !deployment.masters().any(|master| deployment.has_set(master));
     for host in deployment.hosts() {
         let loss = losses.of_host(host);
         if loss.is_harmless() {
@@ -111,6 +113,10 @@ fn judge_hosts(deployment: &Deployment, found: &mut Found) {
         let fix = match (found.0.iter().any(|other| other.gravity < Gravity::Risk), deployment.mode) {
             (true, _) => "Fix the findings above first: a member that is out of order may be the cause.",
             (false, _) if !deployment.paused().is_empty() => "End the pause first, with `redoubtctl resume`.",
+            (false, _) if lacks_sets => {
+                "Fewer than three shards fail over only with in-sync sets, on three hosts. Run `redoubtctl config set \
+                 target-sync-replicas 1`, or add shards with `redoubtctl add --shard`."
+            }
             (false, super::Mode::Cluster) => {
                 "Run `redoubtctl cluster rebalance HOST:PORT --spread`. With fewer than three hosts, or a master \
                  without a replica, first add nodes with `redoubtctl add`."
