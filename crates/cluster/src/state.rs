@@ -169,7 +169,8 @@ impl Cluster {
         if ok && self.members[self.me].is_master() && !is_guarded {
             let rejoin_delay = timeout.clamp(*AFTER_RETURN_MS.start(), *AFTER_RETURN_MS.end());
             let from = self.state.returned_at.map_or(0, |at| at + rejoin_delay);
-            let from = if self.state.ok { from } else { from.max(self.state.started_at + AFTER_START_MS) };
+            let is_confirmed = self.state.ok || self.state.was_elected;
+            let from = if is_confirmed { from } else { from.max(self.state.started_at + AFTER_START_MS) };
             if now < from {
                 ok = false;
                 self.state.due = self.state.due.min(from);

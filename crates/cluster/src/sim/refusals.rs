@@ -40,6 +40,16 @@ fn a_killed_master_is_replaced_right_after_the_limit() {
 }
 
 #[test]
+fn a_replica_that_is_elected_right_after_its_start_serves_at_once() {
+    let mut world = World::peaceful(6, hasty(3, 1));
+    world.kill(3, true);
+    world.start(3);
+    world.run_until(world.now + 1000, |_| false);
+    world.kill(0, true);
+    assert!(world.run_until(world.now + LIMIT + 30, is_replaced));
+}
+
+#[test]
 fn a_host_without_power_and_a_stopped_process_get_the_whole_node_timeout() {
     for has_power in [false, true] {
         let mut world = World::peaceful(1, hasty(3, 1));
