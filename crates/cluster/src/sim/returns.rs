@@ -192,6 +192,8 @@ impl World {
     /// In a cluster without faults, starts a host on a copy of another node's files. No node may mistake it for that
     /// node. Two processes under one id could vote twice, so this fault is not mixed with others.
     pub(super) fn run_a_clone(&mut self) {
+        // Nodes agree before all their links are back. Until then, a clone looks like a node that has moved.
+        self.run_until(self.now + self.plan.node_timeout_ms, |_| false);
         let host = self.rng.random_range(0..self.hosts.len());
         let original = (host + self.rng.random_range(1..self.hosts.len())) % self.hosts.len();
         let (id, ip) = (self.id(original), self.plan.ip(host));
