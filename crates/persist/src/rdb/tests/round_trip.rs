@@ -51,7 +51,9 @@ fn list(texts: &[Vec<u8>]) -> List {
 
 fn hash(pairs: &[(Vec<u8>, Vec<u8>)]) -> Hash {
     let mut hash = Hash::new();
-    for (field, value) in pairs {
+    // Set each field once: a hash whose long value was overwritten stays a table, but loads as a listpack.
+    let mut seen = std::collections::BTreeSet::new();
+    for (field, value) in pairs.iter().filter(|(field, _)| seen.insert(field)) {
         hash.set(field, value, &options().limits.hash);
     }
     hash
