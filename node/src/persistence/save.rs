@@ -29,8 +29,8 @@ const RETRY_SECS: i64 = 5;
 /// The interval at which a delayed save checks whether the delay still applies, in µs.
 const DELAY_US: u64 = 50_000;
 
-/// The number of pauses in which FLUSHALL waits for another snapshot to end. They double from 1 ms, to 8 s in all.
-const FLUSH_PAUSES: u32 = 13;
+/// The number of FLUSHALL's attempts to save. The pauses between them double, to 8 s in all.
+const FLUSH_ATTEMPTS: u32 = 13;
 
 /// The error of a save that was called off.
 #[derive(Debug)]
@@ -98,14 +98,20 @@ impl Shared {
     }
 
     /// Saves after FLUSHALL, once the snapshot that it has called off has ended. Blocks. The save stays scheduled if it
-    /// fails, or if the append-only file is being rewritten, which FLUSHALL does not call off.
+    /// fails, if the node loads, or if the append-only file is being rewritten, which FLUSHALL does not call off.
     pub fn save_flushed(&self) {
-        for pause in 0..FLUSH_PAUSES {
-            let is_busy = matches!(self.save(true), Err(SaveError::Busy));
-            if !is_busy || self.lock().engine.figures.facts.persistence.cuts_for(Purpose::Rewrite) {
+        for attempt in 0..FLUSH_ATTEMPTS {
+            std::thread::sleep(Duration::from_millis((1 << attempt) - 1));
+            let mut core = self.lock();
+            let rewrites = core.engine.figures.facts.persistence.cuts_for(Purpose::Rewrite);
+            if rewrites || core.engine.dataset.loading != Loading::No {
                 return;
             }
-            std::thread::sleep(Duration::from_millis(1 << pause));
+            if let Ok(save) = core.begin_save() {
+                drop(core);
+                let _ = self.finish_save(save, true);
+                return;
+            }
         }
     }
 
@@ -387,6 +393,11 @@ mod tests {
         stage.run("SET k v");
         stage.shared.background_save().expect("no other is under way");
         stage.run("FLUSHALL");
+        stage.shared.lock().engine.dataset.loading = Loading::Exclusive;
+        stage.shared.save_flushed();
+        let scheduled = stage.shared.lock().snapshot_points.save_waits;
+        assert!(scheduled, "half a dataset must not be saved");
+        stage.shared.lock().engine.dataset.loading = Loading::No;
         stage.shared.save_flushed();
         let scheduled = stage.shared.lock().snapshot_points.save_waits;
         assert!(!scheduled && dir.path().join("dump.rdb").exists());
