@@ -23,7 +23,6 @@ const FLAGS: [(&str, &str); 6] = [
 ];
 
 // This struct has no doc comment, because that would become the help text of every command that has these flags.
-#[allow(missing_docs)]
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "TLS")]
 pub struct TlsFlags {

@@ -91,7 +91,6 @@ fn is_known_version(version: u32) -> bool {
 }
 
 /// Record types that are not keys.
-#[expect(missing_docs, reason = "the names are those of the format")]
 pub mod opcode {
     /// Valkey's record of a slot import, or since Redis's version 13 a module's metadata of a key.
     pub const SLOT_IMPORT_OR_KEY_META: u8 = 243;
@@ -110,7 +109,6 @@ pub mod opcode {
 }
 
 /// The RDB type numbers of values.
-#[expect(missing_docs, reason = "the names are those of the format")]
 pub mod kind {
     pub const STRING: u8 = 0;
     pub const LIST: u8 = 1;

@@ -6,7 +6,6 @@ use crate::resp::reply::Protocol;
 
 /// The fields of a CLIENT LIST line, in order. Times are in seconds, sizes in bytes.
 #[derive(Clone, Debug)]
-#[expect(missing_docs, reason = "the fields are those of the line")]
 pub struct ClientLine<'a> {
     pub id: u64,
     pub addr: &'a str,
