@@ -22,6 +22,22 @@ pub enum Mode {
     Cluster,
 }
 
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum AppendFsync {
+    /// Once a second, so a power cut of all hosts may cost a second or two of writes
+    #[default]
+    Everysec,
+    /// Before each reply, so a power cut costs no acknowledged write, and each write waits for the disk
+    Always,
+}
+
+impl AppendFsync {
+    fn is_default(&self) -> bool {
+        *self == AppendFsync::default()
+    }
+}
+
 #[derive(Clone, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Blueprint {
@@ -36,6 +52,9 @@ pub struct Blueprint {
     /// The limit of each node, in bytes.
     pub maxmemory: Option<u64>,
     pub appendonly: bool,
+    /// The default is left out, so that the versions without this choice can read the file.
+    #[serde(default, skip_serializing_if = "AppendFsync::is_default")]
+    pub appendfsync: AppendFsync,
     pub tls: bool,
     pub passwords: Option<Passwords>,
     /// A cluster has no Sentinels.

@@ -9,7 +9,7 @@ use redoubt_wire::directives::memory_text;
 use redoubt_wire::quoting::quote;
 use serde_json::json;
 
-use super::blueprint::{Blueprint, Host, Sentinels, VirtualIp};
+use super::blueprint::{AppendFsync, Blueprint, Host, Sentinels, VirtualIp};
 
 pub const BLUEPRINT: &str = "deployment.json";
 pub const CA_CERTIFICATE: &str = "ca.crt";
@@ -25,7 +25,7 @@ const PEER_NAME: &str = "member.redoubt.internal";
 const CERTIFICATE_LIFE: Duration = Duration::from_secs(3650 * 86_400);
 const TLS_FOLDER: &str = "/etc/redoubt/tls";
 /// The time after which a master's host that refuses connections counts as down. systemd restarts a node much later.
-const DOWN_ON_REFUSED_MS: u64 = 500;
+const DOWN_ON_REFUSED_MS: u64 = 50;
 
 /// The least rights of each user, as in `docs/security.md`.
 pub const RIGHTS: [(&str, &str); 7] = [
@@ -219,9 +219,13 @@ impl Writer<'_> {
             );
         }
         if blueprint.appendonly {
+            let (cost, fsync) = match blueprint.appendfsync {
+                AppendFsync::Everysec => ("a second or two of writes; with `always`, none", "everysec"),
+                AppendFsync::Always => ("no acknowledged write", "always"),
+            };
             text.add(
-                "A power cut costs this node a second or two of writes; with `always`, none (docs/persistence.md).",
-                ["appendonly yes", "appendfsync everysec"],
+                &format!("A power cut costs this node {cost} (docs/persistence.md)."),
+                ["appendonly yes", &format!("appendfsync {fsync}")],
             );
         }
         if let Some(limit) = blueprint.maxmemory {

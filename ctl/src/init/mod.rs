@@ -12,7 +12,7 @@ mod tests;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
-use blueprint::{Blueprint, Host, Mode, Passwords, Sentinels, VirtualIp};
+use blueprint::{AppendFsync, Blueprint, Host, Mode, Passwords, Sentinels, VirtualIp};
 use clap::value_parser;
 use redoubt_admin::Result;
 use redoubt_admin::terminal::joined;
@@ -84,6 +84,9 @@ struct Choices {
     /// on the next one
     #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..))]
     http_port: Option<u16>,
+    /// When a node flushes its append-only file to the disk [default: everysec]
+    #[arg(long, value_name = "WHEN", conflicts_with = "no_appendonly")]
+    appendfsync: Option<AppendFsync>,
     /// Ask for no passwords
     #[arg(long)]
     no_passwords: bool,
@@ -195,6 +198,7 @@ impl Choices {
             http_port: self.http_port,
             maxmemory,
             appendonly: !self.no_appendonly,
+            appendfsync: self.appendfsync.unwrap_or_default(),
             tls: !self.no_tls,
             passwords: (!self.no_passwords).then(Passwords::random),
             sentinels,

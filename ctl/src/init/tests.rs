@@ -65,7 +65,7 @@ fn each_flag_takes_its_lines_away() {
         ("--no-appendonly", "\nappendonly yes"),
         ("--no-maxmemory", "\nmaxmemory "),
         ("--no-in-sync", "\ntarget-sync-replicas 1"),
-        ("--no-down-on-refused", "\nsentinel down-on-refused "),
+        ("--no-down-on-refused", "\nsentinel down-on-refused mymaster 50\n"),
     ] {
         for (flags, expected) in
             [("--mode sentinel".into(), true), (format!("--mode sentinel {flag}"), false)]
@@ -91,9 +91,23 @@ fn a_cluster_has_in_sync_sets_and_heeds_refusals_unless_a_flag_says_otherwise() 
         let files = contents(folder.path());
         let nodes: Vec<_> = files.values().filter(|text| text.contains("\ncluster-enabled yes")).collect();
         assert_eq!(nodes.len(), 3 * ports, "{flags}");
-        for line in ["\ntarget-sync-replicas 1", "\ncluster-down-on-refused "] {
+        for line in ["\ntarget-sync-replicas 1", "\ncluster-down-on-refused 50\n"] {
             assert!(nodes.iter().all(|text| text.contains(line) == expected), "{flags}: {line}");
         }
+    }
+}
+
+#[test]
+fn a_further_host_flushes_its_file_as_often_as_the_first_ones() {
+    for (flag, expected) in [("", "everysec"), (" --appendfsync always", "always")] {
+        let folder = tempfile::tempdir().unwrap();
+        init(folder.path(), &format!("--mode sentinel{flag} --out @ {HOSTS}")).unwrap();
+        init(folder.path(), "--join @ 10.0.0.4").unwrap();
+        let read = |name: &str| fs::read_to_string(folder.path().join(name)).unwrap();
+        for file in ["10.0.0.1/node-6379.conf", "10.0.0.4/node-6379.conf"] {
+            assert!(read(file).contains(&format!("\nappendfsync {expected}\n")), "{file}");
+        }
+        assert_eq!(read("deployment.json").contains("appendfsync"), !flag.is_empty());
     }
 }
 
@@ -136,6 +150,7 @@ fn what_would_not_work_is_refused_before_anything_is_written() {
         ("cluster --vip 10.0.0.100 HOSTS", "a cluster has none"),
         ("sentinel --one-shard HOSTS", "concerns a cluster"),
         ("cluster --one-shard --no-in-sync HOSTS", "cannot be used with"),
+        ("cluster --appendfsync always --no-appendonly HOSTS", "cannot be used with"),
         ("cluster --join elsewhere HOSTS", "cannot be used with"),
     ] {
         let folder = tempfile::tempdir().unwrap();
