@@ -151,11 +151,18 @@ fn producer_fields(producers: &Producers) -> [(&'static str, u64); 6] {
 }
 
 fn reply_full_group(stream: &Stream, group: &Group, count: usize, reply: &mut Reply) {
-    reply.map(7);
+    let of_nobody = group.consumer(b"").into_iter().flat_map(|nobody| nobody.pending().iter());
+    let released =
+        of_nobody.filter_map(|id| group.pending().get(*id)).filter(|entry| entry.is_released()).count();
+    // Clients made for Redis 7.2 refuse fields that they do not know, so only a group with released entries counts them.
+    reply.map(7 + usize::from(released > 0));
     field("name", reply);
     reply.bulk(group.name());
     reply_progress(stream, group, reply);
     integer_field("pel-count", group.pending().len() as i64, reply);
+    if released > 0 {
+        integer_field("nacked-count", released as i64, reply);
+    }
     field("pending", reply);
     reply.array(group.pending().len().min(count));
     for pending in group.pending().iter().take(count) {

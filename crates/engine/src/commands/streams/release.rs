@@ -129,7 +129,11 @@ mod tests {
         for h in [&mut h, &mut replica] {
             assert_eq!(h.run("XPENDING s g 2 2 1"), "*1\r\n*4\r\n$3\r\n2-0\r\n$0\r\n\r\n:-1\r\n:0\r\n");
             assert!(h.run("XINFO CONSUMERS s g").starts_with("*1\r\n"));
+            assert!(
+                h.run("XINFO STREAM s FULL").contains("pel-count\r\n:2\r\n$12\r\nnacked-count\r\n:1\r\n")
+            );
             assert_eq!(h.run("XCLAIM s g a 99999 1 2 JUSTID"), "*1\r\n$3\r\n2-0\r\n");
+            assert!(!h.run("XINFO STREAM s FULL").contains("nacked-count"));
             assert!(h.run("XINFO CONSUMERS s g").starts_with("*1\r\n"));
         }
     }
