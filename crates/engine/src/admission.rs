@@ -1,10 +1,12 @@
 //! Admission of new clients: which of them get a connection slot, and how long they may keep it without identifying
 //! themselves.
 //!
-//! When `maxclients` is reached, Sentinels, replicas and administrators still have to get in: else a leak of
+//! When `maxclients` is reached, Sentinels, replicas, agents and administrators still have to get in: else a leak of
 //! connections in one application ends in a failover that nobody can stop. So `maxclients-reserved` more clients are
-//! let in *on trial*. A client whose commands show that it is of those three kinds keeps its reserved connection slot.
+//! let in *on trial*. A client whose commands show that it is of those kinds keeps its reserved connection slot.
 //! Any other gets Redis's error, only a moment later.
+
+use redoubt_wire::acl::User;
 
 use crate::Engine;
 use crate::acl::may_change_role;
@@ -39,7 +41,7 @@ impl Engine {
     }
 
     /// Finds a connection slot for a new client. If all reserved slots are taken, the client that has been on trial
-    /// longest loses its slot, or else the administrator who connected first.
+    /// longest loses its slot, or else the administrator who connected first, or else such an agent.
     pub fn find_place(&mut self) -> Option<Admission> {
         let (config, clients) = (&self.settings.config, &self.clients);
         if clients.sessions.len().saturating_sub(clients.reserved.len()) < config.maxclients as usize {
@@ -47,7 +49,8 @@ impl Engine {
         }
         if clients.reserved.len() >= config.maxclients_reserved as usize {
             let is_administrator = |s: &&Session| s.class == Class::Normal && !s.name.starts_with(SENTINEL);
-            let oldest = self.on_trial().chain(self.in_reserved_places().filter(is_administrator)).next()?.id;
+            let others = self.in_reserved_places().filter(is_administrator);
+            let oldest = self.on_trial().next().or_else(|| others.min_by_key(|s| has_no_keys(s.user())))?.id;
             self.take_place_away(oldest);
         }
         Some(Admission::OnTrial)
@@ -88,7 +91,8 @@ impl Engine {
     ) -> Result<(), CommandError> {
         let name = command.full_name.as_str();
         // CONFIG GET does not mark an administrator: some client libraries send it when they connect.
-        if command.has(Flags::ADMIN) && name != "config|get" || is_sentinel(session, command, args) {
+        let is_administrator = command.has(Flags::ADMIN) && name != "config|get";
+        if is_administrator || is_sentinel(session, command, args) || is_agent(session, command) {
             session.admission = Admission::Claimed;
         }
         let passes = match session.admission {
@@ -138,6 +142,16 @@ fn is_sentinel(session: &Session, command: &Command, args: &[&[u8]]) -> bool {
     command.full_name == "client|setname" && args[2].starts_with(SENTINEL) && may_change_role(session.user())
 }
 
+/// Whether the client asks for the role as the agent of a virtual IP does. Libraries ask for it too, but an application's
+/// user has keys and may not change the role.
+fn is_agent(session: &Session, command: &Command) -> bool {
+    command.full_name == "role" && (has_no_keys(session.user()) || may_change_role(session.user()))
+}
+
+fn has_no_keys(user: &User) -> bool {
+    user.selectors().all(|selector| selector.keys().is_empty())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -168,13 +182,15 @@ mod tests {
     }
 
     #[test]
-    fn only_sentinels_replicas_and_administrators_keep_a_reserved_place() {
+    fn only_sentinels_replicas_agents_and_administrators_keep_a_reserved_place() {
         let mut h = full();
-        h.run("ACL SETUSER app on >p ~* +@all -@admin");
+        h.run("ACL SETUSER app on >p ~* +@all -@admin +role");
         for (commands, keeps) in [
             (&["CLIENT SETNAME sentinel-1-cmd"][..], true),
             (&["PING", "REPLCONF listening-port 1"], true),
             (&["CLIENT LIST"], true),
+            (&["INFO replication", "ROLE"], true),
+            (&["AUTH app p", "ROLE"], false),
             (&["HELLO 3", "INFO", "CONFIG GET save"], false),
             (&["AUTH app p", "CLIENT SETNAME sentinel-1-cmd", "CLIENT LIST"], false),
         ] {
@@ -186,6 +202,19 @@ mod tests {
             assert!(h.engine.clients.sessions.get(id).unwrap().close_asap);
             h.engine.disconnect(id);
         }
+    }
+
+    #[test]
+    fn an_agent_with_the_least_rights_keeps_its_place_longer_than_an_administrator() {
+        let mut h = full();
+        h.run("ACL SETUSER agent on >p +role +info");
+        let [agent, administrator] = [(); 2].map(|()| arrive(&mut h).unwrap());
+        h.run_as(agent, "AUTH agent p");
+        assert!(h.run_as(agent, "ROLE").contains("master"));
+        h.run_as(administrator, "CLIENT LIST");
+        h.engine.close_unproven(h.now_ms + TRIAL_MS + 1);
+        arrive(&mut h).unwrap();
+        assert_eq!(closed(&mut h), [administrator]);
     }
 
     #[test]
