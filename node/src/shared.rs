@@ -332,7 +332,7 @@ impl Shared {
 /// Counts and logs that a client is closed because it does not read its output; `client` is its line of CLIENT LIST.
 pub fn note_output_overrun(engine: &mut Engine, client: &str) {
     engine.figures.stats.closed_for_output += 1;
-    warning!("Client {client} scheduled to be closed ASAP for overcoming of output buffer limits.");
+    warning!("{}", redoubt_engine::room::output_overrun_line(client));
 }
 
 impl Core {

@@ -214,6 +214,8 @@ impl Engine {
             (false, session.no_touch, true);
         self.running.is_serving = true;
         let mut reply = Reply::new(session.protocol);
+        let before_room = self.running.room;
+        self.give_room(&session, &mut reply);
         let (command, args) = (wait.command.command, wait.command.args());
         let executed = match self.gates(&session, command, &args) {
             Ok(()) => {
@@ -227,6 +229,7 @@ impl Engine {
             }
         };
         self.running.is_serving = false;
+        self.running.room = before_room;
         drop(args);
         self.clients.tell_watchers(&mut session);
         if executed == Executed::Waits {
@@ -236,6 +239,9 @@ impl Engine {
             self.running.end_caching(&session);
             if wait.silent {
                 reply.buf.clear();
+            } else if reply.is_cut() {
+                reply.buf = Vec::new();
+                self.close_session_for_room(&mut session);
             }
             self.running.append_own_pushes(0, &mut reply);
             self.answer(&mut session, &wait, reply);

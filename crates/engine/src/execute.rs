@@ -84,6 +84,8 @@ pub struct Batch<'e> {
     /// A blocked command that this batch has served has pushed to the batch's own client. The driver has to deliver that
     /// before the client's next command.
     pub has_mail: bool,
+    /// The last reply has passed its limit (`room.rs`). It is dropped, and the client is being closed.
+    pub is_cut: bool,
     began: Beginning,
 }
 
@@ -128,6 +130,7 @@ impl Engine {
             session: Some(session),
             silent: false,
             has_mail: false,
+            is_cut: false,
         })
     }
 }
@@ -159,6 +162,7 @@ impl Drop for Batch<'_> {
         self.engine.running.applying = false;
         self.engine.running.no_touch = false;
         self.engine.running.lendable_bytes = 0;
+        self.engine.running.room = None;
         self.engine.running.has_key_observers = false;
         self.engine.running.tracker = None;
         self.engine.dataset.keyspace.forget_ahead();
@@ -190,6 +194,7 @@ impl Batch<'_> {
     pub fn execute(&mut self, args: &[&[u8]], reply: &mut Reply) -> Executed {
         let session = self.session.as_mut().expect("a batch holds its session until it is dropped");
         let (start, cache) = (reply.buf.len(), &mut VerdictCache::disabled());
+        self.engine.give_room(session, reply);
         let executed = self.engine.step(session, &self.began, cache, args, reply, &mut self.silent);
         self.finish(executed, start, reply);
         executed
@@ -219,6 +224,7 @@ impl Batch<'_> {
         let mut cache = VerdictCache::new();
         let (mut tried, mut last, mut last_reply) = (0, Executed::Done, 0);
         self.silent = false;
+        engine.give_room(session, reply);
         for request in pipeline.requests(pending) {
             (tried, last_reply) = (tried + 1, reply.buf.len());
             let args: &[&[u8]] = match request.args().len() {
@@ -229,6 +235,7 @@ impl Batch<'_> {
                 0 => {
                     engine.keep_alive(session);
                     engine.dataset.keyspace.set_running(None);
+                    reply.limit_to(usize::MAX);
                     return Progress { before_last: tried - 1, last, last_reply };
                 }
                 _ => {
@@ -243,7 +250,7 @@ impl Batch<'_> {
                 break;
             }
             debug_assert_eq!(executed, Executed::Done, "a plain command never waits");
-            if engine.has_holes() || reply.buf.len() >= full {
+            if engine.has_holes() || reply.buf.len() >= full || reply.is_cut() {
                 break;
             }
         }
@@ -255,9 +262,26 @@ impl Batch<'_> {
     #[inline(always)]
     fn finish(&mut self, last: Executed, start: usize, reply: &mut Reply) {
         self.engine.dataset.keyspace.set_running(None);
+        if reply.is_cut() && !self.silent {
+            self.drop_cut_reply(start, reply);
+        }
+        reply.limit_to(usize::MAX);
         if self.engine.running.has_key_observers && last != Executed::Paused {
             self.tell_of_keys(start, reply);
         }
+    }
+
+    /// Drops the reply at `start`, which has passed its limit, and closes the client. Only the tasks that do more than
+    /// answer are still carried out.
+    #[cold]
+    fn drop_cut_reply(&mut self, start: usize, reply: &mut Reply) {
+        reply.buf.truncate(start);
+        let holes = &mut self.engine.running.holes;
+        holes.retain(|hole| !matches!(hole.task, Task::Send(_) | Task::Work(_)));
+        holes.iter_mut().for_each(|hole| hole.at = hole.at.min(start));
+        (self.silent, self.is_cut) = (true, true);
+        let session = self.session.as_mut().expect("a batch holds its session until it is dropped");
+        self.engine.close_session_for_room(session);
     }
 
     /// Handles the last command's consequences for clients that wait for keys or cache them. Its reply begins at

@@ -58,6 +58,7 @@ pub mod redact;
 pub mod replication;
 pub mod request;
 pub mod resharding;
+pub mod room;
 pub mod scripts;
 pub mod session;
 pub mod slowlog;
@@ -231,7 +232,7 @@ impl Engine {
 
     /// Whether there are outputs for the driver.
     pub fn has_outputs(&self) -> bool {
-        !self.outputs.is_empty() || self.has_key_news()
+        !self.outputs.is_empty() || self.running.message_bytes > 0 || self.has_key_news()
     }
 
     /// Takes the outputs for the driver, in order. To be called between batches.
@@ -244,7 +245,12 @@ impl Engine {
 
     /// Takes the outputs without serving blocked clients: for changes that the driver itself has caused.
     pub fn take_pushes(&mut self) -> Vec<Output> {
-        self.running.pushed_bytes = 0;
+        (self.running.pushed_bytes, self.running.message_bytes) = (0, 0);
+        if !self.running.missed_messages.is_empty() {
+            for client in &std::mem::take(&mut self.running.missed_messages) {
+                self.close_for_room(*client);
+            }
+        }
         std::mem::take(&mut self.outputs)
     }
 

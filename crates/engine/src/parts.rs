@@ -225,6 +225,12 @@ pub struct Running {
     pub(crate) lendable_bytes: usize,
     /// The memory of the pushes to other clients that the driver has not taken yet.
     pub(crate) pushed_bytes: usize,
+    /// The bytes that the running client's commands may take under `maxmemory-clients` (`room.rs`).
+    pub(crate) room: Option<usize>,
+    /// The bytes of all messages since the driver last took the outputs.
+    pub(crate) message_bytes: usize,
+    /// The receivers of messages that were dropped for lack of room. They are closed when the driver takes the outputs.
+    pub(crate) missed_messages: crate::clients::ClientSet,
     /// Pushes to the running client, which follow the reply of the running command.
     pub(crate) own_pushes: Vec<u8>,
     /// The number of bytes of `own_pushes` that are about keys evicted for the command, and go before its reply.

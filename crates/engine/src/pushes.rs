@@ -47,18 +47,28 @@ fn write_message(reply: &mut Reply, words: &[&[u8]]) {
 
 /// Lets `write` add to `bytes` in the given protocol.
 fn append(bytes: &mut Vec<u8>, protocol: Protocol, write: impl FnOnce(&mut Reply)) {
-    let mut reply = Reply { buf: std::mem::take(bytes), protocol };
+    let mut reply = Reply::after(std::mem::take(bytes), protocol);
     write(&mut reply);
     *bytes = reply.buf;
 }
 
 /// Sends a message of `words` to all `clients`, and returns their number. The running client's follows its reply.
+///
+/// Once the messages of a batch have used up its room, the rest are dropped, and their receivers are closed.
 pub(crate) fn broadcast(
     outputs: &mut Vec<Output>,
     running: &mut Running,
     clients: &ClientSet,
     words: &[&[u8]],
 ) -> usize {
+    if clients.is_empty() {
+        return 0;
+    }
+    if running.room.is_some_and(|room| running.message_bytes > room) || !running.missed_messages.is_empty() {
+        clients.iter().for_each(|client| running.missed_messages.insert(*client));
+        return clients.len();
+    }
+    running.message_bytes += words.iter().map(|word| word.len() + 8).sum::<usize>();
     let own = running.current.filter(|(id, _)| clients.contains(*id));
     if let Some((_, protocol)) = own {
         append(&mut running.own_pushes, protocol, |reply| write_message(reply, words));

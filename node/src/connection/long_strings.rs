@@ -1,7 +1,8 @@
 //! Sends a long string straight from its chunks, which it shares with the keyspace.
 //!
 //! The connection waits for a client that reads, so the string costs no memory. The rest is copied only if the client
-//! stops reading, since its next commands have to run, or if the reply may not be sent yet.
+//! stops reading, since its next commands have to run, or if the reply may not be sent yet. A string that is too
+//! long for the room of a reply is never copied: it waits until it may be sent, and a client that stops reading is closed.
 //!
 //! Meanwhile all that waits beside the string counts as the client's memory. That includes the reply's later strings,
 //! since the keyspace may drop them at any time.
@@ -30,8 +31,14 @@ impl<S: Socket> Connection<S> {
     pub(super) async fn send_string(&mut self, string: &Blob, later_bytes: usize) -> bool {
         // A client that has left earlier output unread is not waited for.
         if self.unsent > 0 {
-            self.copy_string(string, 0);
-            return !self.outbox.is_killed();
+            return self.copy_string(string, 0);
+        }
+        while self.work.as_ref().is_some_and(|work| work.replies.is_barred()) && !self.may_copy(string.len())
+        {
+            if !Box::pin(self.wait_for_barrier()).await {
+                return false;
+            }
+            self.send();
         }
         let mut sent = 0;
         loop {
@@ -48,10 +55,7 @@ impl<S: Socket> Connection<S> {
             match timeout(STALL, write).await {
                 Ok(Ok(Some(n))) => sent += n,
                 Ok(Err(())) => return false,
-                Ok(Ok(None)) | Err(_) => {
-                    self.copy_string(string, sent);
-                    return !self.outbox.is_killed();
-                }
+                Ok(Ok(None)) | Err(_) => return self.copy_string(string, sent),
             }
             if sent == string.len() + 2 {
                 return true;
@@ -102,11 +106,21 @@ impl<S: Socket> Connection<S> {
     }
 
     /// Appends the string from byte `sent` on to the pending output, which then counts against the client's limits.
-    fn copy_string(&mut self, string: &Blob, sent: usize) {
+    /// Returns whether the connection stays open.
+    fn copy_string(&mut self, string: &Blob, sent: usize) -> bool {
+        if !self.may_copy(string.len().saturating_sub(sent)) {
+            self.client.shared.close_for_room(self.client.id);
+            return false;
+        }
         self.reserve_replies(|_| string.len() + 2 - sent);
-        let Some(work) = &mut self.work else { return };
+        let Some(work) = &mut self.work else { return false };
         rest_of(string, sent).for_each(|piece| work.replies.fill(piece));
         self.send();
+        !self.outbox.is_killed()
+    }
+
+    fn may_copy(&self, bytes: usize) -> bool {
+        bytes < self.client.shared.visit().engine.reply_room(self.client.id)
     }
 }
 
@@ -211,6 +225,17 @@ mod tests {
             let stage = Stage::new(Config { maxmemory_clients: Share::Bytes(200_000), ..Config::default() });
             waits(&stage, &format!("MGET{before} long{after}\r\n")).await;
             assert_eq!(stage.shared.lock().engine.figures.stats.evicted_clients, evicted, "{before},{after}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_reply_that_is_built_outside_the_lock_ends_at_its_room_too() {
+        let config = Config { maxmemory_clients: Share::Bytes(9_000_000), ..Config::default() };
+        let draw = format!("SADD s {}\r\nSRANDMEMBER s -100000", "x".repeat(9000));
+        for (requests, expected) in [(&*draw, ":1\r\n"), (&format!("MGET{}", " longer".repeat(9)), "")] {
+            let (stage, seen, _) = replies(config.clone(), requests).await;
+            assert!(seen == expected, "{} bytes", seen.len());
+            assert_eq!(stage.shared.lock().engine.figures.stats.evicted_clients, 1);
         }
     }
 

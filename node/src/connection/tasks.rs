@@ -112,7 +112,9 @@ impl Shared {
                 }
             }
             Task::Work(mut work) => {
-                while work.turn(&self.lock().engine) {
+                let room = self.lock().engine.reply_room(client);
+                reply.limit_to(room);
+                while work.turn(&self.lock().engine, room) {
                     tokio::task::yield_now().await;
                 }
                 let answer = move || {
@@ -120,6 +122,10 @@ impl Shared {
                     reply
                 };
                 reply = blocking(answer).await;
+                if reply.is_cut() {
+                    self.close_for_room(client);
+                    return Vec::new();
+                }
             }
             Task::Migrate(courier, parcel) => self.migrate(client, courier, parcel, &mut reply).await,
             Task::Handover(request) => self.answer_handover(client, *request, &mut reply).await,
@@ -127,6 +133,13 @@ impl Shared {
             Task::Wait(wait) => self.wait_for_replicas(wait, &mut reply).await,
         }
         reply.buf
+    }
+
+    /// Closes a client whose reply has not fitted into its room.
+    pub(super) fn close_for_room(&self, client: ClientId) {
+        let mut core = self.visit();
+        core.engine.close_for_room(client);
+        let _ = self.deliver(&mut core);
     }
 
     async fn save_blocking(self: &Arc<Self>) -> Result<(), SaveError> {

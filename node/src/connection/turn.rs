@@ -158,6 +158,10 @@ impl<S: Socket> Connection<S> {
                 }));
                 break;
             }
+            if batch.is_cut {
+                turn = TurnEnd::Kill;
+                break;
+            }
             if is_over {
                 let client = client::line(batch.session(), now_ms);
                 note_output_overrun(batch.engine, &client);
@@ -168,7 +172,7 @@ impl<S: Socket> Connection<S> {
                 turn = TurnEnd::Close;
                 break;
             }
-            if waiting > most_output || batch.has_mail {
+            if replies.waiting() > most_output || batch.has_mail {
                 break;
             }
         }

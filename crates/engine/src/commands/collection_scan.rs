@@ -94,11 +94,15 @@ impl<'a> Scan<'a> {
         walk: impl FnOnce(&mut Scan<'a>, &mut Reply) -> u64,
     ) -> Handled {
         let mut elements = Reply::new(reply.protocol);
+        elements.limit_to(reply.room());
         let cursor = walk(&mut self, &mut elements);
+        if elements.is_cut() {
+            reply.charge(reply.room());
+        }
         reply.array(2);
         reply.bulk(cursor.to_string().as_bytes());
         reply.array(self.written);
-        reply.buf.append(&mut elements.buf);
+        reply.encoded(&elements.buf);
         Ok(())
     }
 }

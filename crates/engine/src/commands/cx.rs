@@ -18,7 +18,7 @@ use super::Command;
 use super::work::Work;
 use crate::Engine;
 use crate::config::Config;
-use crate::error::Handled;
+use crate::error::{CommandError, Handled};
 use crate::parts::Settings;
 use crate::request::{Hole, Task};
 use crate::session::Session;
@@ -114,15 +114,32 @@ impl<'e> Cx<'e> {
         if self.in_exec { 0 } else { self.engine.running.lendable_bytes }
     }
 
-    /// Writes the header of a bulk string, and leaves a hole for the rest.
+    /// Writes the header of a bulk string, and leaves a hole for the rest. The first such string needs no room in the
+    /// reply, since it is sent from where it is. The keyspace may drop the others before their turn comes.
     pub(crate) fn lend(&mut self, string: Blob, reply: &mut Reply) {
         self.engine.running.lendable_bytes -= string.len();
-        put_header(&mut reply.buf, b'$', string.len() as i64);
-        self.pend(Task::Send(string), reply);
+        if self.engine.has_holes() {
+            reply.charge(string.len());
+        }
+        if !reply.is_cut() {
+            put_header(&mut reply.buf, b'$', string.len() as i64);
+            self.pend(Task::Send(string), reply);
+        }
     }
 
-    /// Runs one step of `work`. Returns whether it needs another.
-    pub(crate) fn advance(&self, work: &mut Work) -> bool {
-        work.turn(self.engine)
+    /// Fails if the command may not take `bytes` for copies of what it reads (`room.rs`).
+    pub(crate) fn afford(&self, bytes: usize) -> Handled {
+        match self.engine.running.room {
+            Some(room) if bytes > room => Err(CommandError::new(format!(
+                "OOM The command needs more than the {room} bytes that maxmemory-clients leaves for its work. Ask for less \
+                 at a time, or raise that limit."
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Runs one step of `work`, which is to answer in `reply`. Returns whether it needs another.
+    pub(crate) fn advance(&self, work: &mut Work, reply: &Reply) -> bool {
+        work.turn(self.engine, reply.room())
     }
 }

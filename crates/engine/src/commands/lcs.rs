@@ -123,6 +123,7 @@ fn lcs(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
             "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
         ));
     }
+    cx.afford(4 * cells as usize)?;
     cx.carry_out(Work::Lcs(Lcs { a, b, options }), reply);
     Ok(())
 }

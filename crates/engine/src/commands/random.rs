@@ -18,6 +18,9 @@ const MOST_REPEATED_BYTES: usize = 1 << 30;
 pub fn repeat(count: usize, start: usize, reply: &mut Reply, mut draw: impl FnMut(&mut Reply)) {
     for drawn in 1..=count {
         draw(reply);
+        if reply.is_cut() {
+            return;
+        }
         let bytes = reply.buf.len() - start;
         // Estimate the size of the whole reply from the draws so far.
         let expected = if drawn.is_multiple_of(4096) { bytes / drawn * count } else { bytes };

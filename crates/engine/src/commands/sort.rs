@@ -158,15 +158,24 @@ fn sort(cx: &mut Cx<'_>, args: &[&[u8]], may_store: bool, reply: &mut Reply) -> 
     let elements = match options.by {
         _ if constant => unsorted(elements, order, is_set),
         None => sorted(elements, order, |element| own_weight(element, order))?,
-        Some(pattern) => sorted(elements, order, |element| weight(follow(cx, pattern, element), order))?,
-    };
-    let outputs = outputs(cx, elements, &options.get);
-    match options.store {
-        Some(key) => store(cx, key, outputs, reply),
-        None => {
-            reply.array(outputs.len());
-            outputs.iter().for_each(|output| reply.bulk_or_null(output.as_deref()));
+        Some(pattern) => {
+            let mut copied_bytes = 0;
+            sorted(elements, order, |element| {
+                let weight = weight(follow(cx, pattern, element), order)?;
+                if let Weight::Text(Some(text)) = &weight {
+                    copied_bytes += text.len();
+                    cx.afford(copied_bytes)?;
+                }
+                Ok(weight)
+            })?
         }
+    };
+    match options.store {
+        Some(key) => {
+            let outputs = outputs(cx, elements, &options.get)?;
+            store(cx, key, outputs, reply);
+        }
+        None => answer(cx, &elements, &options.get, reply),
     }
     Ok(())
 }
@@ -314,20 +323,38 @@ fn follow(cx: &mut Cx<'_>, pattern: &[u8], element: &[u8]) -> Option<Vec<u8>> {
     Some(text.into_owned())
 }
 
-/// The output of SORT: the elements, or the result of each GET for each element.
-fn outputs(cx: &mut Cx<'_>, elements: Vec<Vec<u8>>, get: &[&[u8]]) -> Vec<Option<Vec<u8>>> {
+/// Writes the elements, or the result of each GET for each element.
+fn answer(cx: &mut Cx<'_>, elements: &[Vec<u8>], get: &[&[u8]], reply: &mut Reply) {
+    reply.array(elements.len() * get.len().max(1));
+    for element in elements {
+        if reply.is_cut() {
+            return;
+        } else if get.is_empty() {
+            reply.bulk(element);
+        }
+        get.iter().for_each(|pattern| reply.bulk_or_null(follow(cx, pattern, element).as_deref()));
+    }
+}
+
+/// What STORE stores: the elements, or the result of each GET for each element.
+fn outputs(cx: &mut Cx<'_>, elements: Vec<Vec<u8>>, get: &[&[u8]]) -> Result<Vec<Vec<u8>>, CommandError> {
     if get.is_empty() {
-        return elements.into_iter().map(Some).collect();
+        return Ok(elements);
     }
-    let mut outputs = Vec::with_capacity(elements.len() * get.len());
+    let (mut outputs, mut copied_bytes) = (Vec::new(), 0);
     for element in &elements {
-        outputs.extend(get.iter().map(|pattern| follow(cx, pattern, element)));
+        for pattern in get {
+            let output = follow(cx, pattern, element).unwrap_or_default();
+            copied_bytes += size_of_val(&output) + output.len();
+            cx.afford(copied_bytes)?;
+            outputs.push(output);
+        }
     }
-    outputs
+    Ok(outputs)
 }
 
 /// Stores the outputs as a list at `key`, replacing any old value; an empty result deletes the key.
-fn store(cx: &mut Cx<'_>, key: &[u8], outputs: Vec<Option<Vec<u8>>>, reply: &mut Reply) {
+fn store(cx: &mut Cx<'_>, key: &[u8], outputs: Vec<Vec<u8>>, reply: &mut Reply) {
     reply.integer(outputs.len() as i64);
     if outputs.is_empty() {
         if cx.delete(key) {
@@ -336,7 +363,6 @@ fn store(cx: &mut Cx<'_>, key: &[u8], outputs: Vec<Option<Vec<u8>>>, reply: &mut
         }
         return;
     }
-    let outputs: Vec<Vec<u8>> = outputs.into_iter().map(Option::unwrap_or_default).collect();
     let limits = cx.settings().list_limits();
     let mut list = List::new();
     list.push_back_all(outputs.iter().map(Vec::as_slice), &limits);

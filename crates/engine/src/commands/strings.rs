@@ -54,11 +54,7 @@ pub fn reply_string(object: &Object, reply: &mut Reply) -> Handled {
     match object.value() {
         ValueRef::Int(n) => reply.bulk_integer(n),
         ValueRef::Bytes(bytes) => reply.bulk(bytes),
-        ValueRef::Blob(blob) => {
-            // Room for the frame too, or its last two bytes would double the buffer and copy the value again.
-            reply.buf.reserve(blob.len() + 32);
-            reply.bulk_chunks(blob.len(), blob.chunks());
-        }
+        ValueRef::Blob(blob) => reply.bulk_chunks(blob.len(), blob.chunks()),
         _ => return Err(WRONG_TYPE),
     }
     Ok(())

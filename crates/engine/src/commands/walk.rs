@@ -63,13 +63,26 @@ pub struct Walk {
     /// The encoded results of each step. One buffer that grows would be copied again and again.
     found: Vec<Vec<u8>>,
     count: usize,
+    /// The bytes in `found`, or all the room of the reply if keys did not fit into that.
+    bytes: usize,
 }
 
 impl Walk {
     /// Begins a walk for KEYS: all keys of `db` that pass `filter`.
     pub fn keys(db: usize, filter: Filter) -> Walk {
         let (from, left, found) = (0, usize::MAX, Vec::new());
-        Walk { db, identity: None, filter, from, left, done: false, with_cursor: false, found, count: 0 }
+        Walk {
+            db,
+            identity: None,
+            filter,
+            from,
+            left,
+            done: false,
+            with_cursor: false,
+            found,
+            count: 0,
+            bytes: 0,
+        }
     }
 
     /// Begins a walk for SCAN, which starts at `cursor` and ends after `count` keys.
@@ -77,11 +90,13 @@ impl Walk {
         Walk { from: cursor.reverse_bits(), left: count, with_cursor: true, ..Walk::keys(db, filter) }
     }
 
-    /// Continues the walk for about [`KEYS_PER_TURN`] keys. Returns whether there is more to do.
-    pub fn turn(&mut self, engine: &Engine) -> bool {
+    /// Continues the walk for about [`KEYS_PER_TURN`] keys. Returns whether there is more to do. A walk ends
+    /// early when its keys have filled the `room` of its reply, which [`Walk::answer`] then cuts.
+    pub fn turn(&mut self, engine: &Engine, room: usize) -> bool {
         let identity = *self.identity.get_or_insert_with(|| engine.dataset.keyspace.identity(self.db));
         let table = engine.dataset.keyspace.table_of(identity);
         let mut reply = Reply::new(Protocol::Resp2);
+        reply.limit_to(room.saturating_sub(self.bytes));
         let start = self.from;
         let mut visited = 0;
         while !self.done && visited < KEYS_PER_TURN.min(self.left) {
@@ -106,7 +121,8 @@ impl Walk {
             self.done = next == 0;
         }
         self.left = self.left.saturating_sub(visited);
-        self.done |= self.left == 0;
+        self.done |= self.left == 0 || reply.is_cut();
+        self.bytes = if reply.is_cut() { room } else { self.bytes + reply.buf.len() };
         if !reply.buf.is_empty() {
             self.found.push(reply.buf);
         }
@@ -120,8 +136,8 @@ impl Walk {
             reply.bulk(self.from.reverse_bits().to_string().as_bytes());
         }
         reply.array(self.count);
-        reply.buf.reserve(self.found.iter().map(Vec::len).sum());
-        self.found.iter().for_each(|found| reply.buf.extend_from_slice(found));
+        reply.reserve(self.bytes);
+        self.found.into_iter().for_each(|found| reply.encoded(&found));
     }
 }
 
@@ -160,7 +176,7 @@ mod tests {
             change(&mut h, !grows_first);
             let mut walk = Walk::keys(0, Filter { pattern: Some(b"k:*".to_vec()), kind: None });
             let mut turns = 0;
-            while walk.turn(&h.engine) {
+            while walk.turn(&h.engine, usize::MAX) {
                 change(&mut h, (turns % 2 == 0) == grows_first);
                 turns += 1;
             }
@@ -174,10 +190,10 @@ mod tests {
         let mut h = Harness::new();
         h.run(&format!("DEBUG POPULATE {} k", 3 * KEYS_PER_TURN));
         let mut walk = Walk::keys(0, Filter::default());
-        assert!(walk.turn(&h.engine));
+        assert!(walk.turn(&h.engine, usize::MAX));
         h.run("SWAPDB 0 1");
         h.run("SET other 1");
-        while walk.turn(&h.engine) {}
+        while walk.turn(&h.engine, usize::MAX) {}
         assert_eq!(names(walk).len(), 3 * KEYS_PER_TURN);
     }
 
@@ -186,7 +202,7 @@ mod tests {
         let mut h = Harness::new();
         h.run(&format!("DEBUG POPULATE {} k", 10 * KEYS_PER_TURN));
         let mut walk = Walk::keys(0, Filter::default());
-        assert!(walk.turn(&h.engine));
+        assert!(walk.turn(&h.engine, usize::MAX));
         assert!(walk.count < KEYS_PER_TURN + 100, "{} keys in one turn", walk.count);
     }
 
@@ -198,9 +214,9 @@ mod tests {
         h.run("SADD s 1");
         let strings = Filter { pattern: None, kind: Some(b"String".to_vec()) };
         let mut first = Walk::scan(0, strings.clone(), 0, 2 * KEYS_PER_TURN);
-        while first.turn(&h.engine) {}
+        while first.turn(&h.engine, usize::MAX) {}
         let mut second = Walk::scan(0, strings, first.from.reverse_bits(), usize::MAX);
-        while second.turn(&h.engine) {}
+        while second.turn(&h.engine, usize::MAX) {}
         assert_eq!(second.from, 0, "the end is cursor 0");
         assert!(first.count >= KEYS_PER_TURN && second.count >= KEYS_PER_TURN);
         assert_eq!(first.count + second.count, KEYS);

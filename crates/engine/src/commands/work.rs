@@ -54,10 +54,10 @@ impl std::fmt::Debug for Reading {
 pub const READ_AT_ONCE: usize = 4096;
 
 impl Work {
-    /// Runs one step of less than a millisecond. Returns whether the engine is needed again.
-    pub fn turn(&mut self, engine: &Engine) -> bool {
+    /// Runs one step of less than a millisecond. Returns whether the engine is needed again. The reply has `room` bytes.
+    pub fn turn(&mut self, engine: &Engine, room: usize) -> bool {
         match self {
-            Work::Walk(walk) => walk.turn(engine),
+            Work::Walk(walk) => walk.turn(engine, room),
             Work::Lcs(_) | Work::Sort(_) | Work::Read(_) => false,
         }
     }
@@ -98,12 +98,12 @@ impl Cx<'_> {
     /// Replies with the result of `work`. If that takes long, other clients are served meanwhile; in EXEC it is atomic
     /// with the other commands.
     pub(super) fn carry_out(&mut self, mut work: Work, reply: &mut Reply) {
-        let mut unfinished = self.advance(&mut work);
+        let mut unfinished = self.advance(&mut work, reply);
         if !self.in_exec && (unfinished || work.answers_slowly()) {
             return self.pend(Task::Work(Box::new(work)), reply);
         }
         while unfinished {
-            unfinished = self.advance(&mut work);
+            unfinished = self.advance(&mut work, reply);
         }
         work.answer(reply);
     }
@@ -137,7 +137,7 @@ mod tests {
         let mut h = Harness::new();
         h.run("DEBUG POPULATE 10000 k");
         let mut work = Work::Walk(Walk::keys(0, Filter::default()));
-        assert!(work.turn(&h.engine));
+        assert!(work.turn(&h.engine, usize::MAX));
         assert!(!work.answers_slowly());
     }
 }

@@ -89,7 +89,7 @@ impl Engine {
             self.running.holes.truncate(holes);
             reply.error(&error.0);
         }
-        if !std::mem::take(&mut self.scripts.error_is_counted) {
+        if !std::mem::take(&mut self.scripts.error_is_counted) && !reply.is_cut() {
             self.figures.stats.count_error(error_code(&reply.buf[start + 1..]));
         }
     }

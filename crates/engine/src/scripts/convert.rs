@@ -104,19 +104,24 @@ pub fn is_counted(lua: &mut Stack<'_>, at: usize) -> bool {
 /// # Errors
 /// The reply exceeds the memory limit: a few tables that contain each other make an endless one.
 pub fn write_value(lua: &mut Stack<'_>, at: usize, chosen: Protocol, reply: &mut Reply) -> Result<(), Raise> {
-    Writer { start: reply.buf.len(), reply, chosen }.value(lua, at, 0)
+    Writer { start: reply.buf.len(), reply, chosen, unfolded_bytes: 0 }.value(lua, at, 0)
 }
 
 struct Writer<'r> {
     reply: &'r mut Reply,
     start: usize,
     chosen: Protocol,
+    unfolded_bytes: usize,
 }
 
 impl Writer<'_> {
     fn value(&mut self, lua: &mut Stack<'_>, at: usize, depth: usize) -> Result<(), Raise> {
+        if self.reply.is_cut() {
+            return Err(Raise::Top);
+        }
         if depth > 0 {
             lua.afford(self.reply.buf.len() - self.start)?;
+            lua.afford_unfolded(at, &mut self.unfolded_bytes)?;
         }
         match lua.kind(at) {
             Kind::String => self.reply.bulk(lua.bytes(at).unwrap_or_default()),
@@ -184,8 +189,7 @@ impl Writer<'_> {
     }
 
     fn line(&mut self, marker: u8, lua: &Stack<'_>, text: usize) {
-        self.reply.buf.push(marker);
-        self.reply.buf.extend(one_line(lua, text).chain(*b"\r\n"));
+        self.reply.free_line(marker, lua.bytes(text).unwrap_or_default());
     }
 }
 

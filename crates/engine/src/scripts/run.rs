@@ -134,9 +134,8 @@ impl Engine {
 }
 
 impl Run<'_> {
-    /// Carries out a command that the script calls. `reply` holds only its reply afterwards.
+    /// Carries out a command that the script calls, and writes its result to `reply`, which is empty.
     pub(super) fn command(&mut self, args: &[&[u8]], reply: &mut Reply) {
-        reply.buf.clear();
         let resolved = if self.engine.running.applying {
             COMMANDS.resolve_of_master(args)
         } else {

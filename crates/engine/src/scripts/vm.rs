@@ -123,7 +123,8 @@ impl Vm {
                     ))
                 }
             };
-            if let (true, Job::Run(run)) = (handled.is_err() || reply.buf[start] == b'-', host.job) {
+            if let (true, Job::Run(run)) = (handled.is_err() || reply.buf.get(start) == Some(&b'-'), host.job)
+            {
                 lua.truncate(result);
                 run.engine.scripts.error_is_counted = is_counted(lua, result);
             }

@@ -3,6 +3,9 @@
 //!
 //! The caller says what a value *is* (a map, a double, a null); this file knows how each version spells it, so that no
 //! command handler checks the version itself. Source of the forms: the RESP3 specification and Redis 7.2's replies.
+//!
+//! A reply may have a limit. The first value that passes it *cuts* the reply: that value and all later ones are dropped,
+//! so that no writer has to check. Whoever has set the limit must not send a reply that is cut.
 
 use super::double::DoubleText;
 
@@ -25,6 +28,8 @@ pub struct Reply {
     pub buf: Vec<u8>,
     /// The protocol version in which further output is encoded.
     pub protocol: Protocol,
+    /// The length that `buf` has to stay below, apart from the framing of its last value; 0 once the reply is cut.
+    end: usize,
 }
 
 /// A position in a reply where a length will be written once it is known.
@@ -35,7 +40,61 @@ pub struct DeferredLen(usize);
 impl Reply {
     /// An empty reply.
     pub fn new(protocol: Protocol) -> Self {
-        Reply { buf: Vec::new(), protocol }
+        Reply::after(Vec::new(), protocol)
+    }
+
+    /// A reply that follows the bytes in `buf`.
+    pub fn after(buf: Vec<u8>, protocol: Protocol) -> Self {
+        Reply { buf, protocol, end: usize::MAX }
+    }
+
+    /// Lets the buffer grow by less than `bytes` from here on; `usize::MAX` is no limit. An earlier cut is forgotten.
+    #[inline]
+    pub fn limit_to(&mut self, bytes: usize) {
+        self.end = self.buf.len().saturating_add(bytes);
+    }
+
+    /// The bytes that are left up to the limit.
+    pub fn room(&self) -> usize {
+        self.end.saturating_sub(self.buf.len())
+    }
+
+    /// Whether values were dropped at the limit, so that the bytes are no valid reply.
+    #[inline]
+    pub fn is_cut(&self) -> bool {
+        self.end == 0
+    }
+
+    /// Counts `bytes` against the limit that belong to the reply, but are kept elsewhere.
+    pub fn charge(&mut self, bytes: usize) {
+        if self.fits(bytes) {
+            self.end -= bytes;
+        }
+    }
+
+    /// Whether `bytes` more stay below the limit. Cuts the reply if they do not.
+    #[inline(always)]
+    fn fits(&mut self, bytes: usize) -> bool {
+        let fits = self.buf.len() + bytes < self.end;
+        if !fits {
+            self.end = 0;
+        }
+        fits
+    }
+
+    /// Writes values that are encoded already.
+    #[inline]
+    pub fn encoded(&mut self, bytes: &[u8]) {
+        if self.fits(bytes.len()) {
+            self.buf.extend_from_slice(bytes);
+        }
+    }
+
+    /// Makes room for `bytes` more at once. Cuts the reply if they would pass the limit.
+    pub fn reserve(&mut self, bytes: usize) {
+        if self.fits(bytes) {
+            self.buf.reserve(bytes);
+        }
     }
 
     /// Whether the connection speaks RESP3. Handlers need not ask: the methods that write values do.
@@ -45,20 +104,33 @@ impl Reply {
     }
 
     fn line(&mut self, marker: u8, text: &[u8]) {
-        self.buf.push(marker);
-        self.buf.extend_from_slice(text);
-        self.buf.extend_from_slice(b"\r\n");
+        if self.fits(text.len()) {
+            self.buf.push(marker);
+            self.buf.extend_from_slice(text);
+            self.buf.extend_from_slice(b"\r\n");
+        }
+    }
+
+    /// Writes a line of the type `marker` from a user's text, with spaces in place of its line breaks.
+    pub fn free_line(&mut self, marker: u8, text: &[u8]) {
+        if self.fits(text.len()) {
+            self.buf.push(marker);
+            self.buf.extend(text.iter().map(|&b| if b == b'\r' || b == b'\n' { b' ' } else { b }));
+            self.buf.extend_from_slice(b"\r\n");
+        }
     }
 
     #[inline]
     fn header(&mut self, marker: u8, n: i64) {
-        put_header(&mut self.buf, marker, n);
+        if self.fits(0) {
+            put_header(&mut self.buf, marker, n);
+        }
     }
 
     /// Writes `+OK`.
     #[inline]
     pub fn ok(&mut self) {
-        self.buf.extend_from_slice(b"+OK\r\n");
+        self.encoded(b"+OK\r\n");
     }
 
     /// Writes a simple string. `text` must hold neither CR nor LF.
@@ -69,10 +141,7 @@ impl Reply {
     /// Writes an error. `text` starts with its code (`ERR …`, `WRONGTYPE …`); line breaks at its end are dropped and
     /// others become spaces, since it may quote the user's text.
     pub fn error(&mut self, text: &str) {
-        let text = text.trim_end_matches(['\r', '\n']);
-        self.buf.push(b'-');
-        self.buf.extend(text.bytes().map(|b| if b == b'\r' || b == b'\n' { b' ' } else { b }));
-        self.buf.extend_from_slice(b"\r\n");
+        self.free_line(b'-', text.trim_end_matches(['\r', '\n']).as_bytes());
     }
 
     /// Writes an integer.
@@ -84,15 +153,23 @@ impl Reply {
     /// Writes a bulk string.
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
+        if !self.fits(bytes.len()) {
+            return;
+        }
         self.buf.reserve(bytes.len() + BULK_FRAME);
-        self.header(b'$', bytes.len() as i64);
+        put_header(&mut self.buf, b'$', bytes.len() as i64);
         self.buf.extend_from_slice(bytes);
         self.buf.extend_from_slice(b"\r\n");
     }
 
     /// Writes a bulk string given in pieces whose lengths add up to `len`.
     pub fn bulk_chunks<'a>(&mut self, len: usize, chunks: impl Iterator<Item = &'a [u8]>) {
-        self.header(b'$', len as i64);
+        if !self.fits(len) {
+            return;
+        }
+        // Room for the frame too, or its last two bytes would double the buffer and copy the value again.
+        self.buf.reserve(len + BULK_FRAME);
+        put_header(&mut self.buf, b'$', len as i64);
         let start = self.buf.len();
         chunks.for_each(|c| self.buf.extend_from_slice(c));
         debug_assert_eq!(self.buf.len() - start, len);
@@ -132,12 +209,12 @@ impl Reply {
 
     /// Writes the null of a single value: `_` or `$-1`.
     pub fn null(&mut self) {
-        self.buf.extend_from_slice(if self.resp3() { b"_\r\n" } else { b"$-1\r\n" });
+        self.encoded(if self.resp3() { b"_\r\n" } else { b"$-1\r\n" });
     }
 
     /// Writes the null of an aggregate: `_` or `*-1`.
     pub fn null_array(&mut self) {
-        self.buf.extend_from_slice(if self.resp3() { b"_\r\n" } else { b"*-1\r\n" });
+        self.encoded(if self.resp3() { b"_\r\n" } else { b"*-1\r\n" });
     }
 
     /// Writes the header of an array of `n` values.
@@ -173,8 +250,8 @@ impl Reply {
     /// Writes a boolean; 1 or 0 in RESP2.
     pub fn boolean(&mut self, b: bool) {
         match (self.resp3(), b) {
-            (true, true) => self.buf.extend_from_slice(b"#t\r\n"),
-            (true, false) => self.buf.extend_from_slice(b"#f\r\n"),
+            (true, true) => self.encoded(b"#t\r\n"),
+            (true, false) => self.encoded(b"#f\r\n"),
             (false, b) => self.integer(b as i64),
         }
     }
@@ -182,6 +259,9 @@ impl Reply {
     /// Writes a verbatim string with its three-letter format; a bulk string in RESP2.
     pub fn verbatim(&mut self, format: &str, text: &[u8]) {
         debug_assert_eq!(format.len(), 3);
+        if !self.fits(text.len()) {
+            return;
+        }
         // Round the capacity up: verbatim texts vary by a few bytes from one call to the next, which must not double
         // the buffer.
         self.buf.reserve((text.len() + 32).next_multiple_of(1024));
@@ -282,6 +362,34 @@ mod tests {
             reply.buf.clear();
             reply.verbatim("txt", &vec![b'x'; len]);
             assert_eq!(reply.buf.capacity(), 6 * 1024);
+        }
+    }
+
+    #[test]
+    fn no_kind_of_value_is_written_beyond_the_limit() {
+        let writers: [fn(&mut Reply); 11] = [
+            |r| r.ok(),
+            |r| r.simple("PONG"),
+            |r| r.error("ERR bad"),
+            |r| r.integer(7),
+            |r| r.bulk(b""),
+            |r| r.bulk_chunks(1, [&b"a"[..]].into_iter()),
+            |r| r.double(1.5),
+            |r| r.null(),
+            |r| r.boolean(true),
+            |r| r.verbatim("txt", b"a"),
+            |r| {
+                let head = r.deferred();
+                r.set_map_len(head, 0);
+            },
+        ];
+        for write in writers {
+            let (resp2, resp3) = both(|reply| {
+                reply.limit_to(100);
+                (0..100).for_each(|_| write(reply));
+                assert!(reply.is_cut());
+            });
+            assert!([resp2, resp3].iter().all(|text| (90..100 + BULK_FRAME).contains(&text.len())));
         }
     }
 

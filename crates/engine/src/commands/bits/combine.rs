@@ -98,11 +98,17 @@ pub(super) fn bitop(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handl
     let destination = args[2];
     // The copy of a long source string shares its chunks with the original.
     let mut sources = Vec::with_capacity(args.len() - 3);
+    let mut copied_bytes = 0;
     for key in &args[3..] {
-        sources.push(match cx.read(key) {
+        let source = match cx.read(key) {
             Some(object) => Text::of(object)?.into_owned(),
             None => Text::default(),
-        });
+        };
+        if source.len() <= redoubt_values::blob::FLAT_MAX {
+            copied_bytes += source.len();
+            cx.afford(copied_bytes)?;
+        }
+        sources.push(source);
     }
     // Redis 7.2 has only AND, OR, XOR and NOT. For the other operations, replicas get the result.
     let is_replayable = matches!(operation, Operation::And | Operation::Or | Operation::Xor | Operation::Not);

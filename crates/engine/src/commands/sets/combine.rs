@@ -3,6 +3,8 @@
 //! The sets are frozen first: a clone shares the large parts. So a slow result is computed without the engine's lock,
 //! unless it is to be stored.
 
+use std::collections::BTreeSet;
+
 use redoubt_keyspace::object::{Object, Value};
 use redoubt_values::{Entry, Set, SetLimits};
 use redoubt_wire::resp::reply::Reply;
@@ -19,8 +21,14 @@ use crate::typed::as_set;
 /// The sets at a command's keys; `None` for a missing key.
 type Sets = Vec<Option<Set>>;
 
+/// The number of keys from which repeated ones are left out. Each small set is copied, however often it is named.
+const MANY_KEYS: usize = 64;
+
 fn sets(cx: &mut Cx<'_>, keys: &[&[u8]]) -> Result<Sets, CommandError> {
-    keys.iter().map(|key| Ok(cx.read(key).map(as_set).transpose()?.cloned())).collect()
+    let mut seen = BTreeSet::new();
+    // No operation changes its result for a key that it has among the later ones already.
+    let needed = keys.iter().enumerate().filter(|(at, key)| *at < MANY_KEYS || seen.insert(**key));
+    needed.map(|(_, key)| Ok(cx.read(key).map(as_set).transpose()?.cloned())).collect()
 }
 
 /// The number of members that a set operation has to visit.

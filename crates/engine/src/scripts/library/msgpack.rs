@@ -21,13 +21,20 @@ fn pack(lua: &mut Stack<'_>) -> Result<usize, Raise> {
     if !lua.reserve(2 * PACKED_DEPTH + 2) {
         return Err(lua.bad_arg(0, "Too many arguments for MessagePack pack."));
     }
-    let mut out = Vec::new();
-    (1..=lua.args()).try_for_each(|at| write(lua, at, 0, &mut out))?;
+    let (mut out, mut unfolded_bytes) = (Vec::new(), 0);
+    (1..=lua.args()).try_for_each(|at| write(lua, at, 0, &mut unfolded_bytes, &mut out))?;
     lua.return_bytes(&out)
 }
 
-fn write(lua: &mut Stack<'_>, at: usize, depth: usize, out: &mut Vec<u8>) -> Result<(), Raise> {
+fn write(
+    lua: &mut Stack<'_>,
+    at: usize,
+    depth: usize,
+    unfolded_bytes: &mut usize,
+    out: &mut Vec<u8>,
+) -> Result<(), Raise> {
     lua.afford(out.len())?;
+    lua.afford_unfolded(at, unfolded_bytes)?;
     match lua.kind(at) {
         Kind::Boolean => out.push(0xc2 + u8::from(lua.is_true(at))),
         Kind::Number => write_number(lua.number(at).unwrap_or_default(), out),
@@ -39,13 +46,19 @@ fn write(lua: &mut Stack<'_>, at: usize, depth: usize, out: &mut Vec<u8>) -> Res
             }
             out.extend(bytes);
         }
-        Kind::Table if depth < PACKED_DEPTH => write_table(lua, at, depth + 1, out)?,
+        Kind::Table if depth < PACKED_DEPTH => write_table(lua, at, depth + 1, unfolded_bytes, out)?,
         _ => out.push(0xc0),
     }
     Ok(())
 }
 
-fn write_table(lua: &mut Stack<'_>, table: usize, depth: usize, out: &mut Vec<u8>) -> Result<(), Raise> {
+fn write_table(
+    lua: &mut Stack<'_>,
+    table: usize,
+    depth: usize,
+    unfolded_bytes: &mut usize,
+    out: &mut Vec<u8>,
+) -> Result<(), Raise> {
     let mut head = |short: u8, long: u8, len: usize| match len {
         ..16 => out.push(short | len as u8),
         _ => write_unsigned(long, 2, len as u64, out),
@@ -54,7 +67,7 @@ fn write_table(lua: &mut Stack<'_>, table: usize, depth: usize, out: &mut Vec<u8
         head(0x90, 0xdc, len);
         for index in 1..=len {
             lua.get_element(table, index);
-            write(lua, lua.top(), depth, out)?;
+            write(lua, lua.top(), depth, unfolded_bytes, out)?;
             lua.pop();
         }
         return Ok(());
@@ -66,8 +79,8 @@ fn write_table(lua: &mut Stack<'_>, table: usize, depth: usize, out: &mut Vec<u8
     })?;
     head(0x80, 0xde, len);
     lua.for_each(table, |lua, key, value| {
-        write(lua, key, depth, out)?;
-        write(lua, value, depth, out)
+        write(lua, key, depth, unfolded_bytes, out)?;
+        write(lua, value, depth, unfolded_bytes, out)
     })
 }
 

@@ -116,11 +116,13 @@ fn call(lua: &mut Stack<'_>, host: &mut Host<'_>) -> Result<usize, Raise> {
     // Check for a kill before each command too: slow commands take few Lua instructions, and a killed script must not
     // write any more.
     run.check()?;
+    reply.buf.clear();
+    reply.limit_to(lua.room());
     with_words(lua, |words| {
         run.command(words, reply);
         run.show_to_debugger(words, reply);
     })?;
-    lua.afford(reply.buf.len())?;
+    lua.afford(if reply.is_cut() { usize::MAX } else { reply.buf.len() })?;
     push_reply(lua, &mut &reply.buf[..])?;
     if reply.buf[0] == b'-' { Err(Raise::Top) } else { Ok(1) }
 }

@@ -14,6 +14,8 @@ use super::{Host, Native, Raise, Side, enter, enter_guarded, side_of};
 
 /// The maximum number of entries of a table, beyond which Lua raises an error.
 const TABLE_ENTRIES: usize = 1 << 26;
+/// The least memory of a table, with its place in another.
+const TABLE_BYTES: usize = 64 + 16;
 
 /// The type of a Lua value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,6 +113,18 @@ impl<'l> Stack<'l> {
     /// Fails if the heap plus `bytes` exceeds the limit. Rust code calls this before it allocates on a script's behalf.
     pub fn afford(&self, bytes: usize) -> Result<(), Raise> {
         if self.side.heap.has_room(bytes) { Ok(()) } else { Err("not enough memory".into()) }
+    }
+
+    /// The bytes that are left up to the limit.
+    pub fn room(&self) -> usize {
+        self.side.heap.limit.get().saturating_sub(self.side.heap.used())
+    }
+
+    /// Adds the value at `at` to the `bytes` of a structure that is being written out, and fails if they pass the limit. A
+    /// table counts each time that it is met: a few tables that contain each other twice would else take hours to write.
+    pub fn afford_unfolded(&self, at: usize, bytes: &mut usize) -> Result<(), Raise> {
+        *bytes += if self.kind(at) == Kind::Table { TABLE_BYTES } else { 0 };
+        self.afford(if *bytes > self.side.heap.limit.get() { usize::MAX } else { 0 })
     }
 
     /// Fails if a table with this many entries may not get another.

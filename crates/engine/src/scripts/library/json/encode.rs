@@ -4,7 +4,7 @@ use super::super::whole;
 use super::{Kind, Raise, Settings, Stack, Switch};
 
 pub(super) fn encode(lua: &mut Stack<'_>, settings: &Settings) -> Result<usize, Raise> {
-    let mut writer = Writer { settings, out: Vec::with_capacity(256) };
+    let mut writer = Writer { settings, out: Vec::with_capacity(256), unfolded_bytes: 0 };
     writer.value(lua, 1, 0)?;
     lua.return_bytes(&writer.out)
 }
@@ -12,6 +12,7 @@ pub(super) fn encode(lua: &mut Stack<'_>, settings: &Settings) -> Result<usize, 
 struct Writer<'s> {
     settings: &'s Settings,
     out: Vec<u8>,
+    unfolded_bytes: usize,
 }
 
 fn refusal(kind: Kind, why: &str) -> Raise {
@@ -21,6 +22,7 @@ fn refusal(kind: Kind, why: &str) -> Raise {
 impl Writer<'_> {
     fn value(&mut self, lua: &mut Stack<'_>, at: usize, depth: usize) -> Result<(), Raise> {
         lua.afford(self.out.len())?;
+        lua.afford_unfolded(at, &mut self.unfolded_bytes)?;
         match lua.kind(at) {
             Kind::Nil | Kind::Null => self.out.extend(b"null"),
             Kind::Boolean if lua.is_true(at) => self.out.extend(b"true"),
