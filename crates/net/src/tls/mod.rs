@@ -10,6 +10,7 @@
 pub mod authority;
 mod certificate;
 mod ciphers;
+mod constraints;
 pub(crate) mod failure;
 mod files;
 mod keys;

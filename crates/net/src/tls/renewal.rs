@@ -9,10 +9,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use redoubt_wire::{notice, warning};
 
-use super::State;
 use super::certificate::{Certificate, date, now};
 use super::files::Fingerprint;
 use super::loaded::{Loaded, Shown};
+use super::{SetupError, State};
 
 const DAY_SECS: i64 = 86_400;
 /// The time before a certificate's expiry at which warnings begin; for a short-lived one they begin in its last
@@ -85,7 +85,12 @@ impl Watcher {
 }
 
 fn reload(state: &Mutex<State>, old: &Arc<Loaded>) {
-    let read = Loaded::read(old.settings.clone(), old.purpose);
+    // A renewed certificate that the other members refuse would go unnoticed until the next failover needs a new link.
+    let read =
+        Loaded::read(old.settings.clone(), old.purpose).and_then(|new| match (&old.doubt, &new.doubt) {
+            (None, Some(doubt)) => Err(SetupError { directive: "tls-cert-file", why: doubt.clone() }),
+            _ => Ok(new),
+        });
     let mut state = state.lock();
     // CONFIG SET may have loaded other TLS files during the reload.
     if !state.loaded.as_ref().is_some_and(|loaded| Arc::ptr_eq(loaded, old)) {

@@ -36,8 +36,13 @@ impl Files {
 
     /// Issues a certificate with these lines of extensions. Without any, OpenSSL 3.0 makes one of version 1.
     fn issue(&self, name: &str, issuer: &str, key: &str, extensions: &str) {
+        self.issue_for(name, name, issuer, key, extensions);
+    }
+
+    /// Issues the files `name` for a holder with another common name.
+    fn issue_for(&self, name: &str, holder: &str, issuer: &str, key: &str, extensions: &str) {
         self.openssl(&format!(
-            "req -newkey {key} -nodes -subj /CN={name} -keyout {name}.key -out {name}.csr"
+            "req -newkey {key} -nodes -subj /CN={holder} -keyout {name}.key -out {name}.csr"
         ));
         self.write("extensions", extensions);
         let with = if extensions.is_empty() { "" } else { " -extfile extensions" };
@@ -136,6 +141,63 @@ fn with_openssl_the_certificates_that_people_have_work_as_they_are() {
     }
     let by_folder = files.settings("bare", &[("tls-ca-cert-file", ""), ("tls-ca-cert-dir", ".")]);
     assert_eq!(meet(&by_folder, Audience::Members, &by_folder).unwrap().unwrap().serial, "AB");
+}
+
+#[test]
+fn with_openssl_an_authority_signs_what_its_limits_allow_and_nothing_else() {
+    const MEMBER: &str = "member.redoubt.internal";
+    let files = Files::new();
+    files.issue(MEMBER, "ca", EC, "");
+    let limit = |names: &str| format!("nameConstraints=critical,{names}");
+    let san = |names: &str| format!("subjectAltName=DNS:{MEMBER},{names}");
+    let (none, policy) = (String::new, || String::from("certificatePolicies=critical,1.2.3.4"));
+    let unit = |name: &str| limit(&format!("permitted;dirName:unit\n[unit]\nCN={name}"));
+    let cases = [
+        (limit("permitted;DNS:redoubt.internal"), MEMBER, none(), ""),
+        (limit("permitted;DNS:apps.example"), MEMBER, none(), "nameConstraints"),
+        (limit("permitted;DNS:doubt.internal"), "a", san("IP:10.0.0.1"), "nameConstraints"),
+        (limit("permitted;DNS:apps.example"), "member", none(), "nameConstraints"),
+        (limit(&format!("excluded;DNS:{MEMBER}")), MEMBER, none(), "nameConstraints"),
+        (limit(&format!("excluded;DNS:{MEMBER}")), "*.redoubt.internal", none(), "nameConstraints"),
+        (limit("permitted;IP:10.0.0.0/255.0.0.0"), "a", san("IP:10.0.0.1"), ""),
+        (limit("permitted;IP:10.0.0.0/255.0.0.0"), "a", san("IP:11.0.0.1"), "nameConstraints"),
+        (limit("permitted;URI:apps.example"), "a", san("URI:spiffe://apps.example/a"), ""),
+        (
+            limit("permitted;URI:apps.example"),
+            "a",
+            san("URI:spiffe://apps.example@other/a"),
+            "nameConstraints",
+        ),
+        (limit("permitted;email:.example"), "a", san("email:ann@apps.example"), ""),
+        (limit("excluded;email:apps.example"), "a", san("email:ann@apps.example"), "nameConstraints"),
+        (unit("MEMBER"), "member", none(), ""),
+        (unit("other"), "member", none(), "nameConstraints"),
+        (policy(), MEMBER, none(), ""),
+        (none(), MEMBER, policy(), ""),
+        ("keyUsage=critical,digitalSignature".into(), MEMBER, none(), "keyCertSign"),
+        (none(), MEMBER, "keyUsage=critical,cRLSign".into(), "keyUsage"),
+    ];
+    let server = files.settings(MEMBER, &[("tls-expected-peer-name", &format!("{MEMBER} member"))]);
+    for (of_authority, name, of_leaf, cause) in cases {
+        files.issue("middle", "ca", EC, &format!("basicConstraints=critical,CA:true\n{of_authority}"));
+        // webpki reads the first form of the leaf, and not the second.
+        for form in ["", "policyConstraints=critical,inhibitPolicyMapping:9"] {
+            files.issue_for(
+                "leaf",
+                name,
+                "middle",
+                EC,
+                &format!("basicConstraints=CA:false\n{form}\n{of_leaf}"),
+            );
+            files.write("leaf.crt", files.read("leaf.crt") + &files.read("middle.crt"));
+            let met = meet(&server, Audience::Members, &files.settings("leaf", &[]));
+            let refusal = met.err().map_or(String::new(), |[of_server, _]| of_server);
+            assert!(
+                refusal.contains(cause) && refusal.is_empty() == cause.is_empty(),
+                "{of_authority}; {name}; {of_leaf}; {form}: {refusal}"
+            );
+        }
+    }
 }
 
 #[test]
@@ -367,6 +429,10 @@ fn changed_files_come_into_force_and_bad_ones_leave_the_old_in_force() {
     replace(&settings.key_file, &new.key);
     let (serial, status) = settled();
     assert!(serial != old && status == "ok");
+    let foreign = Authority::new("other").unwrap().issue("node", &[]).unwrap();
+    replace(&settings.cert_file, &foreign.certificate);
+    replace(&settings.key_file, &foreign.key);
+    assert_eq!(settled(), (serial, "err".into()), "the other members would refuse it");
 }
 
 #[test]

@@ -1,9 +1,12 @@
 //! Decides whether a peer's certificate is trusted, as OpenSSL does for Redis.
 //!
-//! webpki checks the chain wherever it can. It refuses three kinds of certificate that deployments of Redis have: those of X.509
-//! version 1, those marked as an authority, and a self-signed one that is its own authority. For the first two the chain is followed
-//! here; the third has to equal a trusted certificate byte for byte. The handshake's signature is checked against the bare key.
+//! webpki checks the chain wherever it can read it. It cannot read some certificates that deployments of Redis have: those of
+//! X.509 version 1, a peer's that is marked as an authority, and those with critical policies or with limits on other names than
+//! hosts and addresses. Such a chain is followed here. Either way it then has to pass `check_path`, which has the rules that webpki
+//! leaves out. A self-signed certificate that is its own authority has to equal a trusted one byte for byte. The handshake's
+//! signature is checked against the bare key.
 
+use std::cell::Cell;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -17,9 +20,11 @@ use rustls::{
 use x509_parser::prelude::{ParsedExtension, X509Certificate, X509Version};
 
 use super::certificate::{self, Certificate, is_self_issued, weakness};
+use super::constraints;
 
 /// The maximum number of intermediate authorities that a peer may send.
 const MOST_INTERMEDIATES: usize = 8;
+const BEYOND_CONSTRAINTS: &str = "has a name that the nameConstraints of its authority do not allow. Issue it with another name or authority";
 
 /// The trusted certificates.
 #[derive(Debug, Default)]
@@ -36,8 +41,8 @@ struct Issuer {
     subject: Vec<u8>,
     validity: RangeInclusive<i64>,
     sides: Vec<Side>,
-    /// The maximum number of intermediate authorities below this authority.
-    most_below: usize,
+    /// The authority limits a kind of name that webpki does not know.
+    is_beyond_webpki: bool,
 }
 
 impl Trusted {
@@ -57,7 +62,7 @@ impl Trusted {
                     .into_iter()
                     .filter(|side| may_be_used_by(parsed, *side))
                     .collect(),
-                most_below: most_below(parsed),
+                is_beyond_webpki: constraints::has_other_kinds(parsed),
             });
         }
         self.all.push(der.clone());
@@ -80,6 +85,7 @@ impl Trusted {
     }
 }
 
+/// The maximum number of intermediate authorities below `authority`.
 fn most_below(authority: &X509Certificate<'_>) -> usize {
     let limit =
         authority.basic_constraints().ok().flatten().and_then(|limits| limits.value.path_len_constraint);
@@ -142,11 +148,20 @@ impl Verifier {
         if !may_be_used_by(&leaf, side) {
             return Err(CertificateError::InvalidPurpose);
         }
+        if !may_shake_hands(&leaf, side) {
+            return Err(refusal("has a keyUsage that allows no TLS. Issue it again with digitalSignature"));
+        }
         if !self.trusted.all.iter().any(|trusted| trusted == der) {
-            if leaf.version() == X509Version::V1 || leaf.is_ca() {
-                self.follow_chain(&leaf, intermediates, side, now)?;
+            let sent: Vec<_> = intermediates.iter().filter_map(|der| certificate::parse(der)).collect();
+            let has_unreadable_root = |signed: &X509Certificate<'_>| {
+                let mut roots = self.trusted.issuers.iter();
+                roots.any(|root| root.is_beyond_webpki && root.subject == signed.issuer().as_raw())
+            };
+            let mut chain = std::iter::once(&leaf).chain(&sent);
+            if leaf.is_ca() || chain.any(|link| is_beyond_webpki(link) || has_unreadable_root(link)) {
+                self.follow_chain(&leaf, &sent, side, now)?;
             } else {
-                self.ask_webpki(der, intermediates, side, now)?;
+                self.ask_webpki(der, &leaf, intermediates, side, now)?;
             }
         }
         let holder = Certificate::of(&leaf);
@@ -160,9 +175,45 @@ impl Verifier {
         Ok(())
     }
 
+    /// Checks what the `authorities`, from the leaf's issuer up to the trusted one, may sign.
+    fn check_path(
+        &self,
+        leaf: &X509Certificate<'_>,
+        authorities: &[&X509Certificate<'_>],
+    ) -> Result<(), CertificateError> {
+        for (at, authority) in authorities.iter().enumerate() {
+            if !authority.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()))
+            {
+                return Err(refusal(
+                    "comes from an authority without keyCertSign. Use an authority that may sign",
+                ));
+            }
+            if at > most_below(authority) {
+                return Err(refusal(
+                    "has more authorities above it than their pathlen allows. Shorten its chain",
+                ));
+            }
+            let mut below =
+                authorities[..at].iter().copied().filter(|link| !is_self_issued(link)).chain([leaf]);
+            if !below.all(|signed| constraints::permits_all(authority, signed)) {
+                return Err(refusal(BEYOND_CONSTRAINTS));
+            }
+        }
+        // A wildcard, or a common name without a dot, may stand for a member's name that an authority may not give.
+        let holder = Certificate::of(leaf);
+        let is_permitted =
+            |name: &&String| authorities.iter().all(|authority| constraints::permits_host(authority, name));
+        let permitted: Vec<String> = self.names.iter().filter(is_permitted).cloned().collect();
+        if holder.has_name_in(&self.names) && !holder.has_name_in(&permitted) {
+            return Err(refusal(BEYOND_CONSTRAINTS));
+        }
+        Ok(())
+    }
+
     fn ask_webpki(
         &self,
         der: &CertificateDer<'_>,
+        leaf: &X509Certificate<'_>,
         intermediates: &[CertificateDer<'_>],
         side: Side,
         now: UnixTime,
@@ -171,30 +222,30 @@ impl Verifier {
             Side::Server => webpki::KeyUsage::server_auth(),
             Side::Client => webpki::KeyUsage::client_auth(),
         };
-        let (anchors, limits): (Vec<TrustAnchor<'_>>, Vec<usize>) = (self.trusted.usable(side, now))
-            .filter_map(|issuer| {
-                Some((webpki::anchor_from_trusted_cert(&issuer.der).ok()?, issuer.most_below))
-            })
+        let (anchors, roots): (Vec<TrustAnchor<'_>>, Vec<&Issuer>) = (self.trusted.usable(side, now))
+            .filter_map(|root| Some((webpki::anchor_from_trusted_cert(&root.der).ok()?, root)))
             .unzip();
-        let is_short_enough = |path: &webpki::VerifiedPath<'_>| {
-            let below = path.intermediate_certificates().count();
-            let allows =
-                anchors.iter().zip(&limits).any(|(anchor, most)| anchor == path.anchor() && below <= *most);
-            if allows { Ok(()) } else { Err(webpki::Error::PathLenConstraintViolated) }
+        let our_refusal = Cell::new(None);
+        let check = |path: &webpki::VerifiedPath<'_>| {
+            let sent: Vec<_> = path.intermediate_certificates().map(|link| link.der()).collect();
+            // Several trusted certificates may have one name and key.
+            for (_, root) in anchors.iter().zip(&roots).filter(|(anchor, _)| *anchor == path.anchor()) {
+                let parsed = sent.iter().map(|der| &der[..]).chain([&root.der[..]]).map(certificate::parse);
+                let parsed = parsed.collect::<Option<Vec<_>>>().ok_or(webpki::Error::BadDer)?;
+                match self.check_path(leaf, &Vec::from_iter(&parsed)) {
+                    Ok(()) => return Ok(()),
+                    Err(refusal) => our_refusal.set(Some(refusal)),
+                }
+            }
+            Err(webpki::Error::UnknownIssuer)
         };
-        let verified = webpki::EndEntityCert::try_from(der).and_then(|leaf| {
-            let algorithms = self.algorithms.all;
-            leaf.verify_for_usage(
-                algorithms,
-                &anchors,
-                intermediates,
-                now,
-                usage,
-                None,
-                Some(&is_short_enough),
-            )
-            .map(drop)
+        let verified = webpki::EndEntityCert::try_from(der).and_then(|end| {
+            end.verify_for_usage(self.algorithms.all, &anchors, intermediates, now, usage, None, Some(&check))
+                .map(drop)
         });
+        if let (Err(_), Some(refusal)) = (&verified, our_refusal.take()) {
+            return Err(refusal);
+        }
         verified.map_err(|error| match error {
             // Treat a bad signature as an unknown issuer: a recreated authority often has its predecessor's name.
             webpki::Error::UnknownIssuer
@@ -202,43 +253,42 @@ impl Verifier {
             | webpki::Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
                 CertificateError::UnknownIssuer
             }
+            webpki::Error::NameConstraintViolation => refusal(BEYOND_CONSTRAINTS),
             webpki::Error::CertExpired { .. } => refusal("comes with an expired authority. Renew its chain"),
             other => refusal(format!("has a chain that cannot be used ({other:?}). Issue it again")),
         })
     }
 
-    /// Follows the signatures from `leaf` to a trusted authority. Authorities that restrict names are not followed, since those
-    /// restrictions are not checked here.
+    /// Follows the signatures from `leaf` through the authorities that it has `sent` to a trusted one.
     fn follow_chain(
         &self,
         leaf: &X509Certificate<'_>,
-        intermediates: &[CertificateDer<'_>],
+        sent: &[X509Certificate<'_>],
         side: Side,
         now: UnixTime,
     ) -> Result<(), CertificateError> {
-        let sent: Vec<_> = intermediates.iter().filter_map(|der| certificate::parse(der)).collect();
-        let mut signed = leaf;
-        for below in 0..=sent.len() {
+        let (mut path, mut verdict) = (Vec::new(), Err(CertificateError::UnknownIssuer));
+        while path.len() <= sent.len() {
+            let signed: &X509Certificate<'_> = path.last().copied().unwrap_or(leaf);
             let has_signed = |issuer: &X509Certificate<'_>| {
                 issuer.subject().as_raw() == signed.issuer().as_raw()
-                    && below <= most_below(issuer)
-                    && issuer
-                        .key_usage()
-                        .is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()))
-                    && matches!(issuer.name_constraints(), Ok(None))
                     && signed.verify_signature(Some(issuer.public_key())).is_ok()
             };
             let named =
                 self.trusted.usable(side, now).filter(|root| root.subject == signed.issuer().as_raw());
-            if named.filter_map(|root| certificate::parse(&root.der)).any(|root| has_signed(&root)) {
-                return Ok(());
+            for root in named.filter_map(|root| certificate::parse(&root.der)).filter(|root| has_signed(root))
+            {
+                verdict = self.check_path(leaf, &[&path[..], &[&root]].concat());
+                if verdict.is_ok() {
+                    return verdict;
+                }
             }
             let usable = |issuer: &&X509Certificate<'_>| issuer.is_ca() && may_be_used_by(issuer, side);
             let Some(issuer) = sent.iter().filter(usable).find(|issuer| has_signed(issuer)) else { break };
             check_alone(issuer, now)?;
-            signed = issuer;
+            path.push(issuer);
         }
-        Err(CertificateError::UnknownIssuer)
+        verdict
     }
 
     fn verify_tls12(
@@ -257,6 +307,31 @@ impl Verifier {
             Err(CertificateError::BadSignature.into())
         }
     }
+}
+
+/// Whether webpki would refuse the certificate only because it does not know its form.
+fn is_beyond_webpki(parsed: &X509Certificate<'_>) -> bool {
+    let mut critical = parsed.extensions().iter().filter(|extension| extension.critical);
+    let has_policies = critical.any(|extension| {
+        matches!(
+            extension.parsed_extension(),
+            ParsedExtension::CertificatePolicies(_)
+                | ParsedExtension::PolicyConstraints(_)
+                | ParsedExtension::PolicyMappings(_)
+                | ParsedExtension::InhibitAnyPolicy(_)
+        )
+    });
+    parsed.version() == X509Version::V1 || has_policies || constraints::has_other_kinds(parsed)
+}
+
+/// Whether the key usage of a peer's own certificate, if it has one, allows a handshake on this side.
+fn may_shake_hands(parsed: &X509Certificate<'_>, side: Side) -> bool {
+    let Ok(usage) = parsed.key_usage() else { return false };
+    usage.map(|usage| usage.value).is_none_or(|usage| {
+        usage.digital_signature()
+            || usage.key_agreement()
+            || (side == Side::Server && usage.key_encipherment())
+    })
 }
 
 /// Checks a certificate's dates, strength and critical extensions.
