@@ -155,11 +155,11 @@ fn with_make_the_units_name_the_paths_of_the_installation() {
     let start =
         "\nExecStart=/opt/redoubt/bin/redoubt-vip-hook agent --config /opt/etc/redoubt/vip-hook.yaml\n";
     assert!(
-        unit.contains(start) && unit.contains("\nConditionPathExists=/opt/etc/redoubt/vip-hook.yaml\n"),
+        unit.contains(start) && unit.contains("\nConditionFileNotEmpty=/opt/etc/redoubt/vip-hook.yaml\n"),
         "{unit}"
     );
     let socket = fs::read_to_string(units.join(SOCKET)).unwrap();
-    assert!(socket.contains("\nConditionPathExists=/opt/etc/redoubt/vip-hook.yaml\n"), "{socket}");
+    assert!(socket.contains("\nConditionFileNotEmpty=/opt/etc/redoubt/vip-hook.yaml\n"), "{socket}");
     let snippet = fs::read_to_string(root.join("opt/redoubt/lib/tmpfiles.d/redoubt.conf")).unwrap();
     assert!(snippet.contains("\nd /opt/etc/redoubt ") && !snippet.contains(" /etc/"), "{snippet}");
 }
@@ -292,7 +292,6 @@ fn with_systemd_analyze_as_root_users_and_folders_are_made() {
     let scratch = scratch();
     let root = scratch.path().join("root");
     makes("install", &root, &["PREFIX=/usr"]);
-    fs::write(root.join("etc/redoubt/vip-hook.yaml"), "").unwrap();
     for tool in [&["systemd-sysusers"][..], &["systemd-tmpfiles", "--create"]] {
         let output = Command::new(tool[0])
             .args(&tool[1..])
@@ -315,8 +314,9 @@ fn with_systemd_analyze_as_root_users_and_folders_are_made() {
         (metadata.uid(), metadata.gid(), metadata.mode() & 0o7777)
     };
     assert_eq!(is("etc/redoubt"), (0, gid("redoubt"), 0o1775));
-    assert_eq!(is("etc/redoubt/node-6379.conf"), (uid("redoubt"), gid("redoubt"), 0o640));
-    assert_eq!(is("etc/redoubt/sentinel.conf"), (uid("redoubt"), gid("redoubt"), 0o640));
+    assert_eq!(is("etc/redoubt/node-6379.conf"), (uid("redoubt"), gid("redoubt"), 0o600));
+    assert_eq!(is("etc/redoubt/sentinel.conf"), (uid("redoubt"), gid("redoubt"), 0o600));
+    // The user redoubt could else create this file, on which the agent runs with the right to change addresses.
     assert_eq!(is("etc/redoubt/vip-hook.yaml"), (0, gid("redoubt"), 0o640));
     assert_eq!(is("run/redoubt"), (0, 0, 0o755));
     assert!(

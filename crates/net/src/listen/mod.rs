@@ -192,7 +192,15 @@ fn set_group(path: &Path, name: &str) -> io::Result<()> {
     }
     let group =
         nix::unistd::Group::from_name(name)?.ok_or_else(|| io::Error::other("there is no such group"))?;
-    std::os::unix::fs::lchown(path, None, Some(group.gid.as_raw()))
+    if std::os::unix::fs::MetadataExt::gid(&path.symlink_metadata()?) == group.gid.as_raw() {
+        return Ok(());
+    }
+    std::os::unix::fs::lchown(path, None, Some(group.gid.as_raw())).map_err(|error| {
+        io::Error::other(format!(
+            "{error}. This user has to be in the group. Under systemd, add the lines SupplementaryGroups={name}, \
+             PrivateUsers=no and SystemCallFilter=@chown with `systemctl edit`"
+        ))
+    })
 }
 
 /// Binds a TCP listener. An IPv6 socket accepts only IPv6, so that both families can have the same port.
