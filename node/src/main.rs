@@ -6,7 +6,11 @@ use std::process::ExitCode;
 static ALLOCATOR: redoubt_values::memory::CountingAllocator = redoubt_values::memory::CountingAllocator;
 
 fn main() -> ExitCode {
-    redoubt_node::check::run(std::env::args_os())
-        .or_else(|| redoubt_admin::cluster::run(std::env::args_os()))
-        .unwrap_or_else(|| redoubt_node::process::start::main(std::env::args_os().skip(1)))
+    let args = Vec::from_iter(std::env::args_os());
+    // Where this fails, passwords stay in the list of processes, which is no reason not to serve.
+    let _ = redoubt_wire::directives::hide_in_process_list();
+    let words = || args.iter().cloned();
+    redoubt_node::check::run(words())
+        .or_else(|| redoubt_admin::cluster::run(words()))
+        .unwrap_or_else(|| redoubt_node::process::start::main(words().skip(1)))
 }

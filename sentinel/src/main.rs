@@ -3,5 +3,8 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    redoubt_sentinel::run(std::env::args_os().skip(1))
+    let args = Vec::from_iter(std::env::args_os().skip(1));
+    // Where this fails, passwords stay in the list of processes, which is no reason not to serve.
+    let _ = redoubt_wire::directives::hide_in_process_list();
+    redoubt_sentinel::run(args)
 }

@@ -45,20 +45,27 @@ fn says(output: &str, parts: &[&str]) {
 
 /// Asserts that a file is refused with the line's number and text, and by Redoubt's programs with the file's name too.
 fn refuses_line(program: &Path, line: usize, text: &str) -> String {
+    refuses_line_as(program, line, text, text.lines().nth(line - 3).unwrap())
+}
+
+/// [`refuses_line`] for a line that may have a password, of which Redoubt's programs show only the `start`.
+fn refuses_line_as(program: &Path, line: usize, text: &str, start: &str) -> String {
     let scratch = scratch();
     let port = PortLease::take().unwrap();
     let text = format!("port {}\ndir {}\n{text}", port.port(), scratch.path().display());
     let output = refuses(program, &scratch, &text);
-    says(&output, &[&format!("line {line}"), text.lines().nth(line - 1).unwrap()]);
+    says(&output, &[&format!("line {line}")]);
     if is_ours(program) {
-        says(&output, &["bad.conf"]);
+        says(&output, &["bad.conf", &format!(">>> '{start}'")]);
+    } else {
+        says(&output, &[text.lines().nth(line - 1).unwrap()]);
     }
     output
 }
 
 #[test]
 fn an_unknown_directive() {
-    let output = refuses_line(&node(), 3, "no-such-directive yes\n");
+    let output = refuses_line_as(&node(), 3, "no-such-directive yes\n", "no-such-directive ...");
     says(&output, &["Bad directive or wrong number of arguments"]);
 }
 
@@ -80,13 +87,14 @@ fn a_value_that_is_none_of_the_choices() {
 
 #[test]
 fn unbalanced_quotes() {
-    let output = refuses_line(&node(), 3, "requirepass \"half\n");
+    let output = refuses_line_as(&node(), 3, "requirepass \"half\n", "requirepass ...");
     says(&output, &["Unbalanced quotes"]);
 }
 
 #[test]
 fn a_user_with_an_unknown_command() {
-    let output = refuses_line(&node(), 4, "user bob on\nuser alice on +no-such-command\n");
+    let output =
+        refuses_line_as(&node(), 4, "user bob on\nuser alice on >secret +no-such-command\n", "user ...");
     says(
         &output,
         &["rule '+no-such-command' for the user named 'alice'", "Unknown command or category name"],
@@ -95,7 +103,7 @@ fn a_user_with_an_unknown_command() {
 
 #[test]
 fn a_user_that_is_defined_twice() {
-    let output = refuses_line(&node(), 4, "user bob on\nuser bob off\n");
+    let output = refuses_line_as(&node(), 4, "user bob on\nuser bob off\n", "user ...");
     says(&output, &["Error in user declaration 'bob': Duplicate user found."]);
 }
 
@@ -233,4 +241,17 @@ fn with_our_sentinel_a_virtual_ip_that_is_to_be_monitored() {
     let lines = "sentinel monitor m 10.0.0.100 6379 2\nsentinel vip m 10.0.0.100\n";
     let output = refuses_line(&sentinel(), 4, lines);
     says(&output, &["10.0.0.100 is a virtual IP", "sentinel monitor m <address of the node>"]);
+}
+
+#[tokio::test]
+async fn a_password_on_the_command_line_leaves_the_list_of_processes() {
+    let (scratch, port) = (scratch(), PortLease::take().unwrap());
+    let args =
+        ["--port", &port.port().to_string(), "--requirepass", "hunter2", "--save", ""].map(String::from);
+    let process = Process::spawn(&node(), &args, None, scratch.path(), &scratch.path().join("log")).unwrap();
+    let client = redis::Client::open(format!("redis://:hunter2@127.0.0.1:{}", port.port())).unwrap();
+    let log_in = async || client.get_multiplexed_async_connection().await.map_err(|error| error.to_string());
+    redoubt_lab::wait::until("the password works", END_LIMIT, log_in).await.unwrap();
+    let shown = std::fs::read_to_string(format!("/proc/{}/cmdline", process.pid())).unwrap();
+    assert!(!shown.is_empty() && !shown.contains("hunter2"), "{shown}");
 }

@@ -14,6 +14,7 @@ pub mod bits;
 pub mod commands;
 pub mod directives;
 pub mod glob;
+pub mod input;
 pub mod log;
 pub mod quoting;
 pub mod rates;

@@ -73,7 +73,7 @@ pub fn read_authority(folder: &Path) -> Result<Authority> {
 
 fn read(folder: &Path, name: &str, fix: &str) -> Result<String> {
     let path = folder.join(name);
-    let bytes =
-        fs::read(&path).map_err(|error| format!("Cannot read {}: {error}. {fix}.", path.display()))?;
+    let bytes = redoubt_wire::input::read(&path)
+        .map_err(|error| format!("Cannot read {}: {error}. {fix}.", path.display()))?;
     Ok(String::from_utf8_lossy(&decoded(&bytes)).into_owned())
 }

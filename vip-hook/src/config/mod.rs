@@ -153,7 +153,7 @@ impl Config {
     /// Fails if a file cannot be read or is not valid.
     pub fn load(path: &Path) -> Result<Config, ConfigError> {
         let error = |text: String| ConfigError { file: path.into(), text };
-        let bytes = std::fs::read(path).map_err(|e| {
+        let bytes = redoubt_wire::input::read(path).map_err(|e| {
             error(match e.kind() {
                 std::io::ErrorKind::NotFound => {
                     format!("{e}; --config names another file, and the examples have one to begin with")
@@ -164,19 +164,22 @@ impl Config {
                 _ => e.to_string(),
             })
         })?;
+        if bytes.is_empty() {
+            return Err(error("the file is empty; the examples have one to begin with".into()));
+        }
         text::decode(&bytes).and_then(|text| Config::parse(&text)).map_err(error)
     }
 
     /// The agent's socket according to a file that is otherwise invalid or unreadable, since an agent that runs with
     /// the earlier configuration can still be asked. `None` if there is no such file.
     pub fn socket_of(path: &Path) -> Option<PathBuf> {
-        let text = match std::fs::read(path) {
+        let text = match redoubt_wire::input::read(path) {
             Ok(bytes) => text::decode(&bytes).unwrap_or_default(),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return None,
             Err(_) => String::new(),
         };
         let line = text.lines().find(|line| line.starts_with("socket:"));
-        let only: Option<HashMap<String, PathBuf>> = line.and_then(|line| serde_yaml::from_str(line).ok());
+        let only: Option<HashMap<String, PathBuf>> = line.and_then(|line| from_yaml(line).ok());
         Some(only.and_then(|mut only| only.remove("socket")).unwrap_or_else(|| DEFAULT_SOCKET.into()))
     }
 
@@ -279,6 +282,7 @@ impl Config {
 /// # Errors
 /// Returns a message that says what is wrong and where, and names the cause if it is invisible.
 pub fn from_yaml<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, String> {
+    redoubt_wire::input::check_nesting(text).map_err(|(line, why)| format!("at line {line}: {why}"))?;
     serde_yaml::from_str(text).map_err(|error| {
         let error = located(&error, text);
         text::invisible(text).map_or(error.clone(), |cause| format!("{error}; {cause}"))

@@ -58,7 +58,7 @@ impl Origin<'_> {
         };
         let Some(file) = self.file else { return };
         let mut problems = Vec::from_iter((!self.lines.is_empty()).then(|| LINES_AND_FILE.to_owned()));
-        problems.extend(match std::fs::read(file) {
+        problems.extend(match crate::input::read(file) {
             Ok(text) => users.load(&decoded(&text), &file.to_string_lossy()).err(),
             Err(error) => Some(format!("{}. Make the file, or correct 'aclfile'.", unreadable(file, &error))),
         });
@@ -122,7 +122,7 @@ pub fn read(file: &Path) -> Result<Vec<u8>, String> {
             found_text.display()
         );
     }
-    let text = std::fs::read(file).map(|text| decoded(&text).into_owned()).map_err(told)?;
+    let text = crate::input::read(file).map(|text| decoded(&text).into_owned()).map_err(told)?;
     if let Some(number) = other_encoding(&text) {
         warning!(
             "Line {number} of {} is not UTF-8 text. Its names and passwords have the bytes of an older encoding, which clients that send UTF-8 do not match. Save the file as UTF-8.",

@@ -12,6 +12,7 @@ use std::process::ExitCode;
 use nix::unistd::{AccessFlags, access};
 
 use super::include::load_leniently;
+use super::secrets::shown_error;
 use super::{CommandLine, ConfigError, Directive, Origin, os_text};
 
 /// The problems and warnings of one configuration.
@@ -155,8 +156,8 @@ impl Check {
         for problem in &self.problems {
             text += &match problem {
                 ConfigError::Line { origin, line_text, message } => {
-                    let line = without_secrets(&without_unknown_values(line_text, message));
-                    let message = without_user_rule(message).replace('\n', "\n    ");
+                    let (line, message) = shown_error(line_text, message);
+                    let message = message.replace('\n', "\n    ");
                     format!("{}:{}: {line}\n    {message}\n", origin.file.display(), origin.line)
                 }
                 other => format!("{file}: {}\n", other.brief()),
@@ -190,65 +191,5 @@ fn origin(error: &ConfigError) -> Option<&Origin> {
     match error {
         ConfigError::Line { origin, .. } => Some(origin),
         _ => None,
-    }
-}
-
-/// Only the name of a directive that was not understood, since it may be a misspelt one that takes a password.
-fn without_unknown_values(line: &str, message: &str) -> String {
-    if !["Bad directive", "Unrecognized sentinel", "Unbalanced quotes"]
-        .iter()
-        .any(|why| message.contains(why))
-    {
-        return line.into();
-    }
-    let words: Vec<&str> = line.split([' ', '\t', '=']).filter(|word| !word.is_empty()).collect();
-    let kept = 1 + usize::from(words.first().is_some_and(|word| word.eq_ignore_ascii_case("sentinel")));
-    if words.len() > kept { format!("{} ...", words[..kept].join(" ")) } else { line.into() }
-}
-
-/// The message about a `user` line without the word that it quotes, which may be a password that lacks its `>`.
-fn without_user_rule(message: &str) -> String {
-    match message.strip_prefix("Error in user declaration '").and_then(|rest| rest.rsplit_once("': ")) {
-        Some((_, why)) => format!("Error in user declaration: {why}"),
-        None => message.into(),
-    }
-}
-
-/// The line up to the word after which a password may follow, since a check's output ends up in the logs of other tools.
-fn without_secrets(line: &str) -> String {
-    let words: Vec<&str> = line.split_whitespace().collect();
-    let announces_secret = |word: &&str| {
-        let word = word.to_ascii_lowercase();
-        let word = word.trim_end_matches(':');
-        word == "user" || word.ends_with("auth") || word.contains("pas") || word.contains("secret")
-    };
-    match words.iter().take(2).position(announces_secret) {
-        Some(at) => format!("{} ...", words[..=at].join(" ").split('=').next().unwrap_or_default()),
-        None => line.into(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn passwords_are_not_shown() {
-        for (line, shown) in [
-            ("requirepass two words", "requirepass ..."),
-            ("requirepass=word", "requirepass ..."),
-            ("masterauth: a b", "masterauth: ..."),
-            ("sentinel auth-pass m a b", "sentinel auth-pass ..."),
-            ("user app on >word +nothing", "user ..."),
-            ("tls-auth-clients maybe", "tls-auth-clients maybe"),
-        ] {
-            assert_eq!(without_secrets(line), shown);
-        }
-        assert_eq!(without_unknown_values("masterauht word", "Bad directive"), "masterauht ...");
-        assert_eq!(without_unknown_values("sentinel pw m word", "Unrecognized sentinel"), "sentinel pw ...");
-        assert_eq!(
-            without_user_rule("Error in user declaration 'word': Syntax error"),
-            "Error in user declaration: Syntax error"
-        );
     }
 }

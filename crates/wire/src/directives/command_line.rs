@@ -91,9 +91,7 @@ impl CommandLine {
         };
         if self.from_stdin {
             let source = Path::new("<stdin>");
-            let mut text = Vec::new();
-            stdin
-                .read_to_end(&mut text)
+            let text = crate::input::read_from(stdin)
                 .map_err(|reason| ConfigError::Unreadable { file: source.to_path_buf(), reason })?;
             directives.extend(resolve_includes(parse_text(&text, source)?)?);
         }

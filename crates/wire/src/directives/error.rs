@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
 use super::Origin;
+use super::secrets::shown_error;
 use crate::REDIS_VERSION;
 
 /// The version that all programs share.
@@ -55,7 +56,8 @@ impl ConfigError {
     /// The error in one line, for the log of a program that keeps running.
     pub fn brief(&self) -> String {
         match self {
-            ConfigError::Line { origin: Origin { file, line }, message, .. } => {
+            ConfigError::Line { origin: Origin { file, line }, line_text, message } => {
+                let (_, message) = shown_error(line_text, message);
                 format!("{}:{line}: {}", file.display(), message.replace('\n', ". "))
             }
             ConfigError::Several(errors) => errors.iter().map(Self::brief).collect::<Vec<_>>().join("; "),
@@ -69,7 +71,7 @@ impl ConfigError {
         match self {
             ConfigError::Unreadable { file, reason } => f.write_str(&unreadable(file, reason)),
             ConfigError::Line { origin: Origin { file, line }, line_text, message } => {
-                let file = file.display();
+                let (file, (line_text, message)) = (file.display(), shown_error(line_text, message));
                 writeln!(f, "Reading the configuration file, at line {line} of {file}")?;
                 write!(f, ">>> '{line_text}'\n{message}")
             }

@@ -4,16 +4,18 @@
 //! the process, or the last `dir` directive before. A name with a wildcard may match nothing;
 //! a name without one must exist.
 
-use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use super::error::{os_text, unreadable};
 use super::{ConfigError, Directive, parse_lines, parse_text, yaml};
+use crate::input;
 
 /// The maximum nesting of includes: deeper ones mean that a file includes itself, or are too deep to follow.
 const MAX_DEPTH: usize = 16;
+/// The maximum number of included files, in which a file counts each time that it is included.
+const MOST_FILES: usize = 10_000;
 
 /// The working directory when the process first read a configuration. It may change (`dir`), but relative names are
 /// still resolved from here, as they will be at a restart.
@@ -26,7 +28,7 @@ static STARTED_IN: OnceLock<PathBuf> = OnceLock::new();
 /// A file that cannot be read, or all lines of a file that cannot be parsed.
 pub fn load(path: &Path) -> Result<Vec<Directive>, ConfigError> {
     let text =
-        fs::read(path).map_err(|reason| ConfigError::Unreadable { file: path.to_path_buf(), reason })?;
+        input::read(path).map_err(|reason| ConfigError::Unreadable { file: path.to_path_buf(), reason })?;
     resolve_includes(parse(path, &text)?)
 }
 
@@ -37,7 +39,7 @@ pub fn load(path: &Path) -> Result<Vec<Directive>, ConfigError> {
 pub(super) fn load_leniently(path: &Path) -> Result<Reread, ConfigError> {
     let mut resolver = Resolver { skipped: Some(Vec::new()), ..Resolver::default() };
     let text =
-        fs::read(path).map_err(|reason| ConfigError::Unreadable { file: path.to_path_buf(), reason })?;
+        input::read(path).map_err(|reason| ConfigError::Unreadable { file: path.to_path_buf(), reason })?;
     let directives = resolver.parse(path, &text)?;
     resolver.resolve(directives, 0)?;
     Ok(Reread { directives: resolver.resolved, errors: resolver.skipped.unwrap_or_default() })
@@ -97,6 +99,9 @@ struct Resolver {
     resolved: Vec<Directive>,
     /// If this list is there, errors go into it and the reading goes on.
     skipped: Option<Vec<ConfigError>>,
+    /// The number of files that were included so far, and their bytes.
+    files: usize,
+    bytes: usize,
 }
 
 impl Resolver {
@@ -104,6 +109,12 @@ impl Resolver {
         let Some(skipped) = &mut self.skipped else { return Err(error) };
         skipped.push(error);
         Ok(())
+    }
+
+    /// Ends the reading even if it is lenient: a file that includes itself several times would be read ever more often.
+    fn give_up(&mut self, error: ConfigError) -> Result<(), ConfigError> {
+        let earlier = self.skipped.take().unwrap_or_default();
+        ConfigError::of_all(earlier.into_iter().chain([error]).collect())
     }
 
     fn parse(&mut self, path: &Path, text: &[u8]) -> Result<Vec<Directive>, ConfigError> {
@@ -135,13 +146,17 @@ impl Resolver {
 
     fn include(&mut self, directive: &Directive, pattern: &[u8], depth: usize) -> Result<(), ConfigError> {
         if depth == MAX_DEPTH {
-            // A file that includes itself several times would be read ever more often, so this ends the leniency.
-            let earlier = self.skipped.take().unwrap_or_default();
-            let error = directive.error(format!("include nested more than {MAX_DEPTH} files deep"));
-            return ConfigError::of_all(earlier.into_iter().chain([error]).collect());
+            return self.give_up(directive.error(format!("include nested more than {MAX_DEPTH} files deep")));
         }
         for file in self.files(directive, pattern)? {
-            let text = fs::read(&file).map_err(|reason| directive.error(unreadable(&file, &reason)))?;
+            let text = input::read(&file).map_err(|reason| directive.error(unreadable(&file, &reason)))?;
+            (self.files, self.bytes) = (self.files + 1, self.bytes + text.len());
+            if self.files > MOST_FILES || self.bytes > input::MOST_BYTES {
+                return self.give_up(directive.error(format!(
+                    "more than {MOST_FILES} files or {} MiB are included: check for files that include each other",
+                    input::MOST_BYTES >> 20
+                )));
+            }
             let directives = self.parse(&file, &text)?;
             self.resolve(directives, depth + 1)?;
         }

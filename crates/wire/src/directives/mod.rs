@@ -14,6 +14,7 @@ mod include;
 mod memory;
 mod mistakes;
 pub mod rewrite;
+mod secrets;
 pub mod yaml;
 
 use std::path::Path;
@@ -26,6 +27,7 @@ pub(crate) use error::os_text;
 pub use include::{Reread, is_yaml, load, reread};
 pub use memory::{memory, memory_text};
 pub use mistakes::{meant, odd_character, suspicion};
+pub use secrets::hide_in_process_list;
 
 use crate::quoting::{quote, split};
 

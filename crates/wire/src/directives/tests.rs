@@ -77,10 +77,48 @@ fn errors_have_the_shape_of_redis_and_name_the_file() {
             + env!("CARGO_PKG_VERSION")
             + ", speaks Redis 7.2.4) ***\n\
          Reading the configuration file, at line 2 of /etc/redis.conf\n\
-         >>> 'dir \"/tmp'\nUnbalanced quotes in configuration line"
+         >>> 'dir ...'\nUnbalanced quotes in configuration line"
     );
     let whole = ConfigError::Whole { message: "no".into() };
     assert!(whole.to_string().ends_with("speaks Redis 7.2.4) ***\nno"), "{whole}");
+}
+
+#[test]
+fn no_form_of_an_error_shows_a_password() {
+    for (line, why) in [
+        ("user shop on >hunter2 +@raed", "Unknown category"),
+        ("user shop on hunter2", "Error in user declaration 'hunter2': Syntax error"),
+        ("requirepass=hunter2", "Bad directive"),
+        ("masterauht: hunter2", "Bad directive"),
+    ] {
+        let error = text(line)[0].error(why);
+        assert!(!format!("{error} {}", error.brief()).contains("hunter2"), "{error}");
+    }
+    for (name, line) in [("a.conf", "requirepass \"hunter2"), ("a.yaml", "requirepass: *hunter2")] {
+        let error = Files::new(&[(name, line)]).load(name).unwrap_err();
+        assert!(!format!("{error} {}", error.brief()).contains("hunter2"), "{error}");
+    }
+}
+
+#[test]
+fn includes_and_nesting_have_limits() {
+    let many = |name: &str| format!("include DIR/{name}\n").repeat(101);
+    let deep = format!("port: 1\nbind: {}", "[".repeat(100_000));
+    let files = Files::new(&[
+        ("main.conf", &many("middle.conf")),
+        ("middle.conf", &many("empty.conf")),
+        ("empty.conf", ""),
+        ("endless.conf", "include /dev/zero"),
+        ("deep.yaml", &deep),
+    ]);
+    for (name, why) in [
+        ("main.conf", "more than 10000 files"),
+        ("endless.conf", "larger than 64 MiB"),
+        ("deep.yaml", ":2: more than 128"),
+    ] {
+        let error = files.load(name).unwrap_err().brief();
+        assert!(error.contains(why), "{error}");
+    }
 }
 
 #[test]
@@ -297,7 +335,7 @@ fn yaml_errors_name_the_line() {
         ("port: 1\nsave: [{a: b}]\n", "at line 2 of", "expected a scalar or a list"),
         ("port: 1\nbind: \"'a\"\n", "at line 2 of", "Unbalanced quotes"),
         ("port: 1\nbind: *\n", "at line 2 of", "Put the value in quotes: \"*\"."),
-        ("requirepass: 12345678901234567890123\n", "at line 1 of", "Put the value in quotes: \"1234567890"),
+        ("requirepass: 12345678901234567890123\n", "at line 1 of", "Put the value in quotes: \"...\"."),
         ("port: 1\nbind:\u{a0}x\nhz: 1\n", "at line ", "no-break space"),
         ("```yaml\nport: 1\n", "at line 1 of", "take it away"),
         ("save:\n\t- 60 1\n", "at line 2 of", "not with tabs"),

@@ -90,6 +90,7 @@ pub fn parse_yaml(text: &[u8], file: &Path) -> Result<Vec<Directive>, ConfigErro
         let line = source.lines.iter().position(|line| line.contains(char::REPLACEMENT_CHARACTER));
         source.error(line.unwrap_or(0) + 1, "the file is not UTF-8 text: save it as UTF-8".into())
     })?;
+    crate::input::check_nesting(text).map_err(|(line, why)| source.error(line, why))?;
     let types: Value = serde_yaml::from_str(text).map_err(|error| source.yaml_error(&error))?;
     let document = Guide { types: &types, line: 1 }
         .deserialize(serde_yaml::Deserializer::from_str(text))
