@@ -105,6 +105,10 @@ pub enum Cause {
     Takeover,
     /// An operator let a node outside of the in-sync set take over.
     AcceptLoss,
+    /// The master ran but could not do its job, as when its disk hung or was full.
+    Sick,
+    /// All nodes of the in-sync set had lost their memory, and the fullest file was taken. Its last writes may be lost.
+    PowerCut,
 }
 
 /// A part of a failover.

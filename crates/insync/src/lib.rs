@@ -23,10 +23,11 @@
 //! 6. A reply about keys leaves when every copy that *counts* has acknowledged what the command saw: the copies of the set that the
 //!    master was told last, and all that it has wished for since.
 //! 7. A replica that joins counts at once. The master wishes for it when it has all that the stream held at that moment.
-//! 8. The master wishes for a set without a replica that leaves something unacknowledged for T, or whose copy is gone. The replica
-//!    counts until the master is told.
-//! 9. A reply also needs a proof: every copy that counts has acknowledged something that entered the stream less than 1.8 T before
-//!    the command ran, or later. A new master answers nothing until 2 T after the old one fed it last.
+//! 8. The master wishes for a set without a replica that leaves something unacknowledged for T, whose link stays closed or whose
+//!    copy is gone, or for which it has a better spare. The replica counts until the master is told.
+//! 9. A reply also needs a proof: every copy that counts has acknowledged something that entered the stream within the
+//!    master's *lease* before the command ran, or later. A new master answers nothing until that lease has passed since the old one
+//!    fed it last. The lease is 50 ms on a quick network, and at most 2 T.
 //! 10. Nothing else makes a master. Nodes refuse a plain `REPLICAOF NO ONE`, and masters that know an older epoch than they do.
 //!     A former master takes data only from a later epoch than its own.
 //!
@@ -50,24 +51,30 @@
 //! a Sentinel wins epoch 8, writes, tells         b,c
 //! ```
 
+mod followers;
+mod holding;
+mod lease;
 mod master_state;
 mod member;
 mod mistakes;
 mod order;
 pub mod record;
 mod refusal;
+mod sickness;
 mod status;
 #[cfg(test)]
 mod tests;
 mod timeline;
 mod words;
 
+pub use holding::Holding;
 pub use member::{Facts, Link, Member, Output, Summary};
 pub use mistakes::Mistake;
 pub use order::{Order, Step};
 pub use refusal::Refusal;
+pub use sickness::Sickness;
 pub use status::{State, Status, Wish};
-pub use words::{CopyId, Receipt, Set, Settings, Terms};
+pub use words::{Beat, CopyId, Receipt, Set, Settings, Terms, Zone};
 
 /// Milliseconds of a monotonic clock that goes on while the machine is suspended.
 pub type Ms = u64;

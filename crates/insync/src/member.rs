@@ -10,57 +10,22 @@
 //! - on a replica, passes the master's terms to [`Member::greeted`] before it asks for data, passes each heartbeat to
 //!   [`Member::heard`], and sends [`Member::receipt`] whenever that changes.
 
+mod driver;
 mod shard;
 
 use std::collections::VecDeque;
 
+pub use driver::{Facts, Link, Output};
 pub use shard::Summary;
 
 use crate::master_state::MasterState;
 use crate::mistakes::{Mistake, Planted};
-use crate::{CopyId, Ms, Order, Receipt, Refusal, Settings, State, Status, Step, Terms, Wish};
+use crate::{
+    Beat, CopyId, Ms, Order, Receipt, Refusal, Settings, Sickness, State, Status, Step, Terms, Wish, Zone,
+};
 
 /// The initial and the maximum delay between two wake-up calls to the Sentinels.
 const WAKE_MS: (Ms, Ms) = (50, 2000);
-
-/// A replica's connection, from its first acknowledgement on, or while it gets a snapshot.
-#[derive(Clone, Copy, Debug)]
-pub struct Link<'a> {
-    /// The address at which the replica listens.
-    pub address: &'a str,
-    /// The receipt in the replica's last acknowledgement. A replica that cannot be in the set sends none.
-    pub receipt: Option<Receipt>,
-}
-
-/// The node's current replication state.
-#[derive(Clone, Copy, Debug)]
-pub struct Facts<'a> {
-    /// The replication offset.
-    pub end: u64,
-    /// Writes are paused.
-    pub paused: bool,
-    /// The node's connected replicas.
-    pub links: &'a [Link<'a>],
-}
-
-/// An action for the driver to perform.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Output {
-    /// Replies that wait for a stream offset up to the given one may be sent.
-    Kept(u64),
-    /// Replies that are still waiting have an unknown outcome. Offsets released earlier no longer count.
-    Void,
-    /// Put the heartbeat `REPLCONF GETACK <terms>` into the stream, and call `update` again.
-    Beat(Terms),
-    /// Publish [`WAKE`](crate::WAKE) to this node's own subscribers.
-    Wake,
-    /// Set the in-sync directives to the given values.
-    Adopt(Settings),
-    /// Log this message as a notice.
-    Notice(String),
-    /// Log this message as a warning.
-    Warning(String),
-}
 
 #[derive(Clone, Debug)]
 enum Role {
@@ -98,6 +63,12 @@ pub struct Member {
     /// This replica's offset, and when it last advanced. No master can have a more recent proof (rule 9) from this
     /// replica.
     fed: (u64, Ms),
+    /// The lease that the master which has fed this replica last has named, if any.
+    heard_lease_ms: Option<Ms>,
+    /// The epoch of the last heartbeat in the node's data; see [`Holding`](crate::Holding).
+    data_epoch: u64,
+    sickness: Option<Sickness>,
+    zone: Zone,
     paused: bool,
     hands_over_until: Option<Ms>,
     /// The pending wake-up call to the Sentinels: its reason, when it is repeated, and the delay after that.
@@ -106,8 +77,8 @@ pub struct Member {
     planted: Planted,
 }
 
-/// The reason to wake the Sentinels: the epoch of the known record, the requested record, and whether the master wants
-/// to hand over.
+/// The reason to wake the Sentinels: the epoch of the known record, the requested record, and whether the master needs
+/// a successor.
 type Need = (u64, Option<Wish>, bool);
 
 impl Member {
@@ -126,6 +97,10 @@ impl Member {
             agreed: None,
             served_epoch: 0,
             fed: (0, now),
+            heard_lease_ms: None,
+            data_epoch: 0,
+            sickness: None,
+            zone: Zone::default(),
             paused: false,
             hands_over_until: None,
             call: None,
@@ -157,6 +132,31 @@ impl Member {
         self.copy
     }
 
+    /// The epoch of the last heartbeat in the node's data, which its files have to keep with their offset.
+    pub fn data_epoch(&self) -> u64 {
+        self.data_epoch
+    }
+
+    /// Sets the data epoch after the node has loaded or dropped its data.
+    pub fn set_data_epoch(&mut self, epoch: u64) {
+        self.data_epoch = epoch;
+    }
+
+    /// Why the node cannot do its job, if it cannot.
+    pub fn sickness(&self) -> Option<Sickness> {
+        self.sickness
+    }
+
+    /// Records whether the node can do its job. A sick master wakes the Sentinels, and a sick replica tells its master.
+    pub fn set_sickness(&mut self, sickness: Option<Sickness>) {
+        self.sickness = sickness;
+    }
+
+    /// Sets the node's `availability-zone`. A master prefers replicas in other zones.
+    pub fn set_zone(&mut self, name: &str) {
+        self.zone = Zone::named(name);
+    }
+
     /// The terms of the newest in-sync record that the node knows.
     pub fn terms(&self) -> Terms {
         self.terms
@@ -175,6 +175,12 @@ impl Member {
         matches!(self.role, Role::Waiting)
     }
 
+    /// Whether this master has received its in-sync set.
+    #[inline]
+    pub fn is_serving(&self) -> bool {
+        matches!(self.role, Role::Serving(_))
+    }
+
     /// Whether commands about keys need any in-sync check at all.
     #[inline]
     pub fn guards_keys(&self) -> bool {
@@ -187,9 +193,13 @@ impl Member {
         self.terms.epoch == 0
             && !self.settings.is_on()
             && !self.guards_keys()
-            && self.hands_over_until.is_none()
+            && !self.needs_successor()
             && self.call.is_none()
             && self.outputs.is_empty()
+    }
+
+    fn needs_successor(&self) -> bool {
+        self.hands_over_until.is_some() || (self.sickness.is_some() && !matches!(self.role, Role::Replica))
     }
 
     fn master_state(&self) -> Option<&MasterState> {
@@ -234,7 +244,7 @@ impl Member {
     /// Takes the node out of in-sync mode at an operator's request, without the Sentinels. It continues under a new id.
     pub fn forget(&mut self, copy: CopyId) {
         self.replace_copy(copy);
-        (self.terms, self.promised, self.served_epoch) = (Terms::default(), 0, 0);
+        (self.terms, self.promised, self.served_epoch, self.data_epoch) = (Terms::default(), 0, 0, 0);
         self.awaits_restore = false;
         self.adopt(Settings::default());
         self.configure(Settings::default());
@@ -266,7 +276,7 @@ impl Member {
         }
         // Adopt the master's settings: a replica that missed the end of in-sync mode would start it again as a master.
         let was_on = self.is_on() | std::mem::take(&mut self.has_left_set);
-        (self.terms, self.is_unsure) = (terms, false);
+        (self.terms, self.is_unsure, self.heard_lease_ms) = (terms, false, None);
         if was_on || terms.settings.is_on() {
             self.adopt(terms.settings);
         }
@@ -274,18 +284,27 @@ impl Member {
     }
 
     /// Handles a heartbeat from the master's stream. The heartbeat may be an old one.
-    pub fn heard(&mut self, terms: Terms) {
+    pub fn heard(&mut self, Beat { terms, lease_ms }: Beat) {
+        if !matches!(self.role, Role::Replica) {
+            return;
+        }
         let is_news =
             if terms.shard == self.terms.shard { terms.epoch > self.terms.epoch } else { !self.is_on() };
-        if matches!(self.role, Role::Replica) && is_news {
+        if is_news {
             (self.terms, self.is_unsure) = (terms, false);
             self.adopt(terms.settings);
+        }
+        if terms.shard == self.terms.shard {
+            self.data_epoch = terms.epoch;
+            // A heartbeat of an earlier epoch may be a former master's.
+            self.heard_lease_ms = lease_ms.filter(|ms| terms == self.terms && *ms <= Beat::LONGEST_LEASE_MS);
         }
     }
 
     /// The receipt that a replica which holds the stream up to `offset` adds to its acknowledgements.
     pub fn receipt(&self, offset: u64) -> Option<Receipt> {
-        (self.is_on() && matches!(self.role, Role::Replica)).then_some(Receipt { copy: self.copy, offset })
+        let receipt = Receipt { copy: self.copy, offset, is_sick: self.sickness.is_some(), zone: self.zone };
+        (self.is_on() && matches!(self.role, Role::Replica)).then_some(receipt)
     }
 
     /// Applies a Sentinel leader's order, at replication offset `end`. After an `Ask` the driver makes the node a
@@ -309,7 +328,7 @@ impl Member {
             (Step::Tell { .. }, Role::Serving(_) | Role::Plain) if is_repeated => {}
             _ if is_repeated => return Err(format!("the record of epoch {epoch} was told already")),
             // Yield only after our own initial wait: a successor that does not wait must not cut it short.
-            (Step::Yield, Role::Serving(master_state)) if now >= master_state.hush_until => {
+            (Step::Yield, Role::Serving(master_state)) if now >= master_state.waits_until => {
                 master_state.has_yielded = true
             }
             (Step::Yield, _) => return Err("this node does not serve an in-sync set yet".into()),
@@ -335,13 +354,20 @@ impl Member {
         Ok(())
     }
 
+    /// The time until which a former master may answer reads (rule 9). The leader has asked for a wait of `hush_ms`.
+    fn end_of_former_leases(&self, hush_ms: Ms) -> Ms {
+        if hush_ms == 0 || self.planted.is(Mistake::AnswersAtOnce) {
+            return 0;
+        }
+        // The old master may be using an older record than the leader has seen, so its T may be the one that we know.
+        let longest_ms = hush_ms.max(2 * self.terms.ack_timeout_ms);
+        let assumed_ms = self.planted.is(Mistake::AssumesShortLease).then_some(50);
+        let heard_ms = self.heard_lease_ms.filter(|_| !self.planted.is(Mistake::UsesLongLease));
+        self.fed.1 + heard_ms.or(assumed_ms).unwrap_or(longest_ms)
+    }
+
     fn begin_serving(&mut self, now: Ms, end: u64, hush_ms: Ms, settings: Settings) {
-        let hush_until = match hush_ms > 0 && !self.planted.is(Mistake::AnswersAtOnce) {
-            // The old master may be using an older record than the leader has seen, so wait at least twice the
-            // acknowledgement timeout that we know.
-            true => self.fed.1 + hush_ms.max(2 * self.terms.ack_timeout_ms),
-            false => 0,
-        };
+        let waits_until = self.end_of_former_leases(hush_ms);
         // A master that was restored into an empty folder may know nothing of the in-sync set, and would ask to end it.
         let knows_nothing = std::mem::take(&mut self.awaits_restore) && !self.settings.is_on();
         // The end of a set that never began only releases the master. Its directives may ask for one again by now.
@@ -353,7 +379,7 @@ impl Member {
             self.copy,
             now,
             end,
-            hush_until,
+            waits_until,
             self.planted,
         ))));
     }
@@ -362,11 +388,11 @@ impl Member {
         let Role::Serving(master_state) = &mut self.role else { return };
         debug_assert!(terms.epoch > self.terms.epoch, "a master is told each record once, in order (rule 2)");
         (self.terms, self.is_unsure) = (terms, false);
-        self.served_epoch = terms.epoch;
+        (self.served_epoch, self.data_epoch) = (terms.epoch, terms.epoch);
         master_state.told(terms, set, &mut self.outputs);
         let (epoch, replicas) = (terms.epoch, master_state.replica_names().join(", "));
         let line = if !terms.settings.is_on() {
-            self.outputs.extend([Output::Kept(u64::MAX - 1), Output::Beat(terms)]);
+            self.outputs.extend([Output::Kept(u64::MAX - 1), Output::Beat(Beat { terms, lease_ms: None })]);
             self.take_role(Role::Plain);
             Output::Notice(format!(
                 "The in-sync set has ended with epoch {epoch}: replication is asynchronous"
@@ -436,12 +462,12 @@ impl Member {
         self.note_feeding(now, facts.end);
         let target = self.target();
         if let Role::Serving(master_state) = &mut self.role {
-            master_state.update(now, facts, target, &mut self.outputs);
+            master_state.update(now, facts, target, self.zone, &mut self.outputs);
         }
         if self.hands_over_until.take_if(|until| now >= *until).is_some() {
             self.outputs.push_back(Output::Warning("No Sentinel has moved the mastership in time".into()));
         }
-        let need = (self.terms.epoch, self.wish(), self.hands_over_until.is_some());
+        let need = (self.terms.epoch, self.wish(), self.needs_successor());
         let pause_ms = match &self.call {
             _ if need.1.is_none() && !need.2 && !self.is_waiting() => return self.call = None,
             Some((known, at, _)) if *known == need && now < *at => return,
@@ -476,10 +502,8 @@ impl Member {
     /// How soon after the last update the next one is due, if time alone can change anything.
     pub fn tick_ms(&self, now: Ms) -> Option<Ms> {
         let call = self.call.as_ref().map(|(_, at, _)| *at);
-        let hush =
-            self.master_state().map(|master_state| master_state.hush_until).filter(|until| *until > now);
-        let look = self.master_state().map(|_| now + self.terms.ack_timeout_ms.div_ceil(8));
-        let due = [call, hush, look, self.hands_over_until].into_iter().flatten().min();
+        let look = self.master_state().map(|master_state| master_state.next_look(now));
+        let due = [call, look, self.hands_over_until].into_iter().flatten().min();
         due.map(|at| at.saturating_sub(now).max(1))
     }
 
@@ -522,6 +546,7 @@ impl Member {
             state: self.state(),
             copy: self.copy,
             epoch: self.terms.epoch,
+            data_epoch: self.data_epoch,
             promised: self.promised.max(self.terms.epoch),
             set: self.master_state().map(|master_state| master_state.set.clone()),
             unacknowledged_bytes: self.master_state().map_or(0, MasterState::unacknowledged_bytes),
@@ -529,6 +554,7 @@ impl Member {
             hands_over: self.hands_over_until.is_some()
                 && !self.master_state().is_some_and(MasterState::is_joining),
             awaits_restore: self.awaits_restore,
+            sickness: self.sickness,
         }
     }
 }

@@ -19,6 +19,12 @@ pub enum Mistake {
     ReadsWithoutProof,
     /// Rule 9: a new master answers at once, without its initial wait.
     AnswersAtOnce,
+    /// Rule 9: a new master takes the short lease for granted behind a master that has named none.
+    AssumesShortLease,
+    /// Rule 9: a master names a short lease while it still waits out its predecessor.
+    HidesItsWait,
+    /// No mistake, but how versions before 0.3.0 behave: the node uses a lease of 2 T, names none, and heeds none.
+    UsesLongLease,
     /// Rule 10: a master that has just started serves before it has received its in-sync set.
     ServesUntold,
     /// A node that moves to another shard keeps the terms and the copy id that it had in the old one.

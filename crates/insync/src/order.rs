@@ -38,7 +38,8 @@ pub enum Step {
         /// T, the timeout for a replica's acknowledgement; at least 1.
         ack_timeout_ms: Ms,
         /// The time for which a new master answers nothing, counted from when it last received data: twice the T of the
-        /// previous record. 0 if no other master can have a proof.
+        /// previous record. The node waits for its last master's lease instead, if it has heard one. 0 if no other master
+        /// can have a proof.
         hush_ms: Ms,
     },
 }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::{CopyId, Set, Settings};
+use crate::{CopyId, Set, Settings, Sickness};
 
 /// The value of `insync_state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,6 +55,8 @@ pub struct Status {
     /// `insync_epoch`: the epoch of the newest record that the node knows. A master that has a `set` got it from this
     /// record.
     pub epoch: u64,
+    /// `insync_data_epoch`: the epoch of the last heartbeat in the node's data. For versions before 0.3.0 it is `epoch`.
+    pub data_epoch: u64,
     /// `insync_promised`: the node refuses orders of lower epochs.
     pub promised: u64,
     /// `insync_set`: the in-sync set, on a master that serves or is stalled.
@@ -68,6 +70,8 @@ pub struct Status {
     pub hands_over: bool,
     /// `insync_restore:waiting`: an operator has chosen this master's data, and no record has named it since.
     pub awaits_restore: bool,
+    /// `sickness`: why the node cannot do its job, with or without an in-sync set.
+    pub sickness: Option<Sickness>,
 }
 
 impl Status {
@@ -87,12 +91,15 @@ impl Status {
             state: State::NAMES.iter().find(|(_, name)| field("insync_state") == Some(name))?.0,
             copy: CopyId::parse(field("insync_copy")?)?,
             epoch: number("insync_epoch")?,
+            data_epoch: field("insync_data_epoch")
+                .map_or(number("insync_epoch"), |word| word.parse().ok())?,
             promised: number("insync_promised")?,
             set: field("insync_set").and_then(Set::parse),
             unacknowledged_bytes: number("insync_unacknowledged_bytes")?,
             wish: wish(),
             hands_over: field("master_handover") == Some("wanted"),
             awaits_restore: field("insync_restore") == Some("waiting"),
+            sickness: field("sickness").map(Sickness::parse),
         })
     }
 }
@@ -102,6 +109,7 @@ impl fmt::Display for Status {
         write!(f, "insync_state:{}\r\ninsync_copy:{}\r\n", self.state.name(), self.copy)?;
         if self.promised > 0 {
             write!(f, "insync_epoch:{}\r\ninsync_promised:{}\r\n", self.epoch, self.promised)?;
+            write!(f, "insync_data_epoch:{}\r\n", self.data_epoch)?;
         }
         if let Some(set) = &self.set {
             write!(f, "insync_set:{set}\r\ninsync_replicas:{}\r\n", set.replicas())?;
@@ -116,6 +124,6 @@ impl fmt::Display for Status {
         if self.hands_over {
             f.write_str("master_handover:wanted\r\n")?;
         }
-        Ok(())
+        self.sickness.iter().try_for_each(|sickness| write!(f, "sickness:{}\r\n", sickness.word()))
     }
 }

@@ -1,5 +1,8 @@
 //! Tests of one node, with the test playing its replicas and the Sentinels. The lab's simulator runs whole deployments.
 
+mod lease;
+mod replicas;
+
 use super::*;
 
 const A: CopyId = CopyId(0xa);
@@ -27,12 +30,25 @@ struct Stage {
     kept: u64,
     voids: u32,
     wakes: u32,
+    /// The lease in the last heartbeat.
+    lease_ms: Option<Ms>,
 }
 
 impl Stage {
     fn started(is_master: bool, settings: Settings) -> Stage {
         let member = Member::new(0, A, is_master, settings, Terms::default());
-        Stage { member, settings, now: 0, end: 0, paused: false, links: vec![], kept: 0, voids: 0, wakes: 0 }
+        Stage {
+            member,
+            settings,
+            now: 0,
+            end: 0,
+            paused: false,
+            links: vec![],
+            kept: 0,
+            voids: 0,
+            wakes: 0,
+            lease_ms: None,
+        }
     }
 
     /// Sets up A as the master of epoch 1; B is in its set and fully caught up.
@@ -51,7 +67,8 @@ impl Stage {
                 Output::Kept(place) => self.kept = place,
                 Output::Void => (self.kept, self.voids) = (0, self.voids + 1),
                 Output::Wake => self.wakes += 1,
-                Output::Beat(_) => {
+                Output::Beat(beat) => {
+                    self.lease_ms = beat.lease_ms;
                     self.end += 10;
                     self.settle();
                 }
@@ -77,8 +94,10 @@ impl Stage {
 
     fn ack(&mut self, copy: CopyId, offset: u64) {
         let address = if copy == B { "b:1" } else { "c:1" };
-        self.links.retain(|link| link.address != address);
-        self.links.push(Link { address, receipt: Some(Receipt { copy, offset }) });
+        let known = self.links.extract_if(.., |link| link.address == address).last();
+        let receipt = known.and_then(|link| link.receipt).unwrap_or(Receipt::new(copy, 0));
+        let shares_host = known.is_some_and(|link| link.shares_host);
+        self.links.push(Link { address, receipt: Some(Receipt { offset, ..receipt }), shares_host });
         self.settle();
     }
 
@@ -240,7 +259,7 @@ fn orders_need_the_copy_the_newest_epoch_and_an_unbroken_agreement() {
 #[test]
 fn a_replica_takes_nothing_from_a_master_of_an_older_epoch() {
     let mut member = Member::new(0, A, false, ONE, terms(5));
-    member.heard(terms(3));
+    member.heard(Beat { terms: terms(3), lease_ms: None });
     assert!(!member.greeted(terms(4)) && !member.greeted(Terms::default()));
     member.forget(B);
     assert!(member.greeted(Terms::default()));

@@ -52,8 +52,11 @@ impl Timeline {
         }
     }
 
-    /// The earliest time at which a copy that has the stream up to `offset` can have last received data.
-    pub fn proof(&self, offset: u64) -> Option<Ms> {
+    /// The earliest time at which the last byte before `offset` can have entered the stream.
+    pub fn written_after(&self, offset: u64) -> Option<Ms> {
+        if offset > self.end {
+            return Some(self.now);
+        }
         let begun = self.stretches.partition_point(|stretch| stretch.from < offset);
         self.stretches[begun.checked_sub(1)?].after
     }

@@ -6,6 +6,9 @@ use std::fmt;
 use crate::{LONGEST_ACK_TIMEOUT_MS, LONGEST_UNACKNOWLEDGED_MS, MOST_REPLICAS, Ms};
 
 /// The id of the data that one node holds in memory: 16 hexadecimal digits.
+///
+/// The first half names the append-only file. A node that returns from a power cut with a sound file keeps that half.
+/// It is another copy, since it may have lost its last writes, but the voters can tell whose file it has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CopyId(pub u64);
 
@@ -13,6 +16,18 @@ impl CopyId {
     /// Parses a copy id.
     pub fn parse(word: &str) -> Option<CopyId> {
         u64::from_str_radix(word, 16).ok().filter(|_| word.len() == 16).map(CopyId)
+    }
+
+    /// The id of a node that returns with this copy's append-only file, which may lack its end.
+    #[must_use]
+    pub fn after_power_cut(self, random: CopyId) -> CopyId {
+        let change = (random.0 & u64::from(u32::MAX)).max(1);
+        CopyId(self.0 ^ change)
+    }
+
+    /// Whether this is `former`, or what power cuts have left of it.
+    pub fn has_file_of(self, former: CopyId) -> bool {
+        self.0 >> 32 == former.0 >> 32
     }
 }
 
@@ -137,20 +152,75 @@ impl fmt::Display for Terms {
     }
 }
 
-/// A replica's acknowledgement: `<copy>:<offset>`. Since each one names its copy, none is ever credited to another.
+/// A master's heartbeat in the stream.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Beat {
+    pub terms: Terms,
+    /// How long a successor has to wait (rule 9). Versions before 0.3.0 name no lease.
+    pub lease_ms: Option<Ms>,
+}
+
+impl Beat {
+    /// The longest lease that a master names: the longest wait, and the rounding of its own.
+    pub const LONGEST_LEASE_MS: Ms = 4 * LONGEST_ACK_TIMEOUT_MS;
+}
+
+/// A digest of a node's `availability-zone`, short enough for every acknowledgement. The default is no zone.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Zone(u32);
+
+impl Zone {
+    /// The zone of this name, or none for the empty name. All versions have to compute the same digest: FNV-1a.
+    pub fn named(name: &str) -> Zone {
+        let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+        Zone(if name.is_empty() { 0 } else { name.bytes().fold(0x811c_9dc5, mix).max(1) })
+    }
+
+    /// Parses the output of `Display`.
+    pub fn parse(word: &str) -> Option<Zone> {
+        u32::from_str_radix(word, 16).ok().map(Zone)
+    }
+
+    pub fn is_known(self) -> bool {
+        self.0 != 0
+    }
+
+    /// Whether the two zones are known not to be the same.
+    pub fn differs_from(self, other: Zone) -> bool {
+        self.is_known() && other.is_known() && self != other
+    }
+}
+
+impl fmt::Display for Zone {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:x}", self.0)
+    }
+}
+
+/// A replica's acknowledgement. Since each one names its copy, none is ever credited to another.
+///
+/// Its word is `<copy>:<offset>`. The other fields travel beside that word, which older versions parse strictly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt {
     /// The copy id of the replica that acknowledges.
     pub copy: CopyId,
     /// The offset up to which the copy holds the stream, for as long as it keeps that id.
     pub offset: u64,
+    /// The replica has a [`Sickness`](crate::Sickness).
+    pub is_sick: bool,
+    pub zone: Zone,
 }
 
 impl Receipt {
+    /// The receipt of a healthy replica without a zone.
+    pub fn new(copy: CopyId, offset: u64) -> Receipt {
+        Receipt { copy, offset, is_sick: false, zone: Zone::default() }
+    }
+
     /// Parses a replica's acknowledgement, `<copy>:<offset>`.
     pub fn parse(word: &str) -> Option<Receipt> {
         let (copy, offset) = word.split_once(':')?;
-        Some(Receipt { copy: CopyId::parse(copy)?, offset: offset.parse().ok()? })
+        Some(Receipt::new(CopyId::parse(copy)?, offset.parse().ok()?))
     }
 }
 

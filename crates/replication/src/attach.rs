@@ -28,6 +28,7 @@ impl Feed {
             fsynced_offset: 0,
             ack_ms: now_ms,
             receipt: None,
+            shares_host: false,
             may_differ: false,
             address: None,
             early_ack: false,

@@ -438,6 +438,7 @@ impl Feed {
     /// Gives up the replication history, because the node's dataset is about to be replaced by another one.
     pub(super) fn drop_history(&mut self, now_ms: u64) {
         self.renew_copy();
+        self.insync.set_data_epoch(0);
         self.disconnect_replicas(now_ms);
         self.backlog = None;
     }

@@ -3,8 +3,8 @@
 //! ```text
 //! replica → master   REPLCONF capa eof capa psync2 capa insync
 //! master → replica   +OK <terms>                                 unless a Redis is among its own masters
-//! in the stream      REPLCONF GETACK <terms>                     a beat
-//! replica → master   REPLCONF ACK <offset> COPY <receipt>        after each turn
+//! in the stream      REPLCONF GETACK <terms> LEASE <ms>          a beat
+//! replica → master   REPLCONF ACK <offset> COPY <receipt>        after each turn, with SICK 1 and ZONE <zone> if it has these
 //! ```
 
 use rand::RngCore;
@@ -27,10 +27,11 @@ impl Feed {
         self.insync.replace_copy(copy);
     }
 
-    /// Records the in-sync receipt (copy id and offset) that came with a replica's acknowledgement.
-    pub fn handle_receipt(&mut self, id: ReplicaId, receipt: Option<Receipt>) {
+    /// Records the in-sync receipt (copy id and offset) that came with a replica's acknowledgement. `shares_host` says
+    /// that the replica connects from this node's own address.
+    pub fn handle_receipt(&mut self, id: ReplicaId, receipt: Option<Receipt>, shares_host: bool) {
         if let Some(replica) = self.replicas.get_mut(&id) {
-            replica.receipt = receipt;
+            (replica.receipt, replica.shares_host) = (receipt, shares_host);
             if replica.address.is_none() {
                 replica.address = Some(replica.name());
             }
@@ -39,13 +40,18 @@ impl Feed {
 
     /// Updates the in-sync state machine with the stream and the replicas. `now_ms` is on that machine's clock.
     pub fn update_insync(&mut self, now_ms: u64) {
+        if self.backlog.is_none() && self.insync.is_serving() {
+            // Only with a backlog do offsets count bytes, and the append-only file record them. Copies are ranked by them.
+            self.lineage.renew(&mut self.rng);
+            self.create_backlog();
+        }
         let mut links = SmallVec::<[Link<'_>; 4]>::new();
         for replica in self.replicas.values_mut().filter(|replica| !replica.options.is_second()) {
             if replica.address.is_none() && !replica.is_online() {
                 replica.address = Some(replica.name());
             }
-            let receipt = replica.receipt;
-            links.extend(replica.address.as_deref().map(|address| Link { address, receipt }));
+            let (receipt, shares_host) = (replica.receipt, replica.shares_host);
+            links.extend(replica.address.as_deref().map(|address| Link { address, receipt, shares_host }));
         }
         self.insync.update(now_ms, &Facts { end: self.lineage.offset(), paused: self.paused, links: &links });
     }

@@ -439,6 +439,12 @@ impl ReplicaLink {
                 }
                 let receipt = applied.receipt.map(|receipt| receipt.to_string());
                 words.extend(receipt.iter().flat_map(|receipt| [b"COPY", receipt.as_bytes()]));
+                if applied.receipt.is_some_and(|receipt| receipt.is_sick) {
+                    words.extend([b"SICK" as &[u8], b"1"]);
+                }
+                let zone = applied.receipt.map(|receipt| receipt.zone).filter(|zone| zone.is_known());
+                let zone = zone.map(|zone| zone.to_string());
+                words.extend(zone.iter().flat_map(|zone| [b"ZONE", zone.as_bytes()]));
                 if applied.may_differ {
                     words.extend([b"DIFFERS" as &[u8], b"1"]);
                 }

@@ -176,7 +176,7 @@ impl Kind {
                 let db = std::str::from_utf8(args[1]).ok().and_then(|text| text.parse().ok());
                 db.map_or(Kind::Other, Kind::Select)
             }
-            3 if is(0, b"replconf") && is(1, b"getack") => Kind::GetAck,
+            3.. if is(0, b"replconf") && is(1, b"getack") => Kind::GetAck,
             _ => Kind::Other,
         }
     }

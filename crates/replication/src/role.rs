@@ -457,6 +457,7 @@ impl Replication {
             // Data from a master that has no offsets start a replication history of their own.
             None => feed.lineage.adopt(ReplId::random(&mut feed.rng), 0),
         }
+        feed.insync.set_data_epoch(feed.insync.terms().epoch);
         if self.load_is_incomplete {
             link.note_failed_command(false);
         }

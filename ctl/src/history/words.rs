@@ -59,6 +59,8 @@ fn of_failover(failover: &Failover) -> String {
         Some(Cause::Forced) => " in a forced failover",
         Some(Cause::Takeover) => " by CLUSTER FAILOVER TAKEOVER",
         Some(Cause::AcceptLoss) => " by a failover with ACCEPT-LOSS",
+        Some(Cause::Sick) => ", which was sick",
+        Some(Cause::PowerCut) => " after a power cut, which may have lost the writes of its last second",
         None if *was_down => ", which a witness saw down (the leader's record is missing)",
         None => " for an unknown cause (the leader's record is missing)",
     };

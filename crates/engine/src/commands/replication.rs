@@ -3,7 +3,7 @@
 //! They change the replication state machine in the engine at once; the driver takes the resulting I/O requests
 //! (connections, snapshots, lines to replicas) from it after the batch.
 
-use redoubt_insync::{Receipt, Terms};
+use redoubt_insync::{Beat, Receipt, Terms, Zone};
 use redoubt_replication::failover::FailoverRequest;
 use redoubt_replication::feed::SyncRequest;
 use redoubt_replication::info;
@@ -188,7 +188,8 @@ fn replconf(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     if cx.session.class == Class::Master {
         cx.take_records(args);
         if let Some(terms) = values("getack").find_map(Terms::parse).filter(|_| follows_terms) {
-            cx.replication_mut().feed.insync.heard(terms);
+            let lease_ms = values("lease").find_map(|ms| ms.parse().ok());
+            cx.replication_mut().feed.insync.heard(Beat { terms, lease_ms });
         }
     }
     let terms = cx.replication().feed.insync.terms();
@@ -215,7 +216,13 @@ fn replconf(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         Replconf::Ack { offset, fsynced } => {
             let now_ms = cx.monotonic_ms();
             let Some(replica) = cx.session.replica else { return Ok(()) };
-            cx.replication_mut().feed.handle_receipt(replica, values("copy").find_map(Receipt::parse));
+            let receipt = values("copy").find_map(Receipt::parse).map(|receipt| Receipt {
+                is_sick: values("sick").any(|value| value == "1"),
+                zone: values("zone").find_map(Zone::parse).unwrap_or_default(),
+                ..receipt
+            });
+            let shares_host = ip_of(&cx.session.addr) == ip_of(&cx.session.laddr);
+            cx.replication_mut().feed.handle_receipt(replica, receipt, shares_host);
             cx.replication_mut().feed.handle_difference(replica, values("differs").any(|value| value == "1"));
             if cx.replication_mut().feed.handle_ack(now_ms, replica, offset, fsynced) {
                 cx.output(Output::Acknowledged);

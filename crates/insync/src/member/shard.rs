@@ -14,6 +14,8 @@ pub struct Summary {
     pub copy: CopyId,
     /// The terms of the newest record that the node knows. A master that serves was told that record.
     pub terms: Terms,
+    /// The epoch of the last heartbeat in the node's data; see [`Holding`](crate::Holding).
+    pub data_epoch: u64,
     /// The node refuses orders of lower epochs.
     pub promised: u64,
     /// The record that this master asks for.
@@ -40,6 +42,7 @@ impl Member {
             state: self.state(),
             copy: self.copy,
             terms: self.terms,
+            data_epoch: self.data_epoch,
             promised: self.promised.max(self.terms.epoch),
             wish: need.and_then(|need| need.1.clone()),
             is_sealed: self.has_yielded() && self.paused && is_drained,
@@ -63,7 +66,7 @@ impl Member {
             self.replace_copy(copy);
             self.has_left_set = true;
         }
-        (self.terms, self.promised, self.served_epoch) = (Terms::default(), 0, 0);
+        (self.terms, self.promised, self.served_epoch, self.data_epoch) = (Terms::default(), 0, 0, 0);
         (self.is_unsure, self.agreed) = (self.settings.is_on(), None);
         self.configure(self.settings);
     }

@@ -41,6 +41,8 @@ pub(crate) struct Replica {
     /// set has to know of it.
     pub(crate) receipt: Option<Receipt>,
     pub(crate) address: Option<String>,
+    /// The replica connects from the master's own address.
+    pub(crate) shares_host: bool,
     /// The replica has reported that its data may differ from ours.
     pub(crate) may_differ: bool,
     /// The replica acknowledged before the driver reported the end of its payload.

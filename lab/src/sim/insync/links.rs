@@ -4,7 +4,7 @@
 //! is not the beginning of its master's drops it, and is empty until the snapshot is loaded.
 
 use rand::Rng;
-use redoubt_insync::{CopyId, Link, Receipt, Terms};
+use redoubt_insync::{Link, Receipt, Terms};
 
 use super::{Entry, Store};
 use crate::sim::node::Life;
@@ -56,7 +56,7 @@ pub(super) struct Feed {
 
 impl Feed {
     pub(super) fn link(&self) -> Option<Link<'_>> {
-        self.is_shown.then_some(Link { address: &self.address, receipt: self.receipt })
+        self.is_shown.then_some(Link { address: &self.address, receipt: self.receipt, shares_host: false })
     }
 }
 
@@ -166,7 +166,7 @@ impl World {
                 }
             },
             (Word::Stream(entries), _) => {
-                entries.iter().filter_map(|entry| entry.beat).for_each(|terms| store.member.heard(terms));
+                entries.iter().filter_map(|entry| entry.beat).for_each(|beat| store.member.heard(beat));
                 store.log.extend(entries);
                 (store.uplink.is_up, store.uplink.retry_at) = (true, deadline);
                 let receipt = store.member.receipt(store.offset());
@@ -182,7 +182,8 @@ impl World {
 
     /// Drops a replica's data as it begins a full sync.
     pub fn drop_data(&mut self, n: usize) {
-        self.stores[n].member.replace_copy(CopyId(self.promise.fresh_id()));
+        self.stores[n].member.replace_copy(self.promise.fresh_copy());
+        self.stores[n].member.set_data_epoch(0);
         self.stores[n].recalled = None;
         self.stores[n].log.clear();
         self.trace(|w| format!("{} drops its data for copy {}", w.node_name(n), w.stores[n].member.copy()));

@@ -11,7 +11,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 pub use promise::Promise;
 use rand::Rng;
-use redoubt_insync::{CopyId, Facts, Link, Member, Mistake, Ms, Order, Output, Settings, Step, Terms, WAKE};
+use redoubt_insync::{
+    Beat, CopyId, Facts, Link, Member, Mistake, Ms, Order, Output, Settings, Step, Terms, WAKE,
+};
 
 use super::node::Life;
 use super::plan::Flaw;
@@ -25,8 +27,8 @@ const HANDOVER: Us = 5 * SECOND;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Entry {
     id: u64,
-    /// The master's in-sync terms if the entry is a heartbeat; `None` for a write.
-    beat: Option<Terms>,
+    /// `None` for a write.
+    beat: Option<Beat>,
 }
 
 /// The contents of a node's disk at its start.
@@ -139,7 +141,7 @@ impl World {
             return;
         }
         self.close_links(n);
-        let (now, fresh) = (self.node_ms(n), CopyId(self.promise.fresh_id()));
+        let (now, fresh) = (self.node_ms(n), self.promise.fresh_copy());
         let store = &mut self.stores[n];
         let (disk, claim) =
             (std::mem::replace(&mut store.disk, Disk::Whole), store.false_claim.unwrap_or(store.copy()));
@@ -274,8 +276,8 @@ impl World {
                     self.promise.uncommitted += std::mem::take(&mut self.stores[n].held).len();
                     self.stores[n].kept = 0;
                 }
-                Output::Beat(terms) => {
-                    self.stores[n].log.push(Entry { id: self.promise.fresh_id(), beat: Some(terms) });
+                Output::Beat(beat) => {
+                    self.stores[n].log.push(Entry { id: self.promise.fresh_id(), beat: Some(beat) });
                     self.update_member(n);
                 }
                 Output::Wake => {

@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use redoubt_insync::{Order, State};
+use redoubt_insync::{CopyId, Order, State};
 use redoubt_sentinel::core::StateLine;
 use redoubt_sentinel::core::insync::{Record, Seat};
 
@@ -75,6 +75,11 @@ impl Promise {
     pub(super) fn fresh_id(&mut self) -> u64 {
         self.ids += 1;
         self.ids
+    }
+
+    /// The id of a copy that continues no file.
+    pub(super) fn fresh_copy(&mut self) -> CopyId {
+        CopyId(self.fresh_id() << 32)
     }
 
     pub(super) fn reply_from(&self, log: &[Entry], is_write: bool) -> Reply {

@@ -18,7 +18,7 @@ pub use hold::{Hold, Term};
 use redoubt_engine::config::{AppendFsync, Config};
 use redoubt_engine::facts::{FileMode, ShutdownPhase};
 use redoubt_engine::insync::HELLO_CHANNEL;
-use redoubt_insync::{CopyId, Output, Receipt, Settings, WAKE};
+use redoubt_insync::{Beat, CopyId, Output, Receipt, Settings, WAKE};
 use redoubt_wire::resp::value::encode_command;
 use redoubt_wire::{notice, warning};
 
@@ -42,6 +42,15 @@ fn outlives_kill(config: &Config) -> bool {
     config.appendonly && config.appendfsync == AppendFsync::Always && !config.no_appendfsync_on_rewrite
 }
 
+fn encode_beat(Beat { terms, lease_ms }: Beat) -> Vec<u8> {
+    let (terms, lease_ms) = (terms.to_string(), lease_ms.map(|ms| ms.to_string()));
+    let mut words = vec![&b"REPLCONF"[..], b"GETACK", terms.as_bytes()];
+    words.extend(lease_ms.iter().flat_map(|ms| [b"LEASE", ms.as_bytes()]));
+    let mut command = Vec::new();
+    encode_command(&mut command, &words);
+    command
+}
+
 impl Shared {
     /// Brings the in-sync state machine up to date and carries out its outputs. Returns whether the stream has grown.
     #[inline(never)]
@@ -52,6 +61,7 @@ impl Shared {
             .wakes_link
             .store(core.insync.durable_from.is_some() && !core.engine.is_master(), Ordering::Release);
         let mut fed = false;
+        core.engine.replication.feed.insync.set_zone(&core.engine.settings.config.availability_zone);
         core.engine.replication.feed.update_insync((core.engine.driver.boot_ms)());
         while let Some(output) = core.engine.replication.feed.insync.poll_output() {
             if !matches!(output, Output::Kept(_)) {
@@ -72,11 +82,9 @@ impl Shared {
                         engine.end_all_waits();
                     }
                 }
-                Output::Beat(terms) if engine.is_master() => {
-                    let mut beat = Vec::new();
-                    encode_command(&mut beat, &[&b"REPLCONF"[..], b"GETACK", terms.to_string().as_bytes()]);
+                Output::Beat(beat) if engine.is_master() => {
                     let now_ms = engine.monotonic_ms();
-                    engine.replication.feed.append_bare(now_ms, &beat);
+                    engine.replication.feed.append_bare(now_ms, &encode_beat(beat));
                     engine.settle_stream();
                     engine.replication.feed.update_insync((engine.driver.boot_ms)());
                     fed = true;

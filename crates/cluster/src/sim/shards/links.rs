@@ -63,7 +63,7 @@ pub(super) struct Feed {
 
 impl Feed {
     pub fn link(&self) -> Option<Link<'_>> {
-        self.is_shown.then_some(Link { address: &self.address, receipt: self.receipt })
+        self.is_shown.then_some(Link { address: &self.address, receipt: self.receipt, shares_host: false })
     }
 }
 

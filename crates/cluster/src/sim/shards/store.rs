@@ -25,8 +25,8 @@ pub(in crate::sim) struct Dataset {
     pub stream: Chain,
     pub values: Vec<Chain>,
     pub records: Vec<Record>,
-    /// The terms in the stream's last heartbeat.
-    pub beat: Terms,
+    /// The stream's last heartbeat.
+    pub beat: insync::Beat,
 }
 
 /// The files of a node, besides `nodes.conf`.
@@ -440,8 +440,8 @@ impl World {
                     replies.into_iter().for_each(|(_, reply)| self.send_reply(host, reply));
                 }
                 insync::Output::Void => store.waiting.clear(),
-                insync::Output::Beat(terms) if store.master.is_none() => {
-                    store.dataset.beat = terms;
+                insync::Output::Beat(beat) if store.master.is_none() => {
+                    store.dataset.beat = beat;
                     store.dataset.stream.grow();
                     self.update_member(host);
                 }

@@ -1,0 +1,304 @@
+//! A master's replicas: which of them count, which should join the in-sync set, and which should leave it (rules 6 to 8).
+//!
+//! A master that is alone cannot fail over. So a replica leaves before T is over only for a better spare that has
+//! everything, or once its link has stayed closed. All of this is policy: whoever is in the set, replies wait for it.
+
+use std::cmp::Reverse;
+
+use crate::mistakes::{Mistake, Planted};
+use crate::timeline::Timeline;
+use crate::{CopyId, Link, Ms, Set, Terms, Zone};
+
+/// A replica whose link has been closed for this long is taken for dead. One that lives connects again sooner.
+const CLOSED_MS: Ms = 50;
+/// A replica that leaves something unacknowledged for this long gives way to a spare.
+const LAGGING_MS: Ms = 200;
+/// A spare has everything if it has all that is older than this.
+const CURRENT_MS: Ms = 50;
+
+/// A replica's place in the in-sync set. Replies wait for replicas in all states but `Out`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Standing {
+    /// The replica is in the in-sync set that the Sentinels last gave the master.
+    In,
+    /// The master has asked the Sentinels to add the replica to the in-sync set.
+    Wished,
+    /// The master will ask to add the replica to the in-sync set once it has the stream up to this offset.
+    Joining(u64),
+    /// A Sentinel leader may write the replica into an in-sync record, but this master cannot guarantee that it is in
+    /// sync.
+    Named,
+    Out,
+}
+
+/// How much of the deployment can fail without taking both the master and a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Distance {
+    SameHost,
+    OtherHost,
+    OtherZone,
+}
+
+/// How good a replica is for the set. An earlier field counts for more than all later ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Fitness {
+    is_connected: bool,
+    is_prompt: bool,
+    is_healthy: bool,
+    distance: Distance,
+}
+
+/// One replica. Its times are on the timeline's `awake` clock.
+#[derive(Clone, Debug)]
+struct Follower {
+    copy: CopyId,
+    standing: Standing,
+    /// The address from which the replica has sent acknowledgements.
+    address: Option<String>,
+    offset: u64,
+    /// The node at the replica's address now has another copy id, or none.
+    is_gone: bool,
+    is_linked: bool,
+    /// When the replica's link closed. One that has yet to connect to a new master has had no link.
+    closed_at: Option<Ms>,
+    is_sick: bool,
+    distance: Distance,
+    /// The time since which replies wait for the replica.
+    counts_since: Ms,
+    /// The earliest time at which the replica may join the set.
+    barred_until: Ms,
+}
+
+impl Follower {
+    fn lateness(&self, timeline: &Timeline) -> Ms {
+        timeline.lateness(self.offset).min(timeline.awake - self.counts_since)
+    }
+
+    fn closed_ms(&self, timeline: &Timeline) -> Option<Ms> {
+        self.closed_at.map(|at| timeline.awake - at)
+    }
+
+    fn keeps_up(&self, timeline: &Timeline, terms: &Terms) -> bool {
+        !self.is_gone && self.lateness(timeline) < terms.ack_timeout_ms
+    }
+
+    fn fitness(&self, timeline: &Timeline) -> Fitness {
+        Fitness {
+            is_connected: self.closed_ms(timeline).is_none_or(|ms| ms < CLOSED_MS),
+            is_prompt: self.lateness(timeline) < LAGGING_MS,
+            is_healthy: !self.is_sick,
+            distance: self.distance,
+        }
+    }
+}
+
+/// The replicas that count at a master, and those that could join its set.
+#[derive(Clone, Debug)]
+pub(crate) struct Followers {
+    me: CopyId,
+    all: Vec<Follower>,
+    planted: Planted,
+}
+
+impl Followers {
+    pub fn new(me: CopyId, planted: Planted) -> Followers {
+        Followers { me, all: Vec::new(), planted }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// Makes replies wait for exactly the copies in `set`.
+    pub fn told(&mut self, set: &Set, timeline: &Timeline) {
+        self.name(set, timeline);
+        for follower in &mut self.all {
+            follower.standing = if set.contains(follower.copy) { Standing::In } else { Standing::Out };
+        }
+    }
+
+    /// Makes replies wait for the copies in `set` too, until the master receives its next record.
+    pub fn name(&mut self, set: &Set, timeline: &Timeline) {
+        let me = self.me;
+        for &copy in set.0.iter().filter(|copy| **copy != me) {
+            let follower = self.follower(copy);
+            if follower.standing > Standing::Wished {
+                (follower.standing, follower.counts_since) = (Standing::Named, timeline.awake);
+            }
+        }
+    }
+
+    fn follower(&mut self, copy: CopyId) -> &mut Follower {
+        let at = self.all.iter().position(|follower| follower.copy == copy).unwrap_or_else(|| {
+            self.all.push(Follower {
+                copy,
+                standing: Standing::Out,
+                address: None,
+                offset: 0,
+                is_gone: false,
+                is_linked: false,
+                closed_at: None,
+                is_sick: false,
+                distance: Distance::OtherHost,
+                counts_since: 0,
+                barred_until: 0,
+            });
+            self.all.len() - 1
+        });
+        &mut self.all[at]
+    }
+
+    fn members(&self) -> impl Iterator<Item = &Follower> + Clone {
+        self.all.iter().filter(|follower| follower.standing == Standing::In)
+    }
+
+    /// The in-sync set's members besides the master, by address where that is known.
+    pub fn names(&self) -> Vec<String> {
+        let name =
+            |member: &Follower| member.address.clone().unwrap_or_else(|| format!("copy {}", member.copy));
+        self.members().map(name).collect()
+    }
+
+    /// Asserts the invariants between the told `set`, the replicas, and the offset up to which replies have left.
+    pub fn check(&self, set: &Set, kept: u64) {
+        assert!(
+            self.members().all(|member| set.contains(member.copy))
+                && self.members().count() == set.replicas() as usize,
+            "exactly the copies that the master was told are members (rules 6 and 8)"
+        );
+        for follower in &self.all {
+            assert!(follower.copy != self.me, "a master does not acknowledge its own writes");
+            assert!(
+                follower.standing != Standing::Wished || follower.offset >= kept,
+                "a replica that is wished for has every acknowledged write (rule 7)"
+            );
+        }
+    }
+
+    /// Takes in the state of the replicas' connections. `zone` is the master's.
+    pub fn read(&mut self, links: &[Link<'_>], zone: Zone, timeline: &Timeline) {
+        for follower in &mut self.all {
+            if std::mem::take(&mut follower.is_linked) {
+                follower.closed_at = Some(timeline.awake);
+            }
+            follower.is_gone |= links.iter().any(|link| Some(link.address) == follower.address.as_deref());
+        }
+        for link in links {
+            // Ignore acknowledgements with our own copy id: a node that was cloned with its files may have it.
+            let Some(receipt) = link.receipt.filter(|receipt| receipt.copy != self.me) else { continue };
+            let follower = self.follower(receipt.copy);
+            (follower.is_linked, follower.is_gone, follower.closed_at) = (true, false, None);
+            follower.offset = follower.offset.max(receipt.offset.min(timeline.end));
+            follower.is_sick = receipt.is_sick;
+            follower.distance = if receipt.zone.differs_from(zone) {
+                Distance::OtherZone
+            } else if link.shares_host {
+                Distance::SameHost
+            } else {
+                Distance::OtherHost
+            };
+            if follower.address.as_deref() != Some(link.address) {
+                follower.address = Some(link.address.to_owned());
+            }
+        }
+        self.all.retain(|follower| follower.is_linked || follower.standing != Standing::Out);
+    }
+
+    /// Lets the best spares join, while the set is smaller than `target` or has a worse replica. A spare that fell
+    /// behind must first keep up for T, so that it does not flap.
+    pub fn admit(&mut self, target: u32, timeline: &Timeline, terms: &Terms) {
+        for follower in &mut self.all {
+            if !follower.is_linked || timeline.lateness(follower.offset) > terms.ack_timeout_ms / 2 {
+                follower.barred_until = timeline.awake + terms.ack_timeout_ms;
+            }
+        }
+        let is_barred = |follower: &Follower| timeline.awake < follower.barred_until;
+        while let Some(spare) = self.next_to_join(target, timeline, terms) {
+            let spare = &mut self.all[spare];
+            (spare.standing, spare.counts_since) = (Standing::Joining(timeline.end), timeline.awake);
+        }
+        for follower in &mut self.all {
+            let Standing::Joining(goal) = follower.standing else { continue };
+            if follower.offset >= goal || self.planted.is(Mistake::WishesTooEarly) {
+                follower.standing = Standing::Wished;
+            } else if is_barred(follower) {
+                // No Sentinel knows of this joining replica yet, so it can simply be dropped.
+                follower.standing = Standing::Out;
+            }
+        }
+    }
+
+    fn next_to_join(&self, target: u32, timeline: &Timeline, terms: &Terms) -> Option<usize> {
+        let staying = self.all.iter().filter(|f| f.standing < Standing::Named && f.keeps_up(timeline, terms));
+        let has_room = staying.clone().count() < target as usize;
+        let is_wanted = |spare: &Follower| {
+            let has_everything = timeline.lateness(spare.offset) <= CURRENT_MS;
+            let as_good = staying.clone().filter(|other| other.fitness(timeline) >= spare.fitness(timeline));
+            has_room || (has_everything && as_good.count() < target as usize)
+        };
+        let is_spare = |f: &Follower| f.standing == Standing::Out && timeline.awake >= f.barred_until;
+        let spares = self.all.iter().enumerate().filter(|(_, f)| is_spare(f) && is_wanted(f));
+        spares.min_by_key(|(_, spare)| Reverse(spare.fitness(timeline))).map(|(at, _)| at)
+    }
+
+    /// The replicas for which replies wait.
+    fn counted(&self, timeline: &Timeline, terms: &Terms) -> impl Iterator<Item = &Follower> {
+        self.all.iter().filter(move |follower| match self.planted.get() {
+            Some(Mistake::NewcomerCountsLate) => follower.standing == Standing::In,
+            Some(Mistake::LeavesUntold) => {
+                follower.standing != Standing::Out && follower.keeps_up(timeline, terms)
+            }
+            _ => follower.standing != Standing::Out,
+        })
+    }
+
+    /// The offset that all replicas have reached for which replies wait; `None` if there is no such replica.
+    pub fn held(&self, timeline: &Timeline, terms: &Terms) -> Option<u64> {
+        self.counted(timeline, terms).map(|follower| follower.offset).min()
+    }
+
+    /// The longest time for which one of the replicas that count has left something unacknowledged.
+    pub fn lateness(&self, timeline: &Timeline, terms: &Terms) -> Ms {
+        self.counted(timeline, terms).map(|follower| follower.lateness(timeline)).max().unwrap_or(0)
+    }
+
+    /// The time until a replica that counts becomes less fit, if nothing is heard of it.
+    pub fn next_verdict_ms(&self, timeline: &Timeline, terms: &Terms) -> Option<Ms> {
+        let waits = self.counted(timeline, terms).flat_map(|follower| {
+            let closed = follower.closed_ms(timeline).map(|ms| CLOSED_MS.saturating_sub(ms));
+            [closed, Some(LAGGING_MS.saturating_sub(follower.lateness(timeline)))]
+        });
+        waits.flatten().filter(|ms| *ms > 0).min()
+    }
+
+    /// Whether a replica is catching up, so that the master is about to ask to add it to the in-sync set.
+    pub fn is_joining(&self) -> bool {
+        self.all.iter().any(|follower| matches!(follower.standing, Standing::Joining(_)))
+    }
+
+    /// Whether replies wait for the told set alone, and that is the set which the master would choose.
+    pub fn is_settled(&self, target: u32, timeline: &Timeline, terms: &Terms) -> bool {
+        let members = self.members().count();
+        let may_shrink = members > terms.settings.min as usize;
+        let is_settled = |follower: &Follower| match follower.standing {
+            Standing::In => {
+                follower.keeps_up(timeline, terms) && (follower.fitness(timeline).is_connected || !may_shrink)
+            }
+            standing => standing == Standing::Out,
+        };
+        members <= target as usize && self.all.iter().all(is_settled)
+    }
+
+    /// The best set of at most `target` replicas and the master. Of two equal replicas the member stays.
+    pub fn choose(&self, target: u32, timeline: &Timeline, terms: &Terms) -> Set {
+        let mut fit: Vec<&Follower> = self
+            .all
+            .iter()
+            .filter(|f| f.standing <= Standing::Wished && f.keeps_up(timeline, terms))
+            .collect();
+        fit.sort_by_key(|follower| (Reverse(follower.fitness(timeline)), follower.standing));
+        let connected = fit.iter().filter(|follower| follower.fitness(timeline).is_connected).count();
+        fit.truncate(connected.max(terms.settings.min as usize).min(target as usize));
+        fit.iter().map(|follower| follower.copy).chain([self.me]).collect()
+    }
+}

@@ -1,0 +1,123 @@
+//! Which replicas a master chooses for its set, and how soon it gives one up (rule 8).
+
+use super::*;
+
+/// A with B in its set, and C as a spare.
+fn with_spare() -> Stage {
+    let mut stage = Stage::pair(ONE);
+    stage.pass(20, &[B, C]);
+    assert_eq!(stage.wanted(), None);
+    stage
+}
+
+fn receipt_of(stage: &mut Stage, copy: CopyId) -> &mut Receipt {
+    stage
+        .links
+        .iter_mut()
+        .filter_map(|link| link.receipt.as_mut())
+        .find(|receipt| receipt.copy == copy)
+        .unwrap()
+}
+
+#[test]
+fn a_replica_whose_link_stays_closed_leaves_after_50_ms() {
+    let mut stage = Stage::pair(ONE);
+    stage.links.clear();
+    stage.settle();
+    assert_eq!(stage.member.tick_ms(stage.now), Some(50));
+    stage.pass(40, &[]);
+    assert_eq!(stage.wanted(), None);
+    stage.pass(10, &[]);
+    assert_eq!(stage.wanted(), Some(set(&[A])));
+    stage.ack(B, stage.end);
+    assert_eq!(stage.wanted(), None, "it has connected again");
+}
+
+#[test]
+fn a_closed_link_takes_the_set_below_its_minimum_only_after_the_timeout() {
+    let mut stage = Stage::pair(Settings { min: 1, ..ONE });
+    stage.links.clear();
+    stage.command(30);
+    stage.pass(T - 10, &[]);
+    assert_eq!(stage.wanted(), None);
+    stage.pass(10, &[]);
+    assert_eq!(stage.wanted(), Some(set(&[A])));
+}
+
+#[test]
+fn a_member_has_the_whole_timeout_to_connect_to_a_new_master() {
+    let mut stage = Stage::started(true, ONE);
+    stage.order(1, Step::Ask(set(&[A, B]))).unwrap();
+    stage.tell(1, &[A, B], 0).unwrap();
+    stage.pass(T - 10, &[]);
+    assert_eq!(stage.wanted(), None);
+}
+
+#[test]
+fn a_lagging_replica_gives_way_early_only_to_a_spare_that_has_everything() {
+    let mut stage = with_spare();
+    stage.command(30);
+    stage.pass(190, &[C]);
+    assert_eq!(stage.wanted(), None);
+    stage.pass(20, &[C]);
+    assert_eq!(stage.wanted(), Some(set(&[A, C])));
+
+    let mut stage = with_spare();
+    stage.command(30);
+    stage.pass(T - 10, &[]);
+    assert_eq!(stage.wanted(), None, "the spare lags too");
+}
+
+#[test]
+fn a_sick_replica_leaves_for_a_healthy_spare_and_for_no_other() {
+    let mut stage = with_spare();
+    receipt_of(&mut stage, B).is_sick = true;
+    receipt_of(&mut stage, C).is_sick = true;
+    stage.pass(T, &[B, C]);
+    assert_eq!(stage.wanted(), None);
+    receipt_of(&mut stage, C).is_sick = false;
+    stage.pass(10, &[B, C]);
+    assert_eq!(stage.wanted(), Some(set(&[A, C])));
+    stage.tell(2, &[A, C], 0).unwrap();
+    receipt_of(&mut stage, B).is_sick = false;
+    stage.pass(T, &[B, C]);
+    assert_eq!(stage.wanted(), None, "of two equal replicas the member stays");
+}
+
+#[test]
+fn the_set_spreads_over_zones_and_hosts() {
+    let mut stage = with_spare();
+    stage.member.set_zone("a");
+    receipt_of(&mut stage, B).zone = Zone::named("a");
+    stage.pass(10, &[B, C]);
+    assert_eq!(stage.wanted(), None, "C may be in the same zone");
+    receipt_of(&mut stage, C).zone = Zone::named("b");
+    stage.pass(10, &[B, C]);
+    assert_eq!(stage.wanted(), Some(set(&[A, C])));
+
+    let mut stage = with_spare();
+    stage.links[0].shares_host = true;
+    stage.pass(10, &[B, C]);
+    assert_eq!(stage.wanted(), Some(set(&[A, C])));
+}
+
+#[test]
+fn a_sick_master_wakes_the_sentinels_also_without_a_set() {
+    let mut stage = Stage::started(true, Settings::default());
+    stage.member.set_sickness(Some(Sickness::DiskHangs));
+    assert!(!stage.member.is_idle());
+    stage.settle();
+    assert_eq!((stage.wanted(), stage.wakes), (None, 1));
+    stage.member.set_sickness(None);
+    stage.settle();
+    assert!(stage.member.is_idle());
+}
+
+#[test]
+fn a_copy_that_returns_from_a_power_cut_is_another_one_with_the_same_file() {
+    let copy = CopyId(0x1234_5678_0000_000a);
+    for random in [CopyId(0), CopyId(u64::MAX), copy] {
+        let returned = copy.after_power_cut(random);
+        assert!(returned != copy && returned.has_file_of(copy) && !A.has_file_of(copy));
+    }
+}
