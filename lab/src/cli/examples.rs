@@ -65,7 +65,11 @@ fn add_below(command: Command, verb: &str) -> Command {
         Vec::from_iter(own.map(|(_, purpose, words)| format!("{purpose}:\n  {}", line(verb, words))));
     parts.extend(command.get_after_help().map(ToString::to_string));
     parts.extend(verb.is_empty().then(|| EXIT_STATUS.into()));
-    let command = if parts.is_empty() { command } else { command.after_help(parts.join("\n\n")) };
+    let mut command = if parts.is_empty() { command } else { command.after_help(parts.join("\n\n")) };
+    if let Some(method) = super::methods::of(verb) {
+        parts.insert(0, format!("Method:\n{method}"));
+        command = command.after_long_help(parts.join("\n\n"));
+    }
     command.mut_subcommands(|below| {
         let path = format!("{verb} {}", below.get_name());
         add_below(below, path.trim_start())

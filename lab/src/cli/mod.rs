@@ -20,5 +20,6 @@ pub mod compare;
 pub mod demo;
 pub mod examples;
 pub mod history;
+mod methods;
 pub mod sim;
 pub mod up;

@@ -1,0 +1,93 @@
+//! How each benchmark measures, and what its columns mean. `--help` prints this before the examples.
+
+/// Each benchmark's verb, and its method.
+const METHODS: &[(&str, &str)] = &[
+    (
+        "bench failover",
+        "In each round a master gets SIGKILL or SIGSTOP, is replaced, and returns as a replica. The outage lasts from the \
+         last write that the old master acknowledged to the first that its successor did. \"Beyond\" is the outage minus \
+         the timeout, or after SIGKILL minus --down-on-refused.\n\n\
+         In cluster mode, three masters and three replicas run without persistence, and the shards take turns. Three \
+         clients send 3,000 writes a second over all slots, answered or not. They give up on an answer after 250 ms, and \
+         ask for the slot map every 5 ms while writes fail. Five more rounds kill two masters of a 6+6 cluster at once.",
+    ),
+    (
+        "bench clients",
+        "Each library appends to a list on the master that fails, and pauses for 10 ms after each write or error. Its \
+         figure is the longest time between two acknowledged writes, and \">15\" means that the lab gave up on it. The old \
+         master stays away. To measure your own versions, name your Python in REDOUBT_TEST_PYTHON, and run the lab in the \
+         folder that has your node_modules.",
+    ),
+    (
+        "bench loss",
+        "The experiments published, random and all-faults run the scenarios of these names in configs/lab. In \
+         master-dies, replica-dies and any-dies, a node is killed and returns empty. Except in published, three sizes take \
+         turns: under Sentinels 2, 3 and 5 nodes, and in a cluster three shards of two nodes, three of three, and one of \
+         three.\n\n\
+         The in-sync set keeps its promise only while one of its nodes keeps its data, and random faults may kill them \
+         all. So in those experiments all systems run with `appendfsync always`, on disks in memory, and only a healthy \
+         shard loses a volume.",
+    ),
+    (
+        "bench restarts",
+        "The master gets SIGTERM and is started again, under 1,000 requests a second. Other systems get SENTINEL FAILOVER \
+         or CLUSTER FAILOVER first.\n\n\
+         \"Errors\" are error replies, and requests without an answer for two seconds. \"While reconnecting\" counts \
+         requests that were refused with READONLY, met a closed connection, or found no master. Among both, \"writes in \
+         doubt\" were sent and got no clear answer. The \"pause\" of a restart is the longest wait for an acknowledgement.",
+    ),
+    (
+        "bench insync",
+        "Clients send SET without pipelining, alternately to a master that waits for its replica and to one that does not.",
+    ),
+    (
+        "bench reshard",
+        "One of two masters gives all its 8,192 slots to the other, in a fresh cluster without persistence. A server that \
+         has CLUSTER MIGRATESLOTS is measured with it, and the others with `redis-cli --cluster reshard`. The load is 10,000 \
+         requests a second over all slots, of which four in five are writes. Its clients follow MOVED and ASK, and repeat \
+         nothing else.\n\n\
+         The seconds are a median, and the other times those of the worst round. \"Own pause\" is how long the source held \
+         writes back, by its own account. \"Pause\" is the longest time that a redirected write took. Latency counts from \
+         when a request was due.",
+    ),
+    (
+        "bench speed",
+        "Each row gets new servers with `maxmemory` set. The server has one core. Clients and a replica share another, and \
+         their time does not count, nor does that of TLS handshakes. Rounds alternate between the servers, after one that \
+         warms them up. The ratio is the median of the rounds' ratios, against the peer that does best in that row.",
+    ),
+    (
+        "bench move",
+        "A Redis holds keys with values of 16 bytes, and takes no writes. Each round times three steps: an empty Redis \
+         synchronises with it, `redoubtctl move` copies it into an empty node, and `redoubtctl verify` compares the two. \
+         \"Peak MB\" is the tool's highest resident memory in any round, without the snapshot that it keeps in TMPDIR.",
+    ),
+    (
+        "bench tls",
+        "The lab first opens idle connections to each server, and reports the growth of its memory for one of them. Compare \
+         the resident memory, since a server need not count what its TLS library allocates.\n\n\
+         The first server then meets a storm of full handshakes beside those connections, once under Sentinels and once in \
+         a cluster. A master counts as down after one second. \"Longest PING\" is that of a connection that was open \
+         before, and \"suspected by\" counts the Sentinels or masters that took the master for down. The lab needs a limit \
+         of open files above the number of connections.",
+    ),
+];
+
+/// The method of the benchmark that `verb` names, such as `bench tls`.
+pub(super) fn of(verb: &str) -> Option<&'static str> {
+    METHODS.iter().find(|(name, _)| *name == verb).map(|(_, method)| *method)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_method_stands_in_the_help_of_its_benchmark() {
+        for (verb, _) in METHODS {
+            let line = format!("redoubt-lab {verb} --help");
+            let help = crate::command().try_get_matches_from(line.split(' ')).unwrap_err().to_string();
+            assert!(help.contains("Method:"), "{help}");
+        }
+    }
+}
