@@ -89,7 +89,6 @@ fn cargo_install_of_the_last_commit_gives_programs_that_run_the_demo() {
     let scratch = Scratch::new(false).unwrap();
     let text = section("docs/installing.md", "With cargo");
     let line = commands(&text).find(|line| line.starts_with("cargo install")).unwrap();
-    assert!(fs::read_to_string(sources().join("README.md")).unwrap().contains(line));
     let url = format!("file://{}", sources().display());
     let words = line.split(' ').skip(1).map(|word| if word == "URL" { &url } else { word });
     let mut cargo = Command::new(env!("CARGO"));

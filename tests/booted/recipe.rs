@@ -151,7 +151,7 @@ fn the_manual_needs_five_commands_on_a_machine_and_the_readme_has_the_same() {
         }
     }
     let manual = fs::read_to_string(sources().join(START)).unwrap();
-    let readme = section("README.md", "Install it") + &section("README.md", "Set it up");
+    let readme = section("README.md", "Run it on three hosts");
     for command in commands(&readme).map(|line| line.split('#').next().unwrap().trim_end()) {
         assert!(commands(&manual).any(|line| line == command), "{START} lacks: {command}");
     }

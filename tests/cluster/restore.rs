@@ -1,4 +1,4 @@
-//! The restores of docs/restore.md, as a reader types them. The nodes end as the shipped unit has them end.
+//! The restores of docs/backups.md, as a reader types them. The nodes end as the shipped unit has them end.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -19,7 +19,7 @@ const MOMENT: &str = "Back to a moment before a mistake";
 
 /// The blocks of commands in a section, each with the last bold label before it, which says where to type it.
 fn blocks(heading: &str) -> Vec<(String, Vec<String>)> {
-    let page = include_str!("../../docs/restore.md");
+    let page = include_str!("../../docs/backups.md");
     let section = page.split("\n## ").find(|section| section.starts_with(heading)).unwrap();
     let mut blocks: Vec<(String, Vec<String>)> = Vec::new();
     for line in section.lines() {

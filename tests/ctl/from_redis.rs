@@ -1,4 +1,4 @@
-//! docs/from-redis.md: its commands are typed as they stand, and its table of versions is what trials show.
+//! docs/migrating.md: its commands are typed as they stand, and its table of versions is what trials show.
 //!
 //! With `REDOUBT_WRITE_DOCS=1` and `--test-threads 1`, the tests write their rows into the page.
 
@@ -18,7 +18,7 @@ use tokio::process::{Child, Command};
 
 use crate::{ctl, node, run, scratch};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/from-redis.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/migrating.md");
 const LIMIT: Duration = Duration::from_secs(90);
 const PLAIN: &str = "save \"\"\nrepl-diskless-sync-delay 0";
 
