@@ -2,6 +2,7 @@
 //!
 //! `redoubt-lab sim` runs more of them, and replays one by its seed.
 
+use redoubt_insync::Mistake;
 use redoubt_lab::sim::campaign::{Campaign, Summary, run_campaign};
 use redoubt_lab::sim::checks::Rule;
 use redoubt_lab::sim::plan::{Flaw, Plan, Scenario, SentinelMistake};
@@ -21,6 +22,7 @@ const STORMS: Runs = Runs { short: 4, long: 150 };
 const MIXED: Runs = Runs { short: 5, long: 225 };
 const OUTAGES: Runs = Runs { short: 1, long: 28 };
 const IN_SYNC: Runs = Runs { short: 5, long: 40 };
+const SICK: Runs = Runs { short: 10, long: 300 };
 const BOUNDED: Runs = Runs { short: 4, long: 20 };
 /// The number of runs within which a planted mistake has to be found.
 const TO_FIND: u64 = 150;
@@ -86,6 +88,11 @@ fn storms_lose_no_more_than_the_bound_allows() {
 }
 
 #[test]
+fn an_in_sync_set_goes_on_serving_whatever_else_is_sick() {
+    sound(Scenario::SickHosts, 0, SICK, 1);
+}
+
+#[test]
 fn a_seed_replays_exactly() {
     for scenario in Scenario::ALL {
         let mut plan = Plan::draw(11, scenario);
@@ -99,8 +106,13 @@ fn a_seed_replays_exactly() {
 
 /// The rule that a planted mistake breaks first.
 fn found(flaw: Flaw) -> Rule {
+    found_in(Scenario::Storm, 0, flaw)
+}
+
+/// The same in any scenario. The search begins at `first_seed`, shortly before a seed that has found the mistake.
+fn found_in(scenario: Scenario, first_seed: u64, flaw: Flaw) -> Rule {
     let planted = Planted::new(Some(flaw));
-    let campaign = Campaign { planted, scenario: Some(Scenario::Storm), ..Campaign::new(0, TO_FIND) };
+    let campaign = Campaign { planted, scenario: Some(scenario), ..Campaign::new(first_seed, TO_FIND) };
     let sum = run_campaign(&campaign, &|_| {});
     let outcome = sum.violations.first().unwrap_or_else(|| panic!("{flaw:?} was not found: {sum:?}"));
     println!("{flaw:?} was found in run {}: {:?}", sum.runs, outcome.violation);
@@ -132,4 +144,46 @@ fn a_sentinel_that_forgets_whom_it_vouched_for_is_found() {
 #[test]
 fn a_replica_that_copies_a_master_which_forgot_is_found() {
     assert_eq!(found(Flaw::CopiesAnyMaster), Rule::LastCopy);
+}
+
+#[test]
+fn a_successor_that_takes_the_short_lease_for_granted_is_found() {
+    assert_eq!(found_in(Scenario::SickHosts, 0, Flaw::Node(Mistake::AssumesShortLease)), Rule::Fresh);
+}
+
+#[test]
+fn a_wait_that_is_too_brief_in_the_second_of_two_failovers_is_found() {
+    assert_eq!(found_in(Scenario::SickHosts, 0, Flaw::Node(Mistake::HidesItsWait)), Rule::Fresh);
+}
+
+#[test]
+fn a_master_that_makes_itself_irreplaceable_is_found() {
+    assert_eq!(
+        found_in(Scenario::SickHosts, 0, Flaw::Sentinel(SentinelMistake::DropsUnasked)),
+        Rule::Service
+    );
+}
+
+#[test]
+fn a_sick_master_that_stays_is_found() {
+    assert_eq!(
+        found_in(Scenario::SickHosts, 0, Flaw::Sentinel(SentinelMistake::KeepsSickMaster)),
+        Rule::Service
+    );
+}
+
+#[test]
+fn a_recovery_that_does_not_wait_for_the_whole_set_is_found() {
+    assert_eq!(
+        found_in(Scenario::SickHosts, 0, Flaw::Sentinel(SentinelMistake::RecoversTooEarly)),
+        Rule::Fullest
+    );
+}
+
+#[test]
+fn a_ranking_by_offsets_alone_is_found() {
+    assert_eq!(
+        found_in(Scenario::SickHosts, 0, Flaw::Sentinel(SentinelMistake::RanksByOffset)),
+        Rule::Fullest
+    );
 }

@@ -52,6 +52,10 @@ pub enum Rule {
     Fresh,
     /// An epoch has one record of the in-sync set, and a majority has it on disk before a master receives it.
     Recorded,
+    /// With an in-sync set, writes resume in time while a majority of the Sentinels and a healthy member reach each other.
+    Service,
+    /// After a power cut the Sentinels wait for all nodes of the record, and go on with the fullest copy.
+    Fullest,
     /// After the faults, all Sentinels and nodes agree within the time bound, and keep agreeing.
     Agreement,
     /// Not a rule: redis-sentinel may end up with its own master for an epoch. It counts votes of its newest epoch

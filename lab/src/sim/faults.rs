@@ -6,6 +6,7 @@
 
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
+use redoubt_insync::Sickness;
 
 use super::agents::Agents;
 use super::files::Folder;
@@ -26,6 +27,7 @@ enum Cure {
     ContinueNode(usize),
     ReturnNode(usize),
     ObeyAgain(usize),
+    HealNode(usize),
     StartSentinel(usize),
     ContinueSentinel(usize),
     Disk(usize),
@@ -88,7 +90,7 @@ impl Nemesis {
     fn store_fault(&mut self, world: &mut World) {
         let (n, s) = (self.some_node(world), self.rng.random_range(0..world.sentinels.len()));
         let span = self.span(0, 20);
-        match self.rng.random_range(0..8) {
+        match self.rng.random_range(0..10) {
             _ if world.nodes[n].life != Life::Running => {}
             0 | 1 => world.restart_gently(n),
             2 if world.stores[n].member.status().set.is_some() && self.rng.random() => {
@@ -121,14 +123,32 @@ impl Nemesis {
                 let other = world.host_of_node(self.rng.random_range(0..world.nodes.len()));
                 self.cut(world, vec![(world.host_of_node(n), other)], span);
             }
+            7 => {
+                let sickness = if self.rng.random() { Sickness::DiskHangs } else { Sickness::DiskFails };
+                world.trace(|w| format!("{} is sick: {sickness}", w.node_name(n)));
+                world.stores[n].sickness = Some(sickness);
+                self.later(world, 2 * span, Cure::HealNode(n));
+            }
+            8 if world.plan.recovers => {
+                for n in (0..world.nodes.len())
+                    .filter(|n| world.nodes[*n].life == Life::Running)
+                    .collect::<Vec<_>>()
+                {
+                    world.cut_power(n);
+                    let span = self.span(0, 30);
+                    self.later(world, span, Cure::StartNode(n));
+                }
+            }
             _ => self.operator(world),
         }
     }
 
     /// Starts a node. It may come back without its data, as long as another node of the in-sync set still has them.
     fn start_node(&mut self, world: &mut World, n: usize) {
-        if world.members().iter().any(|member| *member != n) {
-            world.stores[n].disk = [Disk::Whole, Disk::Older, Disk::Empty][self.rng.random_range(0..3)];
+        let is_safe = |member: &usize| *member != n && world.stores[*member].disk == Disk::Whole;
+        if world.members().iter().any(is_safe) && world.stores[n].disk == Disk::Whole {
+            world.stores[n].disk =
+                [Disk::Whole, Disk::PowerCut, Disk::Older, Disk::Empty][self.rng.random_range(0..4)];
         }
         if world.stores.is_empty() && self.rng.random_ratio(1, 4) {
             world.nodes[n].folder = self.some_folder(world, n);
@@ -266,12 +286,10 @@ impl Nemesis {
                 self.start_node(world, n);
             }
             Cure::ObeyAgain(n) => world.nodes[n].refuses = false,
+            Cure::HealNode(n) => world.stores[n].sickness = None,
             Cure::StartSentinel(s) if world.sentinels[s].life == Life::Dead => world.start_sentinel(s),
             Cure::ContinueSentinel(s) => world.continue_sentinel(s),
-            Cure::Disk(s) => {
-                world.sentinels[s].slow_disk = None;
-                world.sentinels[s].bad_disk = false;
-            }
+            Cure::Disk(s) => world.cure_disk(s),
             Cure::Loss => world.loss = world.plan.loss,
             Cure::Quicken(host) => world.routes.set_slow(host, 0),
             Cure::Admit(host) => world.rejecting.retain(|other| *other != host),

@@ -26,6 +26,7 @@ pub mod replication;
 pub mod report;
 pub mod run;
 pub mod sentinel;
+mod sick_hosts;
 pub mod world;
 
 pub use redoubt_simkit::time;

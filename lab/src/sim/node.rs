@@ -4,6 +4,7 @@
 
 use std::fmt::Write;
 
+use redoubt_insync::Sickness;
 use redoubt_sentinel::core::value::Value;
 
 use super::files::{Files, Folder};
@@ -254,7 +255,13 @@ impl World {
 
     fn node_command(&mut self, n: usize, key: ConnKey, command: &[Vec<u8>]) -> Value {
         if is(command, 0, "ping") {
-            return if self.now < self.nodes[n].loading_until { loading() } else { simple(b"PONG") };
+            return if self.now < self.nodes[n].loading_until {
+                loading()
+            } else if self.stores.get(n).is_some_and(|store| store.sickness == Some(Sickness::DiskFails)) {
+                Value::Error(b"MISCONF Errors writing to the AOF file: No space left on device".to_vec())
+            } else {
+                simple(b"PONG")
+            };
         }
         if is(command, 0, "info") {
             if let Some(s) = self.conns.get(key).map(|conn| conn.sentinel).filter(|_| self.holds_back(n)) {

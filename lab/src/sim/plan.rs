@@ -5,7 +5,7 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_insync::{Mistake, Settings};
 use redoubt_planted::Planted;
 pub use redoubt_sentinel::core::mistakes::Mistake as SentinelMistake;
-use redoubt_sentinel::core::timers::{Ms, Timers};
+use redoubt_sentinel::core::timers::{LEADER_TIMEOUT_MS, Ms, Timers};
 
 use super::time::{MS, SECOND, Us};
 
@@ -31,12 +31,20 @@ pub enum Scenario {
     InSync,
     /// The same with max-unacknowledged-ms, where replies do not wait
     BoundedLoss,
+    /// Lasting faults and power cuts against an in-sync set, which has to go on serving by itself
+    SickHosts,
 }
 
 impl Scenario {
     /// All scenarios.
-    pub const ALL: [Scenario; 5] =
-        [Scenario::Storm, Scenario::Mixed, Scenario::Outage, Scenario::InSync, Scenario::BoundedLoss];
+    pub const ALL: [Scenario; 6] = [
+        Scenario::Storm,
+        Scenario::Mixed,
+        Scenario::Outage,
+        Scenario::InSync,
+        Scenario::BoundedLoss,
+        Scenario::SickHosts,
+    ];
 
     /// The scenario of a seed if none was asked for; mostly `Storm`.
     pub fn of_seed(seed: u64) -> Scenario {
@@ -115,6 +123,12 @@ pub struct Plan {
     pub planted: Planted<Flaw>,
     /// The in-sync settings of the nodes. If they are set, the nodes hold data.
     pub insync: Option<Settings>,
+    /// `recover-after-power-cut` of the master.
+    pub recovers: bool,
+    /// The nodes of an in-sync set that use a lease of 2 T and name none, as versions before 0.3.0 do.
+    pub old_nodes: Vec<usize>,
+    /// The nodes take turns at this many availability zones; 0 for none.
+    pub zones: usize,
 }
 
 impl Plan {
@@ -148,6 +162,9 @@ impl Plan {
             rounds: 0,
             planted: Planted::default(),
             insync: None,
+            recovers: false,
+            old_nodes: Vec::new(),
+            zones: 0,
         }
     }
 
@@ -196,7 +213,7 @@ impl Plan {
         plan.lag = *pick(&mut rng, &[MS, 10 * MS, SECOND]) / scale;
         plan.sync = *pick(&mut rng, &[30 * MS, 300 * MS, 5 * SECOND]) / scale;
         plan.rounds = if outage { rng.random_range(3..8) } else { rng.random_range(10..60) };
-        if matches!(scenario, Scenario::InSync | Scenario::BoundedLoss) {
+        if matches!(scenario, Scenario::InSync | Scenario::BoundedLoss | Scenario::SickHosts) {
             let (target, min) = (rng.random_range(1..=3), u32::from(rng.random_ratio(1, 5)));
             let max_unacknowledged_ms =
                 if scenario == Scenario::BoundedLoss { *pick(&mut rng, &[20, 100, 1000]) } else { 0 };
@@ -204,6 +221,16 @@ impl Plan {
             (plan.masters, plan.replicas) = (1, *pick(&mut rng, &[1, 1, 2, 2, 4]));
             // Limit the lag: a replica that is always late never joins the in-sync set.
             plan.lag = plan.lag.min(plan.down_after_ms.min(2000) * MS / 10);
+            (plan.recovers, plan.zones) = (rng.random(), rng.random_range(0..=3));
+            if rng.random_ratio(1, 3) {
+                plan.old_nodes = (0..plan.nodes()).filter(|_| rng.random()).collect();
+            }
+            if scenario == Scenario::SickHosts {
+                // The rule on service holds as far as these settings allow.
+                plan.insync = Some(Settings { target, min: 0, max_unacknowledged_ms });
+                plan.quorum = plan.quorum.min(count as u32 / 2 + 1);
+                (plan.recovers, plan.rounds) = (true, rng.random_range(2..6));
+            }
         } else if rng.random_ratio(1, 4) {
             plan.redis_nodes = (0..plan.nodes()).filter(|_| rng.random()).collect();
         }
@@ -214,6 +241,16 @@ impl Plan {
     /// How many nodes there are.
     pub fn nodes(&self) -> usize {
         self.masters * (self.replicas + 1)
+    }
+
+    /// The longest time without a write while a majority of the Sentinels and a healthy member of the set reach each other.
+    ///
+    /// The longest way there: the master is found down; a leader falls silent at the worst moment, or a node disobeys,
+    /// and attempts are repeated with growing pauses; a Sentinel objects to a drop in vain; a connection that was cut
+    /// is noticed; the successor waits for a lease, and for the members that it has lost.
+    pub fn service_bound(&self) -> Us {
+        let wait = 4 * self.down_after_ms + LEADER_TIMEOUT_MS + 5000;
+        wait * MS + 2 * self.sync + 40 * (self.delay.1 + self.write) + 4 * self.lookup
     }
 
     /// The longest time without faults that all Sentinels and all nodes may need to agree.

@@ -4,6 +4,7 @@
 use super::checks::{Rule, Violation};
 use super::faults::Nemesis;
 use super::plan::{Plan, Scenario};
+use super::sick_hosts::SickHosts;
 use super::time::{MS, Us};
 use super::world::World;
 
@@ -78,6 +79,17 @@ pub fn run(plan: Plan, scenario: Scenario, trace: Trace) -> Outcome {
 fn story(world: &mut World, scenario: Scenario) -> Us {
     world.start();
     settle(world);
+    if scenario == Scenario::SickHosts {
+        let mut sick_hosts = SickHosts::new(world);
+        let mut slowest = await_agreement(world);
+        for _ in 0..world.plan.rounds {
+            if world.violation.is_none() {
+                sick_hosts.round(world);
+                slowest = slowest.max(await_agreement(world));
+            }
+        }
+        return slowest;
+    }
     let mut nemesis = Nemesis::new(world);
     for _ in 0..world.plan.rounds {
         if world.violation.is_some() {

@@ -10,8 +10,10 @@ use std::collections::{BTreeMap, VecDeque};
 use rand::Rng;
 use redoubt_planted::Planted;
 use redoubt_sentinel::core::config::Config;
+use redoubt_sentinel::core::configuration::WRITE_PATIENCE_MS;
 use redoubt_sentinel::core::link::ConnId;
 use redoubt_sentinel::core::model::Addr;
+use redoubt_sentinel::core::timers::Ms;
 use redoubt_sentinel::core::{ClientId, Input, Output, StateLine};
 use redoubt_wire::resp::reply::Protocol;
 use redoubt_wire::resp::value::{Value, decode};
@@ -53,9 +55,17 @@ pub struct Sentinel {
     /// The inputs that wait until the Sentinel runs.
     inbox: VecDeque<Input>,
     writing: Option<(u64, Vec<StateLine>)>,
+    /// Since when, on its own clock, the Sentinel has been waiting for its disk without a break.
+    busy_since: Option<Ms>,
+    /// The write under way has met a disk that hangs.
+    is_stuck: bool,
     draining: bool,
     /// The maximum duration of a disk write, overriding the plan's.
     pub slow_disk: Option<Us>,
+    /// The exact duration of a disk write, overriding both.
+    pub sync_takes: Option<Us>,
+    /// Whether disk writes do not end, until [`World::cure_disk`].
+    pub disk_hangs: bool,
     /// Whether disk writes fail.
     pub bad_disk: bool,
     /// A crash planned for a coming disk write.
@@ -87,8 +97,12 @@ impl Sentinel {
             conns: BTreeMap::new(),
             inbox: VecDeque::new(),
             writing: None,
+            busy_since: None,
+            is_stuck: false,
             draining: false,
             slow_disk: None,
+            sync_takes: None,
+            disk_hangs: false,
             bad_disk: false,
             fuse: None,
             writes: 0,
@@ -164,6 +178,9 @@ impl World {
             if plan.down_on_refused_ms > 0 && self.sentinels[s].kind == Kind::Redoubt {
                 lines.push(format!("sentinel down-on-refused m{m} {}", plan.down_on_refused_ms));
             }
+            if plan.recovers {
+                lines.push(format!("sentinel recover-after-power-cut m{m} yes"));
+            }
             if plan.introduced {
                 let replicas = m * (plan.replicas + 1) + 1..(m + 1) * (plan.replicas + 1);
                 let known = |n| format!("sentinel known-replica m{m} {} {NODE_PORT}", self.node_host_name(n));
@@ -222,6 +239,11 @@ impl World {
 
     fn end_sentinel(&mut self, s: usize) {
         self.trace(|w| format!("{} dies", w.sentinel_name(s)));
+        let local = self.sentinels[s].clock.read_ms(self.now);
+        if self.sentinels[s].busy_since.take().is_some_and(|since| local >= since + WRITE_PATIENCE_MS) {
+            // A write that hangs counts as failed: the Sentinel has announced what its disk may lack.
+            self.check_unsaved(s);
+        }
         let sentinel = &mut self.sentinels[s];
         sentinel.brain = None;
         sentinel.life = Life::Dead;
@@ -457,6 +479,9 @@ impl World {
     fn persist(&mut self, s: usize, seq: u64, lines: Vec<StateLine>) {
         let sentinel = &mut self.sentinels[s];
         sentinel.writes += 1;
+        if sentinel.kind == Kind::Redoubt {
+            sentinel.busy_since.get_or_insert(sentinel.clock.read_ms(self.now));
+        }
         if let Some(fuse) = sentinel.fuse.as_mut() {
             if fuse.after == 0 {
                 if fuse.written {
@@ -467,10 +492,24 @@ impl World {
             fuse.after -= 1;
         }
         let most = self.sentinels[s].slow_disk.unwrap_or(self.plan.write);
-        let at = self.now + self.rng.random_range(most / 10..=most);
+        let at = self.now
+            + self.sentinels[s].sync_takes.unwrap_or_else(|| self.rng.random_range(most / 10..=most));
         self.sentinels[s].writing = Some((seq, lines));
         let life = self.sentinels[s].lives;
-        self.queue.push(at, Event::Written { sentinel: s, life });
+        if !self.sentinels[s].disk_hangs {
+            self.queue.push(at, Event::Written { sentinel: s, life });
+        }
+        self.sentinels[s].is_stuck = self.sentinels[s].disk_hangs;
+    }
+
+    /// Ends all trouble with a Sentinel's disk.
+    pub fn cure_disk(&mut self, s: usize) {
+        let sentinel = &mut self.sentinels[s];
+        (sentinel.slow_disk, sentinel.sync_takes, sentinel.bad_disk, sentinel.disk_hangs) =
+            (None, None, false, false);
+        if std::mem::take(&mut sentinel.is_stuck) {
+            self.write_ends(s);
+        }
     }
 
     /// Completes a Sentinel's disk write.
@@ -488,6 +527,9 @@ impl World {
             Kind::Classic if self.sentinels[s].life == Life::Running => self.catch_up(s),
             Kind::Classic => {}
         }
+        let sentinel = &mut self.sentinels[s];
+        // A Sentinel that is stopped learns of the write's end only later.
+        sentinel.busy_since.take_if(|_| sentinel.writing.is_none() && sentinel.life == Life::Running);
     }
 
     fn written(&mut self, s: usize, lines: Vec<StateLine>) {

@@ -28,6 +28,8 @@ pub struct MasterConfig {
     /// How long a master's host may refuse connections before the master counts as down; 0: a refusal counts like any
     /// other silence.
     pub down_on_refused_ms: Ms,
+    /// Whether the Sentinels go on with the fullest copy once all nodes of an in-sync set are back from a power cut.
+    pub recover_after_power_cut: bool,
     /// The timeout for the steps of a failover, and the base of the pause between failed attempts.
     pub failover_timeout_ms: Ms,
     /// The end of a pause of automatic failover, in seconds since 1970; 0 without a pause.
@@ -58,6 +60,7 @@ impl MasterConfig {
             quorum,
             down_after_ms: timers.default_down_after,
             down_on_refused_ms: 0,
+            recover_after_power_cut: false,
             failover_timeout_ms: timers.default_failover_timeout,
             failover_paused_until_secs: 0,
             parallel_syncs: 1,
@@ -204,7 +207,7 @@ const PRE_MONITOR: [&str; 10] = [
 ];
 
 /// The options of one master, each with the number of values that follow the master's name.
-const OF_MASTERS: [(&str, RangeInclusive<usize>); 19] = [
+const OF_MASTERS: [(&str, RangeInclusive<usize>); 20] = [
     ("down-after-milliseconds", 1..=1),
     ("failover-timeout", 1..=1),
     ("failover-paused-until", 1..=1),
@@ -218,6 +221,7 @@ const OF_MASTERS: [(&str, RangeInclusive<usize>); 19] = [
     ("master-reboot-down-after-period", 1..=1),
     ("primary-reboot-down-after-period", 1..=1),
     ("down-on-refused", 1..=1),
+    ("recover-after-power-cut", 1..=1),
     ("known-replica", 2..=2),
     ("known-slave", 2..=2),
     ("rename-command", 2..=2),
@@ -450,6 +454,9 @@ fn apply_to_master(
         }
         "down-on-refused" => {
             cfg.down_on_refused_ms = rest[0].parse().map_err(|_| "negative time parameter.".to_string())?;
+        }
+        "recover-after-power-cut" => {
+            cfg.recover_after_power_cut = yes_no(rest[0]).ok_or("Please specify yes or no.")?
         }
         "config-epoch" => entry.config_epoch = number(rest[0])?,
         "leader-epoch" => entry.leader_epoch = number(rest[0])?,

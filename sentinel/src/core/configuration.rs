@@ -3,14 +3,17 @@
 //! A promotion of our own that is proven and a newer epoch in a hello message are the same thing here. What they say is
 //! written, and only when that is done do we act on it and announce it: the entry takes the address, clients are
 //! notified, hello messages and replies carry it. So what a Sentinel has announced never goes back to an older epoch,
-//! not even when it crashes at the worst moment. Should the write fail it is announced all the same, since clients
-//! without a master are worse off.
+//! not even when it crashes at the worst moment. Should the write fail or hang, it is announced all the same, since
+//! clients that are sent to a replaced master are worse off.
 
-use super::model::{Addr, Coming, FailoverState, Master, MasterId, Target};
+use super::model::{Addr, Cause, Coming, FailoverState, Master, MasterId, Target};
 use super::persist::Deferred;
-use super::timers::Ms;
+use super::timers::{Due, Ms};
 use super::vip::Entry;
 use super::{Core, Level};
+
+/// How long a newer configuration waits for the disk.
+pub const WRITE_PATIENCE_MS: Ms = 1000;
 
 impl Core {
     /// Handles the chosen replica reporting that it has become a master.
@@ -27,20 +30,22 @@ impl Core {
         let Some(addr) = master.replicas.get(name).map(|r| r.me.addr.clone()) else { return };
         // Demote the old master first, so that clients that do not know of the failover stop writing to it.
         self.demote_old_master(m, &addr);
-        self.write_configuration(m, Coming { epoch, addr, from: None });
+        self.write_configuration(m, Coming { epoch, addr, from: None, since: now });
     }
 
     /// Handles a newer configuration announced by the Sentinel with the id `from`.
     pub(super) fn learn_configuration(&mut self, m: usize, epoch: u64, addr: Addr, from: &str, now: Ms) {
         let newer = epoch > self.masters[m].newest_config_epoch();
         if newer && !self.refuses_virtual(m, Entry::Master, &addr, now) {
-            self.write_configuration(m, Coming { epoch, addr, from: Some(from.to_string()) });
+            self.write_configuration(m, Coming { epoch, addr, from: Some(from.to_string()), since: now });
         }
     }
 
     fn write_configuration(&mut self, m: usize, coming: Coming) {
         let what = Deferred::Configuration { master: self.masters[m].id, epoch: coming.epoch };
-        self.masters[m].coming = Some(coming);
+        let master = &mut self.masters[m];
+        master.due = master.due.min(coming.since + WRITE_PATIENCE_MS);
+        master.coming = Some(coming);
         let seq = self.save();
         self.defer(seq, what);
     }
@@ -49,11 +54,27 @@ impl Core {
     pub(super) fn configuration_written(&mut self, id: MasterId, epoch: u64, now: Ms) {
         let Some(m) = self.index(id) else { return };
         let Some(coming) = self.masters[m].coming.take_if(|c| c.epoch == epoch) else { return };
-        match &coming.from {
-            Some(from) => self.adopt_configuration(m, &coming, from, now),
-            None => self.complete_promotion(m, epoch, now),
-        }
+        self.put_into_effect(m, &coming, now);
         self.evaluate(id, now);
+    }
+
+    /// Acts on a newer configuration whose write takes too long.
+    pub(super) fn announce_if_overdue(&mut self, m: usize, now: Ms, due: &mut Due) {
+        let is_overdue = |coming: &mut Coming| due.passed(now, coming.since + WRITE_PATIENCE_MS);
+        let Some(coming) = self.masters[m].coming.take_if(is_overdue) else { return };
+        let name = self.masters[m].name();
+        let text = format!(
+            "The new address of {name} is not on disk after {WRITE_PATIENCE_MS} ms, and is announced all the same. Check this host's disk: this Sentinel cannot vote while its writes hang."
+        );
+        self.log(Level::Warning, text);
+        self.put_into_effect(m, &coming, now);
+    }
+
+    fn put_into_effect(&mut self, m: usize, coming: &Coming, now: Ms) {
+        match &coming.from {
+            Some(from) => self.adopt_configuration(m, coming, from, now),
+            None => self.complete_promotion(m, coming.epoch, now),
+        }
     }
 
     /// Puts our promotion into effect: announces it, and points the other replicas at the new master.
@@ -100,6 +121,8 @@ impl Core {
                 self.event(Level::Warning, "+config-update-from", m, &Target::Peer(from.to_string()), "");
             }
             self.announce_switch(m, &told, addr);
+        }
+        if is_news || led.is_some_and(Cause::begins_set_anew) {
             self.record_failover(m, led, &told, addr, now);
         }
         if !self.masters[m].me.addr.same(addr) {

@@ -322,7 +322,7 @@ impl Core {
         let Some(f) = master.failover.as_ref() else { return false };
         let (epoch, forced, started_at, ends_at) = (f.epoch, f.forced(), f.started_at, f.election_ends_at);
         let overtaken = f.cause == Cause::Overtaken && master.in_doubt_since(now).is_some();
-        let is_asked_for = f.cause == Cause::Handover && self.is_leaving(m);
+        let is_asked_for = f.cause.is_masters_own() && self.reason_to_relieve(m, now).is_some();
         if !forced && !overtaken && !is_asked_for && master.o_down_since.is_none() {
             self.withdraw(m);
             return false;
@@ -390,7 +390,7 @@ impl Core {
             replica.promoted = false;
             replica.reconf = super::model::Reconf::None;
         }
-        if cause == Some(Cause::Handover) {
+        if cause.is_some_and(Cause::is_masters_own) {
             return self.relieve_later(m, now);
         }
         let failures = master.candidacy.failures;

@@ -13,6 +13,7 @@ fn form(option: &str) -> Option<&'static str> {
         | "master-reboot-down-after-period"
         | "primary-reboot-down-after-period" => "<master> <milliseconds>",
         "failover-paused-until" => "<master> <seconds since 1970>",
+        "recover-after-power-cut" => "<master> yes|no",
         "parallel-syncs" => "<master> <number>",
         "notification-script" | "client-reconfig-script" => "<master> <path>",
         "auth-pass" => "<master> <password>",

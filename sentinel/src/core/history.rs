@@ -48,7 +48,7 @@ impl Core {
         if let Some(cause) = led {
             failover.cause = Some(self.cause_on_record(m, cause));
             failover.phases = self.phases(m, cause, now);
-            failover.lacked = self.lacked(m, new);
+            failover.lacked = if cause == Cause::PowerCut { Lacked::Unknown } else { self.lacked(m, new) };
         }
         self.out.push_back(Output::Record(Event::Failover(Box::new(failover))));
     }
@@ -65,6 +65,8 @@ impl Core {
             Cause::Coordinated => OnRecord::Switchover,
             Cause::Handover => OnRecord::Shutdown,
             Cause::AcceptLoss => OnRecord::AcceptLoss,
+            Cause::Sick => OnRecord::Sick,
+            Cause::PowerCut => OnRecord::PowerCut,
         }
     }
 

@@ -274,7 +274,7 @@ impl Core {
         }
     }
 
-    fn first_user(&self, key: LinkKey) -> Option<(usize, &Target)> {
+    pub(super) fn first_user(&self, key: LinkKey) -> Option<(usize, &Target)> {
         let (id, target) = self.links.get(&key)?.users.first()?;
         Some((self.index(*id)?, target))
     }

@@ -21,6 +21,14 @@ pub enum Mistake {
     TellsBeforeWrite,
     /// In-sync rule 9: a refused connection counts as proof that the old master has ended.
     TrustsRefusals,
+    /// A master may drop a replica although most Sentinels reach only that replica.
+    DropsUnasked,
+    /// A sick master stays the master.
+    KeepsSickMaster,
+    /// After a power cut the Sentinels go on although a node of the in-sync set has not returned with its file.
+    RecoversTooEarly,
+    /// The fullest copy is taken to be the one with the highest offset, whatever its history.
+    RanksByOffset,
 }
 
 /// The planted mistake, if any.

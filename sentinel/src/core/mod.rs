@@ -23,7 +23,7 @@ pub mod timers;
 pub mod value;
 
 mod commands;
-mod configuration;
+pub mod configuration;
 mod consent;
 mod coordinated;
 mod down;
@@ -48,6 +48,7 @@ mod refusals;
 mod registry;
 mod scripts;
 mod selection;
+mod sick;
 mod status;
 mod strangers;
 mod supervision;
@@ -433,10 +434,11 @@ impl Core {
     fn evaluate(&mut self, id: MasterId, now: Ms) {
         let Some(m) = self.index(id) else { return };
         let before = (self.masters[m].failover_state(), self.masters[m].o_down_since);
+        let mut due = Due::never();
+        self.announce_if_overdue(m, now, &mut due);
         for target in self.masters[m].targets() {
             self.evaluate_instance(m, &target, now);
         }
-        let mut due = Due::never();
         self.end_failover_pause(m, now, &mut due);
         if !self.tilt.active() {
             self.judge_objectively(m, now);

@@ -258,6 +258,8 @@ pub struct Coming {
     pub addr: Addr,
     /// The Sentinel that announced the configuration; `None` for our own promotion.
     pub from: Option<String>,
+    /// When we learnt of the configuration.
+    pub since: Ms,
 }
 
 /// The epochs in a hello that a Sentinel sent us directly.
@@ -380,12 +382,26 @@ pub enum Cause {
     Handover,
     /// An operator asked for the failover, and a node outside of the in-sync set may take over.
     AcceptLoss,
+    /// The master cannot do its job, a replica can, and no write may be lost.
+    Sick,
+    /// All nodes of the in-sync set have returned with their files, but perhaps without their last writes.
+    PowerCut,
 }
 
 impl Cause {
     /// Whether the failover pauses writes until the successor has all of them.
     pub fn is_coordinated(self) -> bool {
-        matches!(self, Cause::Coordinated | Cause::Handover)
+        matches!(self, Cause::Coordinated | Cause::Handover | Cause::Sick)
+    }
+
+    /// Whether the failover follows from what the master reports.
+    pub fn is_masters_own(self) -> bool {
+        matches!(self, Cause::Handover | Cause::Sick)
+    }
+
+    /// Whether a copy outside of the in-sync set takes over, so that acknowledged writes may be lost.
+    pub fn begins_set_anew(self) -> bool {
+        matches!(self, Cause::AcceptLoss | Cause::PowerCut)
     }
 }
 

@@ -215,6 +215,7 @@ impl Core {
             _ => return false,
         };
         let available = [&b"PONG"[..], b"LOADING", b"MASTERDOWN"].iter().any(|w| text.starts_with(w));
+        let available = self.is_available_though_sick(key, text, now).unwrap_or(available);
         let Some(link) = self.links.get_mut(&key) else { return false };
         link.pong_at = now;
         if available {

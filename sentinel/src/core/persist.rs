@@ -53,6 +53,11 @@ impl Persist {
         self.retry_at.unwrap_or(Ms::MAX)
     }
 
+    /// How long a disk write takes at present. One that is still under way may show that sooner than those before it.
+    pub(super) fn write_ms(&self, now: Ms) -> Ms {
+        self.in_flight.map_or(0, |_| now - self.started_at).max(self.usual_ms)
+    }
+
     pub(super) fn is_writing(&self) -> bool {
         self.in_flight.is_some()
     }
@@ -210,6 +215,9 @@ impl Core {
         ];
         for (option, value, default) in numbers {
             lines.push(option, name, &[&value.to_string()], value == default);
+        }
+        if cfg.recover_after_power_cut {
+            lines.of("recover-after-power-cut", name, &["yes"]);
         }
         let texts = [
             ("notification-script", &cfg.notification_script),

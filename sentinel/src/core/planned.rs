@@ -1,4 +1,5 @@
-//! A master that is about to end asks for a coordinated failover (`master_handover:wanted` in its INFO).
+//! A master that is about to end asks for a coordinated failover (`master_handover:wanted` in its INFO). One that is
+//! sick gets the same (`sick.rs`).
 //!
 //! All Sentinels see that at once, so they take turns and always need votes. The master waits for a few seconds only.
 //! Therefore a failed attempt is repeated after a short pause, and does not delay the failover that follows if the
@@ -29,12 +30,18 @@ impl Core {
         seen.is_some_and(|seen| seen.status.hands_over) && self.can_hand_over(m)
     }
 
+    /// Why a master that still answers should hand over, if it should.
+    pub(super) fn reason_to_relieve(&self, m: usize, now: Ms) -> Option<Cause> {
+        if self.is_leaving(m) {
+            return Some(Cause::Handover);
+        }
+        (self.is_better_off_elsewhere(m, now) && self.can_hand_over(m)).then_some(Cause::Sick)
+    }
+
     /// Runs for election if the master asks to be replaced and the Sentinels before us have had their time.
     pub(super) fn relieve_if_due(&mut self, m: usize, now: Ms, due: &mut Due) {
         let known = self.masters[m].candidacy.leaving.take();
-        if !self.is_leaving(m) {
-            return;
-        }
+        let Some(cause) = self.reason_to_relieve(m, now) else { return };
         let mut leaving =
             known.unwrap_or(Leaving { since: now, poll_at: now, turns_from: None, failures: 0 });
         if due.passed(now, leaving.poll_at) {
@@ -53,14 +60,14 @@ impl Core {
                 .as_ref()
                 .is_none_or(|(_, at)| due.passed(now, at + CANDIDACY_PAUSE_MS))
             && !self.has_set(m)
-            && self.best_replica(m, Cause::Handover, now).is_some();
+            && self.best_replica(m, cause, now).is_some();
         // Votes split when a candidacy takes longer to reach the disk than the delay between candidates, so that delay
         // grows with each failure.
         let delay = self.turn_delay(m) << leaving.failures.min(MAX_TURN_DOUBLINGS);
         let stands = is_free && due.passed(now, *leaving.turns_from.get_or_insert(now) + delay);
         self.masters[m].candidacy.leaving = Some(leaving);
         if stands {
-            self.start_failover(m, Cause::Handover, now);
+            self.start_failover(m, cause, now);
         }
     }
 

@@ -15,19 +15,21 @@ impl Core {
     /// replica whose data are the master's. Only an operator promotes an empty replica, and a replica with another
     /// deployment's data is never promoted (`strangers.rs`).
     ///
-    /// Data rank before settings: an empty replica comes last, and before it a replica whose data may differ. Then the
-    /// lowest priority wins, the highest offset, and the smallest run id.
+    /// Data rank before settings: an empty replica comes last, and before it a replica whose data may differ. Next comes
+    /// health, and then the lowest priority wins, the highest offset, and the smallest run id.
     pub(super) fn best_replica(&self, m: usize, cause: Cause, now: Ms) -> Option<String> {
         let master = &self.masters[m];
         let has_forgotten = cause == Cause::Overtaken || master.is_held_back(now);
+        let is_sick = |r: &Replica| self.sickness(r.me.link).is_some();
         let rank = |r: &Replica| {
             let run_id = r.me.run_id.as_ref().map(|id| id.to_ascii_lowercase());
             let data = (!master.is_remembered_by(r, now), r.offset <= 1, r.may_differ);
-            (data, r.priority, Reverse(r.offset), run_id.is_none(), run_id)
+            (data, is_sick(r), r.priority, Reverse(r.offset), run_id.is_none(), run_id)
         };
         let refused = |name: &String| master.failover.as_ref().is_some_and(|f| f.refused.contains(name));
-        // A master that is shutting down has no time for a replica that cannot catch up.
-        let can_catch_up = |r: &Replica| !self.is_leaving(m) || (r.link_up && r.follows(&master.me.addr));
+        // A master that is shutting down or sick has no time for a replica that cannot catch up.
+        let is_urgent = self.is_leaving(m) || cause == Cause::Sick;
+        let can_catch_up = |r: &Replica| !is_urgent || (r.link_up && r.follows(&master.me.addr));
         let eligible = master.replicas.iter().filter(|(name, r)| {
             let has_data = match has_forgotten {
                 true if self.holds_more(m, name, now) => true,
@@ -48,6 +50,7 @@ impl Core {
                 && !(cause == Cause::Down && self.has_nothing(m, r.me.link))
                 && self.can_be_promoted(m, name, now)
                 && !(cause.is_coordinated() && may_lose)
+                && !(cause == Cause::Sick && is_sick(r))
         });
         eligible.min_by_key(|(_, r)| rank(r)).map(|(name, _)| name.clone())
     }

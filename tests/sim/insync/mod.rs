@@ -2,13 +2,14 @@
 //! violated.
 //!
 //! `losses` has the runs that lose a write without the ten rules, `service` those that stop the service or make a read stale, and
-//! `operations` what operators do. A story that names mistakes is told again with each of them planted, and must then break a rule.
+//! `healing` sick hosts and power cuts, and `operations` what operators do. A story that names mistakes is told again with each of them planted, and must then break a rule.
 
+mod healing;
 mod losses;
 mod operations;
 mod service;
 
-use redoubt_insync::{Mistake, Settings, State, Step};
+use redoubt_insync::{Mistake, Settings, Sickness, State, Step};
 use redoubt_lab::sim::checks::Rule;
 use redoubt_lab::sim::insync::Disk;
 use redoubt_lab::sim::node::Life;
@@ -87,11 +88,13 @@ fn heal(w: &mut World) {
     w.rejecting.clear();
     w.promise.only_reads.clear();
     for s in 0..w.sentinels.len() {
+        w.cure_disk(s);
         if w.sentinels[s].life == Life::Dead {
             w.start_sentinel(s);
         }
     }
     for n in 0..w.nodes.len() {
+        (w.stores[n].sickness, w.nodes[n].refuses) = (None, false);
         if w.nodes[n].life == Life::Dead { w.start_node(n) } else { w.continue_node(n) }
     }
     let agrees = (0..600).any(|_| {

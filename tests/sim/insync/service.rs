@@ -5,6 +5,11 @@ use super::*;
 /// The bound for an outage: down-after plus 300 ms. It includes the time until a client next tries to write.
 const BOUND: Us = 1300 * MS;
 
+/// A pair whose first master has a lease that outlasts a failover.
+fn behind_long_lease() -> Plan {
+    Plan { old_nodes: vec![A], ..pair() }
+}
+
 #[test]
 fn votes_of_a_false_alarm_do_not_freeze_the_set() {
     tell(pair(), &[], |w| {
@@ -89,7 +94,9 @@ fn a_member_is_eligible_however_long_its_link_was_down() {
 
 #[test]
 fn a_new_master_waits_until_the_old_ones_proof_has_run_out() {
-    tell(pair(), &[(Flaw::Node(Mistake::AnswersAtOnce), Rule::Fresh)], |w| {
+    let flaws = [Mistake::AnswersAtOnce, Mistake::AssumesShortLease]
+        .map(|mistake| (Flaw::Node(mistake), Rule::Fresh));
+    tell(behind_long_lease(), &flaws, |w| {
         w.promise.only_reads = vec![A];
         cut(w, w.host_of_node(A), &[0, 1, 2]);
         (0..3).for_each(|s| drop(say(w, s, "SET m0 quorum 4")));
@@ -106,7 +113,7 @@ fn a_new_master_waits_until_the_old_ones_proof_has_run_out() {
 #[test]
 fn a_firewall_that_rejects_the_sentinels_does_not_shorten_the_new_masters_wait() {
     let flaws = [(Flaw::Sentinel(SentinelMistake::TrustsRefusals), Rule::Fresh)];
-    tell(Plan { down_on_refused_ms: 20, ..pair() }, &flaws, |w| {
+    tell(Plan { down_on_refused_ms: 20, ..behind_long_lease() }, &flaws, |w| {
         w.promise.only_reads = vec![A];
         w.run(SECOND);
         // Node A's next heartbeat would hold its reads back, so the firewall closes right after a heartbeat.

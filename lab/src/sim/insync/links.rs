@@ -186,6 +186,7 @@ impl World {
         self.stores[n].member.set_data_epoch(0);
         self.stores[n].recalled = None;
         self.stores[n].log.clear();
+        self.stores[n].synced = 0;
         self.trace(|w| format!("{} drops its data for copy {}", w.node_name(n), w.stores[n].member.copy()));
         self.check_members();
     }

@@ -5,6 +5,7 @@
 //! Clients try every node that takes itself for a master, whatever the Sentinels say.
 
 mod links;
+mod power_cut;
 mod promise;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -12,7 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 pub use promise::Promise;
 use rand::Rng;
 use redoubt_insync::{
-    Beat, CopyId, Facts, Link, Member, Mistake, Ms, Order, Output, Settings, Step, Terms, WAKE,
+    Beat, CopyId, Facts, Link, Member, Mistake, Ms, Order, Output, Settings, Sickness, Step, Terms, WAKE,
 };
 
 use super::node::Life;
@@ -36,6 +37,8 @@ struct Entry {
 pub enum Disk {
     /// All the data that the node had, as with `appendfsync always`.
     Whole,
+    /// The append-only file without the writes that had not been synced.
+    PowerCut,
     /// An old snapshot.
     Older,
     /// Only the node's configuration.
@@ -57,7 +60,11 @@ pub struct Store {
     pub disk: Disk,
     /// Whether the next replica that asks to continue finds its offset no longer in the backlog.
     pub lacks_backlog: bool,
+    /// The trouble with the node's host, which outlasts its process. A sick master takes no writes.
+    pub sickness: Option<Sickness>,
     log: Vec<Entry>,
+    /// The length of the log at the node's last start, which no further power cut takes away.
+    synced: usize,
     /// The copy id that the node takes once it has loaded its files. Until then it uses a new id.
     recalled: Option<CopyId>,
     /// The copy id that the node's disk still claims although the data are gone. Only a planted mistake leaves such a
@@ -114,7 +121,9 @@ impl World {
                 settings,
                 disk: Disk::Empty,
                 lacks_backlog: false,
+                sickness: None,
                 log: Vec::new(),
+                synced: 0,
                 recalled: None,
                 false_claim: None,
                 clock: Clock::new(self.now, self.rng.random_range(-30_000..=30_000)),
@@ -142,11 +151,16 @@ impl World {
         }
         self.close_links(n);
         let (now, fresh) = (self.node_ms(n), self.promise.fresh_copy());
+        let (unsynced, suffix) = (self.rng.random_range(0..40), CopyId(self.rng.random()));
         let store = &mut self.stores[n];
         let (disk, claim) =
             (std::mem::replace(&mut store.disk, Disk::Whole), store.false_claim.unwrap_or(store.copy()));
         let (copy, terms, length) = match disk {
             Disk::Whole => (claim, store.member.terms(), store.log.len()),
+            Disk::PowerCut => {
+                let synced = store.log.len().saturating_sub(unsynced).max(store.synced.min(store.log.len()));
+                (claim.after_power_cut(suffix), store.member.terms(), synced)
+            }
             Disk::Older | Disk::Backup => (fresh, store.member.terms(), store.log.len() / 2),
             Disk::Moved => (fresh, store.member.terms(), 0),
             Disk::Empty => (fresh, Terms::default(), 0),
@@ -157,13 +171,22 @@ impl World {
         let first = if self.plan.planted.is(Flaw::Node(Mistake::KeepsItsId)) { copy } else { fresh };
         store.recalled = (copy != first).then_some(copy);
         store.log.truncate(length);
+        store.synced = length;
         store.young.clear();
         store.member = Member::new(now, first, self.nodes[n].of.is_none(), store.settings, terms);
+        store.member.set_data_epoch(
+            store.log.iter().rev().find_map(|entry| entry.beat).map_or(0, |beat| beat.terms.epoch),
+        );
+        store
+            .member
+            .set_zone(&n.checked_rem(self.plan.zones).map_or(String::new(), |zone| format!("zone {zone}")));
         if disk == Disk::Backup {
             store.member.declare_restore();
             self.promise.is_waived = true;
         }
-        if let Some(Flaw::Node(mistake)) = self.plan.planted.get() {
+        if self.plan.old_nodes.contains(&n) {
+            store.member.plant(Mistake::UsesLongLease);
+        } else if let Some(Flaw::Node(mistake)) = self.plan.planted.get() {
             store.member.plant(mistake);
         }
         (store.kept, store.held, store.restarts_at) = (0, Vec::new(), None);
@@ -241,8 +264,8 @@ impl World {
     pub fn execute(&mut self, n: usize, writes: bool) {
         let (now, node, store) = (self.node_ms(n), &self.nodes[n], &mut self.stores[n]);
         let is_paused = self.now < node.paused_until && (writes || store.member.has_yielded());
-        let is_refused =
-            store.member.may_serve().is_err() || (writes && store.member.may_write(|| now).is_err());
+        let is_refused = store.member.may_serve().is_err()
+            || (writes && (store.sickness.is_some() || store.member.may_write(|| now).is_err()));
         if node.of.is_some() || node.guarded || self.now < node.loading_until || is_paused || is_refused {
             return;
         }
@@ -297,6 +320,7 @@ impl World {
         let (now, paused, store) =
             (self.node_ms(n), self.now < self.nodes[n].paused_until, &mut self.stores[n]);
         let links: Vec<Link<'_>> = store.feeds.values().filter_map(links::Feed::link).collect();
+        store.member.set_sickness(store.sickness);
         store.member.update(now, &Facts { end: store.log.len() as u64, paused, links: &links });
     }
 

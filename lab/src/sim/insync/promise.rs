@@ -27,14 +27,18 @@ pub struct Promise {
     pub only_reads: Vec<usize>,
     /// The time of the last acknowledged write.
     pub written_at: Us,
+    /// The node that has acknowledged the last write.
+    pub written_by: usize,
     /// The longest time without an acknowledged write.
     pub longest_pause: Us,
     /// How many replies were UNCOMMITTED.
     pub uncommitted: usize,
     /// The last in-sync order that was sent: by which Sentinel, and to which node.
     pub order: Option<(usize, usize, Order)>,
-    history: Vec<Entry>,
-    records: BTreeMap<u64, Record>,
+    pub(super) history: Vec<Entry>,
+    /// The epoch of the last record that a master was told.
+    pub(super) told_epoch: u64,
+    pub(super) records: BTreeMap<u64, Record>,
     /// The epoch of the newest record that each Sentinel has had on disk.
     on_disk: BTreeMap<Seat, u64>,
     ids: u64,
@@ -99,7 +103,7 @@ impl World {
         let (promise, saw) = (&mut self.promise, &self.stores[n].log[..reply.saw]);
         if reply.is_write {
             let pause = self.now - std::mem::replace(&mut promise.written_at, self.now);
-            promise.longest_pause = promise.longest_pause.max(pause);
+            (promise.longest_pause, promise.written_by) = (promise.longest_pause.max(pause), n);
         }
         if promise.is_waived {
             return promise.history.clear();
@@ -155,13 +159,17 @@ impl World {
                 self.violated(Rule::Recorded, format!("two records: {other} and {record}"))
             }
             Some(_) => {}
-            None => self.trace(|_| format!("a disk has the record {record}")),
+            None => {
+                self.trace(|_| format!("a disk has the record {record}"));
+                self.check_recovery(&record);
+            }
         }
         self.check_members();
     }
 
     /// Checks that a master may be sent the record of `epoch`.
     pub(super) fn check_told(&mut self, epoch: u64) {
+        self.promise.told_epoch = self.promise.told_epoch.max(epoch);
         let have = self
             .promise
             .on_disk
@@ -198,7 +206,8 @@ impl World {
         let wanted = settings.replicas().min(self.plan.replicas as u32);
         let is_whole = status.state == State::Serving
             && status.set.as_ref().is_some_and(|set| set.replicas() == wanted)
-            && self.all_count();
+            && self.all_count()
+            && self.spans_zones(n);
         let writes = self.now < self.promise.written_at + 2 * (SECOND + self.plan.down_after_ms * MS);
         let is_calm = status.wish.is_none() && self.stores.iter().all(|store| store.restarts_at.is_none());
         if (is_whole || status.state == State::Off) && writes && is_calm {
@@ -210,9 +219,18 @@ impl World {
         ))
     }
 
-    /// Makes an operator accept the loss of writes if, and only if, no copy of the in-sync set is left.
+    /// Whether the set of master `n` has a replica in another zone, if there is one.
+    fn spans_zones(&self, n: usize) -> bool {
+        let is_elsewhere =
+            |other: &usize| other.checked_rem(self.plan.zones) != n.checked_rem(self.plan.zones);
+        self.members().iter().any(is_elsewhere) || !(0..self.nodes.len()).any(|other| is_elsewhere(&other))
+    }
+
+    /// Makes an operator accept the loss of writes if, and only if, no copy of the in-sync set is left, and the
+    /// Sentinels cannot go on by themselves.
     pub(in crate::sim) fn rescue(&mut self) {
-        if self.promise.newest().is_some() && self.members().is_empty() {
+        let is_stuck = |record: &Record| !(self.plan.recovers && self.files_of(record).is_some());
+        if self.promise.newest().is_some_and(is_stuck) && self.members().is_empty() {
             self.trace(|_| "an operator accepts the loss".into());
             self.promise.is_waived = true;
             self.command(0, &["SENTINEL", "FAILOVER", "m0", "ACCEPT-LOSS"]);

@@ -1,5 +1,6 @@
 //! The subcommands that change what is watched and how.
 
+use crate::core::config::yes_no;
 use redoubt_wire::glob::glob_match;
 use redoubt_wire::resp::number::parse_integer;
 
@@ -191,6 +192,9 @@ impl Core {
                 cfg.failover_paused_until_secs = unix_seconds(value).map_err(Refused::Text)?
             }
             "down-on-refused" => cfg.down_on_refused_ms = at_least(0)?,
+            "recover-after-power-cut" => {
+                cfg.recover_after_power_cut = yes_no(value).ok_or(Refused::Value(value.clone()))?
+            }
             "notification-script" | "client-reconfig-script" if !allowed => {
                 return Err(Refused::Text(
                     "Reconfiguration of scripts path is denied for security reasons. Check the \

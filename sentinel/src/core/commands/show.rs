@@ -333,6 +333,9 @@ fn master_fields(master: &Master, fields: &mut Fields) {
     if master.cfg.failover_paused_until_secs != 0 {
         fields.add("failover-paused-until", master.cfg.failover_paused_until_secs);
     }
+    if master.cfg.recover_after_power_cut {
+        fields.add("recover-after-power-cut", "yes");
+    }
 }
 
 fn replica_fields(master: &Master, name: &str, fields: &mut Fields) {

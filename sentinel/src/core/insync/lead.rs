@@ -85,6 +85,13 @@ impl Core {
                 format!("A backup was restored on {addr}: the in-sync set of {name} begins anew with it");
             self.log(Level::Warning, text);
         }
+        if purpose == Purpose::Replace(Cause::PowerCut) {
+            let (name, addr) = (self.masters[m].name(), draft.record.master.name());
+            let text = format!(
+                "All nodes of the in-sync set of {name} have lost their memory, as in a power cut. {addr} has the fullest copy and goes on (recover-after-power-cut). Writes that no disk had synced are lost."
+            );
+            self.log(Level::Warning, text);
+        }
         let first = match purpose {
             Purpose::Amend | Purpose::Tidy => Phase::Write,
             _ if draft.plan.yielder.is_some() => Phase::Yield,
@@ -118,6 +125,8 @@ impl Core {
             _ => (change.voters.clone(), BTreeSet::new()),
         };
         let unmoved = match base {
+            // A possible loss is a failover of its own in the history, also if the address stays.
+            _ if matches!(plan.purpose, Purpose::Replace(cause) if cause.begins_set_anew()) => None,
             Some(base) if self.misnames(m, base, plan.node) => None,
             Some(base) => base.master.is_at(master.addr).then_some(base.config_epoch),
             None => (plan.node == entry.me.link).then_some(entry.config_epoch),
@@ -187,7 +196,7 @@ impl Core {
                     let insync = &mut self.masters[m].insync;
                     (insync.order, insync.led) = (None, Some((record.config_epoch, cause)));
                 }
-                self.canvass(m, "WRITE", now, &mut Due::never())?;
+                self.ask_voters(m, "WRITE", now, &mut Due::never())?;
                 return Ok(true);
             }
         };
@@ -288,7 +297,7 @@ impl Core {
                 if self.check_majority(m, &draft.record, &change.step.agreed).is_err()
                     && !self.planted.is(Mistake::TellsBeforeWrite)
                 {
-                    return self.canvass(m, "WRITE", now, due);
+                    return self.ask_voters(m, "WRITE", now, due);
                 }
                 Phase::Tell
             }

@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! look    the nodes say something else than the record    plan.rs says what would fix that
+//! consult SENTINEL INSYNC <name> CONSULT <report>         only if the master wants to drop a replica
 //! vote    SENTINEL INSYNC <name> VOTE <report>            each answer brings the voter's record
 //! read    INFO of the nodes                               the plan is made again, from these answers alone
 //! yield   CLIENT PAUSE, SLAVEOF INSYNC "… yield"          only if a living master hands over
@@ -16,7 +17,8 @@
 //! A leader may die at any step. The nodes then differ from the record, so the next check finds work.
 //!
 //! `record` has the report, `peers` the messages between Sentinels, `seats` says which Sentinels count, and
-//! `nodes` what the nodes say. `stand` goes through the first three steps, `lead` through the others. `follow` makes
+//! `nodes` what the nodes say. `stand` goes through the steps up to the reading, `lead` through the others. `objection`
+//! keeps a master from making itself irreplaceable, and `loss` plans the records that may lose writes. `follow` makes
 //! addresses and replicas follow the record, and `show` explains.
 //!
 //! These elections share the master's `leader-epoch` with the ordinary ones, so no epoch has two leaders. The current epoch and the
@@ -24,7 +26,9 @@
 
 mod follow;
 mod lead;
+mod loss;
 mod nodes;
+mod objection;
 mod peers;
 mod plan;
 mod record;
@@ -66,6 +70,10 @@ pub struct InSync {
     /// How often the current master has paused its writes for us without a handover following, and when it may be
     /// paused again.
     yields: (u32, Ms),
+    /// Our objection to the master's wish to drop a replica.
+    objection: Option<objection::Objection>,
+    /// Since when all nodes of the record have been back from a power cut.
+    returned_at: Option<Ms>,
     /// The config epoch of the last failover that we led, and its cause.
     led: Option<(u64, Cause)>,
     /// The epoch in which a record's master was appointed (`appointed`), and when we first saw that master serve.
@@ -93,7 +101,7 @@ impl InSync {
         debug_assert!(self.record.is_none() || self.is_concerned, "a record is always looked after");
         let Some(change) = &self.change else { return };
         debug_assert!(change.epoch <= promised, "a candidate has promised its own epoch (rule 2)");
-        debug_assert_eq!(change.epoch > 0, change.phase > Phase::Look, "votes are sought in an epoch");
+        debug_assert_eq!(change.epoch > 0, change.phase >= Phase::Vote, "votes are sought in an epoch");
         debug_assert_eq!(change.draft.is_some(), change.phase > Phase::Read, "orders follow from a plan");
         debug_assert!(
             change.phase < Phase::Write || self.epoch() >= change.epoch,

@@ -3,7 +3,7 @@
 //! An answer stays with the link, so it survives a switch of addresses and ends with the connection. A leader must not act on an
 //! answer from before its last step. So each step has a number, and its *survey* is an INFO that carries the number.
 
-use redoubt_insync::{State, Status};
+use redoubt_insync::{CopyId, State, Status};
 
 use crate::core::Core;
 use crate::core::info::Info;
@@ -48,6 +48,21 @@ pub(super) struct Node<'a> {
     pub addr: &'a Addr,
     pub seen: &'a Seen,
     pub is_loading: bool,
+}
+
+impl Node<'_> {
+    pub fn copy(&self) -> CopyId {
+        self.seen.status.copy
+    }
+
+    pub fn is_healthy(&self) -> bool {
+        self.seen.status.sickness.is_none()
+    }
+
+    /// Whether the node has loaded its data, and is allowed to be the master.
+    pub fn can_take_over(&self) -> bool {
+        !self.is_loading && self.seen.priority != 0
+    }
 }
 
 impl Core {

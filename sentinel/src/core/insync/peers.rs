@@ -1,12 +1,13 @@
-//! The messages between Sentinels about an in-sync record: `SENTINEL INSYNC <name> VOTE|WRITE|HEAR <report>`.
+//! The messages between Sentinels about an in-sync record: `SENTINEL INSYNC <name> CONSULT|VOTE|WRITE|HEAR <report>`.
 //!
-//! The answer is 1 or 0, and the receiver's own report. A 1 is a promise, and leaves only when it is on disk.
+//! The answer is 1 or 0, and the receiver's own report. A 1 to VOTE or WRITE is a promise, and leaves only when it is on disk.
 //!
 //! Every report spreads the newest record, also to a Sentinel that has promised a higher epoch. That is safe: a record descends from
 //! all that reached a majority before its epoch, whoever holds it. The promise only forbids confirming it to its leader.
 
 use rand::Rng;
 
+use super::stand::Phase;
 use super::{Record, Report, Seat};
 use crate::core::Core;
 use crate::core::link::{LinkKey, Pending};
@@ -74,8 +75,14 @@ impl Core {
         report: Report,
         now: Ms,
     ) -> Option<bool> {
-        let verb = ["VOTE", "WRITE", "HEAR"].into_iter().find(|known| known.eq_ignore_ascii_case(verb))?;
+        let verb = ["CONSULT", "VOTE", "WRITE", "HEAR"]
+            .into_iter()
+            .find(|known| known.eq_ignore_ascii_case(verb))?;
         self.hear(m, &report, verb == "WRITE", now);
+        self.masters[m].due = now;
+        if verb == "CONSULT" {
+            return Some(self.consent_to_drop(m, now));
+        }
         let (master, epoch) = (&self.masters[m], report.leads);
         let grants = match verb {
             "VOTE" => {
@@ -99,7 +106,6 @@ impl Core {
             self.promise(m, epoch);
             self.masters[m].insync.at_work = Some((report.seat.run_id, epoch, now));
         }
-        self.masters[m].due = now;
         Some(grants)
     }
 
@@ -131,7 +137,7 @@ impl Core {
         if insync.record.as_ref().is_some_and(|old| old.master.copy != record.master.copy) {
             (insync.order, insync.disobedient, insync.yields) = Default::default();
         }
-        (insync.record, insync.is_concerned) = (Some(record), true);
+        (insync.record, insync.is_concerned, insync.objection) = (Some(record), true, None);
         self.promise(m, epoch);
         if self.masters[m].failover.is_some() && self.has_set(m) {
             self.abort_failover(m, "-failover-abort-not-elected", now);
@@ -168,6 +174,15 @@ impl Core {
     ) {
         let Some(m) = self.index(id) else { return };
         self.note_answer(key, "INSYNC", value, now);
+        if value.error_text() == Some(b"ERR syntax error")
+            && let Some(peer) = self.masters[m].peers.values().find(|peer| peer.me.link == key)
+            && let Some(Ok(report)) = &peer.report
+        {
+            // Versions before 0.3.0 do not know CONSULT, and never object.
+            let consults =
+                self.masters[m].insync.change.as_ref().is_some_and(|change| change.phase == Phase::Consult);
+            return self.count_answer(m, step, consults.then(|| report.seat.clone()));
+        }
         let (grants, report) = match value.as_slice() {
             Some([Value::Integer(grants), Value::Bulk(text)]) => {
                 (*grants == 1, Report::parse(&String::from_utf8_lossy(text)))

@@ -15,7 +15,7 @@ use super::{Record, Seat};
 use crate::core::Core;
 use crate::core::link::LinkKey;
 use crate::core::mistakes::Mistake;
-use crate::core::model::{Addr, Cause};
+use crate::core::model::Cause;
 use crate::core::timers::Ms;
 
 /// The purpose of a change of the record.
@@ -55,8 +55,8 @@ pub(super) type Planned = Result<Option<Plan>, String>;
 
 impl Plan {
     /// A plan in which `node` is the master and the only member.
-    fn new(purpose: Purpose, node: &Node<'_>, settings: Settings) -> Plan {
-        let copy = node.seen.status.copy;
+    pub fn new(purpose: Purpose, node: &Node<'_>, settings: Settings) -> Plan {
+        let copy = node.copy();
         Plan {
             purpose,
             node: node.key,
@@ -67,10 +67,16 @@ impl Plan {
             seats: None,
         }
     }
+
+    /// Whether the master stays, and a replica of `base` leaves the set.
+    pub fn drops_replica_of(&self, base: Option<&Record>) -> bool {
+        let mut replicas = base.into_iter().flat_map(|base| &base.replicas);
+        self.purpose == Purpose::Amend && replicas.any(|holder| !self.set.contains(holder.copy))
+    }
 }
 
 fn copies(nodes: &[&Node<'_>]) -> Set {
-    nodes.iter().map(|node| node.seen.status.copy).collect()
+    nodes.iter().map(|node| node.copy()).collect()
 }
 
 /// Whether `node` is at the address of the record's master, with data that a person has chosen. A restored node
@@ -81,7 +87,7 @@ fn is_restored(base: &Record, node: &Node<'_>) -> bool {
 
 /// Fails while a node is loading. Only afterwards does it report which copy it holds, which may be that of a member of
 /// the set.
-fn check_loaded(nodes: &[Node<'_>]) -> Result<(), String> {
+pub(super) fn check_loaded(nodes: &[Node<'_>]) -> Result<(), String> {
     let loading: Vec<String> =
         nodes.iter().filter(|node| node.is_loading).map(|node| node.addr.name(true)).collect();
     if loading.is_empty() {
@@ -111,12 +117,11 @@ impl Core {
         let order = self.masters[m].insync.order.map(|(cause, _)| cause);
         let in_force = base.filter(|base| base.settings.is_on());
         if order == Some(Cause::AcceptLoss) {
-            return plan_loss(in_force, nodes, self.masters[m].me.link);
+            return self.plan_loss(m, in_force, nodes);
         }
         let epoch = base.map_or(0, |base| base.epoch);
-        let matters = |node: &&Node<'_>| {
-            in_force.is_none_or(|base| base.has(node.seen.status.copy) || is_restored(base, node))
-        };
+        let matters =
+            |node: &&Node<'_>| in_force.is_none_or(|base| base.has(node.copy()) || is_restored(base, node));
         if let Some(node) = nodes.iter().filter(matters).find(|node| node.seen.knows_set_after(epoch)) {
             check_loaded(nodes)?;
             return Err(format!(
@@ -127,30 +132,21 @@ impl Core {
             ));
         }
         let Some(base) = in_force else { return self.plan_start(m, nodes, now) };
-        let is_member =
-            |node: &Node<'_>| base.has(node.seen.status.copy) || self.planted.is(Mistake::PromotesOutsider);
+        let is_member = |node: &Node<'_>| base.has(node.copy()) || self.planted.is(Mistake::PromotesOutsider);
         let members: Vec<&Node<'_>> =
             nodes.iter().filter(|node| !node.is_loading && is_member(node)).collect();
-        match members.iter().find(|node| node.seen.status.copy == base.master.copy && node.seen.serves_set())
-        {
+        match members.iter().find(|node| node.copy() == base.master.copy && node.seen.serves_set()) {
             Some(master) if master.seen.status.epoch != base.epoch => {
                 Ok(Some(Plan { set: base.set(), ..Plan::new(Purpose::Reappoint, master, base.settings) }))
             }
             Some(master) => {
-                let cause = master.seen.status.hands_over.then_some(Cause::Handover).or(order);
-                let handover = cause
-                    .filter(|_| master.seen.status.wish.is_none() && now >= self.masters[m].insync.yields.1);
-                let handover = handover.and_then(|cause| {
-                    let named = self.masters[m].successor_named_for(cause);
-                    // A successor that an operator has named gets its try even if it has disobeyed before.
-                    let willing = if named.is_some() {
-                        members.clone()
-                    } else {
-                        self.willing(m, &members, Some(master))
-                    };
-                    plan_handover(base, master, &willing, cause, named)
-                });
+                let handover = self.plan_handover(m, base, master, &members, now);
                 Ok(handover.or_else(|| self.plan_amendment(m, base, master, nodes, now)))
+            }
+            None if self.has_returned(m, base, nodes)
+                && !nodes.iter().any(|node| is_restored(base, node)) =>
+            {
+                self.plan_recovery(m, base, nodes, now)
             }
             None => {
                 if let Some(node) = nodes.iter().find(|node| is_restored(base, node)) {
@@ -159,7 +155,10 @@ impl Core {
                     }
                     return Ok(Some(Plan::new(Purpose::Restore, node, base.settings)));
                 }
-                match self.why_replace(m, base, nodes).or(order.filter(|cause| *cause == Cause::Operator)) {
+                match self
+                    .why_replace(m, base, nodes, now)
+                    .or(order.filter(|cause| *cause == Cause::Operator))
+                {
                     Some(cause) => self
                         .plan_successor(m, base, &self.willing(m, &members, None), cause)
                         .or_else(|why| check_loaded(nodes).and(Err(why))),
@@ -167,6 +166,47 @@ impl Core {
                 }
             }
         }
+    }
+
+    /// Plans that a living master hands over, if it should and can. All members catch up with it first, so health and
+    /// priority decide, unless an operator has named the successor.
+    fn plan_handover(
+        &self,
+        m: usize,
+        base: &Record,
+        master: &Node<'_>,
+        members: &[&Node<'_>],
+        now: Ms,
+    ) -> Option<Plan> {
+        let insync = &self.masters[m].insync;
+        let cause = if master.seen.status.hands_over {
+            Cause::Handover
+        } else if let Some((cause, _)) = insync.order {
+            cause
+        } else {
+            (!master.is_healthy() && self.is_better_off_elsewhere(m, now)).then_some(Cause::Sick)?
+        };
+        if master.seen.status.wish.is_some() || now < insync.yields.1 {
+            return None;
+        }
+        let named = self.masters[m].successor_named_for(cause);
+        // A successor that an operator has named gets its try even if it has disobeyed before.
+        let members = if named.is_some() { members.to_vec() } else { self.willing(m, members, Some(master)) };
+        let is_eligible = |node: &&&Node<'_>| {
+            !node.seen.is_master
+                && node.can_take_over()
+                && named.is_none_or(|named| named.same(node.addr))
+                && (node.is_healthy() || cause != Cause::Sick)
+        };
+        let rank = |node: &&&Node<'_>| (!node.is_healthy(), node.seen.priority, Reverse(node.seen.offset));
+        let best = members.iter().filter(is_eligible).min_by_key(rank)?;
+        let mut set = copies(&members);
+        if cause.is_masters_own() {
+            // Drop the old master from the set: it is sick or about to exit, and replies would wait for it.
+            set.0.remove(&base.master.copy);
+        }
+        let yielder = Some((master.key, base.master.copy));
+        Some(Plan { set, yielder, ..Plan::new(Purpose::Replace(cause), best, base.settings) })
     }
 
     /// The members of the set that have not disobeyed an order. If that leaves no successor, the member that disobeyed
@@ -177,9 +217,8 @@ impl Core {
         members: &[&'a Node<'a>],
         yielder: Option<&Node<'_>>,
     ) -> Vec<&'a Node<'a>> {
-        let rank = |node: &Node<'_>| {
-            self.masters[m].insync.disobedient.iter().position(|copy| *copy == node.seen.status.copy)
-        };
+        let rank =
+            |node: &Node<'_>| self.masters[m].insync.disobedient.iter().position(|copy| *copy == node.copy());
         let successors = members
             .iter()
             .filter(|node| node.seen.priority != 0 && yielder.is_none_or(|old| old.key != node.key));
@@ -252,9 +291,8 @@ impl Core {
             return Some(same);
         }
         let seats = Some(self.seats_wanted(m, base, now)).filter(|seats| *seats != base.seats);
-        let is_found = |holder: &Holder| {
-            holder.addr.is_none() && nodes.iter().any(|node| node.seen.status.copy == holder.copy)
-        };
+        let is_found =
+            |holder: &Holder| holder.addr.is_none() && nodes.iter().any(|node| node.copy() == holder.copy);
         // Only a shorter timeout T justifies a new record, or Sentinels with different settings would undo each other's
         // changes for ever.
         let is_untidy = seats.is_some()
@@ -267,9 +305,8 @@ impl Core {
 
     /// The cause for a failover when we do not see the master of `base` serve; `None` if that master may merely be out
     /// of our reach.
-    fn why_replace(&self, m: usize, base: &Record, nodes: &[Node<'_>]) -> Option<Cause> {
-        if nodes.iter().any(|node| base.master.is_at(node.addr) || node.seen.status.copy == base.master.copy)
-        {
+    fn why_replace(&self, m: usize, base: &Record, nodes: &[Node<'_>], now: Ms) -> Option<Cause> {
+        if nodes.iter().any(|node| base.master.is_at(node.addr) || node.copy() == base.master.copy) {
             return Some(Cause::Overtaken);
         }
         let entry = &self.masters[m];
@@ -281,17 +318,17 @@ impl Core {
                     && entry.replicas.values().any(|r| base.master.is_at(&r.me.addr) && r.me.s_down())
             }
         };
-        (is_down && !self.tilt.active()).then_some(Cause::Down)
+        ((is_down || self.has_refused_drop(m, now)) && !self.tilt.active()).then_some(Cause::Down)
     }
 
-    /// Plans a failover to the member with the highest offset, since a replica that is ahead of its master would need a
+    /// Plans a failover to the healthy member with the highest offset, since a replica that is ahead of its master would need a
     /// full sync.
     fn plan_successor(&self, m: usize, base: &Record, members: &[&Node<'_>], cause: Cause) -> Planned {
-        let was_master = |node: &Node<'_>| node.seen.status.copy == base.master.copy;
+        let was_master = |node: &Node<'_>| node.copy() == base.master.copy;
         let eligible = members.iter().filter(|node| node.seen.priority != 0 || was_master(node));
-        let Some(best) =
-            eligible.min_by_key(|node| (Reverse(node.seen.offset), !was_master(node), node.seen.priority))
-        else {
+        let Some(best) = eligible.min_by_key(|node| {
+            (!node.is_healthy(), Reverse(node.seen.offset), !was_master(node), node.seen.priority)
+        }) else {
             let names: Vec<String> = base.holders().map(|holder| holder.name()).collect();
             return Err(format!(
                 "no node of the in-sync set ({}) is in reach with the data that it had. Bring one back. If the data are lost: {}",
@@ -302,59 +339,4 @@ impl Core {
         let purpose = if base.master.is_at(best.addr) { Purpose::Reappoint } else { Purpose::Replace(cause) };
         Ok(Some(Plan { set: copies(members), ..Plan::new(purpose, best, base.settings) }))
     }
-}
-
-/// A living master hands over. All members catch up with it first, so the priority decides, unless an operator has
-/// `named` the successor.
-fn plan_handover(
-    base: &Record,
-    master: &Node<'_>,
-    members: &[&Node<'_>],
-    cause: Cause,
-    named: Option<&Addr>,
-) -> Option<Plan> {
-    let eligible = members.iter().filter(|node| !node.seen.is_master && node.seen.priority != 0);
-    let eligible = eligible.filter(|node| named.is_none_or(|named| named.same(node.addr)));
-    let best = eligible.min_by_key(|node| (node.seen.priority, Reverse(node.seen.offset)))?;
-    let mut set = copies(members);
-    if cause == Cause::Handover {
-        // Drop the old master from the set: it may be about to exit, and replies would wait for it.
-        set.0.remove(&base.master.copy);
-    }
-    let yielder = Some((master.key, base.master.copy));
-    Some(Plan { set, yielder, ..Plan::new(Purpose::Replace(cause), best, base.settings) })
-}
-
-/// Plans the change by which an operator gives up the writes that the reachable nodes lack. A master that still serves
-/// stays, and so does the master that we report (`named`) if an operator has restored it.
-fn plan_loss(base: Option<&Record>, nodes: &[Node<'_>], named: LinkKey) -> Planned {
-    let newest = nodes.iter().map(|node| node.seen.status.epoch).max().unwrap_or(0);
-    let is_member =
-        |node: &Node<'_>| base.is_some_and(|base| base.epoch >= newest && base.has(node.seen.status.copy));
-    let serves = |node: &Node<'_>| node.seen.serves_set() && node.seen.status.epoch == newest;
-    let merit = |node: &&Node<'_>| {
-        let status = &node.seen.status;
-        // The offset of a node that never followed the last master says little about its data.
-        let is_of_last_master =
-            base.is_some_and(|base| status.epoch >= base.appointed || base.master.is_at(node.addr));
-        (
-            status.awaits_restore && node.key == named && !nodes.iter().any(serves),
-            is_member(node),
-            serves(node),
-            node.seen.offset > 0,
-            !node.seen.may_differ,
-            is_of_last_master && node.seen.offset > 0,
-            node.seen.offset,
-            node.seen.is_master,
-        )
-    };
-    let best = nodes.iter().filter(|node| !node.is_loading && node.seen.priority != 0).max_by_key(merit);
-    if !best.is_some_and(|node| is_member(node) || serves(node)) {
-        check_loaded(nodes)?;
-    }
-    let best = best.ok_or("no node that may be a master is in reach")?;
-    let wished = nodes.iter().find_map(|node| Some(node.seen.status.wish.as_ref()?.settings));
-    let settings =
-        base.map(|base| base.settings).or(wished).unwrap_or(Settings { target: 1, ..Settings::default() });
-    Ok(Some(Plan::new(Purpose::Replace(Cause::AcceptLoss), best, settings)))
 }

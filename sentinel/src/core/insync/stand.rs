@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use redoubt_insync::record::HIGHEST_EPOCH;
 
 use super::lead::Draft;
-use super::plan::{Plan, Purpose};
+use super::plan::Purpose;
 use super::record::Located;
 use super::{Record, Seat};
 use crate::core::model::{Cause, MasterId, Replica, Target};
@@ -20,6 +20,8 @@ use crate::core::{Core, Level};
 const STEP_MS: Ms = 1000;
 /// How long we wait for answers that are useful but not required.
 const STRAGGLERS_MS: Ms = 50;
+/// The longest disk write that a step allows for. A slower disk hangs, and the other Sentinels have to go on.
+const SLOWEST_WRITE_MS: Ms = 5000;
 /// How long an operator's failover is retried.
 const ORDER_MS: Ms = 5000;
 
@@ -36,6 +38,7 @@ pub(super) struct DueChange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
     Look,
+    Consult,
     Vote,
     Read,
     Yield,
@@ -56,6 +59,8 @@ pub(super) struct Change {
     pub base: Option<Record>,
     pub voters: BTreeSet<Seat>,
     pub draft: Option<Draft>,
+    /// A majority has consented that the master drops a replica.
+    pub may_drop: bool,
 }
 
 /// The requests and answers of one phase.
@@ -100,6 +105,12 @@ impl Core {
         }
     }
 
+    /// The time that a step leaves for disk writes: one that is under way, and the step's own. We take the other
+    /// Sentinels' disks to be as slow as ours.
+    pub(super) fn time_for_disks(&self, now: Ms) -> Ms {
+        2 * self.persist.write_ms(now).min(SLOWEST_WRITE_MS)
+    }
+
     fn change_step(&mut self, m: usize, now: Ms, due: &mut Due) -> Stepped {
         let master = &self.masters[m];
         let Some(change) = &master.insync.change else { return Ok(self.await_turn(m, now, due)) };
@@ -108,9 +119,10 @@ impl Core {
         }
         let failures = master.insync.due_change.as_ref().map_or(0, |waiting| waiting.failures);
         let (phase, until) =
-            (change.phase, change.step.since + (STEP_MS << failures.min(3)) + 2 * self.persist.usual_ms);
+            (change.phase, change.step.since + (STEP_MS << failures.min(3)) + self.time_for_disks(now));
         let went_on = match phase {
             Phase::Look | Phase::Read => self.read_step(m, now, due),
+            Phase::Consult => self.consult_step(m, now, due),
             Phase::Vote => self.vote_step(m, now, due),
             _ => self.lead_step(m, now, due),
         }?;
@@ -128,7 +140,12 @@ impl Core {
             .transpose()
     }
 
-    fn check_voters(&self, m: usize, purpose: Purpose, seats: &BTreeSet<Seat>) -> Result<(), String> {
+    pub(super) fn check_voters(
+        &self,
+        m: usize,
+        purpose: Purpose,
+        seats: &BTreeSet<Seat>,
+    ) -> Result<(), String> {
         let record = self.masters[m].insync.record.as_ref();
         let Some(record) = record.filter(|record| record.settings.is_on() || purpose == Purpose::Reappoint)
         else {
@@ -149,6 +166,7 @@ impl Core {
         }
         due.passed(now, self.masters[m].insync.yields.1);
         self.seat(m);
+        self.note_return(m, now, due);
         let purpose = self.purpose_due(m, now);
         self.note_obstacle(m, purpose.as_ref().err(), now, due);
         let is_barred = self.leader_at_work(m).is_some_and(|(_, until)| !due.passed(now, until));
@@ -172,8 +190,16 @@ impl Core {
             return false;
         }
         let (step, voters) = Default::default();
-        master.insync.change =
-            Some(Change { purpose, epoch: 0, phase: Phase::Look, step, base: None, voters, draft: None });
+        master.insync.change = Some(Change {
+            purpose,
+            epoch: 0,
+            phase: Phase::Look,
+            step,
+            base: None,
+            voters,
+            draft: None,
+            may_drop: false,
+        });
         self.begin_phase(m, Phase::Look, now);
         true
     }
@@ -213,9 +239,17 @@ impl Core {
             }
             other => return Err(other.err().unwrap_or_else(|| "it is no longer needed".into())),
         };
+        let needs_consent = plan.drops_replica_of(base.as_ref()) && !change.may_drop;
         if !change.is_elected() {
-            self.stand_for(m, &plan, now);
+            if needs_consent {
+                self.begin_consulting(m, now);
+            } else {
+                self.stand_for(m, plan.purpose, now);
+            }
             return Ok(true);
+        }
+        if needs_consent {
+            return Err("the master wants to drop a replica now, which needs the others' consent".into());
         }
         let has_answered = |copy| nodes.iter().any(|node| node.seen.status.copy == copy);
         let wait_ms = match (plan.purpose, base) {
@@ -228,7 +262,7 @@ impl Core {
                 }
             }
             _ if !is_open => 0,
-            (Purpose::Start | Purpose::Replace(Cause::AcceptLoss), _) => STEP_MS / 2,
+            (Purpose::Start | Purpose::Replace(Cause::AcceptLoss | Cause::PowerCut), _) => STEP_MS / 2,
             (_, Some(base)) if base.holders().all(|holder| has_answered(holder.copy)) => 0,
             _ => FRESH_INFO_MS,
         };
@@ -238,7 +272,7 @@ impl Core {
         self.lead(m, plan, now)
     }
 
-    fn stand_for(&mut self, m: usize, plan: &Plan, now: Ms) {
+    pub(super) fn stand_for(&mut self, m: usize, purpose: Purpose, now: Ms) {
         let master = &self.masters[m];
         let of_nodes = self.node_links(m).filter_map(|(_, link)| Some(link.seen.as_ref()?.status.promised));
         let others = of_nodes.chain([self.epoch, master.insync.promised_elsewhere, self.highest_named(m)]);
@@ -246,9 +280,9 @@ impl Core {
         self.promise(m, epoch);
         self.masters[m].candidacy.course.stood(now);
         if let Some(change) = &mut self.masters[m].insync.change {
-            (change.epoch, change.purpose) = (epoch, plan.purpose);
+            (change.epoch, change.purpose) = (epoch, purpose);
         }
-        if let Purpose::Replace(_) = plan.purpose {
+        if let Purpose::Replace(_) = purpose {
             self.event(Level::Warning, "+try-failover", m, &Target::Master, "");
         }
         self.begin_phase(m, Phase::Vote, now);
@@ -258,7 +292,7 @@ impl Core {
         let Some(change) = &self.masters[m].insync.change else { return Ok(false) };
         // Our record is by now the newest among the voters, since each vote carried the voter's record.
         if self.check_voters(m, change.purpose, &change.step.agreed).is_err() {
-            return self.canvass(m, "VOTE", now, due);
+            return self.ask_voters(m, "VOTE", now, due);
         }
         let insync = &mut self.masters[m].insync;
         if let Some(change) = &mut insync.change {
@@ -269,7 +303,7 @@ impl Core {
     }
 
     /// Sends the step's request to the Sentinels that have not had it. Fails when it is not worth waiting for more answers.
-    pub(super) fn canvass(&mut self, m: usize, verb: &str, now: Ms, due: &mut Due) -> Stepped {
+    pub(super) fn ask_voters(&mut self, m: usize, verb: &str, now: Ms, due: &mut Due) -> Stepped {
         let master = &self.masters[m];
         let Some(Change { step, .. }) = &master.insync.change else { return Ok(false) };
         let number = step.number;

@@ -199,9 +199,9 @@ impl Core {
         let Some(path) = self.masters[m].cfg.client_reconfig_script.clone() else { return };
         let role = if cause.is_some() { "leader" } else { "observer" };
         let reason = match cause {
-            Some(Cause::Down | Cause::Overtaken) => "failover",
+            Some(Cause::Down | Cause::Overtaken | Cause::PowerCut) => "failover",
             Some(Cause::Operator | Cause::AcceptLoss) => "manual-failover",
-            Some(Cause::Coordinated | Cause::Handover) => "coordinated-failover",
+            Some(Cause::Coordinated | Cause::Handover | Cause::Sick) => "coordinated-failover",
             None => "observed-switch",
         };
         let mut args = vec![self.masters[m].name().to_string(), role.into(), "start".into()];

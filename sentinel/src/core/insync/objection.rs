@@ -1,0 +1,93 @@
+//! A master must not drop the replica that should replace it.
+//!
+//! A master whose port is blocked still reaches the Sentinel on its own host, and asks it for a set without the replica
+//! that it has lost. Once that record exists no failover is possible, since every Sentinel adopts a record that it
+//! hears. So a leader consults the others before it runs for election to drop a replica, and needs a majority without
+//! objection. A Sentinel that has heard the wish from the master itself has reached it since the fault.
+//!
+//! Only a Sentinel that could replace the master objects. If the drop has been refused for T, it does so without waiting
+//! for the quorum to see the master down. If that comes to nothing it gives in, since clients wait meanwhile.
+
+use super::nodes::Node;
+use super::stand::{Phase, Stepped};
+use crate::core::Core;
+use crate::core::mistakes::Mistake;
+use crate::core::timers::{Due, LEADER_TIMEOUT_MS, Ms};
+
+/// When we first and last objected to a drop from the present record.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Objection {
+    since: Ms,
+    last_at: Ms,
+}
+
+impl Core {
+    /// Whether a replica of the in-sync set is in reach, healthy, and allowed to take over.
+    pub(in crate::core) fn has_healthy_successor(&self, m: usize, now: Ms) -> bool {
+        let Some(record) = self.masters[m].insync.in_force() else { return false };
+        let is_replica = |node: &Node<'_>| record.replicas.iter().any(|holder| holder.copy == node.copy());
+        self.nodes(m, None, now)
+            .iter()
+            .any(|node| is_replica(node) && node.can_take_over() && node.is_healthy())
+    }
+
+    /// Whether we have heard the master wish for a set that has a healthy node in our reach.
+    fn hears_sound_wish(&self, m: usize, now: Ms) -> bool {
+        let Some(record) = self.masters[m].insync.in_force() else { return false };
+        let nodes = self.nodes(m, None, now);
+        let master = nodes.iter().find(|node| node.copy() == record.master.copy);
+        let Some(wish) = master.and_then(|master| master.seen.status.wish.as_ref()) else { return false };
+        nodes.iter().any(|node| wish.set.contains(node.copy()) && node.is_healthy())
+    }
+
+    fn objection_ends_at(&self, m: usize, objection: Objection) -> Ms {
+        objection.since + self.masters[m].cfg.down_after_ms + LEADER_TIMEOUT_MS + 6 * self.persist.usual_ms
+    }
+
+    /// Answers a leader, or ourselves, whether the master may drop a replica.
+    pub(super) fn consent_to_drop(&mut self, m: usize, now: Ms) -> bool {
+        let could_replace = self.has_healthy_successor(m, now)
+            && self.seats_in_reach(m).len() >= self.masters[m].cfg.quorum as usize
+            && !(self.tilt.active() || self.is_failover_paused(m));
+        if !could_replace || self.hears_sound_wish(m, now) || self.planted.is(Mistake::DropsUnasked) {
+            self.masters[m].insync.objection = None;
+            return true;
+        }
+        // We may only have missed the master's call.
+        self.refresh_nodes(m, now);
+        let known = self.masters[m].insync.objection.filter(|known| now < known.last_at + LEADER_TIMEOUT_MS);
+        let objection = Objection { since: known.map_or(now, |known| known.since), last_at: now };
+        self.masters[m].insync.objection = Some(objection);
+        now >= self.objection_ends_at(m, objection)
+    }
+
+    /// Whether the master has asked in vain for T to drop a replica, and we object.
+    pub(super) fn has_refused_drop(&self, m: usize, now: Ms) -> bool {
+        self.masters[m].insync.objection.is_some_and(|objection| {
+            objection.last_at >= objection.since + self.ack_timeout_ms(m)
+                && now < self.objection_ends_at(m, objection)
+        })
+    }
+
+    pub(super) fn begin_consulting(&mut self, m: usize, now: Ms) {
+        let step = self.begin_phase(m, Phase::Consult, now);
+        let own = self.consent_to_drop(m, now).then(|| self.seat(m));
+        self.count_answer(m, step, own);
+    }
+
+    /// Collects the Sentinels' consent to a drop, and runs for election once a majority has given it.
+    pub(super) fn consult_step(&mut self, m: usize, now: Ms, due: &mut Due) -> Stepped {
+        let Some(change) = &self.masters[m].insync.change else { return Ok(false) };
+        let purpose = change.purpose;
+        if self.check_voters(m, purpose, &change.step.agreed).is_err() {
+            return self.ask_voters(m, "CONSULT", now, due);
+        }
+        if self.leader_at_work(m).is_some_and(|(_, until)| now < until) {
+            self.end_change(m);
+            return Ok(true);
+        }
+        self.masters[m].insync.change.iter_mut().for_each(|change| change.may_drop = true);
+        self.stand_for(m, purpose, now);
+        Ok(true)
+    }
+}

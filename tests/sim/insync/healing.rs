@@ -1,0 +1,208 @@
+//! Runs in which a host is sick, a process is killed or the power is cut, and service has to return without a person.
+
+use super::*;
+
+/// Three nodes with the timeouts that `redoubtctl init` writes.
+fn as_init() -> Plan {
+    Plan {
+        down_after_ms: 3000,
+        down_on_refused_ms: 50,
+        recovers: true,
+        delay: (50, 300),
+        write: 2 * MS,
+        ..plan(3, 1)
+    }
+}
+
+/// The replica in the set, and the spare, while A is the master.
+fn member_and_spare(w: &World) -> (usize, usize) {
+    if w.members().contains(&B) { (B, C) } else { (C, B) }
+}
+
+/// The time until a write is acknowledged that a client, which tries every millisecond, sends after `fault`.
+fn outage(w: &mut World, fault: impl FnOnce(&mut World)) -> Us {
+    fault(w);
+    let began = w.now;
+    while w.promise.written_at < began + 5 * MS && w.now < began + 60 * SECOND && w.violation.is_none() {
+        for n in 0..w.nodes.len() {
+            if w.nodes[n].life == Life::Running {
+                w.execute(n, true);
+            }
+        }
+        w.run(MS);
+    }
+    println!("outage: {} ms", (w.now - began) / MS);
+    w.now - began
+}
+
+#[test]
+fn a_crash_of_the_master_or_its_replica_costs_a_tenth_of_a_second() {
+    tell(as_init(), &[], |w| {
+        let (member, spare) = member_and_spare(w);
+        let took = outage(w, |w| w.kill_node(member));
+        expect(w, took < 100 * MS && w.members() == [A, spare]);
+        let took = outage(w, |w| w.kill_node(A));
+        expect(w, took < 120 * MS);
+    });
+}
+
+#[test]
+fn a_replica_that_hangs_gives_way_to_the_spare() {
+    tell(as_init(), &[], |w| {
+        let (member, spare) = member_and_spare(w);
+        let took = outage(w, |w| w.stop_node(member));
+        expect(w, took < 300 * MS && w.members() == [A, spare]);
+    });
+}
+
+#[test]
+fn a_master_that_only_its_own_sentinel_reaches_is_replaced() {
+    for has_third in [true, false] {
+        tell(as_init(), &[], |w| {
+            let (member, _) = member_and_spare(w);
+            if !has_third {
+                // One Sentinel alone is no quorum.
+                w.crash_sentinel(2);
+            }
+            cut(w, w.host_of_node(A), &[1, 2, w.host_of_node(B), w.host_of_node(C)]);
+            takes_over(w, member);
+        });
+    }
+}
+
+#[test]
+fn a_master_that_most_sentinels_reach_drops_the_replica_that_it_has_lost() {
+    tell(Plan { replicas: 1, ..as_init() }, &[], |w| {
+        let took = outage(w, |w| cut(w, w.host_of_node(A), &[2, w.host_of_node(B)]));
+        w.run(10 * SECOND);
+        expect(w, took < 1200 * MS && w.members() == [A] && w.count("+try-failover") == 0);
+    });
+}
+
+#[test]
+fn a_sick_master_hands_over_at_once() {
+    for sickness in [Sickness::DiskHangs, Sickness::DiskFails] {
+        tell(as_init(), &[], |w| {
+            let took = outage(w, |w| w.stores[A].sickness = Some(sickness));
+            expect(w, took < 300 * MS && w.promise.uncommitted == 0);
+            until(w, |w| w.members() == [B, C]);
+        });
+    }
+}
+
+#[test]
+fn a_master_that_is_too_sick_to_hand_over_is_replaced_like_a_silent_one() {
+    tell(as_init(), &[], |w| {
+        let (member, _) = member_and_spare(w);
+        (w.stores[A].sickness, w.nodes[A].refuses) = (Some(Sickness::DiskHangs), true);
+        takes_over(w, member);
+    });
+}
+
+#[test]
+fn nothing_moves_while_all_disks_are_full() {
+    tell(as_init(), &[], |w| {
+        let members = w.members();
+        w.stores.iter_mut().for_each(|store| store.sickness = Some(Sickness::DiskFails));
+        w.run(20 * SECOND);
+        expect(w, w.members() == members && w.count("+try-failover") == 0 && w.count("+odown") == 0);
+    });
+}
+
+#[test]
+fn a_sick_replica_with_the_last_copy_passes_it_on() {
+    tell(as_init(), &[], |w| {
+        let (member, spare) = member_and_spare(w);
+        w.kill_node(spare);
+        w.stores[member].sickness = Some(Sickness::DiskFails);
+        w.run(5 * SECOND);
+        w.kill_node(A);
+        w.stores[spare].disk = Disk::Empty;
+        w.start_node(spare);
+        takes_over(w, spare);
+    });
+}
+
+#[test]
+fn a_sentinel_whose_disk_hangs_names_the_new_master() {
+    tell(as_init(), &[], |w| {
+        let (member, _) = member_and_spare(w);
+        w.sentinels[2].disk_hangs = true;
+        w.kill_node(A);
+        takes_over(w, member);
+        w.run(2 * SECOND);
+        let told = w.told(2, 0);
+        expect(w, told == Some(member));
+    });
+}
+
+#[test]
+fn a_failover_ends_although_every_sync_takes_seconds() {
+    for seed in 1..=5 {
+        tell(Plan { seed, ..as_init() }, &[], |w| {
+            w.sentinels.iter_mut().for_each(|sentinel| sentinel.sync_takes = Some(2500 * MS));
+            let took = outage(w, |w| w.kill_node(A));
+            expect(w, took < 15 * SECOND);
+        });
+    }
+}
+
+fn cut_all_power(w: &mut World) {
+    (0..3).for_each(|s| w.crash_sentinel(s));
+    (0..w.nodes.len()).for_each(|n| w.cut_power(n));
+    w.partition(&[]);
+    (0..3).for_each(|s| w.start_sentinel(s));
+}
+
+#[test]
+fn after_a_power_cut_the_sentinels_wait_for_the_whole_set_but_not_for_a_spare() {
+    tell(as_init(), &[(Flaw::Sentinel(SentinelMistake::RecoversTooEarly), Rule::Fullest)], |w| {
+        let (member, spare) = member_and_spare(w);
+        w.stores[A].disk = Disk::Older;
+        cut_all_power(w);
+        [member, spare].into_iter().for_each(|n| w.start_node(n));
+        w.run(20 * SECOND);
+        w.start_node(A);
+        w.run(20 * SECOND);
+        expect(w, w.members().is_empty());
+        says(w, 0, "INSYNC m0", "ACCEPT-LOSS");
+        w.promise.is_waived = true;
+        say(w, 0, "FAILOVER m0 ACCEPT-LOSS");
+    });
+    tell(as_init(), &[], |w| {
+        let (member, _) = member_and_spare(w);
+        cut_all_power(w);
+        [A, member].into_iter().for_each(|n| w.start_node(n));
+        nothing_is_acknowledged(w);
+        says(w, 0, "INSYNC m0", "may hold later writes");
+        writes_go_on(w);
+    });
+}
+
+#[test]
+fn without_the_directive_a_power_cut_needs_a_person() {
+    tell(Plan { recovers: false, ..as_init() }, &[], |w| {
+        cut_all_power(w);
+        (0..3).for_each(|n| w.start_node(n));
+        w.run(20 * SECOND);
+        expect(w, w.members().is_empty());
+        w.plan.recovers = true;
+        (0..3).for_each(|s| says(w, s, "SET m0 recover-after-power-cut yes", "OK"));
+        writes_go_on(w);
+    });
+}
+
+#[test]
+fn a_replaced_master_with_a_higher_offset_is_not_the_fullest_copy() {
+    tell(as_init(), &[(Flaw::Sentinel(SentinelMistake::RanksByOffset), Rule::Fullest)], |w| {
+        let (member, _) = member_and_spare(w);
+        w.partition(&[w.host_of_node(A)]);
+        (0..1000).for_each(|_| w.execute(A, true));
+        takes_over(w, member);
+        w.run(10 * SECOND);
+        cut_all_power(w);
+        (0..3).for_each(|n| w.start_node(n));
+        writes_go_on(w);
+        expect(w, w.promise.written_by != A);
+    });
+}
