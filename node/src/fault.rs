@@ -8,16 +8,19 @@ use std::panic::{set_hook, take_hook};
 use std::process::abort;
 use std::thread::{current, panicking};
 
-use redoubt_wire::warning;
+use redoubt_wire::{log, warning};
 
 /// Installs a hook that logs every panic of the process, with its source position.
 pub fn log_panics() {
     let to_standard_error = take_hook();
     set_hook(Box::new(move |panic| {
-        to_standard_error(panic);
         let thread = current();
         let (name, text) = (thread.name().unwrap_or("unnamed"), panic.to_string());
         warning!("A fault of this program in thread {name}, please report it: {}", text.escape_debug());
+        // Standard error blocks too if it shares a pipe with a log that does.
+        if log::flush() {
+            to_standard_error(panic);
+        }
     }));
 }
 

@@ -115,6 +115,7 @@ fn start(args: Vec<OsString>) -> Result<i32, String> {
     if background {
         daemonize()?;
     }
+    let _log = log::start_writer();
     log::notice!(
         "Redoubt Sentinel {VERSION} starting (speaks Redis {}), PID: {}",
         redoubt_wire::REDIS_VERSION,

@@ -12,6 +12,7 @@ mod aof_with_redis_server;
 mod applications;
 mod aside;
 mod bad_input;
+mod blocked_log;
 mod clients;
 mod configuration;
 mod defrag;

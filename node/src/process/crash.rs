@@ -1,8 +1,8 @@
 //! The last line of the log when a signal ends the process: an abort, or a memory fault in unsafe code or in Lua.
 //!
 //! Invariants of the unsafe code here: the handler takes no lock and allocates nothing. It reads only data prepared
-//! before it was installed, and calls only `open`, `write`, `raise` and the runtime's handler, which reports a stack
-//! overflow.
+//! before it was installed, and calls only [`log::flush`], `alarm`, `open`, `write`, `raise` and the runtime's handler,
+//! which reports a stack overflow.
 
 #![allow(unsafe_code)]
 
@@ -14,8 +14,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use nix::libc;
 use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction};
+use redoubt_wire::log;
 
 const FATAL: [Signal; 5] = [Signal::SIGABRT, Signal::SIGSEGV, Signal::SIGBUS, Signal::SIGILL, Signal::SIGFPE];
+
+/// The time after which SIGALRM ends a process whose last line blocks, in seconds.
+const LAST_LINE_SECS: u32 = 2;
 
 static ENABLED: AtomicBool = AtomicBool::new(true);
 static PREPARED: OnceLock<Prepared> = OnceLock::new();
@@ -56,7 +60,9 @@ extern "C" fn handle(signal: c_int, info: *mut libc::siginfo_t, context: *mut c_
     if let Some(Prepared { file, signals }) = PREPARED.get()
         && let Some((_, line, before)) = signals.iter().find(|(number, ..)| *number == signal)
     {
-        if ENABLED.load(Ordering::Relaxed) {
+        let takes_lines = log::flush();
+        nix::unistd::alarm::set(LAST_LINE_SECS);
+        if takes_lines && ENABLED.load(Ordering::Relaxed) {
             // SAFETY: path and line live for ever, and a write to a file that could not be opened only fails.
             unsafe {
                 let open = |file: &CString| libc::open(file.as_ptr(), libc::O_WRONLY | libc::O_APPEND);

@@ -20,7 +20,7 @@ use redoubt_engine::facts::{FileMode, Purpose, ShutdownPhase};
 use redoubt_engine::load::Loading;
 use redoubt_engine::pause::{Pause, Reason};
 use redoubt_engine::request::Shutdown;
-use redoubt_wire::{notice, warning};
+use redoubt_wire::{log, notice, warning};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
@@ -68,7 +68,7 @@ async fn obey_signals(shared: Arc<Shared>, watched: [std::io::Result<Signal>; 3]
                     warning!("You insist... exiting now.");
                     shared.service.stopping();
                     shared.remove_files();
-                    std::process::exit(1);
+                    log::exit(1);
                 }
             }
         }
@@ -136,7 +136,7 @@ impl Shared {
         let history = self.visit().engine.figures.history.clone();
         history.stop();
         warning!("Redis is now ready to exit, bye bye...");
-        std::process::exit(0);
+        log::exit(0);
     }
 
     /// Removes the files that must not outlive the process: the pid file, and a snapshot that was not completed.

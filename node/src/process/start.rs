@@ -136,6 +136,7 @@ fn start(mut args: Vec<OsString>) -> Result<ExitCode, String> {
     if background {
         daemonize()?;
     }
+    let _log = log::start_writer();
     super::crash::set_enabled(config.crash_log_enabled);
     super::crash::log_signals(&config.logfile);
     // Background purging starts a thread, so it comes after the fork.

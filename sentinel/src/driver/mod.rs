@@ -285,7 +285,7 @@ impl Driver {
                 Output::Resolve { host } => self.resolver.look_up(host),
                 Output::Exit { code } => {
                     self.service.stopping();
-                    std::process::exit(code)
+                    redoubt_wire::log::exit(code)
                 }
             }
         }

@@ -46,6 +46,7 @@ pub fn run(config: Config, config_file: &Path) -> Result<(), StartError> {
         // Open the socket while the process may still change a file's group.
         let socket = Socket::open(&config)?;
         capabilities::keep_only_needed().map_err(|e| e.to_string())?;
+        let _log = log::start_writer();
         // Load the certificates only after dropping capabilities, so that the thread that renews them has no extra
         // rights, and a file that it could not read is found at once.
         config.load_certificates()?;

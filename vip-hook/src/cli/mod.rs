@@ -304,6 +304,7 @@ fn agent(config: Config, file: &Path) -> u8 {
         Err(error) => {
             if logs {
                 log::warning!("The agent cannot start: {error}");
+                log::flush();
             }
             eprintln!("{error}");
             RETRY

@@ -321,6 +321,7 @@ fn stats(cx: &Cx<'_>, out: &mut Lines) {
         ("client_output_buffer_limit_disconnections", &s.closed_for_output),
         ("reply_buffer_shrinks", &s.reply_buffer_shrinks),
         ("reply_buffer_expands", &s.reply_buffer_expands),
+        ("log_dropped_lines", &redoubt_wire::log::dropped_lines()),
         ("eventloop_cycles", &s.cycles.count),
         ("eventloop_duration_sum", &(s.cycles.ns / 1000)),
         ("eventloop_duration_cmd_sum", &command_us),

@@ -280,6 +280,7 @@ const OWN_RENAMED: &[(&str, &str)] = &[
     ("aof_last_rewrite_time_sec", "aof_last_rewrite_duration_seconds"),
     ("aof_current_rewrite_time_sec", "aof_current_rewrite_duration_seconds"),
     ("aof_rewrites", "aof_rewrites_total"),
+    ("log_dropped_lines", "log_dropped_lines_total"),
     ("aside_time", "aside_timestamp_seconds"),
     ("aside_size", "aside_size_bytes"),
     ("loading_start_time", "loading_start_timestamp_seconds"),

@@ -8,7 +8,10 @@
 //!
 //! The file is opened by name for each line, as Redis does, so that moving it away is all
 //! that log rotation needs. A line that cannot be written is lost: the server goes on.
+//!
+//! Before a program serves it calls [`start_writer`], and from then on a log that blocks stops nobody (`queue.rs`).
 
+mod queue;
 pub mod syslog;
 
 use std::fmt;
@@ -17,9 +20,12 @@ use std::io::{self, Write};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::time::Duration;
 
 use chrono::{Local, SecondsFormat};
+use queue::{Queue, Sink};
 #[doc(hidden)]
 pub use tracing as __tracing;
 use tracing::field::{Field, Visit};
@@ -175,7 +181,11 @@ pub enum InitError {
 static LEVEL: AtomicU8 = AtomicU8::new(Level::Notice as u8);
 static IS_JSON: AtomicBool = AtomicBool::new(false);
 static ROLE: AtomicU8 = AtomicU8::new(Role::Master as u8);
-static TO_STDOUT: AtomicBool = AtomicBool::new(false);
+static DESTINATION: OnceLock<Destination> = OnceLock::new();
+static QUEUE: OnceLock<Queue> = OnceLock::new();
+
+/// The longest time that a process which ends waits for its last lines.
+const LAST_LINES: Duration = Duration::from_secs(1);
 
 /// Starts to log, for the whole process and for good.
 ///
@@ -188,18 +198,59 @@ pub fn init(config: Config) -> Result<(), InitError> {
     set_role(config.role);
     set_format(config.format);
     LEVEL.store(config.level as u8, Ordering::Relaxed);
-    TO_STDOUT.store(config.file.is_none(), Ordering::Relaxed);
+    let destination = DESTINATION.get_or_init(|| Destination(config.file)).clone();
     let syslog = config.syslog.map(syslog::Syslog::new);
-    let output = Output { format, file: config.file, syslog };
+    let output = Output { format, destination, syslog };
     let subscriber = tracing_subscriber::registry().with(output);
     tracing::subscriber::set_global_default(subscriber).map_err(|_| InitError::Twice)
+}
+
+/// Has a thread of its own write the lines from now on. To be called after a fork, which no thread survives, and after
+/// the process has given up the rights that a thread would inherit.
+pub fn start_writer() -> Writer {
+    match DESTINATION.get().cloned().map(Queue::start) {
+        Some(Ok(queue)) => drop(QUEUE.set(queue)),
+        Some(Err(error)) => {
+            warning!("Can't start the thread of the log: {error}. A log that blocks stops this program.")
+        }
+        None => {}
+    }
+    Writer(())
+}
+
+/// Calls [`flush`] when it is dropped, so it should live until the program ends.
+#[derive(Debug)]
+#[must_use]
+pub struct Writer(());
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        flush();
+    }
+}
+
+/// Waits until all lines so far are written, for a second at most, and returns whether they are. A signal handler may
+/// call it.
+pub fn flush() -> bool {
+    QUEUE.get().is_none_or(|queue| queue.flush(LAST_LINES))
+}
+
+/// Ends the process with `code`, after a [`flush`].
+pub fn exit(code: i32) -> ! {
+    flush();
+    std::process::exit(code)
+}
+
+/// The number of lines that were dropped because the log did not take them in time.
+pub fn dropped_lines() -> u64 {
+    QUEUE.get().map_or(0, Queue::dropped)
 }
 
 /// Whether the log's warnings go to the same destination as standard error: one terminal, say. A warning printed there
 /// as well would appear twice.
 pub fn reaches_stderr() -> bool {
     let (stdout, stderr) = (io::stdout(), io::stderr());
-    let is_written = TO_STDOUT.load(Ordering::Relaxed) && level() <= Level::Warning;
+    let is_written = matches!(DESTINATION.get(), Some(Destination(None))) && level() <= Level::Warning;
     is_written && are_same(stdout.as_fd(), stderr.as_fd())
 }
 
@@ -267,7 +318,7 @@ pub fn set_role(role: Role) {
 /// Writes each event as a line.
 struct Output {
     format: fn() -> Format,
-    file: Option<PathBuf>,
+    destination: Destination,
     syslog: Option<syslog::Syslog>,
 }
 
@@ -295,19 +346,36 @@ impl<S: Subscriber> Layer<S> for Output {
         if let Some(syslog) = &self.syslog {
             syslog.send(level, &content.text());
         }
-        let line = match (self.format)() {
-            Format::Redis => content.redis_line(level),
-            Format::Json => content.json_line(level),
-        };
-        // A log that cannot be written must not stop the program.
-        drop(self.append(&line));
+        let line = content.line((self.format)(), level);
+        match QUEUE.get() {
+            Some(queue) => queue.push(line),
+            None => drop(self.destination.append(&line)),
+        }
     }
 }
 
-impl Output {
+/// The log file, or standard output.
+#[derive(Clone, Debug)]
+struct Destination(Option<PathBuf>);
+
+impl Sink for Destination {
+    fn write(&mut self, line: &str) {
+        // A log that cannot be written must not stop the program.
+        drop(self.append(line));
+    }
+
+    fn note_dropped(&mut self, count: u64) {
+        let message = format!(
+            "{count} lines are missing from this log, which did not take them in time. Check its disk, or the program that reads it."
+        );
+        self.write(&Content { message, fields: Vec::new() }.line(format(), Level::Warning));
+    }
+}
+
+impl Destination {
     /// Writes a line in one piece, so that those of other threads and processes stay whole.
     fn append(&self, line: &str) -> io::Result<()> {
-        match &self.file {
+        match &self.0 {
             Some(file) => open(file)?.write_all(line.as_bytes()),
             None => {
                 let mut stdout = io::stdout().lock();
@@ -330,6 +398,13 @@ struct Content {
 }
 
 impl Content {
+    fn line(&self, format: Format, level: Level) -> String {
+        match format {
+            Format::Redis => self.redis_line(level),
+            Format::Json => self.json_line(level),
+        }
+    }
+
     /// `pid:role dd Mon yyyy hh:mm:ss.mmm level message`, in local time. Control characters of the
     /// message, part of which may come from a peer, are escaped, so that one event is one line.
     fn redis_line(&self, level: Level) -> String {
@@ -395,8 +470,10 @@ mod tests {
     fn lines_levels_roles_and_rotation() {
         let directory = tempfile::tempdir().unwrap();
         let (file, moved) = (directory.path().join("redis.log"), directory.path().join("redis.log.1"));
-        let output = Output { format: || Format::Redis, file: Some(file.clone()), syslog: None };
-        let json = Output { format: || Format::Json, file: Some(file.clone()), syslog: None };
+        let output =
+            Output { format: || Format::Redis, destination: Destination(Some(file.clone())), syslog: None };
+        let json =
+            Output { format: || Format::Json, destination: Destination(Some(file.clone())), syslog: None };
         let lines = |path: &Path| -> Vec<String> {
             fs::read_to_string(path).unwrap_or_default().lines().map(String::from).collect()
         };

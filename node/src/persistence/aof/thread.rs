@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use redoubt_engine::config::AppendFsync;
 use redoubt_persist::aof::writer::{At, IncrementWriter};
-use redoubt_wire::warning;
+use redoubt_wire::{log, warning};
 
 use super::{Aof, FileSwitch, rewrite};
 use crate::fault::Vital;
@@ -152,7 +152,7 @@ fn die(shared: &Shared, why: &str) -> ! {
     warning!("{why}");
     shared.service.stopping();
     shared.remove_files();
-    std::process::exit(1);
+    log::exit(1);
 }
 
 impl Aof {
