@@ -3,7 +3,7 @@
 //! - *Data in memory* that make way for an unrelated or shorter history, or are removed by the CLUSTER RESET of a
 //!   replica, are written to `dump.rdb.aside`. The engine hands them over whole ([`Engine::give_up_data`]), so the file
 //!   has the last state, whatever the node's own files hold. Those are not replaced before it is complete. One
-//!   generation is kept.
+//!   generation is kept. The node's own files come first: data that would take the room for those are not kept.
 //! - *Files* that the node has neither loaded nor written get a second name before they are replaced (`aside/files.rs`).
 //!
 //! A failure here is logged and stops nothing: a replica that cannot follow its master is no help either.
@@ -16,6 +16,7 @@ mod tests;
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -44,6 +45,8 @@ pub struct Aside {
     /// The id of the history that only the files still hold, after the data in memory were dropped for a snapshot that
     /// was not loaded to its end.
     pub(crate) only_in_files: Mutex<Option<String>>,
+    /// The size of the master's snapshot that is being loaded, in bytes. The node needs as much room for its next file.
+    pub(crate) incoming_bytes: AtomicU64,
 }
 
 /// The queue of datasets to set aside. They are written one after the other, in the order in which they were given up.
@@ -117,8 +120,9 @@ impl Shared {
             let Replaced { keyspace, .. } = *data;
             return core.engine.free_keyspace(keyspace);
         }
-        let job =
-            Job { data, dir: config.dir.clone(), name: file_name(config), options: write_options(core) };
+        let reserve = self.aside.incoming_bytes.load(Ordering::Relaxed);
+        let (dir, name) = (config.dir.clone(), file_name(config));
+        let job = Job { data, dir, name, options: write_options(core), reserve };
         let path = job.dir.join(&job.name);
         warning!(
             "This node gives up {what}, which may exist nowhere else. Setting them aside as {}",
@@ -142,7 +146,7 @@ impl Shared {
                     path.display()
                 ),
                 Err(error) => warning!(
-                    "The {what} could not be set aside, and are gone: {error}. Keep room for a second snapshot in the node's folder."
+                    "The {what} could not be set aside, and are gone: {error}. Keep room for four snapshots in the node's folder."
                 ),
             }
             show(&of_thread, &path);
@@ -183,19 +187,43 @@ struct Job {
     dir: PathBuf,
     name: String,
     options: WriteOptions,
+    /// The room that has to stay free for the node's own files, in bytes.
+    reserve: u64,
+}
+
+/// The reason why a dataset was not set aside.
+#[derive(Debug, thiserror::Error)]
+enum Failed {
+    #[error(transparent)]
+    File(#[from] RdbError),
+    #[error("they would take the {0} bytes that the node needs for its own files")]
+    NoRoom(u64),
 }
 
 impl Job {
     /// Writes the dataset, and returns the size of the file in bytes. After an error the previous generation is still
     /// there.
-    fn write(self) -> Result<u64, RdbError> {
+    fn write(self) -> Result<u64, Failed> {
+        let (mut room, reserve) = (self.room(), self.reserve);
         // Use a separate name, since a save may be running too. A file that a kill leaves under this name is cleared as
         // well (`leftovers.rs`).
         let temporary = format!("temp-0.{}.rdb", std::process::id());
         let mut file = RdbFileWriter::create_as(&self.dir, &temporary, &FileOptions::default())?;
         // Write no replication id and offset, so that no node that starts from the file tries to continue a history.
-        self.data.encode(&self.options, &preamble(None, clock::unix_ms()), &mut |chunk| file.write(chunk))?;
-        file.finish(&self.name)
+        self.data.encode(&self.options, &preamble(None, clock::unix_ms()), &mut |chunk| {
+            room = room.checked_sub(chunk.len() as u64).ok_or(Failed::NoRoom(reserve))?;
+            file.write(chunk).map_err(Failed::File)
+        })?;
+        Ok(file.finish(&self.name)?)
+    }
+
+    /// The bytes that the file may take. It frees those of the previous generation.
+    fn room(&self) -> u64 {
+        // Some file systems tell no size. A write that fails is then the only limit.
+        let disk = nix::sys::statvfs::statvfs(&self.dir).ok().filter(|disk| disk.blocks() > 0);
+        let free = disk.map_or(u64::MAX, |disk| disk.blocks_available().saturating_mul(disk.fragment_size()));
+        let previous = look(&self.dir.join(&self.name)).map_or(0, |file| file.bytes);
+        free.saturating_add(previous).saturating_sub(self.reserve)
     }
 }
 

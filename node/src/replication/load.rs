@@ -215,6 +215,7 @@ impl Source {
         }
         match self.parts.recv() {
             Ok(Part::Bytes(bytes)) => {
+                self.shared.aside.incoming_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
                 let before = self.pending.fetch_sub(bytes.len(), Ordering::Relaxed);
                 if before >= PENDING_BYTES && before - bytes.len() < PENDING_BYTES {
                     self.shared.replication.notify_one();
@@ -394,6 +395,7 @@ fn finish(shared: &Shared, plan: Plan, result: Result<LoadFigures, LoadError>) {
         core.engine.replication.handle(now_ms, Input::LoadFailed);
     }
     let _ = shared.deliver(&mut core);
+    shared.aside.incoming_bytes.store(0, Ordering::Relaxed);
     shared.replication.notify_one();
 }
 

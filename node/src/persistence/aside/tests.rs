@@ -95,6 +95,20 @@ async fn the_last_state_is_kept_in_one_generation_which_no_empty_dataset_replace
 }
 
 #[tokio::test]
+async fn data_that_would_take_the_room_for_the_nodes_own_files_are_not_set_aside() {
+    let dir = tempfile::tempdir().unwrap();
+    let stage = start(dir.path(), |_| {});
+    stage.run("SET first 1");
+    give_up(&stage);
+    stage.run("SET second 1");
+    stage.shared.aside.incoming_bytes.store(u64::MAX, Ordering::Relaxed);
+    give_up(&stage);
+    assert!(stage.run("INFO persistence").contains("aside_last_status:err"));
+    assert_eq!(names(dir.path()), ["dump.rdb.aside"]);
+    assert_eq!(from_aside(dir.path()).run("EXISTS first"), ":1\r\n", "the previous generation stays");
+}
+
+#[tokio::test]
 async fn info_shows_the_file_over_a_restart_and_until_it_is_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("dump.rdb.aside");
