@@ -6,6 +6,9 @@
 //!
 //! Libraries differ in what makes them repeat a command. The refusal takes the form that a library handles like the
 //! closed connection that follows it (`last_error`).
+//!
+//! A master that has lost its in-sync set does the same for redis-py alone. Celery's and RQ's workers reconnect after a
+//! closed connection or LOADING, and quit on any other error.
 
 use redoubt_insync::Refusal;
 
@@ -89,6 +92,17 @@ impl Engine {
         self.refuse_wait(client, error.as_ref());
     }
 
+    /// Ends the waits of all blocked clients, on a master that can no longer serve its in-sync set.
+    pub fn end_waits_without_set(&mut self) {
+        let reconnect = |session: &Session| session.quits_on_errors().then(|| CommandError::new(RECONNECT));
+        for client in self.refuse_waits(|session, _, _| reconnect(session)) {
+            if let Some(session) = self.clients.sessions.get_mut(client) {
+                session.close_asap = true;
+            }
+        }
+        self.end_all_waits();
+    }
+
     /// Notes whether the demotion that is about to happen ends a Sentinel's handover.
     pub(super) fn note_demotion(&mut self) {
         if self.is_master() && self.clients.pauses.is_by_sentinel(self.running.now_ms) {
@@ -122,6 +136,11 @@ impl Engine {
     /// client gets, if any.
     pub(super) fn send_away(&self, session: &mut Session, error: CommandError) -> Option<CommandError> {
         session.close_asap |= [Refusal::Stalled, Refusal::ShardStalled].map(refused).contains(&error);
+        // redis-py's client for clusters repeats a command after MASTERDOWN by itself.
+        let lacks_set = [Refusal::Waiting, Refusal::Stalled].map(refused).contains(&error);
+        if lacks_set && session.quits_on_errors() && !session.is_amid_writes() {
+            return Some(CommandError::new(error.0.replacen("MASTERDOWN", "LOADING", 1)));
+        }
         let has_to_leave = match session.dismissal {
             Some(_) => error.code() == "READONLY" || error.is_of_routing(),
             None => error == error::READ_ONLY && self.sends_clients_away(),
@@ -133,6 +152,14 @@ impl Engine {
         let error = last_error(session, error);
         session.close_asap |= error.is_none();
         error
+    }
+}
+
+impl Session {
+    /// Whether the client's library passes the errors of an in-sync set on as faults of the application, although it
+    /// recovers from a closed connection.
+    pub fn quits_on_errors(&self) -> bool {
+        self.uses_library("redis-py")
     }
 }
 
@@ -189,6 +216,25 @@ mod tests {
             assert_eq!(h.run("INCR n"), reply);
             assert_eq!(dismissal(&h, h.client), Some(Dismissal::Refused));
             assert_eq!(h.session().close_asap, reply.is_empty());
+        }
+    }
+
+    #[test]
+    fn a_master_without_its_set_tells_only_redis_py_to_reconnect() {
+        for (library, refusal, end_of_wait) in
+            [("redis-py", "-LOADING This master waits", RECONNECT), ("ioredis", "-MASTERDOWN ", ROLE_CHANGED)]
+        {
+            let mut h = Harness::new();
+            let blocked = h.connect();
+            for client in [h.client, blocked] {
+                h.run_as(client, &format!("CLIENT SETINFO LIB-NAME {library}"));
+            }
+            h.run_as(blocked, "BLPOP list 0");
+            h.engine.settings.config.set_insync(redoubt_insync::Settings { target: 1, ..Default::default() });
+            h.engine.start_insync(Default::default());
+            h.engine.end_waits_without_set();
+            assert_eq!(h.answers(), [(blocked, format!("-{end_of_wait}\r\n"))]);
+            assert!(h.run("GET k").starts_with(refusal), "{library}");
         }
     }
 

@@ -251,7 +251,7 @@ impl Session {
 
     /// Whether the client has the name that Sentinels give their connections. Any client can take such a name, so it
     /// must not grant a right.
-    pub(super) fn is_sentinel(&self) -> bool {
+    pub fn is_sentinel(&self) -> bool {
         self.name.starts_with(b"sentinel-")
             && (self.name.ends_with(b"-cmd") || self.name.ends_with(b"-pubsub"))
     }

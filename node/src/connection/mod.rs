@@ -134,6 +134,8 @@ pub struct Connection<S> {
     is_slow: bool,
     /// The pending messages have waited for others once, and go out next.
     has_gathered: bool,
+    /// [`Session::quits_on_errors`], as of the client's last batch.
+    quits_on_errors: bool,
 }
 
 impl<S> Drop for Connection<S> {
@@ -165,6 +167,7 @@ impl<S: Socket> Connection<S> {
             dismissal: None,
             is_slow: false,
             has_gathered: false,
+            quits_on_errors: false,
         }
     }
 

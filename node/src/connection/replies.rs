@@ -31,7 +31,8 @@
 //!
 //! A barrier may also wait for the in-sync set (`replication/insync/`), and that wait can fail. Each reply behind the
 //! barrier then becomes the error UNCOMMITTED, messages are dropped, and the connection ends: its client has to ask
-//! again who the master is. After a handover the connection just ends.
+//! again who the master is. After a handover the connection just ends. So it does for a library that recovers only from
+//! that (`crates/engine/src/dismissal.rs`): a closed connection, too, leaves the outcome unknown.
 
 use std::collections::VecDeque;
 
@@ -61,6 +62,8 @@ pub struct Replies {
     last_bytes: Option<usize>,
     /// The buffer's capacity after the last write to the socket.
     last_capacity: usize,
+    /// Replies that the in-sync set has not confirmed are left out, instead of becoming errors.
+    pub fails_silently: bool,
 }
 
 /// A barrier: the replies from a position on wait for the disk or the in-sync set.
@@ -107,6 +110,7 @@ impl Default for Replies {
             lifted: 0,
             last_bytes: None,
             last_capacity: 0,
+            fails_silently: false,
         }
     }
 }
@@ -296,7 +300,7 @@ impl Replies {
         let is_handed_over = self.hold().is_some_and(|hold| hold.is_handed_over());
         self.barriers.clear();
         self.reply.buf.truncate(from);
-        if !is_handed_over {
+        if !is_handed_over && !self.fails_silently {
             (0..count).for_each(|_| self.reply.error(UNCOMMITTED));
         }
         self.last_bytes.get_or_insert(self.reply.buf.len() - self.sent);
@@ -418,6 +422,20 @@ mod tests {
         assert_eq!(replies.sendable(), b"three >push ");
         replies.advance(12);
         assert!(replies.is_empty());
+    }
+
+    #[test]
+    fn a_reply_that_is_not_confirmed_becomes_an_error_or_the_end_of_the_connection() {
+        for (fails_silently, last) in [(false, format!("-{UNCOMMITTED}\r\n")), (true, String::new())] {
+            let mut replies = Replies { fails_silently, ..Replies::default() };
+            let term = std::sync::Arc::new(crate::replication::insync::Term::default());
+            replies.fill(b"earlier +OK");
+            replies.hold_until_kept(8, Some(term.hold(70)), 1);
+            term.end();
+            replies.lift(0);
+            assert_eq!(replies.sendable(), format!("earlier {last}").as_bytes());
+            assert!(replies.has_failed());
+        }
     }
 
     #[test]

@@ -30,6 +30,7 @@ impl<S: Socket> Connection<S> {
             if !is_over {
                 return;
             }
+            work.replies.fails_silently = self.quits_on_errors;
             work.replies.lift(on_disk.reached());
         }
     }
@@ -105,6 +106,7 @@ impl<S: Socket> Connection<S> {
         let replies = &mut work.replies;
         self.has_gathered = false;
         if replies.is_barred() {
+            replies.fails_silently = self.quits_on_errors;
             replies.lift(self.client.shared.on_disk.reached());
         }
         let (mut result, before) = (Poll::Ready(()), replies.waiting());

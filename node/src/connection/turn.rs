@@ -2,10 +2,11 @@
 
 use std::io;
 
+use redoubt_engine::Engine;
 use redoubt_engine::commands::client;
 use redoubt_engine::execute::{Executed, Progress};
 use redoubt_engine::request::{Hole, Task};
-use redoubt_engine::session::Buffers;
+use redoubt_engine::session::{Buffers, Session};
 use redoubt_net::tls::is_stray_handshake;
 use redoubt_values::memory::LOOK_AHEAD;
 use redoubt_wire::resp::request::Limits;
@@ -79,6 +80,7 @@ impl<S: Socket> Connection<S> {
         if may_own != input.is_owned() && (!may_own || owners.available_permits() > 0) {
             input.set_ownership(may_own.then(|| owners.clone().try_acquire_owned().ok()).flatten());
         }
+        let changes = core.engine.figures.stats.dirty;
         let Some(mut batch) = core.engine.begin_at_us(self.client.id, now_us) else {
             return (TurnEnd::Kill, false);
         };
@@ -186,13 +188,20 @@ impl<S: Socket> Connection<S> {
             _ => input.free(),
         };
         let (replica, dismissal) = (batch.session().replica, batch.session().dismissal);
+        self.quits_on_errors = batch.session().quits_on_errors();
         drop(batch);
         input.return_scratch(if let TurnEnd::Idle(missing) = turn { missing } else { 0 });
         let delivered = self.client.shared.deliver(&mut core);
         if answered > 0 {
             replies.hold_until_kept(first, delivered.hold, answered);
         }
-        if let Some(place) = delivered.on_disk_at {
+        // The Sentinels of an in-sync set learn of a slow disk from INFO, so their probes and orders do not wait for it.
+        let is_probe = |engine: &Engine| {
+            engine.replication.feed.insync.is_on()
+                && engine.figures.stats.dirty == changes
+                && engine.clients.sessions.get(self.client.id).is_some_and(Session::is_sentinel)
+        };
+        if let Some(place) = delivered.on_disk_at.filter(|_| !is_probe(&core.engine)) {
             replies.hold_until(first, place);
         }
         if self.unsent == 0 && replies.capacity() > KEEP_BYTES {
