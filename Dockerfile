@@ -22,7 +22,7 @@ FROM $BASE
 RUN { command -v redis-cli || { apt-get update && apt-get install -y --no-install-recommends redis-tools; }; } \
     && rm -rf /var/lib/apt/lists/* \
     && groupadd --gid 999 redoubt && useradd --system --uid 999 --gid redoubt redoubt \
-    && install -d -o redoubt -g redoubt /data /etc/redoubt
+    && install -d -o redoubt -g redoubt /data /etc/redoubt /run/redoubt
 COPY --from=programs /redoubt-node /redoubt-sentinel /redoubtctl /usr/local/bin/
 COPY packaging/image/redoubt-start packaging/image/redoubt-healthy /usr/local/bin/
 COPY --chown=redoubt configs/cluster-mode/node.conf /etc/redoubt/

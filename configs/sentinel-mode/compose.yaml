@@ -19,6 +19,7 @@ x-node: &node
     REDOUBT_FIRST_CONFIG: |
       protected-mode no
       appendonly yes
+      runtime-dir /run/redoubt
       master-rejoin-guard yes
       repl-backlog-size 16mb
       repl-diskless-sync-delay 0
@@ -46,6 +47,7 @@ services:
       REDOUBT_FIRST_CONFIG: |
         protected-mode no
         appendonly yes
+        runtime-dir /run/redoubt
         master-rejoin-guard yes
         repl-backlog-size 16mb
         repl-diskless-sync-delay 0

@@ -40,6 +40,7 @@ use crate::persistence::aof::Aof;
 use crate::persistence::aside::Aside;
 use crate::persistence::snapshot_point::SnapshotPoints;
 use crate::persistence::watermark::Watermark;
+use crate::process::health::Health;
 use crate::replication::insync::{Hold, InSync};
 
 /// The maximum number of connections that keep an input buffer of their own.
@@ -80,6 +81,8 @@ pub struct Shared {
     pub migration_begun: Notify,
     /// The driver's state for the append-only file.
     pub aof: Aof,
+    /// Whether the node can do its job.
+    pub health: Health,
     /// The state of data and files that are set aside before they are replaced.
     pub aside: Aside,
     /// The bus, in cluster mode.
@@ -201,6 +204,7 @@ impl Shared {
             acknowledged: Notify::new(),
             migration_begun: Notify::new(),
             aof,
+            health: Health::default(),
             aside: Aside::default(),
             cluster: None,
             on_disk: Watermark::default(),
@@ -276,7 +280,9 @@ impl Shared {
             self.route(core, output, hold.as_ref());
         }
         core.engine.settle_cluster();
-        Delivered { hold, ..delivered }
+        // A reply that has seen another client's change must not overtake that change on its way to the file.
+        let fed = delivered.fed || (hold.is_some() && self.aof.owes_flush());
+        Delivered { fed, hold, ..delivered }
     }
 
     /// Routes one output. Bytes for a client wait for `hold`, as the replies of its batch do.

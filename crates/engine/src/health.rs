@@ -2,15 +2,36 @@
 //!
 //! The answers come from the state that the gates read, so a node passes exactly when a client's command would. A full memory
 //! is no failure here: such a master still serves reads, and the deletions that make room.
+//!
+//! Only `/ready` also fails on a sick node that still serves. Load balancers follow the other two, and a master with a slow
+//! disk must keep its clients until a successor has taken over.
 
 use super::error::{self, CommandError, Handled};
+use super::facts::FileMode;
 use super::insync::refused;
 use super::load::Loading;
 use super::{Engine, Role};
 
 impl Engine {
-    /// Fails unless this is a master that takes writes, or a replica that follows its master and takes reads.
+    /// Fails unless the node serves in its role, and is not sick.
     pub fn check_ready(&self, now_ms: i64) -> Handled {
+        self.check_serving(now_ms)?;
+        match self.replication.feed.insync.sickness() {
+            Some(sickness) => Err(CommandError::new(format!("This node cannot do its job: {sickness}."))),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether a failed snapshot makes this node refuse writes as a master, or its append-only file gets no first base.
+    pub fn cannot_save(&self) -> bool {
+        let (config, file) = (&self.settings.config, &self.figures.facts.persistence.file);
+        let stops_writes = config.stop_writes_on_bgsave_error && !config.save.is_empty();
+        let lacks_base = file.mode == FileMode::Starting && file.rewrite_failures > 0;
+        (self.dataset.save_failed && stops_writes) || lacks_base
+    }
+
+    /// Fails unless this is a master that takes writes, or a replica that follows its master and takes reads.
+    fn check_serving(&self, now_ms: i64) -> Handled {
         if self.dataset.loading == Loading::Exclusive {
             return Err(error::LOADING);
         }
@@ -37,7 +58,7 @@ impl Engine {
         if !self.is_master() {
             return fail("This node is a replica.");
         }
-        self.check_ready(now_ms)?;
+        self.check_serving(now_ms)?;
         match &self.cluster {
             Some(member) if !member.map.has_slots() => fail("This master has no slots."),
             _ => Ok(()),
@@ -46,7 +67,7 @@ impl Engine {
 
     /// Fails unless this is a replica that follows its master and takes reads.
     pub fn check_replica(&self, now_ms: i64) -> Handled {
-        if self.is_master() { fail("This node is a master.") } else { self.check_ready(now_ms) }
+        if self.is_master() { fail("This node is a master.") } else { self.check_serving(now_ms) }
     }
 }
 
@@ -58,6 +79,14 @@ fn fail(why: &'static str) -> Handled {
 mod tests {
     use super::*;
     use crate::testing::Harness;
+
+    #[test]
+    fn a_sick_master_that_still_serves_is_not_ready_but_stays_the_master() {
+        let mut h = Harness::new();
+        h.engine.replication.feed.insync.set_sickness(Some(redoubt_insync::Sickness::DiskHangs));
+        assert!(h.engine.check_ready(h.now_ms).unwrap_err().0.contains("cannot do its job"));
+        assert_eq!(h.engine.check_master(h.now_ms), Ok(()));
+    }
 
     #[test]
     fn a_master_that_takes_no_writes_fails_its_check() {

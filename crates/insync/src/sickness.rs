@@ -7,7 +7,11 @@ use std::fmt;
 pub enum Sickness {
     /// A write or a sync has not ended within its deadline.
     DiskHangs,
-    /// The disk refuses writes or syncs, as when it is full or read-only.
+    /// The disk, or the user's quota on it, has no room.
+    DiskFull,
+    /// The file system is read-only, as the kernel makes it after errors.
+    DiskReadOnly,
+    /// Writes, syncs or snapshots fail in another way.
     DiskFails,
     /// A worker thread makes no progress.
     WorkersStuck,
@@ -20,6 +24,8 @@ impl Sickness {
     pub fn word(self) -> &'static str {
         match self {
             Sickness::DiskHangs => "disk-hangs",
+            Sickness::DiskFull => "disk-full",
+            Sickness::DiskReadOnly => "disk-read-only",
             Sickness::DiskFails => "disk-fails",
             Sickness::WorkersStuck => "workers-stuck",
             Sickness::Unknown => "unknown",
@@ -28,7 +34,13 @@ impl Sickness {
 
     /// Reads the output of [`Sickness::word`].
     pub fn parse(word: &str) -> Sickness {
-        let known = [Sickness::DiskHangs, Sickness::DiskFails, Sickness::WorkersStuck];
+        let known = [
+            Sickness::DiskHangs,
+            Sickness::DiskFull,
+            Sickness::DiskReadOnly,
+            Sickness::DiskFails,
+            Sickness::WorkersStuck,
+        ];
         known.into_iter().find(|sickness| sickness.word() == word).unwrap_or(Sickness::Unknown)
     }
 }
@@ -38,6 +50,8 @@ impl fmt::Display for Sickness {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Sickness::DiskHangs => "its disk hangs",
+            Sickness::DiskFull => "its disk is full",
+            Sickness::DiskReadOnly => "its disk is read-only",
             Sickness::DiskFails => "its disk takes no writes",
             Sickness::WorkersStuck => "its workers make no progress",
             Sickness::Unknown => "it reports a sickness that this version does not know",

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use redoubt_engine::config::ChangeError;
 use redoubt_engine::request::Task;
-use redoubt_engine::session::ClientId;
+use redoubt_engine::session::{ClientId, Session};
 use redoubt_wire::resp::reply::{Protocol, Reply};
 use redoubt_wire::warning;
 
@@ -13,6 +13,9 @@ use crate::clock;
 use crate::persistence::save::SaveError;
 use crate::process::acl;
 use crate::shared::Shared;
+
+/// The longest time that a Sentinel waits for its CONFIG REWRITE.
+const SENTINELS_REWRITE: Duration = Duration::from_millis(200);
 
 impl Shared {
     /// Carries `task` out for `client` and returns the encoded reply.
@@ -29,7 +32,7 @@ impl Shared {
                 // soon as it needs the engine.
                 let _core = self.lock();
                 let _bus = self.cluster.as_ref().map(|bus| bus.freeze());
-                std::thread::sleep(Duration::from_micros(us));
+                self.health.sleeps.during(|| std::thread::sleep(Duration::from_micros(us)));
                 reply.ok();
             }
             Task::Save => match self.save_blocking().await {
@@ -56,13 +59,10 @@ impl Shared {
                     Err(error) => reply.error(&format!("ERR error saving the cluster node config: {error}")),
                 }
             }
-            Task::ConfigRewrite => {
-                let shared = self.clone();
-                match blocking(move || shared.rewrite_config()).await {
-                    Ok(()) => reply.ok(),
-                    Err(text) => reply.error(&text),
-                }
-            }
+            Task::ConfigRewrite => match self.rewrite_config_for(client).await {
+                Ok(()) => reply.ok(),
+                Err(text) => reply.error(&text),
+            },
             Task::ConfigApply { changed, previous, wanted } => {
                 match self.apply_config(&changed, &previous, wanted.as_deref()) {
                     Ok(()) => reply.ok(),
@@ -127,6 +127,19 @@ impl Shared {
             Task::Wait(wait) => self.wait_for_replicas(wait, &mut reply).await,
         }
         reply.buf
+    }
+
+    /// CONFIG REWRITE. A Sentinel sends it with each change of role, and its PING and INFO wait behind it. So a slow disk
+    /// finishes it in the background, or the node would seem to be down.
+    async fn rewrite_config_for(self: &Arc<Self>, client: ClientId) -> Result<(), String> {
+        let is_sentinel = self.visit().engine.clients.sessions.get(client).is_some_and(Session::is_sentinel);
+        let shared = self.clone();
+        let rewrite = blocking(move || shared.rewrite_config());
+        if !is_sentinel {
+            return rewrite.await;
+        }
+        let late = "ERR Rewriting config file: the disk is slow, so the rewrite goes on in the background";
+        tokio::time::timeout(SENTINELS_REWRITE, rewrite).await.unwrap_or_else(|_| Err(late.into()))
     }
 
     async fn save_blocking(self: &Arc<Self>) -> Result<(), SaveError> {

@@ -47,6 +47,11 @@ impl Workers {
         &self.handles[0]
     }
 
+    /// The runtimes of all worker threads.
+    pub fn all(&self) -> &[Handle] {
+        &self.handles
+    }
+
     /// Runs `connection` on the next worker in turn. It must register its socket itself, since
     /// a socket belongs to the loop of the thread that first polls it.
     pub fn spawn(&self, connection: impl Future<Output = ()> + Send + 'static) {

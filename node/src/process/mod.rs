@@ -7,6 +7,7 @@ pub(crate) mod crash;
 pub mod cron;
 mod defrag;
 pub mod facts;
+pub mod health;
 pub mod history;
 pub(crate) mod network;
 pub mod open_files;

@@ -325,7 +325,7 @@ impl Attempt<'_> {
         }
         // Block the control thread meanwhile, so that no timer starts a save or changes the files.
         shared.dismiss_clients();
-        shared.lock().leave_insync(synced, saved);
+        shared.leave_insync(synced, saved);
         shared.lock().seal_snapshot();
         shared.exit();
     }

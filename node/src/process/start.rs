@@ -24,7 +24,7 @@ use redoubt_wire::service::{LOADING, PidFile, Service, daemonize};
 use redoubt_wire::{log, notice, warning};
 
 use super::config::{log_format, log_level};
-use super::{acl, cron, facts, history, network, shutdown};
+use super::{acl, cron, facts, health, history, network, shutdown};
 use crate::clock;
 use crate::connection::busy_script::ScriptHost;
 use crate::connection::listener;
@@ -261,21 +261,25 @@ impl Stored {
     }
 
     /// Loads the dataset, and opens the append-only file. Blocks.
-    fn load(&self, shared: &Shared, config: &Config) -> Result<(), String> {
+    fn load(&self, shared: &Shared, config: &Config) -> Result<insync::Recalled, String> {
+        let dataset = self.restore.is_none().then_some(self.dataset);
+        let identify = || shared.identify_copy(config, self.insync.clone(), self.copy, dataset);
         if !shared.lock().engine.replication.is_starting() {
             // With nothing to load the node serves already. A client may have turned the append-only file on, which is not ours to open.
             shared.find_aside();
-            return restore::end_declarations(config, false);
+            return restore::end_declarations(config, false).and_then(|()| identify());
         }
         let loaded = shared.load_dataset(self.dataset).map_err(|error| error.to_string());
-        loaded.and_then(|()| shared.open_file_at_start()).map_err(|error| match &self.restore {
+        let explain = |error: String| match &self.restore {
             Some(restore) => restore.explain(&error),
             None => error,
-        })?;
+        };
+        let recalled = loaded.and_then(|()| identify()).map_err(explain)?;
+        shared.open_file_at_start().map_err(explain)?;
         if self.restore.is_some() && !shared.lock().engine.is_master() {
             Restore::keep_for_later(config);
         }
-        restore::end_declarations(config, self.restore.is_some())
+        restore::end_declarations(config, self.restore.is_some()).map(|()| recalled)
     }
 }
 
@@ -362,6 +366,7 @@ async fn run(
     replication::replica_file::recall(&mut shared.lock().engine);
     shared.lock().engine.scripts.outside = Some(Arc::new(ScriptHost(Arc::downgrade(&shared))));
     shutdown::on_signals(shared.clone());
+    let loops = [workers.all(), &[tokio::runtime::Handle::current()]].concat();
     listener::accept(listeners, &shared, Arc::new(workers));
     http::serve(&shared);
     tokio::spawn(watchdog::run(shared.clone()));
@@ -374,17 +379,16 @@ async fn run(
     let loader = shared.clone();
     aof::start_thread(shared.clone())
         .map_err(|e| format!("Can't start the thread of the append-only file: {e}"))?;
-    let (memory, copy) = (stored.insync, stored.copy);
-    match tokio::task::spawn_blocking(move || stored.load(&loader, &config)).await {
-        Ok(Ok(())) => {}
+    let recalled = match tokio::task::spawn_blocking(move || stored.load(&loader, &config)).await {
+        Ok(Ok(recalled)) => recalled,
         Ok(Err(error)) => {
             shared.remove_files();
             return Err(error);
         }
         Err(panic) => return Err(format!("Loading the DB ended by a fault of this program: {panic}")),
-    }
+    };
     // The bus must know this node's copy before it says that the node has loaded.
-    shared.lock().recall_insync(memory, copy);
+    shared.resume_insync(recalled);
     if let Some(member) = member {
         member.data_loaded(&shared);
     }
@@ -400,6 +404,11 @@ async fn run(
     notice!("Ready to accept connections {kind}");
     let status = watchdog::status(&shared.lock());
     shared.service.ready(&status);
+    if let Err(error) = health::start(shared.clone(), loops) {
+        warning!(
+            "Can't start the thread that watches this node's health: {error}. A sick disk goes unnoticed."
+        );
+    }
     tokio::spawn(cron::run(shared.clone(), alarms.0));
     tokio::spawn(history::watch(shared.clone(), alarms.1));
     tokio::spawn(replication::run(shared.clone()));

@@ -52,7 +52,7 @@ pub(super) fn update(file: &mut SideFile, engine: &Engine) {
         );
         Contents { path: path(&engine.settings.config), text }
     });
-    file.update(engine.monotonic_ms(), wanted.as_ref(), CONSEQUENCES);
+    file.set(wanted.as_ref(), CONSEQUENCES);
 }
 
 #[cfg(test)]

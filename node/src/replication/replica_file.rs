@@ -20,7 +20,7 @@ use redoubt_replication::info::LinkState;
 use redoubt_replication::lineage::ReplId;
 use redoubt_wire::warning;
 
-use super::side_file::{Consequences, Contents, SideFile};
+use super::side_file::{Consequences, Contents, SideFile, lines};
 
 const CONSEQUENCES: Consequences = Consequences {
     unwritten: "After a restart this replica will not know whom it followed, nor whether its data differ from the master's.",
@@ -47,8 +47,8 @@ impl Record {
     /// Parses the file. Lines that a later version adds are skipped.
     fn parse(text: &str) -> Record {
         let mut record = Record::default();
-        for line in text.trim_start_matches('\u{feff}').lines() {
-            match line.split_whitespace().collect::<Vec<_>>()[..] {
+        for words in lines(text) {
+            match words[..] {
                 ["sentinels"] => record.has_sentinels = true,
                 ["master", name, ref run @ ..] => {
                     let run = run.first().and_then(|run| ReplId::parse(run.as_bytes()));
@@ -143,7 +143,7 @@ impl ReplicaFile {
                 (record != Record::default()).then(|| Contents { path: path(config), text: record.text() });
             self.wanted = (record, config.dir.clone(), config.dbfilename.clone());
         }
-        self.file.update(engine.monotonic_ms(), self.contents.as_ref(), CONSEQUENCES);
+        self.file.set(self.contents.as_ref(), CONSEQUENCES);
     }
 
     /// Whether the data files may differ from the master's. A new copy ends the difference in memory at once, but in

@@ -1,14 +1,39 @@
-//! A small file beside the snapshot, kept in step with the node without making it wait for the disk.
+//! The writer of the small files beside the snapshot. It keeps a file in step with the node, and makes the node wait for
+//! the disk only where that asks for it.
+//!
+//! | file | what it says | where |
+//! |---|---|---|
+//! | `dump.rdb.lineage` | that other nodes know this node's dataset | `lineage_file.rs` |
+//! | `dump.rdb.replica` | whom a replica follows, and whether its data may differ | `replica_file.rs` |
+//! | `dump.rdb.insync` | the node's part in the in-sync set | `insync/file.rs` |
+//! | `dump.rdb.seal` | which snapshot a shutdown left; it is written once, at the exit | `persistence/restore/seal.rs` |
+//!
+//! A file is replaced as a whole, and synced. But a last line that begins with [`NOTE`] may change often, so a change of
+//! it alone is made in place, without a sync. A power cut may then bring an earlier note back.
 
-use std::io;
-use std::path::PathBuf;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use redoubt_replication::retry::pause_ms;
 use redoubt_wire::replace::replace;
 use redoubt_wire::warning;
-use tokio::task::JoinHandle;
+
+use crate::persistence::sync_beside;
+
+/// The first word of a line that older versions skip as a comment.
+pub(super) const NOTE: &str = "#=";
+
+/// The words of each line of a side file, without the comment that may end it.
+pub(super) fn lines(text: &str) -> impl Iterator<Item = Vec<&str>> {
+    let is_content = |word: &&str| *word == NOTE || !word.starts_with('#');
+    let lines = text.trim_start_matches('\u{feff}').lines();
+    lines.map(move |line| line.split_whitespace().take_while(is_content).collect())
+}
 
 /// A side file's path and text.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,7 +43,7 @@ pub(super) struct Contents {
 }
 
 /// The consequences for the user if the file could not be written, or not be removed.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Consequences {
     pub(super) unwritten: &'static str,
     pub(super) unremoved: &'static str,
@@ -26,57 +51,185 @@ pub(super) struct Consequences {
 
 /// The writer of one side file.
 #[derive(Debug, Default)]
-pub(super) struct SideFile {
-    written: Option<Contents>,
-    writing: Option<JoinHandle<()>>,
-    /// The last write failed.
-    failed: Arc<AtomicBool>,
-    failures: u32,
-    /// Monotonic time before which a failed write is not retried, in ms.
-    not_before: u64,
+pub(super) struct SideFile(Arc<Writer>);
+
+#[derive(Debug, Default)]
+struct Writer {
+    wanted: Mutex<Wanted>,
+    /// Locked during a write.
+    written: Mutex<Written>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Wanted {
+    contents: Option<Contents>,
+    consequences: Consequences,
+    /// A thread is at work, and ends only when it has written these contents.
+    has_thread: bool,
+}
+
+#[derive(Debug, Default)]
+struct Written {
+    contents: Option<Contents>,
+    /// The last write has failed, so the file may have any text.
+    has_failed: bool,
 }
 
 impl SideFile {
     /// The writer of a file that an earlier run may have left at `path`.
     pub(super) fn found_at(path: PathBuf) -> SideFile {
-        let text = std::fs::read(&path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-        SideFile { written: text.ok().map(|text| Contents { path, text }), ..SideFile::default() }
+        let text = fs::read(&path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+        let contents = text.ok().map(|text| Contents { path, text });
+        let wanted = Wanted { contents: contents.clone(), ..Wanted::default() }.into();
+        SideFile(Arc::new(Writer { wanted, written: Written { contents, has_failed: false }.into() }))
     }
 
     /// Whether the file exists, or is being written.
     pub(super) fn exists(&self) -> bool {
-        self.written.is_some()
+        self.0.wanted.lock().contents.is_some()
     }
 
-    /// Begins to write or remove the file, if it is not as `wanted`.
-    pub(super) fn update(&mut self, now_ms: u64, wanted: Option<&Contents>, consequences: Consequences) {
-        if self.writing.take_if(|writing| writing.is_finished()).is_some() {
-            if self.failed.swap(false, Ordering::Relaxed) {
-                self.written = None;
-                self.failures = self.failures.saturating_add(1);
-            } else {
-                self.failures = 0;
-            }
-            self.not_before = now_ms + pause_ms(self.failures);
+    /// Has a thread write or remove the file, if it is not as wanted. Failures are logged, and retried.
+    pub(super) fn set(&self, contents: Option<&Contents>, consequences: Consequences) {
+        let mut wanted = self.0.wanted.lock();
+        if wanted.contents.as_ref() != contents {
+            (wanted.contents, wanted.consequences) = (contents.cloned(), consequences);
+            self.start_thread(&mut wanted);
         }
-        if self.writing.is_some() || now_ms < self.not_before || wanted == self.written.as_ref() {
+    }
+
+    /// Like [`SideFile::set`], but blocks for the first attempt. Returns whether that has succeeded.
+    pub(super) fn set_now(&self, contents: Option<Contents>, consequences: Consequences) -> bool {
+        let mut wanted = self.0.wanted.lock();
+        (wanted.contents, wanted.consequences) = (contents, consequences);
+        drop(wanted);
+        let is_done = self.0.write().is_some();
+        if !is_done {
+            self.start_thread(&mut self.0.wanted.lock());
+        }
+        is_done
+    }
+
+    fn start_thread(&self, wanted: &mut Wanted) {
+        if wanted.has_thread {
             return;
         }
-        let (wanted, failed) = (wanted.cloned(), self.failed.clone());
-        let before = std::mem::replace(&mut self.written, wanted.clone());
-        self.writing = Some(tokio::task::spawn_blocking(move || {
-            if let Some(Contents { path, text }) = &wanted
-                && let Err(error) = replace(path, text.as_bytes())
-            {
-                warning!("{}: {error}. {}", path.display(), consequences.unwritten);
-                failed.store(true, Ordering::Relaxed);
+        let writer = self.0.clone();
+        let started = std::thread::Builder::new().name("side-file".into()).spawn(move || writer.catch_up());
+        wanted.has_thread = started.is_ok();
+        if let Err(error) = started {
+            warning!("No thread can be started to write a file: {error}. {}", wanted.consequences.unwritten);
+        }
+    }
+}
+
+impl Writer {
+    /// Writes until the file is as wanted, or its owner is gone.
+    fn catch_up(self: Arc<Self>) {
+        let mut failures = 0_u32;
+        while failures == 0 || Arc::strong_count(&self) > 1 {
+            let Some(written) = self.write() else {
+                failures = failures.saturating_add(1);
+                std::thread::sleep(Duration::from_millis(pause_ms(failures)));
+                continue;
+            };
+            failures = 0;
+            let mut wanted = self.wanted.lock();
+            if wanted.contents == written {
+                wanted.has_thread = false;
+                return;
             }
-            if let Some(old) = before.filter(|old| wanted.as_ref().is_none_or(|new| new.path != old.path))
-                && let Err(error) = std::fs::remove_file(&old.path)
-                && error.kind() != io::ErrorKind::NotFound
-            {
-                warning!("{}: {error}. {}", old.path.display(), consequences.unremoved);
+        }
+    }
+
+    /// Brings the file to the contents that are wanted now, and returns them. A failure is logged.
+    fn write(&self) -> Option<Option<Contents>> {
+        let mut written = self.written.lock();
+        let Wanted { contents, consequences, .. } = self.wanted.lock().clone();
+        let is_left = |old: &&Contents| contents.as_ref().is_none_or(|new| new.path != old.path);
+        if let Some(old) = written.contents.as_ref().filter(is_left) {
+            let warn = |error: &io::Error| {
+                warning!("Can't remove {}: {error}. {}", old.path.display(), consequences.unremoved);
+            };
+            let removed = remove(&old.path).inspect_err(warn);
+            // A file that stays at a former path must not keep the new one from being written.
+            if removed.is_ok() || contents.is_some() {
+                *written = Written::default();
             }
-        }));
+            removed.ok()?;
+        }
+        if let Some(new) = &contents {
+            let old = written.contents.as_ref().filter(|_| !written.has_failed);
+            let result = if old == Some(new) { Ok(()) } else { put(old, new) };
+            *written = Written { contents: contents.clone(), has_failed: result.is_err() };
+            let warn = |error: &io::Error| {
+                warning!("Can't write {}: {error}. {}", new.path.display(), consequences.unwritten);
+            };
+            result.inspect_err(warn).ok()?;
+        }
+        Some(contents)
+    }
+}
+
+/// Writes `new` over the file, which has the contents `old` if they are known.
+fn put(old: Option<&Contents>, new: &Contents) -> io::Result<()> {
+    let last_line = new.text.trim_end().rfind('\n').map_or(0, |at| at + 1);
+    let (before, last) = new.text.split_at(last_line);
+    if last.starts_with(NOTE)
+        && old.is_some_and(|old| old.text.len() == new.text.len() && old.text.starts_with(before))
+        && let Ok(file) = File::options().write(true).open(&new.path)
+        && file.metadata()?.len() == new.text.len() as u64
+    {
+        return file.write_all_at(last.as_bytes(), last_line as u64);
+    }
+    replace(&new.path, new.text.as_bytes()).map(drop)
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.and_then(|()| sync_beside(path)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt;
+
+    use super::*;
+
+    #[test]
+    fn only_a_change_of_the_last_note_is_made_in_place() {
+        let dir = tempfile::tempdir().unwrap();
+        let (file, path) = (SideFile::default(), dir.path().join("side"));
+        let mut before = 0;
+        for (text, is_in_place) in
+            [("a 1\n#= 10\n", false), ("a 1\n#= 11\n", true), ("a 2\n#= 11\n", false), ("a 2\n#= 9\n", false)]
+        {
+            assert!(
+                file.set_now(
+                    Some(Contents { path: path.clone(), text: text.into() }),
+                    Consequences::default()
+                )
+            );
+            assert_eq!(fs::read_to_string(&path).unwrap(), text);
+            let inode = path.metadata().unwrap().ino();
+            assert_eq!(std::mem::replace(&mut before, inode) == inode, is_in_place, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_write_that_failed_is_made_when_it_can_be() {
+        let dir = tempfile::tempdir().unwrap();
+        let (file, path) = (SideFile::default(), dir.path().join("later/side"));
+        assert!(
+            !file.set_now(Some(Contents { path: path.clone(), text: "a".into() }), Consequences::default())
+        );
+        fs::create_dir(dir.path().join("later")).unwrap();
+        let is_written = || {
+            std::thread::sleep(Duration::from_millis(5));
+            path.exists()
+        };
+        assert!(std::iter::repeat_with(is_written).take(10_000).any(|exists| exists));
     }
 }

@@ -181,6 +181,8 @@ directives! {
     "daemonize" [IMMUTABLE] daemonize: bool = false, YesNo;
     /// File that holds the process id while the node runs; empty for none.
     "pidfile" [IMMUTABLE] pidfile: Option<PathBuf> = None, Text;
+    /// Folder that outlives the process but not the boot, such as one under /run. With it, a killed node with an append-only file stays the same copy in its in-sync set. Redoubt's own.
+    "runtime-dir" [IMMUTABLE] runtime_dir: Option<PathBuf> = None, Text;
     /// Keeps transparent huge pages away from this process: clearing one at its first touch stalls a command.
     "disable-thp" [IMMUTABLE] disable_thp: bool = true, YesNo;
     /// Who supervises the process and is told when it is ready: upstart, systemd, auto, no.
@@ -297,6 +299,8 @@ directives! {
     "min-sync-replicas" min_sync_replicas: u32 = 0, int(0, redoubt_insync::MOST_REPLICAS as _);
     /// If set, replies do not wait for the in-sync set, but writes are refused while it lags by more milliseconds than this. Redoubt's own.
     "max-unacknowledged-ms" max_unacknowledged_ms: u32 = 0, int(0, redoubt_insync::LONGEST_UNACKNOWLEDGED_MS as _);
+    /// In a cluster, lets a shard go on with the fullest copy once its in-sync set is back from a power cut. Redoubt's own.
+    "recover-after-power-cut" recover_after_power_cut: bool = false, YesNo;
     /// Order in which Sentinel promotes replicas, lowest first; 0 never.
     "replica-priority" | "slave-priority" replica_priority: u32 = 100, int(0, INT_MAX);
     /// Lists this replica in what Sentinel reports.

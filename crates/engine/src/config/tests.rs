@@ -153,6 +153,8 @@ const OTHER_VALUES: &[(&str, &str)] = &[
     ("databases", "1"),
     ("daemonize", "yes"),
     ("pidfile", "\"/run/redoubt.pid\""),
+    ("recover-after-power-cut", "yes"),
+    ("runtime-dir", "\"/run/redoubt\""),
     ("disable-thp", "no"),
     ("supervised", "systemd"),
     ("loglevel", "verbose"),

@@ -192,6 +192,12 @@ impl IncrementWriter {
         self.reader.place().map(at)
     }
 
+    /// The position in the replication history at which a reader of the file arrives, after a write that succeeded. It
+    /// lies before [`IncrementWriter::place`] by the messages that only replicas got.
+    pub fn read_place(&self) -> Option<At> {
+        self.text.told
+    }
+
     /// Writes the stream to the file up to position `until`, which lies between units. With `now_s`, a timestamp is
     /// annotated where the time has changed.
     ///
@@ -224,7 +230,7 @@ impl IncrementWriter {
         }
     }
 
-    /// At process exit, annotates the current replication position, which may lie after messages meant only for
+    /// Annotates the current replication position, as at process exit. It may lie after messages meant only for
     /// replicas. `at_end` is the node's own value for the position of all that is written: a history can get a new id
     /// without a byte in the stream.
     ///

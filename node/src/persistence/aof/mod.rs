@@ -6,8 +6,8 @@
 //! - With `appendfsync always` a thread writes and syncs in groups. While it syncs, connections keep executing commands
 //!   and hold their replies back ([`Shared::on_disk`]), so that one sync serves all that was written meanwhile.
 //! - Otherwise a connection writes the new effects before it answers, for all connections that were ready with it. So
-//!   an acknowledged write outlives the process. The thread syncs once a second. While it does, writes wait, since the
-//!   disk would make them wait anyway, with a client's connection held up; after two seconds they wait no longer.
+//!   an acknowledged write outlives the process (`flush.rs`), which the mark proves at the next start (`mark/`). The
+//!   thread syncs once a second.
 //!
 //! The file changes only at *switches*: positions in the stream from which on another increment is written, or none. A rewrite
 //! and a stop set one under the engine's lock; the thread carries it out when all before it is on disk. Writes behind a switch
@@ -20,6 +20,8 @@
 //!                             on disk             ^ switch: the snapshot point of a rewrite
 //! ```
 
+mod flush;
+mod mark;
 #[cfg(test)]
 mod moments_tests;
 mod rewrite;
@@ -36,17 +38,19 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
 
+use mark::Mark;
 use parking_lot::{Condvar, Mutex};
 use redoubt_engine::config::{AppendFsync, Config};
 use redoubt_engine::facts::{FileFigures, FileMode, Purpose};
 use redoubt_engine::load::Loading;
-use redoubt_persist::aof::writer::{Beginning, IncrementWriter};
+use redoubt_persist::aof::writer::{At, Beginning, IncrementWriter};
 use redoubt_persist::aof::{FolderError, manifest_name};
 use redoubt_replication::lineage::ReplId;
 use redoubt_wire::{notice, warning};
 pub use thread::start as start_thread;
 
 use crate::clock;
+use crate::process::health::Activity;
 use crate::shared::{Core, Shared};
 
 /// The longest time that writes wait for a sync to end.
@@ -71,6 +75,24 @@ pub struct Aof {
     /// The time at which the last change of file was scheduled, in monotonic ms.
     switch_ms: AtomicU64,
     thread: OnceLock<Thread>,
+    /// The thread that writes while the file is being synced.
+    relay: OnceLock<Thread>,
+    /// The proof that the file has all acknowledged changes.
+    pub(crate) mark: Mark,
+    /// The stream position at the end of the last batch that has changed the data.
+    changed: AtomicU64,
+    /// The replication offset after the last change of the data.
+    changed_offset: AtomicU64,
+    /// The stream position up to which the file is written.
+    written: AtomicU64,
+    /// A thread that serves has waited for the file in vain, and the file has not caught up since.
+    is_late: AtomicBool,
+    /// The place in the replication history at which the synced part of the file ends, if that is known.
+    pub(crate) synced_place: Mutex<Option<At>>,
+    /// The writes to the file.
+    pub(crate) writes: Activity,
+    /// The syncs of the file's thread.
+    pub(crate) syncs: Activity,
     /// A rewrite has claimed the snapshot point, and has yet to be begun.
     rewrite: AtomicBool,
     /// The value of `appendfsync`, as its enum discriminant.
@@ -119,6 +141,15 @@ impl Aof {
             next_switch: AtomicU64::new(u64::MAX),
             switch_ms: AtomicU64::new(0),
             thread: OnceLock::new(),
+            relay: OnceLock::new(),
+            mark: Mark::default(),
+            changed: AtomicU64::new(0),
+            changed_offset: AtomicU64::new(0),
+            written: AtomicU64::new(0),
+            is_late: AtomicBool::new(false),
+            synced_place: Mutex::default(),
+            writes: Activity::default(),
+            syncs: Activity::default(),
             rewrite: AtomicBool::new(false),
             policy: AtomicU8::new(AppendFsync::EverySec as u8),
             stamps: AtomicBool::new(false),
@@ -136,7 +167,8 @@ impl Aof {
         }
     }
 
-    fn is_always(&self) -> bool {
+    /// Whether replies wait for the file's syncs.
+    pub(crate) fn is_always(&self) -> bool {
         self.policy.load(Ordering::Relaxed) == AppendFsync::Always as u8
     }
 
@@ -148,6 +180,16 @@ impl Aof {
 
     fn is_open(&self) -> bool {
         self.open.load(Ordering::Acquire)
+    }
+
+    /// The number of the error that keeps the file from being written or synced; 0 for none.
+    pub(crate) fn error(&self) -> i32 {
+        self.figures.error.load(Ordering::Relaxed)
+    }
+
+    /// Whether the file may lack changes, since a write fails or a sync has failed.
+    pub(crate) fn has_gaps(&self) -> bool {
+        self.error() != 0 || self.suspect.load(Ordering::Acquire) != 0
     }
 
     /// Whether the last write has failed.
@@ -169,44 +211,6 @@ impl Aof {
         }
     }
 
-    /// Makes sure that the stream is written to the file before clients get their replies, as far as `appendfsync` asks
-    /// for that.
-    pub fn flush(&self) {
-        if !self.is_open() {
-            return;
-        }
-        if self.is_always() {
-            // With `always`, replies wait for the file's thread to write and sync.
-            return self.wake();
-        }
-        if self.figures.syncing.load(Ordering::Acquire) && self.may_postpone() && self.postpones() {
-            return;
-        }
-        let mut slot = self.writer.lock();
-        if let Some(writer) = slot.as_mut() {
-            self.write(writer);
-            let at_switch = writer.written() == self.next_switch.load(Ordering::Acquire);
-            if at_switch || self.has_failed() || !self.unsynced.swap(true, Ordering::AcqRel) {
-                self.wake();
-            }
-        }
-    }
-
-    /// Whether a write keeps waiting for the sync in progress.
-    fn postpones(&self) -> bool {
-        let now_ms = clock::monotonic_ms().max(1);
-        let first = self.postponed_ms.compare_exchange(0, now_ms, Ordering::AcqRel, Ordering::Acquire);
-        let Err(since_ms) = first else { return true };
-        if now_ms.saturating_sub(since_ms) < SYNC_TIMEOUT_MS {
-            return true;
-        }
-        self.figures.delayed.fetch_add(1, Ordering::Relaxed);
-        notice!(
-            "Asynchronous AOF fsync is taking too long (disk is busy?). Writing the AOF buffer without waiting for fsync to complete, this may slow down Redis."
-        );
-        false
-    }
-
     /// Writes the stream's pending bytes for the current increment.
     fn write(&self, writer: &mut IncrementWriter) {
         // Read the stream's end before the next switch: a switch is set before anything after it is appended.
@@ -218,7 +222,20 @@ impl Aof {
             std::thread::sleep(std::time::Duration::from_micros(sleep_us));
         }
         let now_s = self.stamps.load(Ordering::Relaxed).then(|| clock::unix_ms() / 1000);
-        let result = writer.write(until, now_s);
+        let result = self.writes.during(|| {
+            writer.write(until, now_s)?;
+            // The mark needs a place also in a file that has had no change since its history began.
+            if self.mark.is_in_use() && writer.read_place().is_none() { writer.close(None) } else { Ok(()) }
+        });
+        self.written.store(writer.written(), Ordering::Relaxed);
+        match result {
+            Ok(()) => self.mark.advance(writer.written(), writer.read_place()),
+            // Nobody waits for a file that fails: the next writes are refused.
+            Err(_) => self.mark.run_ahead(end),
+        }
+        if writer.written() == end {
+            self.is_late.store(false, Ordering::Release);
+        }
         if let ms @ 1.. = clock::monotonic_ns().saturating_sub(start_ns) / 1_000_000 {
             self.figures.longest_write_ms.fetch_max(ms, Ordering::Relaxed);
         }
@@ -268,6 +285,8 @@ impl Aof {
         *self.folder.lock() = folder.to_path_buf();
         self.other_bytes.store(other_bytes, Ordering::Relaxed);
         self.figures.size.store(other_bytes + writer.size(), Ordering::Relaxed);
+        self.written.store(writer.written(), Ordering::Relaxed);
+        *self.synced_place.lock() = None;
         *self.writer.lock() = Some(writer);
         self.open.store(true, Ordering::Release);
         self.wake();
@@ -322,6 +341,7 @@ impl Shared {
             return;
         }
         self.take_directives(core);
+        self.note_change(core);
         let engine = &mut core.engine;
         let (appendonly, loads) = (engine.settings.config.appendonly, engine.dataset.loading != Loading::No);
         let file = &mut engine.figures.facts.persistence.file;
@@ -343,6 +363,16 @@ impl Shared {
             notice!("Background append only file rewriting started by pid {}", std::process::id());
             self.aof.rewrite.store(true, Ordering::Release);
             self.aof.wake();
+        }
+    }
+
+    /// Notes where the last change of the data ends. The file has no part in the heartbeats and messages after it.
+    fn note_change(&self, core: &Core) {
+        let feed = &core.engine.replication.feed;
+        let offset = feed.lineage().changed_at();
+        if self.aof.changed_offset.load(Ordering::Relaxed) != offset {
+            self.aof.changed_offset.store(offset, Ordering::Relaxed);
+            self.aof.changed.store(feed.stream().end(), Ordering::Release);
         }
     }
 
@@ -409,6 +439,7 @@ impl Shared {
         let feed = &mut core.engine.replication.feed;
         if feed.is_filed() {
             feed.close_file();
+            self.aof.mark.speak_for(None, 0);
             self.aof.set_switch(feed.stream().end(), FileSwitch::End);
             core.engine.settle_stream();
         }

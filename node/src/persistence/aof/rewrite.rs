@@ -173,6 +173,7 @@ fn write_files(
         }
         FileMode::Starting => {
             shared.aof.wait_closed();
+            shared.aof.mark.tie_to(folder.path());
             let temporary = folder.path().join(format!("temp-{}.incr", config.appendfilename));
             let increment = create(&temporary)?;
             notice!("Creating AOF incr file {} on background rewrite", file_name(&temporary));

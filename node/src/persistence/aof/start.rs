@@ -29,6 +29,7 @@ impl Shared {
             return self.begin_file_at_start();
         }
         folder.delete_history();
+        self.aof.mark.tie_to(folder.path());
         // Sync the increments: a killed node's writes may not be on disk yet, and from now on count as if they were.
         for path in folder.manifest().increments().iter().map(|part| folder.path_of(part)) {
             let synced = File::open(&path).and_then(|file| file.sync_data());
@@ -107,8 +108,10 @@ impl Shared {
                 let Some(writer) = slot.as_mut() else { return false };
                 self.aof.write(writer);
                 let place = place.filter(|_| writer.written() == end);
-                if ends && let Err(error) = writer.close(place) {
-                    warning!("Error writing to the AOF file: {error}");
+                match ends.then(|| writer.close(place)) {
+                    Some(Ok(())) => self.aof.mark.advance(writer.written(), writer.read_place()),
+                    Some(Err(error)) => warning!("Error writing to the AOF file: {error}"),
+                    None => {}
                 }
                 (writer.file(), writer.written(), self.aof.has_failed())
             };

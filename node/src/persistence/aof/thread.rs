@@ -18,14 +18,16 @@ const SECOND: Duration = Duration::from_secs(1);
 /// The longest time that the next sync waits for the clients that the last one has released.
 const LONGEST_GATHERING: Duration = Duration::from_millis(4);
 
-/// Starts the append-only file's thread. It does nothing until a file is written.
+/// Starts the append-only file's threads. They do nothing until a file is written.
 ///
 /// # Errors
 /// The system cannot create the thread.
 pub fn start(shared: Arc<Shared>) -> std::io::Result<()> {
-    let of_thread = shared.clone();
+    let (of_thread, of_relay) = (shared.clone(), shared.clone());
+    let relay = thread::Builder::new().name("aof-relay".into()).spawn(move || of_relay.aof.run_relay())?;
     let handle = thread::Builder::new().name("aof".into()).spawn(move || run(&of_thread))?;
-    // The thread is started only once, so storing its handle cannot fail.
+    // The threads are started only once, so storing their handles cannot fail.
+    let _ = shared.aof.relay.set(relay.thread().clone());
     let _ = shared.aof.thread.set(handle.thread().clone());
     shared.aof.wake();
     Ok(())
@@ -60,13 +62,19 @@ impl State {
     /// Writes and syncs whatever is due. Returns the time until there is more to do, unless the thread is woken before.
     pub(super) fn round(&mut self, shared: &Shared) -> Option<Duration> {
         let aof = &shared.aof;
-        let (file, written, place, failed, end) = {
+        let (file, written, (place, read_place), failed, end) = {
             let mut slot = aof.writer.lock();
             let writer = slot.as_mut()?;
             aof.write(writer);
             // While `unsynced` is set the thread wakes by itself, and no write needs to wake it.
             aof.unsynced.store(writer.written() > self.synced, Ordering::Release);
-            (writer.file(), writer.written(), writer.place(), aof.has_failed(), writer.end())
+            (
+                writer.file(),
+                writer.written(),
+                (writer.place(), writer.read_place()),
+                aof.has_failed(),
+                writer.end(),
+            )
         };
         let always = aof.is_always();
         if failed && always {
@@ -88,7 +96,7 @@ impl State {
         if (is_new && due) || at_switch {
             self.last_sync = Instant::now();
             aof.figures.syncing.store(true, Ordering::Release);
-            let result = file.sync_data();
+            let result = aof.syncs.during(|| file.sync_data());
             aof.figures.syncing.store(false, Ordering::Release);
             if always {
                 let ms = self.last_sync.elapsed().as_millis() as u64;
@@ -96,7 +104,11 @@ impl State {
             }
             self.synced = written;
             match result {
-                Ok(()) => synced(shared, written, place, self.last_sync.elapsed()),
+                Ok(()) => {
+                    // After a failed write the writer's place is ahead of the file.
+                    *aof.synced_place.lock() = read_place.filter(|_| !failed);
+                    synced(shared, written, place, self.last_sync.elapsed());
+                }
                 Err(error) => sync_failed(shared, written, &error, always),
             }
         }

@@ -2,7 +2,7 @@
 //!
 //! The terms make a restarted master wait for its record, whatever its directives say. A *claim* lets the node keep
 //! its copy id: it says that a file holds everything that this copy has ever acknowledged. So a claim must be gone from
-//! the disk before it becomes false.
+//! the disk before it becomes false. Notes about the data files follow (`past.rs`).
 //!
 //! ```text
 //! terms 12/500/1,0,0
@@ -11,17 +11,23 @@
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use parking_lot::Mutex;
 use redoubt_engine::config::Config;
 use redoubt_insync::{CopyId, Terms};
 use redoubt_wire::replace::replace;
-use redoubt_wire::warning;
 
+use super::past::Past;
 use crate::persistence::load::Dataset;
 use crate::persistence::restore::fingerprint;
-use crate::persistence::sync_beside;
+use crate::replication::side_file::{Consequences, Contents, NOTE, SideFile, lines};
+
+const CONSEQUENCES: Consequences = Consequences {
+    unwritten: "After a restart this node may not know its in-sync set. Fix the disk, and keep target-sync-replicas in the configuration.",
+    unremoved: "It says what this node knew of its in-sync set, which is out of date. Fix the disk.",
+};
+
+/// A copy, and the file that has all that it has acknowledged.
+pub type Claim = (CopyId, Holder);
 
 /// The data file that a claim refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,11 +55,12 @@ impl Holder {
 }
 
 /// The contents of `dump.rdb.insync`. The default stands for no file.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Memory {
     /// The newest terms of the in-sync set that the node knew.
     pub terms: Terms,
-    pub(super) claim: Option<(CopyId, Holder)>,
+    pub(super) claim: Option<Claim>,
+    pub(super) past: Option<Past>,
 }
 
 impl Memory {
@@ -97,9 +104,8 @@ impl Memory {
     /// # Errors
     /// The claim may still be on disk.
     pub fn end_claim(&mut self, config: &Config) -> Result<(), String> {
-        let file = MemoryFile::new(config, *self);
-        self.claim = None;
-        if file.set_now(*self) {
+        let before = self.clone();
+        if self.claim.take().is_none() || MemoryFile::new(config, before).set_now(config, self.clone()) {
             return Ok(());
         }
         Err(format!(
@@ -110,9 +116,7 @@ impl Memory {
 
     fn parse(text: &str) -> Result<Memory, String> {
         let mut memory = Memory::default();
-        for (index, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
-            let words: Vec<&str> =
-                line.split_whitespace().take_while(|word| !word.starts_with('#')).collect();
+        for (index, words) in lines(text).enumerate() {
             memory.take(&words).ok_or_else(|| format!("line {} is damaged", index + 1))?;
         }
         if memory.terms.epoch == 0 { Err("the line 'terms' is missing".into()) } else { Ok(memory) }
@@ -121,6 +125,7 @@ impl Memory {
     fn take(&mut self, words: &[&str]) -> Option<()> {
         match words {
             [] => {}
+            [NOTE, note @ ..] => _ = Past::take(&mut self.past, note),
             ["terms", terms] => self.terms = Terms::parse(terms)?,
             ["copy", copy, "appendonly"] => self.claim = Some((CopyId::parse(copy)?, Holder::AppendOnly)),
             ["copy", copy, "appendonly", size] => {
@@ -135,6 +140,11 @@ impl Memory {
         Some(())
     }
 
+    /// The file that holds this memory; `None` if the node knows of no record.
+    fn contents(&self, config: &Config) -> Option<Contents> {
+        (self.terms.epoch > 0).then(|| Contents { path: path(config), text: self.text() })
+    }
+
     fn text(&self) -> String {
         let claim = match self.claim {
             None => String::new(),
@@ -145,7 +155,8 @@ impl Memory {
             }
         };
         let warning = "# This node's part in the in-sync set. Do not copy this file, and do not restore it from a backup.";
-        format!("{warning}\nterms {}\n{claim}", self.terms)
+        let notes = self.past.as_ref().map(Past::to_string).unwrap_or_default();
+        format!("{warning}\nterms {}\n{claim}{notes}", self.terms)
     }
 }
 
@@ -155,10 +166,10 @@ pub fn end_claims(part: &Path) -> io::Result<()> {
     let beside = part.ancestors().nth(2).and_then(|dir| dir.read_dir().ok());
     let files = beside.into_iter().flatten().flatten().map(|entry| entry.path());
     for path in files.filter(|path| path.extension().is_some_and(|extension| extension == "insync")) {
-        if let Ok(Memory { terms, claim: Some((_, Holder::AppendOnly)) }) =
+        if let Ok(memory @ Memory { claim: Some((_, Holder::AppendOnly)), .. }) =
             Memory::parse(&std::fs::read_to_string(&path)?)
         {
-            replace(&path, Memory { terms, claim: None }.text().as_bytes())?;
+            replace(&path, Memory { claim: None, ..memory }.text().as_bytes())?;
         }
     }
     Ok(())
@@ -173,80 +184,51 @@ fn path(config: &Config) -> PathBuf {
 pub struct MemoryFile {
     /// The directives `dir` and `dbfilename` that the path was made of.
     place: (PathBuf, String),
-    writer: Arc<Writer>,
-}
-
-#[derive(Debug)]
-struct Writer {
-    path: PathBuf,
-    wanted: Mutex<Memory>,
-    /// The contents last written; locked during a write.
-    written: Mutex<Option<Memory>>,
+    memory: Memory,
+    file: SideFile,
 }
 
 impl MemoryFile {
     /// The file of this configuration, whose current contents are `memory`.
     pub fn new(config: &Config, memory: Memory) -> MemoryFile {
-        let writer = Writer { path: path(config), wanted: memory.into(), written: Some(memory).into() };
-        MemoryFile { place: (config.dir.clone(), config.dbfilename.clone()), writer: Arc::new(writer) }
+        let file =
+            if memory.terms.epoch == 0 { SideFile::default() } else { SideFile::found_at(path(config)) };
+        MemoryFile { place: (config.dir.clone(), config.dbfilename.clone()), memory, file }
     }
 
-    /// Writes `memory` to the file. That blocks only if the in-sync mode starts, or a claim begins or ends. Returns
-    /// false if a claim that ends may still be on disk.
-    pub fn set(&mut self, config: &Config, memory: Memory) -> bool {
+    /// Writes these contents to the file. That blocks only if the in-sync mode starts, a claim begins or ends, or the
+    /// file moves. Returns false if a claim that ends may still be on disk.
+    pub fn set(&mut self, config: &Config, terms: Terms, claim: Option<Claim>, past: Option<&Past>) -> bool {
         let mut is_true = true;
         if (self.place.0.as_os_str(), &self.place.1) != (config.dir.as_os_str(), &config.dbfilename) {
-            is_true = self.set_now(Memory::default());
+            is_true = self.set_now(config, Memory::default());
             *self = MemoryFile::new(config, Memory::default());
         }
-        let before = std::mem::replace(&mut *self.writer.wanted.lock(), memory);
-        let starts = memory.terms.settings.is_on() && !before.terms.settings.is_on();
-        if starts || before.claim != memory.claim {
-            is_true &= self.writer.write();
-        } else if before != memory {
-            let writer = self.writer.clone();
-            if std::thread::Builder::new().spawn(move || writer.write()).is_err() {
-                self.writer.write();
-            }
+        let before = &self.memory;
+        if (before.terms, before.claim, before.past.as_ref()) == (terms, claim, past) {
+            return is_true;
         }
+        let memory = Memory { terms, claim, past: past.cloned() };
+        if (terms.settings.is_on() && !before.terms.settings.is_on()) || before.claim != claim {
+            return self.set_now(config, memory) && is_true;
+        }
+        self.file.set(memory.contents(config).as_ref(), CONSEQUENCES);
+        self.memory = memory;
         is_true
     }
 
-    /// Writes `memory` to the file, and unlike `set` always blocks until it is written.
-    pub fn set_now(&self, memory: Memory) -> bool {
-        *self.writer.wanted.lock() = memory;
-        self.writer.write()
-    }
-}
-
-impl Writer {
-    /// Writes the wanted contents now. Returns whether any older claim is gone.
-    fn write(&self) -> bool {
-        let mut written = self.written.lock();
-        let wanted = *self.wanted.lock();
-        if *written == Some(wanted) {
+    /// Like [`MemoryFile::set`], but always blocks until the file is written.
+    pub fn set_now(&mut self, config: &Config, memory: Memory) -> bool {
+        let contents = memory.contents(config);
+        let ends_claim = self.memory.claim.is_some_and(|claim| memory.claim != Some(claim));
+        self.memory = memory;
+        if self.file.set_now(contents.clone(), CONSEQUENCES) || !ends_claim {
             return true;
         }
-        let result = match wanted.terms.epoch {
-            0 => self.remove(),
-            _ => replace(&self.path, wanted.text().as_bytes()).map(drop),
-        };
-        let before = std::mem::replace(&mut *written, result.is_ok().then_some(wanted));
-        let Err(error) = result else { return true };
-        warning!(
-            "Can't write {}: {error}. After a restart this node may not know its in-sync set. Fix the disk, and keep target-sync-replicas in the configuration.",
-            self.path.display()
-        );
-        let is_harmless = before.is_some_and(|before| before.claim.is_none() || before.claim == wanted.claim);
-        // If the file holds an outdated claim, remove it: that still works on a full disk.
-        is_harmless || self.remove().is_ok()
-    }
-
-    fn remove(&self) -> io::Result<()> {
-        match std::fs::remove_file(&self.path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            removed => removed.and_then(|()| sync_beside(&self.path)),
-        }
+        // The file holds an outdated claim, so remove it: that still works on a full disk.
+        let is_removed = self.file.set_now(None, CONSEQUENCES);
+        self.file.set(contents.as_ref(), CONSEQUENCES);
+        is_removed
     }
 }
 
@@ -295,14 +277,27 @@ mod tests {
     }
 
     #[test]
+    fn notes_read_as_they_were_written_and_are_comments_to_the_last_release() {
+        let stored = include_str!("../../../tests/stored/notes/dump.rdb.insync");
+        let memory = Memory::parse(stored).unwrap();
+        assert_eq!(memory.text(), stored);
+        let end = (redoubt_replication::lineage::ReplId::parse(&[b'b'; 40]).unwrap(), 5310);
+        assert!(memory.past.is_some_and(|past| past.vouches_for(end) && past.epoch_of(end) == 9));
+        assert!(stored.lines().all(|line| line.starts_with('#') || line.starts_with("terms ")));
+        let cut_off = Memory::parse(&stored[..stored.len() - 3]).unwrap();
+        assert!(cut_off.past.is_some_and(|past| !past.vouches_for(end)));
+    }
+
+    #[test]
     fn a_claim_is_gone_from_the_disk_when_its_end_returns() {
         let folder = tempfile::tempdir().unwrap();
         let config = Config { dir: folder.path().into(), ..Config::default() };
         let moved = Config { dbfilename: "other.rdb".into(), ..config.clone() };
         let claimed = Memory::parse(STORED).unwrap();
-        for (now, memory) in [(&config, Memory { claim: None, ..claimed }), (&moved, Memory::default())] {
+        let ended = Memory { claim: None, ..claimed.clone() };
+        for (now, memory) in [(&config, ended), (&moved, Memory::default())] {
             let mut file = MemoryFile::new(&config, Memory::default());
-            assert!(file.set_now(claimed) && file.set(now, memory));
+            assert!(file.set_now(&config, claimed.clone()) && file.set(now, memory.terms, None, None));
             assert_eq!(Memory::read(&config), Ok(memory));
         }
     }

@@ -8,6 +8,8 @@
 
 mod file;
 mod hold;
+mod past;
+mod recall;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,14 +17,21 @@ use std::sync::atomic::Ordering;
 use file::{Holder, MemoryFile};
 pub use file::{Memory, end_claims};
 pub use hold::{Hold, Term};
+use past::{Past, Present};
+pub use recall::Recalled;
 use redoubt_engine::config::{AppendFsync, Config};
 use redoubt_engine::facts::{FileMode, ShutdownPhase};
 use redoubt_engine::insync::HELLO_CHANNEL;
-use redoubt_insync::{Beat, CopyId, Output, Receipt, Settings, WAKE};
+use redoubt_engine::load::Loading;
+use redoubt_insync::{Beat, CopyId, Output, Receipt, Settings, Sickness, WAKE};
 use redoubt_wire::resp::value::encode_command;
 use redoubt_wire::{notice, warning};
 
+use crate::persistence::aof::Aof;
 use crate::shared::{Core, Shared};
+
+/// The interval at which the node notes how far its append-only file is synced, in ms.
+const NOTE_SYNC_MS: u64 = 1000;
 
 /// The driver's state for the in-sync set.
 #[derive(Debug, Default)]
@@ -33,12 +42,18 @@ pub struct InSync {
     /// The stream position from which on nothing is acknowledged before the append-only file has it on disk.
     durable_from: Option<u64>,
     /// The copy that may be in the set. Where the directives promise that a copy outlives a kill, it joins only when its claim is
-    /// on disk. One that is in the set already stays while such directives come into force.
+    /// on disk, or its mark is in use. One that is in the set already stays while such directives come into force.
     admitted: Option<CopyId>,
+    /// The node has a mark, and its append-only file has no base yet.
+    awaits_base: bool,
+    /// The notes about the files of the present copy.
+    past: Option<Past>,
+    /// The time at which the notes next take in how far the append-only file is synced.
+    notes_sync_at_ms: u64,
 }
 
 /// Whether the directives promise that the disk has every write before it is acknowledged.
-fn outlives_kill(config: &Config) -> bool {
+fn syncs_each_write(config: &Config) -> bool {
     config.appendonly && config.appendfsync == AppendFsync::Always && !config.no_appendfsync_on_rewrite
 }
 
@@ -56,7 +71,7 @@ impl Shared {
     #[inline(never)]
     pub(crate) fn settle_insync(&self, core: &mut Core) -> bool {
         core.engine.note_difference();
-        core.remember_insync();
+        core.remember_insync(&self.aof);
         self.aof
             .wakes_link
             .store(core.insync.durable_from.is_some() && !core.engine.is_master(), Ordering::Release);
@@ -79,7 +94,7 @@ impl Shared {
                         term.end()
                     }
                     if engine.replication.feed.insync.may_serve().is_err() {
-                        engine.end_all_waits();
+                        engine.end_waits_without_set();
                     }
                 }
                 Output::Beat(beat) if engine.is_master() => {
@@ -108,6 +123,28 @@ impl Shared {
             self.route(core, output, None);
         }
         fed
+    }
+
+    /// Restores the in-sync state after the node has loaded its files.
+    pub(crate) fn resume_insync(&self, recalled: Recalled) {
+        let mut core = self.lock();
+        core.recall_insync(recalled);
+        core.remember_insync(&self.aof);
+    }
+
+    /// Writes the final in-sync state at exit. The data are in the append-only file if that is `synced`, and in the
+    /// snapshot if the node has `saved`.
+    pub(crate) fn leave_insync(&self, synced: bool, saved: bool) {
+        let mut core = self.lock();
+        let Some(mut file) = core.insync.file.take() else { return };
+        let (config, insync) = (&core.engine.settings.config, &core.engine.replication.feed.insync);
+        let holder = match synced && core.is_filed() {
+            true => Holder::closed(config),
+            false => Holder::snapshot(config).filter(|_| saved),
+        };
+        let claim = holder.filter(|_| insync.is_on()).map(|holder| (insync.copy(), holder));
+        file.set_now(config, Memory { terms: insync.terms(), claim, past: core.insync.past.clone() });
+        self.aof.mark.erase();
     }
 
     /// The hold for an answer about keys that was made outside of a batch, and is complete now.
@@ -153,8 +190,9 @@ impl Core {
         } else {
             config.replica_priority > 0
         };
+        let has_to_be_admitted = syncs_each_write(config) || self.insync.awaits_base;
         let is_fit = may_take_over
-            && (!outlives_kill(config) || self.insync.admitted == Some(receipt.copy))
+            && (!has_to_be_admitted || self.insync.admitted == Some(receipt.copy))
             && replication.link()?.failed_commands() == 0
             && self
                 .engine
@@ -166,56 +204,71 @@ impl Core {
         is_fit.then_some(receipt)
     }
 
-    /// Restores the in-sync state after the node has loaded its files, which hold `copy` if there is one.
-    pub(crate) fn recall_insync(&mut self, memory: Memory, copy: Option<CopyId>) {
-        let engine = &mut self.engine;
-        // A node that has lost `nodes.conf` has left its shard's set. Its data may change without the set's knowledge.
-        let is_same_shard = memory.terms.shard == engine.replication.feed.insync.terms().shard;
-        if let Some(copy) = copy.filter(|_| is_same_shard) {
-            notice!("The disk has all that copy {copy} has acknowledged: this node goes on as that copy");
-            engine.replication.feed.insync.replace_copy(copy);
+    /// The state of the data, for the notes about the node's files.
+    fn present(&self, aof: &Aof, notes_sync: bool) -> Present {
+        let (engine, replication) = (&self.engine, &self.engine.replication);
+        let (lineage, insync) = (replication.feed.lineage(), &replication.feed.insync);
+        let has_history = engine.dataset.loading == Loading::No
+            && replication.link().is_none_or(|link| link.is_resumable());
+        Present {
+            last_change: has_history.then(|| (lineage.known_replid(), lineage.changed_at())),
+            epoch: insync.data_epoch(),
+            is_sound: self.is_filed()
+                && !aof.has_gaps()
+                && !replication.may_differ()
+                && insync.sickness() != Some(Sickness::DiskHangs),
+            synced: notes_sync.then(|| *aof.synced_place.lock()).flatten(),
         }
-        if engine.replication.feed.insync.is_waiting() {
-            let keepers = if engine.cluster.is_some() { "the seats of its shard" } else { "the Sentinels" };
-            notice!(
-                "This master refuses commands about keys until {keepers} tell it its in-sync set. It knows of one from its directives, or from the file {}.insync.",
-                engine.settings.config.dbfilename
-            );
-        }
-        self.insync.file = Some(MemoryFile::new(&engine.settings.config, memory));
-        self.remember_insync();
     }
 
-    /// Keeps `dump.rdb.insync` up to date.
-    fn remember_insync(&mut self) {
-        let InSync { file: Some(file), durable_from, admitted, .. } = &mut self.insync else { return };
+    /// Whether the append-only file holds the dataset.
+    fn is_filed(&self) -> bool {
+        let file = &self.engine.figures.facts.persistence.file;
+        file.mode == FileMode::On && !file.stale
+    }
+
+    /// Keeps the notes about the node's files up to date.
+    fn note_past(&mut self, aof: &Aof) {
+        let now_ms = self.engine.monotonic_ms();
+        let notes_sync = now_ms >= self.insync.notes_sync_at_ms;
+        if notes_sync {
+            self.insync.notes_sync_at_ms = now_ms + NOTE_SYNC_MS;
+        }
+        let (present, insync) = (self.present(aof, notes_sync), &self.engine.replication.feed.insync);
+        self.insync.past.take_if(|past| past.copy != insync.copy() || !insync.is_on());
+        if insync.is_on() {
+            self.insync.past.get_or_insert_with(|| Past::of(insync.copy())).follow(present);
+        }
+    }
+
+    /// Keeps `dump.rdb.insync` and the mark up to date.
+    fn remember_insync(&mut self, aof: &Aof) {
+        if self.insync.file.is_none() {
+            return;
+        }
+        self.note_past(aof);
+        let is_filed = self.is_filed();
+        let InSync { file: Some(file), durable_from, admitted, past, .. } = &mut self.insync else { return };
         let (config, feed) = (&self.engine.settings.config, &mut self.engine.replication.feed);
-        let aof = &self.engine.figures.facts.persistence.file;
-        let is_durable =
-            feed.insync.is_on() && outlives_kill(config) && (aof.mode, aof.stale) == (FileMode::On, false);
+        let facts = &self.engine.figures.facts.persistence.file;
+        let is_filed = is_filed && feed.insync.is_on();
+        let is_durable = is_filed && syncs_each_write(config);
         *durable_from = is_durable.then(|| durable_from.unwrap_or_else(|| feed.stream().end()));
-        let has_all = durable_from.is_some_and(|from| aof.figures.synced.load(Ordering::Acquire) >= from);
+        let has_all = durable_from.is_some_and(|from| facts.figures.synced.load(Ordering::Acquire) >= from);
         let claim = has_all.then_some((feed.insync.copy(), Holder::AppendOnly));
-        if !file.set(config, Memory { terms: feed.insync.terms(), claim }) {
+        let is_true = file.set(config, feed.insync.terms(), claim, past.as_ref());
+        if !is_true {
             // The claim could not be removed. It stays true if its copy acknowledges nothing more, so become a new
             // copy.
             feed.renew_copy();
-        } else if has_all || !outlives_kill(config) {
+        }
+        let has_mark = config.appendonly && config.appendfsync != AppendFsync::Always && aof.mark.exists();
+        aof.mark.speak_for((has_mark && is_filed).then(|| feed.insync.copy()), feed.stream().end());
+        // A replica whose base has failed may be the only one, and a copy in memory is better than none.
+        let awaits_base = has_mark && !is_filed && facts.rewrite_failures == 0;
+        if is_true && !awaits_base && (has_all || !syncs_each_write(config)) {
             *admitted = feed.insync.is_on().then(|| feed.insync.copy());
         }
-    }
-
-    /// Writes the final in-sync state at exit. The data are in the append-only file if that is `synced`, and in the
-    /// snapshot if the node has `saved`.
-    pub(crate) fn leave_insync(&mut self, synced: bool, saved: bool) {
-        let Some(file) = self.insync.file.take() else { return };
-        let (aof, insync) =
-            (&self.engine.figures.facts.persistence.file, &self.engine.replication.feed.insync);
-        let holder = match aof.mode {
-            _ if !insync.is_on() => None,
-            FileMode::On if synced && !aof.stale => Holder::closed(&self.engine.settings.config),
-            _ => Holder::snapshot(&self.engine.settings.config).filter(|_| saved),
-        };
-        file.set_now(Memory { terms: insync.terms(), claim: holder.map(|holder| (insync.copy(), holder)) });
+        self.insync.awaits_base = awaits_base;
     }
 }

@@ -1,0 +1,109 @@
+//! The write that comes before an acknowledgement, unless `appendfsync` is `always`.
+//!
+//! A thread that serves makes that write itself, for all connections that were ready with it. But during a sync a write
+//! may block until the sync ends, and with it the whole worker. So the *relay*, a thread of its own, writes then:
+//!
+//! - Without a mark (`mark/`), writes are put off until the sync ends, and go to the relay after two seconds.
+//! - With one, they go to the relay at once, and the serving thread waits for [`PATIENCE`]. If the write takes longer,
+//!   the mark runs ahead, and nobody waits again until the file has caught up.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use parking_lot::MutexGuard;
+use redoubt_persist::aof::writer::IncrementWriter;
+use redoubt_wire::notice;
+
+use super::{Aof, SYNC_TIMEOUT_MS};
+use crate::clock;
+use crate::fault::Vital;
+
+/// The longest time that a thread which serves waits for another thread's write.
+const PATIENCE: Duration = Duration::from_millis(50);
+/// The unwritten bytes from which on a thread that serves waits for the disk after all, so that memory does not run out.
+const MOST_UNWRITTEN_BYTES: u64 = 64 << 20;
+
+impl Aof {
+    /// Writes the stream to the file as far as `appendfsync` asks for that. Afterwards the changes that were delivered
+    /// so far may be acknowledged without making the mark false.
+    pub fn flush(&self) {
+        if !self.is_open() {
+            return;
+        }
+        let changed = self.changed.load(Ordering::Acquire);
+        let is_syncing = self.figures.syncing.load(Ordering::Acquire);
+        if self.is_always() {
+            // With `always`, replies wait for the file's thread to write and sync.
+            self.wake();
+        } else if changed.saturating_sub(self.written.load(Ordering::Relaxed)) > MOST_UNWRITTEN_BYTES {
+            self.write_due(self.writer.lock());
+        } else if self.mark.is_in_use() {
+            let may_block = is_syncing || self.is_late.load(Ordering::Acquire);
+            match (!may_block).then(|| self.writer.try_lock_for(PATIENCE)).flatten() {
+                Some(slot) => self.write_due(slot),
+                None => self.wake_relay(),
+            }
+        } else if !is_syncing || !self.may_postpone() {
+            self.write_due(self.writer.lock());
+        } else if !self.postpones() {
+            self.wake_relay();
+        }
+        if self.mark.is_in_use() && !self.mark.covers(changed) {
+            self.wait_or_run_ahead(changed);
+        }
+    }
+
+    /// Whether [`Aof::flush`] has to come before a reply that has seen the dataset as it is now.
+    pub fn owes_flush(&self) -> bool {
+        self.mark.is_in_use() && !self.mark.covers(self.changed.load(Ordering::Acquire))
+    }
+
+    #[cold]
+    fn wait_or_run_ahead(&self, changed: u64) {
+        if self.is_late.load(Ordering::Acquire) || !self.mark.waits_to_cover(changed, PATIENCE) {
+            self.is_late.store(true, Ordering::Release);
+            self.mark.run_ahead(changed);
+        }
+    }
+
+    /// Writes what is pending, and wakes the file's thread if that has something new to do.
+    fn write_due(&self, mut slot: MutexGuard<'_, Option<IncrementWriter>>) {
+        let Some(writer) = slot.as_mut() else { return };
+        self.write(writer);
+        let at_switch = writer.written() == self.next_switch.load(Ordering::Acquire);
+        if at_switch || self.has_failed() || !self.unsynced.swap(true, Ordering::AcqRel) {
+            self.wake();
+        }
+    }
+
+    /// Whether a write keeps waiting for the sync in progress.
+    fn postpones(&self) -> bool {
+        let now_ms = clock::monotonic_ms().max(1);
+        let first = self.postponed_ms.compare_exchange(0, now_ms, Ordering::AcqRel, Ordering::Acquire);
+        let Err(since_ms) = first else { return true };
+        if now_ms.saturating_sub(since_ms) < SYNC_TIMEOUT_MS {
+            return true;
+        }
+        self.postponed_ms.store(now_ms, Ordering::Release);
+        self.figures.delayed.fetch_add(1, Ordering::Relaxed);
+        notice!(
+            "Asynchronous AOF fsync is taking too long (disk is busy?). Writing the AOF buffer without waiting for fsync to complete, this may slow down Redis."
+        );
+        false
+    }
+
+    fn wake_relay(&self) {
+        if let Some(relay) = self.relay.get() {
+            relay.unpark();
+        }
+    }
+
+    /// Runs the relay, for ever.
+    pub(super) fn run_relay(&self) {
+        let _vital = Vital::new("the append-only file");
+        loop {
+            std::thread::park();
+            self.write_due(self.writer.lock());
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! The mark: the proof that the append-only file of a killed process has all that its copy has acknowledged.
+//!
+//! The kernel keeps what a killed process wrote, synced or not. So a node that writes before it acknowledges
+//! (`flush.rs`) may go on as the same copy, unless the machine has crashed or somebody has changed the file. The mark
+//! rules out both. It lies in `runtime-dir`, holds for one boot and one folder, and names the copy and the place in the
+//! replication history that the file had reached before the last acknowledgement.
+//!
+//! ```text
+//! write(2) to the append-only file      the file reaches offset 729
+//! the mark is stored                    copy a, offset 729
+//! the reply or the receipt leaves
+//! ```
+//!
+//! A node that acknowledges a change which the file does not take first makes the mark *run ahead*: it then proves
+//! nothing until the file has caught up.
+
+mod page;
+#[cfg(test)]
+mod tests;
+
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Duration;
+use std::{fs, io};
+
+use page::{Page, Words};
+use parking_lot::{Condvar, Mutex};
+use redoubt_engine::config::Config;
+use redoubt_insync::CopyId;
+use redoubt_persist::aof::writer::At;
+use redoubt_persist::rdb::crc64;
+use redoubt_replication::lineage::ReplId;
+use redoubt_wire::warning;
+
+/// A random id that the kernel draws at each boot.
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+/// The version of the mark's layout. A mark of another version proves nothing.
+const FORMAT: u32 = 1;
+
+/// A node's mark. Without `runtime-dir` it is never in use.
+#[derive(Debug, Default)]
+pub struct Mark {
+    file: OnceLock<(Page, PathBuf)>,
+    /// The mark speaks for the node's present copy, so acknowledgements have to keep it true.
+    is_in_use: AtomicBool,
+    /// The stream position up to which changes may be acknowledged: the file has them, or the mark has run ahead.
+    covered: AtomicU64,
+    /// Held while the place or `covered` changes.
+    moving: Mutex<()>,
+    moved: Condvar,
+}
+
+impl Mark {
+    /// Opens the mark of a node that has loaded its files, which end at the place `loaded`. Returns the copy that the
+    /// append-only file is proven to hold. Any other mark is erased.
+    pub fn recall(&self, config: &Config, loaded: Option<At>) -> Option<CopyId> {
+        let dir = config.runtime_dir.as_ref()?;
+        let folder = config.dir.join(&config.appenddirname);
+        // Several nodes may share the runtime directory.
+        let path = config.dir.join(dir).join(format!("mark-{:016x}", crc64(folder.as_os_str().as_bytes())));
+        let page = fs::create_dir_all(config.dir.join(dir)).and_then(|()| Page::open(&path));
+        let page = page.inspect_err(|error| warn(&path, error)).ok()?;
+        let words = self.file.get_or_init(|| (page, path)).0.words();
+        let is_reached = loaded.is_some_and(|(replid, offset)| {
+            words.history.load(SeqCst) == checksum(replid) && offset >= words.offset.load(SeqCst)
+        });
+        if !(is_reached && origin(&folder).is_ok_and(|origin| origin == words.origin.load(SeqCst))) {
+            words.copy.store(0, SeqCst);
+        }
+        Some(CopyId(words.copy.load(SeqCst))).filter(|copy| copy.0 != 0)
+    }
+
+    fn words(&self) -> Option<&Words> {
+        self.file.get().map(|(page, _)| page.words())
+    }
+
+    /// Whether the node has a mark that it can use.
+    pub fn exists(&self) -> bool {
+        self.file.get().is_some()
+    }
+
+    /// Ties the mark to this boot, and to the `folder` in which the append-only file is about to be written. Blocks.
+    pub(super) fn tie_to(&self, folder: &Path) {
+        let Some((page, path)) = self.file.get() else { return };
+        let origin = origin(folder).inspect_err(|error| warn(path, error));
+        page.words().origin.store(origin.unwrap_or(0), SeqCst);
+    }
+
+    /// Makes the mark speak for `copy`, whose changes so far end at the stream position `end`, or for none. To be called
+    /// under the engine's lock.
+    pub fn speak_for(&self, copy: Option<CopyId>, end: u64) {
+        let Some(words) = self.words() else { return };
+        let id = copy.map_or(0, |copy| copy.0);
+        if words.copy.load(SeqCst) != id {
+            words.copy.store(0, SeqCst);
+            // The copy may have acknowledged changes that are not written yet.
+            self.run_ahead(end);
+            words.copy.store(id, SeqCst);
+        }
+        if self.is_in_use() != copy.is_some() {
+            self.is_in_use.store(copy.is_some(), SeqCst);
+        }
+    }
+
+    /// Erases the mark, when the node ends in order.
+    pub fn erase(&self) {
+        self.speak_for(None, 0);
+        // A file that stays names no copy, and is gone after the next boot.
+        self.file.get().inspect(|(_, path)| drop(fs::remove_file(path)));
+    }
+
+    pub(super) fn is_in_use(&self) -> bool {
+        self.is_in_use.load(SeqCst)
+    }
+
+    /// Whether the changes up to the stream position `end` may be acknowledged.
+    pub(super) fn covers(&self, end: u64) -> bool {
+        self.covered.load(SeqCst) >= end
+    }
+
+    /// Waits for [`Mark::covers`], for `limit` at most, and returns it.
+    pub(super) fn waits_to_cover(&self, end: u64, limit: Duration) -> bool {
+        self.moved.wait_while_for(&mut self.moving.lock(), |()| !self.covers(end), limit);
+        self.covers(end)
+    }
+
+    /// Records that the file has the stream up to the position `written`, and that a reader of it arrives at `place`.
+    pub(super) fn advance(&self, written: u64, place: Option<At>) {
+        let Some(words) = self.words() else { return };
+        let _moving = self.moving.lock();
+        if written < self.covered.load(SeqCst) {
+            return;
+        }
+        let (history, offset) = place.map_or((0, 0), |(replid, offset)| (checksum(replid), offset));
+        // A kill between two stores must not leave one history's id with another's offset.
+        let is_renamed = words.history.load(SeqCst) != history;
+        if is_renamed {
+            words.history.store(0, SeqCst);
+        }
+        words.offset.store(offset, SeqCst);
+        if is_renamed {
+            words.history.store(history, SeqCst);
+        }
+        self.covered.store(written, SeqCst);
+        self.moved.notify_all();
+    }
+
+    /// Lets changes up to the stream position `end` be acknowledged although the file lacks them.
+    pub(super) fn run_ahead(&self, end: u64) {
+        let Some(words) = self.words() else { return };
+        let _moving = self.moving.lock();
+        if !self.covers(end) {
+            words.history.store(0, SeqCst);
+            self.covered.store(end, SeqCst);
+            self.moved.notify_all();
+        }
+    }
+}
+
+fn checksum(replid: ReplId) -> u64 {
+    crc64(replid.as_str().as_bytes())
+}
+
+/// The checksum of this boot and of `folder`. Another folder that was moved or copied to its path has another one.
+fn origin(folder: &Path) -> io::Result<u64> {
+    let boot =
+        fs::read_to_string(BOOT_ID).map_err(|error| io::Error::other(format!("{BOOT_ID}: {error}")))?;
+    let found = folder.metadata()?;
+    let born = found.created().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+    let born_ns = born.map_or(0, |since| since.as_nanos());
+    Ok(crc64(format!("{FORMAT} {boot} {} {born_ns} {}", found.ino(), folder.display()).as_bytes()))
+}
+
+fn warn(path: &Path, error: &io::Error) {
+    warning!(
+        "Can't use {}: {error}. If this node is killed, it returns as a new copy. Make its folder writable, or correct the directive 'runtime-dir'.",
+        path.display()
+    );
+}

@@ -1,0 +1,78 @@
+use super::*;
+
+const COPY: CopyId = CopyId(7);
+
+fn at(letter: u8, offset: u64) -> Option<At> {
+    Some((ReplId::parse(&[letter; 40]).unwrap(), offset))
+}
+
+/// The folders and the mark of a node whose file has reached offset 700 of history `a`, at stream position 100.
+fn running() -> (tempfile::TempDir, Config, Mark) {
+    let dir = tempfile::tempdir().unwrap();
+    let config = Config { dir: dir.path().into(), runtime_dir: Some("run".into()), ..Config::default() };
+    let (mark, folder) = (Mark::default(), dir.path().join("appendonlydir"));
+    assert_eq!(mark.recall(&config, None), None);
+    fs::create_dir(&folder).unwrap();
+    mark.tie_to(&folder);
+    mark.speak_for(Some(COPY), 100);
+    mark.advance(100, at(b'a', 700));
+    (dir, config, mark)
+}
+
+#[test]
+fn only_a_file_that_reaches_the_mark_holds_the_copy() {
+    for (loaded, is_same) in [
+        (at(b'a', 700), true),
+        (at(b'a', 701), true),
+        (at(b'a', 699), false),
+        (at(b'b', 700), false),
+        (None, false),
+    ] {
+        let (_dir, config, _) = running();
+        assert_eq!(Mark::default().recall(&config, loaded), is_same.then_some(COPY), "{loaded:?}");
+        assert_eq!(Mark::default().recall(&config, at(b'a', 700)).is_some(), is_same, "a refusal is final");
+    }
+}
+
+#[test]
+fn a_mark_that_has_run_ahead_proves_nothing_until_the_file_has_caught_up() {
+    for (written, is_same) in [(119, false), (120, true)] {
+        let (_dir, config, mark) = running();
+        assert!(!mark.covers(120));
+        mark.run_ahead(120);
+        assert!(mark.covers(120));
+        mark.advance(written, at(b'a', 600 + written));
+        assert_eq!(Mark::default().recall(&config, at(b'a', 600 + written)).is_some(), is_same);
+    }
+}
+
+#[test]
+fn a_mark_holds_for_one_folder_one_boot_and_one_copy() {
+    type Change = fn(&Config, &Mark);
+    let changes: [Change; 5] = [
+        |config, _| {
+            fs::rename(config.dir.join("appendonlydir"), config.dir.join("old")).unwrap();
+            fs::create_dir(config.dir.join("appendonlydir")).unwrap();
+        },
+        |_, mark| _ = mark.words().unwrap().origin.fetch_add(1, SeqCst),
+        |_, mark| mark.speak_for(None, 100),
+        |_, mark| mark.speak_for(Some(CopyId(8)), 101),
+        |_, mark| mark.erase(),
+    ];
+    for (number, change) in changes.into_iter().enumerate() {
+        let (_dir, config, mark) = running();
+        change(&config, &mark);
+        assert_eq!(Mark::default().recall(&config, at(b'a', 700)), None, "change {number}");
+    }
+}
+
+#[test]
+fn a_damaged_mark_proves_nothing() {
+    for length in [0, 31, 33] {
+        let (_dir, config, mark) = running();
+        let path = mark.file.get().unwrap().1.clone();
+        drop(mark);
+        fs::File::options().write(true).open(path).unwrap().set_len(length).unwrap();
+        assert_eq!(Mark::default().recall(&config, at(b'a', 700)), None);
+    }
+}

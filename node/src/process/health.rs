@@ -1,0 +1,271 @@
+//! Whether the node can do its job: one fact, with a reason.
+//!
+//! A thread of its own looks once a second, and never waits for the disk or long for the engine. It passes its verdict
+//! to the in-sync set, from where INFO and `/ready` read it, and to the bus, which reads it without the engine's lock.
+//!
+//! Deadlines are counted in looks, not in time. So a process that was stopped, or is starved as a whole, does not take
+//! the time that it has missed for a hang.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::{Duration, Instant};
+
+use redoubt_insync::Sickness;
+use redoubt_wire::{notice, warning};
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+
+use super::facts::cpu_now;
+use crate::fault::Vital;
+use crate::shared::Shared;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The longest time that a look waits for the engine's lock.
+const LOCK_LIMIT: Duration = Duration::from_millis(100);
+/// The number of looks that must find one write or sync running, if clients wait for it.
+const AWAITED_LOOKS: u32 = 4;
+/// The same for a sync that no client waits for, and for threads that make no progress.
+const PATIENT_LOOKS: u32 = 10;
+/// The number of looks for which a disk that hung stays sick. One that is always slow must not seem well in between.
+const RECOVERY_LOOKS: u32 = 10;
+/// A process that uses more processor time between two looks is at work, in µs.
+const AT_WORK_US: u64 = 20_000;
+
+/// The node's health.
+#[derive(Debug, Default)]
+pub struct Health {
+    verdict: watch::Sender<Option<Sickness>>,
+    /// The sleeps that an operator has asked for with DEBUG SLEEP.
+    pub(crate) sleeps: Activity,
+}
+
+impl Health {
+    /// The reason why the node cannot do its job, if there is one, now and whenever it changes.
+    pub fn subscribe(&self) -> watch::Receiver<Option<Sickness>> {
+        self.verdict.subscribe()
+    }
+}
+
+/// A series of operations that may hang, one at a time. The count is odd while one runs.
+#[derive(Debug, Default)]
+pub struct Activity(AtomicU64);
+
+impl Activity {
+    /// Runs one operation.
+    #[inline]
+    pub fn during<T>(&self, operation: impl FnOnce() -> T) -> T {
+        self.0.fetch_add(1, Relaxed);
+        let result = operation();
+        self.0.fetch_add(1, Relaxed);
+        result
+    }
+
+    /// The number of the operation that is running.
+    fn running(&self) -> Option<u64> {
+        Some(self.0.load(Relaxed)).filter(|count| count % 2 == 1)
+    }
+}
+
+/// Starts the thread that watches the disk, and the event loops of the workers and of the control thread.
+///
+/// # Errors
+/// The system cannot create the thread.
+pub fn start(shared: Arc<Shared>, loops: Vec<Handle>) -> std::io::Result<()> {
+    let loops = loops.into_iter().map(|handle| (handle, Arc::default())).collect();
+    let watcher = Watcher { shared, loops, cpu_us: 0, save_fails: false };
+    std::thread::Builder::new().name("health".into()).spawn(move || watcher.run()).map(drop)
+}
+
+struct Watcher {
+    shared: Arc<Shared>,
+    /// Each event loop, and whether it has yet to run the task that it was given.
+    loops: Vec<(Handle, Arc<AtomicBool>)>,
+    /// The processor time of the process at the last look.
+    cpu_us: u64,
+    /// The engine's last word on its snapshots and rewrites.
+    save_fails: bool,
+}
+
+impl Watcher {
+    fn run(mut self) {
+        let _vital = Vital::new("the watch over the node's health");
+        let (shared, mut judge) = (self.shared.clone(), Judge::default());
+        loop {
+            std::thread::sleep(INTERVAL);
+            let mut core = shared.lock_until(Instant::now() + LOCK_LIMIT);
+            self.save_fails = core.as_ref().map_or(self.save_fails, |core| core.engine.cannot_save());
+            let sickness = judge.judge(self.look(core.is_some()));
+            if let Some(core) = &mut core {
+                let member = &mut core.engine.replication.feed.insync;
+                if member.sickness() != sickness {
+                    member.set_sickness(sickness);
+                    // Wake the replication task, which tells the master or the Sentinels.
+                    shared.replication.notify_one();
+                }
+            }
+            drop(core);
+            if shared.health.verdict.send_if_modified(|last| std::mem::replace(last, sickness) != sickness) {
+                log(sickness);
+            }
+            self.probe_loops();
+        }
+    }
+
+    fn look(&mut self, is_engine_free: bool) -> Signs {
+        let (shared, cpu) = (&self.shared, cpu_now());
+        let cpu_us = cpu.system_us + cpu.user_us;
+        let is_at_work = cpu_us.saturating_sub(std::mem::replace(&mut self.cpu_us, cpu_us)) > AT_WORK_US;
+        let is_asked_for = shared.busy_script.is_open() || shared.health.sleeps.running().is_some();
+        let runs_command = !is_engine_free && (is_at_work || is_asked_for);
+        Signs {
+            write: shared.aof.writes.running(),
+            sync: shared.aof.syncs.running(),
+            replies_wait_for_sync: shared.aof.is_always(),
+            file_error: shared.aof.error(),
+            save_fails: self.save_fails,
+            is_loop_stuck: !runs_command && self.loops.iter().any(|(_, is_owed)| is_owed.load(Relaxed)),
+        }
+    }
+
+    /// Gives a task to each event loop that has run the last one.
+    fn probe_loops(&self) {
+        for (handle, is_owed) in &self.loops {
+            if !is_owed.swap(true, Relaxed) {
+                let is_owed = is_owed.clone();
+                handle.spawn(async move { is_owed.store(false, Relaxed) });
+            }
+        }
+    }
+}
+
+fn log(sickness: Option<Sickness>) {
+    let Some(sickness) = sickness else { return notice!("This node can do its job again") };
+    let fix = match sickness {
+        Sickness::DiskHangs => "Check the volume that 'dir' lies on",
+        Sickness::DiskFull => "Make room in 'dir'",
+        Sickness::DiskReadOnly => "Repair the volume that 'dir' lies on, and mount it again",
+        Sickness::DiskFails => "The lines above have the error",
+        Sickness::WorkersStuck | Sickness::Unknown => "Check the host's disk and memory, or restart the node",
+    };
+    warning!("This node cannot do its job: {sickness}. {fix}.");
+}
+
+/// What one look has found.
+#[derive(Clone, Copy, Debug, Default)]
+struct Signs {
+    /// The write to the append-only file that is running, and the sync.
+    write: Option<u64>,
+    sync: Option<u64>,
+    replies_wait_for_sync: bool,
+    /// The number of the append-only file's error; 0 for none.
+    file_error: i32,
+    save_fails: bool,
+    /// An event loop has not run since the last look, and no long command explains that.
+    is_loop_stuck: bool,
+}
+
+/// The rules by which looks add up to a verdict.
+#[derive(Debug, Default)]
+struct Judge {
+    write: Streak,
+    sync: Streak,
+    stuck_loop: Streak,
+    /// The number of looks for which the disk still counts as hanging.
+    recovers_in: u32,
+}
+
+impl Judge {
+    fn judge(&mut self, signs: Signs) -> Option<Sickness> {
+        let sync_looks = if signs.replies_wait_for_sync { AWAITED_LOOKS } else { PATIENT_LOOKS };
+        let write_hangs = self.write.count(signs.write) >= AWAITED_LOOKS;
+        let sync_hangs = self.sync.count(signs.sync) >= sync_looks;
+        let is_stuck = self.stuck_loop.count(signs.is_loop_stuck.then_some(0)) >= PATIENT_LOOKS;
+        self.recovers_in =
+            if write_hangs || sync_hangs { RECOVERY_LOOKS } else { self.recovers_in.saturating_sub(1) };
+        match signs.file_error {
+            _ if self.recovers_in > 0 => Some(Sickness::DiskHangs),
+            libc::ENOSPC | libc::EDQUOT => Some(Sickness::DiskFull),
+            libc::EROFS => Some(Sickness::DiskReadOnly),
+            error if error != 0 || signs.save_fails => Some(Sickness::DiskFails),
+            _ => is_stuck.then_some(Sickness::WorkersStuck),
+        }
+    }
+}
+
+/// The looks in a row that have found the same thing.
+#[derive(Debug, Default)]
+struct Streak {
+    found: Option<u64>,
+    looks: u32,
+}
+
+impl Streak {
+    /// Adds a look, and returns the length of the streak.
+    fn count(&mut self, found: Option<u64>) -> u32 {
+        let before = if std::mem::replace(&mut self.found, found) == found { self.looks } else { 0 };
+        self.looks = found.map_or(0, |_| before.saturating_add(1));
+        self.looks
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The verdicts of 30 looks: `.` for none, `h` for a disk that hangs, `w` for stuck workers.
+    fn verdicts(signs: impl Fn(u64) -> Signs) -> String {
+        let mut judge = Judge::default();
+        let letter = |look| match judge.judge(signs(look)) {
+            None => '.',
+            Some(Sickness::DiskHangs) => 'h',
+            Some(Sickness::WorkersStuck) => 'w',
+            Some(_) => '?',
+        };
+        (0..30).map(letter).collect()
+    }
+
+    #[test]
+    fn a_disk_whose_every_sync_takes_three_looks_is_well() {
+        let slow = |look| Some(look / 3);
+        let signs = |look| Signs {
+            write: slow(look),
+            sync: slow(look),
+            replies_wait_for_sync: true,
+            ..Signs::default()
+        };
+        assert_eq!(verdicts(signs), ".".repeat(30));
+    }
+
+    #[test]
+    fn a_disk_that_is_always_too_slow_does_not_seem_well_in_between() {
+        let signs = |look| Signs { write: Some(look / 5), ..Signs::default() };
+        assert_eq!(verdicts(signs), format!("...{}", "h".repeat(27)));
+    }
+
+    #[test]
+    fn a_sync_that_nobody_waits_for_has_more_time() {
+        let signs = |look| Signs { sync: (look < 12).then_some(1), ..Signs::default() };
+        assert_eq!(verdicts(signs), ".........hhhhhhhhhhhh.........");
+    }
+
+    #[test]
+    fn workers_are_stuck_only_after_ten_looks_in_a_row_and_well_at_once() {
+        let signs = |look| Signs { is_loop_stuck: look != 9 && look < 22, ..Signs::default() };
+        assert_eq!(verdicts(signs), "...................www........");
+    }
+
+    #[test]
+    fn an_error_of_the_disk_is_named_at_once() {
+        for (file_error, save_fails, sickness) in [
+            (libc::ENOSPC, true, Sickness::DiskFull),
+            (libc::EROFS, false, Sickness::DiskReadOnly),
+            (libc::EIO, false, Sickness::DiskFails),
+            (0, true, Sickness::DiskFails),
+        ] {
+            let mut judge = Judge::default();
+            assert_eq!(judge.judge(Signs { file_error, save_fails, ..Signs::default() }), Some(sickness));
+            assert_eq!(judge.judge(Signs::default()), None);
+        }
+    }
+}

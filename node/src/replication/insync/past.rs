@@ -1,0 +1,180 @@
+//! What a node knows about its data files after a power cut, when they may lack the last writes.
+//!
+//! These are notes in `dump.rdb.insync`, which older versions skip as comments:
+//!
+//! ```text
+//! #= file-of 5f0c9a1e77b2d403          the copy that wrote the files
+//! #= history <replication id>          the histories in which the files can end, oldest first
+//! #= epoch 7 from 0                    data that reach this offset have all that came before the record of that epoch
+//! #= epoch 9 from 4120
+//! #= sound 00000000000000005310        the append-only file takes every change, and is on disk up to this offset
+//! ```
+//!
+//! Nothing waits for the notes, so they may be a moment older than the files. The epoch is then too low, or the history
+//! unknown and the file not sound.
+
+use std::fmt;
+
+use redoubt_insync::CopyId;
+use redoubt_persist::aof::writer::At;
+use redoubt_replication::lineage::ReplId;
+
+use crate::replication::side_file::NOTE;
+
+/// The maximum number of histories, and of epochs, that are noted.
+const MOST_ENTRIES: usize = 16;
+
+/// The notes about the files of one copy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Past {
+    pub(super) copy: CopyId,
+    histories: Vec<ReplId>,
+    epochs: Vec<Epoch>,
+    is_sound: bool,
+    synced_offset: u64,
+}
+
+/// The epoch of the data from an offset on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Epoch {
+    epoch: u64,
+    from: u64,
+}
+
+/// The present state of a node's data.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Present {
+    /// The history that the data belong to, and the offset of their last change; `None` while they are being replaced.
+    pub last_change: Option<At>,
+    /// The epoch of the last record in the data.
+    pub epoch: u64,
+    /// The append-only file holds these data, and takes every change.
+    pub is_sound: bool,
+    /// The place up to which the append-only file is on disk, if that is to be noted now.
+    pub synced: Option<At>,
+}
+
+impl Past {
+    /// The notes of a copy that has no files yet.
+    pub(super) fn of(copy: CopyId) -> Past {
+        Past { copy, histories: Vec::new(), epochs: Vec::new(), is_sound: false, synced_offset: 0 }
+    }
+
+    /// Whether an append-only file that ends at `loaded` is this copy's, never failed it, and has all that was synced.
+    pub(super) fn vouches_for(&self, loaded: At) -> bool {
+        self.is_sound && self.histories.contains(&loaded.0) && !self.has_synced_beyond(loaded)
+    }
+
+    /// The epoch of data that end at `loaded`; 0 if it is not known.
+    pub(super) fn epoch_of(&self, (replid, offset): At) -> u64 {
+        let reached = self.epochs.iter().rfind(|entry| entry.from <= offset);
+        reached.filter(|_| self.histories.contains(&replid)).map_or(0, |entry| entry.epoch)
+    }
+
+    /// Whether more was synced than an append-only file has that ends at `loaded`.
+    pub(super) fn has_synced_beyond(&self, (_, offset): At) -> bool {
+        offset < self.synced_offset
+    }
+
+    /// The same notes, for the copy that has taken the files over.
+    pub(super) fn passed_to(self, copy: CopyId) -> Past {
+        Past { copy, ..self }
+    }
+
+    /// Takes in the node's present state.
+    pub(super) fn follow(&mut self, present: Present) {
+        self.is_sound = present.is_sound;
+        let Some((replid, from)) = present.last_change else { return };
+        if !self.histories.contains(&replid) {
+            add(&mut self.histories, replid);
+        }
+        if self.epochs.last().is_none_or(|last| last.epoch != present.epoch) {
+            self.epochs.retain(|entry| entry.from < from);
+            add(&mut self.epochs, Epoch { epoch: present.epoch, from });
+        }
+        let Some((replid, offset)) = present.synced.filter(|_| present.is_sound) else { return };
+        self.synced_offset = self.synced_offset.max(offset);
+        // The file cannot end before its synced part does.
+        let history = self.histories.iter().position(|known| *known == replid).unwrap_or(0);
+        let epoch = self.epochs.iter().rposition(|entry| entry.from <= offset).unwrap_or(0);
+        self.histories.drain(..history);
+        self.epochs.drain(..epoch);
+    }
+
+    /// Reads one note, without its first word, into `past`. Notes that are damaged, or of a later version, are skipped.
+    pub(super) fn take(past: &mut Option<Past>, words: &[&str]) -> Option<()> {
+        match (words, past.as_mut()) {
+            (["file-of", copy], _) => *past = CopyId::parse(copy).map(Past::of),
+            (["history", replid], Some(past)) => add(&mut past.histories, ReplId::parse(replid.as_bytes())?),
+            (["epoch", epoch, "from", from], Some(past)) => {
+                add(&mut past.epochs, Epoch { epoch: epoch.parse().ok()?, from: from.parse().ok()? });
+            }
+            // Require all digits: a number that was cut off would let a short file pass.
+            ([state @ ("sound" | "fails"), offset], Some(past)) if offset.len() == 20 => {
+                (past.synced_offset, past.is_sound) = (offset.parse().ok()?, *state == "sound");
+            }
+            _ => {}
+        }
+        Some(())
+    }
+}
+
+/// Appends `entry`. A full list loses its second entry: a file that nothing was written to for long ends in the first.
+fn add<T>(list: &mut Vec<T>, entry: T) {
+    if list.len() >= MOST_ENTRIES {
+        list.remove(1);
+    }
+    list.push(entry);
+}
+
+impl fmt::Display for Past {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{NOTE} file-of {}", self.copy)?;
+        self.histories.iter().try_for_each(|replid| writeln!(f, "{NOTE} history {replid}"))?;
+        self.epochs
+            .iter()
+            .try_for_each(|Epoch { epoch, from }| writeln!(f, "{NOTE} epoch {epoch} from {from}"))?;
+        // The last line keeps its length, so that it changes in place: without a sync, and also on a full disk.
+        let state = if self.is_sound { "sound" } else { "fails" };
+        writeln!(f, "{NOTE} {state} {:020}", self.synced_offset)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(letter: u8, offset: u64) -> At {
+        (ReplId::parse(&[letter; 40]).unwrap(), offset)
+    }
+
+    fn present(last_change: At, epoch: u64, synced: At) -> Present {
+        Present { last_change: Some(last_change), epoch, is_sound: true, synced: Some(synced) }
+    }
+
+    #[test]
+    fn a_file_that_ends_before_a_failover_has_the_epoch_before_it() {
+        let mut past = Past::of(CopyId(1));
+        past.follow(present(at(b'a', 100), 7, at(b'a', 100)));
+        past.follow(present(at(b'b', 500), 9, at(b'a', 300)));
+        let before = past.clone();
+        past.follow(present(at(b'b', 600), 9, at(b'a', 300)));
+        assert_eq!(past, before, "writes alone change no note");
+        let ends = [at(b'a', 299), at(b'a', 499), at(b'a', 500), at(b'b', 600), at(b'c', 600)];
+        assert_eq!(ends.map(|end| past.epoch_of(end)), [7, 7, 9, 9, 0]);
+        assert_eq!(ends.map(|end| past.vouches_for(end)), [false, true, true, true, false]);
+        past.follow(Present { is_sound: false, ..present(at(b'b', 600), 9, at(b'a', 300)) });
+        assert!(!past.vouches_for(at(b'b', 600)));
+    }
+
+    #[test]
+    fn an_idle_file_is_known_after_any_number_of_failovers() {
+        let mut past = Past::of(CopyId(1));
+        for (epoch, letter) in (1..).zip(b'a'..=b'z') {
+            past.follow(present(at(letter, 100), epoch, at(b'a', 100)));
+        }
+        assert!(past.vouches_for(at(b'a', 100)) && past.epoch_of(at(b'a', 100)) == 26);
+        past.follow(present(at(b'z', 900), 26, at(b'z', 900)));
+        assert_eq!((past.histories.len(), past.epochs.len()), (1, 1));
+    }
+}

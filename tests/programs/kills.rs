@@ -1,0 +1,230 @@
+//! Nodes of an in-sync set that are killed, with `appendfsync everysec` and a `runtime-dir`: which copy each is when it
+//! returns. `REDOUBT_KILL_ROUNDS=100` runs more rounds of kills under load than the usual few.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use parking_lot::Mutex;
+use rand::Rng;
+use redoubt_insync::CopyId;
+use redoubt_lab::binaries::Binaries;
+use redoubt_lab::deployment::{Deployment, Shape};
+use redoubt_lab::server::{Server, ServerSpec};
+use redoubt_lab::{client, wait};
+use tokio::task::JoinSet;
+
+use crate::played_disk;
+use crate::resync::scratch;
+use crate::sick_disk::shows;
+
+const LIMIT: Duration = Duration::from_secs(60);
+const FOLDER: &str = "appendonlydir";
+
+async fn deployment(replicas: usize, down_after_ms: u64) -> Deployment {
+    let shape = Shape { replicas, down_after_ms, ..Shape::usual(Binaries::locate(None, None).unwrap()) };
+    let scratch = scratch();
+    let disk = played_disk::location(&scratch);
+    let lines = "appendonly yes\nruntime-dir run\ntarget-sync-replicas 1";
+    let adapt = |_, node: ServerSpec| node.line(lines).at(disk.clone());
+    Deployment::start_adapted(&shape, scratch, adapt, |_, sentinel| sentinel).await.unwrap()
+}
+
+/// The node's copy id, once it has loaded its files.
+async fn copy_of(node: &Server) -> CopyId {
+    let probe = async || {
+        let info = node.info("everything").await.map_err(|error| error.to_string())?;
+        CopyId::parse(&info["insync_copy"]).filter(|_| info["loading"] == "0").ok_or("it loads".to_owned())
+    };
+    wait::until("the node has loaded", LIMIT, probe).await.unwrap()
+}
+
+async fn set(master: &Server, key: &str) {
+    wait::until("a write is acknowledged", LIMIT, async || master.ask::<()>(&["SET", key, "1"]).await)
+        .await
+        .unwrap();
+}
+
+/// Writes new keys to whichever node takes them, for ever, and notes those that were acknowledged.
+async fn write(name: usize, nodes: Vec<SocketAddr>, acknowledged: Arc<Mutex<Vec<String>>>) {
+    let mut keys = (0_u64..).map(|number| format!("{name}:{number}"));
+    for node in nodes.into_iter().cycle() {
+        if let Ok(mut link) = client::connect(node, Duration::from_secs(2)).await {
+            for key in keys.by_ref() {
+                if client::cmd(&["SET", &key, "1"]).query_async::<()>(&mut link).await.is_err() {
+                    break;
+                }
+                acknowledged.lock().push(key);
+            }
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+#[tokio::test]
+async fn any_number_of_processes_may_be_killed_at_once() {
+    let mut deployment = deployment(2, 1000).await;
+    let (acknowledged, mut writers) = (Arc::new(Mutex::new(Vec::new())), JoinSet::new());
+    for name in 0..2 {
+        writers.spawn(write(name, deployment.nodes.iter().map(Server::addr).collect(), acknowledged.clone()));
+    }
+    let writes_go_on = async || {
+        let goal = acknowledged.lock().len() + 20;
+        let probe = async || if acknowledged.lock().len() >= goal { Ok(()) } else { Err("they do not") };
+        wait::until("writes go on", LIMIT, probe).await.unwrap();
+    };
+    for round in 0..crate::repeats::count("REDOUBT_KILL_ROUNDS", 3, 20) {
+        writes_go_on().await;
+        // The bits stand for three nodes and three Sentinels.
+        let chosen = if round == 0 { 0b111_111 } else { rand::rng().random_range(1..64) };
+        println!("round {round} kills {chosen:06b}, after {} writes", acknowledged.lock().len());
+        let servers = deployment.nodes.iter_mut().chain(&mut deployment.sentinels).enumerate();
+        let victims =
+            Vec::from_iter(servers.filter(|(at, _)| chosen >> at & 1 == 1).map(|(_, server)| server));
+        for victim in &victims {
+            kill(Pid::from_raw(victim.pid().unwrap() as i32), Signal::SIGKILL).unwrap();
+        }
+        for victim in victims {
+            victim.restart().await.unwrap();
+        }
+    }
+    writes_go_on().await;
+    writers.shutdown().await;
+    let keys = acknowledged.lock().clone();
+    let master = &deployment.nodes[deployment.settled(LIMIT).await.unwrap()];
+    for keys in keys.chunks(1000) {
+        let exists = Vec::from_iter(std::iter::once("EXISTS").chain(keys.iter().map(String::as_str)));
+        let found: usize = wait::until("EXISTS", LIMIT, async || master.ask(&exists).await).await.unwrap();
+        assert_eq!(found, keys.len());
+    }
+}
+
+#[tokio::test]
+async fn a_master_that_is_killed_while_it_is_alone_returns_by_itself() {
+    let mut deployment = deployment(1, 60_000).await;
+    let [master, replica] = &mut deployment.nodes[..] else { unreachable!() };
+    replica.kill().unwrap();
+    set(master, "alone").await;
+    let copy = copy_of(master).await;
+    for _ in 0..2 {
+        master.restart().await.unwrap();
+        assert_eq!(copy_of(master).await, copy);
+    }
+    set(master, "again").await;
+    assert_eq!(master.ask::<u64>(&["DBSIZE"]).await.unwrap(), 2);
+}
+
+fn last_increment(dir: &Path) -> PathBuf {
+    let manifest = fs::read_to_string(dir.join(FOLDER).join("appendonly.aof.manifest")).unwrap();
+    dir.join(FOLDER).join(manifest.lines().last().unwrap().split(' ').nth(1).unwrap())
+}
+
+fn cut_last_byte(dir: &Path) {
+    let file = fs::File::options().write(true).open(last_increment(dir)).unwrap();
+    file.set_len(file.metadata().unwrap().len() - 1).unwrap();
+}
+
+/// The line in which the node notes how far its append-only file is synced.
+fn synced_note(node: &Server) -> String {
+    let text = fs::read_to_string(node.dir().join("dump.rdb.insync")).unwrap_or_default();
+    text.lines().last().unwrap_or_default().into()
+}
+
+/// Waits until the node has noted that its append-only file is sound, and synced beyond `offset`.
+async fn synced_beyond(node: &Server, offset: u64) {
+    let probe = async || match synced_note(node).strip_prefix("#= sound ").map(str::parse::<u64>) {
+        Some(Ok(synced)) if synced > offset => Ok(()),
+        _ => Err(synced_note(node)),
+    };
+    wait::until("the sync is noted", LIMIT, probe).await.unwrap();
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Returns {
+    SameCopy,
+    WithItsFile,
+    NewCopy,
+}
+
+async fn restart(node: &mut Server, change: impl FnOnce(&Server)) -> Returns {
+    let before = copy_of(node).await;
+    node.kill().unwrap();
+    change(node);
+    node.restart().await.unwrap();
+    match copy_of(node).await {
+        after if after == before => Returns::SameCopy,
+        after if after.has_file_of(before) => Returns::WithItsFile,
+        _ => Returns::NewCopy,
+    }
+}
+
+/// Waits until the replica is in the set, and makes a write, which it has synced when this returns.
+async fn write_and_sync(master: &Server, replica: &Server) {
+    let copy = copy_of(replica).await.to_string();
+    let is_member = async || match master.info("replication").await {
+        Ok(info) if info.get("insync_set").is_some_and(|set| set.contains(&copy)) => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    wait::until("the replica is in the set", LIMIT, is_member).await.unwrap();
+    let offset = master.info("replication").await.unwrap()["master_repl_offset"].parse().unwrap();
+    set(master, "synced").await;
+    synced_beyond(replica, offset).await;
+}
+
+/// Makes the node's next sync hang, so that later writes are in its file but not synced.
+async fn hang_sync(master: &Server, replica: &Server) {
+    played_disk::begin(replica, "syncs-hang");
+    set(master, "syncing").await;
+    shows(replica, "aof_pending_bio_fsync", "1").await;
+}
+
+#[tokio::test]
+async fn only_a_file_that_reaches_its_mark_passes_for_the_same_copy() {
+    let mut deployment = deployment(1, 60_000).await;
+    let [master, replica] = &mut deployment.nodes[..] else { unreachable!() };
+    write_and_sync(master, replica).await;
+    assert_eq!(restart(replica, |_| {}).await, Returns::SameCopy);
+
+    write_and_sync(master, replica).await;
+    let reboot = |node: &Server| fs::remove_dir_all(node.dir().join("run")).unwrap();
+    assert_eq!(restart(replica, reboot).await, Returns::WithItsFile);
+
+    write_and_sync(master, replica).await;
+    assert_eq!(restart(replica, |node| cut_last_byte(node.dir())).await, Returns::NewCopy);
+
+    write_and_sync(master, replica).await;
+    let earlier = fs::read(last_increment(replica.dir())).unwrap();
+    write_and_sync(master, replica).await;
+    let roll_back = |node: &Server| fs::write(last_increment(node.dir()), earlier).unwrap();
+    assert_eq!(restart(replica, roll_back).await, Returns::NewCopy);
+
+    write_and_sync(master, replica).await;
+    let swap = |node: &Server| {
+        fs::rename(node.dir().join(FOLDER), node.dir().join("own")).unwrap();
+        fs::create_dir(node.dir().join(FOLDER)).unwrap();
+        for file in fs::read_dir(master.dir().join(FOLDER)).unwrap().map(Result::unwrap) {
+            fs::copy(file.path(), node.dir().join(FOLDER).join(file.file_name())).unwrap();
+        }
+    };
+    assert_ne!(restart(replica, swap).await, Returns::SameCopy);
+}
+
+#[tokio::test]
+async fn a_replica_that_has_acknowledged_more_than_its_disk_took_is_another_copy() {
+    let mut deployment = deployment(1, 60_000).await;
+    let [master, replica] = &mut deployment.nodes[..] else { unreachable!() };
+    write_and_sync(master, replica).await;
+    hang_sync(master, replica).await;
+    played_disk::begin(replica, "writes-hang");
+    set(master, "unwritten").await;
+    replica.catches_up(master, LIMIT).await.unwrap();
+    let repair = |node: &Server| {
+        played_disk::end(node, "writes-hang");
+        played_disk::end(node, "syncs-hang");
+    };
+    assert_ne!(restart(replica, repair).await, Returns::SameCopy);
+}

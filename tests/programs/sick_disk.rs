@@ -1,0 +1,66 @@
+//! A node whose disk hangs or is full says so, and keeps answering.
+
+use std::time::Duration;
+
+use redoubt_lab::binaries::Binaries;
+use redoubt_lab::client::{self, LONG_TIMEOUT};
+use redoubt_lab::scratch::Scratch;
+use redoubt_lab::server::{Server, ServerSpec};
+use redoubt_lab::wait;
+
+use crate::played_disk;
+use crate::resync::{logged, scratch};
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+async fn node(scratch: &Scratch) -> Server {
+    let program = Binaries::locate(None, None).unwrap().node;
+    let spec = ServerSpec::with_file("node", &program, &["appendonly yes", "save \"\""]);
+    spec.at(played_disk::location(scratch)).start(scratch).await.unwrap()
+}
+
+/// Waits until INFO has this value in a field; the empty one stands for no such field.
+pub(crate) async fn shows(node: &Server, field: &str, wanted: &str) {
+    let probe = async || match node.info("everything").await.map(|mut info| info.remove(field)) {
+        Ok(found) if found.as_deref().unwrap_or_default() == wanted => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    wait::calmly_until(&format!("{} shows {field}:{wanted}", node.name()), LIMIT, probe).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_node_is_sick_for_as_long_as_its_disk_is_full() {
+    let scratch = scratch();
+    let node = node(&scratch).await;
+    played_disk::begin(&node, "full");
+    let () = node.ask(&["SET", "k", "v"]).await.unwrap();
+    shows(&node, "sickness", "disk-full").await;
+    logged(&node, "This node cannot do its job: its disk is full").await;
+    played_disk::end(&node, "full");
+    shows(&node, "sickness", "").await;
+}
+
+#[tokio::test]
+async fn a_node_whose_writes_block_behind_a_sync_serves_and_takes_orders() {
+    let scratch = scratch();
+    let node = node(&scratch).await;
+    played_disk::begin(&node, "syncs-hang");
+    let () = node.ask(&["SET", "k", "v"]).await.unwrap();
+    shows(&node, "aof_pending_bio_fsync", "1").await;
+    played_disk::begin(&node, "writes-hang");
+    let () = node.ask(&["SET", "k", "later"]).await.unwrap();
+    shows(&node, "sickness", "disk-hangs").await;
+
+    let mut sentinel = client::connect(node.addr(), LONG_TIMEOUT).await.unwrap();
+    let mut say = async |line: &str| {
+        client::cmd(&Vec::from_iter(line.split(' '))).query_async::<String>(&mut sentinel).await
+    };
+    say("CLIENT SETNAME sentinel-0123abcd-cmd").await.unwrap();
+    say("SLAVEOF 127.0.0.1 1").await.unwrap();
+    let late = say("CONFIG REWRITE").await.unwrap_err().to_string();
+    assert!(late.contains("goes on in the background"), "{late}");
+    assert_eq!(say("PING").await.unwrap(), "PONG");
+    played_disk::end(&node, "writes-hang");
+    played_disk::end(&node, "syncs-hang");
+    logged(&node, "CONFIG REWRITE executed with success").await;
+}
