@@ -5,13 +5,15 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use redoubt_admin::Result;
+use redoubt_admin::cluster::Verb;
 use redoubt_admin::deployment::findings::Gravity;
 use redoubt_admin::deployment::{Deployment, Member, Mode, Node, address_in, field};
-use redoubt_admin::link::{Address, Info, Link, Login, fields, is_error};
+use redoubt_admin::info::Info;
+use redoubt_admin::link::{Address, Link, Login, fields, is_error};
+use redoubt_admin::options::{Target, no_url};
 use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::{Kind, Result, error};
 
-use crate::args::Target;
 use crate::ctl::Ctl;
 use crate::membership;
 use crate::settings::newcomer;
@@ -22,7 +24,7 @@ pub struct Arguments {
     #[command(flatten)]
     pub target: Target,
     /// A host whose programs run on the ports that the members use, or HOST:PORT for one program
-    #[arg(value_name = "HOST")]
+    #[arg(value_name = "HOST", value_parser = no_url::<String>)]
     host: String,
     /// In a cluster, make one node a new master and move a share of the slots to it; without this all become replicas
     #[arg(long)]
@@ -78,9 +80,9 @@ fn find(ctl: &Ctl, deployment: &Deployment, name: &str) -> Result<Vec<Newcomer>>
                 let address = Address { host: link.ip.to_string(), port: address.port };
                 found.push(Newcomer { address, info: link.info("INFO")? });
             }
-            Err(error) if error.contains("Connection refused") => closed.push(address),
+            Err(error) if *error.kind() == Kind::NotListening => closed.push(address),
             Err(error) => {
-                return Err(format!(
+                return Err(error!(
                     "{error}\nIt needs the deployment's passwords and authority. `redoubtctl init --join` writes them from \
                      `deployment.json`, where `nodes` and `sentinels` are the administrators' passwords: enter those that \
                      you have changed."
@@ -90,7 +92,7 @@ fn find(ctl: &Ctl, deployment: &Deployment, name: &str) -> Result<Vec<Newcomer>>
     }
     let closed = joined(closed, ", ");
     if found.is_empty() {
-        return Err(format!(
+        return Err(error!(
             "Nothing listens at {closed}. Start the new host's programs, or name one as HOST:PORT."
         ));
     }
@@ -134,18 +136,18 @@ impl Newcomer {
         if self.is_sentinel() {
             return match deployment.mode {
                 Mode::Sentinel => membership::view_of(ctl, address, &deployment.name).map(drop).map_err(|error| {
-                    format!(
+                    error!(
                         "{error}\nGive that Sentinel the members' lines about {}, without those of their state. \
                          `redoubtctl init --join` writes such a file.",
                         printable(&deployment.name)
                     )
                 }),
-                _ => Err(format!("{address} is a Sentinel, and no Sentinel watches this deployment.")),
+                _ => Err(error!("{address} is a Sentinel, and no Sentinel watches this deployment.")),
             };
         }
         if (self.info.get("cluster_enabled") == "1") != is_cluster {
             let wanted = if is_cluster { "yes" } else { "no" };
-            return Err(format!(
+            return Err(error!(
                 "Node {address} runs in the other mode. Start it with `cluster-enabled {wanted}`."
             ));
         }
@@ -164,7 +166,7 @@ impl Newcomer {
         let Some(master) = model(deployment) else { return Ok(()) };
         let is_loopback = |host: &str| host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
         if !is_cluster && is_loopback(&master.host) && !is_loopback(&address.host) {
-            return Err(format!(
+            return Err(error!(
                 "Node {address} cannot follow {master}, which is a loopback address. Name the master by an address that \
                  other hosts reach."
             ));
@@ -202,12 +204,12 @@ fn demand_login(ctl: &Ctl, link: &Link, master: &Member) -> Result {
     let error = match reply {
         // A node that refuses CONFIG GET may have a password all the same.
         Ok(reply) if is_error(&reply, "NOAUTH") && !config.is_empty() => {
-            format!("{master} asks for a password.")
+            error!("{master} asks for a password.")
         }
         Ok(_) => return Ok(()),
         Err(error) => error,
     };
-    Err(format!(
+    Err(error!(
         "{error}\nThat was the login of {}. Give it the members' `masteruser` and `masterauth`.",
         link.address
     ))
@@ -240,20 +242,20 @@ fn begin(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer], steps: Vec<
 /// Refuses a node that has data, or that belongs to other nodes.
 fn demand_empty(link: &Link) -> Result {
     let (info, address) = (link.info("INFO")?, &link.address);
-    let has_keys = info.fields().any(|(name, value)| name.starts_with("db") && value.starts_with("keys="));
+    let has_keys = info.databases().next().is_some();
     if info.get("loading") == "1" {
-        return Err(format!(
+        return Err(error!(
             "Node {address} is loading its files, so it may hold data. Run this again when it has."
         ));
     }
     if has_keys || info.number("number_of_libraries").is_some_and(|count| count > 0) {
-        return Err(format!(
+        return Err(error!(
             "Node {address} holds data, which it would lose as a member. If they may go, stop it, move the files in its \
              `dir` away, and start it again."
         ));
     }
     if info.get("role") != "master" || info.get("connected_slaves") != "0" {
-        return Err(format!(
+        return Err(error!(
             "Node {address} has a master or replicas elsewhere. Remove it from that deployment first."
         ));
     }
@@ -264,7 +266,7 @@ fn demand_empty(link: &Link) -> Result {
 fn join_sentinels(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer]) -> Result<bool> {
     let master = deployment.master_of(0);
     if !master.member.answers() || !master.acts_as_master() {
-        return Err(format!("The master {} does not work. See `redoubtctl status` first.", master.member));
+        return Err(error!("The master {} does not work. See `redoubtctl status` first.", master.member));
     }
     let (sentinels, nodes): (Vec<&Newcomer>, Vec<_>) =
         newcomers.iter().partition(|newcomer| newcomer.is_sentinel());
@@ -373,12 +375,13 @@ fn join_cluster(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer], as_s
     let first = shards
         .first()
         .ok_or("No master serves slots. A new cluster is made with `redoubtctl cluster create`.")?;
-    let entry = deployment.master_of(*first).member.to_string();
+    let entry = &deployment.master_of(*first).member.address;
     let mut waiting: Vec<&Newcomer> = newcomers.iter().filter(|node| !node.has_role(deployment)).collect();
-    // Each step has its sentence, and the command line of a cluster verb.
-    let mut steps: Vec<(String, Vec<String>)> = Vec::new();
-    let mut step =
-        |text: String, words: &[&str]| steps.push((text, words.iter().map(|word| (*word).into()).collect()));
+    // Each step has its sentence, and the verb that takes it.
+    let mut steps: Vec<(String, Verb)> = Vec::new();
+    let add_replica = |node: &Address, master: &Address| {
+        (format!("Make {node} a replica of {master}."), Verb::add_node(node, entry, Some(master)))
+    };
     if as_shard {
         let owner =
             newcomers.iter().find(|node| node.has_role(deployment) && node.info.get("role") == "master");
@@ -391,7 +394,7 @@ fn join_cluster(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer], as_s
         let master = match owner {
             Some(owner) => {
                 waiting.retain(|node| node.address != owner.address);
-                owner.address.to_string()
+                &owner.address
             }
             None if waiting.is_empty() => {
                 return Err(
@@ -400,19 +403,13 @@ fn join_cluster(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer], as_s
                 );
             }
             None => {
-                let master = waiting.remove(0).address.to_string();
-                step(format!("Add {master} as a master."), &["add-node", &master, &entry]);
+                let master = &waiting.remove(0).address;
+                steps.push((format!("Add {master} as a master."), Verb::add_node(master, entry, None)));
                 master
             }
         };
-        for node in waiting.drain(..).map(|node| node.address.to_string()) {
-            let words = ["add-node", &node, &entry, "--replica", "--master-id", &master];
-            step(format!("Make {node} a replica of {master}."), &words);
-        }
-        step(
-            "Give all masters equal shares of the slots.".into(),
-            &["rebalance", &entry, "--use-empty-masters"],
-        );
+        steps.extend(waiting.drain(..).map(|node| add_replica(&node.address, master)));
+        steps.push(("Give all masters equal shares of the slots.".into(), Verb::share_slots(entry)));
     }
     let hosts_of = |shard: &usize| {
         let working = deployment.nodes.iter().filter(|node| node.shard == *shard && node.member.answers());
@@ -424,10 +421,7 @@ fn join_cluster(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer], as_s
         let need = |at: &usize| (hosts[*at].len(), hosts[*at].contains(&host));
         let neediest = (0..shards.len()).min_by_key(need).unwrap_or(0);
         hosts[neediest].push(host);
-        let (node, master) =
-            (node.address.to_string(), deployment.master_of(shards[neediest]).member.to_string());
-        let words = ["add-node", &node, &entry, "--replica", "--master-id", &master];
-        step(format!("Make {node} a replica of {master}."), &words);
+        steps.push(add_replica(&node.address, &deployment.master_of(shards[neediest]).member.address));
     }
     let spreading =
         "If the loss of one host would then stop the cluster, spread masters and replicas over the hosts.";
@@ -435,14 +429,14 @@ fn join_cluster(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer], as_s
     if !begin(ctl, deployment, newcomers, texts)? {
         return Ok(false);
     }
-    for (_, words) in &steps {
-        ctl.cluster_verb(words)?;
+    for (_, verb) in steps {
+        ctl.cluster_verb(verb)?;
     }
     newcomers.iter().try_for_each(|node| until_copied(ctl, &node.address))?;
     let now = ctl.survey()?;
     let losses = now.losses();
     if now.hosts().iter().any(|host| !losses.of_host(host).is_harmless()) {
-        ctl.cluster_verb(&["rebalance", &entry, "--spread-only"])?;
+        ctl.cluster_verb(Verb::spread(entry))?;
     }
     Ok(true)
 }

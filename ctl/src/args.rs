@@ -1,10 +1,10 @@
 //! The command line: the list of verbs, and the options of all of them. Each verb's file has its own arguments.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
 
-use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
-use redoubt_admin::tls::TlsFlags;
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use redoubt_admin::cluster;
+use redoubt_admin::options::{Options, Target};
 
 const AFTER_HELP: &str = "\
 ADDRESS is any member: HOST:PORT, redis://[USER[:PASSWORD]@]HOST[:PORT], or rediss://… for TLS. Without it, the members
@@ -103,62 +103,9 @@ pub enum Verb {
     /// Restart or upgrade all members, one at a time
     Restart(crate::maintenance::restart::Arguments),
 
-    /// Make, check, fix and reshape a cluster: see `redoubtctl cluster --help`
-    Cluster {
-        #[arg(value_name = "VERB", trailing_var_arg = true, allow_hyphen_values = true)]
-        words: Vec<String>,
-    },
-}
-
-// The first argument of every verb that works on a deployment.
-#[derive(Debug, Args)]
-pub struct Target {
-    /// Any node or Sentinel of the deployment
-    #[arg(value_name = "ADDRESS", env = "REDOUBTCTL_ADDRESS", hide_env_values = true)]
-    pub address: Option<String>,
-}
-
-#[derive(Debug, Args)]
-#[command(next_help_heading = "Options of all verbs")]
-pub struct Options {
-    /// The file with addresses, passwords and certificates [default: ~/.config/redoubtctl.conf, or
-    /// /etc/redoubt/redoubtctl.conf]
-    #[arg(long, global = true, value_name = "FILE", env = "REDOUBTCTL_CONFIG")]
-    pub config: Option<PathBuf>,
-    /// The master's name, if the Sentinels watch several
-    #[arg(long, global = true, value_name = "NAME")]
-    pub master_name: Option<String>,
-    /// The user to log in as
-    #[arg(long, global = true)]
-    pub user: Option<String>,
-    /// The password, which other users of this machine can then see
-    #[arg(short = 'a', long, global = true, env = "REDISCLI_AUTH", hide_env_values = true)]
-    pub pass: Option<String>,
-    /// Ask for the password
-    #[arg(long, global = true)]
-    pub askpass: bool,
-    /// The user on the Sentinels, if they have a password of their own
-    #[arg(long, global = true, value_name = "USER")]
-    pub sentinel_user: Option<String>,
-    /// Carry out the plan without asking
-    #[arg(short, long, global = true)]
-    pub yes: bool,
-    /// Show the plan and change nothing
-    #[arg(long, global = true)]
-    pub dry_run: bool,
-    /// Print the result as one JSON object; all other text goes to standard error
-    #[arg(long, global = true)]
-    pub json: bool,
-    /// The longest wait for a step that makes no progress
-    #[arg(long = "timeout", global = true, value_name = "TIME")]
-    #[arg(default_value = "60s", value_parser = crate::span::timeout)]
-    pub timeout_ms: u64,
-    /// A member counts as down if it is silent for this long after the others have answered
-    #[arg(long = "probe-timeout", global = true, value_name = "TIME", env = "REDOUBTCTL_PROBE_TIMEOUT")]
-    #[arg(default_value = "800ms", value_parser = crate::span::timeout)]
-    pub probe_timeout_ms: u64,
-    #[command(flatten)]
-    pub tls: TlsFlags,
+    /// Make, check, fix and reshape a cluster, as redis-cli --cluster does
+    #[command(subcommand, version, after_help = cluster::AFTER_HELP)]
+    Cluster(cluster::Verb),
 }
 
 #[cfg(test)]

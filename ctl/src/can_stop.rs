@@ -1,11 +1,11 @@
 //! `can-stop`: whether the deployment would go on, with its data, if a host went away now.
 
-use redoubt_admin::Result;
 use redoubt_admin::deployment::findings::Gravity;
 use redoubt_admin::deployment::{Absence, Deployment, Member};
+use redoubt_admin::options::{Target, no_url};
 use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::{Error, Result};
 
-use crate::args::Target;
 use crate::ctl::Ctl;
 
 #[derive(Debug, clap::Args)]
@@ -14,7 +14,7 @@ pub struct Arguments {
     #[command(flatten)]
     pub target: Target,
     /// A host, or HOST:PORT for one member
-    #[arg(value_name = "HOST")]
+    #[arg(value_name = "HOST", value_parser = no_url::<String>)]
     host: String,
 }
 
@@ -23,7 +23,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     let leaving = deployment.named(host)?;
     ctl.out.record("members", leaving.iter().map(ToString::to_string).collect::<Vec<_>>());
     if let Some(why) = obstacle(&deployment, &leaving) {
-        return Err(ctl.answer_no(format_args!("{host} must not stop now. {}", printable(&why))));
+        return Err(Error::no(format_args!("{host} must not stop now. {}", printable(&why))));
     }
     ctl.out.say(format_args!("[OK] {host} may stop."));
     crate::status::other_masters(&deployment).inspect(|note| ctl.out.say(note));

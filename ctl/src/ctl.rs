@@ -1,22 +1,18 @@
 //! The tools of every verb: access to the deployment, surveys, plans, and waits for a condition.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::ops::Deref;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use redoubt_admin::access::Access;
 use redoubt_admin::deployment::survey::{Entry, survey};
 use redoubt_admin::deployment::{Deployment, Member};
-use redoubt_admin::link::{Link, Login};
-use redoubt_admin::terminal::{Terminal, warn_of_visible_password};
+use redoubt_admin::link::Link;
+use redoubt_admin::options::{Options, Target};
 use redoubt_admin::{Admin, Result};
 
-use crate::access::Access;
-use crate::args::{Options, Target};
-
-/// The exit code of a verb that did its work, and whose answer is no.
-const ANSWER_IS_NO: u8 = 3;
 /// A survey asks every member several questions, so a wait does not repeat it more often than this.
 const SURVEY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -24,10 +20,10 @@ const SURVEY_PAUSE: Duration = Duration::from_millis(100);
 pub struct Ctl {
     admin: Admin,
     pub options: Options,
+    /// The members at which the next survey begins.
     entry: RefCell<Entry>,
     /// The file that addresses and passwords were read from.
     pub file: Option<PathBuf>,
-    answer_is_no: Cell<bool>,
 }
 
 impl Deref for Ctl {
@@ -40,34 +36,15 @@ impl Deref for Ctl {
 
 impl Ctl {
     pub fn new(options: Options) -> Ctl {
-        warn_of_visible_password(options.pass.as_deref());
-        let admin = Admin {
-            out: Terminal::new(options.json, options.yes, false),
-            login: Login::default(),
-            sentinel_login: None,
-            tls: None,
-            timeout: Duration::from_millis(options.timeout_ms),
-            dry_run: options.dry_run,
-        };
-        Ctl { admin, options, entry: RefCell::default(), file: None, answer_is_no: Cell::new(false) }
+        Ctl { admin: Admin::new(&options), options, entry: RefCell::default(), file: None }
     }
 
     /// Settles the addresses, logins and certificates with which the verb reaches `target`.
     pub fn at(&mut self, target: &Target) -> Result<&Ctl> {
-        let options = &self.options;
-        let access = Access::from_options(options, target.address.as_deref())?;
-        self.admin.login = self.admin.out.login(access.login.user, access.login.password, options.askpass)?;
-        let Login { user, password } = access.sentinel_login;
-        if user.is_some() || password.is_some() {
-            self.admin.sentinel_login = Some(self.admin.out.login(user, password, false)?);
-        }
-        self.admin.tls = access.tls.load()?;
-        self.entry.replace(Entry {
-            addresses: access.addresses,
-            master_name: access.master_name,
-            silence: Duration::from_millis(options.probe_timeout_ms),
-        });
-        self.file = access.file;
+        let access = Access::from_options(&self.options, target.address.as_deref())?;
+        self.file.clone_from(&access.file);
+        self.admin.enter(access, self.options.askpass)?;
+        self.entry.replace(self.admin.entry.clone());
         Ok(self)
     }
 
@@ -115,22 +92,14 @@ impl Ctl {
         self.wait(|| {
             let found = match self.survey() {
                 Ok(deployment) => obstacle(last.insert(deployment)),
-                Err(error) => Some(error),
+                Err(error) => Some(error.to_string()),
             };
             Ok(found.inspect(|_| std::thread::sleep(SURVEY_PAUSE)))
         })?;
         last.ok_or_else(|| "The deployment was never surveyed.".into())
     }
 
-    /// The error with which a verb ends if it did its work and the answer is no. The exit code tells the two apart.
-    pub fn answer_no(&self, why: impl std::fmt::Display) -> String {
-        self.answer_is_no.set(true);
-        format!("*** {why}")
-    }
-
     pub fn finish(self, result: Result) -> ExitCode {
-        let is_no = result.is_err() && self.answer_is_no.get();
-        let code = self.admin.out.finish(result);
-        if is_no { ExitCode::from(ANSWER_IS_NO) } else { code }
+        self.admin.out.finish(result)
     }
 }

@@ -3,7 +3,6 @@
 //! It has no state of its own and no agent on the hosts. Every verb surveys the deployment, makes a plan from what it
 //! found, prints that, and then takes the steps that are still missing. So a verb that was killed can be run again.
 
-mod access;
 mod add;
 mod args;
 mod backup;
@@ -20,7 +19,7 @@ mod remove;
 mod restore;
 mod settings;
 mod sides;
-mod span;
+
 mod status;
 mod table;
 mod verify;
@@ -30,24 +29,25 @@ use std::process::ExitCode;
 
 use args::{Cli, Verb};
 use ctl::Ctl;
-use redoubt_admin::Result;
+use redoubt_admin::access::Access;
+use redoubt_admin::{Result, cluster, options, span};
 
 fn main() -> ExitCode {
     let mut words: Vec<OsString> = std::env::args_os().collect();
-    // The cluster's verbs have a command line of their own, which is redis-cli's.
-    if words.get(1).is_some_and(|word| word == "cluster")
-        && let Some(code) = redoubt_admin::cluster::run_with(words.iter().cloned(), access::from_default_file)
-    {
-        return code;
+    match words.get(1).is_some_and(|word| word == "cluster") {
+        true => words = cluster::flag_each_weight(&words),
+        false => settings::user::shield_rules(&mut words),
     }
-    settings::user::shield_rules(&mut words);
     if let [_, verb, share] = &words[..]
         && verb == "write-pages"
     {
         return pages::write(share.as_ref());
     }
-    let Cli { verb, options } = Cli::read(&words).unwrap_or_else(|error| error.exit());
+    let Cli { verb, options } = Cli::read(&words).unwrap_or_else(|error| options::exit_with(&error));
     redoubt_net::open_files::raise_to(redoubt_admin::OPEN_FILES);
+    if let Verb::Cluster(verb) = verb {
+        return cluster::run_verb(verb, options, Access::load);
+    }
     let mut ctl = Ctl::new(options);
     let result = carry_out(&mut ctl, verb);
     ctl.finish(result)
@@ -55,7 +55,7 @@ fn main() -> ExitCode {
 
 fn carry_out(ctl: &mut Ctl, verb: Verb) -> Result {
     match verb {
-        Verb::Init(args) => init::run(ctl, &args),
+        Verb::Init(args) => Ok(init::run(ctl, &args)?),
         Verb::Add(args) => add::run(ctl.at(&args.target)?, &args),
         Verb::Remove(args) => remove::run(ctl.at(&args.target)?, &args),
 
@@ -80,6 +80,6 @@ fn carry_out(ctl: &mut Ctl, verb: Verb) -> Result {
         Verb::Undrain(args) => maintenance::drain::undrain(ctl.at(&args.target)?, &args),
         Verb::Restart(args) => maintenance::restart::run(ctl.at(&args.target)?, &args),
 
-        Verb::Cluster { .. } => Err("Write `cluster` first, and the options after its verb.".into()),
+        Verb::Cluster(_) => unreachable!("the verbs of a cluster print their errors as redis-cli does"),
     }
 }

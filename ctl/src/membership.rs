@@ -1,10 +1,10 @@
 //! The steps that `add` and `remove` share: the Sentinels' quorum and memory, and the report at the end.
 
-use redoubt_admin::Result;
 use redoubt_admin::deployment::findings::Gravity;
 use redoubt_admin::deployment::{Deployment, Member, Sentinel, address_in, field};
 use redoubt_admin::link::{Address, Link, fields};
 use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::{Result, error};
 
 use crate::ctl::Ctl;
 
@@ -72,7 +72,7 @@ pub fn reset(ctl: &Ctl, deployment: &Deployment, sentinel: &Member, staying: &[&
     if field(&seen, "flags") != "master"
         || address_in(&seen).as_ref() != Some(&deployment.master_of(0).member.address)
     {
-        return Err(format!(
+        return Err(error!(
             "Sentinel {sentinel} has lost or changed its master. Run this again when `status` shows one that works."
         ));
     }

@@ -3,14 +3,15 @@
 //! A node that runs is shut down, since it would otherwise come back by itself or serve old data. No master of slots is
 //! ever removed, so the data always stay with a member that works.
 
-use redoubt_admin::Result;
+use redoubt_admin::cluster::Verb;
 use redoubt_admin::deployment::findings::Gravity;
 use redoubt_admin::deployment::replica::Flaw;
 use redoubt_admin::deployment::{Absence, Deployment, Member, Mode, Node, Sentinel, field};
-use redoubt_admin::link::part;
+use redoubt_admin::info::part;
+use redoubt_admin::options::{Target, no_url};
 use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::{Error, Result};
 
-use crate::args::Target;
 use crate::ctl::Ctl;
 use crate::membership;
 
@@ -24,7 +25,7 @@ pub struct Arguments {
     #[command(flatten)]
     pub target: Target,
     /// A host, HOST:PORT for one member, or the id of a node without an address; several with commas between them
-    #[arg(value_name = "HOST")]
+    #[arg(value_name = "HOST", value_parser = no_url::<String>)]
     host: String,
 }
 
@@ -41,7 +42,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         // `status` shows a node without an address as its id with the port 0.
         removal.leaving.extend(deployment.named(name.strip_suffix(":0").unwrap_or(name))?);
     }
-    removal.demand_safety(ctl, &args.host)?;
+    removal.demand_safety(&args.host)?;
     if !ctl.agree_to(&removal.plan())? {
         return Ok(());
     }
@@ -53,7 +54,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         leaving: deployment.members().filter(|it| removal.leaves(it)).collect(),
         deployment: &deployment,
     };
-    removal.demand_safety(ctl, &args.host)?;
+    removal.demand_safety(&args.host)?;
     // Nodes that joined after another has died never hear of it, and this survey may have begun at one of them.
     for id in ids.iter().filter(|id| deployment.nodes.iter().all(|node| node.id != Some(**id))) {
         removal.forget(ctl, id.as_str())?;
@@ -94,9 +95,9 @@ impl<'a> Removal<'a> {
         membership::quorum(&staying, self.deployment.sentinels.len(), staying.len())
     }
 
-    fn demand_safety(&self, ctl: &Ctl, name: &str) -> Result {
+    fn demand_safety(&self, name: &str) -> Result {
         self.obstacle()
-            .map_or(Ok(()), |why| Err(ctl.answer_no(format_args!("{name} stays. {}", printable(&why)))))
+            .map_or(Ok(()), |why| Err(Error::no(format_args!("{name} stays. {}", printable(&why)))))
     }
 
     fn obstacle(&self) -> Option<String> {
@@ -213,13 +214,13 @@ impl<'a> Removal<'a> {
         for sentinel in self.sentinels(false) {
             steps.push(format!("Make Sentinel {} forget {}.", sentinel.member, joined(&self.leaving, ", ")));
         }
-        steps.iter().map(|step| printable(step)).collect()
+        steps.iter().map(printable).collect()
     }
 
     /// Makes all nodes of a cluster forget one.
     fn forget(&self, ctl: &Ctl, id: &str) -> Result {
         let entry = self.nodes(false).find(|node| node.member.answers()).ok_or("No other node answers.")?;
-        ctl.cluster_verb(&["del-node", &entry.member.to_string(), id])
+        ctl.cluster_verb(Verb::del_node(&entry.member.address, id))
     }
 
     fn leave_cluster(&self, ctl: &Ctl) -> Result {
@@ -248,8 +249,7 @@ impl<'a> Removal<'a> {
         let master = ctl.connect(&deployment.master_of(0).member.address)?;
         ctl.wait(|| {
             let info = master.info("INFO replication")?;
-            let mut lines = info.fields().filter(|(name, _)| name.starts_with("slave")).map(|(_, line)| line);
-            Ok(lines.find_map(|line| {
+            Ok(info.replicas().find_map(|line| {
                 let name = format!("{}:{}", part(line, "ip"), part(line, "port"));
                 let lag = part(line, "lag").parse::<u64>().unwrap_or(0).max(1);
                 let is_leaving = self.leaving.iter().any(|member| member.to_string() == name);

@@ -8,17 +8,17 @@ use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use redoubt_admin::access::Access;
 use redoubt_admin::deployment::survey::{Entry, survey};
 use redoubt_admin::deployment::{Deployment, Mode, address_in, field};
 use redoubt_admin::link::{Address, Fields, Link, Login, fields, is_error, text};
 use redoubt_admin::terminal::{Terminal, joined, printable};
-use redoubt_admin::{Admin, Result};
+use redoubt_admin::{Admin, Error, Result, error};
 use redoubt_net::tls::Certificates;
 use redoubt_wire::resp::value::Value;
 use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::SLOT_COUNT;
 
-use crate::access::Access;
 use crate::ctl::Ctl;
 
 /// The text that `--help` of such a verb ends with.
@@ -140,9 +140,9 @@ impl Side {
             tls: self.tls.clone(),
             timeout: self.timeout,
             dry_run: false,
+            entry: self.known().entry.clone(),
         };
-        let entry = self.known().entry.clone();
-        survey(&admin, &entry)
+        survey(&admin, &admin.entry)
     }
 
     /// Asks one member where the masters are now. Each call begins with another member, so a caller that finds the
@@ -173,10 +173,10 @@ impl Side {
                     (known.entry.addresses, known.mode) = (next, Some(masters.mode));
                     return Ok(masters);
                 }
-                Err(error) => errors.push(printable(&error)),
+                Err(error) => errors.push(error.reword(printable)),
             }
         }
-        Err(joined(errors.iter().take(5), "\n"))
+        Err(Error::all(errors.into_iter().take(5)))
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
@@ -208,7 +208,7 @@ impl Side {
             (None | Some(Mode::Standalone), Mode::Standalone) => {
                 Ok((Masters::one(mode, address), Vec::new()))
             }
-            _ => Err(format!("{address} is not the kind of member that names the masters of {}.", self.name)),
+            _ => Err(error!("{address} is not the kind of member that names the masters of {}.", self.name)),
         }
     }
 
@@ -221,7 +221,7 @@ impl Side {
         let fits = |master: &&Fields| wanted.as_ref().is_none_or(|name| name == field(master, "name"));
         let [master] = watched.iter().filter(fits).collect::<Vec<_>>()[..] else {
             let names = joined(watched.iter().map(|master| field(master, "name")), ", ");
-            return Err(format!(
+            return Err(error!(
                 "Sentinel {sentinel} watches these masters: {names}. Choose one with --master-name, or with \
                  `master-name` in the file."
             ));
@@ -291,7 +291,7 @@ impl Masters {
             }
         }
         if all.is_empty() {
-            return Err(format!(
+            return Err(error!(
                 "Node {asked} is in a cluster without slots. See `redoubtctl cluster create`."
             ));
         }
@@ -308,7 +308,7 @@ impl Masters {
 fn introduce(link: &Link) -> Result<(Mode, bool)> {
     let hello = link.try_call("HELLO 2")?;
     if is_error(&hello, "NOAUTH") {
-        return Err(format!("{} asks for a password. Pass it: see --help.", link.address));
+        return Err(error!("{} asks for a password. Pass it: see --help.", link.address));
     }
     let (mode, role) = if hello.error_text().is_none() {
         let hello = fields(&hello);
@@ -344,7 +344,7 @@ fn access_to(ctl: &Ctl, text: Option<&str>) -> Result<Access> {
     };
     let access = Access::load(Some(Path::new(file)))?;
     match access.addresses.is_empty() {
-        true => Err(format!("{file} names no member. Write `address HOST:PORT` into it.")),
+        true => Err(error!("{file} names no member. Write `address HOST:PORT` into it.")),
         false => Ok(access),
     }
 }

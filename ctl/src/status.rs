@@ -3,14 +3,14 @@
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
-use redoubt_admin::Result;
 use redoubt_admin::deployment::findings::{Finding, Gravity};
 use redoubt_admin::deployment::replica::Flaw;
 use redoubt_admin::deployment::{Absence, Deployment, Member, Mode, Node};
+use redoubt_admin::options::Target;
 use redoubt_admin::terminal::printable;
+use redoubt_admin::{Error, Result};
 use serde_json::{Value, json};
 
-use crate::args::Target;
 use crate::ctl::Ctl;
 use crate::table::{size, table};
 
@@ -40,8 +40,8 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         as_text(&deployment, &findings).lines().for_each(|line| ctl.out.say(line));
     }
     match findings.first() {
-        Some(worst) if worst.gravity == Gravity::Outage => Err(ctl.answer_no("Clients are refused.")),
-        Some(_) if args.strict => Err(ctl.answer_no("There are findings (--strict).")),
+        Some(worst) if worst.gravity == Gravity::Outage => Err(Error::no("Clients are refused.")),
+        Some(_) if args.strict => Err(Error::no("There are findings (--strict).")),
         _ if deployment
             .masters()
             .any(|master| matches!(master.member.absence, Some(Absence::Refused(_)))) =>
@@ -61,7 +61,7 @@ fn watch(ctl: &Ctl, first: Deployment) -> Result {
                 Value::from_iter(as_json(&deployment, &findings)).to_string()
             }
             (Ok((findings, deployment)), false) => as_text(&deployment, &findings),
-            (Err(error), true) => json!({"error": error}).to_string(),
+            (Err(error), true) => json!({"error": error.to_string()}).to_string(),
             (Err(error), false) => format!("[ERR] {}\n", printable(&error)),
         };
         if !ctl.out.is_json() && std::io::stdout().is_terminal() {

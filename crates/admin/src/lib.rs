@@ -3,16 +3,27 @@
 //! [`deployment`] surveys a deployment of either mode and judges it. [`cluster`] has the verbs that create and reshape
 //! a cluster. [`backup`] writes and reads backups. They, and the verbs of `redoubtctl`, reach members and the user through [`Admin`].
 
+pub mod access;
 pub mod backup;
 pub mod cluster;
 pub mod deployment;
+mod error;
+pub mod info;
 pub mod link;
+pub mod nodes;
+pub mod options;
+pub mod span;
+pub mod sync;
 pub mod terminal;
 pub mod tls;
 
 use std::time::{Duration, Instant};
 
+use access::Access;
+use deployment::survey::Entry;
+pub use error::{Error, Kind, Result};
 use link::{Address, Link, Login};
+use options::Options;
 use redoubt_net::tls::Certificates;
 use terminal::Terminal;
 
@@ -21,9 +32,6 @@ const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 /// The number of open files needed: a backup of the largest cluster has two connections and a file for each master.
 pub const OPEN_FILES: u64 = 1 << 16;
-
-/// An error is the text that the user reads: what went wrong, where, and what to do.
-pub type Result<T = ()> = std::result::Result<T, String>;
 
 /// The state that all verbs share.
 pub struct Admin {
@@ -39,9 +47,40 @@ pub struct Admin {
     pub timeout: Duration,
     /// With `--dry-run` a verb shows its plan and changes nothing.
     pub dry_run: bool,
+    /// The members to ask for the others.
+    pub entry: Entry,
 }
 
 impl Admin {
+    /// The state of a verb with these options, which has no login and knows no member yet.
+    pub fn new(options: &Options) -> Admin {
+        if !options.no_auth_warning {
+            terminal::warn_of_visible_password(options.pass.as_deref());
+        }
+        Admin {
+            out: Terminal::new(options.json, options.yes, options.verbose),
+            login: Login::default(),
+            sentinel_login: None,
+            tls: None,
+            timeout: Duration::from_millis(options.timeout_ms),
+            dry_run: options.dry_run,
+            entry: Entry { silence: Duration::from_millis(options.probe_timeout_ms), ..Entry::default() },
+        }
+    }
+
+    /// Takes the addresses, logins and certificates of a deployment. With `ask`, the user types the password.
+    pub fn enter(&mut self, access: Access, ask: bool) -> Result {
+        self.tls = access.tls.load()?;
+        self.login = self.out.login(access.login.user, access.login.password, ask)?;
+        let Login { user, password } = access.sentinel_login;
+        if user.is_some() || password.is_some() {
+            self.sentinel_login = Some(self.out.login(user, password, false)?);
+        }
+        self.entry.addresses = access.addresses;
+        self.entry.master_name = access.master_name;
+        Ok(())
+    }
+
     /// Connects to a Sentinel and logs in.
     pub fn connect_sentinel(&self, address: &Address) -> Result<Link> {
         let login = self.sentinel_login.as_ref().unwrap_or(&self.login);
@@ -86,7 +125,7 @@ impl Admin {
                 (last, since) = (what, Instant::now());
             }
             if since.elapsed() > self.timeout || start.elapsed() > limit {
-                return Err(format!("Gave up after {:.0?} (--timeout): {last}", start.elapsed()));
+                return Err(error!("Gave up after {:.0?} (--timeout): {last}", start.elapsed()));
             }
             std::thread::sleep(pause);
             pause = (pause * 5 / 4).min(LONGEST_PAUSE);

@@ -13,7 +13,8 @@ use redoubt_net::tls::Certificates;
 use redoubt_net::values::Limits;
 use redoubt_wire::resp::value::{Value, encode_command};
 
-use crate::{Result, tls};
+use crate::info::Info;
+use crate::{Error, Kind, Result, error, tls};
 
 /// The timeout for connecting. It is short, so that a dead host does not hold up the survey of the others for long.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,7 +33,7 @@ pub struct Address {
 }
 
 impl FromStr for Address {
-    type Err = String;
+    type Err = Error;
 
     /// Reads `host:port`, `[::1]:port`, and `host:port@bus` as CLUSTER NODES shows it.
     fn from_str(word: &str) -> Result<Address> {
@@ -40,11 +41,10 @@ impl FromStr for Address {
             let (host, port) = word.split('@').next()?.rsplit_once(':')?;
             let address =
                 Address { host: host.trim_matches(['[', ']']).to_owned(), port: port.parse().ok()? };
-            (!address.host.is_empty() && address.port != 0).then_some(address)
+            (!address.host.is_empty() && !address.host.contains('/') && address.port != 0).then_some(address)
         };
-        read().ok_or_else(|| {
-            format!("Invalid address format: {word}. Write HOST:PORT, such as 127.0.0.1:7000.")
-        })
+        read()
+            .ok_or_else(|| error!("Invalid address format: {word}. Write HOST:PORT, such as 127.0.0.1:7000."))
     }
 }
 
@@ -147,10 +147,13 @@ impl Link {
     ) -> Result<Link> {
         if address.port == 0 {
             let kind = if tls.is_some() { "TLS" } else { "plain connections" };
-            return Err(format!("A node on {} has no port for {kind}: see --tls.", address.host));
+            return Err(error!("A node on {} has no port for {kind}: see --tls.", address.host));
         }
         let (stream, ip) = dial(address, tls, timeout).map_err(|error| {
-            format!("Could not connect to Redis at {address}: {error}{}", flags_for(&error, tls.is_some()))
+            let kind =
+                if error.kind() == ErrorKind::ConnectionRefused { Kind::NotListening } else { Kind::Other };
+            let flags = flags_for(&error, tls.is_some());
+            Error::new(kind, format_args!("Could not connect to Redis at {address}: {error}{flags}"))
         })?;
         let may_want_tls = Cell::new(tls.is_none());
         let link = Link { address: address.clone(), ip, stream: RefCell::new(Some(stream)), may_want_tls };
@@ -192,7 +195,7 @@ impl Link {
         let receive = |stream: &mut Connection| (0..batch.count).map(|_| Ok(stream.receive()?)).collect();
         let replies: Result<Vec<Value>> = self.send(batch).and_then(|()| self.with_stream(receive));
         if self.may_want_tls.take() && replies.is_err() && self.speaks_tls() {
-            return Err(format!(
+            return Err(error!(
                 "Node {} speaks TLS on this port. Pass --tls and --cacert: see --help.",
                 self.address
             ));
@@ -237,7 +240,8 @@ impl Link {
             return Ok(reply);
         }
         let hint = if is_error(&reply, "NOAUTH") { " Pass the password: see --help." } else { "" };
-        Err(format!("Node {} replied with error: {}{hint}", self.address, text(&reply)))
+        let said = format!("Node {} replied with error: {}{hint}", self.address, text(&reply));
+        Err(Error::new(Kind::Reply(text(&reply)), said))
     }
 
     /// Runs a command whose reply is a non-negative number.
@@ -248,7 +252,7 @@ impl Link {
     /// Reads a reply that must be a non-negative number.
     pub fn number(&self, reply: &Value) -> Result<u64> {
         let number = reply.as_integer().and_then(|number| number.try_into().ok());
-        number.ok_or_else(|| format!("Node {} replied {reply:?} where a number is due.", self.address))
+        number.ok_or_else(|| error!("Node {} replied {reply:?} where a number is due.", self.address))
     }
 
     /// Runs INFO or CLUSTER INFO, and returns its reply.
@@ -268,53 +272,25 @@ impl Link {
         Ok(self.count("DBSIZE")? + others.iter().map(|(_, keys)| keys).sum::<u64>())
     }
 
+    /// Runs one step of SCAN in the selected database. Returns the next cursor, or `None` after the last step.
+    pub fn scan(&self, cursor: &str) -> Result<(Option<String>, Vec<Vec<u8>>)> {
+        let reply = self.call_words(&[b"SCAN", cursor.as_bytes(), b"COUNT", b"2000"])?;
+        let Some([next, keys]) = reply.as_slice() else {
+            return Err(error!("Node {} replied to SCAN with no keys.", self.address));
+        };
+        let keys = strings(keys).into_iter().map(<[u8]>::to_vec).collect();
+        Ok((Some(text(next)).filter(|next| next != "0"), keys))
+    }
+
     /// Runs `work` with database `db` selected. Before and after it, the link is in database 0.
     pub fn in_database<T>(&self, db: u32, work: impl FnOnce() -> Result<T>) -> Result<T> {
         if db == 0 {
             return work();
         }
-        self.call(format!("SELECT {db}")).map_err(|error| format!("Cannot select database {db}. {error}"))?;
+        self.call(format!("SELECT {db}"))
+            .map_err(|error| error.reword(|why| format!("Cannot select database {db}. {why}")))?;
         let (done, back) = (work(), self.call("SELECT 0"));
         done.and_then(|done| back.map(|_| done))
-    }
-}
-
-/// An INFO reply: lines of the form `name:value`.
-#[derive(Clone, Debug, Default)]
-pub struct Info(pub String);
-
-impl Info {
-    /// The value of an INFO field; empty if there is none.
-    pub fn get(&self, name: &str) -> &str {
-        self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap_or_default()
-    }
-
-    /// The value of a numeric INFO field.
-    pub fn number(&self, name: &str) -> Option<u64> {
-        self.get(name).parse().ok()
-    }
-
-    /// All INFO fields, each as its name and its value.
-    pub fn fields(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.0.lines().filter_map(|line| line.split_once(':'))
-    }
-
-    /// Whether the node knows of an in-sync set, or asks for one.
-    pub fn wants_set(&self) -> bool {
-        !matches!(self.get("insync_state"), "" | "off") || !self.get("insync_wanted").is_empty()
-    }
-
-    /// Whether the value of any INFO field contains `part`.
-    pub fn mentions(&self, part: &str) -> bool {
-        self.0.contains(part)
-    }
-
-    /// The databases other than 0 that hold keys, in order, each with the number of its keys.
-    pub fn other_databases(&self) -> Vec<(u32, u64)> {
-        let database = |(name, value): (&str, &str)| {
-            Some((name.strip_prefix("db")?.parse().ok()?, part(value, "keys").parse().ok()?))
-        };
-        self.fields().filter_map(database).filter(|(db, _)| *db != 0).collect()
     }
 }
 
@@ -344,11 +320,6 @@ pub fn users(reply: &Value) -> Option<Fields> {
         Some((name.to_owned(), rules.to_owned()))
     };
     Some(reply.as_slice()?.iter().filter_map(user).collect())
-}
-
-/// One part of an INFO value of the form `name=value,name=value`; empty if there is none.
-pub fn part<'a>(value: &'a str, name: &str) -> &'a str {
-    value.split(',').find_map(|part| part.strip_prefix(name)?.strip_prefix('=')).unwrap_or_default()
 }
 
 /// The strings of an array reply.

@@ -13,8 +13,8 @@ use indicatif::{ProgressBar, ProgressFinish, ProgressStyle, WeakProgressBar};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use crate::Result;
 use crate::link::Login;
+use crate::{Error, Kind, Result, error};
 
 /// The terminal on which a verb prints its output and prompts the user.
 pub struct Terminal {
@@ -104,14 +104,14 @@ impl Terminal {
         if answer.is_none() || !io::stdin().is_terminal() {
             self.write(self.json, "\n");
         }
-        answer.ok_or_else(|| format!("Standard input has no answer. In a script, pass {flag}."))
+        answer.ok_or_else(|| error!("Standard input has no answer. In a script, pass {flag}."))
     }
 
     /// Fails unless the user answers `yes`.
     pub fn confirm(&self, question: &str) -> Result {
         match self.yes || self.ask(question, "--yes")? == "yes" {
             true => Ok(()),
-            false => Err("*** Aborting: the answer was not 'yes'.".into()),
+            false => Err(Error::refused("Aborting: the answer was not 'yes'.")),
         }
     }
 
@@ -128,7 +128,7 @@ impl Terminal {
             Some(self.read_line(QUESTION, "the password")?)
         };
         match (user, password) {
-            (Some(user), None) => Err(format!("User {user} needs a password: see --help.")),
+            (Some(user), None) => Err(error!("User {user} needs a password: see --help.")),
             (user, password) => Ok(Login { user, password }),
         }
     }
@@ -164,11 +164,10 @@ impl Terminal {
     fn finish_on(self, stderr: bool, result: Result) -> ExitCode {
         self.record("ok", result.is_ok());
         if let Err(error) = &result {
-            self.record("error", error.trim_start_matches("*** "));
-            self.say_on(
-                stderr,
-                format_args!("{}{error}", if error.starts_with("***") { "" } else { "[ERR] " }),
-            );
+            let text = without_passwords(&error.to_string());
+            let mark = if matches!(error.kind(), Kind::No | Kind::Refused) { "***" } else { "[ERR]" };
+            self.say_on(stderr, format_args!("{mark} {text}"));
+            self.record("error", text);
         }
         if self.json
             && let Err(error) = writeln!(io::stdout(), "{:#}", Value::Object(self.result.take()))
@@ -177,15 +176,27 @@ impl Terminal {
             self.say(format_args!("[ERR] Cannot write to standard output: {error}"));
             return ExitCode::FAILURE;
         }
-        if result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+        result.map_or_else(|error| error.exit_code().into(), |()| ExitCode::SUCCESS)
     }
 }
 
 /// Makes a member's text safe for a terminal: control characters become their escapes.
-pub fn printable(text: &str) -> String {
+pub fn printable(text: &(impl Display + ?Sized)) -> String {
+    let text = text.to_string();
     let mut shown = String::with_capacity(text.len());
     text.chars().for_each(|c| if c.is_control() { shown.extend(c.escape_default()) } else { shown.push(c) });
     shown
+}
+
+/// Replaces the login of each URL in a text that repeats what the user has typed.
+pub fn without_passwords(text: &str) -> String {
+    let hide =
+        |word: &str| match word.split_once("://").and_then(|(to, rest)| Some((to, rest.rsplit_once('@')?.1)))
+        {
+            Some((scheme, place)) => format!("{scheme}://…@{place}"),
+            None => word.to_owned(),
+        };
+    text.split_inclusive(char::is_whitespace).map(hide).collect()
 }
 
 /// Joins the items with `separator`.

@@ -1,13 +1,12 @@
 //! The TLS flags, which are redis-cli's, and the certificates that they name.
 
+use crate::{Error, Result, error};
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
 use clap::Args;
 use redoubt_net::tls::{Certificates, Purpose, Settings, SetupError};
 use redoubt_wire::secret::Secret;
-
-use crate::Result;
 
 /// The environment variable with the passphrase of `--key`. A flag would show it to other users.
 const PASSPHRASE: &str = "REDOUBT_TLS_KEY_PASS";
@@ -44,6 +43,9 @@ pub struct TlsFlags {
     /// The host name to ask the nodes for
     #[arg(long, global = true, value_name = "HOST")]
     pub sni: Option<String>,
+    /// Log in only at servers whose certificate has this name, as members do; may be repeated
+    #[arg(long, global = true, value_name = "NAME")]
+    pub expected_peer_name: Vec<String>,
     /// Accept any certificate
     #[arg(long, global = true)]
     pub insecure: bool,
@@ -62,8 +64,16 @@ impl TlsFlags {
         if !self.tls && !defaults.tls {
             return self;
         }
+        // The name belongs to the authority, and says nothing about the servers of another one.
+        let has_own_authority = self.cacert.is_some() || self.cacertdir.is_some();
+        let has_own_name = has_own_authority || !self.expected_peer_name.is_empty();
         TlsFlags {
             tls: true,
+            expected_peer_name: if has_own_name {
+                self.expected_peer_name
+            } else {
+                defaults.expected_peer_name
+            },
             cacert: self.cacert.or(defaults.cacert),
             cacertdir: self.cacertdir.or(defaults.cacertdir),
             cert: self.cert.or(defaults.cert),
@@ -81,6 +91,7 @@ impl TlsFlags {
             cert_file: self.cert,
             key_file: self.key,
             server_name: self.sni,
+            expected_peer_name: self.expected_peer_name,
             insecure: self.insecure,
             ciphers: self.tls_ciphers.unwrap_or_default(),
             ciphersuites: self.tls_ciphersuites.unwrap_or_default(),
@@ -107,10 +118,10 @@ pub fn for_probing() -> Option<Certificates> {
 }
 
 /// The text of a TLS setup error, with flags instead of directive names.
-fn in_flags(SetupError { directive, why }: SetupError) -> String {
+fn in_flags(SetupError { directive, why }: SetupError) -> Error {
     let flag = FLAGS.iter().find(|(name, _)| *name == directive).map(|(_, flag)| (*flag).to_owned());
     let why = FLAGS.iter().fold(why, |why, (name, flag)| why.replace(name, flag));
-    format!("{}: {why}", flag.unwrap_or_else(|| format!("--{directive}")))
+    error!("{}: {why}", flag.unwrap_or_else(|| format!("--{directive}")))
 }
 
 #[cfg(test)]
@@ -129,7 +140,7 @@ mod tests {
         ] {
             let line = format!("redoubt-node cluster check a:1 {flags}");
             let cli = parse(line.split(' ').map(Into::into).collect()).unwrap().unwrap();
-            let error = cli.tls.load().unwrap_err();
+            let error = cli.options.tls.load().unwrap_err().to_string();
             assert!(
                 error.starts_with(start) && !error.contains("-file") && !error.contains("-dir"),
                 "{error}"

@@ -10,10 +10,10 @@ use redoubt_admin::backup::take::{Order, take};
 use redoubt_admin::backup::{Entry, Summary};
 use redoubt_admin::deployment::replica::Flaw;
 use redoubt_admin::deployment::{Absence, Deployment};
+use redoubt_admin::options::{Target, no_url};
 use redoubt_admin::terminal::{joined, printable};
 use series::Series;
 
-use crate::args::Target;
 use crate::ctl::Ctl;
 use crate::table::size;
 
@@ -26,6 +26,7 @@ pub struct Arguments {
     #[command(flatten)]
     pub target: Target,
     /// Each backup gets a folder in this one, named by its time; made if it is missing
+    #[arg(value_parser = no_url::<PathBuf>)]
     folder: PathBuf,
     /// When the new backup is whole, delete all but the N newest that this verb has made of the deployment in FOLDER
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
@@ -98,7 +99,7 @@ fn demand_all_data(deployment: &Deployment) -> Result {
         let why = match (&master.member.absence, deployment.replicas_of(at).find(holds_more)) {
             _ if shard.slots.is_empty() && !is_importing => continue,
             (Some(Absence::Down(why) | Absence::Refused(why)), _) => why.clone(),
-            (None, Some(replica)) => format!("It has lost data that {} still has.", replica.member),
+            (None, Some(replica)) => format!("It has lost data that {} still has.", replica.member).into(),
             (None, None) if !master.acts_as_master() => "It acts as a replica.".into(),
             (None, None) if master.member.info.get("master_rejoin_guard") == "waiting" => {
                 "It was restarted, and a replica may hold more.".into()
@@ -108,11 +109,14 @@ fn demand_all_data(deployment: &Deployment) -> Result {
         return Err(printable(&format!(
             "The backup would lack keys of the master {}. {why} See `redoubtctl status`.",
             master.member
-        )));
+        ))
+        .into());
     }
     let doubts = ["slots-uncovered", "slots-disputed", "second-master"];
     match deployment.findings().into_iter().find(|finding| doubts.contains(&finding.name)) {
-        Some(found) => Err(printable(&format!("The backup could lack keys. {} {}", found.text, found.fix))),
+        Some(found) => {
+            Err(printable(&format!("The backup could lack keys. {} {}", found.text, found.fix)).into())
+        }
         None => Ok(()),
     }
 }

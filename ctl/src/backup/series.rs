@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use chrono::{NaiveDateTime, Utc};
-use redoubt_admin::Result;
 use redoubt_admin::backup::{
     Entry, SUMMARY, Summary, TABLE, cannot_write, local_host_of, share_a_node, table_in,
 };
+use redoubt_admin::{Result, error};
 
 /// The start of the name of a backup that `restore` takes of what it replaces.
 pub const BEFORE_RESTORE: &str = "before-restore-";
@@ -54,7 +54,7 @@ impl Series {
         match lock.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
-                return Err(format!(
+                return Err(error!(
                     "Another backup is being written to {}. Wait for its end.",
                     folder.display()
                 ));
@@ -98,7 +98,7 @@ impl Series {
         fs::rename(&backup.path, &unfinished)
             .and_then(|()| self.handle.sync_all())
             .and_then(|()| remove(&unfinished))
-            .map_err(|error| format!("Cannot delete {}: {error}", backup.path.display()))
+            .map_err(|error| error!("Cannot delete {}: {error}", backup.path.display()))
     }
 }
 
@@ -243,7 +243,7 @@ mod tests {
         fs::create_dir(&foreign).unwrap();
         let series = Series::lock(scratch.path()).unwrap();
         assert!(!left.exists() && foreign.exists());
-        assert!(Series::lock(scratch.path()).err().unwrap().contains("Another backup"));
+        assert!(Series::lock(scratch.path()).err().unwrap().to_string().contains("Another backup"));
         assert!(series.add("", |_, _| Err::<(), _>("cut".into())).is_err());
         assert_eq!(folders_in(scratch.path()).count(), 1);
     }

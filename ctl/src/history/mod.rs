@@ -10,16 +10,16 @@ mod words;
 use std::time::Duration;
 
 use chrono::{DateTime, Local, SecondsFormat};
-use redoubt_admin::Result;
 use redoubt_admin::deployment::{Absence, Deployment, Member, Mode, field};
 use redoubt_admin::link::{Address, Link, Login, fields, is_error};
+use redoubt_admin::options::Target;
 use redoubt_admin::terminal::printable;
+use redoubt_admin::{Error, Result, error};
 use redoubt_history::{Event, Record, clipped, unix_ms};
 use redoubt_net::tls::Certificates;
 use serde_json::{Value, json};
 use timeline::Entry;
 
-use crate::args::Target;
 use crate::ctl::Ctl;
 use crate::table::table;
 
@@ -58,7 +58,8 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     let (mut records, mut notes, mut answered) = (Vec::new(), Vec::new(), 0);
     for (member, answer) in deployment.members().zip(ask_all(ctl, &deployment)) {
         answered += usize::from(answer.is_ok());
-        let answer = answer.unwrap_or_else(|why| Answer { notes: vec![why], ..Answer::default() });
+        let answer =
+            answer.unwrap_or_else(|why| Answer { notes: vec![why.to_string()], ..Answer::default() });
         notes.extend(answer.notes.into_iter().map(|text| (member, text)));
         let ours = answer.records.into_iter().filter(|record| concerns(&deployment, record));
         records.extend(ours.map(|record| (member.address.clone(), record)));
@@ -119,12 +120,12 @@ fn ask_all(ctl: &Ctl, deployment: &Deployment) -> Vec<Result<Answer>> {
 }
 
 fn ask(member: &Member, login: &Login, tls: Option<&Certificates>, timeout: Duration) -> Result<Answer> {
-    let missing = |why: &String| format!("has not given its records. {why}");
+    let missing = |why: &Error| error!("has not given its records. {why}");
     match &member.absence {
-        Some(Absence::Down(why)) => return Err(format!("is down, so its records are missing. {why}")),
+        Some(Absence::Down(why)) => return Err(error!("is down, so its records are missing. {why}")),
         Some(Absence::Refused(why)) => return Err(missing(why)),
         None if !member.is_redoubt() => {
-            return Err(format!("runs {}, which keeps no records. See its log.", member.version()));
+            return Err(error!("runs {}, which keeps no records. See its log.", member.version()));
         }
         None => {}
     }
@@ -134,7 +135,7 @@ fn ask(member: &Member, login: &Login, tls: Option<&Certificates>, timeout: Dura
     let reply = link.try_call(command).map_err(|why| missing(&why))?;
     let answered_ms = unix_ms();
     if is_error(&reply, "ERR unknown") {
-        return Err(format!("lacks {command}: it is of an earlier version, or has renamed it. See its log."));
+        return Err(error!("lacks {command}: it is of an earlier version, or has renamed it. See its log."));
     }
     let reply = fields(&link.accept(reply).map_err(|why| missing(&why))?);
     let lines = field(&reply, "records").lines();

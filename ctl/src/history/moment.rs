@@ -11,7 +11,7 @@ pub fn parse(text: &str) -> Result<u64> {
 }
 
 fn before<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Option<i64> {
-    if let Some(age_ms) = crate::span::with_unit(text) {
+    if let Some(age_ms) = redoubt_admin::span::with_unit(text) {
         return Some(now.timestamp_millis() - age_ms as i64);
     }
     if let Ok(time) = DateTime::parse_from_rfc3339(text) {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
-use redoubt_admin::Result;
+use super::Result;
 use redoubt_admin::terminal::joined;
 use serde::{Deserialize, Serialize};
 

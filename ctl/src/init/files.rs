@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use redoubt_admin::Result;
+use super::Result;
 use redoubt_admin::terminal::joined;
 use redoubt_net::tls::authority::Authority;
 use redoubt_wire::directives::memory_text;
@@ -395,6 +395,7 @@ impl Writer<'_> {
             lines.extend(
                 ["tls yes", "cacert tls/ca.crt", "cert tls/host.crt", "key tls/host.key"].map(String::from),
             );
+            lines.push(format!("expected-peer-name {PEER_NAME}"));
         }
         text.add("How redoubtctl reaches the deployment, with all rights (docs/redoubtctl.md).", lines);
         text.finish()

@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
-use redoubt_admin::Result;
+use super::Result;
 use redoubt_net::tls::authority::Authority;
 use redoubt_wire::directives::decoded;
 

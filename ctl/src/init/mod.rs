@@ -14,7 +14,6 @@ use std::path::{Path, PathBuf};
 
 use blueprint::{Blueprint, Host, Mode, Passwords, Sentinels, VirtualIp};
 use clap::value_parser;
-use redoubt_admin::Result;
 use redoubt_admin::terminal::joined;
 use redoubt_net::tls::authority::Authority;
 use redoubt_wire::directives::{memory, memory_text};
@@ -106,6 +105,9 @@ struct Choices {
     #[arg(long)]
     no_down_on_refused: bool,
 }
+
+/// The errors of `init` are all of one kind, so their text is enough.
+type Result<T = ()> = std::result::Result<T, String>;
 
 fn down_after(word: &str) -> Result<u64> {
     let ms = crate::span::timeout(word).ok().filter(|ms| (1000..=3_600_000).contains(ms));

@@ -5,8 +5,8 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use super::Result;
 use clap::Parser;
-use redoubt_admin::Result;
 
 use crate::args::{Cli, Verb};
 use crate::ctl::Ctl;

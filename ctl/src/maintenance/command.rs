@@ -6,9 +6,9 @@
 use std::io::IsTerminal;
 use std::process::{Command, Stdio};
 
-use redoubt_admin::Result;
 use redoubt_admin::deployment::Member;
 use redoubt_admin::terminal::printable;
+use redoubt_admin::{Result, error};
 
 use crate::ctl::Ctl;
 
@@ -31,7 +31,7 @@ impl Template {
         let mut names =
             in_braces.filter(|name| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_lowercase()));
         match names.find(|name| !PLACEHOLDERS.contains(&format!("{{{name}}}").as_str())) {
-            Some(name) => Err(format!("{{{name}}} is none of {}", PLACEHOLDERS.join(", "))),
+            Some(name) => Err(error!("{{{name}}} is none of {}", PLACEHOLDERS.join(", "))),
             None if words.is_empty() => Err("it is empty".into()),
             None => Ok(Template(words)),
         }
@@ -58,7 +58,7 @@ impl Template {
                     let text = format!(
                         "{placeholder} would be {value:?} for {member}, which is not safe in a command. Leave it out."
                     );
-                    return Err(printable(&text));
+                    return Err(printable(&text).into());
                 }
                 *word = word.replace(placeholder, value);
             }
@@ -89,7 +89,7 @@ pub fn run(ctl: &Ctl, words: &[String]) -> Result {
                 Ok(Some(format!("`{line}` had not ended after {:.1?}, and was killed.", start.elapsed())))
             }
             Some(status) if status.success() => Ok(None),
-            Some(status) => Err(format!("`{line}` failed ({status}).")),
+            Some(status) => Err(error!("`{line}` failed ({status}).")),
         }
     });
     // Killing fails only if the command has ended, and the wait then returns at once.
@@ -99,7 +99,8 @@ pub fn run(ctl: &Ctl, words: &[String]) -> Result {
 
 #[cfg(test)]
 mod tests {
-    use redoubt_admin::link::{Address, Info};
+    use redoubt_admin::info::Info;
+    use redoubt_admin::link::Address;
 
     use super::*;
 

@@ -5,14 +5,14 @@
 
 use std::time::Duration;
 
-use redoubt_admin::Result;
 use redoubt_admin::deployment::maintenance::DRAINED_PRIORITY;
 use redoubt_admin::deployment::{Deployment, Mode, Node};
+use redoubt_admin::options::{Target, no_url};
 use redoubt_admin::terminal::printable;
+use redoubt_admin::{Error, Result};
 
 use super::handover::{self, Choice};
 use super::set_and_keep;
-use crate::args::Target;
 use crate::can_stop;
 use crate::ctl::Ctl;
 
@@ -27,7 +27,7 @@ pub struct Arguments {
     #[command(flatten)]
     pub target: Target,
     /// A host, or HOST:PORT for one node
-    #[arg(value_name = "HOST")]
+    #[arg(value_name = "HOST", value_parser = no_url::<String>)]
     host: String,
 }
 
@@ -45,7 +45,7 @@ pub fn drain(ctl: &Ctl, args: &Arguments) -> Result {
     let mut successors = Vec::new();
     for master in nodes.iter().filter(|node| deployment.serves(node)) {
         let successor = handover::successor(&deployment, master, &nodes, &successors);
-        successors.push(successor.map_err(|why| ctl.answer_no(why))?);
+        successors.push(successor.map_err(Error::no)?);
     }
     for mark in marks.iter().filter(|mark| mark.directive == NO_FAILOVER) {
         let text = format!(
@@ -70,14 +70,15 @@ pub fn drain(ctl: &Ctl, args: &Arguments) -> Result {
     let mut obstacle = None;
     // A timeout leaves the last obstacle as the answer.
     let _ = ctl.wait_at_most(TIME_TO_SETTLE, || {
-        obstacle =
-            ctl.survey().and_then(|now| Ok(can_stop::obstacle(&now, &now.named(host)?))).unwrap_or_else(Some);
+        obstacle = ctl
+            .survey()
+            .and_then(|now| Ok(can_stop::obstacle(&now, &now.named(host)?)))
+            .unwrap_or_else(|error| Some(error.to_string()));
         Ok(obstacle.clone())
     });
     ctl.out.record("can_stop", obstacle.is_none());
-    obstacle.map_or(Ok(()), |why| {
-        Err(ctl.answer_no(format_args!("{host} must not stop yet. {}", printable(&why))))
-    })
+    obstacle
+        .map_or(Ok(()), |why| Err(Error::no(format_args!("{host} must not stop yet. {}", printable(&why)))))
 }
 
 pub fn undrain(ctl: &Ctl, args: &Arguments) -> Result {
@@ -101,7 +102,7 @@ fn what_remains(deployment: &Deployment, host: &str) -> Option<String> {
     let holds_address = |node: &Node| holders().any(|holder| holder.member.address == node.member.address);
     let remains = match deployment.nodes_named(host) {
         Ok(nodes) => nodes.into_iter().find(|node| deployment.serves(node) || holds_address(node))?,
-        Err(why) => return Some(why),
+        Err(why) => return Some(why.to_string()),
     };
     Some(printable(&format!("{} is a master, or still has the virtual IP. Run this again.", remains.member)))
 }
@@ -115,7 +116,7 @@ fn marks<'a>(nodes: &[&'a Node], drained: bool) -> Result<Vec<Mark<'a>>> {
                 "The priority of {} is not known: it is down, or refuses CONFIG GET. Nothing was changed.",
                 node.member
             );
-            return Err(printable(&text));
+            return Err(printable(&text).into());
         }
         let is_in_cluster = node.id.is_some();
         let (directive, value) = match is_in_cluster && !node.member.is_redoubt() {

@@ -6,11 +6,11 @@
 use std::cell::OnceCell;
 use std::time::{Duration, Instant};
 
-use redoubt_admin::Result;
 use redoubt_admin::deployment::replica::Flaw;
 use redoubt_admin::deployment::{Deployment, Mode, Node, Sentinel, address_in, has_flag};
 use redoubt_admin::link::{Address, Link, is_error, text};
 use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::{Result, error};
 use redoubt_wire::resp::value::Value;
 
 use super::{full_syncs_between, node_at, set_and_keep, troubles, until_whole};
@@ -51,7 +51,7 @@ pub fn check_master(deployment: &Deployment, node: &Node) -> Result {
     let why = match deployment.mode {
         Mode::Standalone => "No Sentinel watches it, so nobody would tell the clients.",
         _ if master.answers() => match deployment.login_trouble() {
-            Some(finding) => return Err(printable(&format!("{} {}", finding.text, finding.fix))),
+            Some(finding) => return Err(printable(&format!("{} {}", finding.text, finding.fix)).into()),
             None => return Ok(()),
         },
         Mode::Sentinel => {
@@ -61,7 +61,7 @@ pub fn check_master(deployment: &Deployment, node: &Node) -> Result {
             "It does not answer. CLUSTER FAILOVER FORCE replaces it, and may lose its latest writes."
         }
     };
-    Err(printable(&format!("Master {master} cannot hand over. {why}")))
+    Err(printable(&format!("Master {master} cannot hand over. {why}")).into())
 }
 
 /// The best successor of `master` outside of `leaving`. `planned` are the successors of other masters, which count
@@ -88,7 +88,7 @@ pub fn successor<'a>(
             why if why.is_empty() => "Give it one on another host, with `redoubtctl add`.".into(),
             why => why,
         };
-        printable(&format!("No replica can take over from {}. {why}", master.member))
+        printable(&format!("No replica can take over from {}. {why}", master.member)).into()
     })
 }
 
@@ -137,8 +137,8 @@ pub fn hand_over(ctl: &Ctl, to: &Address, choice: Choice) -> Result<Address> {
     match resize_set(ctl, to, former_size) {
         Ok(()) => moved,
         Err(why) => {
-            let first = moved.err().map(|error| error + "\n").unwrap_or_default();
-            Err(format!("{first}{why}\nRun `CONFIG SET {SET_SIZE} {former_size}` on the master."))
+            let first = moved.err().map(|error| format!("{error}\n")).unwrap_or_default();
+            Err(error!("{first}{why}\nRun `CONFIG SET {SET_SIZE} {former_size}` on the master."))
         }
     }
 }
@@ -195,12 +195,13 @@ fn move_master(ctl: &Ctl, from: &Address, to: &Address, choice: Choice) -> Resul
                 master if master == *to || choice == Choice::Free => Ok(master),
                 master => Err(printable(&format!(
                     "{master} has taken over, and not {to}. See `redoubtctl history`."
-                ))),
+                ))
+                .into()),
             };
         }
         why = format!("{to} has not caught up or not won its election in time. See the members' logs.");
     }
-    Err(printable(&format!("{from} is still the master after {ATTEMPTS} attempts. {why}")))
+    Err(printable(&format!("{from} is still the master after {ATTEMPTS} attempts. {why}")).into())
 }
 
 /// The reason why the Sentinels should get no order now. One in TILT would carry it out up to 30 seconds later.
@@ -271,16 +272,16 @@ fn request(
 
 fn refusal(link: &Link, reply: Value) -> Result<Option<String>> {
     if is_error(&reply, "NOPERM") {
-        return Err(printable(&format!("{} replied: {}", link.address, text(&reply))));
+        return Err(printable(&format!("{} replied: {}", link.address, text(&reply))).into());
     }
-    Ok(link.accept(reply).err())
+    Ok(link.accept(reply).err().map(|error| error.to_string()))
 }
 
 /// Waits until the former master follows its successor, and the handover has left no trouble. Returns the successor.
 fn settle(ctl: &Ctl, from: &Address, before: &Deployment) -> Result<Address> {
     let tolerated: Vec<_> = troubles(before).map(|finding| finding.name).collect();
     let settled = until_whole(ctl, &tolerated, |now| match node_at(now, from) {
-        Err(why) => Some(why),
+        Err(why) => Some(why.to_string()),
         Ok(node) if !now.master_of(node.shard).acts_as_master() => {
             Some("No node acts as the master yet.".into())
         }

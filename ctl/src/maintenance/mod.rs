@@ -50,7 +50,7 @@ fn until_whole(
         detail.replace(more);
         Some(what)
     });
-    waited.map_err(|error| printable(&(error + &detail.take())))
+    waited.map_err(|error| error.reword(|why| printable(&format_args!("{why}{}", detail.take()))))
 }
 
 /// How far the nodes have come that copy or load their data, as words to follow a finding's name.
@@ -66,7 +66,9 @@ fn progress(deployment: &Deployment) -> String {
 /// The node at an address, in a later survey than the one that named it.
 fn node_at<'a>(deployment: &'a Deployment, address: &Address) -> Result<&'a Node> {
     let found = deployment.nodes.iter().find(|node| node.member.address == *address);
-    found.ok_or_else(|| printable(&format!("Node {address} is no longer a member. See `redoubtctl status`.")))
+    found.ok_or_else(|| {
+        printable(&format!("Node {address} is no longer a member. See `redoubtctl status`.")).into()
+    })
 }
 
 /// Sets a directive, and has the node write it into its file. Returns whether it did, and warns if it did not.

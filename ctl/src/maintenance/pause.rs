@@ -3,14 +3,14 @@
 //! Each Sentinel, or each node of a cluster, keeps the end in its file. It gets the end by its own clock, so the clocks
 //! need not agree.
 
-use redoubt_admin::Result;
 use redoubt_admin::deployment::maintenance::{CLUSTER_PAUSE, SENTINEL_PAUSE, span};
 use redoubt_admin::deployment::{Absence, Deployment, Member, Mode, Node};
 use redoubt_admin::link::is_error;
+use redoubt_admin::options::Target;
 use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::{Error, Result};
 
 use super::set_and_keep;
-use crate::args::Target;
 use crate::ctl::Ctl;
 
 const DAY_SECS: u64 = 86_400;
@@ -26,7 +26,7 @@ pub struct Arguments {
 }
 
 fn seconds(word: &str) -> Result<u64> {
-    let secs = crate::span::with_unit(word).map(|ms| ms / 1000);
+    let secs = redoubt_admin::span::with_unit(word).map(|ms| ms / 1000);
     let secs = secs.filter(|secs| (1..=LONGEST_SECS).contains(secs));
     secs.ok_or_else(|| "write a number with s, m, h or d, from 1s to 7d".into())
 }
@@ -34,7 +34,7 @@ fn seconds(word: &str) -> Result<u64> {
 pub fn pause(ctl: &Ctl, args: &Arguments) -> Result {
     let deployment = ctl.survey()?;
     if !deciders(&deployment)?.iter().any(|member| member.is_redoubt()) {
-        return Err(ctl.answer_no("Redis and Valkey have no pause of automatic failover."));
+        return Err(Error::no("Redis and Valkey have no pause of automatic failover."));
     }
     let length = span(args.secs);
     warn_of_replicas_that_forget(ctl, &deployment);
@@ -107,7 +107,7 @@ fn set_everywhere(ctl: &Ctl, deployment: &Deployment, secs: Option<u64>) -> Resu
         let why = match set(ctl, deployment, member, &end.to_string()) {
             Ok(false) if secs.is_some() => format!("Its program ({}) has no pause.", member.version()),
             Ok(_) => continue,
-            Err(why) => why,
+            Err(why) => why.to_string(),
         };
         ctl.out.say(printable(&format!("[WARNING] {member} was left out. {why}")));
         missed.push(member.to_string());

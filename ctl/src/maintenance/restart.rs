@@ -7,14 +7,14 @@
 
 use std::collections::BTreeMap;
 
-use redoubt_admin::Result;
 use redoubt_admin::deployment::{Deployment, Member, Mode, Node};
+use redoubt_admin::options::Target;
 use redoubt_admin::terminal::printable;
+use redoubt_admin::{Error, Result};
 
 use super::command::{self, Template};
 use super::handover::{self, Choice};
 use super::{full_syncs_between, member_at, node_at, run_id, until_whole};
-use crate::args::Target;
 use crate::can_stop;
 use crate::ctl::Ctl;
 
@@ -41,13 +41,13 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     // A wrong address fails at once. Only a deployment that was found is waited for.
     if ctl.survey()?.trouble().is_some() {
         until_whole(ctl, &[], |_| None)
-            .map_err(|why| ctl.answer_no(format_args!("Nothing was restarted. {why}")))?;
+            .map_err(|why| Error::no(format_args!("Nothing was restarted. {why}")))?;
     }
     let surveyed_at = unix_secs();
     let deployment = until_whole(ctl, &[], |_| None)?;
     let mut steps = in_order(&deployment, &args.command)?;
     steps.retain(|step| args.since.is_none_or(|since| !has_started_since(step.member, since, surveyed_at)));
-    let lines = steps.iter().map(|step| check(ctl, &deployment, step)).collect::<Result<Vec<_>>>()?;
+    let lines = steps.iter().map(|step| check(&deployment, step)).collect::<Result<Vec<_>>>()?;
     if !steps.is_empty() && !ctl.agree_to(&lines)? {
         return Ok(());
     }
@@ -97,7 +97,7 @@ fn in_order<'a>(deployment: &'a Deployment, template: &Template) -> Result<Vec<S
             let text = format!(
                 "The command is `{line}` both for {other} and for {member}. Tell them apart with {{host}}, {{port}} or {{unit}}."
             );
-            return Err(printable(&text));
+            return Err(printable(&text).into());
         }
         steps.push(Step { member, words });
     }
@@ -105,14 +105,14 @@ fn in_order<'a>(deployment: &'a Deployment, template: &Template) -> Result<Vec<S
 }
 
 /// Fails if a step could not be taken even in a whole deployment. Returns its line of the plan.
-fn check(ctl: &Ctl, deployment: &Deployment, step: &Step<'_>) -> Result<String> {
+fn check(deployment: &Deployment, step: &Step<'_>) -> Result<String> {
     let (member, node) = (step.member, node_at(deployment, &step.member.address).ok());
     let refuse = |why: String| {
-        ctl.answer_no(printable(&format!("Nothing was restarted, since {member} must not stop. {why}")))
+        Error::no(printable(&format!("Nothing was restarted, since {member} must not stop. {why}")))
     };
     let what = match node {
         Some(master) if deployment.serves(master) => {
-            handover::successor(deployment, master, &[], &[]).map_err(refuse)?;
+            handover::successor(deployment, master, &[], &[]).map_err(|why| refuse(why.to_string()))?;
             let back = if deployment.mode == Mode::Cluster { ", and takes it back afterwards" } else { "" };
             format!("master {member}, which first hands its role over{back}")
         }
@@ -161,7 +161,8 @@ fn take(ctl: &Ctl, step: &Step<'_>) -> Result<u64> {
     if let Some(other) = after.members().find(|member| member.address != *address && is_new(member)) {
         return Err(printable(&format!(
             "{other} was restarted as well. Check --command, and that member's log."
-        )));
+        ))
+        .into());
     }
     let version = member_at(&after, address).map(Member::version).unwrap_or_default();
     ctl.out.say(printable(&format!("{address} is back, and runs {version}.")));

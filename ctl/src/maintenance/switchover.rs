@@ -1,11 +1,11 @@
 //! `switchover`: a planned change of master that loses no write.
 
-use redoubt_admin::Result;
 use redoubt_admin::deployment::{Deployment, Node};
+use redoubt_admin::options::Target;
 use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::{Error, Result, error};
 
 use super::handover::{self, Choice};
-use crate::args::Target;
 use crate::ctl::Ctl;
 
 #[derive(Debug, clap::Args)]
@@ -31,16 +31,16 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         }
         (from, None) => {
             let best = handover::successor(&deployment, master(from)?, &[], &[]);
-            (best.map_err(|why| ctl.answer_no(why))?, Choice::Free)
+            (best.map_err(Error::no)?, Choice::Free)
         }
     };
     let former = &deployment.master_of(successor.shard).member;
-    handover::check_master(&deployment, successor).map_err(|why| ctl.answer_no(why))?;
+    handover::check_master(&deployment, successor).map_err(Error::no)?;
     ctl.out.record("former_master", former.to_string());
     let mut master = former.address.clone();
     if !deployment.is_master(successor) {
         if let Some(why) = handover::objection(&deployment, successor) {
-            return Err(ctl.answer_no(format_args!("That replica cannot take over: {why}")));
+            return Err(Error::no(format_args!("That replica cannot take over: {why}")));
         }
         if !ctl.agree_to(&[handover::step(&deployment, successor)])? {
             return Ok(());
@@ -65,10 +65,10 @@ fn only<'a>(
     nodes.retain(|node| fits(node));
     match nodes[..] {
         [node] => Ok(node),
-        [] => Err(format!("{flag} names no {kind} that fits. See `redoubtctl status`.")),
+        [] => Err(error!("{flag} names no {kind} that fits. See `redoubtctl status`.")),
         _ => {
             let all = joined(nodes.iter().map(|node| &node.member), ", ");
-            Err(printable(&format!("Choose one {kind} with {flag} HOST:PORT: {all}.")))
+            Err(printable(&format!("Choose one {kind} with {flag} HOST:PORT: {all}.")).into())
         }
     }
 }

@@ -49,7 +49,7 @@ impl Follower<'_> {
                 self.find_foreign_keys(index)?;
             }
             let reader = &mut self.readers[index];
-            if !reader.cursor.command(&mut command).map_err(Fault::Final)? {
+            if !reader.cursor.command(&mut command).map_err(Fault::stop)? {
                 return Ok(false);
             }
             let (args, end, marks) = (command.args(), reader.cursor.at, &self.writer.marks);
@@ -110,7 +110,7 @@ impl Follower<'_> {
         let rules = Rules { scope: &self.job.scope, by_slot: false, catalog: &self.catalog, is_foreign };
         let (start, mut db, mut command) = (reader.cursor.at, reader.db, Command::default());
         while named.borrow().len() < merge::KEYS_AT_ONCE
-            && reader.cursor.command(&mut command).map_err(Fault::Final)?
+            && reader.cursor.command(&mut command).map_err(Fault::stop)?
         {
             if let Action::Select(selected) = rules.judge(db, &command.args(), |_| true) {
                 db = selected;

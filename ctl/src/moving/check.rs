@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use redoubt_admin::deployment::Mode;
-use redoubt_admin::link::{Link, fields, is_error, part, text};
+use redoubt_admin::info::part;
+use redoubt_admin::link::{Link, fields, is_error, text};
 use redoubt_admin::terminal::joined;
 use redoubt_wire::slot_set::SlotSet;
 
@@ -251,7 +252,7 @@ fn demand_portable(rules: &Rules<'_>, lane: &Lane) -> Outcome {
     Ok(())
 }
 
-pub fn cannot_carry(args: &[&[u8]], why: &str) -> String {
+pub fn cannot_carry(args: &[&[u8]], why: impl std::fmt::Display) -> String {
     format!("The source has run `{}`, which cannot be moved: {why}.", describe(args))
 }
 

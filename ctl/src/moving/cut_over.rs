@@ -54,7 +54,7 @@ impl Restorer {
     /// and `due_ms`.
     fn new(job: &Move<'_>, times: impl FnOnce(u64) -> (i64, i64)) -> Outcome<Option<Restorer>> {
         let shards = layout::look(&job.to)?;
-        let sum = |figure| shards.iter().map(|shard| shard.sum(figure)).sum::<u64>();
+        let sum = |figure| shards.iter().map(|shard| shard.info.sum(figure)).sum::<u64>();
         let (has_fields, (from_ms, due_ms)) =
             (sum("subexpiry") + sum("keys_with_volatile_items") > 0, times(sum("keys")));
         Ok((has_fields || sum("expires") > 0).then_some(Restorer {
@@ -206,7 +206,7 @@ impl Follower<'_> {
                 for key in restorer.restore(&mut self.writer, db, &keys)? {
                     encode_command(&mut names, &[db.to_string().as_bytes(), key]);
                 }
-                left.append(&names).map_err(Fault::Final)
+                left.append(&names).map_err(Fault::stop)
             })?;
             self.writer.commit()?;
         }
@@ -314,7 +314,7 @@ impl Follower<'_> {
         let deployment = self.from.survey()?;
         for shard in self.readers.iter().map(|reader| &reader.lane.shard) {
             if !deployment.masters().any(|node| node.member.info.get("run_id") == shard.info.get("run_id")) {
-                return Err(format!("Node {} is no master any more.", shard.link.address).into());
+                return Err(Fault::Passing(format!("Node {} is no master any more.", shard.link.address)));
             }
         }
         // The replicas of a server without Sentinels may be of any use to their operator, and are left alone.

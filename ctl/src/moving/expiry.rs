@@ -8,7 +8,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use redoubt_admin::Result;
+use redoubt_admin::{Result, error};
 use redoubt_wire::resp::number::parse_integer;
 
 /// About 1,584 years. Redis takes times up to 2^46 for the fields of a hash.
@@ -23,7 +23,7 @@ pub type Words<'a> = Vec<Cow<'a, [u8]>>;
 pub fn defer(at_ms: i64) -> Result<i64> {
     match at_ms {
         ..LATEST_DEFERRED_MS => Ok(at_ms.max(1) + DEFERRAL_MS),
-        _ if true_time(at_ms).is_some() => Err(format!(
+        _ if true_time(at_ms).is_some() => Err(error!(
             "the expiry time {at_ms} lies in the years 3554 to 3693, which a move keeps for itself. Choose another"
         )),
         _ => Ok(at_ms),

@@ -144,7 +144,10 @@ impl Reader {
         match self.lane.tap.0.state().failure.clone() {
             Some(why) => Err(Fault::Passing(why)),
             None if history == self.lane.lineage.history => Ok(offset),
-            None => Err(format!("The shard of {} has a new master.", self.lane.shard.link.address).into()),
+            None => Err(Fault::Passing(format!(
+                "The shard of {} has a new master.",
+                self.lane.shard.link.address
+            ))),
         }
     }
 
@@ -166,7 +169,7 @@ impl Reader {
         };
         if self.stalled.is_some_and(|(_, since)| since.elapsed() > job.ctl.timeout) {
             tap.stop();
-            return Err(format!("The stream of {} has fallen silent.", shard.link.address).into());
+            return Err(Fault::Passing(format!("The stream of {} has fallen silent.", shard.link.address)));
         }
         Ok(())
     }

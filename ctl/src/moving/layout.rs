@@ -1,12 +1,13 @@
 //! The masters of either side at one moment, each with the slots that it calls its own and that are not on the move.
 
 use redoubt_admin::deployment::Mode;
-use redoubt_admin::link::{Info, Link, is_error, part, text};
+use redoubt_admin::info::Info;
+use redoubt_admin::link::{Link, is_error, text};
+use redoubt_admin::nodes::settled_slots;
 use redoubt_wire::slot_set::SlotSet;
-use redoubt_wire::slots::SLOT_COUNT;
 
-use super::Outcome;
 use super::rules::{Catalog, Listed};
+use super::{Fault, Outcome};
 use crate::sides::Side;
 
 /// One master, with a connection to it.
@@ -47,25 +48,15 @@ impl Shard {
         } else {
             return Ok(());
         };
-        Err(format!("Node {} {obstacle}.", self.link.address).into())
+        Err(Fault::Passing(format!("Node {} {obstacle}.", self.link.address)))
     }
 
     /// Asks the master for the slots that it owns now and is not handing over key by key.
     pub fn own_slots(&self) -> Outcome<SlotSet> {
         match self.mode {
-            Mode::Cluster => Ok(settled_slots(&text(&self.link.call("CLUSTER NODES")?))),
+            Mode::Cluster => Ok(settled_slots(&self.link)?),
             _ => Ok(SlotSet::full()),
         }
-    }
-
-    /// The databases that held keys, each with its figures of INFO.
-    pub fn databases(&self) -> impl Iterator<Item = (u32, &str)> {
-        self.info.fields().filter_map(|(name, value)| Some((name.strip_prefix("db")?.parse().ok()?, value)))
-    }
-
-    /// The sum of one figure of INFO over all databases.
-    pub fn sum(&self, figure: &str) -> u64 {
-        self.databases().filter_map(|(_, figures)| part(figures, figure).parse::<u64>().ok()).sum()
     }
 
     /// The server's commands; none if it does not list them.
@@ -82,16 +73,6 @@ impl Shard {
         Ok(listed.collect())
     }
 
-    /// Runs one step of SCAN in the selected database. Returns the next cursor, or `None` after the last step.
-    pub fn scan(link: &Link, cursor: &str) -> Outcome<(Option<String>, Vec<Vec<u8>>)> {
-        let reply = link.call_words(&[b"SCAN", cursor.as_bytes(), b"COUNT", b"2000"])?;
-        let Some([next, keys]) = reply.as_slice() else {
-            return Err(format!("Node {} replied to SCAN with no keys.", link.address).into());
-        };
-        let keys = redoubt_admin::link::strings(keys).into_iter().map(<[u8]>::to_vec).collect();
-        Ok((Some(text(next)).filter(|next| next != "0"), keys))
-    }
-
     /// The code of the server's function libraries. A server before Redis 7.0 has none.
     pub fn libraries(&self) -> Outcome<Vec<Vec<u8>>> {
         let reply = self.link.try_call("FUNCTION LIST WITHCODE")?;
@@ -104,31 +85,5 @@ impl Shard {
             Some(pair[1].as_bytes()?.to_vec())
         });
         Ok(code.collect())
-    }
-}
-
-/// The slots in a node's own line of CLUSTER NODES, without those that it marks as migrating.
-fn settled_slots(nodes: &str) -> SlotSet {
-    let is_own = |line: &&str| line.split(' ').nth(2).is_some_and(|flags| flags.contains("myself"));
-    let (mut owned, mut leaving) = (SlotSet::default(), SlotSet::default());
-    let slot = |text: &str| text.parse::<u16>().ok().filter(|slot| *slot < SLOT_COUNT);
-    for word in nodes.lines().find(is_own).unwrap_or_default().split(' ').skip(8) {
-        let (first, last) = word.split_once('-').unwrap_or((word, word));
-        match (first.strip_prefix('['), slot(first).zip(slot(last))) {
-            (Some(open), _) if last.starts_with('>') => leaving.extend(&slot(open).into_iter().collect()),
-            (_, Some((first, last))) => (first..=last).for_each(|slot| _ = owned.insert(slot)),
-            _ => {}
-        }
-    }
-    owned.without(&leaving)
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn a_slot_that_is_handed_over_key_by_key_is_not_settled() {
-        let nodes = "a h:1@2 master - 0 0 1 connected 20-30\nb h:3@4 myself,master - 0 0 2 connected 0-9 12 \
-                     [3->-a] [25-<-a]\n";
-        assert_eq!(super::settled_slots(nodes).ranges(), [(0, 2), (4, 9), (12, 12)]);
     }
 }

@@ -44,9 +44,9 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use packer::Packer;
 use passes::Passes;
-use redoubt_admin::Result;
 use redoubt_admin::deployment::Deployment;
 use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::{Error, Result, error};
 use redoubt_wire::slot_set::SlotSet;
 use rules::Scope;
 use snapshot::Snapshot;
@@ -77,7 +77,7 @@ pub struct Arguments {
     cut_over: bool,
     /// The longest time for which the cut-over holds writes
     #[arg(long = "hold", value_name = "TIME", requires = "cut_over")]
-    #[arg(default_value = "30s", value_parser = crate::span::timeout)]
+    #[arg(default_value = "30s", value_parser = redoubt_admin::span::timeout)]
     hold_ms: u64,
     /// End the move without a cut-over. The target keeps the keys that it has
     #[arg(long, conflicts_with_all = [
@@ -149,10 +149,10 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         );
     }
     if !is_file && !args.from.starts_with('@') && !args.from.contains(':') {
-        return Err(format!("{} is neither a file nor an address such as 10.0.0.1:6379.", args.from));
+        return Err(error!("{} is neither a file nor an address such as 10.0.0.1:6379.", args.from));
     }
     if !args.to.starts_with('@') && !args.to.contains(':') && args.to.contains('/') {
-        return Err(format!("TO is a deployment, and not {}. `redoubtctl backup` writes files.", args.to));
+        return Err(error!("TO is a deployment, and not {}. `redoubtctl backup` writes files.", args.to));
     }
     let (from, to) = match is_file {
         true => (None, Side::after_file(ctl, &args.to)?),
@@ -177,7 +177,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     };
     outcome.map_err(|(Fault::Passing(why) | Fault::Final(why))| {
         let unchanged = if passes.has_begun() { "" } else { "\nNothing was changed." };
-        format!("{}{unchanged}", joined(why.lines().map(printable), "\n"))
+        error!("{}{unchanged}", joined(why.lines().map(printable), "\n"))
     })
 }
 
@@ -196,9 +196,9 @@ fn open_file(job: &Move<'_>) -> Outcome<(String, Arc<Snapshot>)> {
         };
         path = manifest.clone();
     }
-    replay::demand_whole(&path).map_err(Fault::Final)?;
+    replay::demand_whole(&path).map_err(Fault::stop)?;
     let file = match path.extension().is_some_and(|ending| ending == "aof" || ending == "manifest") {
-        true => replay::into_snapshot(job.ctl, &path).map_err(Fault::Final)?,
+        true => replay::into_snapshot(job.ctl, &path).map_err(Fault::stop)?,
         false => File::open(&path).map_err(unreadable)?,
     };
     let (name, spool) = (path.display().to_string(), Spool::of_file(file).map_err(unreadable)?);
@@ -212,11 +212,17 @@ impl Move<'_> {
     }
 }
 
-impl From<String> for Fault {
+impl Fault {
+    /// The fault for an error that no further pass gets over.
+    fn stop(why: impl Display) -> Fault {
+        Fault::Final(why.to_string())
+    }
+}
+
+impl From<Error> for Fault {
     /// The error of a connection or of a command, which passes unless rights are missing.
-    fn from(why: String) -> Fault {
-        let is_denied = ["NOAUTH", "WRONGPASS", "NOPERM"].iter().any(|code| why.contains(code));
-        if is_denied { Fault::Final(why) } else { Fault::Passing(why) }
+    fn from(error: Error) -> Fault {
+        if error.is_denied() { Fault::stop(error) } else { Fault::Passing(error.to_string()) }
     }
 }
 

@@ -387,10 +387,12 @@ impl Outline {
                 }
             }
             if out.len() as u64 > PIECE_BYTES {
-                spool.append(out.drain(..out.len() - LZF_WINDOW_BYTES).as_slice()).map_err(Stop::Bad)?;
+                spool
+                    .append(out.drain(..out.len() - LZF_WINDOW_BYTES).as_slice())
+                    .map_err(|error| Stop::Bad(error.to_string()))?;
             }
         }
-        spool.append(&out).map_err(Stop::Bad)?;
+        spool.append(&out).map_err(|error| Stop::Bad(error.to_string()))?;
         if spool.range().end == len { Ok(Extent { spool, range: 0..len }) } else { Err(damaged_lzf()) }
     }
 

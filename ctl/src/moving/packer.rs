@@ -112,7 +112,7 @@ impl Packer {
         }
         emit(&[b"UNLINK", name], &[])?;
         if key.kind == kind::STRING {
-            let failed = |error: std::io::Error| cannot_move(name, &error.to_string());
+            let failed = |error: std::io::Error| cannot_move(name, error);
             outline
                 .long_string(key)?
                 .read(PIECE_BYTES, failed, |chunk| emit(&[b"APPEND", name, chunk], &[]))?;
@@ -213,7 +213,7 @@ fn with_footer(value: &[u8], version: u32) -> Vec<u8> {
     payload
 }
 
-fn cannot_move(name: &[u8], why: &str) -> Fault {
+fn cannot_move(name: &[u8], why: impl std::fmt::Display) -> Fault {
     Fault::Final(format!("Cannot move the key '{}': {why}.", name.escape_ascii()))
 }
 

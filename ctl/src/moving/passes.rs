@@ -301,8 +301,8 @@ impl<'a> Passes<'a> {
         options: &str,
         steps: &[String],
     ) -> Outcome<bool> {
-        let steps: Vec<String> = steps.iter().map(|step| printable(step)).collect();
-        let agrees = self.job.ctl.agree_to(&steps).map_err(Fault::Final)?;
+        let steps: Vec<String> = steps.iter().map(printable).collect();
+        let agrees = self.job.ctl.agree_to(&steps).map_err(Fault::stop)?;
         about.take_over(source, options);
         self.about = agrees.then_some(about);
         Ok(agrees)

@@ -11,7 +11,7 @@
 use std::fmt::{self, Write};
 use std::sync::LazyLock;
 
-use redoubt_admin::link::Info;
+use redoubt_admin::info::Info;
 use redoubt_persist::rdb::crc64;
 use redoubt_wire::slots::{SLOT_COUNT, key_slot};
 

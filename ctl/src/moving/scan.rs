@@ -8,13 +8,13 @@ use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::time::{Duration, Instant};
 
+use redoubt_admin::Result;
 use redoubt_admin::link::{Address, Batch, Link, is_error, text};
 use redoubt_net::blocking::Connection;
 use redoubt_net::values::ReadError;
 use redoubt_persist::rdb::opcode;
 use redoubt_wire::resp::value::Value;
 
-use super::layout::Shard;
 use super::outline::{FOOTER_BYTES, put_number};
 use super::position::History;
 use super::rules::Scope;
@@ -45,11 +45,7 @@ impl Dumper {
     }
 
     /// Hands each of these keys of the selected database to `take`, one value at a time.
-    fn dump(
-        &self,
-        keys: &[Vec<u8>],
-        mut take: impl FnMut(&[u8], Dumped<'_>) -> io::Result<()>,
-    ) -> Result<(), String> {
+    fn dump(&self, keys: &[Vec<u8>], mut take: impl FnMut(&[u8], Dumped<'_>) -> io::Result<()>) -> Result {
         for keys in keys.chunks(KEYS_AT_ONCE) {
             let mut batch = Batch::default();
             for key in keys {
@@ -75,10 +71,10 @@ impl Dumper {
     }
 
     /// The calls of the commands that change keys without an event.
-    fn flushes(&self) -> Result<String, String> {
+    fn flushes(&self) -> Result<String> {
         let info = self.link.info("INFO commandstats")?;
         let calls =
-            |name| redoubt_admin::link::part(info.get(&format!("cmdstat_{name}")), "calls").to_owned();
+            |name| redoubt_admin::info::part(info.get(&format!("cmdstat_{name}")), "calls").to_owned();
         Ok(["flushall", "flushdb", "swapdb", "xcfgset", "xidmprecord"].map(calls).join(" "))
     }
 }
@@ -88,7 +84,7 @@ pub fn snapshot(side: &Side, address: &Address, scope: &Scope, spool: &Spool) ->
     let dumper = Dumper::open(side, address)?;
     let info = dumper.link.info("INFO")?;
     spool.append(if info.get("valkey_version").is_empty() { b"REDIS0014" } else { b"VALKEY080" })?;
-    let databases = info.fields().filter_map(|(name, _)| name.strip_prefix("db")?.parse::<u32>().ok());
+    let databases = info.databases().map(|(db, _)| db);
     let mut out = Vec::new();
     for db in databases.filter(|db| scope.target_db(*db).is_some()) {
         dumper.link.call(format!("SELECT {db}"))?;
@@ -97,7 +93,7 @@ pub fn snapshot(side: &Side, address: &Address, scope: &Scope, spool: &Spool) ->
         let mut cursor = Some("0".to_owned());
         while let Some(from) = cursor {
             let mut keys;
-            (cursor, keys) = Shard::scan(&dumper.link, &from)?;
+            (cursor, keys) = dumper.link.scan(&from)?;
             keys.retain(|key| scope.filter.takes_key(key));
             dumper.dump(&keys, |key, dumped| {
                 let Some((payload, expiry_ms)) = dumped else { return Ok(()) };
@@ -129,7 +125,7 @@ pub fn listen(side: &Side, address: &Address, scope: &Scope) -> Outcome<Tap> {
     let flushes = dumper.flushes()?;
     Tap::spawn(Spool::new(0), History::random(), address.clone(), move |feed| {
         let ended = events.with_stream(|events| follow_events(events, &dumper, &flushes, &scope, feed));
-        feed.fail(ended.err().unwrap_or_default());
+        feed.fail(ended.err());
     })
 }
 
@@ -180,7 +176,7 @@ fn follow_events(
     }
 }
 
-fn append_keys(dumper: &Dumper, changed: BTreeSet<(u32, Vec<u8>)>, feed: &Feed) -> Result<(), String> {
+fn append_keys(dumper: &Dumper, changed: BTreeSet<(u32, Vec<u8>)>, feed: &Feed) -> Result {
     for run in Vec::from_iter(changed).chunk_by(|a, b| a.0 == b.0) {
         let (db, keys) = (run[0].0.to_string(), run.iter().map(|(_, key)| key.clone()).collect::<Vec<_>>());
         dumper.link.call(format!("SELECT {db}"))?;

@@ -194,7 +194,11 @@ impl Order<'_> {
             let (history, offset) = tap::request_snapshot(&link)?;
             match &draft.tap {
                 Some(tap) if tap.0.end().0 == history && tap.0.spool.range().start <= offset => {}
-                Some(_) => return Err(format!("The snapshot of {address} does not fit its stream.").into()),
+                Some(_) => {
+                    return Err(Fault::Passing(format!(
+                        "The snapshot of {address} does not fit its stream."
+                    )));
+                }
                 None => {
                     draft.tap = Some(Arc::new(Tap::follow(self.side, second, history, Spool::new(offset))?))
                 }

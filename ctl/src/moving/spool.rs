@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 
-use redoubt_admin::Result;
+use redoubt_admin::{Result, error};
 use redoubt_wire::resp::number::parse_integer;
 
 /// A spool gives its disk back one file at a time.
@@ -233,7 +233,7 @@ impl Cursor {
                 self.at = start;
                 Ok(false)
             }
-            Err(Stop::Bad(why)) => Err(format!("Cannot read the source's stream at offset {start}: {why}.")),
+            Err(Stop::Bad(why)) => Err(error!("Cannot read the source's stream at offset {start}: {why}.")),
         }
     }
 

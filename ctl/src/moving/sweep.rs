@@ -6,7 +6,7 @@
 use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::key_slot;
 
-use super::layout::{self, Shard};
+use super::layout;
 use super::writer::Writer;
 use super::{Move, Outcome, Patience, merge};
 
@@ -18,12 +18,12 @@ pub fn walk(job: &Move<'_>, slots: &SlotSet, mut visit: impl FnMut(u32, Vec<Vec<
         let before = left.len();
         for shard in layout::look(&job.to)? {
             let part = left.common(&shard.slots);
-            for (db, _) in shard.databases().filter(|(db, _)| job.scope.fills(*db) && !part.is_empty()) {
+            for (db, _) in shard.info.databases().filter(|(db, _)| job.scope.fills(*db) && !part.is_empty()) {
                 shard.link.call(format!("SELECT {db}"))?;
                 let mut cursor = Some("0".to_owned());
                 while let Some(from) = cursor {
                     let mut keys;
-                    (cursor, keys) = Shard::scan(&shard.link, &from)?;
+                    (cursor, keys) = shard.link.scan(&from)?;
                     keys.retain(|key| part.contains(key_slot(key)) && job.scope.filter.takes_key(key));
                     visit(db, keys)?;
                 }

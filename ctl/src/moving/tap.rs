@@ -5,13 +5,14 @@
 //! The master must not take the move for a copy of its data. So the move names no port, by which a Sentinel could reach
 //! and promote it, and acknowledges only the offset 0, which satisfies no WAIT. A redoubt-node is also told outright.
 
-use std::io::{self, BufRead, ErrorKind, Read};
+use std::io::{self, ErrorKind, Read};
 use std::net::{Shutdown, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use redoubt_admin::Result;
 use redoubt_admin::link::{Address, Batch, Link};
+use redoubt_admin::sync::{Download, read_line};
 use redoubt_net::blocking::Connection;
 
 use super::position::{History, Lineage};
@@ -20,9 +21,6 @@ use super::{Fault, Outcome};
 use crate::sides::Side;
 
 const CHUNK_BYTES: usize = 256 << 10;
-const LINE_BYTES: u64 = 1024;
-/// The length of the mark that ends a snapshot whose size is not known in advance.
-const MARK_BYTES: usize = 40;
 const ACK_PERIOD: Duration = Duration::from_secs(1);
 /// The first and the longest pause of the search for the master that continues a stream.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
@@ -72,7 +70,7 @@ impl Tap {
         let (side, history) = (side.clone(), resume(&link, history, &spool)?);
         Tap::spawn(spool, history, link.address.clone(), move |feed| {
             loop {
-                feed.fail(link.with_stream(|stream| pump(stream, feed)).err().unwrap_or_default());
+                feed.fail(link.with_stream(|stream| pump(stream, feed)).err());
                 let mut pause = FIRST_PAUSE;
                 link = loop {
                     std::thread::sleep(pause);
@@ -114,8 +112,8 @@ impl Feed {
         (state.history, self.spool.range().end)
     }
 
-    pub fn fail(&self, why: String) {
-        self.state().failure = Some(why);
+    pub fn fail(&self, why: Option<redoubt_admin::Error>) {
+        self.state().failure = Some(why.map(|why| why.to_string()).unwrap_or_default());
     }
 
     pub fn append(&self, bytes: &[u8]) -> io::Result<()> {
@@ -138,7 +136,7 @@ pub fn introduce(side: &Side, address: &Address) -> Result<Link> {
 /// Asks for the stream from the spool's end on. Returns the history that the master calls it by.
 fn resume(link: &Link, history: History, spool: &Spool) -> Outcome<History> {
     link.send(&Batch::from_iter([format!("PSYNC {history} {}", spool.range().end + 1)]))?;
-    let line = link.with_stream(read_line)?;
+    let line = read_line(link, Duration::MAX)?;
     match line.strip_prefix("+CONTINUE") {
         Some(new) => Ok(History::parse(new.trim()).unwrap_or(history)),
         None if line.starts_with('-') => Err(refusal(link, &line)),
@@ -200,7 +198,7 @@ pub fn request_snapshot(link: &Link) -> Outcome<(History, u64)> {
         link.try_words(&[b"REPLCONF", b"version", version])?;
     }
     link.send(&Batch::from_iter(["PSYNC ? -1"]))?;
-    let line = link.with_stream(read_line)?;
+    let line = read_line(link, Duration::MAX)?;
     let read = || {
         let (history, offset) = line.strip_prefix("+FULLRESYNC ")?.split_once(' ')?;
         Some((History::parse(history)?, offset.parse().ok()?))
@@ -210,36 +208,11 @@ pub fn request_snapshot(link: &Link) -> Outcome<(History, u64)> {
 
 /// Receives the snapshot that was asked for.
 pub fn download(link: &Link, spool: &Spool) -> Outcome {
-    let line = link.with_stream(read_line)?;
-    let mark = line.strip_prefix("$EOF:").map(str::as_bytes).filter(|mark| mark.len() == MARK_BYTES);
-    let size = line.strip_prefix('$').and_then(|size| size.parse().ok());
-    let mut left: u64 = size.or(mark.map(|_| u64::MAX)).ok_or_else(|| refusal(link, &line))?;
-    let (mut buffer, mut last) = (vec![0; CHUNK_BYTES], Vec::new());
-    while left > 0 && mark != Some(&last[..]) {
-        let room = &mut buffer[..left.min(CHUNK_BYTES as u64) as usize];
-        let len = link.with_stream(|stream| match stream.read(room)? {
-            0 => Err(ErrorKind::UnexpectedEof.into()),
-            len => Ok(len),
-        })?;
-        spool.append(&buffer[..len]).map_err(Fault::Final)?;
-        last.extend(&buffer[len.saturating_sub(MARK_BYTES)..len]);
-        last.drain(..last.len().saturating_sub(MARK_BYTES));
-        left -= len as u64;
+    let mut download = Download::begin(link)?;
+    while let Some(chunk) = download.next_chunk()? {
+        spool.append(chunk).map_err(Fault::stop)?;
     }
     Ok(())
-}
-
-/// Reads the next line that is not empty. A master sends empty ones while it prepares a snapshot.
-fn read_line(stream: &mut Connection) -> io::Result<String> {
-    loop {
-        let mut line = String::new();
-        if stream.take(LINE_BYTES).read_line(&mut line)? == 0 {
-            return Err(ErrorKind::UnexpectedEof.into());
-        }
-        if !line.trim().is_empty() {
-            return Ok(line.trim().to_owned());
-        }
-    }
 }
 
 fn refusal(link: &Link, line: &str) -> Fault {

@@ -2,9 +2,10 @@
 
 use std::io::{self, BufWriter, Write};
 
-use redoubt_admin::Result;
 use redoubt_admin::deployment::Mode;
+use redoubt_admin::info::part;
 use redoubt_admin::link::{Address, Link, text};
+use redoubt_admin::{Result, error};
 use redoubt_net::blocking::Connection;
 use redoubt_wire::resp::reply::put_header;
 use redoubt_wire::resp::value::{Value, decode, encode_command};
@@ -171,7 +172,7 @@ impl<'a> Target<'a> {
         let masters = side.masters()?;
         let links = masters.all.iter().map(|master| side.connect(&master.address)).collect::<Result<_>>()?;
         let owner = |slot| {
-            let missing = || format!("Slot {slot} of the target has no owner. Run `redoubtctl cluster fix`.");
+            let missing = || error!("Slot {slot} of the target has no owner. Run `redoubtctl cluster fix`.");
             masters.owner_of(slot).ok_or_else(missing)
         };
         let owners = (0..SLOT_COUNT).map(owner).collect::<Result<_>>()?;
@@ -262,9 +263,8 @@ impl<'a> Target<'a> {
         let mut lagging = Vec::new();
         for link in &self.links {
             let info = link.info("INFO replication")?;
-            let is_replica = |value: &str| value.contains("state=online") && !value.contains("port=0,");
-            let count =
-                info.fields().filter(|(name, value)| name.starts_with("slave") && is_replica(value)).count();
+            let is_online = |line: &&str| part(line, "state") == "online" && part(line, "port") != "0";
+            let count = info.replicas().filter(is_online).count();
             if count > 0
                 && link.try_call(format!("WAIT {count} {limit_ms}"))?.as_integer() < Some(count as i64)
             {

@@ -1,11 +1,11 @@
 //! Checks whether a deployment can take a source, without changing anything.
 
-use redoubt_admin::Result;
 use redoubt_admin::backup::send::has_expiring_fields;
 use redoubt_admin::deployment::findings::Gravity;
 use redoubt_admin::deployment::{Deployment, Node};
 use redoubt_admin::link::{Link, is_error, text};
 use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::{Result, error};
 use redoubt_persist::rdb::{EncodeOptions, Encoder, Head, MIN_WRITE_VERSION};
 use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::key_slot;
@@ -27,7 +27,7 @@ pub fn demand_service(deployment: &Deployment) -> Result {
         "slots-open" | "slots-disputed" => true,
         _ => finding.gravity == Gravity::Outage,
     });
-    obstacle.map_or(Ok(()), |found| Err(printable(&format!("{} {}", found.text, found.fix))))
+    obstacle.map_or(Ok(()), |found| Err(printable(&format!("{} {}", found.text, found.fix)).into()))
 }
 
 /// Fails with all reasons why the deployment cannot take the contents.
@@ -51,7 +51,7 @@ pub fn check(ctl: &Ctl, deployment: &Deployment, contents: &Contents, args: &Arg
     }
     match reasons.is_empty() {
         true => Ok(()),
-        false => Err(format!("The deployment cannot take these data.\n{}", joined(reasons, "\n"))),
+        false => Err(error!("The deployment cannot take these data.\n{}", joined(reasons, "\n"))),
     }
 }
 

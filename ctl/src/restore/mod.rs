@@ -13,16 +13,16 @@ use std::path::{Path, PathBuf};
 
 use contents::{Contents, form_for};
 use origin::Origin;
-use redoubt_admin::Result;
 use redoubt_admin::backup::send::{Receiver, send_keys, send_libraries};
 use redoubt_admin::deployment::replica::Flaw;
 use redoubt_admin::deployment::{Deployment, Mode, Node};
 use redoubt_admin::link::{Link, is_error};
+use redoubt_admin::options::{Target, no_url};
 use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::{Error, Result, error};
 use redoubt_persist::rdb::{EncodeOptions, dump_libraries};
 use redoubt_wire::slots::SLOT_COUNT;
 
-use crate::args::Target;
 use crate::backup::series::{BEFORE_RESTORE, Series, before_restores};
 use crate::backup::{self, PAUSE_MS};
 use crate::ctl::Ctl;
@@ -33,7 +33,7 @@ pub struct Arguments {
     #[command(flatten)]
     pub target: Target,
     /// A backup; a folder of backups, for its newest; a snapshot; or the folder of an append-only file
-    #[arg(value_name = "FOLDER|FILE")]
+    #[arg(value_name = "FOLDER|FILE", value_parser = no_url::<PathBuf>)]
     source: PathBuf,
     /// Only add the keys and function libraries that the deployment lacks, and replace nothing
     #[arg(long)]
@@ -53,7 +53,7 @@ pub struct Arguments {
 }
 
 pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
-    let unchanged = |error: String| format!("{error}\nNothing was changed.");
+    let unchanged = Error::before_changes;
     let planned = ctl.survey()?;
     let (origin, contents) = examine(ctl, &planned, args).map_err(unchanged)?;
     let beside = origin.path.parent().unwrap_or(Path::new("/"));
@@ -66,7 +66,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     if let Some(folder) = backups.filter(|_| holds_data(&deployment)) {
         let taken = Series::lock(folder)
             .and_then(|series| backup::add(ctl, &deployment, &series, BEFORE_RESTORE, PAUSE_MS))
-            .map_err(|error| unchanged(format!("{error}\nSee --backup-to and --no-backup.")))?;
+            .map_err(|error| unchanged(error.advise("See --backup-to and --no-backup.")))?;
         ctl.out.record("backup", &taken.0);
         saved = Some(taken.0);
         deployment = survey_again(ctl, &planned).map_err(unchanged)?;
@@ -80,14 +80,14 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         ));
     }
     replace(ctl, &deployment, &origin, &contents, args).map_err(|error| {
-        let mut text = format!("{error}\nThe restore is not complete: run it again.{way_back}");
+        let mut text = format!("The restore is not complete: run it again.{way_back}");
         if !older.is_empty() {
             text.push_str(
                 "\nIf this run repeats one that failed, the data from before that one are in one of: ",
             );
             text.push_str(&joined(older.iter().map(|path| path.display()), ", "));
         }
-        text
+        error.advise(text)
     })
 }
 
@@ -99,7 +99,7 @@ fn examine(ctl: &Ctl, deployment: &Deployment, args: &Arguments) -> Result<(Orig
     let missing = origin.source.missing_slots().len();
     if missing > 0 && !args.merge {
         let name = &origin.name;
-        return Err(format!(
+        return Err(error!(
             "{missing} of {SLOT_COUNT} slots are missing in {name}. --merge adds what it has."
         ));
     }
@@ -116,7 +116,7 @@ fn examine(ctl: &Ctl, deployment: &Deployment, args: &Arguments) -> Result<(Orig
     }
     if contents.keys() == 0 && (contents.libraries.is_empty() || args.database.is_some()) {
         let place = args.database.map_or(String::new(), |db| format!("database {db} of "));
-        return Err(format!(
+        return Err(error!(
             "There are no keys in {place}{}. Name an older backup, or empty a deployment with FLUSHALL.",
             origin.name
         ));
@@ -292,7 +292,7 @@ fn count(
                 "{name} has evicted {evicted} keys, since its `maxmemory` is too small for the data."
             );
             if !args.skip_memory_check {
-                return Err(text);
+                return Err(text.into());
             }
             ctl.out.say(format_args!("[WARNING] {text}"));
         } else if held < lasting {

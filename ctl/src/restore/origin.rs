@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use chrono::DateTime;
-use redoubt_admin::Result;
 use redoubt_admin::backup::source::Source;
 use redoubt_admin::backup::{SUMMARY, Summary, TABLE};
 use redoubt_admin::deployment::Deployment;
 use redoubt_admin::terminal::printable;
+use redoubt_admin::{Result, error};
 
 use super::replay;
 use crate::backup::series;
@@ -29,7 +29,7 @@ impl Origin {
         let ends_in = |path: &Path, ending: &str| path.extension().is_some_and(|found| found == ending);
         if !path.is_dir() {
             if !path.is_file() {
-                return Err(format!(
+                return Err(error!(
                     "{} is no regular file, and a restore reads it twice. Copy it.",
                     named.display()
                 ));
@@ -54,12 +54,12 @@ impl Origin {
             ([], Some(newest)) if backups.windows(2).all(|two| two[0].is_like(&two[1])) => {
                 Origin::of_backup(ctl, newest.clone())
             }
-            ([], None) => Err(format!(
+            ([], None) => Err(error!(
                 "{} holds no finished backup (no {TABLE}), and no manifest of an append-only file. To restore a \
                  snapshot, name its file.",
                 path.display()
             )),
-            _ => Err(format!(
+            _ => Err(error!(
                 "{} holds the data of several deployments. Name the one to restore.",
                 path.display()
             )),
@@ -100,7 +100,8 @@ impl Origin {
                     "Node {} writes to {}, and would overwrite it during the restore. Restore a copy of it.",
                     node.member,
                     self.path.display()
-                )));
+                ))
+                .into());
             }
         }
         Ok(())

@@ -9,8 +9,8 @@ use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use indicatif::ProgressBar;
-use redoubt_admin::Result;
 use redoubt_admin::terminal::printable;
+use redoubt_admin::{Result, error};
 use redoubt_engine::Engine;
 use redoubt_engine::config::Config;
 use redoubt_engine::load::{Loaded, Loading, ReplayError};
@@ -28,7 +28,14 @@ const DATABASES: u32 = 4096;
 const LONGEST_ARGUMENT: u64 = 1 << 40;
 /// A replay leaves the machine this much memory, or a twentieth of its memory if that is less.
 const SPARE_MEMORY_KIB: u64 = 512 * 1024;
-const NO_MEMORY: &str = "this machine is running out of memory";
+
+/// The reason why a replay ends early.
+enum Stop {
+    NoMemory,
+    Damaged(String),
+}
+
+type Replayed<T = ()> = std::result::Result<T, Stop>;
 
 /// Whether a file is named as a manifest. One that a rewrite has not yet put into force does not count.
 pub fn is_manifest(file: &Path) -> bool {
@@ -41,7 +48,7 @@ pub fn demand_whole(file: &Path) -> Result {
     let beside = file.with_file_name("").read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
     let mut wholes = beside.filter(|path| is_manifest(path)).filter_map(|manifest| files_of(&manifest).ok());
     match wholes.any(|parts| parts.len() > 1 && parts.iter().any(|part| part == file)) {
-        true => Err(format!(
+        true => Err(error!(
             "{} is only a part of an append-only file. Name its folder. To take just this part, name a copy of it.",
             file.display()
         )),
@@ -61,11 +68,18 @@ pub fn into_snapshot(ctl: &Ctl, file: &Path) -> Result<File> {
     let bar = ctl.out.progress(bytes, "bytes");
     for path in &files {
         load(&mut engine, path, &bar).map_err(|why| {
-            let fix = match why.as_str() {
-                NO_MEMORY => "Run the restore on a machine with as much free memory as the node needed.",
-                _ => "`redoubt-node check-aof --fix` on a copy keeps what comes before a damaged place.",
+            let fix = match why {
+                Stop::NoMemory => {
+                    "this machine is running out of memory. Run the restore on a machine with as much free \
+                                   memory as the node needed."
+                        .into()
+                }
+                Stop::Damaged(why) => format!(
+                    "{}. `redoubt-node check-aof --fix` on a copy keeps what comes before a damaged place.",
+                    printable(&why)
+                ),
             };
-            format!("Cannot read {}: {}. {fix}", path.display(), printable(&why))
+            error!("Cannot read {}: {fix}", path.display())
         })?;
     }
     engine.give_up_data();
@@ -93,30 +107,30 @@ fn files_of(manifest: &Path) -> Result<Vec<PathBuf>> {
 }
 
 /// Loads one file: the snapshot that it may begin with, and the commands after that.
-fn load(engine: &mut Engine, path: &Path, bar: &ProgressBar) -> Result {
-    let (mut file, mut signature) = (File::open(path).map_err(text)?, Vec::new());
-    (&mut file).take(6).read_to_end(&mut signature).map_err(text)?;
+fn load(engine: &mut Engine, path: &Path, bar: &ProgressBar) -> Replayed {
+    let (mut file, mut signature) = (File::open(path).map_err(damaged)?, Vec::new());
+    (&mut file).take(6).read_to_end(&mut signature).map_err(damaged)?;
     let has_snapshot = signature.starts_with(b"REDIS") || signature == b"VALKEY";
     let start = if has_snapshot { load_snapshot(engine, path)? } else { 0 };
     // A node writes a base in this format whole, even for an empty dataset.
     if !has_snapshot && path.extension().is_some_and(|ending| ending == "rdb") {
-        return Err("it does not begin as a snapshot does".into());
+        return Err(damaged("it does not begin as a snapshot does"));
     }
-    bar.inc(file.seek(SeekFrom::Start(start)).map_err(text)?);
+    bar.inc(file.seek(SeekFrom::Start(start)).map_err(damaged)?);
     let (mut scanner, mut replayer) = (Scanner::new(start, LONGEST_ARGUMENT), engine.replayer());
     let now_ms = chrono::Utc::now().timestamp_millis();
     loop {
-        match scanner.next().map_err(text)? {
+        match scanner.next().map_err(damaged)? {
             Step::Command => engine.replay(&mut replayer, &scanner.args(), now_ms).map_err(|error| {
                 let (ReplayError::Unknown(why) | ReplayError::Database(why) | ReplayError::Failed(why)) =
                     error;
-                format!("the command at offset {} fails with '{}'", scanner.offset(), why.0)
+                damaged(format!("the command at offset {} fails with '{}'", scanner.offset(), why.0))
             })?,
             Step::Annotation(_) => {}
             Step::More => {
                 drop((engine.take_outputs(), engine.take_trash()));
                 demand_memory()?;
-                match scanner.read_from(&mut file).map_err(text)? {
+                match scanner.read_from(&mut file).map_err(damaged)? {
                     0 => break,
                     read => bar.inc(read as u64),
                 }
@@ -125,28 +139,30 @@ fn load(engine: &mut Engine, path: &Path, bar: &ProgressBar) -> Result {
     }
     match scanner.ending() {
         Ending::Whole => Ok(()),
-        Ending::Damaged(damage) => Err(damage.to_string()),
+        Ending::Damaged(damage) => Err(damaged(damage)),
         Ending::InCommand | Ending::InTransaction => {
-            Err(format!("it is cut off after offset {}", scanner.whole()))
+            Err(damaged(format!("it is cut off after offset {}", scanner.whole())))
         }
     }
 }
 
 /// Loads the snapshot at the start of a file. Returns the offset of its end.
-fn load_snapshot(engine: &mut Engine, path: &Path) -> Result<u64> {
+fn load_snapshot(engine: &mut Engine, path: &Path) -> Replayed<u64> {
     let options = ReadOptions::with_limits(engine.settings.value_limits());
-    let mut loader = RdbLoader::open(path, &options).map_err(text)?;
+    let mut loader = RdbLoader::open(path, &options).map_err(damaged)?;
     for items in loader.by_ref() {
         demand_memory()?;
-        for item in items.map_err(text)? {
+        for item in items.map_err(damaged)? {
             match item {
                 Item::Key(key) => match engine.load_base_key(key, 0) {
                     Loaded::Refused => {
-                        return Err(format!("it has a key twice, or more than {DATABASES} databases"));
+                        return Err(damaged(format!(
+                            "it has a key twice, or more than {DATABASES} databases"
+                        )));
                     }
                     Loaded::Kept | Loaded::Expired => {}
                 },
-                Item::Function(code) => drop(engine.load_library(&code).map_err(text)?),
+                Item::Function(code) => drop(engine.load_library(&code).map_err(damaged)?),
                 _ => {}
             }
         }
@@ -155,9 +171,9 @@ fn load_snapshot(engine: &mut Engine, path: &Path) -> Result<u64> {
 }
 
 /// Fails before the replay takes the memory that a node on this machine needs.
-fn demand_memory() -> Result {
+fn demand_memory() -> Replayed {
     let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    if is_memory_low(&meminfo) { Err(NO_MEMORY.into()) } else { Ok(()) }
+    if is_memory_low(&meminfo) { Err(Stop::NoMemory) } else { Ok(()) }
 }
 
 fn is_memory_low(meminfo: &str) -> bool {
@@ -169,8 +185,8 @@ fn is_memory_low(meminfo: &str) -> bool {
     found.is_some_and(|(available, total)| available < SPARE_MEMORY_KIB.min(total / 20))
 }
 
-fn text(error: impl std::fmt::Display) -> String {
-    error.to_string()
+fn damaged(why: impl std::fmt::Display) -> Stop {
+    Stop::Damaged(why.to_string())
 }
 
 #[cfg(test)]

@@ -3,10 +3,10 @@
 //! Members have no transactions in common. So every step comes with the command that takes it back. The files are written
 //! only when all members run with the change. After any failure the steps are taken back, the last one first.
 
-use redoubt_admin::Result;
 use redoubt_admin::deployment::{Deployment, Member};
 use redoubt_admin::link::{Link, is_error};
 use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::{Error, Result, error};
 use redoubt_wire::resp::value::Value;
 
 use super::{Kind, warn, why_absent};
@@ -91,10 +91,10 @@ impl Gaps {
         ctl.out.record("down", &down);
         ctl.out.record("unsaved", &unsaved);
         if !down.is_empty() && !self.skip_down {
-            Err("Nothing was changed. Start those members, or pass --skip-down and run this again when they are back.".into())
+            Err(error!("Start those members, or pass --skip-down and run this again when they are back.")
+                .before_changes())
         } else if !unsaved.is_empty() && !self.unsaved {
-            Err("Nothing was changed. Pass --unsaved, and put the change into what starts those members."
-                .into())
+            Err(error!("Pass --unsaved, and put the change into what starts those members.").before_changes())
         } else {
             Ok(())
         }
@@ -159,9 +159,9 @@ pub fn carry_out(
             saved += 1;
             bar.inc(1);
         }
-        Ok::<(), String>(())
+        Ok::<(), Error>(())
     };
-    let Err(error) = attempt() else { return Ok(()) };
+    let Err(error) = attempt().map_err(|error| error.to_string()) else { return Ok(()) };
     let hide = |text: &str| match secret.filter(|secret| !secret.is_empty()) {
         Some(secret) => printable(&text.replace(&format!("'{secret}'"), "(secret)")),
         None => printable(text),
@@ -178,12 +178,13 @@ pub fn carry_out(
     stuck.dedup();
     ctl.out.record("changed", &stuck);
     Err(match stuck.is_empty() {
-        true => format!("{}\nThe change was taken back on all members.", hide(&error)),
+        true => format!("{}\nThe change was taken back on all members.", hide(&error)).into(),
         false => format!(
             "{}\nThe change could not be taken back on {}. Remove the cause, and run this again.",
             hide(&error),
             printable(&joined(stuck, ", "))
-        ),
+        )
+        .into(),
     })
 }
 

@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use redoubt_admin::Result;
 use redoubt_admin::deployment::{Deployment, Member, Node};
 use redoubt_admin::link::{Fields, fields};
+use redoubt_admin::options::Target;
 use redoubt_admin::terminal::printable;
+use redoubt_admin::{Result, error};
 use redoubt_wire::directives::memory;
 use redoubt_wire::glob::glob_match;
 
 use super::change::{Gaps, Reached, Saves, Step, carry_out, reach, report, words};
 use super::logins::{self, Purpose, or_default};
 use super::{Kind, Row, name_unknown, read_secret, rules, show, verdict, warn};
-use crate::args::Target;
 use crate::ctl::Ctl;
 use crate::table::size;
 
@@ -130,7 +130,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     match pattern {
         None => verdict(ctl, "directives", rows.len(), left_out),
         Some(pattern) if rows.is_empty() => {
-            Err(format!("No member shows a directive that matches {pattern}."))
+            Err(error!("No member shows a directive that matches {pattern}."))
         }
         Some(_) => Ok(()),
     }
@@ -224,14 +224,14 @@ fn set(ctl: &Ctl, deployment: &Deployment, args: &Set) -> Result {
         );
     }
     if matches(&IDENTITY, name) {
-        return Err(format!(
+        return Err(error!(
             "Each member needs its own `{name}`. Set it on one member at a time, with redis-cli."
         ));
     }
     let value = match (&args.value[..], is_secret(name)) {
         ([], true) => read_secret(ctl, args.password_file.as_deref(), &format!("the value of {name}"))?,
         ([], false) => {
-            return Err(format!("`{name}` is no secret. Write its value after it, or \"\" for none."));
+            return Err(error!("`{name}` is no secret. Write its value after it, or \"\" for none."));
         }
         (words, _) => words.join(" "),
     };
@@ -242,7 +242,7 @@ fn set(ctl: &Ctl, deployment: &Deployment, args: &Set) -> Result {
         && value != "0"
         && let Some(second) = members.iter().find(|one| !hosts.insert(one.member.host.clone()))
     {
-        return Err(format!(
+        return Err(error!(
             "The members on {} cannot share one `{name}`. Set it on one member at a time, with redis-cli.",
             second.member.host
         ));
@@ -254,7 +254,9 @@ fn set(ctl: &Ctl, deployment: &Deployment, args: &Set) -> Result {
         members.iter().map(|one| step(deployment, one, name, &value)).collect::<Result<Vec<_>>>()?;
     if let Some(step) = steps.iter().find(|step| kind == Kind::Nodes && step.undo.is_none()) {
         let member = step.on.member;
-        return Err(printable(&format!("Node {member} ({}) has no directive `{name}`.", member.version())));
+        return Err(
+            printable(&format!("Node {member} ({}) has no directive `{name}`.", member.version())).into()
+        );
     }
     // While there is an in-sync set, replicas take its directives from the master alone. They only write their files.
     for step in steps.iter_mut().filter(|step| IN_SYNC.contains(&name) && !is_master(step.on.member)) {
@@ -296,7 +298,7 @@ fn set(ctl: &Ctl, deployment: &Deployment, args: &Set) -> Result {
 fn connect_anew(ctl: &Ctl, deployment: &Deployment, kind: Kind) -> Result {
     reach(ctl, deployment, kind)
         .and_then(|members| members.iter().try_for_each(|one| one.link.call("INFO server").map(drop)))
-        .map_err(|error| format!("With that value a new connection fails. {error}"))
+        .map_err(|error| error!("With that value a new connection fails. {error}"))
 }
 
 /// A master that starts with a set in its file serves nobody until it has a record. So the files wait
@@ -322,7 +324,7 @@ fn settle_set(ctl: &Ctl, deployment: &Deployment, nodes: &[Reached<'_>], name: &
     nodes.iter().try_for_each(|node| {
         // A replica that knows of no set has to be told. The others refuse until their master has told them.
         let command = step(deployment, node, name, value)?.command;
-        ctl.wait(|| Ok(node.call(&command).err()))
+        ctl.wait(|| Ok(node.call(&command).err().map(|error| error.to_string())))
     })
 }
 
@@ -339,7 +341,9 @@ fn check_logins(ctl: &Ctl, deployment: &Deployment, name: &str, value: &str) -> 
         if name == password_name {
             // A Sentinel that cannot log in does not show its user. Any user's password may then be the right one.
             if logins.is_empty() && !users.values().any(|rules| rules::take(Some(rules), value)) {
-                return Err(printable(&format!("No user of {host} has that password. Nothing was changed.")));
+                return Err(
+                    printable(&format!("No user of {host} has that password. Nothing was changed.")).into()
+                );
             }
             let user_of = |named: &str| or_default(if value.is_empty() { "" } else { named });
             let mut named = logins.iter().map(|login| user_of(&login.named_user));
@@ -347,7 +351,7 @@ fn check_logins(ctl: &Ctl, deployment: &Deployment, name: &str, value: &str) -> 
                 return Err(printable(&format!(
                     "{host} does not take that password for the user {user}. Nothing was changed. To give a user a new \
                      password, use `redoubtctl password add`."
-                )));
+                )).into());
             }
             continue;
         }
@@ -362,7 +366,7 @@ fn check_logins(ctl: &Ctl, deployment: &Deployment, name: &str, value: &str) -> 
                 return Err(printable(&format!(
                     "That would lock out {login}: the user {user} of {host} does not have its password. Nothing was \
                      changed. Give that user the password for the time of the change."
-                )));
+                )).into());
             }
         }
     }

@@ -15,9 +15,9 @@ use std::collections::BTreeMap;
 use std::io::{IsTerminal, Read};
 use std::path::Path;
 
-use redoubt_admin::Result;
-use redoubt_admin::deployment::{Absence, Deployment, Member};
+use redoubt_admin::deployment::{Deployment, Member};
 use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::{Error, Result, error};
 use redoubt_wire::directives::decoded;
 use serde_json::json;
 
@@ -102,7 +102,13 @@ fn show(ctl: &Ctl, deployment: &Deployment, field: &str, headings: [&str; 2], ro
 fn name_unknown(ctl: &Ctl, deployment: &Deployment, is_known: impl Fn(&Member) -> bool) -> usize {
     let unknown: Vec<&Member> = deployment.members().filter(|member| !is_known(member)).collect();
     for member in &unknown {
-        warn(ctl, format!("{member} is left out. {}", why_absent(member).unwrap_or("It refuses to tell.")));
+        warn(
+            ctl,
+            format!(
+                "{member} is left out. {}",
+                why_absent(member).as_deref().unwrap_or("It refuses to tell.")
+            ),
+        );
     }
     ctl.out.record("left_out", unknown.iter().map(ToString::to_string).collect::<Vec<_>>());
     unknown.len()
@@ -115,13 +121,13 @@ fn verdict(ctl: &Ctl, what: &str, differences: usize, left_out: usize) -> Result
             ctl.out.say(format_args!("[OK] All members have the same {what}."));
             Ok(())
         }
-        (0, _) => Err(ctl.answer_no(format_args!("The other members have the same {what}."))),
-        _ => Err(ctl.answer_no(format_args!("The members differ in {differences} of their {what}."))),
+        (0, _) => Err(Error::no(format_args!("The other members have the same {what}."))),
+        _ => Err(Error::no(format_args!("The members differ in {differences} of their {what}."))),
     }
 }
 
-fn why_absent(member: &Member) -> Option<&str> {
-    member.absence.as_ref().map(|(Absence::Down(why) | Absence::Refused(why))| why.as_str())
+fn why_absent(member: &Member) -> Option<String> {
+    member.absence.as_ref().map(|absence| absence.why().to_string())
 }
 
 fn warn(ctl: &Ctl, text: impl AsRef<str>) {
@@ -154,7 +160,7 @@ fn read_secret(ctl: &Ctl, file: Option<&Path>, what: &str) -> Result<String> {
         || secret.contains(['\r', '\n', '\0'])
         || secret.len() as u64 > LONGEST_SECRET_BYTES
     {
-        true => Err(format!("Give {what} as one line of text, of at most {LONGEST_SECRET_BYTES} bytes.")),
+        true => Err(error!("Give {what} as one line of text, of at most {LONGEST_SECRET_BYTES} bytes.")),
         false => Ok(secret),
     }
 }

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use redoubt_admin::Result;
 use redoubt_admin::deployment::findings::settings::comparable_rules;
 use redoubt_admin::deployment::{Member, field};
 use redoubt_admin::link::{Link, users};
 use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::{Result, error};
 
 use super::change::save_users_file;
 use super::rules;
@@ -28,7 +28,7 @@ pub fn lacking<'a>(link: &Link, master: &'a Member) -> Result<Vec<(&'a str, &'a 
     let stale = own.iter().filter(|(name, rules)| ways_in(rules) != ways_in(field(wanted, name)));
     let stale = joined(stale.map(|(name, _)| name), ", ");
     if !stale.is_empty() {
-        return Err(format!(
+        return Err(error!(
             "These users of node {} have other passwords on {master}, or are off or missing on one of the two: {}. Make the \
              node's `user` lines agree with the master's ACL LIST, and restart it. Enter new passwords in `deployment.json` too.",
             link.address,

@@ -9,10 +9,12 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use redoubt_admin::Result;
+use redoubt_admin::access::Access;
 use redoubt_admin::deployment::{Deployment, Member, field, has_flag};
 use redoubt_admin::link::{self, Fields, Link, fields};
+use redoubt_admin::options::Target;
 use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::{Result, error};
 use redoubt_wire::directives::rewrite::{Wanted, rewritten};
 use redoubt_wire::directives::{self, Directive};
 use redoubt_wire::quoting::quote_always;
@@ -21,8 +23,6 @@ use redoubt_wire::replace::replace;
 use super::change::{Gaps, Reached, Saves, carry_out, reach, report, words};
 use super::logins::{self, DEFAULT_USER, Login, Purpose};
 use super::{Kind, config, read_secret, rules, user, warn, why_absent};
-use crate::access::Access;
-use crate::args::Target;
 use crate::ctl::Ctl;
 
 #[derive(Debug, clap::Args)]
@@ -74,9 +74,8 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     let (Action::Add(change) | Action::DropOld(change)) = &args.action;
     let password = read_secret(ctl, change.password_file.as_deref(), "the new password")?;
     let deployment = ctl.survey()?;
-    let rotation = Rotation::prepare(ctl, &deployment, change, password).map_err(|error| {
-        printable(&error) + if error.contains("Nothing was") { "" } else { "\nNothing was changed." }
-    })?;
+    let rotation = Rotation::prepare(ctl, &deployment, change, password)
+        .map_err(|error| error.reword(printable).before_changes())?;
     let file = rotation.own_file(args.target.address.is_some())?;
     match args.action {
         Action::Add(_) => rotation.add(file),
@@ -101,7 +100,7 @@ impl<'a> Rotation<'a> {
         if let Some((member, why)) =
             deployment.members().find_map(|member| Some((member, why_absent(member)?)))
         {
-            return Err(format!(
+            return Err(error!(
                 "{member} would be cut off when it returns. {why} Start it, or use `redoubtctl remove`."
             ));
         }
@@ -112,7 +111,7 @@ impl<'a> Rotation<'a> {
             let reached = reach(ctl, deployment, kind)?;
             if kinds.contains(&kind) {
                 if let Some(one) = reached.iter().find(|one| rules::of(one.member, user).is_none()) {
-                    return Err(format!(
+                    return Err(error!(
                         "{} does not show a user {user}. See `redoubtctl user list`.",
                         one.member
                     ));
@@ -128,7 +127,7 @@ impl<'a> Rotation<'a> {
         };
         let unseen = deployment.sentinels.iter().find(|sentinel| !is_watching(&sentinel.member));
         if let Some(sentinel) = unseen.filter(|_| kinds.contains(&Kind::Nodes)) {
-            return Err(format!(
+            return Err(error!(
                 "No node lists the Sentinel {} as a client, so its user is unknown. It needs a working `auth-pass`, \
                  and the right +client|setname.",
                 sentinel.member
@@ -207,7 +206,7 @@ impl<'a> Rotation<'a> {
                 "On {} that is not the newest password of the user {user}. Give the one that is to stay, after \
                  `redoubtctl password add` has run to its end with it. Nothing was changed.",
                 one.member
-            )));
+            )).into());
         }
         user::warn_of_agents(ctl, self.deployment, self.holders().map(|(one, _)| one), user)?;
         let last = format!(
@@ -265,7 +264,7 @@ impl<'a> Rotation<'a> {
         let moved = self.logins.iter().try_for_each(|login| self.move_login(login));
         let written = moved.and_then(|()| file.map_or(Ok(()), |file| file.write()));
         written.map_err(|error| {
-            format!("{error}\nNo password was taken away. Remove the cause, and run this again.")
+            error!("{error}\nNo password was taken away. Remove the cause, and run this again.")
         })
     }
 
@@ -399,7 +398,7 @@ impl OwnFile {
             replace(path, &text).map(drop)
         };
         let written = self.path.canonicalize().and_then(|path| write(&path));
-        written.map_err(|error| format!("Cannot write the password into {}: {error}", self.path.display()))
+        written.map_err(|error| error!("Cannot write the password into {}: {error}", self.path.display()))
     }
 }
 

@@ -8,17 +8,17 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use redoubt_admin::Result;
 use redoubt_admin::deployment::findings::settings::comparable_rules;
 use redoubt_admin::deployment::{Deployment, Member};
 use redoubt_admin::link::{Batch, text};
+use redoubt_admin::options::Target;
 use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::{Result, error};
 use redoubt_wire::resp::value::Value;
 
 use super::change::{Gaps, Reached, Saves, Step, carry_out, reach, report, words};
 use super::logins::{self, DEFAULT_USER, Login};
 use super::{Kind, Row, name_unknown, read_secret, rules, show, verdict, warn};
-use crate::args::Target;
 use crate::ctl::Ctl;
 
 const TRIAL_USER: &str = "redoubtctl-trial";
@@ -126,7 +126,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         }
         Action::Copy { name, from, gaps } => {
             let [source] = deployment.named(from)?[..] else {
-                return Err(format!("Several members run on {from}. Write HOST:PORT."));
+                return Err(error!("Several members run on {from}. Write HOST:PORT."));
             };
             let missing = || format!("{from} does not show a user {name}. See `redoubtctl user list`.");
             let rules = rules::anew(rules::of(source, name).ok_or_else(missing)?)?;
@@ -178,7 +178,8 @@ pub(super) fn step<'a>(on: &'a Reached<'a>, name: &str, rules: Option<&[String]>
         return Err(printable(&format!(
             "{} refuses ACL LIST. Log in as a user with the right +acl.",
             on.member
-        )));
+        ))
+        .into());
     }
     let command = |rules: Option<&[String]>| match rules {
         Some(rules) => [&words(["ACL", "SETUSER", name])[..], rules].concat(),
@@ -211,12 +212,12 @@ fn change(
             members.len(),
             kind.name()
         )])? {
-            return Err(missing);
+            return Err(missing.into());
         }
         let save =
             |on| Step { on, command: words(["PING"]), undo: Some(words(["PING"])), saves: Saves::Users };
         carry_out(ctl, &members.iter().map(save).collect::<Vec<_>>(), None, || Ok(()))?;
-        return Err(format!("{missing} No rule was changed, and the files now have the users as they run."));
+        return Err(error!("{missing} No rule was changed, and the files now have the users as they run."));
     }
     if rules.is_none() && members.iter().all(|one| rules::of(one.member, name).is_none()) {
         warn(ctl, format!("None of the {} runs with a user {name}.", kind.name()));
@@ -318,11 +319,11 @@ fn try_out(
         None => (is_ours && !rules::take(after.as_deref(), own_password)).then(|| "redoubtctl".into()),
     };
     match (locked_out, lost.map(|at| &needs[at])) {
-        (Some(who), _) => Err(format!(
+        (Some(who), _) => Err(error!(
             "That could lock out {who}, which logs in to {member} as {name}. Change passwords with `redoubtctl \
              password`, or first give it another user."
         )),
-        (None, Some((who, command))) => Err(format!(
+        (None, Some((who, command))) => Err(error!(
             "That would lock out {who}: on {member} the user {name} could no longer run {command}."
         )),
         (None, None) => Ok(after),
@@ -365,7 +366,7 @@ fn trial(
         && !copy.is_empty()
         && verdicts.iter().all(|[original, _]| original.error_text().is_some())
     {
-        return Err(format!(
+        return Err(error!(
             "{} refuses ACL DRYRUN, so the rights of {} cannot be checked.",
             on.member, needs[0].0
         ));

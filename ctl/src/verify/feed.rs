@@ -5,8 +5,9 @@
 
 use std::time::Instant;
 
-use redoubt_admin::Result;
-use redoubt_admin::link::{Address, Info, Link, part, text};
+use redoubt_admin::info::{Info, part};
+use redoubt_admin::link::{Address, Link, text};
+use redoubt_admin::{Result, error};
 
 use super::moved;
 use super::reader::Pair;
@@ -60,7 +61,7 @@ impl Mark {
                 behind.push((mark.unwrap_or(0).saturating_sub(applied), address.to_string()));
             }
             // A move follows as a replica without a port.
-            if info.fields().any(|(name, value)| name.starts_with("slave") && part(value, "port") == "0") {
+            if info.replicas().any(|line| part(line, "port") == "0") {
                 let target = 1 - server.side;
                 if positions[target].is_none() {
                     let mode = pair.sources()[target].masters().mode;
@@ -77,7 +78,7 @@ impl Mark {
         }
         match behind.into_iter().max() {
             Some((bytes @ 1.., who)) if self.lacking.1.elapsed() > pair.sources()[0].side.timeout => {
-                Err(format!(
+                Err(error!(
                     "{who} stays {bytes} bytes behind (--timeout), so a difference cannot be told from a write that is on \
                  its way. Try again when it has caught up."
                 ))

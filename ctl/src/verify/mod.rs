@@ -25,8 +25,8 @@ use std::time::Duration;
 use clap::value_parser;
 use part::Retention;
 use reader::Pair;
-use redoubt_admin::Result;
 use redoubt_admin::terminal::printable;
+use redoubt_admin::{Result, error};
 use redoubt_wire::slot_set::SlotSet;
 use report::{Event, Report, Subject};
 use source::{Facts, Source};
@@ -49,10 +49,10 @@ pub struct Arguments {
     #[arg(value_name = "B")]
     second: Option<String>,
     /// How long a difference has to last, which is the most that B may lag if its feed does not tell
-    #[arg(long = "settle", value_name = "TIME", default_value = "3s", value_parser = crate::span::timeout)]
+    #[arg(long = "settle", value_name = "TIME", default_value = "3s", value_parser = redoubt_admin::span::timeout)]
     settle_ms: u64,
     /// Keys' expiry times count as equal if they are at most this far apart
-    #[arg(long = "expiry-slack", value_name = "TIME", value_parser = crate::span::timeout)]
+    #[arg(long = "expiry-slack", value_name = "TIME", value_parser = redoubt_admin::span::timeout)]
     expiry_slack_ms: Option<u64>,
     /// Also compare how often pending entries were delivered, which replicas are not always told
     #[arg(long)]
@@ -134,7 +134,8 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         }
         (only, _) => compare_replicas(ctl, args, &Side::only(ctl, only.as_deref())?, &mut report),
     };
-    let result = result.map_err(|error| error.lines().map(printable).collect::<Vec<_>>().join("\n"));
+    let result =
+        result.map_err(|error| error.reword(|why| why.lines().map(printable).collect::<Vec<_>>().join("\n")));
     if result.is_ok() && ctl.stops_here() {
         return Ok(());
     }
@@ -144,7 +145,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
 fn demand_distinct(facts: &[Facts; 2], [a, b]: [&str; 2]) -> Result {
     match facts[0].servers.is_disjoint(&facts[1].servers) {
         true => Ok(()),
-        false => Err(format!(
+        false => Err(error!(
             "{a} and {b} lead to the same master, or did after a failover. To compare masters with their replicas, \
              name only one."
         )),
@@ -155,7 +156,7 @@ fn compare_replicas(ctl: &Ctl, args: &Arguments, side: &Side, report: &mut Repor
     let deployment = side.survey()?;
     let shards = deployment.shards.iter().enumerate().filter(|(_, shard)| !shard.slots.is_empty());
     if shards.clone().all(|(at, _)| deployment.replicas_of(at).next().is_none()) {
-        return Err(format!("{} has no replicas to compare with. Name a second deployment.", side.name));
+        return Err(error!("{} has no replicas to compare with. Name a second deployment.", side.name));
     }
     for (at, shard) in shards {
         let master = &deployment.master_of(at).member;

@@ -184,7 +184,7 @@ impl Reader<'_> {
                 if let Err(error) = self.read(questions, sent, &mut replies) {
                     sent.address.as_ref().and_then(|address| self.links.remove(address));
                     again.extend(sent.questions.iter().map(|&(at, _)| (at, None)));
-                    trouble = error;
+                    trouble = error.to_string();
                     continue;
                 }
                 for &(at, _) in &sent.questions {

@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::mpsc::{self, SyncSender};
 use std::time::{Duration, Instant};
 
-use redoubt_admin::Result;
 use redoubt_admin::terminal::joined;
+use redoubt_admin::{Error, Result, error};
 use redoubt_wire::quoting::quote;
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64;
@@ -197,10 +197,10 @@ impl Report {
         );
         let figures = format!("{compared} Different: {different}. Unchecked: {}.", changing + unreadable);
         if different > 0 {
-            return Err(ctl.answer_no(format_args!("The data differ. {figures}")));
+            return Err(Error::no(format_args!("The data differ. {figures}")));
         }
         if unreadable > 0 {
-            return Err(format!("Not everything could be compared: see above. {figures}"));
+            return Err(error!("Not everything could be compared: see above. {figures}"));
         }
         if changing == 0 && !self.has_deferral {
             ctl.out.say(format_args!("[OK] The data are equal. {compared}"));
@@ -214,7 +214,7 @@ impl Report {
         };
         let verdict = format!("No difference was found, but {reservation}. {figures}");
         if is_strict {
-            return Err(ctl.answer_no(verdict));
+            return Err(Error::no(verdict));
         }
         ctl.out.say(format_args!("[WARNING] {verdict}"));
         Ok(())

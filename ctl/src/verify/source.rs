@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use redoubt_admin::Result;
 use redoubt_admin::deployment::Mode;
-use redoubt_admin::link::{Address, Info, Link, is_error, part, text};
+use redoubt_admin::info::{Info, part};
+use redoubt_admin::link::{Address, Link, is_error, text};
+use redoubt_admin::{Result, error};
 use redoubt_wire::resp::number::parse_integer;
 use redoubt_wire::resp::value::Value;
 
@@ -56,7 +57,7 @@ impl<'a> Source<'a> {
         if let Some(slot) =
             (0..redoubt_wire::slots::SLOT_COUNT).find(|slot| masters.owner_of(*slot).is_none())
         {
-            return Err(format!("No node of {} has slot {slot}. See `redoubtctl cluster check`.", side.name));
+            return Err(error!("No node of {} has slot {slot}. See `redoubtctl cluster check`.", side.name));
         }
         let masters = Mutex::new(masters.into());
         Ok(Source { name: side.name.clone(), side, is_fixed: false, masters, former: Mutex::default() })
@@ -170,7 +171,7 @@ impl Facts {
             self.expiring.extend(has_expiry.then_some(db));
         };
         if info.get("loading") == "1" {
-            return Err(format!("{} is loading its data. Try again when it has finished.", link.address));
+            return Err(error!("{} is loading its data. Try again when it has finished.", link.address));
         }
         if info.mentions("# Keyspace") {
             for (name, value) in info.fields() {
@@ -234,10 +235,10 @@ impl Backoff {
     }
 
     /// Sleeps before the next try, or gives up with `error`.
-    pub fn pause(&mut self, error: &str) -> Result {
+    pub fn pause(&mut self, error: &impl std::fmt::Display) -> Result {
         let waited = self.first_failure.get_or_insert_with(Instant::now).elapsed();
         if waited > self.limit {
-            return Err(format!("Gave up after {waited:.0?} (--timeout): {error}"));
+            return Err(error!("Gave up after {waited:.0?} (--timeout): {error}"));
         }
         std::thread::sleep(self.pause);
         self.pause = (self.pause * 2).min(Duration::from_secs(1));

@@ -9,9 +9,10 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use redoubt_admin::Result;
 use redoubt_admin::deployment::Mode;
 use redoubt_admin::link::{Address, Batch, Link, is_error, text};
+use redoubt_admin::nodes::settled_slots;
+use redoubt_admin::{Kind, Result, error};
 use redoubt_wire::resp::value::Value;
 use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::{SLOT_COUNT, key_slot};
@@ -168,12 +169,12 @@ impl Sweep<'_> {
                 Ok(None) => break,
                 Ok(Some(replies)) => replies,
                 Err(error) => {
-                    lock(&shared.broken).push((scan, error));
+                    lock(&shared.broken).push((scan, error.to_string()));
                     break;
                 }
             };
             if replies[0].error_text().is_some() {
-                return Err(format!("Node {} refuses SCAN: {}", scan.address, text(&replies[0])));
+                return Err(error!("Node {} refuses SCAN: {}", scan.address, text(&replies[0])));
             }
             let listed = |reply| items(reply).get(1).map(items).unwrap_or_default().iter().map(bytes);
             let is_in_slots =
@@ -357,19 +358,12 @@ fn kept_slots(before: &Masters, after: &Masters, has_broken: impl Fn(&Address) -
 fn open_slots(source: &Source<'_>) -> Result<SlotSet> {
     let (masters, mut open) = (source.masters(), SlotSet::default());
     for master in masters.all.iter().filter(|_| masters.mode == Mode::Cluster) {
-        let nodes = text(&source.connect(&master.address)?.try_call("CLUSTER NODES")?);
-        let own =
-            nodes.lines().find(|line| line.split(' ').nth(2).is_some_and(|flags| flags.contains("myself")));
-        let range = |word: &str| {
-            let (first, last) = word.split_once('-').unwrap_or((word, word));
-            Some(first.parse::<u16>().ok()?..=last.parse::<u16>().ok()?.min(SLOT_COUNT - 1))
+        let settled = match settled_slots(&source.connect(&master.address)?) {
+            // A node that does not tell may be giving any slot away.
+            Err(error) if matches!(error.kind(), Kind::Reply(_)) => SlotSet::default(),
+            settled => settled?,
         };
-        let owned: SlotSet = own.unwrap_or_default().split(' ').skip(8).filter_map(range).flatten().collect();
-        open.extend(&master.slots.without(&owned));
-        let marks = nodes.split_whitespace().filter_map(|word| word.strip_prefix('[')?.split_once("->-"));
-        open.extend(
-            &marks.filter_map(|(slot, _)| slot.parse().ok().filter(|slot| *slot < SLOT_COUNT)).collect(),
-        );
+        open.extend(&master.slots.without(&settled));
     }
     Ok(open)
 }

@@ -30,9 +30,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::Result;
 use crate::deployment::{Deployment, Mode};
 use crate::link::Address;
+use crate::{Result, error};
 
 /// The file that lists the nodes.
 pub const TABLE: &str = "nodes.json";
@@ -190,7 +190,7 @@ impl Summary {
         let path = directory.join(SUMMARY);
         match read_json::<Summary>(&path) {
             Ok(summary) if summary.files.keys().any(|name| name.contains('/')) => {
-                Err(format!("Cannot read {}: it names a file outside of the backup.", path.display()))
+                Err(error!("Cannot read {}: it names a file outside of the backup.", path.display()))
             }
             Ok(summary) => Ok(Some(summary)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -210,7 +210,7 @@ impl Summary {
                 Ok(_) => format!("its SHA-256 is not the one in {SUMMARY}"),
                 Err(error) => error.to_string(),
             };
-            return Err(format!(
+            return Err(error!(
                 "Cannot read {}: {why}. Take another copy, or another backup. If redis-cli or an older release has \
                  since written a backup into this folder, remove {SUMMARY}: the sums are then not checked.",
                 path.display()
@@ -256,12 +256,12 @@ pub(crate) fn partial(file: &Path) -> PathBuf {
 }
 
 /// Words an error of writing to `path`.
-pub fn cannot_write(path: &Path) -> impl Fn(io::Error) -> String {
-    move |error| format!("Cannot write to {}: {error}", path.display())
+pub fn cannot_write(path: &Path) -> impl Fn(io::Error) -> crate::Error {
+    move |error| error!("Cannot write to {}: {error}", path.display())
 }
 
-fn unfinished(path: &Path, why: impl std::fmt::Display) -> String {
-    format!("Cannot read {}: {why}. Name the directory of a finished backup.", path.display())
+fn unfinished(path: &Path, why: impl std::fmt::Display) -> crate::Error {
+    error!("Cannot read {}: {why}. Name the directory of a finished backup.", path.display())
 }
 
 fn read_json<T: DeserializeOwned>(path: &Path) -> io::Result<T> {

@@ -151,7 +151,7 @@ impl Source {
             if tail > TOLERATED_TAIL_BYTES {
                 return Err(bad(&format_args!(
                     "{tail} bytes follow the snapshot. If it is an append-only file, its name has to end in .aof."
-                )));
+                )).into());
             }
         }
         Ok(())

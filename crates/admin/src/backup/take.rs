@@ -5,7 +5,7 @@
 //! have arrived. The pause has a time limit on the nodes, so it also ends if this program is killed.
 
 use std::fs::{self, File};
-use std::io::{self, BufRead, Read, Write};
+use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -15,13 +15,10 @@ use redoubt_persist::rdb::Crc64;
 use super::source::Source;
 use super::{Entry, Summary, cannot_write, files_of, partial, publish};
 use crate::link::{Batch, Link};
-use crate::terminal::printable;
+use crate::sync::{Download, no_snapshot, read_line};
 use crate::{Admin, Result};
 
 const CHUNK_BYTES: u64 = 1 << 16;
-const MAX_LINE_BYTES: u64 = 1024;
-/// The length of the mark that ends a snapshot whose size is not known in advance.
-const MARK_BYTES: usize = 40;
 
 /// The backup to take.
 pub struct Order<'a> {
@@ -163,27 +160,13 @@ fn download_all(admin: &Admin, masters: Vec<Master>, files: &[PathBuf]) -> Resul
 
 fn download(link: &Link, path: &Path, bar: &ProgressBar) -> Result {
     let mut file = File::create(path).map_err(cannot_write(path))?;
-    // The node sends empty lines while it writes the snapshot. Only silence makes this wait time out.
-    let line = read_line(link, Duration::MAX)?;
-    let mark = line.strip_prefix("$EOF:").map(str::as_bytes).filter(|mark| mark.len() == MARK_BYTES);
-    let size = line.strip_prefix('$').and_then(|size| size.parse().ok());
-    let mut left: u64 = size.or(mark.map(|_| u64::MAX)).ok_or_else(|| no_snapshot(link, &line))?;
+    let mut download = Download::begin(link)?;
+    let size = download.size;
     bar.inc_length(size.unwrap_or(0));
-    // The last bytes may be the start of the mark, so they are kept back until more have come.
-    let (mut buffer, mut kept_back) = (vec![0; MARK_BYTES + CHUNK_BYTES as usize], 0);
-    while left > 0 {
-        let room = &mut buffer[kept_back..][..left.min(CHUNK_BYTES) as usize];
-        let read = link.with_stream(|stream| stream.read(room))?;
-        if read == 0 {
-            return Err(no_snapshot(link, "it closed the connection before the end"));
-        }
-        let filled = kept_back + read;
-        left = if mark.is_some_and(|mark| buffer[..filled].ends_with(mark)) { 0 } else { left - read as u64 };
-        kept_back = mark.map_or(0, |_| filled.min(MARK_BYTES));
-        file.write_all(&buffer[..filled - kept_back]).map_err(cannot_write(path))?;
-        buffer.copy_within(filled - kept_back..filled, 0);
-        bar.inc_length(mark.map_or(0, |_| read as u64));
-        bar.inc(read as u64);
+    while let Some(chunk) = download.next_chunk()? {
+        file.write_all(chunk).map_err(cannot_write(path))?;
+        bar.inc_length(if size.is_none() { chunk.len() as u64 } else { 0 });
+        bar.inc(chunk.len() as u64);
     }
     file.sync_all().map_err(cannot_write(path))
 }
@@ -219,24 +202,4 @@ fn ends_in_its_checksum(path: &Path) -> io::Result<bool> {
     }
     file.read_exact(&mut stored)?;
     Ok(stored != [0; 8] && sum.value() == u64::from_le_bytes(stored))
-}
-
-/// Reads the next non-empty line.
-fn read_line(link: &Link, timeout: Duration) -> Result<String> {
-    let start = Instant::now();
-    while start.elapsed() < timeout {
-        let mut line = String::new();
-        if link.with_stream(|stream| stream.take(MAX_LINE_BYTES).read_line(&mut line))? == 0 {
-            return Err(no_snapshot(link, "it closed the connection"));
-        }
-        if !line.trim().is_empty() {
-            return Ok(line.trim().to_owned());
-        }
-    }
-    Err(no_snapshot(link, &format!("it has begun none within {timeout:?}")))
-}
-
-fn no_snapshot(link: &Link, why: &str) -> String {
-    let why = printable(why.trim_start_matches('-'));
-    format!("Node {} sends no snapshot: {why}. See its log.", link.address)
 }

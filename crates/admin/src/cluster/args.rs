@@ -3,14 +3,28 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use clap::builder::FalseyValueParser;
-use clap::{Args, CommandFactory, Parser, Subcommand, value_parser};
+use clap::{Args, Parser, Subcommand, value_parser};
 
-use crate::Result;
+use crate::access::NO_ADDRESS;
 use crate::link::Address;
-use crate::tls::TlsFlags;
+use crate::options::{Options, no_url};
+use crate::{Admin, Error, Kind, Result};
 
-const AFTER_HELP: &str = "\
+/// The keys that one MIGRATE carries, unless the user says otherwise.
+const PIPELINE: u32 = 10;
+/// The default of `--cluster-threshold`.
+const THRESHOLD_PERCENT: f64 = 2.0;
+
+/// The end of the help text.
+pub const AFTER_HELP: &str = "\
+As in redis-cli, for its scripts. By hand, prefer the verb of redoubtctl on the right:
+  check, info         status
+  add-node, del-node  add, remove
+  set-timeout         config set
+  import              move, which leaves the source's keys in place
+  backup              backup, which adds a backup and replaces none
+  restore             restore --merge; without that flag it deletes all keys first
+
 HOST:PORT is any working node of the cluster. Every flag may be written without `cluster-`, as for redis-trib.rb.
 The exit code is 0 if all is well, 1 if not, and 2 for a wrong command line.
 
@@ -21,26 +35,24 @@ Examples:
 
 The manual: /usr[/local]/share/doc/redoubt/docs/cluster-admin.md";
 
-/// The description of the command line, for manual pages and completion.
-pub fn command() -> clap::Command {
-    Cli::command()
-}
-
-/// Parses the command line (program name first), if it names a cluster verb.
+/// Parses the node's command line (program name first), if it names a cluster verb.
 pub(crate) fn parse(args: Vec<OsString>) -> Option<std::result::Result<Cli, clap::Error>> {
     let program = Path::new(args.first()?).file_name()?.to_string_lossy();
     let (name, rest) = match args.get(1).and_then(|word| word.to_str()) {
         _ if program.starts_with("redis-trib") => (program.into_owned(), &args[1..]),
-        Some(word @ ("cluster" | "--cluster" | "redis-trib" | "redis-trib.rb")) => (
-            format!("{} {word}", if program == "redoubtctl" { "redoubtctl" } else { "redoubt-node" }),
-            &args[2..],
-        ),
+        Some(word @ ("cluster" | "--cluster" | "redis-trib" | "redis-trib.rb")) => {
+            (format!("redoubt-node {word}"), &args[2..])
+        }
         _ => return None,
     };
-    // A list of weights ends at the first word without `=`. clap cannot know that, so each weight gets a flag of its own.
+    Some(Cli::try_parse_from([name.into()].into_iter().chain(flag_each_weight(rest))))
+}
+
+/// Gives each weight a flag of its own. A list of weights ends at the first word without `=`, which clap cannot know.
+pub fn flag_each_weight(given: &[OsString]) -> Vec<OsString> {
     let is_weight_flag = |word: &OsString| word == "--cluster-weight" || word == "--weight";
-    let mut words = vec![OsString::from(name)];
-    for word in rest {
+    let mut words = Vec::new();
+    for word in given {
         let text = word.to_string_lossy();
         if text.contains('=')
             && !text.starts_with('-')
@@ -50,7 +62,7 @@ pub(crate) fn parse(args: Vec<OsString>) -> Option<std::result::Result<Cli, clap
         }
         words.push(word.clone());
     }
-    Some(Cli::try_parse_from(words))
+    words
 }
 
 /// Makes, checks, fixes and reshapes a cluster of Redoubt, Redis or Valkey nodes, as redis-cli --cluster does.
@@ -60,47 +72,11 @@ pub(crate) struct Cli {
     #[command(subcommand)]
     pub verb: Verb,
     #[command(flatten)]
-    pub common: Common,
-    #[command(flatten)]
-    pub tls: TlsFlags,
-}
-
-#[derive(Debug, Args)]
-#[command(next_help_heading = "Options of all verbs")]
-pub(crate) struct Common {
-    /// The nodes' password
-    #[arg(short = 'a', long, global = true, env = "REDISCLI_AUTH", hide_env_values = true)]
-    pub pass: Option<String>,
-    /// The user to log in as
-    #[arg(long, global = true)]
-    pub user: Option<String>,
-    /// Ask for the password
-    #[arg(long, global = true)]
-    pub askpass: bool,
-    /// Do not warn of a password on the command line
-    #[arg(long, global = true)]
-    pub no_auth_warning: bool,
-    /// Answer yes to every question for consent
-    #[arg(long = "cluster-yes", alias = "yes", global = true, env = "REDISCLI_CLUSTER_YES")]
-    #[arg(value_parser = FalseyValueParser::new(), hide_env_values = true)]
-    pub yes: bool,
-    /// Show the plan and change nothing
-    #[arg(long, visible_alias = "cluster-simulate", alias = "simulate", global = true)]
-    pub dry_run: bool,
-    /// Print the result as one JSON object; all other text goes to standard error
-    #[arg(long, global = true)]
-    pub json: bool,
-    /// Print a line for each slot or key in the place of the progress bar
-    #[arg(long, global = true)]
-    pub verbose: bool,
-    /// The longest wait for a reply, for MIGRATE, and for anything that makes no progress
-    #[arg(long = "cluster-timeout", alias = "timeout", global = true, value_name = "MS")]
-    #[arg(default_value_t = 60_000, value_parser = value_parser!(u64).range(1..=i32::MAX as u64))]
-    pub timeout_ms: u64,
+    pub options: Options,
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Verb {
+pub enum Verb {
     /// Make a cluster of empty nodes, with masters and replicas on different hosts
     Create(Create),
     /// Check that the nodes agree, every slot is served and the replicas are attached; name what the cluster cannot lose
@@ -131,26 +107,72 @@ pub(crate) enum Verb {
     Simulate(Simulate),
 }
 
+impl Verb {
+    /// `add-node`, for a new replica of `master`, or else a new master.
+    pub fn add_node(new: &Address, entry: &Address, master: Option<&Address>) -> Verb {
+        let (new, entry, master) = (new.clone(), entry.clone(), master.map(Address::to_string));
+        Verb::AddNode(AddNode { new, entry, replica: master.is_some(), master })
+    }
+
+    /// `del-node`.
+    pub fn del_node(entry: &Address, id: &str) -> Verb {
+        Verb::DelNode(DelNode { entry: entry.clone(), id: id.into() })
+    }
+
+    /// `rebalance --cluster-use-empty-masters`.
+    pub fn share_slots(entry: &Address) -> Verb {
+        Verb::Rebalance(Rebalance { use_empty: true, ..Rebalance::at(entry) })
+    }
+
+    /// `rebalance --cluster-spread-only`.
+    pub fn spread(entry: &Address) -> Verb {
+        Verb::Rebalance(Rebalance { spread_only: true, ..Rebalance::at(entry) })
+    }
+}
+
+impl Rebalance {
+    fn at(entry: &Address) -> Rebalance {
+        Rebalance {
+            entry: Entry { node: Some(entry.to_string()), port: None },
+            weights: Vec::new(),
+            use_empty: false,
+            threshold: THRESHOLD_PERCENT,
+            spread: false,
+            spread_only: false,
+            moving: Moving { keys: Keys { pipeline: PIPELINE, replace: false }, key_by_key: false },
+        }
+    }
+}
+
 #[derive(Debug, Args)]
-pub(crate) struct Entry {
-    /// Any node of the cluster
+pub struct Entry {
+    /// Any node of the cluster [default: one of those in redoubtctl's file]
     #[arg(value_name = "HOST:PORT")]
-    node: String,
+    node: Option<String>,
     /// Its port, if the first word is the host alone
     port: Option<u16>,
 }
 
 impl Entry {
-    pub fn address(&self) -> Result<Address> {
-        self.port.map_or_else(|| self.node.parse(), |port| format!("{}:{port}", self.node).parse())
+    /// The node that the user has named, or else the first of the file's nodes that answers.
+    pub(super) fn address(&self, admin: &Admin) -> Result<Address> {
+        let known = &admin.entry.addresses;
+        match (&self.node, self.port) {
+            (Some(node), None) => node.parse(),
+            (Some(host), Some(port)) => format!("{host}:{port}").parse(),
+            (None, _) => {
+                let answering = known.iter().find(|address| admin.connect(address).is_ok());
+                answering.or(known.first()).cloned().ok_or_else(|| Error::new(Kind::Usage, NO_ADDRESS))
+            }
+        }
     }
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Keys {
+pub struct Keys {
     /// How many keys one MIGRATE carries
     #[arg(long = "cluster-pipeline", alias = "pipeline", value_name = "KEYS")]
-    #[arg(default_value_t = 10, value_parser = value_parser!(u32).range(1..))]
+    #[arg(default_value_t = PIPELINE, value_parser = value_parser!(u32).range(1..))]
     pub pipeline: u32,
     /// Overwrite keys that the receiving node holds with another value; for `import`, function libraries too
     #[arg(long = "cluster-replace", alias = "replace")]
@@ -158,7 +180,7 @@ pub(crate) struct Keys {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Moving {
+pub struct Moving {
     #[command(flatten)]
     pub keys: Keys,
     /// Move with MIGRATE, even where both nodes can move slots atomically
@@ -167,7 +189,7 @@ pub(crate) struct Moving {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Create {
+pub struct Create {
     /// The nodes, at addresses where they reach each other
     #[arg(value_name = "HOST:PORT", required = true)]
     pub nodes: Vec<Address>,
@@ -177,7 +199,7 @@ pub(crate) struct Create {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Check {
+pub struct Check {
     #[command(flatten)]
     pub entry: Entry,
     /// Look for keys on masters that do not own their slot
@@ -186,7 +208,7 @@ pub(crate) struct Check {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Fix {
+pub struct Fix {
     #[command(flatten)]
     pub check: Check,
     /// Give the slots of masters that do not answer to others; their keys are lost
@@ -203,7 +225,7 @@ pub(crate) struct Fix {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct AddNode {
+pub struct AddNode {
     /// The new node
     #[arg(value_name = "NEW_HOST:PORT")]
     pub new: Address,
@@ -220,7 +242,7 @@ pub(crate) struct AddNode {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct DelNode {
+pub struct DelNode {
     /// Any node of the cluster
     #[arg(value_name = "HOST:PORT")]
     pub entry: Address,
@@ -229,7 +251,7 @@ pub(crate) struct DelNode {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Reshard {
+pub struct Reshard {
     #[command(flatten)]
     pub entry: Entry,
     /// The masters that give: ids with commas between them, or `all`
@@ -246,7 +268,7 @@ pub(crate) struct Reshard {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Rebalance {
+pub struct Rebalance {
     #[command(flatten)]
     pub entry: Entry,
     /// Shares of masters, one word each; the default is 1, and 0 empties a master
@@ -257,7 +279,7 @@ pub(crate) struct Rebalance {
     pub use_empty: bool,
     /// Move nothing while every master is this close to its share
     #[arg(long = "cluster-threshold", alias = "threshold", value_name = "PERCENT")]
-    #[arg(default_value_t = 2.0, value_parser = amount)]
+    #[arg(default_value_t = THRESHOLD_PERCENT, value_parser = amount)]
     pub threshold: f64,
     /// Also spread masters and replicas over the hosts, by failovers and by giving replicas other masters
     #[arg(long = "cluster-spread", alias = "spread")]
@@ -271,7 +293,7 @@ pub(crate) struct Rebalance {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Call {
+pub struct Call {
     /// Any node of the cluster
     #[arg(value_name = "HOST:PORT")]
     pub entry: Address,
@@ -287,7 +309,7 @@ pub(crate) struct Call {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct SetTimeout {
+pub struct SetTimeout {
     /// Any node of the cluster
     #[arg(value_name = "HOST:PORT")]
     pub entry: Address,
@@ -296,7 +318,7 @@ pub(crate) struct SetTimeout {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Import {
+pub struct Import {
     #[command(flatten)]
     pub entry: Entry,
     /// The stand-alone server
@@ -322,11 +344,12 @@ pub(crate) struct Import {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Backup {
+pub struct Backup {
     /// Any node of the cluster
     #[arg(value_name = "HOST:PORT")]
     pub entry: Address,
     /// Where to put the files; made if it is missing
+    #[arg(value_parser = no_url::<PathBuf>)]
     pub directory: PathBuf,
     /// The longest time for which writes wait until every master has begun its snapshot; with 0 each shard is of its own moment
     #[arg(long = "cluster-pause", alias = "pause", value_name = "MS", default_value_t = 5000)]
@@ -334,11 +357,12 @@ pub(crate) struct Backup {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Restore {
+pub struct Restore {
     /// Any node of the cluster
     #[arg(value_name = "HOST:PORT")]
     pub entry: Address,
     /// What `backup` or `redis-cli --cluster backup` wrote
+    #[arg(value_parser = no_url::<PathBuf>)]
     pub directory: PathBuf,
     /// Overwrite keys and function libraries that exist; without this they stay as they are
     #[arg(long = "cluster-replace", alias = "replace")]
@@ -349,7 +373,7 @@ pub(crate) struct Restore {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Simulate {
+pub struct Simulate {
     /// The sizes to run; time and memory grow at least with the square of the size
     #[arg(default_values_t = [10, 100], value_parser = value_parser!(u16).range(6..=2000))]
     pub nodes: Vec<u16>,
@@ -366,14 +390,14 @@ fn weight(word: &str) -> Result<(String, f64)> {
 
 fn amount(word: &str) -> Result<f64> {
     let number = word.parse().ok().filter(|number| (0.0..=1e15).contains(number));
-    number.ok_or_else(|| format!("'{word}' is not a number from 0 to 1e15"))
+    number.ok_or_else(|| crate::error!("'{word}' is not a number from 0 to 1e15"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn read(line: &str) -> Option<Result<String>> {
+    fn read(line: &str) -> Option<std::result::Result<String, String>> {
         let cli = parse(line.split(' ').map(OsString::from).collect())?;
         Some(cli.map(|cli| format!("{cli:?}")).map_err(|error| error.to_string()))
     }

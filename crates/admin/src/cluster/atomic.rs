@@ -9,7 +9,7 @@ use super::survey::{Node, Survey};
 use crate::link::Link;
 use crate::link::{is_error, text};
 use crate::terminal::joined;
-use crate::{Admin, Result};
+use crate::{Admin, Result, error};
 
 /// An entry of CLUSTER GETSLOTMIGRATIONS.
 pub(super) struct Job(BTreeMap<String, String>);
@@ -98,7 +98,7 @@ pub(super) fn move_slots(
     let is_new = |job: &Job| earlier.iter().all(|old| old.get("name") != job.get("name"));
     match follow(admin, source, Some(target), is_new, watch)? {
         Some(job) if job.get("state") != "success" => {
-            Err(format!("{source} did not move {job}: {}", job.get("message")))
+            Err(error!("{source} did not move {job}: {}", job.get("message")))
         }
         _ => Ok(()),
     }

@@ -8,18 +8,18 @@ use super::check::Demand;
 use super::survey::Survey;
 use crate::backup::take::{Order, take};
 use crate::backup::{Entry, TABLE, files_of, share_a_node, table_in};
-use crate::{Admin, Result};
+use crate::{Admin, Result, error};
 
 pub(super) fn run(admin: &Admin, args: &Backup) -> Result {
     let (out, directory) = (&admin.out, &args.directory);
     let mut survey = admin.survey(&args.entry)?;
     let healthy = check::first_unmet(admin, &survey, Demand::Slots, false)?.is_none();
     if let Some(node) = survey.absent_with_keys().next() {
-        return Err(format!("The backup would lack the keys of {node}. Start that master, or fail it over."));
+        return Err(error!("The backup would lack the keys of {node}. Start that master, or fail it over."));
     }
     let table = table_of(&survey);
     if table_in(directory).is_ok_and(|earlier| !share_a_node(&earlier, &table)) {
-        return Err(format!(
+        return Err(error!(
             "{} holds the backup of another cluster. Name another directory.",
             directory.display()
         ));

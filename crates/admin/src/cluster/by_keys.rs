@@ -12,7 +12,7 @@ use super::args::Keys;
 use super::survey::{Node, Survey};
 use crate::link::{Address, Link, is_error, strings, text};
 use crate::terminal::joined;
-use crate::{Admin, Result};
+use crate::{Admin, Error, Result, error};
 
 /// Small slots are opened in groups, because each step makes nodes write `nodes.conf`. An open slot costs clients
 /// redirections, so a group is limited to this many slots or keys.
@@ -69,9 +69,10 @@ pub(super) fn hand_over(survey: &Survey, slots: &[u16], owner: &Node) -> Result 
 /// Sends SETSLOT to a node that may have become a replica, as a master does when it loses its last slot.
 pub(super) fn tell_master(node: &Node, slots: &[u16], state: &str) -> Result {
     let is_replica = || node.link.info("INFO replication").is_ok_and(|info| info.get("role") == "slave");
-    let refused = |error: &str| error.contains("SETSLOT only with");
-    node.set_slots(slots, state)
-        .or_else(|error| if refused(&error) || is_replica() { Ok(()) } else { Err(error) })
+
+    node.set_slots(slots, state).or_else(|error| {
+        if error.is_reply("SETSLOT only with") || is_replica() { Ok(()) } else { Err(error) }
+    })
 }
 
 impl<'a> Carrier<'a> {
@@ -148,14 +149,14 @@ impl<'a> Carrier<'a> {
             return Ok(());
         }
         let place = if db == 0 { String::new() } else { format!(" of database {db}") };
-        Err(format!(
-            "*** Found {} key(s){place} in both source node and target node having different values.\n    Source node: {}\n    \
+        Err(Error::refused(format!(
+            "Found {} key(s){place} in both source node and target node having different values.\n    Source node: {}\n    \
              Target node: {}\n    - {}\nDelete one copy of each, or pass --cluster-replace to keep the source's.",
             conflicts.len(),
             self.source.address,
             self.target.address,
             joined(&conflicts, "\n    - ")
-        ))
+        )))
     }
 }
 
@@ -182,7 +183,7 @@ pub(super) fn way_for_migrate(
         .find(|member| field(member, "id").is_some_and(|id| text(id) == target.me.id.as_str()));
     match own.and_then(|own| field(own, name)?.as_integer()?.try_into().ok()) {
         Some(port @ 1..) => Ok(Address { host: known.host.clone(), port }),
-        _ => Err(format!(
+        _ => Err(error!(
             "{} sends keys {kind} TLS, and {target} has no port for that. Set `tls-cluster {fix}` on the first, or `{name}` on \
              the second.",
             source.address

@@ -1,6 +1,7 @@
 //! `info` and `check`. The other verbs run the same check before they change anything.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::SLOT_COUNT;
@@ -10,10 +11,16 @@ use super::args::Check;
 use super::atomic;
 use super::hosts::Layout;
 use super::replicas::{self, Finding};
-use super::survey::{Node, Survey, ranges_text};
+use super::survey::{Node, Survey};
+use crate::deployment::findings::Gravity;
 use crate::deployment::replica::Flaw;
-use crate::terminal::joined;
-use crate::{Admin, Result};
+use crate::deployment::survey::Entry;
+use crate::nodes::ranges_text;
+use crate::terminal::{joined, printable};
+use crate::{Admin, Error, Result, deployment};
+
+/// The time for which a master may refuse writes, as in a handover or a backup, before the check objects.
+const TIME_TO_SERVE: Duration = Duration::from_secs(3);
 
 /// The level of cluster health that a verb requires. Each level includes those before it.
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
@@ -28,7 +35,7 @@ pub(super) enum Demand {
 }
 
 pub(super) fn run(admin: &Admin, args: &Check) -> Result {
-    let survey = admin.survey(&args.entry.address()?)?;
+    let survey = admin.survey(&args.entry.address(admin)?)?;
     info(admin, &survey)?;
     match first_unmet(admin, &survey, Demand::Replicas, args.search_owners)? {
         None => Ok(()),
@@ -60,8 +67,8 @@ pub(super) fn demand_health(admin: &Admin, survey: &Survey, when: &str) -> Resul
     first_unmet(admin, survey, Demand::Slots, false)?.map_or(Ok(()), |_| Err(please_fix(when)))
 }
 
-pub(super) fn please_fix(when: &str) -> String {
-    format!("*** Please fix your cluster problems {when}")
+pub(super) fn please_fix(when: &str) -> Error {
+    Error::refused(format_args!("Please fix your cluster problems {when}"))
 }
 
 /// Prints the check, and returns the lowest level up to `demand` that the cluster does not meet. A host or master that
@@ -84,7 +91,7 @@ pub(super) fn first_unmet(
         unmet.get_or_insert(level);
     };
     if demand >= Demand::Service {
-        refusals(survey)?.into_iter().for_each(|what| problem(Demand::Service, what));
+        refusals(admin, survey, demand)?.into_iter().for_each(|what| problem(Demand::Service, what));
     }
     for Finding { flaw, text, .. } in findings {
         match flaw {
@@ -96,28 +103,32 @@ pub(super) fn first_unmet(
     Ok(unmet)
 }
 
-/// One message for each reason why nodes refuse clients' commands, regardless of the slot table.
-fn refusals(survey: &Survey) -> Result<Vec<String>> {
-    let (mut refusals, mut down) = (Vec::new(), Vec::new());
-    for node in &survey.nodes {
-        down.extend(node.is_down()?.then_some(node));
-    }
-    if !down.is_empty() {
-        refusals.push(format!(
-            "The cluster is down for {}. A node serves when it reaches most masters and knows a working owner of every slot, and a \
-             master not in its first seconds.",
-            joined(down, ", ")
-        ));
-    }
+/// One message for each reason why nodes refuse clients' commands, regardless of the slot table. These are the outages that
+/// `status` finds.
+fn refusals(admin: &Admin, survey: &Survey, demand: Demand) -> Result<Vec<String>> {
+    let entry = Entry { addresses: vec![survey.nodes[0].link.address.clone()], ..admin.entry.clone() };
+    let counts = |finding: &deployment::findings::Finding| match finding.name {
+        "cluster-down" | "master-refuses" => true,
+        // No verb of a cluster can repair these.
+        "disk-fails" | "memory-full" | "node-sick" | "loading" => demand == Demand::Replicas,
+        _ => false,
+    };
+    let mut refusals = Vec::new();
+    // After a timeout, the refusals of the last survey stand.
+    let _ = admin.wait_at_most(TIME_TO_SERVE, || {
+        let findings = match deployment::survey::survey(admin, &entry) {
+            Ok(deployment) => deployment.findings(),
+            Err(error) => {
+                refusals = vec![format!("Whether the masters take writes was not checked. {error}")];
+                return Ok(None);
+            }
+        };
+        let outages = findings.iter().filter(|it| it.gravity == Gravity::Outage && counts(it));
+        refusals = outages.clone().map(|it| printable(&format_args!("{} {}", it.text, it.fix))).collect();
+        Ok(outages.clone().any(|it| it.name == "master-refuses").then(String::new))
+    });
     for node in survey.masters() {
         refusals.extend(atomic::interrupted(survey, node)?);
-        if !node.me.slots.is_empty()
-            && node.link.info("INFO replication")?.get("master_rejoin_guard") == "waiting"
-        {
-            refusals.push(format!(
-                "Master {node} refuses writes: it was restarted, and a replica may hold more. See its log."
-            ));
-        }
     }
     Ok(refusals)
 }

@@ -15,7 +15,7 @@ use super::{check, shares};
 use crate::deployment::field;
 use crate::link::fields;
 use crate::terminal::joined;
-use crate::{Admin, Result};
+use crate::{Admin, Error, Result, error};
 
 /// The minimum number of masters. With fewer, the survivors of a failure are not a majority. In-sync sets need as many
 /// nodes for their seats, of any role.
@@ -44,7 +44,7 @@ pub(super) fn run(admin: &Admin, args: &Create) -> Result {
     for address in &args.nodes {
         let node = Node::open(admin, address)?;
         if let Some(twin) = survey.get(node.me.id) {
-            return Err(format!(
+            return Err(error!(
                 "{twin} and {node} have the same id. Name each node once, and give each its own nodes.conf."
             ));
         }
@@ -71,16 +71,16 @@ pub(super) fn run(admin: &Admin, args: &Create) -> Result {
 
 fn count_masters(nodes: usize, replicas: usize) -> Result<usize> {
     match nodes / (replicas + 1) {
-        ..MIN_MASTERS => Err(format!(
-            "*** ERROR: Invalid configuration for cluster creation.\n\
+        ..MIN_MASTERS => Err(Error::refused(format!(
+            "ERROR: Invalid configuration for cluster creation.\n\
              *** Redis Cluster requires at least {MIN_MASTERS} master nodes.\n\
              *** This is not possible with {nodes} nodes and {replicas} replicas per node.\n\
              *** At least {} nodes are required.\n\
              *** With `target-sync-replicas` on all nodes, {MIN_MASTERS} nodes with one master are enough (docs/in-sync-cluster.md).",
             MIN_MASTERS * (replicas + 1)
-        )),
+        ))),
         masters if masters > SLOT_COUNT.into() => {
-            Err(format!("{SLOT_COUNT} slots are too few for {masters} masters."))
+            Err(error!("{SLOT_COUNT} slots are too few for {masters} masters."))
         }
         masters => Ok(masters),
     }

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::args::{Call, SetTimeout};
 use crate::link::text;
 use crate::terminal::joined;
-use crate::{Admin, Result};
+use crate::{Admin, Result, error};
 
 const MIN_NODE_TIMEOUT_MS: u64 = 100;
 
@@ -39,12 +39,12 @@ pub(super) fn call(admin: &Admin, args: &Call) -> Result {
         }
     }
     admin.out.record("replies", replies);
-    if missed == 0 { Ok(()) } else { Err(format!("{missed} node(s) gave no reply.")) }
+    if missed == 0 { Ok(()) } else { Err(error!("{missed} node(s) gave no reply.")) }
 }
 
 pub(super) fn set_timeout(admin: &Admin, args: &SetTimeout) -> Result {
     if args.milliseconds < MIN_NODE_TIMEOUT_MS {
-        return Err(format!(
+        return Err(error!(
             "Setting a node timeout of less than {MIN_NODE_TIMEOUT_MS} milliseconds is a bad idea."
         ));
     }
@@ -57,9 +57,7 @@ pub(super) fn set_timeout(admin: &Admin, args: &SetTimeout) -> Result {
     for node in &survey.nodes {
         let set = node.link.call(format!("CONFIG SET cluster-node-timeout {}", args.milliseconds));
         let keep = |_| {
-            node.link
-                .call("CONFIG REWRITE")
-                .map_err(|error| format!("it holds until a restart only. {error}"))
+            node.link.call("CONFIG REWRITE").map_err(|error| error!("it holds until a restart only. {error}"))
         };
         match set.and_then(keep) {
             Ok(_) => {
@@ -75,7 +73,7 @@ pub(super) fn set_timeout(admin: &Admin, args: &SetTimeout) -> Result {
     if failed == 0 {
         Ok(())
     } else {
-        Err(format!("{failed} node(s) do not have the new timeout in their file."))
+        Err(error!("{failed} node(s) do not have the new timeout in their file."))
     }
 }
 

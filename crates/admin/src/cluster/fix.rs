@@ -14,10 +14,11 @@ use super::by_keys::{Carrier, hand_over, tell_master};
 use super::check::Demand;
 use super::functions::Delivery;
 use super::note::Note;
-use super::survey::{Node, Survey, ranges_text};
+use super::survey::{Node, Survey};
 use super::{atomic, check, strays};
+use crate::nodes::ranges_text;
 use crate::terminal::joined;
-use crate::{Admin, Result};
+use crate::{Admin, Error, Result, error};
 
 /// The problem and the fix to print for unowned slots whose keys are on no, one, or several masters.
 const UNCOVERED: [(&str, &str); 3] = [
@@ -36,7 +37,7 @@ pub(super) struct Choices<'a> {
 }
 
 pub(super) fn run(admin: &Admin, args: &Fix) -> Result {
-    let mut survey = admin.survey(&args.check.entry.address()?)?;
+    let mut survey = admin.survey(&args.check.entry.address(admin)?)?;
     // Fail if a reshard is running: the slots that it has open need no repair.
     Note::find(&survey)?;
     if !admin.dry_run {
@@ -83,13 +84,13 @@ fn refuse_without_masters(survey: &Survey, args: &Fix) -> Result {
     if missed.is_empty() || args.with_unreachable {
         return Ok(());
     }
-    Err(format!(
-        "*** Fixing slots coverage with {} unreachable masters is dangerous: the keys on {} would be lost. Start them again, or \
+    Err(Error::refused(format!(
+        "Fixing slots coverage with {} unreachable masters is dangerous: the keys on {} would be lost. Start them again, or \
          promote their replicas with CLUSTER FAILOVER TAKEOVER (with an in-sync set: FORCE, or else ACCEPT-LOSS). \
          To give up those keys, pass --cluster-fix-with-unreachable-masters.",
         missed.len(),
         joined(&missed, ", ")
-    ))
+    )))
 }
 
 /// Gives each slot without an owner to the master that holds most of its keys. Returns the slots that have keys
@@ -231,7 +232,7 @@ fn correct_views(admin: &Admin, survey: &Survey) -> Result {
             // A node that claims the slot itself would drop its keys when it yields the slot.
             if let Some(slot) = node.me.slots.common(&owner.me.slots).iter().next().filter(|_| node != owner)
             {
-                return Err(format!(
+                return Err(error!(
                     "{node} and {owner} both claim slot {slot}. Pass --cluster-search-multiple-owners."
                 ));
             }

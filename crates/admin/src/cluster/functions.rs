@@ -6,7 +6,7 @@
 use redoubt_wire::resp::value::Value;
 
 use crate::link::{Link, is_error, text};
-use crate::{Admin, Result};
+use crate::{Admin, Result, error};
 
 /// A function library on a server.
 struct Library<'a> {
@@ -76,12 +76,12 @@ impl Library<'_> {
     fn fits_beside(&self, other: &Library<'_>) -> Result {
         let (name, here, there) = (&self.name, &self.server.address, &other.server.address);
         if *name == other.name {
-            return Err(format!(
+            return Err(error!(
                 "{here} and {there} have different code in the function library '{name}'. Give both the same with FUNCTION LOAD REPLACE."
             ));
         }
         match self.functions.iter().find(|function| other.functions.contains(function)) {
-            Some(function) => Err(format!(
+            Some(function) => Err(error!(
                 "The function '{function}' is in the library '{name}' on {here}, and in '{}' on {there}. Rename one, or remove it with \
                  FUNCTION DELETE.",
                 other.name
@@ -115,7 +115,7 @@ fn list<'a>(admin: &Admin, server: &'a Link) -> Result<Option<Vec<Library<'a>>>>
         })
     };
     let all = server.accept(reply)?.as_slice().and_then(|entries| entries.iter().map(library).collect());
-    all.map(Some).ok_or_else(|| format!("Node {} gave an invalid FUNCTION LIST reply.", server.address))
+    all.map(Some).ok_or_else(|| error!("Node {} gave an invalid FUNCTION LIST reply.", server.address))
 }
 
 /// Looks up a field in a flat array of names and values.

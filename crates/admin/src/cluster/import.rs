@@ -8,14 +8,12 @@ use super::args::Import;
 use super::by_keys::{Carrier, way_for_migrate};
 use super::check;
 use super::functions::Delivery;
-use crate::link::{Link, strings};
+use crate::link::Link;
 use crate::terminal::joined;
 use crate::{Admin, Result};
 
-const SCAN_COUNT: usize = 1000;
-
 pub(super) fn run(admin: &Admin, args: &Import) -> Result {
-    let (out, entry) = (&admin.out, args.entry.address()?);
+    let (out, entry) = (&admin.out, args.entry.address(admin)?);
     out.say(format_args!(">>> Importing data from {} to cluster {entry}", args.from));
     let survey = admin.survey(&entry)?;
     check::demand_health(admin, &survey, "before importing")?;
@@ -66,14 +64,12 @@ pub(super) fn run(admin: &Admin, args: &Import) -> Result {
     admin.until_up(&survey)?;
     functions.iter().try_for_each(|functions| functions.carry_out(admin))?;
     let bar = out.progress(total, "keys");
-    let mut cursor = b"0".to_vec();
-    loop {
-        let reply = source.call_words(&[b"SCAN", &cursor, b"COUNT", SCAN_COUNT.to_string().as_bytes()])?;
-        let Some([next, keys]) = reply.as_slice() else {
-            return Err(format!("{} gave an invalid SCAN reply.", args.from));
-        };
+    let mut cursor = Some("0".to_owned());
+    while let Some(from) = cursor {
+        let (next, keys) = source.scan(&from)?;
+        cursor = next;
         let mut by_owner = vec![Vec::new(); survey.nodes.len()];
-        for key in strings(keys) {
+        for key in keys.iter().map(Vec::as_slice) {
             by_owner[survey.owner(key_slot(key))?].push(key);
         }
         for (node, keys) in survey.nodes.iter().zip(by_owner) {
@@ -85,10 +81,6 @@ pub(super) fn run(admin: &Admin, args: &Import) -> Result {
                 });
                 bar.inc(keys.len() as u64);
             }
-        }
-        match next.as_bytes() {
-            Some(b"0") | None => break,
-            Some(next) => cursor = next.to_vec(),
         }
     }
     out.say(format_args!("*** {} now holds {} keys in DB 0.", args.from, source.count("DBSIZE")?));

@@ -8,7 +8,7 @@ use super::survey::{Node, Survey, name_of};
 use super::{atomic, check, create};
 use crate::deployment::field;
 use crate::link::{fields, is_error};
-use crate::{Admin, Result};
+use crate::{Admin, Result, error};
 
 pub(super) fn add(admin: &Admin, args: &AddNode) -> Result {
     let out = &admin.out;
@@ -16,7 +16,7 @@ pub(super) fn add(admin: &Admin, args: &AddNode) -> Result {
     let new = Node::open(admin, &args.new)?;
     let mut survey = admin.survey(&args.entry)?;
     if new == survey.nodes[0] {
-        return Err(format!("{new} is named twice. Name the new node first, then a node of the cluster."));
+        return Err(error!("{new} is named twice. Name the new node first, then a node of the cluster."));
     }
     // An earlier run may already have added the new node to the cluster.
     survey.nodes.retain(|node| *node != new);
@@ -60,7 +60,7 @@ pub(super) fn add(admin: &Admin, args: &AddNode) -> Result {
 fn choose_master(admin: &Admin, survey: &Survey, new: &Node, name: Option<&str>) -> Result<NodeId> {
     if let Some(name) = name {
         let master = survey.named(name).filter(|node| node.is_master());
-        return master.map(|node| node.me.id).ok_or_else(|| format!("No such master ID {name}"));
+        return master.map(|node| node.me.id).ok_or_else(|| error!("No such master ID {name}"));
     }
     let master =
         new.me.master.and_then(|id| survey.get(id)).map_or_else(|| neediest_master(survey, new, None), Ok)?;
@@ -72,9 +72,7 @@ fn choose_master(admin: &Admin, survey: &Survey, new: &Node, name: Option<&str>)
 fn neediest_master<'a>(survey: &'a Survey, replica: &Node, except: Option<NodeId>) -> Result<&'a Node> {
     let need = |node: &&Node| (survey.replicas_of(node.me.id).count(), node.host() == replica.host());
     let masters = survey.masters().filter(|node| Some(node.me.id) != except);
-    masters
-        .min_by_key(need)
-        .ok_or_else(|| format!("No master is left for {replica}. Remove that node first."))
+    masters.min_by_key(need).ok_or_else(|| error!("No master is left for {replica}. Remove that node first."))
 }
 
 /// Plans the delivery of all shards' function libraries, which a new master gets before any slot.
@@ -174,7 +172,7 @@ fn removable(survey: &Survey, name: &str) -> Result<NodeId> {
     match seen.ranges.is_empty() {
         true => Ok(id),
         false => {
-            Err(format!("Node {} is not empty! Reshard data away and try again.", name_of(id, &seen.address)))
+            Err(error!("Node {} is not empty! Reshard data away and try again.", name_of(id, &seen.address)))
         }
     }
 }
@@ -189,7 +187,7 @@ fn refuse_to_lose_keys(survey: &Survey, id: NodeId) -> Result {
         };
     }
     match holds_keys {
-        true => Err(format!(
+        true => Err(error!(
             "Node {id} is not empty! It holds keys, or slots are moving to it. Run `redoubtctl cluster fix \
              --cluster-search-multiple-owners` first."
         )),

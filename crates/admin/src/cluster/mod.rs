@@ -29,67 +29,55 @@ mod restore;
 mod shares;
 mod simulate;
 mod strays;
-pub(crate) mod survey;
+mod survey;
 mod transfer;
 
 use std::ffi::OsString;
+use std::path::Path;
 use std::process::ExitCode;
-use std::time::Duration;
 
-pub use args::command;
-use args::{Cli, Verb};
+use args::Cli;
+pub use args::{AFTER_HELP, Verb, flag_each_weight};
 
-use crate::link::Login;
-use crate::terminal::{Terminal, warn_of_visible_password};
-use crate::tls::TlsFlags;
+use crate::access::Access;
+use crate::options::{Options, exit_with};
 use crate::{Admin, OPEN_FILES, Result};
 
-/// Runs a verb, if the command line (the program's name first) asks for one.
+/// The words with which `REDISCLI_CLUSTER_YES` does not answer questions.
+const FALSE_WORDS: [&str; 7] = ["", "0", "n", "no", "f", "false", "off"];
+
+/// Runs a verb, if the node's command line (the program's name first) asks for one. The node reads a file of
+/// `redoubtctl` only if it is named.
 pub fn run(args: impl Iterator<Item = OsString>) -> Option<ExitCode> {
-    run_with(args, || Ok(Default::default()))
+    let Cli { verb, options } = args::parse(args.collect())?.unwrap_or_else(|error| exit_with(&error));
+    redoubt_net::open_files::raise_to(OPEN_FILES);
+    Some(run_verb(verb, options, |file| file.map_or_else(|| Ok(Access::default()), |_| Access::load(file))))
 }
 
-/// Like [`run`]. `defaults` has the login and the certificates for a command line that names none.
-pub fn run_with(
-    args: impl Iterator<Item = OsString>,
-    defaults: impl FnOnce() -> Result<(Login, TlsFlags)>,
-) -> Option<ExitCode> {
-    let Cli { common, verb, tls } = args::parse(args.collect())?.unwrap_or_else(|error| error.exit());
-    redoubt_net::open_files::raise_to(OPEN_FILES);
-    if !common.no_auth_warning {
-        warn_of_visible_password(common.pass.as_deref());
-    }
-    let mut admin = Admin {
-        out: Terminal::new(common.json, common.yes, common.verbose),
-        login: Login::default(),
-        sentinel_login: None,
-        tls: None,
-        timeout: Duration::from_millis(common.timeout_ms),
-        dry_run: common.dry_run,
-    };
-    admin.out.record("dry_run", common.dry_run);
-    let result = defaults().and_then(|(login, files)| {
-        admin.tls = tls.or(files).load()?;
-        admin.login =
-            admin.out.login(common.user.or(login.user), common.pass.or(login.password), common.askpass)?;
-        admin.carry_out(verb)
-    });
-    Some(admin.out.finish_like_redis_cli(result))
+/// Runs a verb to its end. `load` reads the settings that apply where the options say nothing.
+pub fn run_verb(
+    verb: Verb,
+    mut options: Options,
+    load: impl FnOnce(Option<&Path>) -> Result<Access>,
+) -> ExitCode {
+    // redis-cli's variable must not answer the questions of other verbs, so the parser does not read it.
+    let variable = std::env::var("REDISCLI_CLUSTER_YES").unwrap_or_default();
+    options.yes |= !FALSE_WORDS.contains(&variable.to_lowercase().as_str());
+    let mut admin = Admin::new(&options);
+    admin.out.record("dry_run", options.dry_run);
+    let result = load(options.config.as_deref())
+        .and_then(|access| admin.enter(access.with_options(&options, None)?, options.askpass))
+        .and_then(|()| admin.cluster_verb(verb));
+    admin.out.finish_like_redis_cli(result)
 }
 
 impl Admin {
-    /// Runs a verb as a step of another one, with this login and terminal. `words` are what follows `cluster`.
-    pub fn cluster_verb(&self, words: &[impl AsRef<str>]) -> Result {
-        let words = ["redoubtctl", "cluster"].into_iter().chain(words.iter().map(AsRef::as_ref));
-        let parsed = args::parse(words.map(OsString::from).collect()).expect("the second word is `cluster`");
-        self.carry_out(parsed.map_err(|error| error.to_string())?.verb)
-    }
-
-    fn carry_out(&self, verb: Verb) -> Result {
+    /// Runs a verb with this login and terminal, by itself or as a step of another one.
+    pub fn cluster_verb(&self, verb: Verb) -> Result {
         match verb {
             Verb::Create(args) => create::run(self, &args),
             Verb::Check(args) => check::run(self, &args),
-            Verb::Info(entry) => check::info(self, &self.survey(&entry.address()?)?),
+            Verb::Info(entry) => check::info(self, &self.survey(&entry.address(self)?)?),
             Verb::Fix(args) => fix::run(self, &args),
             Verb::AddNode(args) => members::add(self, &args),
             Verb::DelNode(args) => members::delete(self, &args),

@@ -12,7 +12,7 @@ use redoubt_wire::slots::SLOT_COUNT;
 use serde::{Deserialize, Serialize};
 
 use super::survey::Survey;
-use crate::{Admin, Result};
+use crate::{Admin, Result, error};
 
 /// The plan of a `reshard` or `rebalance` run, as recorded on disk.
 #[derive(Default, Serialize, Deserialize)]
@@ -66,7 +66,7 @@ impl Note {
 impl Kept {
     pub fn remove(self) -> Result {
         fs::remove_file(&self.path).map_err(|error| {
-            format!("All slots have moved, but {} cannot be removed: {error}", self.path.display())
+            error!("All slots have moved, but {} cannot be removed: {error}", self.path.display())
         })
     }
 }

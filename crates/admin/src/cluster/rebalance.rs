@@ -9,7 +9,7 @@ use super::transfer::{self, Plan};
 use super::{check, shares};
 use crate::deployment::field;
 use crate::link::fields;
-use crate::{Admin, Result};
+use crate::{Admin, Error, Result};
 
 const REQUEST: &str = "rebalance";
 
@@ -57,7 +57,7 @@ fn weights(survey: &Survey, args: &Rebalance) -> Result<Vec<f64>> {
         // A master that an earlier run emptied has become a replica.
         let named = survey.named(name).filter(|node| node.is_master() || *weight == 0.0);
         let place = survey.nodes.iter().position(|node| Some(node) == named);
-        weights[place.ok_or_else(|| format!("*** No such master node {name}"))?] = *weight;
+        weights[place.ok_or_else(|| Error::refused(format!("No such master node {name}")))?] = *weight;
     }
     match weights.iter().any(|weight| *weight > 0.0) {
         true => Ok(weights),

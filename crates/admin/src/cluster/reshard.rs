@@ -6,9 +6,10 @@ use redoubt_wire::slots::SLOT_COUNT;
 use super::args::Reshard;
 use super::check;
 use super::shares::{self, Move};
-use super::survey::{Survey, ranges_text};
+use super::survey::Survey;
 use super::transfer::{self, Plan};
-use crate::{Admin, Result};
+use crate::nodes::ranges_text;
+use crate::{Admin, Error, Result, error};
 
 pub(super) fn run(admin: &Admin, args: &Reshard) -> Result {
     let (mut survey, note) = transfer::prepare(admin, &args.entry, &args.moving, "before resharding")?;
@@ -51,8 +52,8 @@ fn choose_slots(admin: &Admin, survey: &Survey, from: &[String], to: usize, coun
     let has: Vec<usize> = owned.iter().map(|slots| slots.len()).collect();
     let available = has.iter().sum();
     match available {
-        _ if sources.is_empty() => return Err("*** No source nodes given, operation aborted.".into()),
-        0 => return Err("*** The source nodes have no slots, operation aborted.".into()),
+        _ if sources.is_empty() => return Err(Error::refused("No source nodes given, operation aborted.")),
+        0 => return Err(Error::refused("The source nodes have no slots, operation aborted.")),
         _ if available < count => {
             admin.out.say(format_args!("*** The source nodes have only {available} slots."))
         }
@@ -89,13 +90,15 @@ fn master(survey: &Survey, name: &str) -> Result<usize> {
     let place = survey.nodes.iter().position(|node| Some(node) == named && node.is_master());
     place.ok_or_else(|| {
         let masters = survey.masters().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-        format!("*** The specified node ({name}) is not known or not a master, please retry. The masters are {masters}.")
+        Error::refused(format!("The specified node ({name}) is not known or not a master, please retry. The masters are {masters}."))
     })
 }
 
 fn source(survey: &Survey, name: &str, to: usize) -> Result<usize> {
     match master(survey, name)? {
-        node if node == to => Err("*** It is not possible to use the target node as source node.".into()),
+        node if node == to => {
+            Err(Error::refused("It is not possible to use the target node as source node."))
+        }
         node => Ok(node),
     }
 }
@@ -108,14 +111,14 @@ fn ask<T>(admin: &Admin, question: &str, flag: &str, read: impl Fn(&str) -> Resu
             Err(why) => admin.out.say(why),
         }
     }
-    Err(format!("No answer was of use. In a script, pass {flag}."))
+    Err(error!("No answer was of use. In a script, pass {flag}."))
 }
 
 fn ask_count(admin: &Admin) -> Result<u16> {
     let question = format!("How many slots do you want to move (from 1 to {SLOT_COUNT})? ");
     ask(admin, &question, "--cluster-slots", |answer| {
         let count = answer.parse().ok().filter(|count| (1..=SLOT_COUNT).contains(count));
-        count.ok_or_else(|| format!("*** '{answer}' is not such a number, please retry."))
+        count.ok_or_else(|| Error::refused(format!("'{answer}' is not such a number, please retry.")))
     })
 }
 

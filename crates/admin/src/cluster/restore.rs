@@ -8,10 +8,10 @@ use redoubt_persist::rdb::{DEFAULT_VERSION, Item};
 
 use super::args::Restore;
 use super::check;
-use super::survey::ranges_text;
 use crate::backup::send::{Form, PRODUCERS_LEFT_OUT, Receiver, send_keys, send_libraries};
 use crate::backup::source::Source;
 use crate::link::strings;
+use crate::nodes::ranges_text;
 use crate::{Admin, Result};
 
 pub(super) fn run(admin: &Admin, args: &Restore) -> Result {

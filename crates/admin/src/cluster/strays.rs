@@ -13,9 +13,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use redoubt_persist::rdb::{Head, KeyMeta, RdbWriter, ReadOptions, ValueLimits, WriteOptions, parse_payload};
 use redoubt_wire::slot_set::SlotSet;
 
-use super::survey::{Node, Survey, ranges_text};
+use super::survey::{Node, Survey};
 use crate::backup::{Entry, Summary, cannot_write, partial, publish};
 use crate::link::{Batch, strings};
+use crate::nodes::ranges_text;
 use crate::{Admin, Result};
 
 /// The number of keys that one round trip reads or deletes.

@@ -8,20 +8,12 @@ use std::time::{Duration, Instant};
 
 use redoubt_cluster::id::NodeId;
 use redoubt_cluster::message::Flags;
-use redoubt_cluster::nodes_conf::{NodeLine, NodesConf};
+use redoubt_cluster::nodes_conf::NodeLine;
 use redoubt_wire::slot_set::SlotSet;
 
-use crate::link::{Address, Batch, Link, is_error, text};
-use crate::terminal::joined;
-use crate::{Admin, Result};
-
-/// One node's view of a member. A thousand nodes have a million of these, so the slots are stored as ranges.
-pub(crate) struct Seen {
-    pub address: Address,
-    pub master: Option<NodeId>,
-    pub ranges: Vec<(u16, u16)>,
-    pub failed: bool,
-}
+use crate::link::{Address, Batch, Link, text};
+use crate::nodes::{Seen, look};
+use crate::{Admin, Result, error};
 
 /// A cluster node that answers our queries.
 pub(super) struct Node {
@@ -108,7 +100,7 @@ impl Node {
     /// Fails unless the node has database `db`, for which there are keys at `origin`.
     pub fn demand_database(&self, db: u32, origin: impl std::fmt::Display) -> Result {
         self.link.in_database(db, || Ok(())).map_err(|error| {
-            format!(
+            error!(
                 "{origin} has keys in database {db}. {error}\nThat node needs `cluster-databases` above {db}."
             )
         })
@@ -117,9 +109,7 @@ impl Node {
     /// How many keys MIGRATE has brought to this node, or to its master, since this node started.
     pub fn keys_received(&self) -> Result<u64> {
         let info = self.link.info("INFO commandstats")?;
-        let calls =
-            info.get("cmdstat_restore-asking").split(',').find_map(|part| part.strip_prefix("calls="));
-        Ok(calls.and_then(|calls| calls.parse().ok()).unwrap_or(0))
+        Ok(crate::info::part(info.get("cmdstat_restore-asking"), "calls").parse().unwrap_or(0))
     }
 
     /// Whether this master continues the history of another one, as a promoted replica does.
@@ -134,8 +124,8 @@ impl Node {
     }
 
     /// The error message for a node that cannot join a cluster because it is not empty.
-    pub fn not_empty(&self) -> String {
-        format!(
+    pub fn not_empty(&self) -> crate::Error {
+        error!(
             "Node {self} is not empty. Either the node already knows other nodes (check with CLUSTER NODES) or contains some key in \
              database 0.\nIf its data and its slots may go, FLUSHALL and CLUSTER RESET empty it."
         )
@@ -195,15 +185,16 @@ impl Admin {
         for (&id, seen) in others {
             let address = seen.address.clone();
             let found = match (seen.failed, address.host.is_empty()) {
-                (true, false) => Err(format!("{address} has failed, says {entry}.")),
-                (true, true) => Err(format!("It has failed and has no address, says {entry}.")),
-                (false, true) => Err(format!("{entry} knows no address of it.")),
+                (true, false) => Err(error!("{address} has failed, says {entry}.")),
+                (true, true) => Err(error!("It has failed and has no address, says {entry}.")),
+                (false, true) => Err(error!("{entry} knows no address of it.")),
                 (false, false) => Node::open(self, &address),
             };
             match found {
                 Ok(node) if node.me.id == id => nodes.push(node),
                 other => {
-                    let why = other.err().unwrap_or_else(|| format!("Another node answers at {address}."));
+                    let why =
+                        other.err().unwrap_or_else(|| format!("Another node answers at {address}.").into());
                     self.out.say(format_args!("*** Node {id} is left out. {why}"));
                     absent.push(Absent {
                         id,
@@ -293,7 +284,7 @@ impl Survey {
     /// The index in `nodes` of the slot's owner.
     pub fn owner(&self, slot: u16) -> Result<usize> {
         let owner = self.nodes.iter().position(|node| node.me.slots.contains(slot));
-        owner.ok_or_else(|| format!("Slot {slot} has no owner. Run `redoubtctl cluster fix`."))
+        owner.ok_or_else(|| error!("Slot {slot} has no owner. Run `redoubtctl cluster fix`."))
     }
 
     fn lacking_news(&self) -> Option<String> {
@@ -368,35 +359,6 @@ impl Survey {
             .map(|open| open.0)
             .collect()
     }
-}
-
-/// Formats slots as in `[0-5460],[6000]`.
-pub(crate) fn ranges_text(slots: &SlotSet) -> String {
-    let range =
-        |(first, last)| if first == last { format!("[{first}]") } else { format!("[{first}-{last}]") };
-    joined(slots.ranges().into_iter().map(range), ",")
-}
-
-/// A node's own line of CLUSTER NODES, and its view of all members.
-pub(crate) fn look(link: &Link) -> Result<(NodeLine, BTreeMap<NodeId, Seen>)> {
-    let address = &link.address;
-    let reply = link.try_call("CLUSTER NODES")?;
-    if is_error(&reply, "cluster support disabled") || is_error(&reply, "unknown command") {
-        return Err(format!(
-            "Node {address} is not configured as a cluster node. Start it with `cluster-enabled yes`."
-        ));
-    }
-    let invalid = |what: &str| format!("Node {address} gave an invalid CLUSTER NODES reply: {what}");
-    let conf = NodesConf::parse(&text(&link.accept(reply)?), false).map_err(|error| invalid(&error.what))?;
-    let me = conf.myself().ok_or_else(|| invalid("it leaves itself out"))?.clone();
-    let seen = |line: &NodeLine| Seen {
-        address: Address { host: line.ip.to_string(), port: line.tcp_port },
-        master: line.master,
-        ranges: line.slots.ranges(),
-        failed: line.flags.any(Flags::FAILED),
-    };
-    let members = conf.nodes.iter().filter(|line| !line.flags.any(Flags::HANDSHAKE));
-    Ok((me, members.map(|line| (line.id, seen(line))).collect()))
 }
 
 /// Describes what `node` has not yet learned about `other`, if anything.

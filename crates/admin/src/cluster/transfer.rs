@@ -14,12 +14,12 @@ use super::note::Note;
 use super::shares::Move;
 use super::survey::Survey;
 use super::{atomic, by_keys, check, fix};
-use crate::{Admin, Result};
+use crate::{Admin, Result, error};
 
 /// Returns the survey of a healthy cluster in which no slot is moving, and the note of an interrupted run. `when` is as
 /// for [`check::demand_health`].
 pub(super) fn prepare(admin: &Admin, entry: &Entry, how: &Moving, when: &str) -> Result<(Survey, Note)> {
-    let mut survey = admin.survey(&entry.address()?)?;
+    let mut survey = admin.survey(&entry.address(admin)?)?;
     let note = Note::find(&survey)?;
     if !admin.dry_run && survey.absent_with_keys().next().is_none() {
         fix::wait_for_migrations(admin, &mut survey)?;
@@ -54,7 +54,7 @@ impl<'a> Plan<'a> {
             // Keys that the target already holds would become visible as soon as the slot arrives, even those that were
             // deleted long ago.
             if let Some((slot, _)) = target.count_keys(&step.slots)?.into_iter().find(|(_, keys)| *keys > 0) {
-                return Err(format!(
+                return Err(error!(
                     "{target} holds stray keys of slot {slot}. Run `redoubtctl cluster fix --cluster-search-multiple-owners` first."
                 ));
             }
@@ -122,7 +122,7 @@ impl<'a> Plan<'a> {
         // The next target must know this target's new epoch, or it may pick the same one.
         admin.settle(survey)?;
         if let Some(slot) = step.slots.without(&survey.nodes[step.to].me.slots).iter().next() {
-            return Err(format!("Slot {slot} did not move {way}. See the logs of both nodes."));
+            return Err(error!("Slot {slot} did not move {way}. See the logs of both nodes."));
         }
         if is_atomic {
             step.slots.iter().for_each(tell);

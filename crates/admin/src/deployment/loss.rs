@@ -273,7 +273,7 @@ mod tests {
     #[test]
     fn a_member_that_is_down_counts_as_lost() {
         let mut deployment = under_sentinels("abc", "abc");
-        deployment.sentinels[1].member.absence = Some(crate::deployment::Absence::Down(String::new()));
+        deployment.sentinels[1].member.absence = Some(crate::deployment::Absence::Down("".into()));
         assert!(!deployment.losses().of_host("a").is_harmless());
         assert!(deployment.losses().of_host("c").is_harmless());
     }

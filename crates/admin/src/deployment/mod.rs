@@ -12,6 +12,7 @@ pub mod maintenance;
 mod parallel;
 mod probe;
 pub mod replica;
+mod shards;
 pub mod survey;
 #[cfg(test)]
 mod testing;
@@ -22,7 +23,9 @@ use redoubt_cluster::id::NodeId;
 use redoubt_cluster::nodes_conf::NodeLine;
 use redoubt_wire::slot_set::SlotSet;
 
-use crate::link::{Address, Fields, Info};
+use crate::info::Info;
+use crate::link::{Address, Fields};
+use crate::{Error, error};
 
 /// The way in which a deployment replaces a master that fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
@@ -72,9 +75,9 @@ pub struct Member {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Absence {
     /// The member cannot be reached, or does not answer in time.
-    Down(String),
+    Down(Error),
     /// The member runs, and refuses the login or the questions.
-    Refused(String),
+    Refused(Error),
 }
 
 /// A data node.
@@ -141,7 +144,7 @@ pub struct VirtualIp {
     /// The virtual IP, with the master's port.
     pub address: Address,
     /// The run id of the server that answers there, or why none does.
-    pub run_id: Result<String, String>,
+    pub run_id: crate::Result<String>,
 }
 
 impl Deployment {
@@ -195,7 +198,7 @@ impl Deployment {
                 || address.as_ref().is_some_and(|it| member.is_on(&it.host) && it.port == member.address.port)
         };
         match self.members().filter(fits).collect::<Vec<_>>() {
-            found if found.is_empty() => Err(format!(
+            found if found.is_empty() => Err(error!(
                 "The deployment has no member on {name}. Its hosts are {}.",
                 crate::terminal::joined(self.hosts(), ", ")
             )),
@@ -266,8 +269,8 @@ impl Deployment {
 }
 
 impl Absence {
-    /// The error that the survey got, as a sentence.
-    pub fn why(&self) -> &str {
+    /// The error that the survey got.
+    pub fn why(&self) -> &Error {
         let (Absence::Down(why) | Absence::Refused(why)) = self;
         why
     }
@@ -321,8 +324,7 @@ impl Node {
 
     /// The number of keys in all databases.
     pub fn keys(&self) -> u64 {
-        let databases = self.member.info.fields().filter(|(name, _)| name.starts_with("db"));
-        databases.filter_map(|(_, value)| crate::link::part(value, "keys").parse::<u64>().ok()).sum()
+        self.member.info.sum("keys")
     }
 }
 

@@ -1,6 +1,5 @@
 //! The questions that a survey puts to one member.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use redoubt_cluster::id::NodeId;
@@ -8,10 +7,11 @@ use redoubt_net::tls::Certificates;
 use redoubt_wire::resp::value::Value;
 
 use super::{Absence, ClusterView, Member, Node, Sentinel, address_of};
-use crate::cluster::survey::{Seen, look};
-use crate::link::{Address, Batch, Fields, Info, Link, Login, fields, is_error, text, users};
+use crate::info::Info;
+use crate::link::{Address, Batch, Fields, Link, Login, fields, is_error, text, users};
+use crate::nodes::{View, look};
 use crate::terminal::joined;
-use crate::{Admin, Result, cluster};
+use crate::{Admin, Error, Result, cluster, error};
 
 const HELLO_CHANNEL: &str = "__sentinel__:hello";
 /// A Sentinel says hello every two seconds.
@@ -33,7 +33,7 @@ pub(super) enum Introduction {
     /// The member is a Sentinel, and this is the name of the master.
     Sentinel(String),
     /// The member is in a cluster: its id, and all members that it knows.
-    Cluster(NodeId, BTreeMap<NodeId, Seen>),
+    Cluster(NodeId, View),
     /// The member is a node outside of a cluster.
     Node {
         /// Something listens to the Sentinels' channel on the node.
@@ -69,8 +69,9 @@ impl Prober {
     /// Waits on a node for a Sentinel's hello. Returns that Sentinel's address and its name for the master.
     pub fn hear_sentinel(&self, node: &Address, name: Option<&str>) -> Result<Option<(Address, String)>> {
         let link = self.open(node, &[&self.login])?;
-        link.call(format!("SUBSCRIBE {HELLO_CHANNEL}"))
-            .map_err(|error| format!("{error}. Without that channel, name a Sentinel and not a node."))?;
+        link.call(format!("SUBSCRIBE {HELLO_CHANNEL}")).map_err(|error| {
+            error.reword(|why| format!("{why}. Without that channel, name a Sentinel and not a node."))
+        })?;
         let start = Instant::now();
         while start.elapsed() < HELLO_WAIT.max(self.timeout) {
             let Ok(message) = link.with_stream(|stream| Ok(stream.receive()?)) else { break };
@@ -85,19 +86,27 @@ impl Prober {
         Ok(None)
     }
 
-    /// Surveys a node. In a cluster, `id` is the node that has to answer at the address.
-    pub fn node(&self, address: &Address, id: Option<NodeId>) -> Node {
-        let ask = || -> Result<Node> {
-            let link = self.open(address, &[&self.login])?;
-            let member = member(&link)?;
-            let config = link.try_call("CONFIG GET *")?;
-            let config = config.error_text().is_none().then(|| fields(&config));
-            // While Redis loads its files it answers no question about its cluster.
-            let id_to_check = id.filter(|_| member.is_redoubt() || member.info.get("loading") != "1");
-            let cluster = id_to_check.map(|id| cluster_view(&link, id, &member.info)).transpose()?;
-            Ok(Node { member, shard: 0, id, config, cluster })
-        };
-        ask().unwrap_or_else(|why| absent_node(address, id, why))
+    /// Surveys a node outside of a cluster.
+    pub fn node(&self, address: &Address) -> Node {
+        self.ask_node(address, None).map_or_else(|why| absent_node(address, None, why), |(node, _)| node)
+    }
+
+    /// Surveys the node of a cluster that has to answer at the address. Returns it with all members that it knows.
+    pub fn cluster_node(&self, address: &Address, id: NodeId) -> (Node, View) {
+        self.ask_node(address, Some(id))
+            .unwrap_or_else(|why| (absent_node(address, Some(id), why), View::new()))
+    }
+
+    fn ask_node(&self, address: &Address, id: Option<NodeId>) -> Result<(Node, View)> {
+        let link = self.open(address, &[&self.login])?;
+        let member = member(&link)?;
+        let config = link.try_call("CONFIG GET *")?;
+        let config = config.error_text().is_none().then(|| fields(&config));
+        // While Redis loads its files it answers no question about its cluster.
+        let id_to_check = id.filter(|_| member.is_redoubt() || member.info.get("loading") != "1");
+        let (cluster, view) =
+            id_to_check.map(|id| cluster_view(&link, id, &member.info)).transpose()?.unzip();
+        Ok((Node { member, shard: 0, id, config, cluster }, view.unwrap_or_default()))
     }
 
     /// Surveys a Sentinel, about the master with this name.
@@ -150,19 +159,18 @@ impl Prober {
     }
 }
 
-pub(super) fn absent_node(address: &Address, id: Option<NodeId>, why: String) -> Node {
+pub(super) fn absent_node(address: &Address, id: Option<NodeId>, why: Error) -> Node {
     Node { member: absent(address, why), shard: 0, id, config: None, cluster: None }
 }
 
-pub(super) fn absent_sentinel(address: &Address, why: String) -> Sentinel {
+pub(super) fn absent_sentinel(address: &Address, why: Error) -> Sentinel {
     let (master, insync) = (Fields::new(), Fields::new());
     let member = absent(address, why);
     Sentinel { member, id: String::new(), master, replicas: Vec::new(), peers: Vec::new(), insync }
 }
 
-fn absent(address: &Address, why: String) -> Member {
-    let is_refusal = ["NOAUTH", "WRONGPASS", "NOPERM", "DENIED"].iter().any(|code| why.contains(code));
-    let absence = Some(if is_refusal { Absence::Refused(why) } else { Absence::Down(why) });
+fn absent(address: &Address, why: Error) -> Member {
+    let absence = Some(if why.is_denied() { Absence::Refused(why) } else { Absence::Down(why) });
     Member {
         address: address.clone(),
         host: address.host.clone(),
@@ -183,26 +191,27 @@ fn member(link: &Link) -> Result<Member> {
     })
 }
 
-fn cluster_view(link: &Link, id: NodeId, info: &Info) -> Result<ClusterView> {
+fn cluster_view(link: &Link, id: NodeId, info: &Info) -> Result<(ClusterView, View)> {
     let (me, view) = look(link)?;
     if me.id != id {
-        return Err(format!("Another node answers at {}: {} and not {id}.", link.address, me.id));
+        return Err(error!("Another node answers at {}: {} and not {id}.", link.address, me.id));
     }
     let state = link.try_call("CLUSTER INFO")?;
     // A node that loads its files answers only some commands.
     let is_loading = is_error(&state, "LOADING");
-    Ok(ClusterView {
+    let own = ClusterView {
         is_up: !is_loading && Info(text(&link.accept(state)?)).get("cluster_state") == "ok",
         alive: view.iter().filter(|(_, seen)| !seen.failed).map(|(id, _)| *id).collect(),
         owners: view
-            .into_iter()
-            .map(|(id, seen)| (id, seen.ranges))
+            .iter()
+            .map(|(id, seen)| (*id, seen.ranges.clone()))
             .filter(|owner| !owner.1.is_empty())
             .collect(),
         in_doubt: if is_loading { Vec::new() } else { cluster::atomic::in_doubt(link)? },
         insync: if info.wants_set() { fields(&link.try_call("CLUSTER INSYNC")?) } else { Fields::new() },
         me,
-    })
+    };
+    Ok((own, view))
 }
 
 fn choose_master(link: &Link, wanted: Option<&str>) -> Result<String> {
@@ -211,10 +220,10 @@ fn choose_master(link: &Link, wanted: Option<&str>) -> Result<String> {
     let names: Vec<String> = masters.filter_map(|master| fields(master).remove("name")).collect();
     let (address, all) = (&link.address, joined(&names, ", "));
     match (wanted, &names[..]) {
-        (_, []) => Err(format!("Sentinel {address} watches no master. See `sentinel monitor` in its file.")),
+        (_, []) => Err(error!("Sentinel {address} watches no master. See `sentinel monitor` in its file.")),
         (None, [only]) => Ok(only.clone()),
-        (None, _) => Err(format!("Sentinel {address} watches several masters: {all}. Pass --master-name.")),
+        (None, _) => Err(error!("Sentinel {address} watches several masters: {all}. Pass --master-name.")),
         (Some(name), _) if names.iter().any(|known| known == name) => Ok(name.to_owned()),
-        (Some(name), _) => Err(format!("Sentinel {address} has no master named {name}. It watches {all}.")),
+        (Some(name), _) => Err(error!("Sentinel {address} has no master named {name}. It watches {all}.")),
     }
 }

@@ -3,7 +3,7 @@
 use redoubt_cluster::message::Flags;
 
 use super::{Deployment, Node};
-use crate::link::{Info, part};
+use crate::info::{Info, part};
 
 /// A replica acknowledges once a second. It lags after this many seconds without doing so.
 const MOST_LAG_SECS: u64 = 5;
@@ -92,7 +92,7 @@ impl Deployment {
     /// Whether the master misses a replica's acknowledgements. A link that drops packets counts as up for a minute.
     fn lags(&self, node: &Node) -> bool {
         let master = &self.master_of(node.shard).member.info;
-        let mut lines = master.fields().filter(|(name, _)| name.starts_with("slave")).map(|(_, line)| line);
+        let mut lines = master.replicas();
         let Some(line) = lines.find(|line| node.member.is_at(part(line, "ip"), part(line, "port"))) else {
             return false;
         };

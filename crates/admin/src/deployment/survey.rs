@@ -6,22 +6,21 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use redoubt_cluster::id::NodeId;
 use redoubt_wire::slot_set::SlotSet;
 
 use super::parallel::Jobs;
 use super::probe::{HELLO_WAIT, Introduction, Prober, absent_node, absent_sentinel};
-use super::{Deployment, Mode, Node, Sentinel, Shard, VirtualIp, address_in, address_of, field};
-use crate::cluster::survey::Seen;
-use crate::link::{Address, part};
-use crate::{Admin, Result};
+use super::{Deployment, Mode, Node, Sentinel, Shard, VirtualIp, address_in, address_of, field, shards};
+use crate::info::part;
+use crate::link::Address;
+use crate::{Admin, Error, Result, error};
 
 /// The head start of an address over the next one, while no member has answered yet.
 const HEAD_START: Duration = Duration::from_millis(300);
 /// The least time for the first answer, which may include a name lookup.
 const FIRST_ANSWER: Duration = Duration::from_millis(2500);
 /// Members name further members, so a faulty one could make a survey endless.
-const MOST_MEMBERS: usize = 4096;
+pub(super) const MOST_MEMBERS: usize = 4096;
 
 /// The way into a deployment.
 #[derive(Clone, Debug, Default)]
@@ -42,7 +41,7 @@ pub fn survey(admin: &Admin, entry: &Entry) -> Result<Deployment> {
     let prober = Prober::new(admin, (entry.silence * 4).max(FIRST_ANSWER * 4));
     let (address, introduction) = enter(&prober, entry)?;
     let mut deployment = match introduction {
-        Introduction::Cluster(id, view) => survey_cluster(&prober, entry, &address, id, view)?,
+        Introduction::Cluster(id, view) => shards::survey(&prober, entry, &address, id, view)?,
         Introduction::Sentinel(name) => {
             let mut search = Search::new(prober, entry, name);
             search.ask_sentinel(address)?;
@@ -90,7 +89,7 @@ fn enter(prober: &Prober, entry: &Entry) -> Result<(Address, Introduction)> {
         }
     }
     let error = |address: &Address| errors.get(address).cloned().unwrap_or_else(|| is_silent(address));
-    stray.ok_or_else(|| crate::terminal::joined(entry.addresses.iter().take(10).map(error), "\n"))
+    stray.ok_or_else(|| Error::all(entry.addresses.iter().take(10).map(error)))
 }
 
 fn is_stray(introduction: &Introduction) -> bool {
@@ -98,63 +97,8 @@ fn is_stray(introduction: &Introduction) -> bool {
     view.len() == 1 && view.values().all(|me| me.ranges.is_empty())
 }
 
-fn is_silent(address: &Address) -> String {
-    format!("{address} does not answer in time (--probe-timeout).")
-}
-
-fn survey_cluster(
-    prober: &Prober,
-    entry: &Entry,
-    address: &Address,
-    id: NodeId,
-    mut view: BTreeMap<NodeId, Seen>,
-) -> Result<Deployment> {
-    // A node that has met no other does not know its own address.
-    if let Some(me) = view.get_mut(&id).filter(|me| me.address.host.is_empty()) {
-        me.address = address.clone();
-    }
-    let (mut jobs, mut nodes) = (Jobs::new(entry.silence), BTreeMap::new());
-    for (&id, seen) in &view {
-        let (prober, address) = (prober.clone(), seen.address.clone());
-        if address.host.is_empty() {
-            let nowhere = Address { host: id.to_string(), port: 0 };
-            nodes.insert(id, absent_node(&nowhere, Some(id), "The cluster knows no address of it.".into()));
-        } else {
-            nodes.insert(id, absent_node(&address, Some(id), is_silent(&address)));
-            jobs.start(move || (id, prober.node(&address, Some(id))))?;
-        }
-    }
-    nodes.extend(std::iter::from_fn(|| jobs.next()));
-    Ok(group_into_shards(nodes, &view))
-}
-
-/// A node that answers is believed about its role and slots. For the others `view`, which is the first node's, counts.
-fn group_into_shards(nodes: BTreeMap<NodeId, Node>, view: &BTreeMap<NodeId, Seen>) -> Deployment {
-    let follows = |id: &NodeId| nodes[id].cluster.as_ref().map_or(view[id].master, |own| own.me.master);
-    let mut masters = BTreeMap::new();
-    for id in nodes.keys() {
-        // For a moment after a failover, a replica follows a node that is a replica itself.
-        let chain =
-            std::iter::successors(Some(*id), |id| follows(id).filter(|next| nodes.contains_key(next)));
-        masters.insert(*id, chain.take(3).last().unwrap_or(*id));
-    }
-    let mut claimed = SlotSet::default();
-    nodes.values().filter_map(|node| node.cluster.as_ref()).for_each(|own| claimed.extend(&own.me.slots));
-    let mut nodes: Vec<(NodeId, Node)> = nodes.into_iter().collect();
-    nodes.sort_by(|a, b| a.1.member.address.cmp(&b.1.member.address));
-    let (mut shards, mut shard_of) = (Vec::new(), BTreeMap::new());
-    for (at, (id, node)) in nodes.iter().enumerate() {
-        if masters.values().any(|master| master == id) {
-            let listed: SlotSet = view[id].ranges.iter().flat_map(|&(first, last)| first..=last).collect();
-            let slots =
-                node.cluster.as_ref().map_or_else(|| listed.without(&claimed), |own| own.me.slots.clone());
-            shard_of.insert(*id, shards.len());
-            shards.push(Shard { master: at, slots });
-        }
-    }
-    let nodes = nodes.into_iter().map(|(id, node)| Node { shard: shard_of[&masters[&id]], ..node }).collect();
-    let (name, sentinels, virtual_ips) = Default::default();
-    Deployment { mode: Mode::Cluster, name, nodes, sentinels, shards, virtual_ips }
+pub(super) fn is_silent(address: &Address) -> Error {
+    error!("{address} does not answer in time (--probe-timeout).")
 }
 
 /// The survey of a deployment that is no cluster. Each answer may name further members.
@@ -196,7 +140,7 @@ impl Search {
             return Ok(());
         }
         self.nodes.insert(address.clone(), absent_node(&address, None, is_silent(&address)));
-        self.start(move |prober| Answer::Node(Box::new(prober.node(&address, None))))
+        self.start(move |prober| Answer::Node(Box::new(prober.node(&address))))
     }
 
     fn ask_sentinel(&mut self, address: Address) -> Result {
@@ -223,7 +167,7 @@ impl Search {
 
     fn start(&mut self, job: impl FnOnce(Prober) -> Answer + Send + 'static) -> Result {
         if self.nodes.len() + self.sentinels.len() + self.virtual_ips.len() > MOST_MEMBERS {
-            return Err(format!("The members name more than {MOST_MEMBERS} addresses, which is the limit."));
+            return Err(error!("The members name more than {MOST_MEMBERS} addresses, which is the limit."));
         }
         let prober = self.prober.clone();
         self.jobs.start(move || job(prober))
@@ -318,8 +262,9 @@ fn find_master(deployment: &Deployment) -> Result<usize> {
     let found = match (deployment.best_sentinel(), deployment.sentinels.first()) {
         (Some(sentinel), _) => nodes.iter().position(|node| sentinel.names(&node.member)),
         (None, Some(sentinel)) => {
-            let why = sentinel.member.absence.as_ref().map_or("", super::Absence::why);
-            return Err(format!("{why}\nThat is a Sentinel. If it has a password of its own, see --help."));
+            let why =
+                sentinel.member.absence.as_ref().map(|absence| absence.why().to_string()).unwrap_or_default();
+            return Err(error!("{why}\nThat is a Sentinel. If it has a password of its own, see --help."));
         }
         (None, None) => None,
     };
@@ -353,8 +298,7 @@ fn watched_nodes(sentinel: &Sentinel) -> impl Iterator<Item = Address> {
 
 /// The replicas in a node's INFO. A backup tool that poses as a replica has no port, and is left out.
 fn listed_replicas(node: &Node) -> impl Iterator<Item = Address> {
-    let lines = node.member.info.fields().filter(|(name, _)| name.starts_with("slave"));
-    lines.filter_map(|(_, value)| address_of(part(value, "ip"), part(value, "port")))
+    node.member.info.replicas().filter_map(|value| address_of(part(value, "ip"), part(value, "port")))
 }
 
 fn followed_master(node: &Node) -> Option<Address> {

@@ -4,8 +4,8 @@ use redoubt_wire::slot_set::SlotSet;
 
 use super::Gravity::{Degraded, Outage};
 use super::{Found, listed};
-use crate::cluster::survey::ranges_text;
 use crate::deployment::{ClusterView, Deployment, Member};
+use crate::nodes::ranges_text;
 
 const FIX: &str = "Run `redoubtctl cluster fix HOST:PORT`.";
 

@@ -71,7 +71,7 @@ fn judge_member(member: &Member, kind: &str, found: &mut Found) {
         Some(Absence::Refused(why)) => {
             let fix = "Check your login (--help). If other members take it, give this one the same users and passwords.";
             // Protected mode turns away every client from another host.
-            let gravity = if is_master && why.contains("DENIED") { Outage } else { Degraded };
+            let gravity = if is_master && why.is_reply("DENIED") { Outage } else { Degraded };
             found.add(
                 gravity,
                 "login-refused",

@@ -4,16 +4,18 @@
 
 use std::path::{Path, PathBuf};
 
-use redoubt_admin::Result;
-use redoubt_admin::link::{Address, Login};
-use redoubt_admin::tls::TlsFlags;
+use crate::link::{Address, Login};
+use crate::tls::TlsFlags;
+use crate::{Error, Result, error};
 use redoubt_wire::directives::{self, Directive};
 
-use crate::args::Options;
+use crate::options::Options;
 
 const SYSTEM_FILE: &str = "/etc/redoubt/redoubtctl.conf";
 const DEFAULT_PORT: u16 = 6379;
-const DIRECTIVES: [&str; 12] = [
+pub(crate) const NO_ADDRESS: &str = "No member is named. Pass ADDRESS, such as 10.0.0.1:6379, or write `address HOST:PORT` \
+                                     into /etc/redoubt/redoubtctl.conf.";
+const DIRECTIVES: [&str; 13] = [
     "address",
     "master-name",
     "user",
@@ -26,6 +28,7 @@ const DIRECTIVES: [&str; 12] = [
     "cert",
     "key",
     "sni",
+    "expected-peer-name",
 ];
 
 /// The settings of `redoubtctl.conf`.
@@ -38,30 +41,33 @@ pub struct Access {
     pub login: Login,
     pub sentinel_login: Login,
     pub tls: TlsFlags,
+    /// The database that the URL in ADDRESS names.
+    pub database: Option<u32>,
 }
 
 impl Access {
     /// The settings of the file, overridden by the environment and by the command line with its ADDRESS.
     pub fn from_options(options: &Options, address: Option<&str>) -> Result<Access> {
-        let mut access = Access::load(options.config.as_deref())?;
-        access.login.password = options.pass.clone().or(access.login.password);
+        let access = Access::load(options.config.as_deref())?.with_options(options, address)?;
+        match access.addresses.is_empty() {
+            true => Err(NO_ADDRESS.into()),
+            false => Ok(access),
+        }
+    }
+
+    /// These settings, overridden by the environment and by the command line with its ADDRESS.
+    pub(crate) fn with_options(mut self, options: &Options, address: Option<&str>) -> Result<Access> {
+        self.login.password = options.pass.clone().or(self.login.password);
         if let Some(address) = address {
-            access.aim_at(address)?;
+            self.aim_at(address)?;
         }
-        if access.addresses.is_empty() {
-            return Err(
-                "No member is named. Pass ADDRESS, such as 10.0.0.1:6379, or write `address HOST:PORT` into \
-                        /etc/redoubt/redoubtctl.conf."
-                    .into(),
-            );
-        }
-        access.login.user = options.user.clone().or(access.login.user);
-        let sentinel = &mut access.sentinel_login;
+        self.login.user = options.user.clone().or(self.login.user);
+        let sentinel = &mut self.sentinel_login;
         sentinel.user = options.sentinel_user.clone().or(sentinel.user.take());
         sentinel.password = std::env::var("REDOUBTCTL_SENTINEL_AUTH").ok().or(sentinel.password.take());
-        access.master_name = options.master_name.clone().or(access.master_name);
-        access.tls = options.tls.clone().or(access.tls);
-        Ok(access)
+        self.master_name = options.master_name.clone().or(self.master_name);
+        self.tls = options.tls.clone().or(self.tls);
+        Ok(self)
     }
 
     /// Reads the file that the operator names, or else the first of the default files that is not empty.
@@ -91,7 +97,7 @@ impl Access {
             directive.args.iter().map(|arg| String::from_utf8_lossy(arg).into_owned()).collect();
         let one = || match &words[..] {
             [word] => Ok(word.clone()),
-            _ => Err(format!("`{name}` takes one value. Put a value with spaces into quotes.")),
+            _ => Err(error!("`{name}` takes one value. Put a value with spaces into quotes.")),
         };
         // A relative path starts at the file, so that a folder with both can be moved.
         let path = || one().map(|word| directive.origin.file.parent().unwrap_or(Path::new("")).join(word));
@@ -113,11 +119,12 @@ impl Access {
             "cert" => self.tls.cert = Some(path()?),
             "key" => self.tls.key = Some(path()?),
             "sni" => self.tls.sni = Some(one()?),
+            "expected-peer-name" => self.tls.expected_peer_name = words.clone(),
             _ => {
-                return Err(match directives::meant(name, DIRECTIVES) {
+                return Err(Error::from(match directives::meant(name, DIRECTIVES) {
                     Some(meant) => format!("Unknown directive. Did you mean `{meant}`?"),
                     None => format!("Unknown directive. There are: {}.", DIRECTIVES.join(", ")),
-                });
+                }));
             }
         }
         Ok(())
@@ -144,7 +151,7 @@ impl Access {
             "redis" | "valkey" => {}
             "rediss" | "valkeys" => self.tls.tls = true,
             _ => {
-                return Err(format!(
+                return Err(error!(
                     "ADDRESS starts with {scheme}://. Write redis://, rediss:// or HOST:PORT."
                 ));
             }
@@ -157,16 +164,15 @@ impl Access {
         };
         self.login.user = given(user).or(self.login.user.take());
         self.login.password = given(password).or(self.login.password.take());
-        // Applications' URLs end in the number of a database, which no verb needs.
-        self.addresses.push(host_and_port(place.split(['/', '?']).next().unwrap_or_default())?);
+        let (place, query) = place.split_once('?').unwrap_or((place, ""));
+        let (place, path) = place.split_once('/').unwrap_or((place, ""));
+        let in_query = query.split('&').find_map(|pair| pair.strip_prefix("db="));
+        let number = in_query.or(Some(path).filter(|path| !path.is_empty()));
+        let no_number = |_| "The URL's database is no number. Write redis://HOST:PORT/N, or leave it out.";
+        self.database = number.map(str::parse).transpose().map_err(no_number)?;
+        self.addresses.push(host_and_port(place)?);
         Ok(())
     }
-}
-
-/// The login and the certificates for `redoubtctl cluster`, whose command line cannot name a file.
-pub fn from_default_file() -> Result<(Login, TlsFlags)> {
-    let named = std::env::var_os("REDOUBTCTL_CONFIG").map(PathBuf::from);
-    Access::load(named.as_deref()).map(|access| (access.login, access.tls))
 }
 
 fn host_and_port(word: &str) -> Result<Address> {
@@ -216,7 +222,9 @@ mod tests {
 
     #[test]
     fn a_password_is_neither_printed_nor_sent_unencrypted_by_mistake() {
-        assert!(!Access::default().aim_at("me:hunter2@db1:6379").unwrap_err().contains("hunter2"));
+        assert!(
+            !Access::default().aim_at("me:hunter2@db1:6379").unwrap_err().to_string().contains("hunter2")
+        );
         assert!(read("tls yes\npassword hunter2\n").unwrap().aim_at("redis://db1").is_err());
     }
 
@@ -231,7 +239,7 @@ mod tests {
 
     #[test]
     fn an_error_names_the_line_and_keeps_the_password_to_itself() {
-        let error = read("user me\npasword hunter2\n").err().unwrap();
+        let error = read("user me\npasword hunter2\n").err().unwrap().to_string();
         assert!(error.ends_with("line 2: Unknown directive. Did you mean `password`?"), "{error}");
         assert!(!error.contains("hunter2"));
     }

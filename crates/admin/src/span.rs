@@ -1,7 +1,6 @@
 //! Spans of time as operators write them: `500ms`, `90s`, `30m`, `2h`, `7d`.
 
-use redoubt_admin::Result;
-
+use crate::Result;
 const UNITS: [(&str, u64); 5] = [("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
 
 /// Reads a whole number with a unit, as milliseconds.

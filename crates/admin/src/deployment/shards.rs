@@ -1,0 +1,106 @@
+//! The survey of a cluster: asks every node that any other one names, and groups the nodes into shards.
+
+use std::collections::BTreeMap;
+
+use redoubt_cluster::id::NodeId;
+use redoubt_wire::slot_set::SlotSet;
+
+use super::parallel::Jobs;
+use super::probe::{Prober, absent_node};
+use super::survey::{Entry, MOST_MEMBERS, is_silent};
+use super::{Deployment, Mode, Node, Shard, field};
+use crate::link::Address;
+use crate::nodes::View;
+use crate::{Result, error};
+
+/// Surveys the cluster of the node `id`, which has answered at `address` with `news`.
+pub(super) fn survey(
+    prober: &Prober,
+    entry: &Entry,
+    address: &Address,
+    id: NodeId,
+    mut news: View,
+) -> Result<Deployment> {
+    // A node that has met no other does not know its own address.
+    if let Some(me) = news.get_mut(&id).filter(|me| me.address.host.is_empty()) {
+        me.address = address.clone();
+    }
+    let (mut jobs, mut nodes, mut view) = (Jobs::new(entry.silence), BTreeMap::new(), View::new());
+    loop {
+        news.retain(|id, _| !view.contains_key(id));
+        if view.len() + news.len() > MOST_MEMBERS {
+            return Err(error!("The members name more than {MOST_MEMBERS} nodes, which is the limit."));
+        }
+        for (id, seen) in news {
+            let (prober, address) = (prober.clone(), seen.address.clone());
+            if address.host.is_empty() {
+                let nowhere = Address { host: id.to_string(), port: 0 };
+                nodes.insert(
+                    id,
+                    absent_node(&nowhere, Some(id), "The cluster knows no address of it.".into()),
+                );
+            } else {
+                nodes.insert(id, absent_node(&address, Some(id), is_silent(&address)));
+                jobs.start(move || (id, prober.cluster_node(&address, id)))?;
+            }
+            view.insert(id, seen);
+        }
+        let Some((id, (node, its_view))) = jobs.next() else { return Ok(group(nodes, &view)) };
+        nodes.insert(id, node);
+        news = its_view;
+    }
+}
+
+/// For each master that was replaced and has not heard of it, its successor. Of the masters of one shard, the one with
+/// the newest record counts.
+fn successors(nodes: &BTreeMap<NodeId, Node>) -> BTreeMap<NodeId, NodeId> {
+    let mut masters_by_shard = BTreeMap::<&str, Vec<(u64, bool, NodeId)>>::new();
+    for own in nodes.values().filter_map(|node| node.cluster.as_ref()).filter(|own| own.me.master.is_none()) {
+        if let Some(shard) = own.insync.get("shard") {
+            let epoch = field(&own.insync, "epoch").parse().unwrap_or(0);
+            let is_named = field(&own.insync, "master") == own.me.id.as_str();
+            masters_by_shard.entry(shard).or_default().push((epoch, is_named, own.me.id));
+        }
+    }
+    let mut successors = BTreeMap::new();
+    for mut masters in masters_by_shard.into_values() {
+        masters.sort();
+        if let Some((1.., _, newest)) = masters.pop() {
+            successors.extend(masters.into_iter().map(|(_, _, replaced)| (replaced, newest)));
+        }
+    }
+    successors
+}
+
+/// A node that answers is believed about its role and slots. For the others `view` counts.
+fn group(nodes: BTreeMap<NodeId, Node>, view: &View) -> Deployment {
+    let successors = successors(&nodes);
+    let follows = |id: &NodeId| {
+        let named = nodes[id].cluster.as_ref().map_or(view[id].master, |own| own.me.master);
+        named.or(successors.get(id).copied())
+    };
+    let mut masters = BTreeMap::new();
+    for id in nodes.keys() {
+        // For a moment after a failover, a replica follows a node that is a replica itself.
+        let chain =
+            std::iter::successors(Some(*id), |id| follows(id).filter(|next| nodes.contains_key(next)));
+        masters.insert(*id, chain.take(3).last().unwrap_or(*id));
+    }
+    let mut claimed = SlotSet::default();
+    nodes.values().filter_map(|node| node.cluster.as_ref()).for_each(|own| claimed.extend(&own.me.slots));
+    let mut nodes: Vec<(NodeId, Node)> = nodes.into_iter().collect();
+    nodes.sort_by(|a, b| a.1.member.address.cmp(&b.1.member.address));
+    let (mut shards, mut shard_of) = (Vec::new(), BTreeMap::new());
+    for (at, (id, node)) in nodes.iter().enumerate() {
+        if masters.values().any(|master| master == id) {
+            let listed: SlotSet = view[id].ranges.iter().flat_map(|&(first, last)| first..=last).collect();
+            let slots =
+                node.cluster.as_ref().map_or_else(|| listed.without(&claimed), |own| own.me.slots.clone());
+            shard_of.insert(*id, shards.len());
+            shards.push(Shard { master: at, slots });
+        }
+    }
+    let nodes = nodes.into_iter().map(|(id, node)| Node { shard: shard_of[&masters[&id]], ..node }).collect();
+    let (name, sentinels, virtual_ips) = Default::default();
+    Deployment { mode: Mode::Cluster, name, nodes, sentinels, shards, virtual_ips }
+}

@@ -1,0 +1,63 @@
+//! The reader of INFO and CLUSTER INFO, for all verbs.
+
+/// An INFO reply: lines of the form `name:value`.
+#[derive(Clone, Debug, Default)]
+pub struct Info(pub String);
+
+impl Info {
+    /// The value of an INFO field; empty if there is none.
+    pub fn get(&self, name: &str) -> &str {
+        self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap_or_default()
+    }
+
+    /// The value of a numeric INFO field.
+    pub fn number(&self, name: &str) -> Option<u64> {
+        self.get(name).parse().ok()
+    }
+
+    /// All INFO fields, each as its name and its value.
+    pub fn fields(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.lines().filter_map(|line| line.split_once(':'))
+    }
+
+    /// Whether the node knows of an in-sync set, or asks for one.
+    pub fn wants_set(&self) -> bool {
+        !matches!(self.get("insync_state"), "" | "off") || !self.get("insync_wanted").is_empty()
+    }
+
+    /// Whether the value of any INFO field contains `part`.
+    pub fn mentions(&self, part: &str) -> bool {
+        self.0.contains(part)
+    }
+
+    /// The replicas of a master, each as its line of `ip`, `port`, `state`, `offset` and `lag`. A tool that follows the
+    /// master as a replica does has the port 0.
+    pub fn replicas(&self) -> impl Iterator<Item = &str> {
+        self.numbered("slave").map(|(_, line)| line)
+    }
+
+    /// The databases that hold keys, in order, each with its line of `keys`, `expires` and so on.
+    pub fn databases(&self) -> impl Iterator<Item = (u32, &str)> {
+        self.numbered("db")
+    }
+
+    /// The sum of one figure over all databases.
+    pub fn sum(&self, figure: &str) -> u64 {
+        self.databases().filter_map(|(_, line)| part(line, figure).parse::<u64>().ok()).sum()
+    }
+
+    /// The databases other than 0 that hold keys, in order, each with the number of its keys.
+    pub fn other_databases(&self) -> Vec<(u32, u64)> {
+        let others = self.databases().filter(|(db, _)| *db != 0);
+        others.filter_map(|(db, line)| Some((db, part(line, "keys").parse().ok()?))).collect()
+    }
+
+    fn numbered(&self, prefix: &'static str) -> impl Iterator<Item = (u32, &str)> {
+        self.fields().filter_map(move |(name, line)| Some((name.strip_prefix(prefix)?.parse().ok()?, line)))
+    }
+}
+
+/// One part of an INFO value of the form `name=value,name=value`; empty if there is none.
+pub fn part<'a>(value: &'a str, name: &str) -> &'a str {
+    value.split(',').find_map(|part| part.strip_prefix(name)?.strip_prefix('=')).unwrap_or_default()
+}

@@ -1,0 +1,87 @@
+//! The parts of the command line that all verbs share, those of `redoubtctl` and those after `cluster`.
+
+use std::path::PathBuf;
+use std::process::exit;
+
+use clap::Args;
+
+use crate::terminal::without_passwords;
+use crate::tls::TlsFlags;
+
+// The first argument of every verb that works on a deployment.
+#[derive(Debug, Args)]
+pub struct Target {
+    /// Any node or Sentinel of the deployment
+    #[arg(value_name = "ADDRESS", env = "REDOUBTCTL_ADDRESS", hide_env_values = true)]
+    pub address: Option<String>,
+}
+
+// This struct has no doc comment, because that would become the help text of the program.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Options of all verbs")]
+pub struct Options {
+    /// The file with addresses, passwords and certificates [default: ~/.config/redoubtctl.conf, or
+    /// /etc/redoubt/redoubtctl.conf]
+    #[arg(long, global = true, value_name = "FILE", env = "REDOUBTCTL_CONFIG")]
+    pub config: Option<PathBuf>,
+    /// The master's name, if the Sentinels watch several
+    #[arg(long, global = true, value_name = "NAME")]
+    pub master_name: Option<String>,
+    /// The user to log in as
+    #[arg(long, global = true)]
+    pub user: Option<String>,
+    /// The password, which other users of this machine can then see
+    #[arg(short = 'a', long, global = true, env = "REDISCLI_AUTH", hide_env_values = true)]
+    pub pass: Option<String>,
+    /// Ask for the password
+    #[arg(long, global = true)]
+    pub askpass: bool,
+    /// Do not warn of a password on the command line
+    #[arg(long, global = true)]
+    pub no_auth_warning: bool,
+    /// The user on the Sentinels, if they have a password of their own
+    #[arg(long, global = true, value_name = "USER")]
+    pub sentinel_user: Option<String>,
+    /// Carry out the plan without asking
+    #[arg(short, long, visible_alias = "cluster-yes", global = true)]
+    pub yes: bool,
+    /// Show the plan and change nothing
+    #[arg(long, visible_alias = "cluster-simulate", alias = "simulate", global = true)]
+    pub dry_run: bool,
+    /// Print the result as one JSON object; all other text goes to standard error
+    #[arg(long, global = true)]
+    pub json: bool,
+    /// Print a line for each slot or key in the place of the progress bar
+    #[arg(long, global = true)]
+    pub verbose: bool,
+    /// The longest wait for a reply, and for a step that makes no progress; a plain number is in milliseconds
+    #[arg(long = "timeout", visible_alias = "cluster-timeout", global = true, value_name = "TIME")]
+    #[arg(default_value = "60s", value_parser = crate::span::timeout)]
+    pub timeout_ms: u64,
+    /// A member counts as down if it is silent for this long after the others have answered
+    #[arg(long = "probe-timeout", global = true, value_name = "TIME", env = "REDOUBTCTL_PROBE_TIMEOUT")]
+    #[arg(default_value = "800ms", value_parser = crate::span::timeout)]
+    pub probe_timeout_ms: u64,
+    #[command(flatten)]
+    pub tls: TlsFlags,
+}
+
+/// Reads a host, a folder or a file. Such an argument follows ADDRESS, which may be left out, so a URL in its place means
+/// that the operator has forgotten it.
+pub fn no_url<T: From<String>>(word: &str) -> crate::Result<T> {
+    match word.contains("://") {
+        true => Err("a URL can only be ADDRESS, and this argument has to follow it".into()),
+        false => Ok(word.to_owned().into()),
+    }
+}
+
+/// Ends the program as the parser does, but repeats no password of a URL.
+pub fn exit_with(error: &clap::Error) -> ! {
+    let text = error.to_string();
+    let shown = without_passwords(&text);
+    if !error.use_stderr() || shown == text {
+        error.exit();
+    }
+    eprint!("{shown}");
+    exit(error.exit_code())
+}
