@@ -11,7 +11,7 @@ use redoubt_admin::deployment::survey::{Entry, survey};
 use redoubt_admin::deployment::{Deployment, Member};
 use redoubt_admin::link::Link;
 use redoubt_admin::options::{Options, Target};
-use redoubt_admin::{Admin, Result};
+use redoubt_admin::{Admin, Result, error};
 
 /// A survey asks every member several questions, so a wait does not repeat it more often than this.
 const SURVEY_PAUSE: Duration = Duration::from_millis(100);
@@ -46,6 +46,16 @@ impl Ctl {
         self.admin.enter(access, self.options.askpass)?;
         self.entry.replace(self.admin.entry.clone());
         Ok(self)
+    }
+
+    /// Like [`Ctl::at`], for a verb that works on all databases, and so must not be given the URL of one.
+    pub fn at_all_databases(&mut self, target: &Target) -> Result<&Ctl> {
+        match Access::from_options(&self.options, target.address.as_deref())?.database {
+            Some(db @ 1..) => Err(error!(
+                "ADDRESS names database {db}, and this verb works on all of them. Leave /{db} out."
+            )),
+            _ => self.at(target),
+        }
     }
 
     /// Surveys the deployment. Later surveys may begin at any member that answered, so the first one may go away.

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
 use clap::Args;
+use redoubt_admin::{Result, error};
 use redoubt_wire::glob::glob_match;
 
 /// The start of the keys in which a move records its position. They are no data of the applications.
@@ -25,6 +26,36 @@ pub struct Filter {
 }
 
 impl Filter {
+    /// Joins the options with the databases that the URLs of two deployments name. Returns the choice of keys, and the
+    /// second deployment's database for them if that has another number.
+    pub fn with_urls(
+        &self,
+        into_db: Option<u32>,
+        [from, to]: [Option<u32>; 2],
+    ) -> Result<(Filter, Option<u32>)> {
+        let mut filter = self.clone();
+        if let Some(db) = from {
+            if filter.databases.iter().any(|other| *other != db) {
+                return Err(error!(
+                    "The first URL names database {db}, and --db another. Leave one of them out."
+                ));
+            }
+            filter.databases = vec![db];
+        }
+        match (into_db, to, &filter.databases[..]) {
+            (Some(named), Some(db), _) if named != db => Err(error!(
+                "The second URL names database {db}, and --into-db another. Leave one of them out."
+            )),
+            (None, None, _) => Ok((filter, None)),
+            (None, Some(db), [only]) if db == *only => Ok((filter, None)),
+            (_, _, [_]) => Ok((filter, into_db.or(to))),
+            (Some(_), ..) => Err("--into-db takes the keys of one database. Name just one with --db.".into()),
+            (None, Some(db), _) => Err(error!(
+                "The second URL names database {db}, which takes the keys of one database. Name that with --db, or leave /{db} out."
+            )),
+        }
+    }
+
     pub fn takes_database(&self, db: u32) -> bool {
         self.databases.is_empty() || self.databases.contains(&db)
     }
@@ -46,6 +77,21 @@ pub fn is_position(key: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_database_in_a_url_means_what_it_says_or_is_refused() {
+        let choice = |databases: &[u32], into_db, urls| {
+            let filter = Filter { databases: databases.to_vec(), ..Filter::default() };
+            filter.with_urls(into_db, urls).ok().map(|(filter, into_db)| (filter.databases, into_db))
+        };
+        assert_eq!(choice(&[], None, [Some(3), Some(0)]), Some((vec![3], Some(0))));
+        assert_eq!(choice(&[], None, [Some(3), Some(3)]), Some((vec![3], None)));
+        assert_eq!(choice(&[3], Some(1), [None, None]), Some((vec![3], Some(1))));
+        assert_eq!(choice(&[1, 2], None, [None, None]), Some((vec![1, 2], None)));
+        assert_eq!(choice(&[], None, [None, Some(0)]), None);
+        assert_eq!(choice(&[2], None, [Some(3), None]), None);
+        assert_eq!(choice(&[3], Some(1), [None, Some(2)]), None);
+    }
 
     #[test]
     fn an_exception_beats_a_pattern_and_positions_are_never_chosen() {

@@ -65,8 +65,8 @@ fn carry_out(ctl: &mut Ctl, verb: Verb) -> Result {
 
         Verb::CanStop(args) => can_stop::run(ctl.at(&args.target)?, &args),
 
-        Verb::Backup(args) => backup::run(ctl.at(&args.target)?, &args),
-        Verb::Restore(args) => restore::run(ctl.at(&args.target)?, &args),
+        Verb::Backup(args) => backup::run(ctl.at_all_databases(&args.target)?, &args),
+        Verb::Restore(args) => restore::run(ctl.at_all_databases(&args.target)?, &args),
         Verb::Verify(args) => verify::run(ctl, &args),
         Verb::Move(args) => moving::run(ctl, &args),
         Verb::Config(args) => settings::config::run(ctl.at(&args.target)?, &args),

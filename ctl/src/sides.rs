@@ -41,6 +41,8 @@ pub struct Side {
     pub name: String,
     /// The longest wait for a reply, and for anything else that makes no progress.
     pub timeout: Duration,
+    /// The database that the URL names.
+    pub database: Option<u32>,
     login: Login,
     sentinel_login: Login,
     tls: Option<Certificates>,
@@ -123,7 +125,7 @@ impl Side {
         let silence = Duration::from_millis(ctl.options.probe_timeout_ms);
         let entry = Entry { addresses: access.addresses, master_name: access.master_name, silence };
         let (tls, known) = (access.tls.load()?, Mutex::new(Known { entry, mode: None }));
-        Ok(Side { name, timeout: ctl.timeout, login, sentinel_login, tls, known })
+        Ok(Side { name, timeout: ctl.timeout, database: access.database, login, sentinel_login, tls, known })
     }
 
     /// Connects to a node and logs in. A node that asks for no password is accepted too.

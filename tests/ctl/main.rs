@@ -14,6 +14,7 @@ mod settings;
 mod setup;
 mod shards;
 mod status;
+mod unfinished;
 mod verify;
 
 mod history;

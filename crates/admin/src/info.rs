@@ -1,5 +1,10 @@
 //! The reader of INFO and CLUSTER INFO, for all verbs.
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// Clocks count as different from this distance on. Each key with an expiry time lives that much longer or shorter.
+pub const CLOCK_TOLERANCE_MS: i64 = 10_000;
+
 /// An INFO reply: lines of the form `name:value`.
 #[derive(Clone, Debug, Default)]
 pub struct Info(pub String);
@@ -28,6 +33,14 @@ impl Info {
     /// Whether the value of any INFO field contains `part`.
     pub fn mentions(&self, part: &str) -> bool {
         self.0.contains(part)
+    }
+
+    /// How far the server's clock is certainly ahead of this machine's, in milliseconds, or behind it if negative. The
+    /// reply has just arrived, and was asked for at `asked_at`.
+    pub fn clock_ahead_ms(&self, asked_at: SystemTime) -> Option<i64> {
+        let ms = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64;
+        let theirs = i64::try_from(self.number("server_time_usec")? / 1000).ok()?;
+        Some(theirs - theirs.min(ms(SystemTime::now())).max(ms(asked_at)))
     }
 
     /// The replicas of a master, each as its line of `ip`, `port`, `state`, `offset` and `lag`. A tool that follows the

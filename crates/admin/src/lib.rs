@@ -9,7 +9,9 @@ pub mod cluster;
 pub mod deployment;
 mod error;
 pub mod info;
+pub mod interrupt;
 pub mod link;
+pub mod marks;
 pub mod nodes;
 pub mod options;
 pub mod span;
@@ -81,6 +83,11 @@ impl Admin {
         Ok(())
     }
 
+    /// Surveys the deployment of the member at `address`.
+    pub(crate) fn deployment_at(&self, address: &Address) -> Result<deployment::Deployment> {
+        deployment::survey::survey(self, &Entry { addresses: vec![address.clone()], ..self.entry.clone() })
+    }
+
     /// Connects to a Sentinel and logs in.
     pub fn connect_sentinel(&self, address: &Address) -> Result<Link> {
         let login = self.sentinel_login.as_ref().unwrap_or(&self.login);
@@ -121,6 +128,7 @@ impl Admin {
         let start = Instant::now();
         let (mut last, mut since, mut pause) = (String::new(), start, FIRST_PAUSE);
         while let Some(what) = obstacle()? {
+            interrupt::check()?;
             if what != last {
                 (last, since) = (what, Instant::now());
             }

@@ -6,7 +6,7 @@ use std::fmt;
 use std::io::{self, ErrorKind, Write};
 use std::net::{IpAddr, ToSocketAddrs};
 use std::str::FromStr;
-use std::time::Duration;
+use std::time::{Duration, Instant, SystemTime};
 
 use redoubt_net::blocking::Connection;
 use redoubt_net::tls::Certificates;
@@ -22,6 +22,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// MIGRATE gets the same timeout as the link. Its own error is more informative, so the link waits this much longer.
 const GRACE: Duration = Duration::from_millis(500);
+
+/// The shortest `timeout` after which a server closes an idle connection.
+const SHORTEST_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The commands that leave a state in a connection which a new one would lack.
+const LEAVE_STATE: [&str; 7] = ["ASKING", "AUTH", "MULTI", "READONLY", "REPLCONF", "SUBSCRIBE", "WATCH"];
 
 /// The address at which a server listens for clients.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -81,6 +86,9 @@ pub struct Batch {
     pub bytes: Vec<u8>,
     /// The number of commands in the batch.
     pub count: usize,
+    /// The argument of the batch's last SELECT.
+    selects: Option<Vec<u8>>,
+    leaves_state: bool,
 }
 
 impl Batch {
@@ -88,6 +96,12 @@ impl Batch {
     pub fn push(&mut self, command: &[&[u8]]) {
         encode_command(&mut self.bytes, command);
         self.count += 1;
+        let is =
+            |name: &str| command.first().is_some_and(|first| first.eq_ignore_ascii_case(name.as_bytes()));
+        self.leaves_state |= LEAVE_STATE.into_iter().any(is);
+        if is("SELECT") {
+            self.selects = command.get(1).map(|db| db.to_vec());
+        }
     }
 }
 
@@ -101,6 +115,9 @@ impl<S: AsRef<str>> FromIterator<S> for Batch {
 }
 
 /// An authenticated connection to a server.
+///
+/// A server with `timeout` closes the connection while a long verb is busy elsewhere, or waits for the user. The link then
+/// connects again before its next command, unless the server has restarted or the connection had a state of its own.
 pub struct Link {
     /// The address that was dialled.
     pub address: Address,
@@ -110,6 +127,18 @@ pub struct Link {
     stream: RefCell<Option<Connection>>,
     /// The connection is plain, and the server has not yet shown that it accepts connections without TLS.
     may_want_tls: Cell<bool>,
+    /// `None` once a new connection could not stand in for this one.
+    renewal: RefCell<Option<Renewal>>,
+}
+
+/// All that is needed to replace a link's connection.
+struct Renewal {
+    login: Login,
+    tls: Option<Certificates>,
+    timeout: Duration,
+    db: Option<Vec<u8>>,
+    opened_at: Instant,
+    used_at: Instant,
 }
 
 impl Link {
@@ -124,7 +153,7 @@ impl Link {
         let link = Link::open(address, &Login::default(), tls, timeout)?;
         let mut refusal = None;
         for login in logins.iter().filter(|login| login.password.is_some()) {
-            let reply = link.try_words(&login.command())?;
+            let reply = link.log_in(login)?;
             if reply.error_text().is_none() {
                 return Ok(link);
             }
@@ -156,11 +185,48 @@ impl Link {
             Error::new(kind, format_args!("Could not connect to Redis at {address}: {error}{flags}"))
         })?;
         let may_want_tls = Cell::new(tls.is_none());
-        let link = Link { address: address.clone(), ip, stream: RefCell::new(Some(stream)), may_want_tls };
+        let now = Instant::now();
+        let renewal = Renewal {
+            login: Login::default(),
+            tls: tls.cloned(),
+            timeout,
+            db: None,
+            opened_at: now,
+            used_at: now,
+        };
+        let (stream, renewal) = (RefCell::new(Some(stream)), RefCell::new(Some(renewal)));
+        let link = Link { address: address.clone(), ip, stream, may_want_tls, renewal };
         if login.password.is_some() {
-            link.call_words(&login.command())?;
+            link.accept(link.log_in(login)?)?;
         }
         Ok(link)
+    }
+
+    /// Sends AUTH, and returns its reply.
+    fn log_in(&self, login: &Login) -> Result<Value> {
+        let mut renewal = self.renewal.take();
+        let reply = self.try_words(&login.command())?;
+        if let Some(renewal) = renewal.as_mut().filter(|_| reply.error_text().is_none()) {
+            renewal.login = login.clone();
+        }
+        self.renewal.replace(renewal);
+        Ok(reply)
+    }
+
+    /// Replaces a connection that the server has closed while it was idle. If that fails, the next command does too.
+    fn renew_if_closed(&self, renewal: &Renewal) -> Option<()> {
+        let is_idle = renewal.used_at.elapsed() >= SHORTEST_IDLE_TIMEOUT;
+        if !is_idle || !self.stream.borrow().as_ref().is_some_and(is_closed) {
+            return None;
+        }
+        let new = Link::open(&self.address, &renewal.login, renewal.tls.as_ref(), renewal.timeout).ok()?;
+        let age_secs = renewal.opened_at.elapsed().as_secs();
+        // Uptimes count whole seconds, of a clock that a server reads only now and then.
+        new.info("INFO server").ok()?.number("uptime_in_seconds").filter(|uptime| uptime + 1 >= age_secs)?;
+        if let Some(db) = &renewal.db {
+            new.call_words(&[b"SELECT", db]).ok()?;
+        }
+        (new.ip == self.ip).then(|| self.stream.swap(&new.stream))
     }
 
     /// Runs a command that is written as a line. An error reply becomes an `Err`.
@@ -192,8 +258,15 @@ impl Link {
 
     /// Runs all commands. Error replies are returned as values.
     pub fn try_all(&self, batch: &Batch) -> Result<Vec<Value>> {
+        let renewal = self.renewal.take();
+        renewal.as_ref().and_then(|renewal| self.renew_if_closed(renewal));
         let receive = |stream: &mut Connection| (0..batch.count).map(|_| Ok(stream.receive()?)).collect();
         let replies: Result<Vec<Value>> = self.send(batch).and_then(|()| self.with_stream(receive));
+        self.renewal.replace(renewal.filter(|_| !batch.leaves_state).map(|renewal| Renewal {
+            db: batch.selects.clone().or(renewal.db),
+            used_at: Instant::now(),
+            ..renewal
+        }));
         if self.may_want_tls.take() && replies.is_err() && self.speaks_tls() {
             return Err(error!(
                 "Node {} speaks TLS on this port. Pass --tls and --cacert: see --help.",
@@ -217,6 +290,8 @@ impl Link {
 
     /// Lends the connection to `work`. After a failure the link cannot be used again.
     pub fn with_stream<T>(&self, work: impl FnOnce(&mut Connection) -> io::Result<T>) -> Result<T> {
+        // Nothing is known of the state in which `work` leaves the connection.
+        self.renewal.take();
         let address = &self.address;
         let mut stream =
             self.stream.take().ok_or_else(|| format!("The connection to {address} was lost."))?;
@@ -258,6 +333,12 @@ impl Link {
     /// Runs INFO or CLUSTER INFO, and returns its reply.
     pub fn info(&self, line: &str) -> Result<Info> {
         Ok(Info(text(&self.call(line)?)))
+    }
+
+    /// How far the server's clock is ahead of this machine's, in milliseconds.
+    pub fn clock_ahead_ms(&self) -> Result<Option<i64>> {
+        let asked_at = SystemTime::now();
+        Ok(self.info("INFO server")?.clock_ahead_ms(asked_at))
     }
 
     /// Database 0, and the server's other databases that hold keys, in order.
@@ -330,6 +411,14 @@ pub fn strings(reply: &Value) -> Vec<&[u8]> {
 /// Whether the reply is an error that contains `part`.
 pub fn is_error(reply: &Value, part: &str) -> bool {
     reply.error_text().is_some() && text(reply).contains(part)
+}
+
+/// Whether the server has ended a connection on which no reply is due. With TLS it sends a last message first.
+fn is_closed(connection: &Connection) -> bool {
+    let socket = connection.stream().tcp();
+    let peeked = socket.set_nonblocking(true).and_then(|()| socket.peek(&mut [0]));
+    socket.set_nonblocking(false).is_err()
+        || !peeked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
 }
 
 fn words(line: &str) -> Vec<&[u8]> {

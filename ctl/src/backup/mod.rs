@@ -39,6 +39,7 @@ pub struct Arguments {
 pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     let (deployment, folder) = (ctl.survey()?, &args.folder);
     demand_all_data(&deployment)?;
+    ctl.demand_finished(&deployment)?;
     let table = Entry::all_of(&deployment);
     let masters = joined(table.iter().filter(|entry| entry.is_master()).map(Entry::address), ", ");
     ctl.out.say(format_args!(">>> Backing up {} into {}", printable(&masters), folder.display()));

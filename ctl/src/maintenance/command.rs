@@ -112,6 +112,7 @@ mod tests {
             absence: None,
             info,
             users: None,
+            clock_ahead_ms: None,
         })
     }
 

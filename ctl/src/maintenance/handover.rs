@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use redoubt_admin::deployment::replica::Flaw;
 use redoubt_admin::deployment::{Deployment, Mode, Node, Sentinel, address_in, has_flag};
+use redoubt_admin::interrupt::Careful;
 use redoubt_admin::link::{Address, Link, is_error, text};
 use redoubt_admin::terminal::{joined, printable};
 use redoubt_admin::{Result, error};
@@ -124,6 +125,7 @@ pub fn hand_over(ctl: &Ctl, to: &Address, choice: Choice) -> Result<Address> {
     let all =
         deployment.replicas_of(successor.shard).filter(|node| deployment.may_join_set(node)).count() as u64;
     let asked = if deployment.mode == Mode::Cluster { "CLUSTER" } else { "SENTINEL" };
+    let _careful = Careful::begin();
     ctl.out.say(format_args!(
         "*** If this is interrupted, run `CONFIG SET {SET_SIZE} {former_size}` on the master."
     ));

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use redoubt_admin::deployment::field;
 use redoubt_admin::link::{Batch, Fields, fields};
+use redoubt_admin::marks::MOVE;
 use redoubt_engine::scripts::library_name;
 use redoubt_wire::resp::value::Value;
 
@@ -41,7 +42,7 @@ pub struct Watched {
 
 impl About {
     pub fn read(target: &mut Target<'_>) -> Outcome<About> {
-        About::parse(&target.call(&[b"HGETALL", own_key("about", None).as_bytes()])?)
+        About::parse(&target.call(&[b"HGETALL", MOVE.as_bytes()])?)
     }
 
     fn parse(reply: &Value) -> Outcome<About> {
@@ -88,7 +89,7 @@ impl About {
 
 impl Watched {
     pub fn read(target: &mut Target<'_>) -> Outcome<Watched> {
-        let key = own_key("about", None);
+        let key = MOVE;
         target.call(&[b"WATCH", key.as_bytes()])?;
         let link = target.owner_of(key.as_bytes());
         let about = About::parse(&target.links[link].call_words(&[b"HGETALL", key.as_bytes()])?)?;
@@ -108,7 +109,7 @@ impl Watched {
     }
 
     fn run(&self, target: &Target<'_>, command: &[u8], arguments: Vec<&[u8]>) -> Outcome {
-        let (key, link, mut batch) = (own_key("about", None), &target.links[self.link], Batch::default());
+        let (key, link, mut batch) = (MOVE, &target.links[self.link], Batch::default());
         batch.push(&[b"MULTI"]);
         batch.push(&[&[command, key.as_bytes()], &arguments[..]].concat());
         batch.push(&[b"EXEC"]);
@@ -185,7 +186,7 @@ pub fn conflict(name: &str) -> Fault {
 /// Gives every master of the target the source's libraries, and deletes those that the move has loaded and the source no
 /// longer has. Libraries belong to no slot, so they are compared rather than replayed.
 pub fn copy_libraries(job: &Move<'_>, target: &mut Target<'_>, wanted: &Libraries) -> Outcome {
-    let (about, key, shards) = (About::read(target)?, own_key("about", None), layout::look(&job.to)?);
+    let (about, key, shards) = (About::read(target)?, MOVE, layout::look(&job.to)?);
     let present = shards.iter().map(|shard| libraries_of([shard])).collect::<Outcome<Vec<_>>>()?;
     let state_of = |name: &str| about.0.get(&format!("library {name}")).map(String::as_str);
     for (name, code) in wanted.iter().filter(|(name, _)| state_of(name).is_none()) {

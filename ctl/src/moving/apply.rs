@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 
 use redoubt_persist::rdb::payload_version;
-use redoubt_wire::resp::value::encode_command;
+use redoubt_wire::resp::value::{Value, encode_command};
 use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::key_slot;
 
@@ -12,7 +12,7 @@ use super::merge::{self, Keys};
 use super::outline::{FOOTER_BYTES, Outline};
 use super::position::{Mark, Point};
 use super::rules::{Action, Rules, Write};
-use super::spool::{Command, Extent};
+use super::spool::{Command, Extent, is_placeholder};
 use super::target::Job;
 use super::writer::stopped;
 use super::{Fault, Outcome, check, expiry, now_ms, sweep};
@@ -76,7 +76,7 @@ impl Follower<'_> {
                 Action::Write(writes) => {
                     self.writes += 1;
                     for write in writes {
-                        self.defer_compared_fields(place, &write)?;
+                        let Some(write) = self.decide_comparison(place, write)? else { continue };
                         self.write(place, write, &command.far, now_ms).map_err(|fault| match fault {
                             fault if self.writer.has_failed => fault,
                             Fault::Final(why) | Fault::Passing(why) => self.give_up(place, &why),
@@ -121,31 +121,22 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// Defers again the times of the fields that a command compares with a deferred time. They have their true times if
-    /// a cut-over has begun.
-    fn defer_compared_fields(&mut self, place: Place, Write { slot, db, words, .. }: &Write<'_>) -> Outcome {
-        let has_true_times = self.writer.marks[usize::from(*slot)].due_ms.is_some();
-        let Some(fields) = has_true_times.then(|| expiry::compared_fields(words)).flatten() else {
-            return Ok(());
+    /// Takes GT or LT out of an HPEXPIREAT, and the fields for which it does not hold. The target cannot compare, since
+    /// some of its times are deferred and some are not. Returns `None` if no field is left.
+    fn decide_comparison<'w>(&mut self, place: Place, write: Write<'w>) -> Outcome<Option<Write<'w>>> {
+        let fields = expiry::compared_fields(&write.words);
+        let Some(fields) = fields.filter(|fields| !fields.iter().any(|field| is_placeholder(field))) else {
+            return Ok(Some(write));
         };
         self.advance_to(place);
         self.writer.commit()?;
-        let (key, count) = (&*words[1], fields.len().to_string());
-        let head = [b"HPEXPIRETIME", key, b"FIELDS", count.as_bytes()];
+        let count = fields.len().to_string();
+        let head = [b"HPEXPIRETIME", &*write.words[1], b"FIELDS", count.as_bytes()];
         let question: Vec<&[u8]> = head.into_iter().chain(fields.iter().map(|field| &**field)).collect();
-        let times = self.writer.target.call_all(&[Job::of(*db, &question)])?.remove(0);
-        for (field, time) in fields.iter().zip(times.as_slice().unwrap_or_default()) {
-            if let Some(Ok(at_ms)) = time.as_integer().filter(|at_ms| *at_ms > 0).map(expiry::defer) {
-                let at = at_ms.to_string();
-                self.writer.push(
-                    *slot,
-                    *db,
-                    &[b"HPEXPIREAT", key, at.as_bytes(), b"FIELDS", b"1", field],
-                    &[],
-                );
-            }
-        }
-        Ok(())
+        let times = self.writer.target.call_all(&[Job::of(write.db, &question)])?.remove(0);
+        let times: Vec<i64> =
+            times.as_slice().unwrap_or_default().iter().filter_map(Value::as_integer).collect();
+        Ok(expiry::without_comparison(&write.words, &times).map(|words| Write { words, ..write }))
     }
 
     fn write(&mut self, place: Place, write: Write<'_>, far: &[Extent], now_ms: i64) -> Outcome {

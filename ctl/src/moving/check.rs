@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use redoubt_admin::deployment::Mode;
+use redoubt_admin::deployment::maintenance::span;
+use redoubt_admin::info::CLOCK_TOLERANCE_MS;
 use redoubt_admin::info::part;
 use redoubt_admin::link::{Link, fields, is_error, text};
 use redoubt_admin::terminal::joined;
@@ -18,6 +20,7 @@ use super::spool::{Command, Cursor};
 use super::target::Target;
 use super::writer::demand_database;
 use super::{Fault, Move, Outcome, merge, sweep};
+use crate::sides::Side;
 use crate::table::size;
 
 /// The commands with several keys that cannot be split, as INFO names them.
@@ -27,9 +30,7 @@ const UNSPLITTABLE: &str = "bitop blmove brpoplpush copy geosearchstore lmove pf
 const REWRITTEN: &str = "delex delifeq increx msetex";
 const MIXED: &str = "The target's nodes run different programs or versions. A replica that lacks a command drops \
                      other writes with it, so run `redoubtctl verify` on the target afterwards.";
-/// The warnings for a source that is scanned: for every one, and for one that refuses CONFIG.
-const UNSEEN: &str =
-    "No event tells of XACK, XCLAIM or XREADGROUP, so a stream's pending entries may differ afterwards.";
+/// The warning for a source that is scanned and refuses CONFIG.
 pub const UNPROVEN: &str = "The source does not show `notify-keyspace-events`. Without `EA` in it, the writes \
                             since its keys were read are missed.";
 
@@ -62,6 +63,40 @@ pub fn demand_masters<'s>(source: impl IntoIterator<Item = &'s Shard>) -> Outcom
         let node = &shard.link.address;
         Err(Fault::Final(format!("Node {node} is a replica, and cannot hold writes. Name its master.")))
     })
+}
+
+/// Fails if a clock of the target is ahead of one of the source. Keys would then expire early, and at once at the cut-over.
+pub fn demand_same_time(job: &Move<'_>, source: &[Shard]) -> Outcome {
+    for shard in source {
+        let Some(source_ms) = shard.link.clock_ahead_ms()? else { continue };
+        for node in job.target.nodes.iter().map(|node| &node.member) {
+            let Some(ahead_ms) = node.clock_ahead_ms.map(|ms| ms - source_ms) else { continue };
+            let (span, other) = (span(ahead_ms.unsigned_abs() / 1000), &shard.link.address);
+            if ahead_ms > CLOCK_TOLERANCE_MS {
+                return Err(Fault::Final(format!(
+                    "The clock of {node} is {span} ahead of that of {other}, so the target would drop the keys that expire \
+                     within {span}. Set the wrong clock right."
+                )));
+            } else if -ahead_ms > CLOCK_TOLERANCE_MS {
+                job.say(format_args!(
+                    "[WARNING] The clock of {node} is {span} behind that of {other}, so keys live that much longer there."
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Fails if the user of the source may not do all that a cut-over does. A pause of no length holds no write.
+pub fn demand_rights_to_cut_over(side: &Side, source: &[Shard]) -> Outcome {
+    let mut masters = source.iter().filter(|shard| shard.info.get("role") == "master");
+    let tried = masters.try_for_each(|shard| shard.link.call("CLIENT PAUSE 0 WRITE").map(drop));
+    match tried.and_then(|()| side.survey()) {
+        Err(error) if error.is_denied() => {
+            Err(Fault::stop(error.advise("The cut-over needs that right on the source (docs/moving.md).")))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Fails with all reasons why the target cannot take these snapshots and libraries.
@@ -206,7 +241,6 @@ pub fn check_writes(job: &Move<'_>, lanes: &[Lane]) -> Outcome {
     }
     for lane in lanes {
         if job.args.scan {
-            warnings.insert(UNSEEN.to_owned());
             warnings.extend((!demand_events(&lane.shard)?).then(|| UNPROVEN.to_owned()));
             continue;
         }

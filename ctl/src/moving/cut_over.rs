@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use redoubt_admin::deployment::Mode;
+use redoubt_admin::interrupt;
 use redoubt_admin::link::{Link, strings, text};
 use redoubt_admin::terminal::joined;
 use redoubt_wire::resp::number::parse_integer;
@@ -215,6 +216,11 @@ impl Follower<'_> {
         self.follow_closely(Some(ATTEMPTS))?;
         self.watch()?;
 
+        let hidden =
+            self.readers.iter().filter_map(|reader| reader.lane.shard.hidden_libraries().transpose());
+        let hidden = hidden.collect::<Outcome<Vec<_>>>()?;
+
+        let _careful = interrupt::Careful::begin();
         job.say(">>> Holding the source's writes");
         let (start, mut changed) = (Instant::now(), Vec::new());
         let outcome =
@@ -225,9 +231,12 @@ impl Follower<'_> {
         }
         job.ctl.out.record("held_ms", start.elapsed().as_millis() as u64);
         job.ctl.out.record("source_refuses_writes", refuses);
-        job.ctl.out.record("has_every_write", is_proven);
+        job.ctl.out.record("has_every_write", is_proven && hidden.is_empty());
         let to = &job.to.name;
         job.say(match is_proven {
+            true if !hidden.is_empty() => {
+                format!("[WARNING] {} Then switch the applications to {to}.", joined(&hidden, " "))
+            }
             true => format!("[OK] The target has every write. Switch the applications to {to} now."),
             false => format!(
                 "[WARNING] {} Switch the applications to {to} if `redoubtctl verify` finds no difference.",
@@ -277,6 +286,7 @@ impl Follower<'_> {
             // A master that is being replaced would acknowledge the held writes, and lose them.
             if !self.is_failing_over(nodes) {
                 self.release();
+                self.job.say("*** The cut-over is called off, and the source takes writes again.");
             }
         }
         match fault {
@@ -359,6 +369,7 @@ impl Follower<'_> {
         if self.writes != writes || deadline < Instant::now() {
             return Err(Fault::Passing("The source has taken writes although they were to be held.".into()));
         }
+        interrupt::check().map_err(Fault::stop)?;
         let record = about::remove(job, &mut self.writer)?;
         if !refuses && deadline < Instant::now() {
             // With its record the move can go on, from a new copy.

@@ -99,6 +99,24 @@ pub fn compared_fields<'w, 'a>(words: &'w Words<'a>) -> Option<&'w [Cow<'a, [u8]
     options.any(|it| it.eq_ignore_ascii_case(b"lt") || it.eq_ignore_ascii_case(b"gt")).then(|| &words[fields])
 }
 
+/// An HPEXPIREAT with LT or GT as one without a condition, for the fields on which it acts. `times` are the fields' replies
+/// to HPEXPIRETIME on the target. Returns `None` if it acts on no field.
+pub fn without_comparison<'a>(words: &Words<'a>, times: &[i64]) -> Option<Words<'a>> {
+    let (fields, new_ms) = (fields_of(words)?, parse_integer(&words[2])?);
+    let options = || words[3..fields.start].iter().chain(&words[fields.end..]);
+    let has = |option: &[u8]| options().any(|word| word.eq_ignore_ascii_case(option));
+    let acts = |time: i64| match true_time(time).unwrap_or(time) {
+        -1 => has(b"lt") && !has(b"xx"),
+        ..0 => false,
+        present_ms if has(b"lt") => new_ms < present_ms,
+        present_ms => new_ms > present_ms,
+    };
+    let chosen = words[fields.clone()].iter().zip(times).filter(|(_, time)| acts(**time));
+    let chosen: Words<'a> = chosen.map(|(field, _)| field.clone()).collect();
+    let head = [Cow::Borrowed(&b"FIELDS"[..]), chosen.len().to_string().into_bytes().into()];
+    (!chosen.is_empty()).then(|| [&words[..3], &head, &chosen].concat())
+}
+
 /// The place of the fields among the words of HPEXPIREAT.
 fn fields_of(words: &Words<'_>) -> Option<Range<usize>> {
     let start = (3..words.len()).find(|at| words[*at].eq_ignore_ascii_case(b"fields"))? + 2;
@@ -119,6 +137,27 @@ mod tests {
         }
         assert!(defer(DEFERRAL_MS + 7).is_err() && true_time(-1).is_none() && true_time(i64::MIN).is_none());
         assert!(defer(LATEST_DEFERRED_MS - 1).unwrap() < 1 << 46);
+    }
+
+    #[test]
+    fn a_comparison_is_decided_by_the_true_times() {
+        let (hour, century) = (1_800_000_000_000, 5_000_000_000_000);
+        let times = [defer(hour).unwrap(), hour, century, -1, -2];
+        for (at_ms, condition, expected) in [
+            (century - 1, "GT", "2 a b"),
+            (hour + 1, "LT", "2 c d"),
+            (hour + 1, "XX LT", "1 c"),
+            (century, "GT", "2 a b"),
+        ] {
+            let line = format!("HPEXPIREAT k {at_ms} {condition} FIELDS 5 a b c d e");
+            let words: Words<'_> = line.split(' ').map(|word| word.as_bytes().into()).collect();
+            let decided = without_comparison(&words, &times).unwrap().join(&b' ');
+            assert_eq!(
+                String::from_utf8(decided).unwrap(),
+                format!("HPEXPIREAT k {at_ms} FIELDS {expected}")
+            );
+            assert_eq!(without_comparison(&words, &[-2; 5]), None);
+        }
     }
 
     #[test]

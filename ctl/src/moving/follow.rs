@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::{HumanCount, HumanDuration};
 use redoubt_admin::deployment::Mode;
+use redoubt_admin::interrupt;
 use redoubt_admin::link::Address;
 use redoubt_wire::slot_set::SlotSet;
 
@@ -99,10 +100,10 @@ pub fn copy(job: &Move<'_>, writer: &mut Writer<'_>, lanes: &[Lane], is_untouche
     Ok(())
 }
 
-/// Fails if a shard seems to have forgotten its data, as after a restart without files. The target may then have the last
+/// Fails if a shard seems to have forgotten its data, as after a restart without files or from an old snapshot. The target may then have the last
 /// copy.
 fn demand_no_loss(job: &Move<'_>, writer: &mut Writer<'_>, lanes: &[Lane], lane: &Lane) -> Outcome {
-    let is_forgotten = |at: Point| !lanes.iter().any(|lane| lane.lineage.knows(at.history));
+    let is_forgotten = |at: Point| !lanes.iter().any(|lane| lane.lineage.holds(at.history, at.offset));
     let forgotten: SlotSet = lane
         .stale
         .iter()
@@ -222,6 +223,7 @@ impl<'a> Follower<'a> {
 
     /// Applies one round. If that leaves nothing to do, waits a moment.
     pub fn step(&mut self) -> Outcome {
+        interrupt::check().map_err(Fault::stop)?;
         let is_cluster = self.readers.iter().any(|reader| reader.lane.shard.mode == Mode::Cluster);
         if !is_cluster || self.is_ending || self.slots_asked.elapsed() >= SLOTS_PERIOD {
             self.admit_arrivals(false)?;

@@ -73,6 +73,19 @@ impl Shard {
         Ok(listed.collect())
     }
 
+    /// Says so if the server has function libraries and does not list them, as when FUNCTION is renamed.
+    pub fn hidden_libraries(&self) -> Outcome<Option<String>> {
+        let count = self.link.info("INFO memory")?.number("number_of_libraries").unwrap_or(0);
+        let is_hidden = count > 0 && is_error(&self.link.try_call("FUNCTION LIST")?, "unknown command");
+        Ok(is_hidden.then(|| {
+            format!(
+                "Node {} has {count} function libraries, which are not moved since it does not know FUNCTION. Load them on \
+                 the target yourself.",
+                self.link.address
+            )
+        }))
+    }
+
     /// The code of the server's function libraries. A server before Redis 7.0 has none.
     pub fn libraries(&self) -> Outcome<Vec<Vec<u8>>> {
         let reply = self.link.try_call("FUNCTION LIST WITHCODE")?;

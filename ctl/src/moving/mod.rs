@@ -139,9 +139,6 @@ struct Patience {
 struct Ticker(Instant);
 
 pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
-    if args.into_db.is_some() && args.filter.databases.len() != 1 {
-        return Err("--into-db takes the keys of one database. Name just one with --db.".into());
-    }
     let is_file = !args.from.starts_with('@') && Path::new(&args.from).exists();
     if is_file && (args.cut_over || args.scan || args.allow_shrink) {
         return Err(
@@ -158,10 +155,13 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         true => (None, Side::after_file(ctl, &args.to)?),
         false => Side::both(ctl, &args.from, &args.to).map(|[from, to]| (Some(from), to))?,
     };
+    let urls = [from.as_ref().and_then(|from| from.database), to.database];
+    // `--abandon` concerns all keys of the move, whichever were chosen.
+    let (filter, into_db) =
+        args.filter.with_urls(args.into_db, if args.abandon { [None; 2] } else { urls })?;
     // The first answer also names the Sentinels, which spares the survey the wait for their hello.
     let target = to.masters().and_then(|_| to.survey())?;
-    let (scope, packer) =
-        (Scope { filter: args.filter.clone(), into_db: args.into_db }, Packer::new(&target, !is_file));
+    let (scope, packer) = (Scope { filter, into_db }, Packer::new(&target, !is_file));
     let job = &Move { ctl, args, scope, to, target, packer };
     let mut passes = Passes::new(job);
     let outcome = match from {
@@ -242,6 +242,7 @@ impl Patience {
 
     /// Pauses, or fails if `obstacle` or others like it have lasted too long.
     fn wait(&mut self, obstacle: &str) -> Outcome {
+        redoubt_admin::interrupt::check().map_err(Fault::stop)?;
         let waited = self.since.get_or_insert_with(Instant::now).elapsed();
         // The pause shows the number of attempts, of which a single one may take longer than the limit.
         if waited > self.limit && self.pause >= 8 * FIRST_PAUSE {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use indicatif::HumanCount;
+use redoubt_admin::marks::first_name;
 use redoubt_admin::terminal::{joined, printable};
 use redoubt_wire::slot_set::SlotSet;
 
@@ -15,6 +16,7 @@ use super::source::Source;
 use super::target::Target;
 use super::writer::{Writer, has_marks};
 use super::{Fault, Move, Outcome, Patience, check, cut_over, layout, merge, refusal, sweep};
+use crate::restore::warn_of_clocks;
 use crate::sides::Side;
 use crate::table::size;
 
@@ -122,6 +124,15 @@ impl<'a> Passes<'a> {
         if job.args.cut_over {
             check::demand_masters(&shards)?;
         }
+        check::demand_same_time(job, &shards)?;
+        match check::demand_rights_to_cut_over(&source.side, &shards) {
+            Err(Fault::Final(why)) if job.args.cut_over => return Err(Fault::Final(why)),
+            Err(Fault::Final(why)) => job.say(format_args!("[WARNING] {}", joined(why.lines(), " "))),
+            _ => {}
+        }
+        for missing in shards.iter().filter_map(|shard| shard.hidden_libraries().transpose()) {
+            job.say(format_args!("[WARNING] {}", missing?));
+        }
         // Any of these shows later that a source is the same: the name that was given, a master, or a history.
         let histories =
             shards.iter().flat_map(|it| ["master_replid", "master_replid2"].map(|name| it.info.get(name)));
@@ -174,6 +185,7 @@ impl<'a> Passes<'a> {
         check::demand_faithful(&target)?;
         if self.about.is_none() {
             let (about, snapshots) = (About::read(&mut target)?, std::slice::from_ref(snapshot));
+            warn_of_clocks(job.ctl, &job.target);
             let mut steps = vec![self.copy_step(path, snapshots)];
             match self.is_under_way(&mut target, &about, about.source() == path)? {
                 true => steps.insert(0, "Remove the keys that an interrupted run has written.".into()),
@@ -193,6 +205,10 @@ impl<'a> Passes<'a> {
         let copied = snapshot.copy(job, &mut writer, &all).and_then(|()| writer.commit());
         self.has_written = writer.has_written;
         copied?;
+        if snapshot.has_deferred_times {
+            job.say("[WARNING] The file was saved while a move into it was under way, and may lack keys.");
+            cut_over::restore_all(job, &mut writer)?;
+        }
         about::copy_libraries(job, &mut writer.target, &libraries)?;
         cut_over::demand_kept(job, &mut writer)?;
         about::remove(job, &mut writer)?;
@@ -214,7 +230,7 @@ impl<'a> Passes<'a> {
                 "Give the target's keys their true expiry times.".into(),
                 format!(
                     "Remove the record of the move from {}. It cannot be continued then.",
-                    first_word(&about)
+                    first_name(about.source())
                 ),
             ];
             let steps = Vec::from_iter(refusal::step(&about).into_iter().chain(steps));
@@ -239,7 +255,7 @@ impl<'a> Passes<'a> {
     ) -> Outcome<bool> {
         self.is_untouched = false;
         let why = match about.exists() {
-            true if !is_same_source => format!("is from {}", first_word(about)),
+            true if !is_same_source => format!("is from {}", first_name(about.source())),
             true if about.options() != self.options() => {
                 return Err(Fault::Final(format!(
                     "The move that is under way in the target has the options '{}'. Pass the same to go on with it.",
@@ -267,7 +283,7 @@ impl<'a> Passes<'a> {
         });
         let options = patterns
             .chain(filter.databases.iter().map(|db| format!("--db {db}")))
-            .chain(args.into_db.map(|db| format!("--into-db {db}")))
+            .chain(self.job.scope.into_db.map(|db| format!("--into-db {db}")))
             .chain(args.merge.then(|| "--merge".into()));
         joined(options.collect::<BTreeSet<_>>(), " ")
     }
@@ -336,14 +352,5 @@ impl<'a> Passes<'a> {
             refusal::take_back_recorded(self.job, from, &found);
         }
         Writer::claim(self.job, target, own.run())
-    }
-}
-
-/// The name by which the move's source was given.
-fn first_word(about: &About) -> &str {
-    if about.source().starts_with('/') {
-        about.source()
-    } else {
-        about.source().split(' ').next().unwrap_or_default()
     }
 }

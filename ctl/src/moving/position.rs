@@ -103,11 +103,6 @@ impl Lineage {
         })
     }
 
-    /// Whether the master's data descend from `history`, even if they have lost its last writes.
-    pub fn knows(&self, history: History) -> bool {
-        history == self.history || self.former.is_some_and(|(former, _)| former == history)
-    }
-
     /// Whether the master's data have passed through this place.
     pub fn holds(&self, history: History, offset: u64) -> bool {
         let mut ends = self.former.into_iter().chain([(self.history, self.offset)]);
@@ -239,7 +234,7 @@ mod tests {
         let places = [(a, 99), (a, 100), (a, 500), (a, 501), (b, 900), (b, 901), (History::random(), 200)];
         let continues = places.map(|(history, offset)| lineage.continues(history, offset));
         assert_eq!(continues, [false, true, true, false, true, false, false]);
-        assert!(lineage.holds(a, 99) && lineage.knows(a) && !lineage.knows(History::random()));
+        assert!(lineage.holds(a, 99));
         let due = Mark { due_ms: Some(10), ..at(1) };
         assert!(due.point(9).is_some() && due.point(10).is_none() && due.stale().point(9).is_none());
     }

@@ -3,6 +3,9 @@
 //! SCAN and DUMP make up a snapshot. Each key that a keyspace event names is dumped again, and becomes a RESTORE or a DEL
 //! in a stream of this program's own. So the rest of the move treats such a source as any other. Nothing can continue
 //! that stream after a break, and the shard is then copied again.
+//!
+//! No event tells that a stream's group has read or acknowledged entries. So all streams are dumped again whenever the
+//! move asks for everything so far, as it does in the cut-over.
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
@@ -12,7 +15,7 @@ use redoubt_admin::Result;
 use redoubt_admin::link::{Address, Batch, Link, is_error, text};
 use redoubt_net::blocking::Connection;
 use redoubt_net::values::ReadError;
-use redoubt_persist::rdb::opcode;
+use redoubt_persist::rdb::{crc64, kind, opcode};
 use redoubt_wire::resp::value::Value;
 
 use super::outline::{FOOTER_BYTES, put_number};
@@ -80,7 +83,7 @@ impl Dumper {
 }
 
 /// Writes the keys of a master into the spool, in the form of a snapshot.
-pub fn snapshot(side: &Side, address: &Address, scope: &Scope, spool: &Spool) -> Outcome {
+pub fn snapshot(side: &Side, address: &Address, scope: &Scope, spool: &Spool, feed: &Feed) -> Outcome {
     let dumper = Dumper::open(side, address)?;
     let info = dumper.link.info("INFO")?;
     spool.append(if info.get("valkey_version").is_empty() { b"REDIS0014" } else { b"VALKEY080" })?;
@@ -97,6 +100,9 @@ pub fn snapshot(side: &Side, address: &Address, scope: &Scope, spool: &Spool) ->
             keys.retain(|key| scope.filter.takes_key(key));
             dumper.dump(&keys, |key, dumped| {
                 let Some((payload, expiry_ms)) = dumped else { return Ok(()) };
+                if is_stream(payload) {
+                    feed.state().streams.insert((db, key.to_vec()), None);
+                }
                 if let Some(at_ms) = expiry_ms {
                     out.push(opcode::EXPIRE_MS);
                     out.extend(at_ms.to_le_bytes());
@@ -162,7 +168,11 @@ fn follow_events(
                 _ => return Err(io::Error::other(text(&message))),
             }
         }
-        append_keys(dumper, changed, feed).map_err(io::Error::other)?;
+        append_keys(dumper, changed, false, feed).map_err(io::Error::other)?;
+        if answered.is_some() {
+            let streams = feed.state().streams.keys().cloned().collect();
+            append_keys(dumper, streams, true, feed).map_err(io::Error::other)?;
+        }
         if answered.is_some() || checked.elapsed() > FLUSH_CHECK_PERIOD {
             checked = Instant::now();
             if dumper.flushes().map_err(io::Error::other)? != flushes {
@@ -176,11 +186,29 @@ fn follow_events(
     }
 }
 
-fn append_keys(dumper: &Dumper, changed: BTreeSet<(u32, Vec<u8>)>, feed: &Feed) -> Result {
+fn is_stream(payload: &[u8]) -> bool {
+    use kind::{
+        STREAM_LISTPACKS, STREAM_LISTPACKS_2, STREAM_LISTPACKS_3, STREAM_LISTPACKS_4, STREAM_LISTPACKS_5,
+    };
+    [STREAM_LISTPACKS, STREAM_LISTPACKS_2, STREAM_LISTPACKS_3, STREAM_LISTPACKS_4, STREAM_LISTPACKS_5]
+        .contains(&payload[0])
+}
+
+/// Appends the present state of the keys. With `skips_same`, a stream that is as it was appended last is left out.
+fn append_keys(dumper: &Dumper, changed: BTreeSet<(u32, Vec<u8>)>, skips_same: bool, feed: &Feed) -> Result {
     for run in Vec::from_iter(changed).chunk_by(|a, b| a.0 == b.0) {
         let (db, keys) = (run[0].0.to_string(), run.iter().map(|(_, key)| key.clone()).collect::<Vec<_>>());
         dumper.link.call(format!("SELECT {db}"))?;
         dumper.dump(&keys, |key, dumped| {
+            let (name, stream) = ((run[0].0, key.to_vec()), dumped.filter(|(payload, _)| is_stream(payload)));
+            let checksum = stream.map(|(payload, _)| crc64(&payload[..payload.len() - FOOTER_BYTES]));
+            let earlier = match checksum {
+                Some(_) => feed.state().streams.insert(name, checksum),
+                None => feed.state().streams.remove(&name),
+            };
+            if skips_same && checksum.is_some() && earlier == Some(checksum) {
+                return Ok(());
+            }
             // A snapshot may begin before any key, so each names its database.
             let mut batch = Batch::default();
             batch.push(&[b"SELECT", db.as_bytes()]);

@@ -17,6 +17,7 @@ use super::rules::Scope;
 use super::spool::{Extent, Spool};
 use super::writer::Writer;
 use super::{Fault, Move, Outcome, Ticker};
+use crate::filter::is_position;
 
 /// About the memory that a key, and an element or node of a large value, take besides their bytes.
 const BYTES_PER_KEY: u64 = 40;
@@ -45,6 +46,8 @@ pub struct Snapshot {
     pub idempotent_stream: Option<Vec<u8>>,
     /// The code of the function libraries.
     pub libraries: Vec<Vec<u8>>,
+    /// The snapshot is of the target of an unfinished move, and so has deferred expiry times.
+    pub has_deferred_times: bool,
 }
 
 impl Snapshot {
@@ -70,6 +73,7 @@ impl Snapshot {
             expiring_hash,
             idempotent_stream,
             libraries,
+            has_deferred_times: false,
         };
         match snapshot.take_stock(scope, packer) {
             Ok(()) => Ok(snapshot),
@@ -95,6 +99,7 @@ impl Snapshot {
                     continue;
                 }
             };
+            self.has_deferred_times |= is_position(&key.name);
             let Some((slot, db)) = place_of(&key, &self.slots, scope) else { continue };
             let (keys, memory) = &mut shares[usize::from(slot)];
             (*keys, *memory) = (*keys + 1, memory.saturating_add(memory_of(&key)));

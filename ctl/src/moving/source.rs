@@ -185,8 +185,9 @@ impl Order<'_> {
                 Some(tap) => tap,
                 None => Arc::new(scan::listen(self.side, address, self.scope)?),
             };
-            let place = draft.tap.insert(tap).0.end();
-            scan::snapshot(self.side, address, self.scope, spool)?;
+            let feed = &draft.tap.insert(tap).0;
+            let place = feed.end();
+            scan::snapshot(self.side, address, self.scope, spool, feed)?;
             place
         } else {
             // The second link is ready beforehand, since the backlog has to last until it asks.

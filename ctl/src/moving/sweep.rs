@@ -19,7 +19,10 @@ pub fn walk(job: &Move<'_>, slots: &SlotSet, mut visit: impl FnMut(u32, Vec<Vec<
         for shard in layout::look(&job.to)? {
             let part = left.common(&shard.slots);
             for (db, _) in shard.info.databases().filter(|(db, _)| job.scope.fills(*db) && !part.is_empty()) {
-                shard.link.call(format!("SELECT {db}"))?;
+                // The databases come in order, and a user may lack the right to SELECT.
+                if db != 0 {
+                    shard.link.call(format!("SELECT {db}"))?;
+                }
                 let mut cursor = Some("0".to_owned());
                 while let Some(from) = cursor {
                     let mut keys;

@@ -5,6 +5,7 @@
 //! The master must not take the move for a copy of its data. So the move names no port, by which a Sentinel could reach
 //! and promote it, and acknowledges only the offset 0, which satisfies no WAIT. A redoubt-node is also told outright.
 
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read};
 use std::net::{Shutdown, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -44,6 +45,8 @@ pub struct State {
     /// How often a tap of keyspace events was asked to append all changes so far, and which request it has met.
     pub asked: u64,
     pub answered: u64,
+    /// For a tap of keyspace events, the keys that hold streams, each with the checksum of the value that was appended last.
+    pub streams: BTreeMap<(u32, Vec<u8>), Option<u64>>,
     is_stopped: bool,
     socket: Option<TcpStream>,
 }
@@ -56,8 +59,16 @@ impl Tap {
         address: Address,
         fill: impl FnOnce(&Feed) + Send + 'static,
     ) -> Outcome<Tap> {
-        let state =
-            State { history, address, failure: None, asked: 0, answered: 0, is_stopped: false, socket: None };
+        let state = State {
+            history,
+            address,
+            failure: None,
+            asked: 0,
+            answered: 0,
+            streams: BTreeMap::new(),
+            is_stopped: false,
+            socket: None,
+        };
         let feed = Arc::new(Feed { spool, state: Mutex::new(state) });
         let shared = feed.clone();
         let started = std::thread::Builder::new().spawn(move || fill(&shared));

@@ -14,12 +14,14 @@ use std::path::{Path, PathBuf};
 use contents::{Contents, form_for};
 use origin::Origin;
 use redoubt_admin::backup::send::{Receiver, send_keys, send_libraries};
+use redoubt_admin::deployment::maintenance::span;
 use redoubt_admin::deployment::replica::Flaw;
 use redoubt_admin::deployment::{Deployment, Mode, Node};
-use redoubt_admin::link::{Link, is_error};
+use redoubt_admin::info::CLOCK_TOLERANCE_MS;
+use redoubt_admin::link::{Batch, Link, is_error};
 use redoubt_admin::options::{Target, no_url};
 use redoubt_admin::terminal::{joined, printable};
-use redoubt_admin::{Error, Result, error};
+use redoubt_admin::{Error, Result, error, marks};
 use redoubt_persist::rdb::{EncodeOptions, dump_libraries};
 use redoubt_wire::slots::SLOT_COUNT;
 
@@ -103,10 +105,18 @@ fn examine(ctl: &Ctl, deployment: &Deployment, args: &Arguments) -> Result<(Orig
             "{missing} of {SLOT_COUNT} slots are missing in {name}. --merge adds what it has."
         ));
     }
+    if deployment.shards.len() > 1 && !args.merge && origin.path.extension().is_some_and(|it| it == "aside") {
+        return Err(error!(
+            "{} has only the slots of one shard, and the others would be emptied. --merge adds what it has.",
+            origin.path.display()
+        ));
+    }
     origin.source.database =
         args.database.map(|db| (db, if deployment.mode == Mode::Cluster { 0 } else { db }));
     ctl.out.say(format_args!(">>> Reading {}", origin.name));
     let contents = Contents::read(ctl, &origin.source, deployment)?;
+    origin.source.warn_of_marks(ctl);
+    warn_of_clocks(ctl, deployment);
     ctl.out.record("source", &origin.path);
     ctl.out.record("keys", contents.keys());
     ctl.out.record("expired", contents.expired);
@@ -123,6 +133,19 @@ fn examine(ctl: &Ctl, deployment: &Deployment, args: &Arguments) -> Result<(Orig
     }
     fit::check(ctl, deployment, &contents, args)?;
     Ok((origin, contents))
+}
+
+/// Expiry times are absolute, so a master whose clock is ahead drops keys that this machine counts as alive.
+pub fn warn_of_clocks(ctl: &Ctl, target: &Deployment) {
+    for master in target.masters().map(|master| &master.member) {
+        if let Some(ahead_ms) = master.clock_ahead_ms.filter(|ms| *ms > CLOCK_TOLERANCE_MS) {
+            let span = span(ahead_ms.unsigned_abs() / 1000);
+            ctl.out.say(printable(&format_args!(
+                "[WARNING] The clock of {master} is {span} ahead of this machine's. Keys that expire within {span} are \
+                 dropped there. Set the wrong clock right first."
+            )));
+        }
+    }
 }
 
 fn plan(
@@ -185,11 +208,13 @@ fn replace(
     let masters: Vec<(&Node, Link)> = serving(deployment)
         .map(|master| Ok((master, ctl.connect(&master.member.address)?)))
         .collect::<Result<_>>()?;
+    let keeper = deployment.owner_of(marks::RESTORE).filter(|_| !args.merge);
+    let keeper = masters.iter().find(|(master, _)| keeper.is_some_and(|keeper| keeper.shard == master.shard));
     match args.merge {
         true => masters
             .iter()
             .try_for_each(|(_, link)| send_libraries(link, contents.libraries.values(), false))?,
-        false => empty(ctl, &masters, contents)?,
+        false => empty(ctl, &masters, keeper.map(|(_, link)| (link, origin.path.as_path())), contents)?,
     }
     ctl.out.say(format_args!(">>> Writing {} keys", contents.keys()));
     let receivers = masters.iter().map(|(master, link)| {
@@ -213,6 +238,12 @@ fn replace(
     }
     let after = survey_again(ctl, deployment)?;
     count(ctl, deployment, &after, contents, args)?;
+    if let Some((master, link)) = keeper {
+        link.call(format!("DEL {}", marks::RESTORE))?;
+        let followers = deployment.replicas_of(master.shard);
+        let mut followers = followers.filter(|node| equal.iter().any(|it| it.address == node.member.address));
+        followers.try_for_each(|replica| catch_up(ctl, replica, link))?;
+    }
     save(ctl, &after);
     ctl.out.record("kept", kept);
     ctl.out.record("nodes", equal.iter().map(ToString::to_string).collect::<Vec<_>>());
@@ -224,8 +255,14 @@ fn replace(
     Ok(())
 }
 
-/// Gives the masters the functions of `contents`, and no keys.
-fn empty(ctl: &Ctl, masters: &[(&Node, Link)], contents: &Contents) -> Result {
+/// Gives the masters the functions of `contents`, and no key but the mark of the restore. `keeper` is the master
+/// that owns the mark, with the path of the source.
+fn empty(
+    ctl: &Ctl,
+    masters: &[(&Node, Link)],
+    keeper: Option<(&Link, &Path)>,
+    contents: &Contents,
+) -> Result {
     let payload = dump_libraries(contents.libraries.values().map(Vec::as_slice), &EncodeOptions::default());
     let command: &[&[u8]] = match contents.libraries.is_empty() {
         true => &[b"FUNCTION", b"FLUSH"],
@@ -240,7 +277,19 @@ fn empty(ctl: &Ctl, masters: &[(&Node, Link)], contents: &Contents) -> Result {
             reply => drop(link.accept(reply)?),
         }
     }
-    masters.iter().try_for_each(|(_, link)| link.call("FLUSHALL ASYNC").map(drop))?;
+    let (keeper, source) = keeper.ok_or("A slot has no owner. Run `redoubtctl cluster fix`.")?;
+    let mark: &[&[u8]] = &[b"SET", marks::RESTORE.as_bytes(), source.as_os_str().as_encoded_bytes()];
+    // A master that refuses the mark must do so before it is emptied.
+    match keeper.try_words(mark)? {
+        reply if is_error(&reply, "OOM") => {}
+        reply => drop(keeper.accept(reply)?),
+    }
+    // The mark goes in the same packet as FLUSHALL, so that a kill of this program cannot come between them.
+    let mut flush = Batch::from_iter(["FLUSHALL ASYNC"]);
+    flush.push(mark);
+    keeper.accept(keeper.try_all(&flush)?.remove(0))?;
+    let mut others = masters.iter().filter(|(_, link)| link.address != keeper.address);
+    others.try_for_each(|(_, link)| link.call("FLUSHALL ASYNC").map(drop))?;
     // Until the old keys are freed they count against `maxmemory`.
     for (master, link) in masters {
         ctl.wait_for_work(|| {
@@ -251,6 +300,7 @@ fn empty(ctl: &Ctl, masters: &[(&Node, Link)], contents: &Contents) -> Result {
             }))
         })?;
     }
+    keeper.call_words(mark)?;
     full.into_iter().try_for_each(|link| link.call_words(command).map(drop))
 }
 
@@ -286,7 +336,10 @@ fn count(
     for master in serving(after) {
         let evicted_by = |node: &Node| node.member.info.number("evicted_keys").unwrap_or(0);
         let evicted = evicted_by(master).saturating_sub(evicted_by(before.master_of(master.shard)));
-        let (name, held, lasting) = (&master.member, master.keys(), contents.shares[master.shard].lasting);
+        let has_mark =
+            !args.merge && after.owner_of(marks::RESTORE).is_some_and(|it| it.shard == master.shard);
+        let held = master.keys().saturating_sub(has_mark.into());
+        let (name, lasting) = (&master.member, contents.shares[master.shard].lasting);
         if evicted > 0 && held < contents.shares[master.shard].keys {
             let text = format!(
                 "{name} has evicted {evicted} keys, since its `maxmemory` is too small for the data."

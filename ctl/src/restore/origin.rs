@@ -39,7 +39,7 @@ impl Origin {
                 return Origin::of_append_only_file(ctl, path);
             }
             let name = format!("the snapshot {}", path.display());
-            return Ok(Origin { source: Source::of_snapshot(&path)?, path, name });
+            return Ok(Origin { source: Source::of_named_snapshot(&path)?, path, name });
         }
         if path.join(TABLE).exists() || path.join(SUMMARY).exists() {
             return Origin::of_backup(ctl, path);
@@ -67,7 +67,7 @@ impl Origin {
     }
 
     fn of_backup(ctl: &Ctl, path: PathBuf) -> Result<Origin> {
-        let (source, strays) = Source::of_backup(&path)?;
+        let (source, strays) = Source::of_backup(ctl, &path)?;
         if let count @ 1.. = strays.count_keys(ctl)? {
             ctl.out.say(format_args!(
                 "[WARNING] {count} stray keys, which no client could reach, are left out. `redoubtctl cluster restore \

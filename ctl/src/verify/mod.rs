@@ -39,7 +39,7 @@ use crate::sides::{self, Side};
 /// The least slack where only the time that is left can be read, since two sides are read a moment apart.
 const RELATIVE_SLACK_MS: u64 = 1000;
 
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 #[command(after_help = sides::HELP)]
 pub struct Arguments {
     /// A deployment; without B, each of its masters is compared with its replicas
@@ -69,6 +69,9 @@ pub struct Arguments {
     /// The most keys a second, of both sides together
     #[arg(long, value_name = "KEYS", value_parser = value_parser!(u64).range(1..))]
     rate: Option<u64>,
+    /// B's database for the one that --db names
+    #[arg(long, value_name = "N", requires = "second")]
+    into_db: Option<u32>,
     #[command(flatten)]
     filter: Filter,
 }
@@ -129,10 +132,22 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     let result = match (&args.first, &args.second) {
         (Some(first), Some(second)) => {
             let [a, b] = Side::both(ctl, first, second)?;
-            let sources = [Source::of_masters(&a)?, Source::of_masters(&b)?];
-            compare(ctl, args, sources.each_ref(), &SlotSet::full(), &mut report)
+            let (filter, into_db) = args.filter.with_urls(args.into_db, [a.database, b.database])?;
+            let mut sources = [Source::of_masters(&a)?, Source::of_masters(&b)?];
+            sources[1].renumbered = filter.databases.first().copied().zip(into_db);
+            compare(
+                ctl,
+                &Arguments { filter, ..args.clone() },
+                sources.each_ref(),
+                &SlotSet::full(),
+                &mut report,
+            )
         }
-        (only, _) => compare_replicas(ctl, args, &Side::only(ctl, only.as_deref())?, &mut report),
+        (only, _) => {
+            let side = Side::only(ctl, only.as_deref())?;
+            let (filter, _) = args.filter.with_urls(None, [side.database, None])?;
+            compare_replicas(ctl, &Arguments { filter, ..args.clone() }, &side, &mut report)
+        }
     };
     let result =
         result.map_err(|error| error.reword(|why| why.lines().map(printable).collect::<Vec<_>>().join("\n")));

@@ -145,11 +145,12 @@ impl Reader<'_> {
         if !self.links.contains_key(address) {
             self.links.insert(address.clone(), (self.source.connect(address)?, 0));
         }
+        let wanted = self.source.database(questions.db);
         let Some((link, db)) = self.links.get_mut(address) else { unreachable!("the link was just made") };
-        if *db != questions.db && !select_again(link, questions.db)? {
+        if *db != wanted && !select_again(link, wanted)? {
             return Ok(false);
         }
-        *db = questions.db;
+        *db = wanted;
         let mut bytes = Vec::new();
         for &(at, is_asking) in &sent.questions {
             if is_asking {

@@ -26,6 +26,8 @@ pub struct Source<'a> {
     pub side: &'a Side,
     /// The source is one node, and follows neither failovers nor slots that move.
     pub is_fixed: bool,
+    /// The one database that is compared, and the number that it has on this side, if that is another.
+    pub renumbered: Option<(u32, u32)>,
     masters: Mutex<Arc<Masters>>,
     /// The addresses of the masters that a later search has replaced.
     former: Mutex<BTreeSet<Address>>,
@@ -60,12 +62,31 @@ impl<'a> Source<'a> {
             return Err(error!("No node of {} has slot {slot}. See `redoubtctl cluster check`.", side.name));
         }
         let masters = Mutex::new(masters.into());
-        Ok(Source { name: side.name.clone(), side, is_fixed: false, masters, former: Mutex::default() })
+        Ok(Source {
+            name: side.name.clone(),
+            side,
+            is_fixed: false,
+            renumbered: None,
+            masters,
+            former: Mutex::default(),
+        })
     }
 
     pub fn of_node(side: &'a Side, mode: Mode, address: &Address) -> Source<'a> {
         let masters = Mutex::new(Masters::one(mode, address).into());
-        Source { name: address.to_string(), side, is_fixed: true, masters, former: Mutex::default() }
+        Source {
+            name: address.to_string(),
+            side,
+            is_fixed: true,
+            renumbered: None,
+            masters,
+            former: Mutex::default(),
+        }
+    }
+
+    /// This side's number for a database of the comparison.
+    pub fn database(&self, db: u32) -> u32 {
+        self.renumbered.filter(|(compared, _)| *compared == db).map_or(db, |(_, own)| own)
     }
 
     /// The masters as they were last found.
@@ -136,6 +157,10 @@ impl<'a> Source<'a> {
                 facts.warnings.push(format!("{address} is a replica whose link to its master is down."));
             }
         }
+        if let Some((compared, own)) = self.renumbered {
+            facts.keys = facts.keys.remove(&own).map(|keys| (compared, keys)).into_iter().collect();
+            facts.expiring = facts.expiring.contains(&own).then_some(compared).into_iter().collect();
+        }
         Ok(facts)
     }
 }
@@ -174,10 +199,8 @@ impl Facts {
             return Err(error!("{} is loading its data. Try again when it has finished.", link.address));
         }
         if info.mentions("# Keyspace") {
-            for (name, value) in info.fields() {
-                if let Some(db) = name.strip_prefix("db").and_then(|number| number.parse().ok()) {
-                    add(db, part(value, "keys").parse().unwrap_or(1), part(value, "expires") != "0");
-                }
+            for (db, line) in info.databases() {
+                add(db, part(line, "keys").parse().unwrap_or(1), part(line, "expires") != "0");
             }
             return Ok(());
         }

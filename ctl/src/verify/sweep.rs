@@ -323,7 +323,7 @@ impl Pages {
         };
         if self.link.is_none() {
             let link = self.link.insert(source.connect(&scan.address)?);
-            if select(link, scan.db)? {
+            if select(link, source.database(scan.db))? {
                 self.awaited = ask(link, b"0", scan.task == Task::Compare)?;
             }
         }

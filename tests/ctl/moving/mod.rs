@@ -4,6 +4,7 @@ mod data;
 mod ending;
 mod faults;
 mod shapes;
+mod truth;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

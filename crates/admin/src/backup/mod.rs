@@ -26,6 +26,7 @@ use redoubt_cluster::id::NodeId;
 use redoubt_cluster::message::Flags;
 use redoubt_cluster::nodes_conf::NodeLine;
 use redoubt_wire::slot_set::SlotSet;
+use redoubt_wire::slots::SLOT_COUNT;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -105,6 +106,12 @@ impl Entry {
             slots_count: slots.len(),
             ..Entry::default()
         }
+    }
+
+    /// The node's slots.
+    fn slots(&self) -> SlotSet {
+        let ranges = self.slots.iter().filter_map(|range| Some(*range.first()?..=*range.last()?));
+        ranges.flatten().filter(|slot| *slot < SLOT_COUNT).collect()
     }
 
     /// Whether the backup has a snapshot of this node.

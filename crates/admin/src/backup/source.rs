@@ -3,6 +3,8 @@
 //! The files stay open from the first reading to the last. So what is sent is what was checked, even if a file is
 //! renamed over or deleted in between.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Seek;
 use std::path::{Path, PathBuf};
@@ -12,7 +14,7 @@ use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::{SLOT_COUNT, key_slot};
 
 use super::{Entry, Summary, TABLE, table_in, unfinished};
-use crate::{Admin, Result};
+use crate::{Admin, Result, marks};
 
 /// Some versions of redis-cli leave the mark that ended the transfer behind a snapshot.
 const TOLERATED_TAIL_BYTES: u64 = 40;
@@ -24,6 +26,8 @@ pub struct Source {
     pub(crate) parts: Vec<Part>,
     /// If set, only the keys of the first database are read, and they count as keys of the second.
     pub database: Option<(u32, u32)>,
+    /// The warnings about unfinished work that a reading has met the marks of.
+    warnings: RefCell<BTreeSet<&'static str>>,
 }
 
 /// A snapshot file, and the slots whose keys are restored from it. Its other keys are left over from a migration, and
@@ -42,21 +46,35 @@ impl Part {
 }
 
 impl Source {
+    fn of(parts: Vec<Part>) -> Source {
+        Source { parts, ..Source::default() }
+    }
+
     /// All keys of an RDB file.
     pub fn of_snapshot(path: &Path) -> Result<Source> {
-        Ok(Source { parts: vec![Part::open(path.into(), SlotSet::full())?], database: None })
+        Ok(Source::of(vec![Part::open(path.into(), SlotSet::full())?]))
+    }
+
+    /// The keys of an RDB file that the operator has named. One shard's file in a backup stands only for its own slots.
+    pub fn of_named_snapshot(path: &Path) -> Result<Source> {
+        let folder = path.with_file_name("");
+        let table = table_in(&folder).unwrap_or_default();
+        let slots =
+            table.iter().find(|entry| entry.file(&folder) == path).map_or_else(SlotSet::full, Entry::slots);
+        Ok(Source::of(vec![Part::open(path.into(), slots)?]))
     }
 
     /// All keys of an RDB file that is open already. Errors name `path`.
     pub fn of_open_snapshot(path: &Path, file: File) -> Source {
-        Source { parts: vec![Part { path: path.into(), file, slots: SlotSet::full() }], database: None }
+        Source::of(vec![Part { path: path.into(), file, slots: SlotSet::full() }])
     }
 
     /// Checks a backup's files against their sums. Returns the keys that clients could reach, and the stray keys: those
     /// of slots that a master was importing although their owner was not moving them.
-    pub fn of_backup(directory: &Path) -> Result<(Source, Source)> {
+    pub fn of_backup(admin: &Admin, directory: &Path) -> Result<(Source, Source)> {
         let table = table_in(directory)?;
-        if let Some(summary) = Summary::read(directory)? {
+        let summary = Summary::read(directory)?;
+        if let Some(summary) = &summary {
             summary.verify(directory)?;
         }
         let bad = |why: String| unfinished(&directory.join(TABLE), why);
@@ -72,15 +90,20 @@ impl Source {
             let target = table.iter().find(|other| other.name == *target);
             target.is_none_or(|target| *target.replicate.as_ref().unwrap_or(&target.name) == entry.name)
         };
-        let (mut parts, mut imports, mut strays) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut parts, mut imports, mut strays, mut arrivals) =
+            (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for entry in masters() {
-            let ranges = entry.slots.iter().filter_map(|range| Some(*range.first()?..=*range.last()?));
-            let slots: SlotSet = ranges.flatten().collect();
+            let slots = entry.slots();
             let moves =
                 masters().flat_map(|source| &source.migrating).filter(|(_, target)| leads_to(target, entry));
             let imported = moves.map(|(slot, _)| *slot).collect::<SlotSet>().without(&slots);
             let stray =
                 entry.importing.keys().copied().collect::<SlotSet>().without(&imported).without(&slots);
+            // redis-cli writes the table first, and then takes one snapshot after the other. Slots may move meanwhile.
+            let others = SlotSet::full().without(&slots).without(&imported).without(&stray);
+            if summary.is_none() && !others.is_empty() && entry.file(directory).exists() {
+                arrivals.push(Part::open(entry.file(directory), others)?);
+            }
             for (list, slots) in [(&mut parts, slots), (&mut imports, imported), (&mut strays, stray)] {
                 if !slots.is_empty() {
                     list.push(Part::open(entry.file(directory), slots)?);
@@ -91,7 +114,37 @@ impl Source {
         if parts.is_empty() {
             return Err(bad("it names no master with slots".into()));
         }
-        Ok((Source { parts, database: None }, Source { parts: strays, database: None }))
+        let mut source = Source::of(parts);
+        for part in arrivals {
+            source.add_arrivals(admin, part)?;
+        }
+        Ok((source, Source::of(strays)))
+    }
+
+    /// Adds the keys that a file has of other masters' slots, if there are any. The owners' copies of them come first.
+    fn add_arrivals(&mut self, admin: &Admin, part: Part) -> Result {
+        let (mut arrived, mut slots, mut keys) = (Source::of(vec![part]), SlotSet::default(), 0u64);
+        arrived.read(admin, |item| {
+            if let Item::Key(key) = item {
+                slots.insert(key_slot(&key.key));
+                keys += 1;
+            }
+            Ok(())
+        })?;
+        if let Some(part) = arrived.parts.pop().filter(|_| keys > 0) {
+            admin.out.say(format_args!(
+                "[WARNING] {} has {keys} keys of slots that {TABLE} gives to another master. They are restored too. If slots \
+                 moved during the backup, it may lack other keys. If none did, these may have been deleted long ago.",
+                part.path.display()
+            ));
+            self.parts.push(Part { slots, ..part });
+        }
+        Ok(())
+    }
+
+    /// Warns if the data that were read are from the middle of a restore or a move.
+    pub fn warn_of_marks(&self, admin: &Admin) {
+        self.warnings.borrow().iter().for_each(|warning| admin.out.say(format_args!("[WARNING] {warning}")));
     }
 
     /// The slots for which the source has no snapshot.
@@ -137,6 +190,12 @@ impl Source {
             while let Some(items) = loader.next() {
                 for mut item in items.map_err(|error| bad(&error))? {
                     if let Item::Key(key) = &mut item {
+                        if key.key == marks::MOVE.as_bytes() {
+                            self.warnings.borrow_mut().insert(marks::HAS_DEFERRED_TIMES);
+                        } else if key.key == marks::RESTORE.as_bytes() {
+                            self.warnings.borrow_mut().insert(marks::HAS_PART_OF_A_RESTORE);
+                            continue;
+                        }
                         let (from, to) = self.database.unwrap_or((key.db, key.db));
                         if key.db != from || !part.slots.contains(key_slot(&key.key)) {
                             continue;

@@ -14,6 +14,7 @@ use redoubt_persist::rdb::Crc64;
 
 use super::source::Source;
 use super::{Entry, Summary, cannot_write, files_of, partial, publish};
+use crate::interrupt::Careful;
 use crate::link::{Batch, Link};
 use crate::sync::{Download, no_snapshot, read_line};
 use crate::{Admin, Result};
@@ -101,7 +102,7 @@ fn begin_snapshots(admin: &Admin, masters: &[Master], pause: Duration) -> Result
     if pause.is_zero() {
         return cut(masters, admin.timeout).map(drop);
     }
-    let start = Instant::now();
+    let (_careful, start) = (Careful::begin(), Instant::now());
     let hold = format!("CLIENT PAUSE {} WRITE", pause.as_millis());
     let held = masters.iter().try_for_each(|master| master.commands.call(&hold).map(drop));
     let current = held.and_then(|()| cut(masters, pause));

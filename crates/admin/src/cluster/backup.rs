@@ -17,6 +17,7 @@ pub(super) fn run(admin: &Admin, args: &Backup) -> Result {
     if let Some(node) = survey.absent_with_keys().next() {
         return Err(error!("The backup would lack the keys of {node}. Start that master, or fail it over."));
     }
+    admin.demand_finished(&admin.deployment_at(&args.entry)?)?;
     let table = table_of(&survey);
     if table_in(directory).is_ok_and(|earlier| !share_a_node(&earlier, &table)) {
         return Err(error!(

@@ -14,10 +14,10 @@ use super::replicas::{self, Finding};
 use super::survey::{Node, Survey};
 use crate::deployment::findings::Gravity;
 use crate::deployment::replica::Flaw;
-use crate::deployment::survey::Entry;
+use crate::{Admin, Error, Result, deployment};
+
 use crate::nodes::ranges_text;
 use crate::terminal::{joined, printable};
-use crate::{Admin, Error, Result, deployment};
 
 /// The time for which a master may refuse writes, as in a handover or a backup, before the check objects.
 const TIME_TO_SERVE: Duration = Duration::from_secs(3);
@@ -106,7 +106,6 @@ pub(super) fn first_unmet(
 /// One message for each reason why nodes refuse clients' commands, regardless of the slot table. These are the outages that
 /// `status` finds.
 fn refusals(admin: &Admin, survey: &Survey, demand: Demand) -> Result<Vec<String>> {
-    let entry = Entry { addresses: vec![survey.nodes[0].link.address.clone()], ..admin.entry.clone() };
     let counts = |finding: &deployment::findings::Finding| match finding.name {
         "cluster-down" | "master-refuses" => true,
         // No verb of a cluster can repair these.
@@ -116,7 +115,7 @@ fn refusals(admin: &Admin, survey: &Survey, demand: Demand) -> Result<Vec<String
     let mut refusals = Vec::new();
     // After a timeout, the refusals of the last survey stand.
     let _ = admin.wait_at_most(TIME_TO_SERVE, || {
-        let findings = match deployment::survey::survey(admin, &entry) {
+        let findings = match admin.deployment_at(&survey.nodes[0].link.address) {
             Ok(deployment) => deployment.findings(),
             Err(error) => {
                 refusals = vec![format!("Whether the masters take writes was not checked. {error}")];

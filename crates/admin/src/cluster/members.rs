@@ -7,6 +7,7 @@ use super::functions::Delivery;
 use super::survey::{Node, Survey, name_of};
 use super::{atomic, check, create};
 use crate::deployment::field;
+use crate::interrupt::Careful;
 use crate::link::{fields, is_error};
 use crate::{Admin, Result, error};
 
@@ -148,6 +149,7 @@ fn vacate_seats(admin: &Admin, node: &Node) -> Result {
         return Ok(());
     }
     admin.out.say(format_args!(">>> Moving the in-sync seats of {node} to other nodes..."));
+    let _careful = Careful::begin();
     node.link.call("CLUSTER RESIGN")?;
     let moved = admin.wait(|| {
         let left = seats()?;

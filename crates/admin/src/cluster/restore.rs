@@ -16,7 +16,7 @@ use crate::{Admin, Result};
 
 pub(super) fn run(admin: &Admin, args: &Restore) -> Result {
     let out = &admin.out;
-    let (mut source, mut strays) = Source::of_backup(&args.directory)?;
+    let (mut source, mut strays) = Source::of_backup(admin, &args.directory)?;
     if args.merge_strays {
         source.parts.append(&mut strays.parts);
     }
@@ -48,6 +48,7 @@ pub(super) fn run(admin: &Admin, args: &Restore) -> Result {
         }
         Ok(())
     })?;
+    source.warn_of_marks(admin);
     let mut takes_producers = holds_producers;
     for node in &survey.nodes {
         node.demand_database(highest_db, args.directory.display())?;

@@ -69,6 +69,8 @@ pub struct Member {
     pub info: Info,
     /// The member's users, each with the rules of ACL LIST. `None` if the list was refused.
     pub users: Option<Fields>,
+    /// How far the member's clock is ahead of this machine's, in milliseconds.
+    pub clock_ahead_ms: Option<i64>,
 }
 
 /// The reason why a member was not surveyed.

@@ -1,6 +1,6 @@
 //! The questions that a survey puts to one member.
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use redoubt_cluster::id::NodeId;
 use redoubt_net::tls::Certificates;
@@ -60,6 +60,10 @@ impl Prober {
         }
         if info.get("cluster_enabled") == "1" {
             return look(&link).map(|(me, view)| Introduction::Cluster(me.id, view));
+        }
+        // A user without the right to PUBSUB still learns from INFO that nobody listens at all.
+        if info.get("pubsub_channels") == "0" {
+            return Ok(Introduction::Node { is_watched: false });
         }
         let listeners = link.try_call(format!("PUBSUB NUMSUB {HELLO_CHANNEL}"))?;
         let count = listeners.as_slice().and_then(|reply| reply.get(1)?.as_integer());
@@ -177,16 +181,20 @@ fn absent(address: &Address, why: Error) -> Member {
         absence,
         info: Info::default(),
         users: None,
+        clock_ahead_ms: None,
     }
 }
 
 fn member(link: &Link) -> Result<Member> {
+    let asked_at = SystemTime::now();
     let replies = link.try_all(&["INFO", "ACL LIST"].into_iter().collect())?;
+    let info = Info(text(&link.accept(replies[0].clone())?));
     Ok(Member {
         address: link.address.clone(),
         host: link.ip.to_string(),
         absence: None,
-        info: Info(text(&link.accept(replies[0].clone())?)),
+        clock_ahead_ms: info.clock_ahead_ms(asked_at),
+        info,
         users: users(&replies[1]),
     })
 }

@@ -57,5 +57,12 @@ pub fn with_sets(mut deployment: Deployment, seats: &[usize]) -> Deployment {
 
 fn member(host: char, port: usize, info: &str) -> Member {
     let address = Address { host: host.into(), port: port as u16 };
-    Member { address, host: host.into(), absence: None, info: Info(info.into()), users: Some(Fields::new()) }
+    Member {
+        address,
+        host: host.into(),
+        absence: None,
+        info: Info(info.into()),
+        users: Some(Fields::new()),
+        clock_ahead_ms: None,
+    }
 }

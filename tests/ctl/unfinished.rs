@@ -1,0 +1,107 @@
+//! Restores that could leave a part of the data and say OK, and arguments that could be taken for others.
+
+use std::fs;
+use std::process::Stdio;
+
+use redoubt_lab::cluster::{Cluster, LIMIT, Shape, key_in};
+use redoubt_lab::server::{Server, ServerSpec};
+use redoubt_lab::wait;
+use tokio::io::AsyncWriteExt;
+
+use crate::{ctl, node, program, scratch};
+
+async fn tell(server: &Server, line: &str) {
+    server.ask::<redis::Value>(&line.split(' ').collect::<Vec<_>>()).await.unwrap();
+}
+
+/// A cluster of two masters with one key each, its address, and the folder of its backup.
+async fn backed_up_cluster() -> (Cluster, String, String) {
+    let shape = Shape { node_timeout_ms: 30_000, ..Shape::of(&node(), 2, 0) };
+    let cluster = Cluster::start(&shape, scratch()).await.unwrap();
+    for (node, slot) in cluster.nodes.iter().zip([0, 16383]) {
+        tell(node, &format!("SET {} 1", key_in(slot))).await;
+    }
+    let (address, folder) = (cluster.nodes[0].addr().to_string(), cluster.nodes[0].dir().join("backups"));
+    let run = ctl(["backup", &address, folder.to_str().unwrap(), "--json", "--cluster-pause", "0"]).await;
+    let backup = run.ends(0, &[]).json()["backup"].as_str().unwrap().to_owned();
+    (cluster, address, backup)
+}
+
+#[tokio::test]
+async fn a_restore_that_has_not_ended_is_a_finding_and_stops_backups() {
+    let (cluster, address, backup) = backed_up_cluster().await;
+    // The restore's trial of RESTORE uses a key of its own, so it fails only after it has emptied the masters.
+    for node in &cluster.nodes {
+        tell(node, "ACL SETUSER default resetkeys ~redoubtctl*").await;
+    }
+    let restore = ["restore", &address, &backup, "--yes", "--no-backup"];
+    ctl(restore).await.ends(1, &["The restore is not complete"]);
+    for node in &cluster.nodes {
+        tell(node, "ACL SETUSER default allkeys").await;
+    }
+    let later = format!("{backup}/../../later");
+    for words in [&["backup", &address, &later][..], &["cluster", "backup", &address, &later]] {
+        ctl(words).await.ends(1, &["has not ended"]);
+    }
+    ctl(restore).await.ends(0, &["Restored 2 keys"]);
+    ctl(["backup", &address, &later, "--cluster-pause", "0"]).await.ends(0, &["(2 keys"]);
+}
+
+#[tokio::test]
+async fn a_verb_outlasts_the_timeout_of_idle_connections() {
+    let (cluster, address, backup) = backed_up_cluster().await;
+    let mut command = program();
+    command.args(["cluster", "restore", &address, &backup]).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut child = command.spawn().unwrap();
+    let mut lines =
+        tokio::io::AsyncBufReadExt::lines(tokio::io::BufReader::new(child.stdout.take().unwrap()));
+    while !lines.next_line().await.unwrap().unwrap().contains("The cluster holds 2 keys") {}
+    for node in &cluster.nodes {
+        tell(node, "CONFIG SET timeout 1").await;
+        let is_closed = async || {
+            let clients: String = node.ask(&["CLIENT", "LIST"]).await.unwrap();
+            if clients.contains("cmd=dbsize") { Err(clients) } else { Ok(()) }
+        };
+        wait::calmly_until("the verb's connection is closed", LIMIT, is_closed).await.unwrap();
+    }
+    child.stdin.take().unwrap().write_all(b"yes\n").await.unwrap();
+    while !lines.next_line().await.unwrap().unwrap().starts_with("[OK] Restored") {}
+    assert!(child.wait().await.unwrap().success());
+}
+
+#[tokio::test]
+async fn a_part_of_a_backup_is_refused_and_keys_of_slots_that_moved_during_it_arrive() {
+    let (_cluster, address, backup) = backed_up_cluster().await;
+    let mut files = fs::read_dir(&backup).unwrap().map(|entry| entry.unwrap().path());
+    let snapshot = files.find(|file| file.extension().is_some_and(|ending| ending == "rdb")).unwrap();
+    let aside = format!("{backup}/../dump.rdb.aside");
+    fs::copy(&snapshot, &aside).unwrap();
+    for part in [snapshot.to_str().unwrap(), &aside] {
+        ctl(["restore", &address, part, "--yes"]).await.ends(1, &["slots", "--merge", "Nothing was changed"]);
+    }
+    // This is the backup of redis-cli, if all slots change their master after it has written the table.
+    fs::remove_file(format!("{backup}/backup.json")).unwrap();
+    let path = format!("{backup}/nodes.json");
+    let mut table: [serde_json::Value; 2] = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+    let [first, second] = &mut table;
+    std::mem::swap(&mut first["slots"], &mut second["slots"]);
+    fs::write(path, serde_json::to_vec(&table).unwrap()).unwrap();
+    let restore = ["restore", &address, &backup, "--yes", "--no-backup"];
+    ctl(restore).await.ends(0, &["gives to another master", "Restored 2 keys"]);
+}
+
+#[tokio::test]
+async fn a_url_is_no_folder_or_host_and_its_password_is_not_repeated() {
+    let scratch = scratch();
+    let server = ServerSpec::with_file("node", &node(), &[]).start(&scratch).await.unwrap();
+    let url = format!("redis://:hunter2@{}", server.addr());
+    for verb in ["backup", "restore", "can-stop", "add", "remove", "drain", "cluster info", "cluster create"]
+    {
+        let mut command = program();
+        command.env("REDOUBTCTL_ADDRESS", server.addr().to_string()).current_dir(server.dir());
+        let run = crate::run(command.args(verb.split(' ')).arg(&url)).await;
+        assert!(run.code != 0 && !(run.out.clone() + &run.err).contains("hunter2"), "{verb}: {run:?}");
+    }
+    assert!(!server.dir().join("redis:").exists());
+    ctl(["restore", &format!("redis://{}/3", server.addr()), "x"]).await.ends(1, &["names database 3"]);
+}
