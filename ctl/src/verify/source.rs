@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use redoubt_admin::Result;
 use redoubt_admin::deployment::Mode;
-use redoubt_admin::link::{Address, Info, Link, is_error, part, text};
+use redoubt_admin::info::{Info, part};
+use redoubt_admin::link::{Address, Link, is_error, text};
+use redoubt_admin::{Result, error};
 use redoubt_wire::resp::number::parse_integer;
 use redoubt_wire::resp::value::Value;
 
@@ -25,6 +26,8 @@ pub struct Source<'a> {
     pub side: &'a Side,
     /// The source is one node, and follows neither failovers nor slots that move.
     pub is_fixed: bool,
+    /// The one database that is compared, and the number that it has on this side, if that is another.
+    pub renumbered: Option<(u32, u32)>,
     masters: Mutex<Arc<Masters>>,
     /// The addresses of the masters that a later search has replaced.
     former: Mutex<BTreeSet<Address>>,
@@ -56,15 +59,34 @@ impl<'a> Source<'a> {
         if let Some(slot) =
             (0..redoubt_wire::slots::SLOT_COUNT).find(|slot| masters.owner_of(*slot).is_none())
         {
-            return Err(format!("No node of {} has slot {slot}. See `redoubtctl cluster check`.", side.name));
+            return Err(error!("No node of {} has slot {slot}. See `redoubtctl cluster check`.", side.name));
         }
         let masters = Mutex::new(masters.into());
-        Ok(Source { name: side.name.clone(), side, is_fixed: false, masters, former: Mutex::default() })
+        Ok(Source {
+            name: side.name.clone(),
+            side,
+            is_fixed: false,
+            renumbered: None,
+            masters,
+            former: Mutex::default(),
+        })
     }
 
     pub fn of_node(side: &'a Side, mode: Mode, address: &Address) -> Source<'a> {
         let masters = Mutex::new(Masters::one(mode, address).into());
-        Source { name: address.to_string(), side, is_fixed: true, masters, former: Mutex::default() }
+        Source {
+            name: address.to_string(),
+            side,
+            is_fixed: true,
+            renumbered: None,
+            masters,
+            former: Mutex::default(),
+        }
+    }
+
+    /// This side's number for a database of the comparison.
+    pub fn database(&self, db: u32) -> u32 {
+        self.renumbered.filter(|(compared, _)| *compared == db).map_or(db, |(_, own)| own)
     }
 
     /// The masters as they were last found.
@@ -135,6 +157,10 @@ impl<'a> Source<'a> {
                 facts.warnings.push(format!("{address} is a replica whose link to its master is down."));
             }
         }
+        if let Some((compared, own)) = self.renumbered {
+            facts.keys = facts.keys.remove(&own).map(|keys| (compared, keys)).into_iter().collect();
+            facts.expiring = facts.expiring.contains(&own).then_some(compared).into_iter().collect();
+        }
         Ok(facts)
     }
 }
@@ -170,13 +196,11 @@ impl Facts {
             self.expiring.extend(has_expiry.then_some(db));
         };
         if info.get("loading") == "1" {
-            return Err(format!("{} is loading its data. Try again when it has finished.", link.address));
+            return Err(error!("{} is loading its data. Try again when it has finished.", link.address));
         }
         if info.mentions("# Keyspace") {
-            for (name, value) in info.fields() {
-                if let Some(db) = name.strip_prefix("db").and_then(|number| number.parse().ok()) {
-                    add(db, part(value, "keys").parse().unwrap_or(1), part(value, "expires") != "0");
-                }
+            for (db, line) in info.databases() {
+                add(db, part(line, "keys").parse().unwrap_or(1), part(line, "expires") != "0");
             }
             return Ok(());
         }
@@ -234,10 +258,10 @@ impl Backoff {
     }
 
     /// Sleeps before the next try, or gives up with `error`.
-    pub fn pause(&mut self, error: &str) -> Result {
+    pub fn pause(&mut self, error: &impl std::fmt::Display) -> Result {
         let waited = self.first_failure.get_or_insert_with(Instant::now).elapsed();
         if waited > self.limit {
-            return Err(format!("Gave up after {waited:.0?} (--timeout): {error}"));
+            return Err(error!("Gave up after {waited:.0?} (--timeout): {error}"));
         }
         std::thread::sleep(self.pause);
         self.pause = (self.pause * 2).min(Duration::from_secs(1));
