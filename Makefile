@@ -30,6 +30,7 @@ PACKAGES ?= $(TARGET)/debian
 COMPRESSION ?= -Zxz
 
 PROGRAMS := redoubt-node redoubt-sentinel redoubt-vip-hook redoubt-lab redoubtctl
+DEMO_PROGRAMS := redoubt-node redoubt-sentinel redoubtctl redoubt-lab
 UNITS := $(notdir $(wildcard $(addprefix configs/systemd/*.,service socket timer)))
 # Never overwritten: they are the operator's.
 CONFIGURATION := node-6379.conf sentinel.conf
@@ -47,8 +48,8 @@ all: tools
 
 .PHONY: demo
 demo: tools
-	$(CARGO) build --locked $(PROGRAMS:%=--bin %)
-	"$(TARGET)/debug/redoubt-lab" demo
+	$(CARGO) build --locked $(DEMO_PROGRAMS:%=--bin %)
+	"$(TARGET)/debug/redoubt-lab" demo --init
 
 # Programs that BUILD names are packed as they are. VERSION replaces the version that the script takes from git.
 .PHONY: deb

@@ -1,4 +1,4 @@
-//! Connections to servers, none of which waits for ever. They are encrypted if the process requires [`tls`].
+//! Connections to servers, none of which waits for ever. They use the [`Login`] of their address.
 //!
 //! The `redis` crate gets its encrypted streams from here. It would read all the system's authorities for each of its own.
 
@@ -11,27 +11,33 @@ use redis::aio::{MultiplexedConnection, PubSub};
 use redis::io::tcp::TcpSettings;
 use redis::{
     AsyncConnectionConfig, Client, Cmd, FromRedisValue, IntoConnectionInfo, Parser, RedisConnectionInfo,
-    RedisResult,
+    RedisResult, Value,
 };
 use redoubt_net::{blocking, dial};
 
 use crate::error::{LabError, Result};
-use crate::tls;
+use crate::logins::{Login, User};
 
 /// The timeout for a test's own commands; generous, since machines that run tests are busy.
 pub const LONG_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Connects to `addr`; connecting and every later answer may take `limit` at most.
 pub async fn connect(addr: SocketAddr, limit: Duration) -> RedisResult<MultiplexedConnection> {
+    connect_as(User::Administrator, addr, limit).await
+}
+
+/// Like `connect`, with the rights of `user`.
+pub async fn connect_as(user: User, addr: SocketAddr, limit: Duration) -> RedisResult<MultiplexedConnection> {
+    let login = Login::at(addr, user);
     let config =
         AsyncConnectionConfig::new().set_connection_timeout(Some(limit)).set_response_timeout(Some(limit));
-    if tls::required().is_none() {
+    if login.certificates.is_none() && login.credentials.is_none() {
         return client_of(addr)?.get_multiplexed_async_connection_with_config(&config).await;
     }
-    let login = RedisConnectionInfo::default();
+    let greeting = greeting(&login);
     let connected = tokio::time::timeout(limit, async {
-        let stream = dial::to_any([addr], None, tls::certificates()).await?;
-        MultiplexedConnection::new_with_config(&login, stream, config).await
+        let stream = dial::to_any([addr], None, login.certificates.as_ref()).await?;
+        MultiplexedConnection::new_with_config(&greeting, stream, config).await
     });
     let (connection, driver) = connected.await.map_err(io::Error::from)??;
     tokio::spawn(driver);
@@ -40,15 +46,29 @@ pub async fn connect(addr: SocketAddr, limit: Duration) -> RedisResult<Multiplex
 
 /// Connects to `addr` for subscriptions. The caller limits the wait.
 pub async fn subscriber(addr: SocketAddr) -> RedisResult<PubSub> {
-    PubSub::new(&RedisConnectionInfo::default(), dial::to_any([addr], None, tls::certificates()).await?).await
+    let login = Login::at(addr, User::Administrator);
+    PubSub::new(&greeting(&login), dial::to_any([addr], None, login.certificates.as_ref()).await?).await
 }
 
-/// Opens a stream for a thread without a runtime; connecting and every later read may take `limit` at most.
+fn greeting(login: &Login) -> RedisConnectionInfo {
+    match &login.credentials {
+        Some((name, password)) => RedisConnectionInfo::default().set_username(name).set_password(password),
+        None => RedisConnectionInfo::default(),
+    }
+}
+
+/// Opens an application's stream for a thread without a runtime; connecting and every later read may take `limit` at most.
 pub fn open(addr: SocketAddr, limit: Duration) -> io::Result<blocking::Stream> {
     let socket = TcpStream::connect_timeout(&addr, limit)?;
     socket.set_nodelay(true)?;
     socket.set_read_timeout(Some(limit))?;
-    blocking::Stream::new(socket, tls::certificates())
+    let login = Login::at(addr, User::Application);
+    let mut stream = blocking::Stream::new(socket, login.certificates.as_ref())?;
+    if let Some((name, password)) = &login.credentials {
+        stream.write_all(&cmd(&["AUTH", name, password]).get_packed_command())?;
+        Parser::new().parse_value(&mut stream).and_then(Value::extract_error).map_err(io::Error::other)?;
+    }
+    Ok(stream)
 }
 
 /// A connection for a thread without a runtime. After a timeout its replies no longer match its requests, so it has to

@@ -1,4 +1,4 @@
-//! `redoubt-lab demo` and `up`: a deployment to watch, and one to use.
+//! `redoubt-lab demo`: one round of [`compare`](crate::compare) in this process, told as it happens.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -7,15 +7,22 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
 use crate::client::{self, Role};
-use crate::deployment::{Deployment, MASTER_NAME, Shape};
+use crate::compare::System;
+use crate::compare::faults::Step;
+use crate::compare::results::Mode;
+use crate::compare::round::{Measured, Order, conduct};
+use crate::compare::scenario::Scenario;
+use crate::compare::stage::Stage;
 use crate::error::{LabError, Result};
-use crate::failover::{self, Plan};
+use crate::failover::same_data;
+use crate::fault::Fault;
 use crate::scratch::Scratch;
-use crate::standing::Standing;
 use crate::subscription::Subscription;
-use crate::traffic::Traffic;
+use crate::up::starting;
 use crate::view::View;
 
+/// How long the load runs before the fault, and again before the old master returns.
+const STEADY_MS: u64 = 1_500;
 const REFRESH: Duration = Duration::from_millis(250);
 const ROLE_LIMIT: Duration = Duration::from_millis(200);
 
@@ -26,41 +33,76 @@ const TOLD: [(&str, &str); 3] = [
     ("+promoted-slave", "a replica is promoted"),
 ];
 
-/// Shows one failover from start to end. Fails if an acknowledged write was lost.
-pub async fn demo(shape: &Shape, plan: Plan, scratch: Scratch) -> Result<()> {
-    let view = Arc::new(View::new());
-    view.say(&format!(
-        "starting a master, {} replicas and {} Sentinels ...",
-        shape.replicas, shape.sentinels
-    ));
-    let mut deployment = Deployment::start(shape, scratch).await?;
-    view.say(&format!(
-        "all of them know each other; files and logs are in {}",
-        deployment.scratch().path().display()
-    ));
-    let subscription = Arc::new(Subscription::start(&deployment.sentinel_addrs()).await?);
+/// Shows one failover of `scenario`'s deployment from start to end. Fails if an acknowledged write was lost.
+pub async fn demo(mut scenario: Scenario, system: System, fault: Fault, scratch: Scratch) -> Result<()> {
+    let (view, mode) = (Arc::new(View::new()), scenario.modes[0]);
+    fault.repeat_in(&mut scenario, 1, 1);
+    for planned in &mut scenario.faults {
+        (planned.at_ms, planned.for_ms) = (planned.at_ms.max(STEADY_MS), STEADY_MS);
+    }
+    view.say(&starting(&scenario));
+    let order = Order::here(scenario, system, mode);
+    let mut stage = Stage::start(&order, scratch.path()).await?;
+    view.say(&format!("all of them know each other; files and logs are in {}", scratch.path().display()));
 
     let mut watchers = JoinSet::new();
-    watchers.spawn(tell_events(view.clone(), subscription.clone()));
-    let (load_known, load) = tokio::sync::watch::channel(None);
-    let nodes = deployment.nodes.iter().map(|node| (node.name().to_string(), node.addr())).collect();
-    watchers.spawn(show_state(view.clone(), nodes, load));
-
-    let say = |line: String| view.say(&line);
-    let on_load = |load: &Traffic| {
-        load_known.send_replace(Some(Arc::new(load.counter()) as Counter));
-        view.say(&format!("{} clients write to the master that the Sentinels name", plan.pace.writers));
+    let what = match mode {
+        Mode::Sentinel => {
+            watchers.spawn(tell_events(view.clone(), Subscription::start(&stage.guides()).await?));
+            "the master".into()
+        }
+        Mode::Cluster => {
+            let slots = stage.slots().await.swap_remove(0);
+            format!("the master of slots {}-{}", slots.first().unwrap_or(&0), slots.last().unwrap_or(&0))
+        }
     };
-    let figures =
-        failover::round(&mut deployment, &subscription, plan, shape.detection_ms(plan.fault), &say, &on_load)
-            .await?;
+    let (old, traffic) = (stage.masters[0], stage.start_load(&order)?);
+    let nodes = stage.nodes().iter().map(|node| (node.name().to_string(), node.addr())).collect();
+    watchers.spawn(show_state(view.clone(), nodes, traffic.counter()));
+    let whom = if mode == Mode::Cluster { "all masters" } else { "the master that the Sentinels name" };
+    view.say(&format!("{} clients write to {whom}", order.groups().len()));
+
+    let tell = |step: Step<'_>| narrate(&step, fault, &what).iter().for_each(|line| view.say(line));
+    let (measured, history) = conduct(&order, &mut stage, &traffic, &tell).await?;
+    if let Some(why) = &measured.round.not_recovered {
+        return Err(LabError::Other(why.clone()));
+    }
+    let [old, new] = [old, stage.masters[0]].map(|node| &stage.nodes()[node]);
+    if old.name() != new.name() {
+        view.say(&format!("{} is back as a replica of {}", old.name(), new.name()));
+        if mode == Mode::Sentinel {
+            same_data(&traffic, &history, new, old).await?;
+            view.say(&format!("{} has all data of {}", old.name(), new.name()));
+        }
+    }
     watchers.shutdown().await;
     view.finish();
-    conclude(figures.outage_ms, figures.detection_ms, figures.acknowledged, figures.lost)
+    if let Some(file) = history.keep_in(&scratch)? {
+        view.say(&format!("every request is kept: redoubt-lab history check {}", file.display()));
+    }
+    conclude(&measured, fault.detection_ms(order.scenario.down_after_ms, measured.down_on_refused_ms))
 }
 
-/// Prints a round's figures for people who see them for the first time. Fails if an acknowledged write was lost.
-pub(crate) fn conclude(outage_ms: f64, detection_ms: u64, acknowledged: u64, lost: usize) -> Result<()> {
+/// A step in words for people who see a failover for the first time. `what` says what the victim is.
+fn narrate(step: &Step<'_>, fault: Fault, what: &str) -> Option<String> {
+    match (step, fault) {
+        (Step::Injected(region), Fault::Sigkill) => {
+            Some(format!("{}, {what}, is killed (SIGKILL)", region.victims[0]))
+        }
+        (Step::Injected(region), Fault::Sigstop) => {
+            Some(format!("{}, {what}, hangs (SIGSTOP)", region.victims[0]))
+        }
+        (Step::Injected(region), _) => Some(format!("{}, {what}, is asked to hand over", region.victims[0])),
+        (Step::Healed(_), Fault::Coordinated) => None,
+        (Step::Healed(region), _) => Some(format!("{} runs again", region.victims[0])),
+        (Step::Replaced(_) | Step::Note(_), _) => Some(step.to_string()),
+    }
+}
+
+/// Prints the round's figures. Fails if an acknowledged write was lost.
+fn conclude(Measured { round, .. }: &Measured, detection_ms: u64) -> Result<()> {
+    let (outage_ms, acknowledged, lost) =
+        (round.outage.length_ms(), round.findings.acknowledged, round.findings.lost);
     println!(
         "\nOutage:  {outage_ms:.0} ms, of which {detection_ms} ms are the set time after which a master counts as down.\n\
          Writes:  {acknowledged} acknowledged, {lost} lost."
@@ -71,11 +113,8 @@ pub(crate) fn conclude(outage_ms: f64, detection_ms: u64, acknowledged: u64, los
     }
 }
 
-/// A function that returns the number of writes acknowledged so far.
-pub(crate) type Counter = Arc<dyn Fn() -> u64 + Send + Sync>;
-
 /// Prints each step of the failover once, when the first Sentinel publishes it.
-async fn tell_events(view: Arc<View>, subscription: Arc<Subscription>) {
+async fn tell_events(view: Arc<View>, subscription: Subscription) {
     let (mut seen, mut steps) = (0, TOLD.to_vec());
     loop {
         for event in subscription.events(seen) {
@@ -92,19 +131,15 @@ async fn tell_events(view: Arc<View>, subscription: Arc<Subscription>) {
 }
 
 /// Keeps the nodes' roles and the rate of writes at the bottom of the view.
-pub(crate) async fn show_state(
-    view: Arc<View>,
-    nodes: Vec<(String, SocketAddr)>,
-    load: tokio::sync::watch::Receiver<Option<Counter>>,
-) {
+async fn show_state(view: Arc<View>, nodes: Vec<(String, SocketAddr)>, acknowledged: impl Fn() -> u64) {
     let mut before = (0, Instant::now());
     loop {
-        let total = load.borrow().as_ref().map_or(0, |counter| counter());
+        let total = acknowledged();
         let rate = (total - before.0) as f64 / before.1.elapsed().as_secs_f64().max(0.001);
         before = (total, Instant::now());
         let mut state = Vec::new();
         for (name, addr) in &nodes {
-            state.push(format!("{name} :{} {}", addr.port(), describe_role(*addr).await));
+            state.push(format!("{name} {addr} {}", describe_role(*addr).await));
         }
         state.push(format!("{rate:.0} writes/s, {total} acknowledged"));
         view.show(state);
@@ -121,48 +156,11 @@ async fn describe_role(addr: SocketAddr) -> String {
         };
     match answer.map(|text| Role::from_info(&client::info_fields(&text))) {
         Ok(Ok(Role::Master { online_replicas, .. })) => format!("master of {online_replicas}"),
-        Ok(Ok(Role::Replica { master_port, link_up, .. })) => {
-            format!("replica of :{master_port}, link {}", if link_up { "up" } else { "down" })
+        Ok(Ok(Role::Replica { link_up, .. })) => {
+            format!("replica, link {}", if link_up { "up" } else { "down" })
         }
         Ok(Err(what)) => what,
         Err(LabError::Redis { source, .. }) if source.is_timeout() => "no answer".into(),
         Err(_) => "down".into(),
     }
-}
-
-/// Starts a deployment, says how to reach it, and keeps it running until `down`, or until the future is dropped.
-pub async fn up(shape: &Shape, node_config: &[String], scratch: Scratch) -> Result<()> {
-    println!("starting a master, {} replicas and {} Sentinels ...", shape.replicas, shape.sentinels);
-    let node = |_, spec| node_config.iter().fold(spec, crate::server::ServerSpec::line);
-    let deployment = Deployment::start_adapted(shape, scratch, node, |_, sentinel| sentinel).await?;
-    print!("{}", directions(&deployment));
-    Standing::announce(deployment.scratch(), &deployment.nodes, &deployment.sentinels)?.hold(deployment).await
-}
-
-fn directions(deployment: &Deployment) -> String {
-    let mut text = String::from("\nData nodes (the first is the master now):\n");
-    for node in &deployment.nodes {
-        text += &format!("  {:11} redis-cli -p {}\n", node.name(), node.port());
-    }
-    text += "Sentinels:\n";
-    for sentinel in &deployment.sentinels {
-        text += &format!("  {:11} redis-cli -p {} SENTINEL masters\n", sentinel.name(), sentinel.port());
-    }
-    let sentinels: Vec<String> =
-        deployment.sentinels.iter().map(|sentinel| format!("(\"127.0.0.1\", {})", sentinel.port())).collect();
-    text += &format!(
-        "From Python (pip install redis):\n\
-         \x20 from redis.sentinel import Sentinel\n\
-         \x20 master = Sentinel([{}]).master_for(\"{MASTER_NAME}\")\n\
-         \x20 master.set(\"greeting\", \"hello\")\n",
-        sentinels.join(", ")
-    );
-    if let ([sentinel, ..], [node, _replica, ..]) = (&deployment.sentinels[..], &deployment.nodes[..]) {
-        text += "Fail over by hand, and by force:\n";
-        text += &format!("  redis-cli -p {} SENTINEL failover {MASTER_NAME}\n", sentinel.port());
-        if let Ok(pid) = node.pid() {
-            text += &format!("  kill -9 {pid}\n");
-        }
-    }
-    text
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::binaries::{Binaries, is_ours};
 use crate::client::Role;
 use crate::error::{LabError, Result};
-use crate::failover::Fault;
+use crate::fault::Fault;
 use crate::scratch::Scratch;
 use crate::server::{Server, ServerSpec};
 use crate::wait;
@@ -50,13 +50,10 @@ impl Shape {
 
     /// The configured detection time for this fault.
     pub fn detection_ms(&self, fault: Fault) -> u64 {
-        match fault {
-            Fault::Coordinated => 0,
-            Fault::Sigkill if is_ours(&self.binaries.sentinel) => {
-                self.down_on_refused_ms.map_or(self.down_after_ms, |ms| ms.min(self.down_after_ms))
-            }
-            Fault::Sigkill | Fault::Sigstop => self.down_after_ms,
-        }
+        fault.detection_ms(
+            self.down_after_ms,
+            self.down_on_refused_ms.filter(|_| is_ours(&self.binaries.sentinel)),
+        )
     }
 }
 
@@ -121,6 +118,11 @@ impl Deployment {
         }
         deployment.settled(START_LIMIT).await?;
         Ok(deployment)
+    }
+
+    /// A deployment of servers that were started elsewhere.
+    pub(crate) fn of(nodes: Vec<Server>, sentinels: Vec<Server>, scratch: Scratch) -> Deployment {
+        Deployment { nodes, sentinels, scratch }
     }
 
     /// The directory under which the servers' directories lie.

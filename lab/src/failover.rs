@@ -1,17 +1,16 @@
 //! One round: load, fault, new master, return of the old one, final check.
 //!
-//! The demo, the benchmark and the end-to-end tests all run this same round, so that
-//! what is shown, measured and asserted are the same figures.
+//! It serves the tests that have set up a deployment of their own, such as one with mixed programs. Figures for people
+//! come from the rounds of [`compare`](crate::compare).
 
 use std::time::{Duration, Instant};
-
-use serde::Serialize;
 
 use crate::binaries::is_ours;
 use crate::client::Role;
 use crate::deployment::{Deployment, MASTER_NAME};
 use crate::error::{LabError, Result};
-use crate::history::{Anomaly, History, Request, check, longest_pause_ms};
+pub use crate::fault::Fault;
+use crate::history::{Anomaly, History, Request, check};
 use crate::server::Server;
 use crate::subscription::{Event, Subscription};
 use crate::traffic::{Pace, Traffic};
@@ -22,32 +21,8 @@ const FAILOVER_LIMIT: Duration = Duration::from_secs(40);
 /// The timeout for the old master's return. Redis's Sentinel corrects it only after eight seconds and its next INFO.
 const RETURN_LIMIT: Duration = Duration::from_secs(60);
 
-/// What happens to the master.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, clap::ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub enum Fault {
-    /// The process dies at once; its connections are reset.
-    Sigkill,
-    /// The process hangs; its connections stay open and silent.
-    Sigstop,
-    /// None: an operator moves the master with SENTINEL FAILOVER … COORDINATED, or without that word where the
-    /// Sentinel does not know it. In a cluster, with CLUSTER FAILOVER.
-    Coordinated,
-}
-
-impl Fault {
-    /// The fault's name in reports.
-    pub fn name(self) -> &'static str {
-        match self {
-            Fault::Sigkill => "sigkill",
-            Fault::Sigstop => "sigstop",
-            Fault::Coordinated => "coordinated",
-        }
-    }
-}
-
 /// The measurements of one round.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone)]
 pub struct Figures {
     /// The fault that was injected into the master.
     pub fault: Fault,
@@ -57,22 +32,16 @@ pub struct Figures {
     pub detection_ms: u64,
     /// The rest of the outage: extra detection time, agreement, promotion, notifying clients.
     pub beyond_ms: f64,
-    /// The longest that any one client had to wait between two acknowledgements.
-    pub longest_pause_ms: f64,
     /// The time from the fault to the first `+sdown` of any Sentinel.
     pub sdown_ms: Option<f64>,
     /// The time from the fault to the first `+switch-master` of any Sentinel.
     pub switch_ms: Option<f64>,
-    /// The time from the first Sentinel's `+switch-master` to the last Sentinel's; `None` unless all published it.
-    pub switch_spread_ms: Option<f64>,
     /// The number of needless failovers: each `+switch-master` after a Sentinel's first.
     pub spurious: usize,
     /// Writes acknowledged in the whole round.
     pub acknowledged: u64,
     /// Acknowledged writes that the new master does not have at the end.
     pub lost: usize,
-    /// The time from the old master's return until it followed the new master with its link up.
-    pub follows_after_ms: f64,
 }
 
 /// The fault and the load of a round.
@@ -114,14 +83,12 @@ pub async fn round(
         deployment.nodes[old].name()
     ));
     traffic.advances(100).await?;
-    let recovered_us = traffic.now_us();
     tokio::time::sleep(plan.steady).await;
 
-    let returned_at = heal(deployment, old, plan.fault, say).await?;
+    heal(deployment, old, plan.fault, say).await?;
     // The current master is usually still the promoted node, but a spurious failover may have changed it.
     let new = follows_a_master(deployment, old).await?;
     let name = deployment.nodes[new].name().to_string();
-    let follows_after_ms = millis(returned_at.elapsed());
     say(format!("{} follows {name} as its replica", deployment.nodes[old].name()));
 
     let mut history = traffic.stop().await?;
@@ -134,21 +101,20 @@ pub async fn round(
     say(format!("{} has all data of {name}", deployment.nodes[old].name()));
 
     let events = subscription.events(events_before);
-    let switches = first_of_each(&events, "+switch-master", deployment.sentinels.len());
     let since_fault = |at: Instant| millis(at.saturating_duration_since(fault_at));
     Ok(Figures {
         fault: plan.fault,
         outage_ms: outage,
         detection_ms,
         beyond_ms: outage - detection_ms as f64,
-        longest_pause_ms: longest_pause_ms(&history.requests, fault_us..recovered_us),
         sdown_ms: events.iter().find(|event| event.channel == "+sdown").map(|event| since_fault(event.at)),
-        switch_ms: switches.iter().flatten().min().copied().map(since_fault),
-        switch_spread_ms: spread(&switches).map(millis),
+        switch_ms: events
+            .iter()
+            .find(|event| event.channel == "+switch-master")
+            .map(|event| since_fault(event.at)),
         spurious: spurious(&events, deployment.sentinels.len()),
         acknowledged: findings.acknowledged as u64,
         lost: findings.count(Anomaly::Lost),
-        follows_after_ms,
     })
 }
 
@@ -170,13 +136,14 @@ async fn inject(
             let words = if is_ours(sentinel.program()) { &request[..] } else { &request[..3] };
             let () = sentinel.ask(words).await?;
         }
+        _ => return Err(fault.is_not_offered()),
     }
     let node = &deployment.nodes[victim];
     let (name, port) = (node.name(), node.port());
     say(match fault {
         Fault::Sigkill => format!("{name}, the master on port {port}, is killed (SIGKILL)"),
         Fault::Sigstop => format!("{name}, the master on port {port}, hangs (SIGSTOP)"),
-        Fault::Coordinated => format!("a Sentinel is asked to replace {name}, the master on port {port}"),
+        _ => format!("a Sentinel is asked to replace {name}, the master on port {port}"),
     });
     Ok(at)
 }
@@ -201,20 +168,15 @@ async fn follows_a_master(deployment: &Deployment, replica: usize) -> Result<usi
     .await
 }
 
-async fn heal(
-    deployment: &mut Deployment,
-    victim: usize,
-    fault: Fault,
-    say: &dyn Fn(String),
-) -> Result<Instant> {
+async fn heal(deployment: &mut Deployment, victim: usize, fault: Fault, say: &dyn Fn(String)) -> Result<()> {
     let node = &mut deployment.nodes[victim];
     match fault {
         Fault::Sigkill => node.restart().await?,
         Fault::Sigstop => node.thaw()?,
-        Fault::Coordinated => return Ok(Instant::now()),
+        _ => return Ok(()),
     }
     say(format!("{} runs again, and still takes itself for the master", node.name()));
-    Ok(Instant::now())
+    Ok(())
 }
 
 /// Waits until `replica` holds what `master` holds under the keys of a history, and has no other keys.
@@ -242,18 +204,6 @@ pub async fn same_data(
     .await
 }
 
-/// The time at which each Sentinel first published an event on `channel`.
-fn first_of_each(events: &[Event], channel: &str, sentinels: usize) -> Vec<Option<Instant>> {
-    (0..sentinels)
-        .map(|sentinel| {
-            events
-                .iter()
-                .find(|event| event.sentinel == sentinel && event.channel == channel)
-                .map(|event| event.at)
-        })
-        .collect()
-}
-
 /// The number of failovers after the first, as counted by the Sentinel that saw the most.
 fn spurious(events: &[Event], sentinels: usize) -> usize {
     let of = |sentinel| {
@@ -261,12 +211,6 @@ fn spurious(events: &[Event], sentinels: usize) -> usize {
         events.iter().filter(switches).count()
     };
     (0..sentinels).map(of).max().unwrap_or(0).saturating_sub(1)
-}
-
-fn spread(instants: &[Option<Instant>]) -> Option<Duration> {
-    let all: Option<Vec<Instant>> = instants.iter().copied().collect();
-    let all = all?;
-    Some(*all.iter().max()? - *all.iter().min()?)
 }
 
 fn millis(duration: Duration) -> f64 {
@@ -288,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_spread_needs_every_sentinel() {
+    fn only_a_sentinels_second_switch_is_spurious() {
         let start = Instant::now();
         let event = |sentinel, ms: u64, channel: &str| Event {
             at: start + Duration::from_millis(ms),
@@ -298,9 +242,7 @@ mod tests {
         };
         let mut events =
             vec![event(0, 5, "+switch-master"), event(1, 2, "+sdown"), event(0, 99, "+switch-master")];
-        assert_eq!(spread(&first_of_each(&events, "+switch-master", 2)), None);
         events.push(event(1, 12, "+switch-master"));
-        assert_eq!(spread(&first_of_each(&events, "+switch-master", 2)), Some(Duration::from_millis(7)));
         assert_eq!(spurious(&events, 2), 1, "the second one of the first Sentinel");
     }
 }

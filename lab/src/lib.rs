@@ -3,10 +3,9 @@
 //! From the bottom up: [`ports`], [`scratch`] and [`process`] hold what must be given back
 //! whatever happens; [`server`] is one server, [`deployment`] a Sentinel deployment of
 //! them; [`subscription`] records what its Sentinels publish; [`traffic`] is the load, which leaves
-//! a [`history`] to check; [`failover`] puts these together into one round of a fault and its healing,
-//! which [`demo`] shows, [`mod@bench`] repeats, and the end-to-end tests assert upon.
-//! [`cluster`] is a whole cluster with the same round.
-//! [`tls`] makes all servers and connections of the process use TLS.
+//! a [`history`] to check; [`cluster`] is a whole cluster. [`compare`] puts these together into rounds of faults,
+//! which [`demo`] shows and [`mod@bench`] repeats. [`failover`] is a short round for tests with deployments of their own.
+//! [`tls`] makes all servers and connections of the process use TLS, and [`logins`] reaches the servers of `init`.
 //! [`netns`] makes a network of hosts; [`vip`] is a deployment there whose clients know a virtual address.
 //! [`standing`] finds the deployments of `up` again. [`report`] shows what a comparison measured.
 //! [`pages`] writes the manual pages of all programs.
@@ -14,7 +13,7 @@
 //!
 //! In `compare`, each round is a child process, in network namespaces of its own if it needs hosts. `compare/stage.rs`
 //! gives both modes one interface, `compare/faults.rs` injects and heals faults, and `compare/events.rs` reads the
-//! servers' logs. `bench/loss.rs` and `bench/restarts.rs` consist of such rounds. Only `report/figures.rs` rounds a
+//! servers' logs. `bench/failover.rs`, `bench/loss.rs` and `bench/restarts.rs` consist of such rounds. Only `report/figures.rs` rounds a
 //! number.
 //!
 //! The simulator's deployments have 3 to 9 Sentinels and up to 20 masters. Sentinels crash just before or after their
@@ -37,8 +36,10 @@ pub mod demo;
 pub mod deployment;
 pub mod error;
 pub mod failover;
+pub mod fault;
 pub mod history;
 pub mod launcher;
+pub mod logins;
 pub mod netns;
 pub mod pages;
 pub mod played;
@@ -53,6 +54,7 @@ pub mod subscription;
 pub mod tls;
 pub mod tool;
 pub mod traffic;
+pub mod up;
 pub mod view;
 pub mod vip;
 pub mod wait;

@@ -94,7 +94,7 @@ enum Verb {
 
 #[derive(Subcommand, Debug)]
 enum BenchVerb {
-    /// How long clients cannot write when the master fails, and what they lose.
+    /// How long clients cannot write when the master or a replica fails, and what they lose.
     Failover(cli::bench_failover::FailoverArgs),
     /// How much of an outage is the client library's, as installed and with the settings of docs/clients.md.
     ///
@@ -112,6 +112,10 @@ enum BenchVerb {
     Restarts(cli::bench_restarts::RestartsArgs),
     /// What waiting for the in-sync set costs in throughput and latency.
     Insync(cli::bench_insync::InsyncArgs),
+    /// What the deployment of `redoubtctl init` serves, beside systems that replicate asynchronously.
+    ///
+    /// All run with the same files, as far as they know the directives: TLS, passwords and append-only files.
+    Throughput(cli::bench_throughput::ThroughputArgs),
     /// How long slots take to move between two masters of a cluster, and what clients notice.
     Reshard(cli::bench_reshard::ReshardArgs),
     /// How long a client that knows a virtual address cannot write when the master's host fails, and for how long two
@@ -149,6 +153,7 @@ impl Verb {
             Verb::Bench(BenchVerb::Clients(_)) => Some("the libraries in `bench clients` connect without it"),
             Verb::Bench(BenchVerb::Watch(_)) => Some("the masters that `bench watch` plays do not encrypt"),
             Verb::Bench(BenchVerb::Move(_)) => Some("`bench move` gives redoubtctl no certificates"),
+            Verb::Bench(BenchVerb::Throughput(_)) => Some("the files of `redoubtctl init` have TLS already"),
             Verb::Bench(BenchVerb::Speed(args)) if args.floor => Some("the loop of --floor does not encrypt"),
             Verb::Demo(_) | Verb::Compare(_) | Verb::Bench(_) => None,
             _ => Some("only demo, compare and bench take it"),
@@ -226,7 +231,10 @@ async fn run(cli: Cli) -> Result<()> {
     let uses_tls = match cli.verb {
         Verb::Bench(BenchVerb::Tls(_)) => true,
         // The rounds of these verbs are separate processes, which keep their certificates in the run's folder.
-        Verb::Compare(_) | Verb::Bench(BenchVerb::Loss(_) | BenchVerb::Restarts(_)) => false,
+        Verb::Compare(_)
+        | Verb::Bench(
+            BenchVerb::Loss(_) | BenchVerb::Restarts(_) | BenchVerb::Failover(_) | BenchVerb::Vip(_),
+        ) => false,
         _ => cli.tls,
     };
     let certificates = uses_tls.then(|| Scratch::new(false)).transpose()?;
@@ -259,6 +267,7 @@ async fn dispatch(verb: Verb) -> Result<()> {
         Verb::Bench(BenchVerb::Loss(args)) => cli::bench_loss::run(args).await,
         Verb::Bench(BenchVerb::Restarts(args)) => cli::bench_restarts::run(args).await,
         Verb::Bench(BenchVerb::Insync(args)) => cli::bench_insync::run(args).await,
+        Verb::Bench(BenchVerb::Throughput(args)) => cli::bench_throughput::run(args).await,
         Verb::Compare(args) => cli::compare::run(args).await,
         Verb::RunRound => redoubt_lab::compare::round::run().await,
         Verb::History(verb) => cli::history::run(verb),

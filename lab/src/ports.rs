@@ -17,7 +17,7 @@ use std::os::unix::net::{SocketAddr as UnixAddr, UnixListener};
 use crate::error::{LabError, Result};
 
 const FIRST: u16 = 11_000;
-const BUS_OFFSET: u16 = 10_000;
+pub(crate) const BUS_OFFSET: u16 = 10_000;
 const ATTEMPTS: usize = 500;
 
 /// The right to one loopback port, held until dropped.

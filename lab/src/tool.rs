@@ -21,3 +21,12 @@ pub fn output_of(command: &mut Command, input: &str) -> Result<String> {
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
+
+/// The text as one word of a shell's command.
+pub fn shell_word(text: &str) -> String {
+    if text.chars().all(|sign| sign.is_alphanumeric() || "-_./=".contains(sign)) {
+        text.into()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
+}

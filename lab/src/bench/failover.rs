@@ -1,149 +1,189 @@
-//! `bench failover`: rounds of the same fault on Redoubt and on Redis, with their median and worst.
+//! `bench failover` and `bench vip`: one fault, again and again on the same deployment.
+//!
+//! Each series is a round of [`compare`](crate::compare), and each of its passes is a round here. So an outage means the
+//! same in both.
 
-use std::time::Duration;
+use std::path::{Path, PathBuf};
 
 use serde::Serialize;
-use tokio::time::Instant;
+use serde_json::{Value, json};
 
+use super::median;
 use super::table::{Table, figure};
-use super::{median, set_line};
-use crate::binaries::Binaries;
-use crate::deployment::{Deployment, Shape};
-use crate::error::Result;
-use crate::failover::{self, Fault, Figures, Plan};
+use crate::compare::passes::Pass;
+use crate::compare::results::Mode;
+use crate::compare::round::Measured;
+use crate::compare::runner::Outcomes;
+use crate::compare::scenario::Scenario;
+use crate::compare::{Runner, System};
+use crate::error::{LabError, Result};
+use crate::fault::Fault;
 use crate::scratch::Scratch;
-use crate::server::ServerSpec;
-use crate::subscription::Subscription;
-use crate::traffic::Pace;
 
-/// How long the writers of a round run before the fault, and after the failover.
-const STEADY: Duration = Duration::from_millis(500);
-
-/// The options of `bench failover`.
-#[derive(Debug, Clone)]
-pub struct Options {
-    /// The suites of programs, with the names that the report gives them.
-    pub suites: Vec<(String, Binaries)>,
-    /// The faults; each gets the full number of rounds.
-    pub faults: Vec<Fault>,
-    /// Rounds for each suite and fault.
+/// The rounds of one system under one fault.
+#[derive(Debug)]
+pub struct Series {
+    /// Its name is that of the row.
+    pub system: System,
+    /// The deployment and the load, in one mode. The faults are replaced.
+    pub scenario: Scenario,
+    pub fault: Fault,
+    /// How many shards the fault hits at once.
+    pub victims: usize,
     pub rounds: usize,
-    /// `down-after-milliseconds`.
-    pub down_after_ms: u64,
-    /// `down-on-refused`, where the Sentinel has it.
-    pub down_on_refused_ms: Option<u64>,
-    /// `target-sync-replicas`, where the nodes have it.
-    pub target_sync_replicas: usize,
-    /// The number of writers and their pace.
-    pub pace: Pace,
-    /// Keep the servers' directories.
-    pub keep: bool,
 }
 
-/// All rounds of one suite.
+/// What the series have measured.
+#[derive(Debug)]
+pub struct Results {
+    rows: Vec<(Series, Vec<Figures>)>,
+    /// An error if a round could not be measured, or a deployment did not recover.
+    pub verdict: Result<()>,
+}
+
 #[derive(Debug, Serialize)]
-pub struct SuiteResults {
-    /// The suite's name in the report.
-    pub suite: String,
-    /// The suite's rounds, in the order in which they ran.
-    pub rounds: Vec<Figures>,
+struct Figures {
+    fault: Fault,
+    #[serde(flatten)]
+    pass: Pass,
+    /// The configured part of the outage, and the rest.
+    detection_ms: u64,
+    beyond_ms: f64,
+    /// The file with all requests of the series, if it is kept.
+    history: Option<PathBuf>,
 }
 
-/// Runs all rounds, with a line on stderr for each.
-pub async fn run(options: &Options) -> Result<Vec<SuiteResults>> {
-    let mut results = Vec::new();
-    for (suite, binaries) in &options.suites {
-        let shape = Shape {
-            down_after_ms: options.down_after_ms,
-            down_on_refused_ms: options.down_on_refused_ms,
-            ..Shape::usual(binaries.clone())
-        };
-        let set = set_line(&binaries.node, options.target_sync_replicas);
-        let node = |_, node| set.iter().fold(node, ServerSpec::line);
-        let mut deployment =
-            Deployment::start_adapted(&shape, Scratch::new(options.keep)?, node, |_, sentinel| sentinel)
-                .await?;
-        let subscription = Subscription::start(&deployment.sentinel_addrs()).await?;
-        let mut rounds = Vec::new();
-        let mut served_since = Instant::now();
-        for fault in &options.faults {
-            for number in 1..=options.rounds {
-                if set.is_none() && *fault != Fault::Coordinated {
-                    // The Sentinels take a master that fails within down-after of its promotion for one that flaps, and
-                    // would delay its replacement.
-                    let rest = Duration::from_millis(options.down_after_ms).saturating_sub(STEADY);
-                    tokio::time::sleep_until(served_since + rest).await;
-                }
-                let plan = Plan { fault: *fault, pace: options.pace, steady: STEADY };
-                let figures = failover::round(
-                    &mut deployment,
-                    &subscription,
-                    plan,
-                    shape.detection_ms(*fault),
-                    &|_| {},
-                    &|_| {},
-                )
-                .await?;
-                eprintln!("{suite} {} {number}/{}: {}", fault.name(), options.rounds, figures.summary());
-                rounds.push(figures);
-                served_since = Instant::now();
-                deployment.clear().await?;
-            }
+/// Runs the series one after the other. With `keep`, the servers' files stay.
+pub async fn run(mut series: Vec<Series>, tls: bool, keep: bool) -> Result<Results> {
+    let scratch = Scratch::new(keep)?;
+    let (seed, out) = (rand::random::<u32>().into(), Some(scratch.path().into()));
+    let runner = Runner { systems: Vec::new(), seed, jobs: 1, netns: false, tls, out };
+    let mut orders = Vec::new();
+    for (number, Series { system, scenario, fault, victims, rounds }) in (1..).zip(&mut series) {
+        fault.repeat_in(scenario, *victims, *rounds);
+        let name = format!("{number}-{}-{}", system.name, fault.name());
+        let folder = name.replace(|sign: char| !sign.is_alphanumeric() && sign != '.', "-");
+        orders.push(runner.series(scenario, system, scenario.modes[0], 1, &folder));
+    }
+    let (folder, outcomes) = runner.run("failover", &orders).await?;
+    Outcomes::late_warning(&outcomes).iter().for_each(|warning| println!("{warning}"));
+    let mut results = Results { rows: Vec::new(), verdict: Outcomes::all_measured(&outcomes) };
+    for (series, mut outcomes) in series.into_iter().zip(outcomes) {
+        let Some(measured) = outcomes.measured.pop() else { continue };
+        let left_out = (measured.passes.len() < series.rounds).then(|| "the fault found no target".into());
+        if let Some(why) = measured.round.not_recovered.clone().or(left_out) {
+            let why = format!("{}, {}: {why}", series.system.name, series.fault.name());
+            results.verdict = results.verdict.and(Err(LabError::Other(why)));
         }
-        results.push(SuiteResults { suite: suite.clone(), rounds });
+        // Without the keys, the losses are unknown, and a row would show them as 0.
+        if !measured.round.unchecked {
+            let rounds = figures(&series, measured, keep.then_some(&folder));
+            results.rows.push((series, rounds));
+        }
     }
     Ok(results)
 }
 
-/// The table of medians and worst rounds. All but the counts are in milliseconds.
-pub fn table(results: &[SuiteResults]) -> Table {
-    let mut table = Table::new(&[
-        "suite",
-        "fault",
-        "rounds",
-        "outage",
-        "set",
-        "beyond",
-        "worst",
-        "longest pause",
-        "+sdown",
-        "+switch-master",
-        "spread",
-        "worst",
-        "follows again",
-        "spurious",
-        "acknowledged",
-        "lost",
-    ]);
-    for suite in results {
-        for fault in [Fault::Sigkill, Fault::Sigstop, Fault::Coordinated] {
-            let rounds: Vec<&Figures> = suite.rounds.iter().filter(|round| round.fault == fault).collect();
-            let Some(first) = rounds.first() else { continue };
-            let middle = |value: fn(&Figures) -> Option<f64>| {
-                figure(median(rounds.iter().filter_map(|round| value(round))), 0)
-            };
-            let worst = |value: fn(&Figures) -> Option<f64>| {
-                figure(rounds.iter().filter_map(|round| value(round)).max_by(f64::total_cmp), 0)
-            };
-            table.row(vec![
-                suite.suite.clone(),
-                fault.name().into(),
-                rounds.len().to_string(),
-                middle(|round| Some(round.outage_ms)),
-                first.detection_ms.to_string(),
-                middle(|round| Some(round.beyond_ms)),
-                worst(|round| Some(round.beyond_ms)),
-                worst(|round| Some(round.longest_pause_ms)),
-                middle(|round| round.sdown_ms),
-                middle(|round| round.switch_ms),
-                middle(|round| round.switch_spread_ms),
-                worst(|round| round.switch_spread_ms),
-                middle(|round| Some(round.follows_after_ms)),
-                rounds.iter().map(|round| round.spurious).sum::<usize>().to_string(),
-                rounds.iter().map(|round| round.acknowledged).sum::<u64>().to_string(),
-                rounds.iter().map(|round| round.lost).sum::<usize>().to_string(),
-            ]);
-        }
+fn figures(series: &Series, measured: Measured, kept_in: Option<&Path>) -> Vec<Figures> {
+    let Measured { round, passes, down_on_refused_ms, .. } = measured;
+    let detection_ms = series.fault.detection_ms(series.scenario.down_after_ms, down_on_refused_ms);
+    let history = kept_in.map(|folder| folder.join(&round.folder).join("history-1.jsonl"));
+    Vec::from_iter(passes.into_iter().map(|pass| Figures {
+        fault: series.fault,
+        beyond_ms: pass.outage_ms - detection_ms as f64,
+        pass,
+        detection_ms,
+        history: history.clone(),
+    }))
+}
+
+/// How a column sums up the rounds.
+#[derive(Clone, Copy)]
+enum Summary {
+    Median,
+    Worst,
+    Total,
+}
+
+type Column = (&'static str, Summary, fn(&Figures) -> Option<f64>);
+
+const OUTAGE: Column = ("outage", Summary::Median, |round| Some(round.pass.outage_ms));
+const BEYOND: [Column; 2] = [
+    ("beyond", Summary::Median, |round| Some(round.beyond_ms)),
+    ("worst", Summary::Worst, |round| Some(round.beyond_ms)),
+];
+const OF_SENTINELS: [Column; 7] = [
+    ("longest pause", Summary::Worst, |round| Some(round.pass.longest_pause_ms)),
+    ("+sdown", Summary::Median, |round| round.pass.sdown_ms),
+    ("+switch-master", Summary::Median, |round| round.pass.switch_ms),
+    ("spread", Summary::Median, |round| round.pass.switch_spread_ms),
+    ("worst", Summary::Worst, |round| round.pass.switch_spread_ms),
+    ("follows again", Summary::Median, |round| round.pass.follows_after_ms),
+    ("spurious", Summary::Total, |round| Some(round.pass.spurious as f64)),
+];
+const OF_VIRTUAL_ADDRESS: [Column; 4] = [
+    ("worst", Summary::Worst, |round| Some(round.pass.outage_ms)),
+    ("on two hosts", Summary::Median, |round| round.pass.dual_ms),
+    ("worst", Summary::Worst, |round| round.pass.dual_ms),
+    ("neighbour wrong", Summary::Total, |round| Some(u8::from(!round.pass.neighbour?).into())),
+];
+const WRITES: [Column; 2] = [
+    ("acknowledged", Summary::Total, |round| Some(round.pass.acknowledged as f64)),
+    ("lost", Summary::Total, |round| Some(round.pass.lost as f64)),
+];
+
+impl Results {
+    fn is_of_cluster(&self) -> bool {
+        self.rows.iter().any(|(series, _)| series.scenario.modes == [Mode::Cluster])
     }
-    table
+
+    /// The table of medians and worst rounds. All but the counts are in milliseconds.
+    pub fn table(&self) -> Table {
+        let set: Column = ("set", Summary::Median, |round| Some(round.detection_ms as f64));
+        let is_virtual =
+            self.rows.iter().any(|(series, _)| series.scenario.has_virtual_address(Mode::Sentinel));
+        let (names, middle) = if self.is_of_cluster() {
+            (&["server", "fault", "masters", "rounds"][..], BEYOND.to_vec())
+        } else if is_virtual {
+            (&["suite", "fault", "rounds"][..], OF_VIRTUAL_ADDRESS.to_vec())
+        } else {
+            (&["suite", "fault", "rounds"][..], [&[set][..], &BEYOND, &OF_SENTINELS].concat())
+        };
+        let columns = [&[OUTAGE][..], &middle, &WRITES].concat();
+        let mut table =
+            Table::new(&[names, &Vec::from_iter(columns.iter().map(|(name, ..)| *name))].concat());
+        for (series, rounds) in &self.rows {
+            let mut row = vec![series.system.name.clone(), series.fault.name().into()];
+            let masters = format!("{} of {}", series.victims, series.scenario.cluster.masters);
+            row.extend(self.is_of_cluster().then_some(masters));
+            row.push(rounds.len().to_string());
+            row.extend(columns.iter().map(|(_, summary, read)| {
+                let values = rounds.iter().filter_map(read);
+                let value = match summary {
+                    Summary::Median => median(values),
+                    Summary::Worst => values.reduce(f64::max),
+                    Summary::Total => values.reduce(|sum, value| sum + value),
+                };
+                figure(value, 0)
+            }));
+            table.row(row);
+        }
+        table
+    }
+
+    /// Every round's figures: in a cluster for each series, and otherwise for each system.
+    pub fn json(&self) -> Vec<Value> {
+        if self.is_of_cluster() {
+            return Vec::from_iter(self.rows.iter().map(|(Series { system, scenario, fault, victims, .. }, rounds)| {
+                let masters = scenario.cluster.masters;
+                json!({"server": system.name, "fault": fault, "victims": victims, "masters": masters, "rounds": rounds})
+            }));
+        }
+        Vec::from_iter(self.rows.chunk_by(|(one, _), (other, _)| one.system.name == other.system.name).map(
+            |rows| {
+                let rounds = Vec::from_iter(rows.iter().flat_map(|(_, rounds)| rounds));
+                json!({"suite": rows[0].0.system.name, "rounds": rounds})
+            },
+        ))
+    }
 }

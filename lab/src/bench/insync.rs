@@ -1,20 +1,22 @@
 //! What waiting for the in-sync set costs: two deployments that differ in `target-sync-replicas` alone, loaded in turns.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use redoubt_wire::slots::key_slot;
+use redoubt_wire::slots::{SLOT_COUNT, key_slot};
 use serde::Serialize;
 
 use super::loadgen::{Generator, Request, Workload};
 use super::median;
 use super::speed::aside;
 use super::table::{Table, figure};
-use crate::cluster::{self, Cluster, LIMIT};
-use crate::compare::results::Mode;
-use crate::deployment::{Deployment, Shape};
+use crate::cluster::LIMIT;
+use crate::compare::System;
+use crate::compare::round::Order;
+use crate::compare::scenario::Scenario;
+use crate::compare::stage::Stage;
 use crate::error::{LabError, Result};
 use crate::scratch::Scratch;
-use crate::server::Server;
 
 /// The request of the load. The part in braces keeps all keys on one master of a cluster.
 const REQUEST: &str = "SET {k}:# $";
@@ -22,10 +24,10 @@ const REQUEST: &str = "SET {k}:# $";
 /// The options of `bench insync`.
 #[derive(Debug)]
 pub struct Options {
-    /// The shape of both deployments. In one of them, all replicas are in the in-sync set.
-    pub shape: Shape,
-    /// The mode. A cluster has three shards of that shape, of which one is loaded.
-    pub mode: Mode,
+    /// Both deployments, in one mode. In one of them, all replicas are in the in-sync set. Of a cluster's shards, one is
+    /// loaded.
+    pub scenario: Scenario,
+    pub system: System,
     /// The number of connections, each with one request in flight.
     pub clients: usize,
     /// The number of rounds; each loads both deployments.
@@ -45,49 +47,55 @@ pub struct Sample {
     p99_ms: f64,
 }
 
-enum Servers {
-    Sentinel(Deployment),
-    Cluster(Cluster),
+/// A deployment to load, with the folder that has to outlive it.
+pub(super) struct Loaded {
+    stage: Stage,
+    _scratch: Scratch,
 }
 
-impl Servers {
-    async fn start(options: &Options, target: usize) -> Result<Servers> {
-        let (shape, scratch) = (&options.shape, Scratch::new(options.keep)?);
-        if options.keep {
+impl Loaded {
+    pub async fn start(scenario: Scenario, system: &System, keep: bool) -> Result<Loaded> {
+        let (scratch, mode) = (Scratch::new(keep)?, scenario.modes[0]);
+        if keep {
             eprintln!("files and logs stay in {}", scratch.path().display());
         }
-        let line = format!("target-sync-replicas {target}");
-        if options.mode == Mode::Sentinel {
-            let started =
-                Deployment::start_adapted(shape, scratch, |_, node| node.line(&line), |_, sentinel| sentinel);
-            return started.await.map(Servers::Sentinel);
-        }
-        let shards = cluster::Shape::of(&shape.binaries.node, 3, shape.replicas).line(&line);
-        let shape = cluster::Shape { node_timeout_ms: shape.down_after_ms, ..shards };
-        Cluster::start(&shape, scratch).await.map(Servers::Cluster)
+        let stage = Stage::start(&Order::here(scenario, system.clone(), mode), scratch.path()).await?;
+        Ok(Loaded { stage, _scratch: scratch })
     }
 
-    /// The master of the load's keys, once its in-sync set is full.
-    async fn master(&self) -> Result<&Server> {
-        match self {
-            Servers::Sentinel(deployment) => Ok(&deployment.nodes[deployment.settled(LIMIT).await?]),
-            Servers::Cluster(cluster) => {
-                cluster.protected_within(LIMIT).await?;
-                Ok(&cluster.nodes[cluster.owner(key_slot(REQUEST.as_bytes())).await?])
-            }
+    /// Runs `load` against the master of the keys with the tag `{k}`, once the deployment is whole. Fails if a replica
+    /// has left the master's in-sync set meanwhile.
+    pub async fn measure<T: Send + 'static>(
+        &mut self,
+        load: impl FnOnce(SocketAddr) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        self.stage.whole(LIMIT).await?;
+        let shard = usize::from(key_slot(b"k")) * self.stage.masters.len() / usize::from(SLOT_COUNT);
+        let master = &self.stage.nodes()[self.stage.masters[shard]];
+        let members = async || Ok::<_, LabError>(master.info("replication").await?.remove("insync_replicas"));
+        let (addr, before) = (master.addr(), members().await?);
+        let seen = aside(move || load(addr)).await?;
+        if members().await? < before {
+            return Err(LabError::Other("a replica left the in-sync set under the load, so the figures would flatter it: raise --down-after-ms".into()));
         }
+        Ok(seen)
     }
 }
 
 /// Returns each round's samples, the asynchronous one first.
 pub async fn run(options: &Options) -> Result<Vec<[Sample; 2]>> {
-    let targets = [0, options.shape.replicas];
-    let deployments =
-        futures_util::future::try_join_all(targets.map(|target| Servers::start(options, target))).await?;
+    let (shards, nodes, _) = options.scenario.size(options.scenario.modes[0]);
+    let targets = [0, nodes / shards - 1];
+    let start = |target| {
+        let mut scenario = options.scenario.clone();
+        scenario.node_config.push(format!("target-sync-replicas {target}"));
+        Loaded::start(scenario, &options.system, options.keep)
+    };
+    let mut deployments = futures_util::future::try_join_all(targets.map(start)).await?;
     let mut rounds = vec![[Sample::default(); 2]; options.rounds];
     for (round, samples) in rounds.iter_mut().enumerate() {
         for index in [round % 2, 1 - round % 2] {
-            samples[index] = sample(options, &deployments[index], targets[index]).await?;
+            samples[index] = sample(options, &mut deployments[index], targets[index]).await?;
         }
         eprintln!(
             "round {}: {:.0} writes a second without the set, {:.0} with it",
@@ -99,16 +107,14 @@ pub async fn run(options: &Options) -> Result<Vec<[Sample; 2]>> {
     Ok(rounds)
 }
 
-async fn sample(options: &Options, servers: &Servers, target: usize) -> Result<Sample> {
-    let master = servers.master().await?;
+async fn sample(options: &Options, deployment: &mut Loaded, target: usize) -> Result<Sample> {
     let request = Request { line: REQUEST, value_size: 16 };
     let workload =
         Workload { request, keyspace: 100_000, connections: options.clients, pipeline: 1, most: u64::MAX };
-    let (addr, duration) = (master.addr(), options.duration);
-    let seen = aside(move || Generator::connect(addr, workload, rand::random())?.run(duration)).await?;
-    if target > 0 && master.info("replication").await?.get("insync_replicas") != Some(&target.to_string()) {
-        return Err(LabError::Other("a replica left the in-sync set under the load, so the figures would flatter it: raise --down-after-ms".into()));
-    }
+    let duration = options.duration;
+    let seen = deployment
+        .measure(move |addr| Generator::connect(addr, workload, rand::random())?.run(duration))
+        .await?;
     let [p50_ms, p99_ms] = [0.5, 0.99].map(|share| seen.percentile_us(share) / 1e3);
     Ok(Sample { target_sync_replicas: target, per_second: seen.per_second(), p50_ms, p99_ms })
 }

@@ -70,9 +70,7 @@ impl Observed {
 
     /// The time in microseconds that `share` (0 to 1) of the batches did not exceed.
     pub fn percentile_us(&self, share: f64) -> f64 {
-        let last = self.batch_ns.len().saturating_sub(1);
-        let index = (last as f64 * share).round() as usize;
-        self.batch_ns.get(index).map_or(0.0, |ns| *ns as f64 / 1_000.0)
+        super::percentile(&self.batch_ns, 100.0 * share).map_or(0.0, |ns| ns as f64 / 1_000.0)
     }
 }
 
@@ -137,9 +135,19 @@ pub struct Generator {
 struct Connection {
     stream: Stream,
     batch: Batch,
+    /// A batch that takes turns with `batch`.
+    other: Option<Batch>,
     scanner: ReplyScanner,
     sent_at: Instant,
     awaited: u64,
+}
+
+impl Connection {
+    fn take_turns(&mut self) {
+        if let Some(other) = &mut self.other {
+            std::mem::swap(&mut self.batch, other);
+        }
+    }
 }
 
 impl Generator {
@@ -156,7 +164,14 @@ impl Generator {
                 .map_err(LabError::errno("cannot watch a socket"))?;
             let batch = Batch::new(workload.request, workload.pipeline);
             let scanner = ReplyScanner::default();
-            connections.push(Connection { stream, batch, scanner, sent_at: Instant::now(), awaited: 0 });
+            connections.push(Connection {
+                stream,
+                batch,
+                other: None,
+                scanner,
+                sent_at: Instant::now(),
+                awaited: 0,
+            });
         }
         Ok(Generator {
             addr,
@@ -177,6 +192,16 @@ impl Generator {
         self.is_skewed = true;
     }
 
+    /// Lets each connection send a batch of `request` after each of its own. Half of the connections begin with it.
+    pub fn alternate_with(&mut self, request: Request<'_>) {
+        for (index, connection) in self.connections.iter_mut().enumerate() {
+            connection.other = Some(Batch::new(request, self.workload.pipeline));
+            if index % 2 == 1 {
+                connection.take_turns();
+            }
+        }
+    }
+
     /// Keeps the server busy for `duration`.
     pub fn run(&mut self, duration: Duration) -> Result<Observed> {
         let (Workload { connections, most, .. }, start) = (self.workload, Instant::now());
@@ -195,6 +220,7 @@ impl Generator {
     fn send(&mut self, index: usize) -> Result<()> {
         let connection = &mut self.connections[index];
         let keyspace = self.workload.keyspace;
+        connection.take_turns();
         connection.batch.set_keys(|| match self.is_skewed {
             true => (keyspace as f64).powf(self.random.random()) as u64 - 1,
             false => self.random.random_range(0..keyspace),

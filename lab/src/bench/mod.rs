@@ -3,7 +3,6 @@
 
 pub mod bare_loop;
 pub mod clients;
-pub mod cluster_failover;
 pub mod failover;
 pub mod insync;
 pub mod loadgen;
@@ -20,8 +19,8 @@ pub mod saves;
 pub mod speed;
 pub mod sync;
 pub mod table;
+pub mod throughput;
 pub mod tls;
-pub mod vip;
 pub mod watch;
 
 use std::path::{Path, PathBuf};
@@ -69,9 +68,9 @@ pub fn write_json(path: &Path, results: &impl Serialize) -> Result<()> {
     std::fs::write(path, text + "\n").map_err(LabError::file("write", path))
 }
 
-/// The line that gives a node an in-sync set with this target; none for a target of 0, or for another system's node.
-fn set_line(program: &Path, target: usize) -> Option<String> {
-    (target > 0 && crate::binaries::is_ours(program)).then(|| format!("target-sync-replicas {target}"))
+/// The value that `percent` of sorted values do not exceed, by nearest rank.
+pub fn percentile<T: Copy>(sorted: &[T], percent: f64) -> Option<T> {
+    sorted.get(((sorted.len() as f64 * percent / 100.0).ceil() as usize).checked_sub(1)?).copied()
 }
 
 #[cfg(test)]

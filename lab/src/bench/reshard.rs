@@ -202,8 +202,8 @@ impl Noticed {
                 .map(|write| write.done_us - write.sent_us)
                 .max()
                 .map(ms),
-            p99_ms: percentile(meanwhile.map(Request::latency_ms), 99),
-            longest_ms: percentile(
+            p99_ms: percentile_of(meanwhile.map(Request::latency_ms), 99),
+            longest_ms: percentile_of(
                 requests.filter(|request| request.due_us >= during.start).map(Request::latency_ms),
                 100,
             ),
@@ -211,10 +211,10 @@ impl Noticed {
     }
 }
 
-fn percentile(values: impl Iterator<Item = f64>, percent: usize) -> Option<f64> {
+fn percentile_of(values: impl Iterator<Item = f64>, percent: u8) -> Option<f64> {
     let mut sorted: Vec<f64> = values.collect();
     sorted.sort_by(f64::total_cmp);
-    sorted.get((sorted.len() * percent).div_ceil(100).checked_sub(1)?).copied()
+    super::percentile(&sorted, percent.into())
 }
 
 /// The table of migrations: the median duration in seconds, the worst round's latencies, and the sums of the counts.
@@ -244,7 +244,7 @@ pub fn table(moves: &[Move]) -> Table {
             series.iter().find(|other| other[0].noticed.is_some() == loaded).and_then(|first| seconds(first));
         let noticed = || rounds.iter().filter_map(|round| round.noticed.as_ref());
         let worst =
-            |value: fn(&Noticed) -> Option<f64>| figure(percentile(noticed().filter_map(value), 100), 1);
+            |value: fn(&Noticed) -> Option<f64>| figure(percentile_of(noticed().filter_map(value), 100), 1);
         let sum = |value: fn(&Noticed) -> usize| {
             figure(loaded.then(|| noticed().map(value).sum::<usize>() as f64), 0)
         };
@@ -255,7 +255,7 @@ pub fn table(moves: &[Move]) -> Table {
             rounds.len().to_string(),
             figure(seconds(rounds), 2),
             figure(seconds(rounds).zip(first).map(|(own, first)| own / first), 2),
-            figure(percentile(rounds.iter().filter_map(|round| round.own_pause_ms), 100), 1),
+            figure(percentile_of(rounds.iter().filter_map(|round| round.own_pause_ms), 100), 1),
             worst(|noticed| noticed.pause_ms),
             worst(|noticed| noticed.p99_ms),
             worst(|noticed| noticed.longest_ms),

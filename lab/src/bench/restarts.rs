@@ -133,7 +133,8 @@ fn scenario(options: &Options, kind: Kind, idle: bool) -> Result<Scenario> {
 }
 
 impl Row {
-    fn new(order: &Order, Measured { round, errors, pauses_ms }: Measured) -> Row {
+    fn new(order: &Order, Measured { round, errors, passes, .. }: Measured) -> Row {
+        let pauses_ms = Vec::from_iter(passes.iter().map(|pass| pass.outage_ms));
         // The history records an error reply by its code, and any other error by the client library's message.
         // READONLY is the former master's answer before it closes a connection.
         let is_reply = |text: &str| text.bytes().all(|byte| byte.is_ascii_uppercase()) && text != "READONLY";

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use clap::Args;
 use clap::builder::PossibleValuesParser;
+use clap::{Args, ValueEnum};
 use redoubt_lab::Result;
 use redoubt_lab::bench::clients::libraries::LIBRARIES;
 use redoubt_lab::bench::clients::{self, Options, Setup};
 use redoubt_lab::cluster::Shape;
+use redoubt_lab::fault::Fault;
 
-use super::bench_failover::FaultChoice;
 use super::common::{DeploymentArgs, Mode, RepeatArgs, count, save};
 
 #[derive(Args, Debug)]
@@ -38,8 +38,28 @@ pub struct ClientsArgs {
     deployment: DeploymentArgs,
 }
 
+#[derive(ValueEnum, Debug, Clone, Copy)]
+enum FaultChoice {
+    /// The process dies
+    Sigkill,
+    /// The process hangs
+    Sigstop,
+    /// One after the other
+    Both,
+}
+
+impl FaultChoice {
+    fn faults(self) -> Vec<Fault> {
+        match self {
+            FaultChoice::Sigkill => vec![Fault::Sigkill],
+            FaultChoice::Sigstop => vec![Fault::Sigstop],
+            FaultChoice::Both => vec![Fault::Sigkill, Fault::Sigstop],
+        }
+    }
+}
+
 pub async fn run(args: ClientsArgs) -> Result<()> {
-    let down_after_ms = args.deployment.down_after_ms;
+    let down_after_ms = args.deployment.down_after_ms();
     let setups = match args.mode {
         Some(Mode::Sentinel) => vec![Setup::Sentinel(args.deployment.shape()?)],
         Some(Mode::Cluster) => vec![Setup::Cluster(args.deployment.cluster_shape(3, 1)?)],

@@ -1,18 +1,26 @@
 //! The command line of `redoubt-lab bench failover`.
 
-use std::path::Path;
+use std::path::PathBuf;
 
+use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Args, ValueEnum};
-use redoubt_lab::bench::{Contestant, cluster_failover};
+use redoubt_lab::Result;
+use redoubt_lab::bench::failover::{self, Series};
 use redoubt_lab::binaries::Binaries;
-use redoubt_lab::failover::Fault;
-use redoubt_lab::{Result, bench};
+use redoubt_lab::compare::System;
+use redoubt_lab::fault::{Fault, heed_refusals};
 
-use super::common::{DeploymentArgs, LoadArgs, Mode, RepeatArgs, count, installed_peers, save};
+use super::common::{DeploymentArgs, InitArgs, LoadArgs, Mode, RepeatArgs, count, peer_systems, save};
+
+const OFFERED: [Fault; 4] = [Fault::Sigkill, Fault::Sigstop, Fault::ReplicaSigkill, Fault::ReplicaSigstop];
+/// The faults that run with --init unless others are named.
+pub const WITH_INIT: [Fault; 3] = [Fault::Sigkill, Fault::ReplicaSigkill, Fault::ReplicaSigstop];
 
 #[derive(Args, Debug)]
 #[command(mut_arg("rounds", |rounds| rounds.default_value_if("mode", "cluster", "20").help("Rounds for each fault; 20 by default in cluster mode")))]
 pub struct FailoverArgs {
+    #[command(flatten)]
+    init: InitArgs,
     #[command(flatten)]
     deployment: DeploymentArgs,
     #[command(flatten)]
@@ -20,9 +28,12 @@ pub struct FailoverArgs {
     /// The way of staying up
     #[arg(long, value_enum, default_value_t = Mode::Sentinel)]
     mode: Mode,
-    /// What happens to the master
-    #[arg(long, value_enum, default_value_t = FaultChoice::Both)]
-    fault: FaultChoice,
+    /// Replicas of each master; a spare needs two [default: 2; in a cluster 1]
+    #[arg(long, value_name = "N", value_parser = count(1..=4))]
+    replicas: Option<usize>,
+    /// What happens; separate several by commas [default: both; with --init sigkill, replica-sigkill and replica-sigstop]
+    #[arg(long, value_delimiter = ',', value_parser = fault_names())]
+    fault: Vec<String>,
     /// No fault: a Sentinel is asked to move the master, with SENTINEL FAILOVER ... COORDINATED, or without that
     /// word where it is redis-sentinel. In a cluster, a replica is asked with CLUSTER FAILOVER
     #[arg(long, conflicts_with = "fault")]
@@ -30,96 +41,87 @@ pub struct FailoverArgs {
     /// `sentinel down-on-refused` of our Sentinels, or `cluster-down-on-refused` of our nodes
     #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..))]
     down_on_refused: Option<u64>,
-    /// The replicas in the in-sync set of our nodes; 0 is asynchronous replication
-    #[arg(long, value_name = "N", default_value_t = 0, value_parser = count(0..=2))]
-    target_sync_replicas: usize,
+    /// The replicas in the in-sync set of our nodes; 0 is asynchronous replication [default: 0; with --init, 1]
+    #[arg(long, value_name = "N", value_parser = count(0..=2))]
+    target_sync_replicas: Option<usize>,
     #[command(flatten)]
     repeat: RepeatArgs,
-    /// Measure the installed redis-server and redis-sentinel as well; in cluster mode redis-server and the servers of
+    /// Measure the installed redis-server and redis-sentinel as well; in cluster mode or with --init, redis-server and the servers of
     /// tests/peers
     #[arg(long, visible_alias = "peer-real")]
     peers: bool,
     /// In cluster mode, the peers' rounds for each fault [default: a quarter of --rounds]
     #[arg(long, value_name = "N", requires = "peers", value_parser = count(1..=10_000))]
     peer_rounds: Option<usize>,
+    #[arg(from_global)]
+    tls: bool,
 }
 
-#[derive(ValueEnum, Debug, Clone, Copy)]
-pub enum FaultChoice {
-    /// The process dies
-    Sigkill,
-    /// The process hangs
-    Sigstop,
-    /// One after the other
-    Both,
+fn fault_names() -> PossibleValuesParser {
+    let both = PossibleValue::new("both").help("sigkill, then sigstop");
+    PossibleValuesParser::new(OFFERED.iter().filter_map(Fault::to_possible_value).chain([both]))
 }
 
-impl FaultChoice {
-    pub fn faults(self) -> Vec<Fault> {
-        match self {
-            FaultChoice::Sigkill => vec![Fault::Sigkill],
-            FaultChoice::Sigstop => vec![Fault::Sigstop],
-            FaultChoice::Both => vec![Fault::Sigkill, Fault::Sigstop],
+impl FailoverArgs {
+    fn faults(&self) -> Vec<Fault> {
+        let both = vec![Fault::Sigkill, Fault::Sigstop];
+        let named = |name: &String| Fault::from_str(name, false).map_or(both.clone(), |fault| vec![fault]);
+        match &self.fault[..] {
+            _ if self.coordinated => vec![Fault::Coordinated],
+            [] if self.init.init => WITH_INIT.into(),
+            [] => both,
+            names => names.iter().flat_map(named).collect(),
         }
+    }
+
+    /// Each system, with its number of rounds.
+    fn systems(&self) -> Result<Vec<(System, usize)>> {
+        let rounds = self.repeat.rounds;
+        let mut systems = vec![(self.deployment.system(self.mode)?, rounds)];
+        let (peers, peer_rounds) = match self.mode {
+            _ if !self.peers => return Ok(systems),
+            Mode::Cluster => (peer_systems()?, self.peer_rounds.unwrap_or(rounds.div_ceil(4))),
+            Mode::Sentinel if self.init.init => (peer_systems()?, rounds),
+            Mode::Sentinel => (vec![System::of("peer: redis", Binaries::redis()?)?], rounds),
+        };
+        systems.extend(peers.into_iter().map(|peer| (peer, peer_rounds)));
+        Ok(systems)
     }
 }
 
 pub async fn run(args: FailoverArgs) -> Result<()> {
-    let faults = if args.coordinated { vec![Fault::Coordinated] } else { args.fault.faults() };
-    match args.mode {
-        Mode::Sentinel => under_sentinels(args, faults).await,
-        Mode::Cluster => in_a_cluster(args, faults).await,
+    args.mode.refuses(&[("--peer-rounds", args.mode == Mode::Sentinel && args.peer_rounds.is_some())])?;
+    let mut usual = args.deployment.scenario(args.mode, args.replicas);
+    args.load.apply(&mut usual)?;
+    args.init.apply(&args.deployment, &mut usual)?;
+    if let Some(target) = args.target_sync_replicas {
+        usual = usual.with_target(target);
     }
+    let (faults, mut all) = (args.faults(), Vec::new());
+    for (system, rounds) in args.systems()? {
+        let mut scenario = usual.clone();
+        args.down_on_refused.iter().for_each(|ms| heed_refusals(&mut scenario, &system, *ms));
+        let series =
+            |fault| Series { system: system.clone(), scenario: scenario.clone(), fault, victims: 1, rounds };
+        all.extend(faults.iter().copied().map(series));
+        if args.mode == Mode::Cluster && !args.init.init && faults.contains(&Fault::Sigkill) {
+            let mut two_of_six = Series { victims: 2, rounds: rounds.div_ceil(4), ..series(Fault::Sigkill) };
+            two_of_six.scenario.cluster.masters = 6;
+            all.push(two_of_six);
+        }
+    }
+    measure(all, args.tls, args.deployment.keep, args.repeat.json).await
 }
 
-fn name_of(program: &Path) -> String {
-    program.file_name().map_or("own".into(), |name| name.to_string_lossy().into_owned())
-}
-
-async fn in_a_cluster(args: FailoverArgs, faults: Vec<Fault>) -> Result<()> {
-    let (profile, program) = (args.load.profile()?, args.deployment.cluster_node()?);
-    let mut contestants = vec![(Contestant { name: name_of(&program), program }, args.repeat.rounds)];
-    if args.peers {
-        let rounds = args.peer_rounds.unwrap_or(args.repeat.rounds.div_ceil(4));
-        contestants.extend(installed_peers().into_iter().map(|peer| (peer, rounds)));
-    }
-    let DeploymentArgs { down_after_ms: node_timeout_ms, keep, .. } = args.deployment;
-    let options = cluster_failover::Options {
-        contestants,
-        faults,
-        node_timeout_ms,
-        down_on_refused_ms: args.down_on_refused,
-        target_sync_replicas: args.target_sync_replicas,
-        profile,
-        keep,
-    };
-    let results = cluster_failover::run(&options).await?;
-    println!(
-        "milliseconds, medians over the rounds and worst ones; cluster-node-timeout {node_timeout_ms} ms"
-    );
-    print!("{}", cluster_failover::table(&results));
-    save(args.repeat.json, &results)
-}
-
-async fn under_sentinels(args: FailoverArgs, faults: Vec<Fault>) -> Result<()> {
-    args.mode.refuses(&[("--peer-rounds", args.peer_rounds.is_some())])?;
-    let own = args.deployment.binaries()?;
-    let mut suites = vec![(name_of(&own.node), own)];
-    if args.peers {
-        suites.push(("peer: redis".to_string(), Binaries::redis()?));
-    }
-    let options = bench::failover::Options {
-        suites,
-        faults,
-        rounds: args.repeat.rounds,
-        down_after_ms: args.deployment.down_after_ms,
-        down_on_refused_ms: args.down_on_refused,
-        target_sync_replicas: args.target_sync_replicas,
-        pace: args.load.pace(),
-        keep: args.deployment.keep,
-    };
-    let results = bench::failover::run(&options).await?;
-    println!("milliseconds, medians over the rounds and worst ones; down-after {} ms", options.down_after_ms);
-    print!("{}", bench::failover::table(&results));
-    save(args.repeat.json, &results)
+/// Runs the series, prints their table, and saves their figures.
+pub async fn measure(all: Vec<Series>, tls: bool, keep: bool, json: Option<PathBuf>) -> Result<()> {
+    let timeout = all.first().map(|Series { scenario, .. }| match scenario.modes[0] {
+        Mode::Sentinel => format!("; down-after {} ms", scenario.down_after_ms),
+        Mode::Cluster => format!("; cluster-node-timeout {} ms", scenario.down_after_ms),
+    });
+    let results = failover::run(all, tls, keep).await?;
+    println!("milliseconds, medians over the rounds and worst ones{}", timeout.unwrap_or_default());
+    print!("{}", results.table());
+    save(json, &results.json())?;
+    results.verdict
 }

@@ -6,7 +6,6 @@ use clap::Args;
 use redoubt_lab::Result;
 use redoubt_lab::bench::insync::{self, Options};
 use redoubt_lab::compare::results::Mode;
-use redoubt_lab::deployment::Shape;
 
 use super::common::{DeploymentArgs, RepeatArgs, count, save};
 
@@ -33,8 +32,8 @@ pub struct InsyncArgs {
 
 pub async fn run(args: InsyncArgs) -> Result<()> {
     let options = Options {
-        shape: Shape { replicas: args.replicas, ..args.deployment.shape()? },
-        mode: args.mode,
+        scenario: args.deployment.scenario(args.mode, Some(args.replicas)),
+        system: args.deployment.system(Mode::Sentinel)?,
         clients: args.clients,
         rounds: args.repeat.rounds,
         duration: Duration::from_millis(args.duration_ms),

@@ -6,9 +6,10 @@ use clap::Args;
 use redoubt_lab::binaries::Binaries;
 use redoubt_lab::compare::results::Mode;
 use redoubt_lab::compare::{Runner, Scenarios, System};
+use redoubt_lab::tool::shell_word;
 use redoubt_lab::{LabError, Result};
 
-use super::common::count;
+use super::common::{InitArgs, count};
 
 #[derive(Args, Debug)]
 pub struct CompareArgs {
@@ -21,9 +22,11 @@ pub struct CompareArgs {
     /// Run this mode alone
     #[arg(long, value_enum)]
     mode: Option<Mode>,
-    /// Redoubt's settings to compare; 0 is asynchronous replication [default: the scenario's, usually 0,1]
+    /// Redoubt's settings to compare; 0 is asynchronous replication [default: the scenario's, usually 0,1; with --init, 1]
     #[arg(long, value_name = "N", value_delimiter = ',', value_parser = count(0..=4))]
     target_sync_replicas: Vec<usize>,
+    #[command(flatten)]
+    init: InitArgs,
     /// Check the scenarios and say what the first round would do; start nothing
     #[arg(long)]
     dry_run: bool,
@@ -57,21 +60,17 @@ impl RunArgs {
     pub fn runner(self) -> Result<Runner> {
         let RunArgs { also, netns, tls, seed, jobs, out } = self;
         let mut systems = vec![System::redoubt(Binaries::locate_and_build(None, None)?)?];
-        for system in also {
-            if systems.iter().any(|other| other.name == system.name) {
-                return Err(LabError::Other(format!(
-                    "two systems are named {}: give --also another name",
-                    system.name
-                )));
-            }
-            systems.push(system);
-        }
+        systems.extend(also);
+        demand_distinct_names(&systems)?;
         Ok(Runner { systems, seed, jobs, netns, tls, out })
     }
 }
 
 pub async fn run(args: CompareArgs) -> Result<()> {
     let mut scenarios = Scenarios::load(&args.scenario, args.mode)?;
+    if args.init.init {
+        scenarios.use_init(&args.init.init_option)?;
+    }
     if !args.target_sync_replicas.is_empty() {
         scenarios.set_targets(&distinct(args.target_sync_replicas));
     }
@@ -83,6 +82,17 @@ pub async fn run(args: CompareArgs) -> Result<()> {
         return Ok(());
     }
     scenarios.compare(&args.run.runner()?, args.rounds, &command_line()).await
+}
+
+pub fn demand_distinct_names(systems: &[System]) -> Result<()> {
+    let is_repeated =
+        |(at, system): &(usize, &System)| systems[..*at].iter().any(|other| other.name == system.name);
+    match systems.iter().enumerate().find(is_repeated) {
+        Some((_, system)) => {
+            Err(LabError::Other(format!("two systems are named {}: give --also another name", system.name)))
+        }
+        None => Ok(()),
+    }
 }
 
 /// The values of an option that may be repeated, each once.
@@ -97,11 +107,10 @@ fn command_line() -> String {
     let mut words = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
     let mut line = String::from("redoubt-lab");
     while let Some(word) = words.next() {
-        let plain = word.chars().all(|c| c.is_alphanumeric() || "-_./=".contains(c));
         if word == "--out" {
             words.next();
         } else if !word.starts_with("--out=") {
-            line += &if plain { format!(" {word}") } else { format!(" '{}'", word.replace('\'', r"'\''")) };
+            line += &format!(" {}", shell_word(&word));
         }
     }
     line

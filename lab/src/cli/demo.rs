@@ -1,13 +1,11 @@
 //! The command line of `redoubt-lab demo`.
 
-use std::time::Duration;
-
 use clap::Args;
-use redoubt_lab::failover::{Fault, Plan};
+use redoubt_lab::fault::Fault;
 use redoubt_lab::scratch::Scratch;
-use redoubt_lab::{Result, cluster, demo};
+use redoubt_lab::{Result, demo};
 
-use super::common::{DeploymentArgs, LoadArgs, Mode};
+use super::common::{DeploymentArgs, InitArgs, LoadArgs, Mode, one_of};
 
 #[derive(Args, Debug)]
 pub struct DemoArgs {
@@ -15,35 +13,20 @@ pub struct DemoArgs {
     #[arg(long, value_enum, default_value_t = Mode::Sentinel)]
     mode: Mode,
     #[command(flatten)]
+    init: InitArgs,
+    #[command(flatten)]
     deployment: DeploymentArgs,
     #[command(flatten)]
     load: LoadArgs,
     /// What happens to the master
-    #[arg(long, value_enum, default_value_t = Fault::Sigkill)]
+    #[arg(long, default_value = "sigkill", value_parser = one_of(&[Fault::Sigkill, Fault::Sigstop, Fault::Coordinated]))]
     fault: Fault,
 }
 
 pub async fn run(args: DemoArgs) -> Result<()> {
-    let DemoArgs { mode, deployment, load, fault } = args;
-    let steady = Duration::from_millis(1_500);
-    match mode {
-        Mode::Sentinel => {
-            demo::demo(
-                &deployment.shape()?,
-                Plan { fault, pace: load.pace(), steady },
-                Scratch::new(deployment.keep)?,
-            )
-            .await
-        }
-        Mode::Cluster => {
-            let plan = cluster::failover::Plan {
-                fault,
-                shards: vec![0],
-                profile: load.profile()?,
-                before: steady,
-                after: steady,
-            };
-            cluster::demo::demo(&deployment.cluster_shape(3, 1)?, &plan, Scratch::new(deployment.keep)?).await
-        }
-    }
+    let DemoArgs { mode, init, deployment, load, fault } = args;
+    let mut scenario = deployment.scenario(mode, None);
+    load.apply(&mut scenario)?;
+    init.apply(&deployment, &mut scenario)?;
+    demo::demo(scenario, deployment.system(mode)?, fault, Scratch::new(deployment.keep)?).await
 }

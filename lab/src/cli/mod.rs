@@ -12,6 +12,7 @@ pub mod bench_restarts;
 pub mod bench_saves;
 pub mod bench_speed;
 pub mod bench_sync;
+pub mod bench_throughput;
 pub mod bench_tls;
 pub mod bench_vip;
 pub mod bench_watch;

@@ -1,11 +1,10 @@
 //! The command lines of `redoubt-lab up`, `status` and `down`.
 
 use clap::Args;
-use redoubt_lab::deployment::Shape;
 use redoubt_lab::scratch::Scratch;
-use redoubt_lab::{Result, cluster, demo};
+use redoubt_lab::{LabError, Result, up};
 
-use super::common::{DeploymentArgs, Mode, count};
+use super::common::{DeploymentArgs, InitArgs, Mode, count};
 
 #[derive(Args, Debug)]
 pub struct UpArgs {
@@ -18,12 +17,14 @@ pub struct UpArgs {
     /// Replicas of each master [default: 2; in a cluster 1]
     #[arg(long, value_name = "N", value_parser = count(0..=100))]
     replicas: Option<usize>,
-    /// Sentinels; a majority of them is the quorum [default: 3]
+    /// Sentinels; a majority of them is the quorum [default: 3; with --init, one for each node]
     #[arg(long, value_name = "N", value_parser = count(1..=100))]
     sentinels: Option<usize>,
     /// A line for every node's configuration, e.g. 'target-sync-replicas 1'; repeat it
     #[arg(long, value_name = "DIRECTIVE")]
     node_config: Vec<String>,
+    #[command(flatten)]
+    init: InitArgs,
     #[command(flatten)]
     deployment: DeploymentArgs,
 }
@@ -47,23 +48,20 @@ pub struct DownArgs {
 }
 
 pub async fn run(args: UpArgs) -> Result<()> {
-    let UpArgs { mode, deployment, masters, replicas, sentinels, node_config } = args;
+    let UpArgs { mode, init, deployment, masters, replicas, sentinels, node_config } = args;
     match mode {
-        Mode::Sentinel => {
-            mode.refuses(&[("--masters", masters.is_some())])?;
-            let usual = deployment.shape()?;
-            let shape = Shape {
-                replicas: replicas.unwrap_or(usual.replicas),
-                sentinels: sentinels.unwrap_or(usual.sentinels),
-                ..usual
-            };
-            demo::up(&shape, &node_config, Scratch::new(deployment.keep)?).await
-        }
-        Mode::Cluster => {
-            mode.refuses(&[("--sentinels", sentinels.is_some())])?;
-            let mut shape = deployment.cluster_shape(masters.unwrap_or(3), replicas.unwrap_or(1))?;
-            shape.lines.extend(node_config);
-            cluster::demo::up(&shape, Scratch::new(deployment.keep)?).await
-        }
+        Mode::Sentinel => mode.refuses(&[("--masters", masters.is_some())])?,
+        Mode::Cluster => mode.refuses(&[("--sentinels", sentinels.is_some())])?,
     }
+    let mut scenario = deployment.scenario(mode, replicas);
+    scenario.node_config = node_config;
+    scenario.cluster.masters = masters.unwrap_or(scenario.cluster.masters);
+    scenario.sentinel.sentinels = sentinels.unwrap_or(scenario.sentinel.sentinels);
+    init.apply(&deployment, &mut scenario)?;
+    if sentinels.is_some_and(|sentinels| sentinels != scenario.sentinel.sentinels) {
+        return Err(LabError::Other(
+            "`init` gives each node a Sentinel: leave out --sentinels, and choose --replicas".into(),
+        ));
+    }
+    up::up(scenario, deployment.system(mode)?, Scratch::new(deployment.keep)?).await
 }

@@ -1,12 +1,11 @@
 //! One round on a cluster: load, a fault of some masters, their replicas' takeover, their return, the check.
 //!
-//! The demo, the benchmark and the end-to-end tests all run this round.
+//! It serves the tests that have set up a cluster of their own. Figures for people come from the rounds of
+//! [`compare`](crate::compare).
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use serde::Serialize;
 
 use super::{Cluster, slots_of};
 use crate::error::{LabError, Result};
@@ -30,21 +29,15 @@ pub struct Plan {
 }
 
 /// The measurements of one round.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone)]
 pub struct Figures {
     /// The time from the last write acknowledged by an old master to the first by its successor; the longest among the
     /// shards.
     pub outage_ms: f64,
-    /// The configured part of the outage: `cluster-node-timeout`, or `cluster-down-on-refused` for a killed process.
-    pub detection_ms: u64,
-    /// The part of the outage beyond the detection time.
-    pub beyond_ms: f64,
     /// Writes acknowledged in the whole round.
     pub acknowledged: usize,
     /// Acknowledged writes that are missing in the end.
     pub lost: usize,
-    /// The file with all requests, if the nodes' directory is kept.
-    pub history: Option<PathBuf>,
 }
 
 /// Runs one round on a cluster whose shards still have their initial slots. `say` is called for each step.
@@ -86,6 +79,7 @@ pub async fn round(
                 .ask(&["CLUSTER", "FAILOVER"])
                 .await
                 .map(|()| "hands over (CLUSTER FAILOVER)"),
+            other => Err(other.is_not_offered()),
         }?;
         let (first, last) = slots_of(shard, shards).into_inner();
         say(format!("{}, the master of slots {first}-{last}, {what}", cluster.nodes[master].name()));
@@ -112,14 +106,6 @@ pub async fn round(
     }
     let outage_ms = firsts.iter().map(|first| traffic.outage_before(first)).fold(0.0, f64::max);
     let history = traffic.finish(cluster).await?;
-    let detection_ms = cluster.shape.detection_ms(plan.fault);
     let findings = check(&history);
-    Ok(Figures {
-        outage_ms,
-        detection_ms,
-        beyond_ms: outage_ms - detection_ms as f64,
-        acknowledged: findings.acknowledged,
-        lost: findings.count(Anomaly::Lost),
-        history: history.keep_in(cluster.scratch())?,
-    })
+    Ok(Figures { outage_ms, acknowledged: findings.acknowledged, lost: findings.count(Anomaly::Lost) })
 }

@@ -2,7 +2,6 @@
 //!
 //! The lab forms it with the plain CLUSTER commands, which all programs share, so it depends on no admin tool.
 
-pub mod demo;
 pub mod failover;
 pub mod reshard;
 pub mod topology;
@@ -18,7 +17,6 @@ use crate::binaries::is_ours;
 use crate::client::{self, Role};
 use crate::deployment::set_is_full;
 use crate::error::{LabError, Result};
-use crate::failover::Fault;
 use crate::scratch::Scratch;
 use crate::server::{Server, ServerSpec};
 use crate::wait;
@@ -56,17 +54,6 @@ impl Shape {
     pub fn line(mut self, line: &str) -> Shape {
         self.lines.push(line.into());
         self
-    }
-
-    /// The configured detection time for this fault.
-    pub fn detection_ms(&self, fault: Fault) -> u64 {
-        let refused =
-            self.down_on_refused_ms.filter(|_| self.shards.iter().flatten().all(|program| is_ours(program)));
-        match fault {
-            Fault::Coordinated => 0,
-            Fault::Sigkill => refused.map_or(self.node_timeout_ms, |ms| ms.min(self.node_timeout_ms)),
-            Fault::Sigstop => self.node_timeout_ms,
-        }
     }
 
     /// Each node's shard and its index within that shard, in the order of [`Cluster::nodes`].
@@ -130,6 +117,11 @@ impl Cluster {
         }
         cluster.settled().await?;
         Ok(cluster)
+    }
+
+    /// A cluster of nodes that were started and joined elsewhere.
+    pub(crate) fn of(nodes: Vec<Server>, shape: Shape, scratch: Scratch) -> Cluster {
+        Cluster { started: nodes.len(), nodes, shape, scratch }
     }
 
     /// Starts the nodes, but assigns no slots and does not join them.

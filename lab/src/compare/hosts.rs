@@ -1,71 +1,88 @@
 //! The hosts of a round: their network, names, disks and clocks.
 //!
-//! Host n has node n and Sentinel n, as far as there are any. On the loopback a host is no more than that. Disks and
-//! names are mounts in the round's own mount namespace, so the machine never sees them.
+//! On the loopback a host is little more than a number. Disks and names are mounts in the round's own mount namespace, so
+//! the machine never sees them. With the files of `init`, a host's disk holds its `/etc` and `/var`, and its `/run` is a
+//! folder beside that. In the lab's own deployment the disk holds only the data of the host's node.
 
 use std::fs::File;
-use std::io::{ErrorKind, Read, Write};
-use std::net::SocketAddr;
+use std::io::Write;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use nix::sys::statvfs::statvfs;
-
+use super::disks::{DISK_BYTES, Health, SYNCED, health_of};
 use super::round::Order;
 use super::schedule::Action;
 use crate::error::{LabError, Result};
 use crate::netns::{Host, Net};
-use crate::server::{Location, Server};
+use crate::server::Location;
 use crate::tool::output_of;
 
-/// The round's folder as its programs see it: short and without blanks, as a Unix socket and LD_PRELOAD need it.
+/// The round's folder, as a program that works in one of its subfolders sees it: short and without blanks, as a Unix
+/// socket and LD_PRELOAD need it.
 pub(super) const ROUND: &str = "/proc/self/cwd/..";
-/// The subfolder for a node's data, if the node has a disk of its own.
+/// The subfolder for a node's data in the lab's own deployment, if the node has a disk of its own.
 pub(super) const DISK: &str = "disk";
-const DISK_BYTES: u64 = 1 << 30;
-/// To fill a disk, the lab shrinks it until this many bytes are free, and then writes them.
-const FILLER_BYTES: u64 = 1 << 20;
 
 pub(super) struct Hosts {
-    /// The number of hosts with servers. A network has one more host, for the clients that are cut off.
+    /// The number of hosts with servers. A network has two more: one for the clients that are cut off, and one that
+    /// watches a virtual address from the other side.
     pub count: usize,
     pub net: Option<Net>,
+    /// The round's folder.
+    pub folder: PathBuf,
     pub have_disks: bool,
+    are_from_init: bool,
     have_names: bool,
     have_clocks: bool,
+    have_watched_disks: bool,
+    have_log_pipes: bool,
 }
 
 impl Hosts {
-    /// Sets up the hosts. Must be called in the round's folder.
-    pub fn new(order: &Order) -> Result<Hosts> {
+    pub fn new(order: &Order, folder: &Path) -> Result<Hosts> {
         let scenario = &order.scenario;
-        let (_, nodes, sentinels) = scenario.size(order.mode);
-        let count = nodes.max(sentinels);
+        let count = scenario.host_count(order.mode);
         let hosts = Hosts {
             count,
             // Creating the network fails outside of the round's namespaces, before anything is mounted.
-            net: order.has_hosts().then(|| Net::new(count + 1)).transpose()?,
-            have_disks: scenario.memory_disks || scenario.has(Action::DiskFull),
+            net: order.has_hosts().then(|| Net::new(count + 2)).transpose()?,
+            folder: folder.into(),
+            have_disks: scenario.memory_disks || scenario.has_any(&Action::ON_DISKS),
+            are_from_init: scenario.init,
             have_names: scenario.host_names,
             have_clocks: scenario.has(Action::ClockJump),
+            have_watched_disks: scenario.has_any(&Action::ON_SYSTEM_CALLS),
+            have_log_pipes: scenario.has(Action::BlockLog),
         };
         hosts.net.iter().try_for_each(Net::join)?;
         if hosts.have_names {
             hosts.write_names()?;
             mount("--bind hosts", Path::new("/etc/hosts"))?;
         }
-        for disk in (0..nodes).filter(|_| hosts.have_disks).map(disk_of) {
-            std::fs::create_dir_all(&disk).map_err(LabError::file("create", &disk))?;
-            mount(&format!("-t tmpfs -o size={DISK_BYTES} tmpfs"), &disk)?;
+        let (_, nodes, _) = scenario.size(order.mode);
+        for host in (0..count.min(nodes)).filter(|_| hosts.have_disks) {
+            make_folder(&hosts.disk_of(host))?;
+            mount(&format!("-t tmpfs -o size={DISK_BYTES} tmpfs"), &hosts.disk_of(host))?;
+            hosts.set_health(host, Health::Well)?;
         }
         if hosts.have_clocks {
-            output_of(
-                Command::new("cc").args("-shared -fPIC -o clock.so -x c -".split(' ')),
-                include_str!("clock.c"),
-            )?;
-            (0..count).try_for_each(|host| set_clock(host, 0))?;
+            hosts.compile("clock.so", include_str!("clock.c"))?;
+            (0..count).try_for_each(|host| hosts.set_clock(host, 0))?;
+        }
+        if hosts.have_watched_disks {
+            hosts.compile("disk.so", include_str!("disk.c"))?;
+        }
+        if scenario.has(Action::Blackout) {
+            make_folder(&folder.join(SYNCED))?;
         }
         Ok(hosts)
+    }
+
+    fn compile(&self, library: &str, source: &str) -> Result<()> {
+        let mut cc = Command::new("cc");
+        cc.current_dir(&self.folder).args(["-shared", "-fPIC", "-o", library, "-x", "c", "-"]);
+        output_of(&mut cc, source).map(drop)
     }
 
     pub fn net(&self) -> Result<&Net> {
@@ -77,24 +94,50 @@ impl Hosts {
         self.net.as_ref().map(|net| net.host(self.count))
     }
 
+    /// A host's own address: in the network, or else on the loopback.
+    pub fn address(&self, host: usize) -> IpAddr {
+        let on_loopback = Ipv4Addr::from_bits(Ipv4Addr::new(127, 0, 0, 11).to_bits() + host as u32);
+        self.net.as_ref().map_or(on_loopback, |net| net.host(host).address).into()
+    }
+
     /// The location of a program on a host, at `port`. On the loopback the program takes a free port instead.
     pub fn place(&self, host: usize, port: u16) -> Location {
+        self.place_below(ROUND, host, port)
+    }
+
+    /// Like `place`, for a program that sees the round's folder as `round`.
+    pub fn place_below(&self, round: &str, host: usize, port: u16) -> Location {
         // Force UTC: events are read from the logs, which do not name their time zone.
-        let mut prefix = vec![
-            "TZ=UTC0".into(),
-            format!("REDOUBT_VIP_CONFIG={ROUND}/{}/vip-hook.yaml", agent_dir(host).display()),
-        ];
+        let mut prefix =
+            vec!["TZ=UTC0".into(), format!("REDOUBT_VIP_CONFIG={round}/{}/vip-hook.yaml", agent_dir(host))];
+        let mut libraries = Vec::new();
         if self.have_clocks {
-            prefix.push(format!("LD_PRELOAD={ROUND}/clock.so"));
-            prefix.push(format!("REDOUBT_LAB_CLOCK={ROUND}/{}", clock_of(host).display()));
+            libraries.push(format!("{round}/clock.so"));
+            prefix.push(format!("REDOUBT_LAB_CLOCK={round}/{}", clock_of(host)));
         }
+        if self.have_watched_disks {
+            libraries.push(format!("{round}/disk.so"));
+            prefix.push(format!("REDOUBT_LAB_DISK={round}/{}", health_of(host)));
+            prefix.push(format!("REDOUBT_LAB_SYNCED={round}/{SYNCED}"));
+        }
+        prefix.extend((!libraries.is_empty()).then(|| format!("LD_PRELOAD={}", libraries.join(":"))));
         let own = self.net.as_ref().map(|net| net.host(host));
         prefix.extend(own.into_iter().flat_map(Host::prefix));
         Location {
             addr: own.map(|own| SocketAddr::from((own.address, port))),
             host_name: self.have_names.then(|| name_of(host)),
             prefix,
+            pipes_log: self.have_log_pipes,
         }
+    }
+
+    pub fn disk_of(&self, host: usize) -> PathBuf {
+        self.folder.join(if self.are_from_init { name_of(host) } else { format!("node-{}/{DISK}", host + 1) })
+    }
+
+    /// The folder that stands for a host's `/run`.
+    pub fn run_of(&self, host: usize) -> PathBuf {
+        self.folder.join(run_dir(host))
     }
 
     /// Gives hosts new addresses; their names follow.
@@ -107,76 +150,42 @@ impl Hosts {
         let hosts = self.net()?.hosts().iter().enumerate();
         let lines: String =
             hosts.map(|(number, host)| format!("{} {}\n", host.address, name_of(number))).collect();
-        let path = Path::new("hosts");
-        std::fs::write(path, lines + "127.0.0.1 localhost\n").map_err(LabError::file("write", path))
+        let path = self.folder.join("hosts");
+        std::fs::write(&path, lines + "127.0.0.1 localhost\n").map_err(LabError::file("write", &path))
+    }
+
+    /// Sets a host's wall clock `ahead_ms` ahead of the machine's.
+    pub fn set_clock(&self, host: usize, ahead_ms: i64) -> Result<()> {
+        overwrite(&self.folder.join(clock_of(host)), &ahead_ms.to_ne_bytes())
     }
 }
 
-/// Sets a host's wall clock `ahead_ms` ahead of the machine's.
-pub(super) fn set_clock(host: usize, ahead_ms: i64) -> Result<()> {
-    let path = clock_of(host);
-    // The servers have the clock file mapped, so it must never be truncated.
-    let file = File::options().create(true).truncate(false).write(true).open(&path);
-    file.and_then(|mut file| file.write_all(&ahead_ms.to_ne_bytes())).map_err(LabError::file("write", &path))
+/// Writes a file without truncating it, since the servers may have it mapped.
+pub(super) fn overwrite(path: &Path, bytes: &[u8]) -> Result<()> {
+    let file = File::options().create(true).truncate(false).write(true).open(path);
+    file.and_then(|mut file| file.write_all(bytes)).map_err(LabError::file("write", path))
 }
 
-/// Removes all that a node has written. Its configuration and its log are not on its volume.
-pub(super) fn empty_volume(node: &Server) -> Result<()> {
-    let disk = node.dir().join(DISK);
-    let volume = if disk.is_dir() { &disk } else { node.dir() };
-    for entry in volume.read_dir().map_err(LabError::file("list", volume))? {
-        let path = entry.map_err(LabError::file("list", volume))?.path();
-        if !path.ends_with("log") && !path.ends_with("server.conf") {
-            let removed =
-                if path.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) };
-            removed.map_err(LabError::file("remove", &path))?;
-        }
-    }
-    Ok(())
+pub(super) fn make_folder(path: &Path) -> Result<()> {
+    std::fs::create_dir_all(path).map_err(LabError::file("create", path))
 }
 
-/// Fills a node's disk.
-pub(super) fn fill_disk(node: usize) -> Result<()> {
-    let disk = disk_of(node);
-    let usage = statvfs(&disk).map_err(LabError::errno(format!("cannot measure {}", disk.display())))?;
-    resize(&disk, (usage.blocks() - usage.blocks_free()) * usage.fragment_size() + FILLER_BYTES)?;
-    let filler = File::create(disk.join("filler"));
-    match filler
-        .and_then(|mut file| std::io::copy(&mut std::io::repeat(0).take(64 * FILLER_BYTES), &mut file))
-    {
-        Err(error) if error.kind() == ErrorKind::StorageFull => Ok(()),
-        Err(error) => Err(LabError::file("fill", &disk)(error)),
-        Ok(_) => Err(LabError::Other(format!("{} does not get full", disk.display()))),
-    }
-}
-
-/// Frees the space on a node's disk again.
-pub(super) fn free_disk(node: usize) -> Result<()> {
-    resize(&disk_of(node), DISK_BYTES)
-}
-
-fn resize(disk: &Path, bytes: u64) -> Result<()> {
-    // Ignore the mount options that the kernel lists: they hold the owner's id outside the namespace, which is invalid
-    // inside.
-    mount(&format!("--options-mode ignore -o remount,size={bytes}"), disk)
-}
-
-fn mount(options: &str, place: &Path) -> Result<()> {
+pub(super) fn mount(options: &str, place: &Path) -> Result<()> {
     output_of(Command::new("mount").arg("--no-mtab").args(options.split(' ')).arg(place), "").map(drop)
 }
 
-pub(super) fn agent_dir(host: usize) -> PathBuf {
-    format!("agent-{}", host + 1).into()
+pub(super) fn agent_dir(host: usize) -> String {
+    format!("agent-{}", host + 1)
 }
 
-fn clock_of(host: usize) -> PathBuf {
-    format!("clock-{}", host + 1).into()
+pub(super) fn run_dir(host: usize) -> String {
+    format!("run-{}", host + 1)
 }
 
-fn disk_of(node: usize) -> PathBuf {
-    format!("node-{}/{DISK}", node + 1).into()
-}
-
-fn name_of(host: usize) -> String {
+pub(super) fn name_of(host: usize) -> String {
     format!("host-{}", host + 1)
+}
+
+fn clock_of(host: usize) -> String {
+    format!("clock-{}", host + 1)
 }

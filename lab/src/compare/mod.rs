@@ -1,23 +1,31 @@
 //! Sentinel mode against Cluster mode, with an in-sync set and without, on the same faults and the same load.
 //!
 //! A `scenario` says what to do. The `runner` starts a process for each [`round`]. A round puts a `stage` on its `hosts`,
-//! measures its `cost`, does the `faults` of a `schedule` under load, and reads the `events`. All ends in [`results`].
+//! with the lab's own files or those of `init`. It measures its `cost`, does the `faults` of a `schedule` under load, and reads the `events`. All ends in [`results`].
 
+mod aim;
+mod checks;
 mod cost;
+mod disks;
 mod events;
-mod faults;
+pub(crate) mod faults;
 mod hosts;
+pub(crate) mod init;
+mod network;
+pub mod passes;
+mod processes;
 mod reshard;
 pub mod results;
 pub mod round;
 pub(crate) mod runner;
-pub(crate) mod scenario;
-pub(crate) mod schedule;
+pub mod scenario;
+pub mod schedule;
 mod spelling;
-mod stage;
+pub(crate) mod stage;
 mod system;
 #[cfg(test)]
 mod tests;
+mod virtual_address;
 
 use std::path::PathBuf;
 use std::time::SystemTime;
@@ -78,6 +86,15 @@ impl Scenarios {
             ));
         }
         Ok(Scenarios(all))
+    }
+
+    /// Has all scenarios run on the deployment that `redoubtctl init` writes with these further options.
+    pub fn use_init(&mut self, options: &[String]) -> Result<()> {
+        for (scenario, text) in &mut self.0 {
+            scenario.use_init(options).map_err(|error| LabError::Other(format!("{}: {error}", text.name)))?;
+            text.directives = scenario.directives();
+        }
+        Ok(())
     }
 
     /// Replaces the values of `target-sync-replicas` that the scenarios list.

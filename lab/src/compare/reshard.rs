@@ -1,8 +1,10 @@
 //! The fault `reshard`: an atomic migration that the lab starts and does not wait for, so that other faults can hit it.
 
+use std::collections::BTreeSet;
+
 use super::stage::{ASK_LIMIT, Stage};
 use crate::client;
-use crate::cluster::{Topology, slots_of};
+use crate::cluster::Topology;
 use crate::error::{LabError, Result};
 use crate::server::Server;
 
@@ -10,11 +12,11 @@ use crate::server::Server;
 const MOST_SLOTS: usize = 2048;
 
 impl Stage {
-    /// Starts to move slots between the first two masters in reach, counted from the shard of `host`. Returns their
+    /// Starts to move slots between the first two masters in reach, counted from the shard of `seat`. Returns their
     /// names, or why nothing was started.
-    pub async fn reshard(&self, host: usize, cut_off: &[usize]) -> Result<Vec<String>> {
+    pub async fn reshard(&self, seat: usize, cut_off: &[usize]) -> Result<Vec<String>> {
         let shards = self.masters.len();
-        let masters = (host..host + shards).map(|node| self.masters[node % shards]);
+        let masters = (seat..seat + shards).map(|node| self.masters[node % shards]);
         let mut in_reach = masters.filter(|node| !cut_off.contains(node) && self.nodes()[*node].is_up());
         let (Some(from), Some(to)) = (in_reach.next(), in_reach.next()) else {
             return Err(LabError::Other("there are no two masters in reach".into()));
@@ -44,17 +46,20 @@ impl Stage {
         Ok(vec![source.name().into(), target.name().into()])
     }
 
-    /// How many slots are no longer with the shard that had them at the start.
-    pub async fn slots_moved(&self) -> usize {
-        let mut moved = 0;
-        for (shard, master) in self.masters.iter().map(|master| &self.nodes()[*master]).enumerate() {
+    /// The slots that each shard's master claims.
+    pub async fn slots(&self) -> Vec<BTreeSet<u16>> {
+        let mut all = Vec::new();
+        for master in self.masters.iter().map(|master| &self.nodes()[*master]) {
             let view = ask(master, &["CLUSTER", "NODES"]).await.and_then(|text| Topology::parse(&text));
-            let owned =
-                view.iter().filter_map(|view| view.at(master.addr())).flat_map(|own| own.slots.clone());
-            moved +=
-                owned.flatten().filter(|slot| !slots_of(shard, self.masters.len()).contains(slot)).count();
+            let own = view.iter().filter_map(|view| view.at(master.addr()));
+            all.push(own.flat_map(|own| own.slots.clone()).flatten().collect());
         }
-        moved
+        all
+    }
+
+    /// How many slots are no longer with the shard that had them `before`.
+    pub async fn slots_moved(&self, before: &[BTreeSet<u16>]) -> usize {
+        self.slots().await.iter().zip(before).map(|(now, before)| now.difference(before).count()).sum()
     }
 }
 

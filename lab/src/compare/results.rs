@@ -5,6 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::error::{LabError, Result};
 pub use crate::history::{Op, Outcome};
 
 /// The results of one scenario on all systems and modes.
@@ -78,6 +79,15 @@ impl Mode {
         match self {
             Mode::Sentinel => "sentinel",
             Mode::Cluster => "cluster",
+        }
+    }
+
+    /// Fails if one of the other mode's options was given.
+    pub fn refuses(self, options: &[(&str, bool)]) -> Result<()> {
+        let other = if self == Mode::Sentinel { Mode::Cluster } else { Mode::Sentinel };
+        match options.iter().find(|(_, given)| *given) {
+            Some((option, _)) => Err(LabError::Other(format!("{option} needs --mode {}", other.name()))),
+            None => Ok(()),
         }
     }
 }

@@ -11,11 +11,13 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::events::{Logs, phases};
-use super::faults::{Done, Injector};
-use super::results::{ClientFigures, Counts, FaultRegion, Mode, Outage, Point, Round};
+use super::faults::{Done, Injector, Step};
+use super::passes::{Pass, Records};
+use super::results::{ClientFigures, Counts, Mode, Outage, Point, Round};
 use super::scenario::{Clients, Scenario, spelled};
 use super::schedule::Action;
 use super::stage::Stage;
+use super::virtual_address::Watch;
 use super::{System, cost};
 use crate::binaries::find_in_path;
 use crate::error::{LabError, Result};
@@ -24,6 +26,7 @@ use crate::history::{
 };
 use crate::scratch::Scratch;
 use crate::tls::Tls;
+use crate::traffic::Traffic;
 
 /// The hidden subcommand that runs a round.
 pub const VERB: &str = "run-round";
@@ -48,17 +51,23 @@ pub(crate) struct Measured {
     pub round: Round,
     /// How many requests ended with each error.
     pub errors: BTreeMap<String, usize>,
-    /// For each fault, the longest wait for an acknowledgement from its start to the start of the next.
-    pub pauses_ms: Vec<f64>,
+    pub passes: Vec<Pass>,
+    pub down_on_refused_ms: Option<u64>,
 }
 
 impl Order {
+    /// A round that this process runs itself, on the loopback.
+    pub fn here(scenario: Scenario, system: System, mode: Mode) -> Order {
+        let seed = rand::random::<u32>().into();
+        Order { scenario, system, mode, seed, netns: false, tls: false, folder: String::new() }
+    }
+
     pub fn has_hosts(&self) -> bool {
         self.netns || self.scenario.needs_hosts()
     }
 
     /// The group of each client.
-    fn groups(&self) -> Vec<Clients> {
+    pub fn groups(&self) -> Vec<Clients> {
         self.scenario.clients(self.mode).iter().flat_map(|clients| vec![*clients; clients.count]).collect()
     }
 }
@@ -75,22 +84,45 @@ pub async fn run() -> Result<()> {
 }
 
 async fn measure(order: &Order, folder: &Path) -> Result<Measured> {
-    let (scenario, mut round) = (&order.scenario, Round { seed: order.seed, ..Round::default() });
+    let scenario = &order.scenario;
     println!("starting {}", scenario.deployment(order.mode));
     let mut stage = Stage::start(order, folder).await?;
-    let mut logs = Logs::of(&stage).await;
+    let mut cost = None;
     if scenario.idle_ms > 0 && find_in_path("ss").is_some() {
         println!("measuring the cost at idle");
-        round.cost = Some(cost::measure(&stage, Duration::from_millis(scenario.idle_ms)).await?);
+        cost = Some(cost::measure(&stage, Duration::from_millis(scenario.idle_ms)).await?);
     }
     println!("load");
     let traffic = stage.start_load(order)?;
-    let Done { regions, mut troubles, late_us, resumed_us } =
-        Injector::new(order, &mut stage, &traffic, &mut logs).run().await?;
+    let (mut measured, history) = conduct(order, &mut stage, &traffic, &|step| println!("{step}")).await?;
+    history.keep_in(&Scratch::at(folder))?;
+    measured.round.cost = cost;
+    Ok(measured)
+}
 
-    println!("waiting until the deployment is whole");
+/// Takes a deployment under load through the scenario's faults, waits until it has recovered, and ends the load.
+pub(crate) async fn conduct(
+    order: &Order,
+    stage: &mut Stage,
+    traffic: &Traffic,
+    say: &dyn Fn(Step<'_>),
+) -> Result<(Measured, History)> {
+    let (scenario, mut round) = (&order.scenario, Round { seed: order.seed, ..Round::default() });
+    let (mut logs, start) = (Logs::of(stage).await, Instant::now() - Duration::from_micros(traffic.now_us()));
+    let down_on_refused_ms = stage.down_on_refused_ms().await;
+    let slots = if scenario.has(Action::Reshard) { Some(stage.slots().await) } else { None };
+    let watch = scenario.has_virtual_address(order.mode).then(|| Watch::start(&stage.hosts)).transpose()?;
+    let Done { regions, passes, mut troubles, late_us, resumed_us } =
+        Injector::new(order, stage, traffic, &mut logs, say).run().await?;
+
+    say(Step::Note("waiting until the deployment is whole"));
     let (healed, limit, groups) =
         (Instant::now(), Duration::from_millis(scenario.recovery_ms), order.groups());
+    if scenario.faults.iter().any(|fault| fault.until_served) {
+        // Such a pass has no time of its own for the return of its victims, so the load goes on meanwhile. A deployment
+        // that does not recover is reported below.
+        let _ = stage.whole(limit).await;
+    }
     let flows = traffic.flows_within(limit, |client| !groups[client].cut_off).await;
     round.duration_ms = ms(traffic.now_us());
     let mut history = traffic.stop().await?;
@@ -103,33 +135,41 @@ async fn measure(order: &Order, folder: &Path) -> Result<Measured> {
     }
     let read = traffic.read_finals(&mut history, &stage.master_addrs()).await;
     round.unchecked = read.is_err();
-    if scenario.has(Action::Reshard) {
-        round.slots_moved = stage.slots_moved().await;
+    if let Some(before) = slots {
+        round.slots_moved = stage.slots_moved(&before).await;
     }
     troubles.extend([flows, whole, read].into_iter().filter_map(|outcome| Some(outcome.err()?.to_string())));
-    troubles.iter().for_each(|trouble| println!("not recovered: {trouble}"));
+    troubles.iter().for_each(|trouble| say(Step::Note(&format!("not recovered: {trouble}"))));
     history.requests.sort_by_key(|request| request.due_us);
-    history.keep_in(&Scratch::at(folder))?;
 
     let delays = history.requests.iter().map(|request| request.sent_us.saturating_sub(request.due_us));
     round.lab_late_ms = ms(delays.fold(late_us, u64::max));
     round.not_recovered = troubles.into_iter().next();
-    (round.faults, round.events) = (regions, logs.events(&stage, &traffic));
-    Ok(reckon(round, &history, &resumed_us, &groups, &stage))
-}
-
-/// Fills in the figures that are computed from the history.
-fn reckon(
-    mut round: Round,
-    history: &History,
-    resumed_us: &[u64],
-    groups: &[Clients],
-    stage: &Stage,
-) -> Measured {
+    (round.faults, round.events) = (regions, logs.events(stage, traffic));
     // Leave out the clients that are cut off: a master behind a partition may acknowledge their writes, which ends no
     // outage for the other clients.
     let waits =
-        waits_of(history.requests.iter().filter(|request| !groups[request.client].cut_off), resumed_us);
+        waits_of(history.requests.iter().filter(|request| !groups[request.client].cut_off), &resumed_us);
+    round.clients = by_kind(&history, &resumed_us, &groups);
+    let errors = add_figures(&mut round, &history, &waits, stage);
+    let records = Records {
+        round: &round,
+        history: &history,
+        waits: &waits,
+        sentinels: stage.sentinels().iter().map(|sentinel| sentinel.name()).collect(),
+        last_master: stage.masters[0],
+        watch: watch.as_ref().map(|watch| (watch, start)),
+    };
+    Ok((Measured { passes: records.passes(&passes), round, errors, down_on_refused_ms }, history))
+}
+
+/// Fills in the figures that are computed from the history. Returns how many requests ended with each error.
+fn add_figures(
+    round: &mut Round,
+    history: &History,
+    waits: &[Gap],
+    stage: &Stage,
+) -> BTreeMap<String, usize> {
     round.ranges = stage.masters.len();
     round.findings = counts(&check(history), round.unchecked);
     round.outages = waits.iter().filter(|gap| gap.is_outage()).map(outage).collect();
@@ -142,7 +182,6 @@ fn reckon(
             &Vec::from_iter(stage.shard(shard).map(|node| stage.nodes()[node].name())),
         )
     });
-    round.clients = by_kind(history, resumed_us, groups);
     let mut errors = BTreeMap::new();
     let kept = history.kept();
     for request in &history.requests {
@@ -160,7 +199,7 @@ fn reckon(
             *errors.entry(error.clone()).or_default() += 1;
         }
     }
-    Measured { pauses_ms: pauses(&round.faults, &waits), round, errors }
+    errors
 }
 
 /// The gaps between acknowledgements. A gap that spans an idle period begins where the load resumed.
@@ -210,14 +249,6 @@ fn by_kind(history: &History, resumed_us: &[u64], groups: &[Clients]) -> Vec<Cli
     }))
 }
 
-fn pauses(faults: &[FaultRegion], waits: &[Gap]) -> Vec<f64> {
-    let ends = faults.iter().skip(1).map(|next| next.from_ms).chain([f64::MAX]);
-    let spans = faults.iter().zip(ends).map(|(fault, end_ms)| fault.from_ms..end_ms);
-    spans
-        .map(|span| longest(waits.iter().filter(|gap| span.contains(&ms(gap.period.to_us)))).length_ms())
-        .collect()
-}
-
 fn longest<'a>(waits: impl Iterator<Item = &'a Gap>) -> Outage {
     waits.max_by_key(|gap| gap.wanted_us).map(outage).unwrap_or_default()
 }
@@ -227,7 +258,7 @@ fn outage(gap: &Gap) -> Outage {
     Outage { range, from_ms: ms(from_us), to_ms: ms(to_us), is_open: gap.is_open }
 }
 
-pub(super) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T> {
+pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T> {
     std::fs::read(path)
         .and_then(|bytes| Ok(serde_json::from_slice(&bytes)?))
         .map_err(LabError::file("read", path))

@@ -9,10 +9,10 @@ use std::time::Duration;
 use super::System;
 use super::results::{Mode, Round, late_warning};
 use super::round::{MEASURED_FILE, Measured, ORDER_FILE, Order, VERB, read_json};
-use super::scenario::Scenario;
+use super::scenario::{Mover, Scenario};
 use super::schedule::Action;
 use crate::bench::write_json;
-use crate::binaries::{find_in_path, vip_hook_built};
+use crate::binaries::{ctl_built, find_in_path, vip_hook_built};
 use crate::error::{LabError, Result};
 use crate::netns;
 use crate::process::{Process, describe};
@@ -252,13 +252,20 @@ fn in_a_line(round: &Round) -> String {
 /// Checks the rounds' prerequisites before the first begins. Returns the placement for rounds that need namespaces.
 fn prepare(orders: &[&Order]) -> Result<Location> {
     let has = |action| orders.iter().any(|order| order.scenario.has(action));
+    let has_any = |actions: &[Action]| orders.iter().any(|order| order.scenario.has_any(actions));
+    let has_mover = |mover| {
+        let virtuals = orders.iter().filter(|order| order.scenario.has_virtual_address(order.mode));
+        Vec::from_iter(virtuals.filter(|order| order.scenario.sentinel.mover == mover))
+    };
     let hosts = orders.iter().any(|order| order.has_hosts());
     let path = format!("{}:{SYSTEM_TOOLS}", std::env::var("PATH").unwrap_or_default());
     for (needed, tool, package) in [
         (hosts, "ip", "iproute2"),
         (hosts, "nsenter", "util-linux"),
         (has(Action::SlowLink), "tc", "iproute2"),
-        (has(Action::ClockJump), "cc", "gcc"),
+        (has(Action::ClockJump) || has_any(&Action::ON_SYSTEM_CALLS), "cc", "gcc"),
+        (has_any(&Action::ON_FIREWALLS), "nft", "nftables"),
+        (!has_mover(Mover::Script).is_empty(), "arping", "iputils-arping"),
     ] {
         if needed && !std::env::split_paths(&path).any(|dir| dir.join(tool).is_file()) {
             return Err(LabError::Other(format!("this run needs `{tool}`: install {package}")));
@@ -267,12 +274,16 @@ fn prepare(orders: &[&Order]) -> Result<Location> {
     if orders.iter().any(|order| order.scenario.idle_ms > 0) && find_in_path("ss").is_none() {
         eprintln!("the cost at idle is left out, since it needs `ss`: install iproute2");
     }
-    if orders.iter().any(|order| order.scenario.has_virtual_address(order.mode))
+    if has_mover(Mover::Agent).iter().any(|order| order.system.agent.is_none())
         && !vip_hook_built(None)?.is_file()
     {
         return Err(LabError::Other(
             "a virtual address needs redoubt-vip-hook beside this program: build or install it".into(),
         ));
+    }
+    if let Some(order) = orders.iter().find(|order| order.scenario.init) {
+        ctl_built(None)?;
+        order.system.ctl()?;
     }
     let isolating = if hosts { netns::isolating_prefix()? } else { Vec::new() };
     Ok(Location { prefix: [vec![format!("PATH={path}")], isolating].concat(), ..Location::default() })

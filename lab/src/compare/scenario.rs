@@ -8,6 +8,7 @@ use std::time::Duration;
 use redoubt_vip_hook::config::decode;
 use serde::{Deserialize, Serialize};
 
+use super::checks::within;
 use super::results::{Mode, ScenarioText};
 use super::schedule::{Action, Fault, Random};
 use crate::error::{LabError, Result};
@@ -16,14 +17,19 @@ use crate::traffic::{Distribution, Kind, Profile, VALUE_BYTES};
 const FILE_LIMIT_BYTES: u64 = 1 << 20;
 /// The directives of the in-sync set. A scenario that has one of them among its lines runs only as it is written.
 const SET_DIRECTIVES: [&str; 3] = ["target-sync-replicas", "min-sync-replicas", "max-unacknowledged-ms"];
-pub(super) const HOUR_MS: u64 = 3_600_000;
+/// The default of `redoubtctl init --down-after`.
+pub const INIT_DOWN_AFTER_MS: u64 = 3_000;
 
 /// The keys of a scenario's file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case", expecting = "keys such as `faults:`")]
-pub(crate) struct Scenario {
+pub struct Scenario {
     pub description: String,
     pub modes: Vec<Mode>,
+    /// The servers run with the files that `redoubtctl init` writes.
+    pub init: bool,
+    pub init_options: Vec<String>,
+    pub zones: usize,
     pub target_sync_replicas: Vec<usize>,
     pub down_after_ms: u64,
     pub idle_ms: u64,
@@ -42,17 +48,27 @@ pub(crate) struct Scenario {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case", expecting = "keys such as `replicas:`")]
-pub(crate) struct SentinelMode {
+pub struct SentinelMode {
     pub replicas: usize,
     pub sentinels: usize,
     pub clients: Vec<Clients>,
     pub redoubt_config: Vec<String>,
     pub sentinel_config: Vec<String>,
+    pub mover: Mover,
+}
+
+/// What moves a virtual address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Mover {
+    Agent,
+    /// The commonly used shell script, which each Sentinel calls.
+    Script,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case", expecting = "keys such as `masters:`")]
-pub(crate) struct ClusterMode {
+pub struct ClusterMode {
     pub masters: usize,
     pub replicas: usize,
     pub clients: Vec<Clients>,
@@ -65,7 +81,7 @@ pub(crate) struct ClusterMode {
     rename_all = "kebab-case",
     expecting = "clients such as `{kind: plain, count: 2}`"
 )]
-pub(crate) struct Clients {
+pub struct Clients {
     pub kind: Kind,
     pub count: usize,
     #[serde(default)]
@@ -74,7 +90,7 @@ pub(crate) struct Clients {
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case", expecting = "keys such as `rate:`")]
-pub(crate) struct Load {
+pub struct Load {
     pub rate: u64,
     pub read_percent: u32,
     pub keys: u32,
@@ -82,12 +98,14 @@ pub(crate) struct Load {
     pub value_bytes: Span,
     pub pipeline: u64,
     pub timeout_ms: u64,
+    /// If set, each client waits for its answer, and sends at most one request in this time.
+    pub pace_ms: Option<u64>,
 }
 
 /// A number, or the two bounds between which a number is drawn at random.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(untagged, expecting = "a size or a time is one whole number, or two as in `[100, 500]`")]
-pub(crate) enum Span {
+pub enum Span {
     Exactly(u64),
     Between(u64, u64),
 }
@@ -110,6 +128,9 @@ impl Default for Scenario {
         Scenario {
             description: String::new(),
             modes: vec![Mode::Sentinel, Mode::Cluster],
+            init: false,
+            init_options: Vec::new(),
+            zones: 0,
             target_sync_replicas: vec![0, 1],
             down_after_ms: 1_000,
             idle_ms: 2_000,
@@ -136,6 +157,7 @@ impl Default for SentinelMode {
             clients: Clients::usual(Kind::Sentinel),
             redoubt_config: Vec::new(),
             sentinel_config: Vec::new(),
+            mover: Mover::Agent,
         }
     }
 }
@@ -161,6 +183,7 @@ impl Default for Load {
             value_bytes: Span::Exactly(VALUE_BYTES as u64),
             pipeline: 1,
             timeout_ms: 250,
+            pace_ms: None,
         }
     }
 }
@@ -186,6 +209,7 @@ impl Load {
             pipeline,
             timeout,
             seed,
+            closed_loop: self.pace_ms.map(Duration::from_millis),
             ..Profile::default()
         }
     }
@@ -198,9 +222,11 @@ impl Load {
         };
         let batches = if pipeline > 1 { format!(" in pipelines of {pipeline}") } else { String::new() };
         let spread = spelled(self.distribution);
-        format!(
-            "{rate} requests a second{batches}, {read_percent}% reads, {keys} keys ({spread}), values of {bytes} bytes"
-        )
+        let pace = match self.pace_ms {
+            Some(ms) => format!("one request at a time from each client, at least {ms} ms apart"),
+            None => format!("{rate} requests a second{batches}"),
+        };
+        format!("{pace}, {read_percent}% reads, {keys} keys ({spread}), values of {bytes} bytes")
     }
 }
 
@@ -225,14 +251,36 @@ impl Scenario {
         let scenario: Option<Scenario> = super::spelling::read(yaml)?;
         let mut scenario =
             scenario.ok_or("the file is empty; write `faults: []` for a run without faults")?;
+        if scenario.init {
+            let keys: serde_yaml::Mapping = super::spelling::read(yaml)?;
+            if !keys.contains_key("down-after-ms") {
+                scenario.down_after_ms = INIT_DOWN_AFTER_MS;
+            }
+            if !keys.contains_key("target-sync-replicas") {
+                scenario.target_sync_replicas = vec![1];
+            }
+        }
         scenario.modes.sort();
         scenario.modes.dedup();
         scenario.target_sync_replicas.sort();
         scenario.target_sync_replicas.dedup();
-        scenario.check_numbers()?;
-        scenario.check_clients()?;
-        scenario.check_faults()?;
+        scenario.check()?;
         Ok(scenario)
+    }
+
+    /// Puts the deployment of `redoubtctl init` in the place of the lab's own, and adds `options` to that command.
+    pub fn use_init(&mut self, options: &[String]) -> Result<()> {
+        if !self.init {
+            (self.init, self.host_names, self.target_sync_replicas) = (true, false, vec![1]);
+            self.sentinel.sentinels = 1 + self.sentinel.replicas;
+        }
+        self.init_options.extend_from_slice(options);
+        self.check_init().map_err(LabError::Other)
+    }
+
+    /// The further words for `redoubtctl init`.
+    pub fn init_words(&self) -> impl Iterator<Item = &str> {
+        self.init_options.iter().flat_map(|option| option.split_whitespace())
     }
 
     pub fn with_text(self, name: &str, yaml: &str) -> (Scenario, ScenarioText) {
@@ -251,6 +299,7 @@ impl Scenario {
     pub fn directives(&self) -> Vec<String> {
         let [sentinel, cluster] = [Mode::Sentinel, Mode::Cluster].map(|mode| self.modes.contains(&mode));
         [
+            (true, "redoubtctl init", &self.init_options),
             (true, "all nodes", &self.node_config),
             (sentinel, "Redoubt's nodes in Sentinel mode", &self.sentinel.redoubt_config),
             (sentinel, "Sentinels", &self.sentinel.sentinel_config),
@@ -281,16 +330,22 @@ impl Scenario {
     /// The values of `target-sync-replicas` with which Redoubt runs in a mode.
     pub fn targets(&self, mode: Mode) -> Vec<usize> {
         match SET_DIRECTIVES.map(|directive| self.own_value(mode, directive)) {
+            _ if self.init_words().any(|word| word == "--no-in-sync") => vec![0],
             [None, None, None] => self.target_sync_replicas.clone(),
-            [target, ..] => vec![target.unwrap_or(0)],
+            [target, ..] => vec![target.unwrap_or(self.usual_target())],
         }
     }
 
-    /// The scenario with `target-sync-replicas` among the lines of Redoubt's nodes, unless `target` is 0.
+    /// The `target-sync-replicas` of the deployment's own files.
+    fn usual_target(&self) -> usize {
+        (self.init && self.init_words().all(|word| word != "--no-in-sync")).into()
+    }
+
+    /// The scenario with `target-sync-replicas` among the lines of Redoubt's nodes, unless they have `target` anyway.
     pub fn with_target(&self, target: usize) -> Scenario {
         let mut scenario = self.clone();
         for lines in [&mut scenario.sentinel.redoubt_config, &mut scenario.cluster.redoubt_config] {
-            lines.extend((target > 0).then(|| format!("target-sync-replicas {target}")));
+            lines.extend((target != self.usual_target()).then(|| format!("target-sync-replicas {target}")));
         }
         scenario
     }
@@ -314,6 +369,19 @@ impl Scenario {
         }
     }
 
+    /// How many hosts have servers. `init` puts a master on each host of a cluster, and its replicas on the others.
+    pub fn host_count(&self, mode: Mode) -> usize {
+        match self.size(mode) {
+            (masters @ 2.., ..) if self.init => masters,
+            (_, nodes, sentinels) => nodes.max(sentinels),
+        }
+    }
+
+    /// The zone of a host. Neighbours share a zone, so that a set of the first replicas does not spread by chance.
+    pub fn zone_of(&self, mode: Mode, host: usize) -> Option<usize> {
+        (self.zones > 0).then(|| host * self.zones / self.host_count(mode))
+    }
+
     pub fn deployment(&self, mode: Mode) -> String {
         let (masters, nodes, sentinels) = self.size(mode);
         let parts = [
@@ -323,10 +391,9 @@ impl Scenario {
             (self.has_virtual_address(mode).into(), "virtual address"),
         ];
         let parts = parts.iter().filter(|(count, _)| *count > 0);
-        Vec::from_iter(
-            parts.map(|(count, what)| format!("{count} {what}{}", if *count > 1 { "s" } else { "" })),
-        )
-        .join(", ")
+        let parts = parts.map(|(count, what)| format!("{count} {what}{}", if *count > 1 { "s" } else { "" }));
+        let origin = self.init.then(|| format!("on {} hosts from `redoubtctl init`", self.host_count(mode)));
+        Vec::from_iter(parts.chain(origin)).join(", ")
     }
 
     pub fn has(&self, action: Action) -> bool {
@@ -334,94 +401,20 @@ impl Scenario {
             || self.random.iter().any(|random| random.actions.contains(&action))
     }
 
+    pub fn has_any(&self, actions: &[Action]) -> bool {
+        actions.iter().any(|action| self.has(*action))
+    }
+
     /// Whether the scenario needs separate hosts, and so cannot run on the loopback.
     pub fn needs_hosts(&self) -> bool {
         self.host_names
             || self.memory_disks
             || self.modes.iter().any(|mode| self.has_virtual_address(*mode))
-            || Action::ON_HOSTS.iter().any(|action| self.has(*action))
-    }
-
-    fn check_numbers(&self) -> Result<(), String> {
-        let Scenario { load, sentinel, cluster, .. } = self;
-        for (key, value, least, most) in [
-            ("the number of modes", self.modes.len() as u64, 1, 2),
-            ("the length of target-sync-replicas", self.target_sync_replicas.len() as u64, 1, 3),
-            ("target-sync-replicas", self.target_sync_replicas.last().map_or(0, |most| *most as u64), 0, 4),
-            ("down-after-ms", self.down_after_ms, 100, 60_000),
-            ("idle-ms", self.idle_ms, 0, HOUR_MS),
-            ("duration-ms", self.duration_ms, 100, HOUR_MS),
-            ("repeat", self.repeat, 1, 1_000),
-            ("recovery-ms", self.recovery_ms, 1_000, HOUR_MS),
-            ("sentinel.replicas", sentinel.replicas as u64, 1, 8),
-            ("sentinel.sentinels", sentinel.sentinels as u64, 1, 9),
-            ("cluster.masters", cluster.masters as u64, 1, 10),
-            ("cluster.replicas", cluster.replicas as u64, 1, 4),
-            ("load.rate", load.rate, 10, 100_000),
-            ("load.read-percent", load.read_percent.into(), 0, 99),
-            ("load.keys", load.keys.into(), 100, 1_000_000),
-            ("load.pipeline", load.pipeline, 1, load.rate),
-            ("load.timeout-ms", load.timeout_ms, 10, 10_000),
-        ] {
-            within(key, value, least, most)?;
-        }
-        load.value_bytes.check("load.value-bytes", VALUE_BYTES as u64, 1 << 20)?;
-        // Limit the size of a round: the lab keeps every request in memory, and the nodes keep every value.
-        let requests = load.rate * self.duration_ms * self.repeat / 1_000;
-        within("the requests of a round (load.rate, duration-ms, repeat)", requests, 1, 2_000_000)?;
-        within(
-            "the MB of a round (its requests times load.value-bytes)",
-            (requests * load.value_bytes.ends().1) >> 20,
-            0,
-            256,
-        )
-    }
-
-    fn check_clients(&self) -> Result<(), String> {
-        for mode in [Mode::Sentinel, Mode::Cluster] {
-            let key = format!("{}.clients", mode.name());
-            if self.clients(mode).iter().all(|clients| clients.cut_off) {
-                return Err(format!("{key}: name some clients that are not cut off"));
-            }
-            within(&format!("the length of {key}"), self.clients(mode).len() as u64, 1, 6)?;
-            for (index, clients) in self.clients(mode).iter().enumerate() {
-                within(&format!("{key}[{index}].count"), clients.count as u64, 1, 100)?;
-                if clients.kind != Kind::Plain && (clients.kind == Kind::Cluster) != (mode == Mode::Cluster) {
-                    return Err(format!(
-                        "{key}[{index}].kind: `{}` belongs to the other mode",
-                        spelled(clients.kind)
-                    ));
-                }
-                if clients.cut_off && !self.has(Action::Partition) {
-                    return Err(format!(
-                        "{key}[{index}].cut-off: add a partition to the faults, or remove this key"
-                    ));
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn check_faults(&self) -> Result<(), String> {
-        for (index, fault) in self.faults.iter().enumerate() {
-            fault.check(self.duration_ms).map_err(|what| format!("faults[{index}].{what}"))?;
-        }
-        if self.has(Action::PowerCut) && self.has_virtual_address(Mode::Sentinel) {
-            return Err("a power-cut changes the addresses in the agents' configuration; with a virtual address use kill-host".into());
-        }
-        self.random.iter().try_for_each(|random| random.check(self.duration_ms))
-    }
-}
-
-pub(super) fn within(key: &str, value: u64, least: u64, most: u64) -> Result<(), String> {
-    if (least..=most).contains(&value) {
-        Ok(())
-    } else {
-        Err(format!("{key}: expected {least} to {most}, found {value}"))
+            || self.has_any(&[&Action::ON_LINKS[..], &Action::ON_FIREWALLS, &Action::ON_DISKS].concat())
     }
 }
 
 /// A variant's name as a file spells it.
-pub(crate) fn spelled(variant: impl Serialize) -> String {
+pub fn spelled(variant: impl Serialize) -> String {
     serde_json::to_string(&variant).unwrap_or_default().replace('"', "")
 }

@@ -6,65 +6,82 @@ use serde::de::value::{SeqAccessDeserializer, StrDeserializer};
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::scenario::{HOUR_MS, Scenario, Span, spelled, within};
+use super::checks::{HOUR_MS, within};
+use super::scenario::{Scenario, Span, spelled};
 
 /// The action that a fault performs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Action {
+pub enum Action {
     Kill,
+    KillSome,
     Hang,
     Stop,
     Restart,
+    HandOver,
+    FailOver,
     RollingRestart,
     LoseVolume,
     KillHost,
+    KillAgent,
+    HangAgent,
     PowerCut,
+    Blackout,
     Partition,
     CutOutgoing,
     CutIncoming,
+    Reject,
+    BlockPort,
+    LoseLargePackets,
     SlowLink,
     DiskFull,
+    DiskHangs,
+    DiskReadOnly,
+    BlockLog,
     ClockJump,
     Storm,
     Reshard,
 }
 
 impl Action {
-    /// The actions that need separate hosts.
-    pub const ON_HOSTS: [Action; 6] = [
-        Action::PowerCut,
-        Action::Partition,
-        Action::CutOutgoing,
-        Action::CutIncoming,
-        Action::SlowLink,
-        Action::DiskFull,
-    ];
+    /// The actions that move a host's cable or its address.
+    pub const ON_LINKS: [Action; 5] =
+        [Action::PowerCut, Action::Partition, Action::CutOutgoing, Action::CutIncoming, Action::SlowLink];
+    pub const ON_FIREWALLS: [Action; 3] = [Action::Reject, Action::BlockPort, Action::LoseLargePackets];
+    pub const ON_DISKS: [Action; 3] = [Action::DiskFull, Action::DiskHangs, Action::DiskReadOnly];
+    /// The actions for which the servers run with `disk.c`.
+    pub const ON_SYSTEM_CALLS: [Action; 3] = [Action::DiskHangs, Action::DiskReadOnly, Action::Blackout];
+    pub const ON_AGENTS: [Action; 2] = [Action::KillAgent, Action::HangAgent];
 
-    /// Whether the action can hit a host that has no node.
+    /// Whether the action hits all servers of a host, and so can hit a host that has no node.
     pub fn hits_whole_host(self) -> bool {
-        !matches!(
-            self,
-            Action::Kill
-                | Action::Hang
-                | Action::Stop
-                | Action::Restart
-                | Action::LoseVolume
-                | Action::DiskFull
-                | Action::Storm
-                | Action::Reshard
-        )
+        use Action::*;
+        let on_programs = [KillSome, RollingRestart, KillHost, Blackout, BlockLog, ClockJump];
+        [&on_programs[..], &Action::ON_LINKS, &[Reject, LoseLargePackets]].concat().contains(&self)
     }
+}
+
+/// The port that `block-port` closes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Port {
+    /// The node's port for clients and replicas.
+    Data,
+    /// The port of the node's cluster bus, or of its host's Sentinel.
+    Votes,
 }
 
 /// The server whose host a fault hits, by the roles at that moment. In a cluster, master and replica are the first
 /// shard's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Target {
+pub enum Target {
     Master,
     Replica,
     SyncReplica,
+    Voter,
+    NextMaster,
+    Zone,
     HalfOfMasters,
     Any,
     All,
@@ -76,7 +93,7 @@ pub(crate) enum Target {
     rename_all = "kebab-case",
     expecting = "a fault such as `{do: kill, target: master, at-ms: 1000, for-ms: 3000}`"
 )]
-pub(crate) struct Fault {
+pub struct Fault {
     #[serde(rename = "do")]
     pub action: Action,
     #[serde(deserialize_with = "one_or_more")]
@@ -88,6 +105,14 @@ pub(crate) struct Fault {
     connections: Option<u64>,
     pub times: Option<u64>,
     pub idle: Option<bool>,
+    port: Option<Port>,
+    again: Option<u64>,
+    /// The start is put off by a random time up to this.
+    #[serde(default)]
+    pub jitter_ms: u64,
+    /// `for_ms` counts from the moment when all key ranges take writes again.
+    #[serde(default)]
+    pub until_served: bool,
     /// The fault was drawn at random, so nobody has made sure that the deployment can survive it.
     #[serde(skip)]
     pub is_drawn: bool,
@@ -99,7 +124,7 @@ pub(crate) struct Fault {
     rename_all = "kebab-case",
     expecting = "the keys `do:`, `every-ms:` and `for-ms:`"
 )]
-pub(crate) struct Random {
+pub struct Random {
     #[serde(rename = "do", deserialize_with = "one_or_more")]
     pub actions: Vec<Action>,
     every_ms: Span,
@@ -118,6 +143,10 @@ impl Fault {
             connections: None,
             times: None,
             idle: None,
+            port: None,
+            again: None,
+            jitter_ms: 0,
+            until_served: false,
             is_drawn: false,
         }
     }
@@ -138,6 +167,14 @@ impl Fault {
         self.times.unwrap_or(1)
     }
 
+    pub fn port(&self) -> Port {
+        self.port.unwrap_or(Port::Data)
+    }
+
+    pub fn again(&self) -> u64 {
+        self.again.unwrap_or(0)
+    }
+
     /// The fault's name, such as `partition master and replica`.
     pub fn name(&self) -> String {
         let targets = Vec::from_iter(self.target.iter().map(spelled));
@@ -151,6 +188,8 @@ impl Fault {
             ("connections", self.connections.is_some(), Action::Storm),
             ("times", self.times.is_some(), Action::RollingRestart),
             ("idle", self.idle.is_some(), Action::RollingRestart),
+            ("port", self.port.is_some(), Action::BlockPort),
+            ("again", self.again.is_some(), Action::Blackout),
         ] {
             if given && action != self.action {
                 return Err(format!("{key}: only `do: {}` takes it", spelled(action)));
@@ -159,13 +198,14 @@ impl Fault {
         if self.action == Action::RollingRestart && self.target != [Target::All] {
             return Err("target: a rolling-restart takes `all`; for one node use `do: restart`".into());
         }
-        let end_ms = self.at_ms.saturating_add(self.for_ms);
+        let end_ms = self.at_ms.saturating_add(self.jitter_ms).saturating_add(self.for_ms);
         if end_ms > duration_ms {
             return Err(format!(
                 "for-ms: the fault ends at {end_ms} ms, the load at {duration_ms} ms; raise duration-ms"
             ));
         }
         within("times", self.times(), 1, 500)?;
+        within("again", self.again(), 0, 20)?;
         within("kbit", self.kbit(), 8, 1_000_000)?;
         within("by-ms, forwards or back", self.by_ms().unsigned_abs(), 1, 365 * 24 * HOUR_MS)?;
         within("connections", self.connections(), 1, 800)
@@ -174,10 +214,9 @@ impl Fault {
 
 impl Random {
     pub fn check(&self, duration_ms: u64) -> Result<(), String> {
-        if self.actions.contains(&Action::RollingRestart) {
-            return Err(
-                "random.do: `rolling-restart` cannot be drawn at random; list it under `faults`".into()
-            );
+        let runs_alone = |action: &&Action| matches!(action, Action::RollingRestart | Action::Blackout);
+        if let Some(action) = self.actions.iter().find(runs_alone).map(spelled) {
+            return Err(format!("random.do: `{action}` cannot be drawn at random; list it under `faults`"));
         }
         self.every_ms.check("random.every-ms", 50, duration_ms - 1)?;
         self.for_ms.check("random.for-ms", 0, duration_ms)
@@ -192,6 +231,9 @@ pub(super) fn generator(seed: u64) -> impl Rng {
 /// The faults of one pass through a scenario, in the order of their starts.
 pub(super) fn draw(scenario: &Scenario, random: &mut impl Rng) -> Vec<Fault> {
     let (mut faults, mut at_ms) = (scenario.faults.clone(), 0);
+    for fault in faults.iter_mut().filter(|fault| fault.jitter_ms > 0) {
+        fault.at_ms += random.random_range(0..=fault.jitter_ms);
+    }
     while let Some(Random { actions, every_ms, for_ms }) = &scenario.random {
         let [pause_ms, for_ms] =
             [every_ms.ends(), for_ms.ends()].map(|(least, most)| random.random_range(least..=most));

@@ -5,8 +5,9 @@ use serde::de::DeserializeOwned;
 use serde_yaml::{Mapping, Value};
 
 /// Keys whose values are kept as they are written.
-const TEXTS: [&str; 4] = ["description", "node-config", "redoubt-config", "sentinel-config"];
-const LISTS: [&str; 7] = [
+const TEXTS: [&str; 5] = ["description", "init-options", "node-config", "redoubt-config", "sentinel-config"];
+const LISTS: [&str; 8] = [
+    "init-options",
     "modes",
     "target-sync-replicas",
     "faults",

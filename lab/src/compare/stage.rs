@@ -1,6 +1,8 @@
 //! A deployment of either mode on the hosts of a round, behind one interface.
 //!
-//! Sentinel mode counts as one shard. Node n belongs to shard n modulo the number of shards, and stays there.
+//! Sentinel mode counts as one shard. Node n belongs to shard n modulo the number of shards, and stays there. Node n and
+//! Sentinel n have the same *seat*, n. Each seat has a host of its own, except in a cluster from `init`, whose hosts have
+//! several nodes.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -9,9 +11,14 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::hosts::{DISK, Hosts, ROUND, agent_dir};
+use super::hosts::{DISK, Hosts};
+use super::init::{self, Held, Installed};
 use super::results::Mode;
 use super::round::Order;
+use super::scenario::Mover;
+use super::schedule::Action;
+use super::virtual_address::{self, VIRTUAL};
+use crate::binaries::is_ours;
 use crate::client::{self, Role};
 use crate::cluster::{self, Cluster};
 use crate::deployment::{self, Deployment, MASTER_NAME};
@@ -20,21 +27,25 @@ use crate::process::Process;
 use crate::scratch::Scratch;
 use crate::server::{Server, ServerSpec, word};
 use crate::traffic::{Group, Kind, Traffic};
-use crate::vip::site::{NODE_PORT, SENTINEL_PORT, VIP, agent_config};
-use crate::{binaries, wait};
+use crate::vip::site::{NODE_PORT, SENTINEL_PORT};
+use crate::wait;
 
 pub(super) const ASK_LIMIT: Duration = Duration::from_secs(1);
-const VIRTUAL: SocketAddr = SocketAddr::new(VIP, NODE_PORT);
 
-pub(super) struct Stage {
+pub(crate) struct Stage {
     servers: Servers,
     /// The running agents, by host.
-    pub agents: HashMap<usize, Process>,
-    /// The agent's program, if there is a virtual address.
-    hook: Option<PathBuf>,
+    pub(super) agents: HashMap<usize, Process>,
+    /// The agent's program, if agents move a virtual address.
+    pub(super) hook: Option<PathBuf>,
+    has_virtual_address: bool,
     /// For each shard, the node that was last seen as its master.
     pub masters: Vec<usize>,
-    pub hosts: Hosts,
+    pub(super) hosts: Hosts,
+    /// The host of each seat.
+    seats: Vec<usize>,
+    /// Present if the deployment is that of `redoubtctl init`.
+    pub(super) from_init: Option<Held>,
 }
 
 enum Servers {
@@ -43,14 +54,36 @@ enum Servers {
 }
 
 impl Stage {
-    /// Starts all servers and waits until the deployment is healthy.
+    /// Starts all servers and waits until the deployment is healthy. `folder` is an absolute path.
     pub async fn start(order: &Order, folder: &Path) -> Result<Stage> {
-        let (scenario, hosts) = (&order.scenario, Hosts::new(order)?);
+        let (scenario, hosts) = (&order.scenario, Hosts::new(order, folder)?);
         let (binaries, scratch) = (order.system.binaries(folder)?, Scratch::at(folder));
-        let hook = scenario.has_virtual_address(order.mode).then(binaries::vip_hook).transpose()?;
+        let has_virtual_address = scenario.has_virtual_address(order.mode);
+        let has_agents = has_virtual_address && scenario.sentinel.mover == Mover::Agent;
+        let hook = has_agents.then(|| order.system.agent()).transpose()?;
         let (shards, nodes, sentinels) = scenario.size(order.mode);
+        let mut scripts = Vec::new();
+        if has_virtual_address {
+            scripts = virtual_address::prepare(order, &hosts, hook.as_deref())?;
+        }
         let node = |host, spec| adapt_node(order, &hosts, host, spec);
+        let shape = cluster::Shape {
+            node_timeout_ms: scenario.down_after_ms,
+            ..cluster::Shape::of(&binaries.node, shards, scenario.cluster.replicas)
+        };
+        let (mut seats, mut from_init) = (Vec::from_iter(0..hosts.count), None);
         let servers = match order.mode {
+            mode if scenario.init => {
+                let Installed { nodes, sentinels, held } =
+                    init::install(order, &hosts, &binaries, &scratch).await?;
+                let host_of =
+                    |node: &Server| (0..hosts.count).find(|host| hosts.address(*host) == node.addr().ip());
+                (seats, from_init) = (nodes.iter().filter_map(host_of).collect(), Some(held));
+                match mode {
+                    Mode::Sentinel => Servers::Sentinel(Deployment::of(nodes, sentinels, scratch)),
+                    Mode::Cluster => Servers::Cluster(Cluster::of(nodes, shape, scratch)),
+                }
+            }
             Mode::Sentinel => {
                 let shape = deployment::Shape {
                     replicas: nodes - 1,
@@ -58,42 +91,54 @@ impl Stage {
                     down_after_ms: scenario.down_after_ms,
                     ..deployment::Shape::usual(binaries)
                 };
-                let sentinel = |host, spec| {
-                    adapt_sentinel(order, &hosts, host, hook.as_deref().filter(|_| host < nodes), spec)
-                };
+                let sentinel = |host, spec| adapt_sentinel(order, &hosts, host, scripts.get(host), spec);
                 Servers::Sentinel(Deployment::start_adapted(&shape, scratch, node, sentinel).await?)
             }
             Mode::Cluster => {
-                let mut shape = cluster::Shape::of(&binaries.node, shards, scenario.cluster.replicas)
-                    .line("cluster-migration-barrier 99");
-                shape.node_timeout_ms = scenario.down_after_ms;
+                // Under faults, a replica that left for another shard would no longer fit its seat.
+                let has_faults = !scenario.faults.is_empty() || scenario.random.is_some();
+                let shape = if has_faults { shape.line("cluster-migration-barrier 99") } else { shape };
                 Servers::Cluster(Cluster::start_adapted(&shape, scratch, node).await?)
             }
         };
+        let (agents, masters) = (HashMap::new(), (0..shards).collect());
         let mut stage =
-            Stage { servers, agents: HashMap::new(), hook, masters: (0..shards).collect(), hosts };
+            Stage { servers, agents, hook, has_virtual_address, masters, hosts, seats, from_init };
+        if scenario.has(Action::ClockJump) || scenario.has_any(&Action::ON_SYSTEM_CALLS) {
+            stage.servers().try_for_each(|(_, server)| takes_libraries(server))?;
+        }
         (0..nodes).try_for_each(|host| stage.start_agent(host))?;
         stage.whole(cluster::LIMIT).await?;
         Ok(stage)
     }
 
-    /// Starts the agent of a host that should have one and has none.
-    pub fn start_agent(&mut self, host: usize) -> Result<()> {
-        let wanted = host < self.nodes().len() && !self.agents.contains_key(&host);
-        let Some(hook) = self.hook.as_ref().filter(|_| wanted) else { return Ok(()) };
-        let (net, dir) = (self.hosts.net()?, agent_dir(host));
-        let config = agent_config(
-            &net.hosts()[..self.sentinels().len()],
-            net.host(host).address,
-            &[VIP],
-            &Path::new(ROUND).join(&dir),
-        );
-        std::fs::create_dir_all(&dir)
-            .and_then(|()| std::fs::write(dir.join("vip-hook.yaml"), config))
-            .map_err(LabError::file("write into", &dir))?;
-        let agent = self.hosts.place(host, 0).spawn(hook, &["agent".into()], None, &dir, &dir.join("log"))?;
-        self.agents.insert(host, agent);
-        Ok(())
+    /// The file with which `redoubtctl` reaches a deployment from `init`.
+    pub fn ctl_file(&self) -> PathBuf {
+        init::ctl_file(&self.hosts)
+    }
+
+    /// The time after which a master whose host refuses connections counts as down, if the servers have one.
+    pub async fn down_on_refused_ms(&self) -> Option<u64> {
+        let (server, words, name) = match self.sentinels().first() {
+            Some(sentinel) => (sentinel, ["SENTINEL", "MASTER", MASTER_NAME], "down-on-refused"),
+            None => {
+                (&self.nodes()[0], ["CONFIG", "GET", "cluster-down-on-refused"], "cluster-down-on-refused")
+            }
+        };
+        let fields: HashMap<String, String> = server.ask(&words).await.ok()?;
+        fields.get(name)?.parse().ok().filter(|ms| *ms > 0)
+    }
+
+    pub fn seat_count(&self) -> usize {
+        self.seats.len()
+    }
+
+    pub fn host_of(&self, seat: usize) -> usize {
+        self.seats[seat]
+    }
+
+    pub fn seats_on(&self, hosts: &[usize]) -> Vec<usize> {
+        (0..self.seats.len()).filter(|seat| hosts.contains(&self.seats[*seat])).collect()
     }
 
     pub fn start_load(&self, order: &Order) -> Result<Traffic> {
@@ -120,7 +165,7 @@ impl Stage {
         }
     }
 
-    /// The nodes, then the Sentinels, each with its host.
+    /// The nodes, then the Sentinels, each with its seat.
     pub fn servers(&self) -> impl Iterator<Item = (usize, &Server)> {
         self.nodes().iter().enumerate().chain(self.sentinels().iter().enumerate())
     }
@@ -139,9 +184,12 @@ impl Stage {
         (shard..self.nodes().len()).step_by(self.masters.len())
     }
 
-    /// The groups of hosts that a rolling restart restarts together, one group at a time. A cluster's nodes share as
-    /// few machines as keep each shard's nodes apart.
+    /// The groups of seats that a rolling restart restarts together, one group at a time. The nodes of the lab's own
+    /// cluster share as few machines as keep each shard's nodes apart.
     pub fn machines(&self) -> Vec<Vec<usize>> {
+        if self.from_init.is_some() {
+            return (0..self.hosts.count).map(|host| self.seats_on(&[host])).collect();
+        }
         let shards = self.masters.len();
         let count = shards.max(self.nodes().len() / shards).max(self.sentinels().len());
         let mut machines = vec![Vec::new(); count];
@@ -162,8 +210,8 @@ impl Stage {
     /// Brings `masters` up to date; of two masters, the one with more replicas counts. Returns each node's INFO
     /// replication, which is empty for a node that is silent or `cut_off`.
     pub async fn look(&mut self, cut_off: &[usize]) -> Vec<HashMap<String, String>> {
-        let infos = join_all(self.nodes().iter().enumerate().map(async |(host, node)| {
-            if !node.is_up() || cut_off.contains(&host) {
+        let infos = join_all(self.nodes().iter().enumerate().map(async |(seat, node)| {
+            if !node.is_up() || cut_off.contains(&seat) {
                 return HashMap::new();
             }
             let text = client::ask::<String>(node.addr(), ASK_LIMIT, &["INFO", "replication"]).await;
@@ -205,7 +253,7 @@ impl Stage {
             Servers::Cluster(cluster) => cluster.protected_within(limit).await,
         };
         self.look(&[]).await;
-        if settled.is_err() || self.hook.is_none() {
+        if settled.is_err() || !self.has_virtual_address {
             return settled;
         }
         wait::calmly_until("the virtual address leads to the master", limit, async || {
@@ -217,12 +265,12 @@ impl Stage {
 
     /// Does what an operator does for a node of a cluster that has lost its files: once the shard has a master, the others
     /// forget the node's `old_id`, and it joins as a replica.
-    pub async fn rejoin(&self, host: usize, old_id: &str, limit: Duration) -> Result<()> {
-        let (nodes, node) = (self.nodes(), &self.nodes()[host]);
+    pub async fn rejoin(&self, seat: usize, old_id: &str, limit: Duration) -> Result<()> {
+        let (nodes, node) = (self.nodes(), &self.nodes()[seat]);
         wait::calmly_until(&format!("{} has joined again", node.name()), limit, async || {
             // Look for the master in each attempt: a node that was replaced may claim the role for a moment longer.
             let mut master = None;
-            for other in self.shard(host % self.masters.len()).filter(|other| *other != host) {
+            for other in self.shard(seat % self.masters.len()).filter(|other| *other != seat) {
                 if let Ok(Role::Master { .. }) = nodes[other].role().await {
                     master = Some(&nodes[other]);
                 }
@@ -246,11 +294,14 @@ impl Stage {
         .await
     }
 
-    /// Fails over away from a master, as an operator does for a program that cannot hand over at SIGTERM.
-    pub async fn fail_over(&self, master: usize) -> Result<()> {
+    /// Fails over away from a master, as an operator does. With `is_coordinated`, Redoubt's Sentinels have the master
+    /// pause its writes first, which a cluster always does.
+    pub async fn fail_over(&self, master: usize, is_coordinated: bool) -> Result<()> {
         let old = &self.nodes()[master];
         if let Some(sentinel) = self.sentinels().iter().find(|sentinel| sentinel.is_up()) {
-            let request = async || sentinel.ask::<()>(&["SENTINEL", "FAILOVER", MASTER_NAME]).await;
+            let mut words = vec!["SENTINEL", "FAILOVER", MASTER_NAME];
+            words.extend((is_coordinated && is_ours(sentinel.program())).then_some("COORDINATED"));
+            let request = async || sentinel.ask::<()>(&words).await;
             wait::calmly_until("a Sentinel accepts SENTINEL FAILOVER", client::LONG_TIMEOUT, request).await?;
             return wait::until("the Sentinel names another master", client::LONG_TIMEOUT, async || {
                 let named: (String, u16) =
@@ -273,6 +324,18 @@ impl Stage {
     }
 }
 
+/// Fails for a server that ignores LD_PRELOAD, on which the faults of clocks and disks depend.
+fn takes_libraries(server: &Server) -> Result<()> {
+    let maps = std::fs::read_to_string(format!("/proc/{}/maps", server.pid()?));
+    if maps.is_ok_and(|maps| maps.contains("[stack]") && !maps.contains(".so")) {
+        return Err(LabError::Other(format!(
+            "{} is linked statically, so the lab cannot change its clock or its disk",
+            server.program().display()
+        )));
+    }
+    Ok(())
+}
+
 fn adapt_node(order: &Order, hosts: &Hosts, host: usize, spec: ServerSpec) -> ServerSpec {
     let (scenario, place) = (&order.scenario, hosts.place(host, NODE_PORT));
     let announce = match order.mode {
@@ -284,6 +347,8 @@ fn adapt_node(order: &Order, hosts: &Hosts, host: usize, spec: ServerSpec) -> Se
     let mut lines = Vec::from_iter(known_as.map(|name| format!("{announce} {name}")));
     lines.extend(place.addr.map(|_| "protected-mode no".into()));
     lines.extend(hosts.have_disks.then(|| format!("dir {DISK}")));
+    let zone = scenario.zone_of(order.mode, host).filter(|_| order.system.is_ours());
+    lines.extend(zone.map(|zone| format!("availability-zone zone-{}", zone + 1)));
     let own = scenario.redoubt_config(order.mode).iter().filter(|_| order.system.is_ours());
     lines.iter().chain(&scenario.node_config).chain(own).fold(spec.at(place), ServerSpec::line)
 }
@@ -292,7 +357,7 @@ fn adapt_sentinel(
     order: &Order,
     hosts: &Hosts,
     host: usize,
-    hook: Option<&Path>,
+    script: Option<&PathBuf>,
     spec: ServerSpec,
 ) -> ServerSpec {
     let place = hosts.place(host, SENTINEL_PORT);
@@ -303,6 +368,8 @@ fn adapt_sentinel(
                 .map(|line| format!("sentinel {line}")),
         );
     }
-    lines.extend(hook.map(|hook| format!("sentinel client-reconfig-script {MASTER_NAME} {}", word(hook))));
+    lines.extend(
+        script.map(|script| format!("sentinel client-reconfig-script {MASTER_NAME} {}", word(script))),
+    );
     lines.iter().chain(&order.scenario.sentinel.sentinel_config).fold(spec.at(place), ServerSpec::line)
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 use serde::{Deserialize, Serialize};
 
 use super::results::Machine;
-use crate::binaries::{Binaries, is_ours};
+use crate::binaries::{Binaries, built, is_ours, vip_hook};
 use crate::error::{LabError, Result};
 use crate::tool::output_of;
 
@@ -23,12 +23,24 @@ pub struct System {
     node: PathBuf,
     /// The Sentinel's program; `None` if the node's program acts as a Sentinel when it is called `redis-sentinel`.
     sentinel: Option<PathBuf>,
+    /// The program that moves a virtual address, unless it is the one beside the lab.
+    pub agent: Option<PathBuf>,
 }
 
 impl System {
     /// This project's programs.
     pub fn redoubt(binaries: Binaries) -> Result<System> {
-        System::new("redoubt", binaries.node, Some(binaries.sentinel))
+        System::of("redoubt", binaries)
+    }
+
+    /// These programs under this name.
+    pub fn of(name: &str, binaries: Binaries) -> Result<System> {
+        System::new(name, binaries.node, Some(binaries.sentinel))
+    }
+
+    /// Another system's node program, which also acts as its Sentinel.
+    pub fn peer(name: &str, node: PathBuf) -> Result<System> {
+        System::new(name, node, None)
     }
 
     fn new(name: &str, node: PathBuf, sentinel: Option<PathBuf>) -> Result<System> {
@@ -41,11 +53,30 @@ impl System {
         let said = output_of(Command::new(&node).arg("--version"), "")?;
         let mut words = said.split_whitespace().map(|word| word.trim_start_matches("v="));
         let version = words.find(|word| word.starts_with(|c: char| c.is_ascii_digit())).unwrap_or("unknown");
-        Ok(System { name: name.into(), version: version.into(), node, sentinel })
+        Ok(System { name: name.into(), version: version.into(), node, sentinel, agent: None })
     }
 
-    pub(crate) fn is_ours(&self) -> bool {
+    pub fn is_ours(&self) -> bool {
         is_ours(&self.node)
+    }
+
+    pub(crate) fn has_our_sentinel(&self) -> bool {
+        self.sentinel.as_deref().is_some_and(is_ours)
+    }
+
+    /// The `redoubtctl` that writes the system's files: its own if it has one, since another version may write others.
+    pub(super) fn ctl(&self) -> Result<PathBuf> {
+        let own = Some(self.node.with_file_name("redoubtctl")).filter(|ctl| self.is_ours() && ctl.is_file());
+        match own.map_or_else(|| built("redoubtctl"), Ok)? {
+            ctl if ctl.is_file() => Ok(ctl),
+            ctl => {
+                Err(LabError::Other(format!("there is no program {}: build or install it", ctl.display())))
+            }
+        }
+    }
+
+    pub(super) fn agent(&self) -> Result<PathBuf> {
+        self.agent.clone().map_or_else(vip_hook, Ok)
     }
 
     /// The system's programs. A missing Sentinel is created in `folder` as a link to the node.

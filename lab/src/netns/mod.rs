@@ -18,7 +18,7 @@ use std::fs::File;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus};
+use std::process::Command;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -53,33 +53,6 @@ pub fn isolated(test: &str, body: impl FnOnce()) {
 /// Panics if the test fails in its namespaces, or if it may not create namespaces.
 pub fn isolated_as_root(test: &str, body: impl FnOnce()) {
     isolated_by(&["--net"], test, body);
-}
-
-/// Returns `None` if this process is already in its own namespaces. Otherwise runs it again in new ones, with the same
-/// arguments, and returns that exit status.
-///
-/// # Errors
-/// Fails if namespaces are not available.
-pub fn isolated_program() -> Result<Option<ExitStatus>> {
-    if std::env::var_os(INSIDE).is_some() {
-        // SIGTERM lets the process inside the namespaces shut down cleanly, as the outer process does.
-        set_pdeathsig(Signal::SIGTERM)
-            .map_err(LabError::errno("cannot ask for a signal at the parent's death"))?;
-        return Ok(None);
-    }
-    let namespaces = ["--map-root-user", "--net"];
-    allowed(&namespaces)?;
-    let program = std::env::current_exe().map_err(LabError::io("cannot find the lab's own executable"))?;
-    let status = Command::new("unshare")
-        .args(namespaces)
-        .arg("--")
-        .arg(program)
-        .args(std::env::args_os().skip(1))
-        .env(INSIDE, "1")
-        // The outer process has already built the programs.
-        .env_remove("CARGO")
-        .status();
-    status.map(Some).map_err(LabError::io("cannot run unshare (util-linux)"))
 }
 
 /// The command prefix, as for `env`, that gives a program its own network and mounts.
@@ -169,6 +142,12 @@ impl Namespace {
     /// Runs iproute2's `ip` in this namespace and returns its output.
     fn ip(&self, args: &[&str]) -> Result<String> {
         output_of(self.command("ip").args(args), "")
+    }
+
+    fn neighbour(&self, address: IpAddr) -> Result<Option<Mac>> {
+        let text = self.ip(&["neigh", "show", "to", &address.to_string()])?;
+        let mut words = text.split_whitespace();
+        Ok(words.find(|word| *word == "lladdr").and_then(|_| words.next()).and_then(mac_of))
     }
 
     /// Runs many commands of `ip` in one process, so that they take effect together.
@@ -397,9 +376,7 @@ impl Host {
 
     /// The link-layer address that this host's neighbour table has for `address`, if any.
     pub fn neighbour(&self, address: IpAddr) -> Result<Option<Mac>> {
-        let text = self.ip(&["neigh", "show", "to", &address.to_string(), "dev", INTERFACE])?;
-        let mut words = text.split_whitespace();
-        Ok(words.find(|word| *word == "lladdr").and_then(|_| words.next()).and_then(mac_of))
+        self.namespace.neighbour(address)
     }
 
     /// Probes for an address (ARP or neighbour discovery) in every period until dropped, and records which host

@@ -1,8 +1,8 @@
 //! A network in which the lab itself takes part, with links that fail in one direction, slow links, and new addresses.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
-use super::{Host, INTERFACE, NOBODY, Net, mac_text};
+use super::{Host, INTERFACE, Mac, NOBODY, Net, mac_text};
 use crate::error::Result;
 use crate::tool::output_of;
 
@@ -46,6 +46,24 @@ impl Net {
             output_of(namespace.command("tc").args(line.split(' ')), "")?;
         }
         Ok(())
+    }
+
+    /// Replaces a host's firewall with these rules of nftables, for the packets that arrive and those that leave.
+    pub fn filter(&self, host: usize, input: &[String], output: &[String]) -> Result<()> {
+        let chain = |hook, rules: &[String]| {
+            format!("chain {hook} {{\ntype filter hook {hook} priority 0\n{}\n}}\n", rules.join("\n"))
+        };
+        let table = format!(
+            "flush ruleset\ntable ip lab {{\n{}{}}}\n",
+            chain("input", input),
+            chain("output", output)
+        );
+        output_of(self.hosts[host].command("nft").args(["-f", "-"]), &table).map(drop)
+    }
+
+    /// The link-layer address that this process's neighbour table has for `address`, if any.
+    pub fn neighbour(&self, address: IpAddr) -> Result<Option<Mac>> {
+        self.switch.neighbour(address)
     }
 
     /// Gives hosts other IPv4 addresses: 10.0.0.1 becomes 10.0.0.129, and the other way round.

@@ -8,6 +8,7 @@ use serde::Serialize;
 use super::metrics::{self, Metric, PHASES};
 use super::verdict;
 use crate::bench::median;
+use crate::bench::percentile;
 use crate::compare::results::{Comparison, Mode, Round, ScenarioText, Series, late_warning};
 
 const PERCENTILES: [f64; 12] = [50.0, 70.0, 80.0, 90.0, 95.0, 98.0, 99.0, 99.5, 99.8, 99.9, 99.97, 99.99];
@@ -202,7 +203,7 @@ impl Column<'_> {
         let latencies = Vec::from_iter(rounds().map(metrics::latencies));
         let at_percentile = |percent: f64| {
             let enough = latencies.iter().filter(|all| all.len() as f64 * (100.0 - percent) >= 100.0);
-            Some((percent, Spread::of(enough.filter_map(|all| metrics::percentile(all, percent)))?))
+            Some((percent, Spread::of(enough.filter_map(|all| percentile(all, percent)))?))
         };
         Column {
             system: &series.system,

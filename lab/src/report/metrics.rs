@@ -1,5 +1,6 @@
 //! The metrics of a report: each figure's name, its unit, and how it is read from one round.
 
+use crate::bench::percentile;
 use crate::compare::results::{Outcome, Round};
 
 /// A metric: one kind of figure in the report.
@@ -112,9 +113,4 @@ pub fn latencies(round: &Round) -> Vec<f64> {
     let mut all = Vec::from_iter(succeeded.map(|point| point.latency_ms));
     all.sort_by(f64::total_cmp);
     all
-}
-
-/// A percentile of sorted values, by nearest rank.
-pub fn percentile(sorted: &[f64], percent: f64) -> Option<f64> {
-    sorted.get(((sorted.len() as f64 * percent / 100.0).ceil() as usize).checked_sub(1)?).copied()
 }

@@ -16,7 +16,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::bench::write_json;
 use crate::client::LONG_TIMEOUT;
+use crate::compare::init;
 use crate::error::{LabError, Result};
+use crate::logins::{self, Registered};
 use crate::scratch::Scratch;
 use crate::server::Server;
 use crate::wait;
@@ -107,6 +109,14 @@ impl Standing {
             }
             _ => Ok(chosen),
         }
+    }
+
+    /// Registers the logins of a deployment that has the files of `init`.
+    fn log_in(&self) -> Result<Option<Registered>> {
+        let [nodes, sentinels] = [&self.record.nodes, &self.record.sentinels]
+            .map(|servers| Vec::from_iter(servers.iter().map(|(_, addr)| *addr)));
+        let folder = self.dir.join(init::OUTPUT);
+        folder.exists().then(|| logins::register(&folder, &nodes, &sentinels)).transpose()
     }
 
     fn runs(&self) -> bool {

@@ -37,6 +37,7 @@ pub async fn show(id: Option<u32>, once: bool) -> Result<()> {
     if running.is_empty() {
         return Err(LabError::Other(NONE_IS_UP.into()));
     }
+    let _logins = running.iter().map(Standing::log_in).collect::<Result<Vec<_>>>()?;
     let terminal = Term::stdout();
     if once || !terminal.is_term() {
         for standing in &running {
@@ -130,12 +131,12 @@ async fn survey(record: &Record, limit: Duration) -> Vec<Row> {
 
 /// A server's state in words, and whether all is well with it.
 async fn state(record: &Record, addr: SocketAddr, info: &Fields, limit: Duration) -> Result<(String, bool)> {
-    let name_of = |port: u16| {
+    let name_of = |wanted: String| {
         record
             .nodes
             .iter()
-            .find(|(_, addr)| addr.port() == port)
-            .map_or(format!(":{port}"), |(name, _)| name.clone())
+            .find(|(_, addr)| addr.to_string() == wanted)
+            .map_or(wanted, |(name, _)| name.clone())
     };
     if info.contains_key("sentinel_masters") {
         let watched = info.get("master0").and_then(|field| {
@@ -143,16 +144,17 @@ async fn state(record: &Record, addr: SocketAddr, info: &Fields, limit: Duration
         });
         return Ok(match watched {
             Some((master, status)) => {
-                (format!("names {} as master, {status}", name_of(master.port())), status == "ok")
+                (format!("names {} as master, {status}", name_of(master.to_string())), status == "ok")
             }
             None => ("watches no master".into(), false),
         });
     }
     Ok(match Role::from_info(info).map_err(LabError::Other)? {
-        Role::Replica { master_port, link_up, .. } => (
-            format!("replica of {}, link {}", name_of(master_port), if link_up { "up" } else { "down" }),
-            link_up,
-        ),
+        Role::Replica { master_port, link_up, .. } => {
+            let master =
+                name_of(format!("{}:{master_port}", info.get("master_host").map_or("", String::as_str)));
+            (format!("replica of {master}, link {}", if link_up { "up" } else { "down" }), link_up)
+        }
         Role::Master { online_replicas, .. } if record.sentinels.is_empty() => {
             let ask = async |what| client::ask::<String>(addr, limit, &["CLUSTER", what]).await;
             let nodes = ask("NODES").await?;

@@ -3,7 +3,7 @@
 //! A cluster's client follows MOVED and ASK; no client repeats anything else. So every error shows in the history, and a write that is
 //! applied twice is the server's doing.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,6 +17,7 @@ use super::Kind;
 use super::directory::{Directory, resolve};
 use crate::client;
 use crate::history::Outcome;
+use crate::logins::{Login, User};
 
 const REDIRECTIONS: u32 = 16;
 const RECONNECT_PAUSE: Duration = Duration::from_millis(10);
@@ -39,6 +40,10 @@ pub(super) struct Answer {
 impl Client {
     pub fn new(directory: &Arc<Directory>, limit: Duration) -> Client {
         Client { directory: directory.clone(), links: Links::new(directory.kind, limit) }
+    }
+
+    pub fn kind(&self) -> Kind {
+        self.directory.kind
     }
 
     /// Like `send`, but gives the request up when the Sentinels name another master, since the old master may hang.
@@ -114,7 +119,7 @@ impl Links {
     }
 
     async fn connect(&self, mut node: SocketAddr) -> RedisResult<(MultiplexedConnection, SocketAddr)> {
-        let mut connection = client::connect(node, self.limit).await?;
+        let mut connection = client::connect_as(User::Application, node, self.limit).await?;
         match self.kind {
             // The specification for Sentinel clients requires a ROLE check.
             Kind::Sentinel => {
@@ -126,11 +131,9 @@ impl Links {
             // Ask which node is behind the virtual IP: the history has to name it, or the checker could not tell two
             // masters apart.
             Kind::VirtualAddress => {
-                let question = client::cmd(&["CONFIG", "GET", "replica-announce-ip"]);
-                let (_, host): (String, String) = question.query_async(&mut connection).await?;
-                node = resolve(&host, node.port()).await.unwrap_or(node);
+                node = resolve(&host_behind(&mut connection, node).await?, node.port()).await.unwrap_or(node);
             }
-            Kind::Cluster | Kind::Plain => {}
+            Kind::Cluster | Kind::Plain | Kind::Reader => {}
         }
         Ok((connection, node))
     }
@@ -173,4 +176,23 @@ impl Links {
         }
         link.clone()
     }
+}
+
+/// The own address of the node behind a virtual IP. Only an administrator may ask for it, so the connection has those
+/// rights for that one command.
+async fn host_behind(
+    connection: &mut MultiplexedConnection,
+    virtual_addr: SocketAddr,
+) -> RedisResult<String> {
+    let log_in = |pipe: &mut redis::Pipeline, user| {
+        if let Some((name, password)) = Login::at(virtual_addr, user).credentials {
+            pipe.add_command(client::cmd(&["AUTH", name, &password])).ignore();
+        }
+    };
+    let mut pipe = redis::pipe();
+    log_in(&mut pipe, User::Administrator);
+    pipe.add_command(client::cmd(&["CONFIG", "GET", "replica-announce-ip", "bind-source-addr"]));
+    log_in(&mut pipe, User::Application);
+    let (values,): (BTreeMap<String, String>,) = pipe.query_async(connection).await?;
+    Ok(values.into_values().find(|host| !host.is_empty()).unwrap_or_default())
 }

@@ -206,7 +206,8 @@ impl Traffic {
         self.acknowledges_within(LIMIT, what, which).await
     }
 
-    async fn acknowledges_within(
+    /// Like `acknowledges`, with the given timeout.
+    pub async fn acknowledges_within(
         &self,
         limit: Duration,
         what: &str,
@@ -318,8 +319,21 @@ impl Shared {
         self.start.elapsed().as_micros() as u64
     }
 
+    /// A key's name. It avoids the slots next to a border between two ranges, since tools round these borders
+    /// differently, and a single key of another shard would hide a range's outage.
     fn name(&self, key: u32) -> String {
-        format!("{}:{key}", self.prefix)
+        let mut name = format!("{}:{key}", self.prefix);
+        loop {
+            let slot = key_slot(name.as_bytes());
+            if self.range_of(slot.saturating_sub(1)) == self.range_of((slot + 1).min(SLOT_COUNT - 1)) {
+                return name;
+            }
+            name.push('+');
+        }
+    }
+
+    fn range_of(&self, slot: u16) -> usize {
+        usize::from(slot) * self.ranges / usize::from(SLOT_COUNT)
     }
 
     fn keep_pace(self: Arc<Self>, draws: impl Iterator<Item = (u64, Draw)>) {
@@ -369,7 +383,8 @@ impl Shared {
     }
 
     async fn request(self: Arc<Self>, client: usize, draw: Draw, number: u64, due_us: u64) -> Outcome {
-        let Draw { op, key, bytes } = draw;
+        let (Draw { op, key, bytes }, sender) = (draw, &self.clients[client].0);
+        let op = if sender.kind() == Kind::Reader { Op::Read } else { op };
         let name = self.name(key);
         let mut command = redis::Cmd::new();
         match op {
@@ -380,7 +395,6 @@ impl Shared {
             Op::Read => command.arg("GETRANGE").arg(&name).arg(-(self.profile.value_bytes.0 as i64)).arg(-1),
         };
         let (slot, sent_us) = (key_slot(name.as_bytes()), self.now_us());
-        let sender = &self.clients[client].0;
         let answer = match self.profile.closed_loop {
             Some(_) => sender.send_until_switch(slot, &command).await,
             None => sender.send(slot, &command).await,
@@ -395,7 +409,7 @@ impl Shared {
             client,
             op,
             key,
-            range: usize::from(slot) * self.ranges / usize::from(SLOT_COUNT),
+            range: self.range_of(slot),
             value: if op == Op::Write { number } else { seen },
             due_us,
             sent_us,

@@ -104,6 +104,9 @@ pub enum Kind {
     /// It stays with the master of the start.
     #[value(skip)]
     Plain,
+    /// The same, but it sends only reads, so that no write that waits can hold them back.
+    #[value(skip)]
+    Reader,
 }
 
 /// One request, before it has a time and a client.

@@ -118,6 +118,15 @@ pub(crate) fn agent_config(sentinels: &[Host], own: Ipv4Addr, addresses: &[IpAdd
     )
 }
 
+/// Writes the commonly used script into `dir`, for the host with the address `own`. Returns its path.
+pub(crate) fn write_recipe(dir: &Path, own: Ipv4Addr, address: IpAddr) -> Result<PathBuf> {
+    let path = dir.join("reconfig.sh");
+    std::fs::write(&path, format!("#!/bin/sh\nMY_IP={own}\nIFACE={INTERFACE}\nVIP={address}/32\n{RECIPE}"))
+        .and_then(|()| std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)))
+        .map_err(LabError::file("write", &path))?;
+    Ok(path)
+}
+
 /// The programs of a host.
 #[derive(Default)]
 struct Running {
@@ -209,14 +218,7 @@ impl Site {
                 write("vip-hook.yaml", lease + &agent)?;
                 hook.clone()
             }
-            Mover::Recipe => {
-                let own = format!("#!/bin/sh\nMY_IP={own}\nIFACE={INTERFACE}\nVIP={}\n", self.prefixed());
-                let path = write("reconfig.sh", own + RECIPE)?;
-                let executable = std::fs::Permissions::from_mode(0o755);
-                std::fs::set_permissions(&path, executable)
-                    .map_err(LabError::file("make executable", &path))?;
-                path
-            }
+            Mover::Recipe => write_recipe(dir, own, self.shape.addresses[0])?,
         };
         let sentinel = format!(
             "{sentinel_port}protected-mode no\ndir {shown}\n\
@@ -316,6 +318,7 @@ impl Site {
             Fault::Cut => {}
             Fault::CutAgentKilled => self.agent(host).signal(Signal::SIGKILL)?,
             Fault::CutAgentHangs => self.agent(host).signal(Signal::SIGSTOP)?,
+            _ => return Err(fault.is_not_offered()),
         }
         self.net.partition(&[&[host, FAR]])
     }
@@ -325,7 +328,7 @@ impl Site {
             Fault::Sigkill => return self.start_node(host),
             Fault::Sigstop => return self.node(host).signal(Signal::SIGCONT),
             Fault::Manual => return Ok(()),
-            Fault::Cut | Fault::CutAgentKilled | Fault::CutAgentHangs => self.net.heal()?,
+            _ => self.net.heal()?,
         }
         match fault {
             Fault::CutAgentKilled => self.start_agent(host),

@@ -1,0 +1,119 @@
+/* A disk that hangs or is read-only, for the servers of one host, and a record of what they have synced.
+ *
+ * The lab compiles this and preloads it, since a real disk cannot be made to fail without root. $REDOUBT_LAB_DISK names a
+ * file with a `struct state`, which the lab changes while the servers run. Only files on that device are affected, so the
+ * log and /run stay well. $REDOUBT_LAB_SYNCED names a folder. It gets a file for each inode that is synced, with the
+ * length that is now safe from a power cut. Nothing here allocates. */
+#define _GNU_SOURCE
+#include <errno.h>
+#include <limits.h>
+#include <linux/fcntl.h>
+#include <stdarg.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <sys/stat.h>
+#include <sys/syscall.h>
+#include <sys/uio.h>
+#include <unistd.h>
+
+enum health { WELL, HANGS, READ_ONLY };
+
+static const volatile struct state {
+    uint64_t health;
+    uint64_t device;
+} *disk;
+static int synced_folder = -1;
+
+static int open_named(const char *variable) {
+    const char *path = getenv(variable);
+    return path ? syscall(SYS_openat, AT_FDCWD, path, O_RDONLY | O_CLOEXEC) : -1;
+}
+
+__attribute__((constructor)) static void map_state(void) {
+    synced_folder = open_named("REDOUBT_LAB_SYNCED");
+    int file = open_named("REDOUBT_LAB_DISK");
+    if (file < 0) return;
+    void *mapped = mmap(NULL, sizeof *disk, PROT_READ, MAP_SHARED, file, 0);
+    if (mapped != MAP_FAILED) disk = mapped;
+    close(file);
+}
+
+static int is_sick(void) { return disk && disk->health != WELL; }
+
+/* Waits while the disk of a file hangs. Returns whether the disk refuses to change it. */
+static int refuses(const struct stat *about) {
+    if (about->st_dev != disk->device) return 0;
+    while (disk->health == HANGS) usleep(5000);
+    if (disk->health != READ_ONLY) return 0;
+    errno = EROFS;
+    return 1;
+}
+
+static int refuses_file(int file) {
+    struct stat about;
+    return is_sick() && fstat(file, &about) == 0 && refuses(&about);
+}
+
+static int refuses_path(const char *path) {
+    if (!is_sick()) return 0;
+    char folder[PATH_MAX] = ".";
+    const char *slash = strrchr(path, '/');
+    if (slash) snprintf(folder, sizeof folder, "%.*s/", (int)(slash - path), path);
+    struct stat about;
+    return stat(folder, &about) == 0 && refuses(&about);
+}
+
+static int sync_by(long call, int file) {
+    struct stat about;
+    if (fstat(file, &about) != 0 || refuses_file(file) || syscall(call, file) != 0) return -1;
+    if (synced_folder < 0 || !S_ISREG(about.st_mode)) return 0;
+    char name[24];
+    snprintf(name, sizeof name, "%ju", (uintmax_t)about.st_ino);
+    uint64_t length = about.st_size;
+    int record = syscall(SYS_openat, synced_folder, name, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+    /* A sync that is not recorded has failed: the lab would drop what it wrote. */
+    if (record < 0) return -1;
+    ssize_t written = syscall(SYS_write, record, &length, sizeof length);
+    close(record);
+    return written < 0 ? -1 : 0;
+}
+
+int fsync(int file) { return sync_by(SYS_fsync, file); }
+
+int fdatasync(int file) { return sync_by(SYS_fdatasync, file); }
+
+ssize_t write(int file, const void *bytes, size_t count) {
+    return refuses_file(file) ? -1 : syscall(SYS_write, file, bytes, count);
+}
+
+ssize_t writev(int file, const struct iovec *parts, int count) {
+    return refuses_file(file) ? -1 : syscall(SYS_writev, file, parts, count);
+}
+
+ssize_t pwrite64(int file, const void *bytes, size_t count, off64_t offset) {
+    return refuses_file(file) ? -1 : syscall(SYS_pwrite64, file, bytes, count, offset);
+}
+
+int ftruncate64(int file, off64_t length) { return refuses_file(file) ? -1 : syscall(SYS_ftruncate, file, length); }
+
+int rename(const char *from, const char *to) {
+    return refuses_path(to) ? -1 : syscall(SYS_renameat2, AT_FDCWD, from, AT_FDCWD, to, 0);
+}
+
+int unlink(const char *path) { return refuses_path(path) ? -1 : syscall(SYS_unlinkat, AT_FDCWD, path, 0); }
+
+int mkdir(const char *path, mode_t mode) { return refuses_path(path) ? -1 : syscall(SYS_mkdirat, AT_FDCWD, path, mode); }
+
+int open64(const char *path, int flags, ...) {
+    va_list more;
+    va_start(more, flags);
+    int mode = flags & (O_CREAT | __O_TMPFILE) ? va_arg(more, int) : 0;
+    va_end(more);
+    int changes = (flags & O_ACCMODE) != O_RDONLY;
+    return changes && refuses_path(path) ? -1 : syscall(SYS_openat, AT_FDCWD, path, flags, mode);
+}
+
+int open(const char *path, int flags, ...) __attribute__((alias("open64")));

@@ -1,0 +1,117 @@
+//! What can happen to a host's files: a disk that is full, hangs or is read-only, a lost volume, and a power cut.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use nix::sys::statvfs::statvfs;
+use rand::Rng;
+
+use super::hosts::{DISK, Hosts, mount, overwrite};
+use crate::error::{LabError, Result};
+use crate::server::Server;
+
+pub(super) const DISK_BYTES: u64 = 1 << 30;
+/// The folder, within the round's, in which `disk.c` records how much of each file is synced.
+pub(super) const SYNCED: &str = "synced";
+/// To fill a disk, the lab shrinks it until this many bytes are free, and then writes them.
+const FILLER_BYTES: u64 = 1 << 20;
+
+/// The states of a disk, in the order of `disk.c`.
+#[derive(Clone, Copy)]
+pub(super) enum Health {
+    Well,
+    Hangs,
+    ReadOnly,
+}
+
+impl Hosts {
+    pub fn set_health(&self, host: usize, health: Health) -> Result<()> {
+        let disk = self.disk_of(host);
+        let device = disk.metadata().map_err(LabError::file("examine", &disk))?.dev();
+        overwrite(&self.folder.join(health_of(host)), &[health as u64, device].map(u64::to_ne_bytes).concat())
+    }
+
+    pub fn fill_disk(&self, host: usize) -> Result<()> {
+        let disk = self.disk_of(host);
+        let usage = statvfs(&disk).map_err(LabError::errno(format!("cannot measure {}", disk.display())))?;
+        resize(&disk, (usage.blocks() - usage.blocks_free()) * usage.fragment_size() + FILLER_BYTES)?;
+        let filler = File::create(disk.join("filler"));
+        match filler.and_then(|mut file| io::copy(&mut io::repeat(0).take(64 * FILLER_BYTES), &mut file)) {
+            Err(error) if error.kind() == ErrorKind::StorageFull => Ok(()),
+            Err(error) => Err(LabError::file("fill", &disk)(error)),
+            Ok(_) => Err(LabError::Other(format!("{} does not get full", disk.display()))),
+        }
+    }
+
+    pub fn free_disk(&self, host: usize) -> Result<()> {
+        resize(&self.disk_of(host), DISK_BYTES)
+    }
+
+    /// Removes the files in a host's `/run`, as a boot does. The folders stay, since systemd would make them again.
+    pub fn wipe_run(&self, host: usize) -> Result<()> {
+        let run = self.run_of(host);
+        let files = if run.exists() { files_under(&run)? } else { Vec::new() };
+        files.iter().try_for_each(|file| fs::remove_file(file).map_err(LabError::file("remove", file)))
+    }
+
+    /// Cuts each append-only file of a dead node at a random place behind what was synced. Returns the bytes that are
+    /// gone.
+    pub fn lose_unsynced(&self, node: &Server, random: &mut impl Rng) -> Result<u64> {
+        let mut lost = 0;
+        for path in
+            files_under(node.dir())?.iter().filter(|path| path.to_string_lossy().ends_with(".incr.aof"))
+        {
+            let about = path.metadata().map_err(LabError::file("examine", path))?;
+            let record = self.folder.join(SYNCED).join(about.ino().to_string());
+            let synced =
+                fs::read(&record).ok().and_then(|bytes| bytes.try_into().ok()).map_or(0, u64::from_ne_bytes);
+            let kept = random.random_range(synced.min(about.len())..=about.len());
+            let cut = File::options().write(true).open(path).and_then(|file| file.set_len(kept));
+            cut.map_err(LabError::file("cut", path))?;
+            // What is left is on the disk, and survives the next power cut.
+            overwrite(&record, &kept.to_ne_bytes())?;
+            lost += about.len() - kept;
+        }
+        Ok(lost)
+    }
+}
+
+/// Removes all that a node has written. Its configuration and its log are not on its volume.
+pub(super) fn empty_volume(node: &Server) -> Result<()> {
+    let disk = node.dir().join(DISK);
+    let volume = if disk.is_dir() { &disk } else { node.dir() };
+    for path in entries(volume)? {
+        if !["log", "log.pipe", "server.conf"].iter().any(|name| path.ends_with(name)) {
+            let removed = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
+            removed.map_err(LabError::file("remove", &path))?;
+        }
+    }
+    Ok(())
+}
+
+/// The files in a folder and in all its subfolders.
+pub(super) fn files_under(folder: &Path) -> Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for path in entries(folder)? {
+        files.extend(if path.is_dir() { files_under(&path)? } else { vec![path] });
+    }
+    Ok(files)
+}
+
+fn entries(folder: &Path) -> Result<Vec<PathBuf>> {
+    let paths = folder.read_dir().and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    paths.map_err(LabError::file("list", folder))
+}
+
+/// The name of the file that tells `disk.c` the state of a host's disk.
+pub(super) fn health_of(host: usize) -> String {
+    format!("health-{}", host + 1)
+}
+
+fn resize(disk: &Path, bytes: u64) -> Result<()> {
+    // Ignore the mount options that the kernel lists: they hold the owner's id outside the namespace, which is invalid
+    // inside.
+    mount(&format!("--options-mode ignore -o remount,size={bytes}"), disk)
+}

@@ -1,0 +1,312 @@
+//! The deployment that `redoubtctl init` writes, on the hosts of a round.
+//!
+//! The lab runs the real `init`, copies each host's files as an operator would, and starts the programs as the systemd
+//! units do. It knows none of the directives: it moves each absolute path into the host's folders, and keeps all else.
+//!
+//! Another system gets the same files, with TLS and passwords. The lab comments out the lines that it refuses, and gives
+//! its users all rights, since theirs name commands that only Redoubt has.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use futures_util::future::try_join_all;
+use redoubt_wire::quoting::{quote, split};
+
+use super::disks::files_under;
+use super::hosts::{Hosts, ROUND, agent_dir, make_folder, name_of, run_dir};
+use super::results::Mode;
+use super::round::Order;
+use crate::binaries::{Binaries, is_ours};
+use crate::cluster::{LIMIT, Topology};
+use crate::deployment::MASTER_NAME;
+use crate::error::{LabError, Result};
+use crate::logins::{self, Registered};
+use crate::netns::INTERFACE;
+use crate::ports::PortLease;
+use crate::scratch::Scratch;
+use crate::server::{Server, ServerSpec};
+use crate::tool::output_of;
+use crate::vip::site::{NODE_PORT, SENTINEL_PORT, VIP};
+use crate::wait;
+
+/// The folder that `init` writes, within the round's.
+pub(crate) const OUTPUT: &str = "init";
+/// The folders of the systemd units, within a host's disk.
+const CONFIGURATION: &str = "etc/redoubt";
+const STATE: &str = "var/lib/redoubt";
+/// The hosts share one machine, so `init` must not give each of them all its memory.
+const HOST_MEMORY: &str = "1gb";
+
+/// The servers of a deployment from `init`.
+pub(super) struct Installed {
+    /// In a cluster, the masters in the order of their slots, then a replica of each, and so on.
+    pub nodes: Vec<Server>,
+    pub sentinels: Vec<Server>,
+    pub held: Held,
+}
+
+/// What has to last as long as the servers.
+pub(super) struct Held {
+    _logins: Registered,
+    _ports: Vec<PortLease>,
+}
+
+struct Installer<'a> {
+    order: &'a Order,
+    hosts: &'a Hosts,
+    scratch: &'a Scratch,
+    ctl: PathBuf,
+}
+
+/// Writes the files, starts the servers, and creates the cluster if they are one.
+pub(super) async fn install(
+    order: &Order,
+    hosts: &Hosts,
+    binaries: &Binaries,
+    scratch: &Scratch,
+) -> Result<Installed> {
+    let installer = Installer { order, hosts, scratch, ctl: order.system.ctl()? };
+    let (shards, nodes, sentinels) = order.scenario.size(order.mode);
+    let mut leases = Vec::new();
+    let mut port = |usual: u16| {
+        if hosts.net.is_some() {
+            return Ok(usual);
+        }
+        leases.push(PortLease::take_with_bus()?);
+        Ok::<_, LabError>(leases[leases.len() - 1].port())
+    };
+    let node_ports = (NODE_PORT..).take(nodes / hosts.count).map(&mut port).collect::<Result<Vec<_>>>()?;
+    let sentinel_port = (sentinels > 0).then(|| port(SENTINEL_PORT)).transpose()?;
+    installer.run_init(&node_ports, sentinel_port)?;
+    (0..hosts.count).try_for_each(|host| installer.copy_files(host))?;
+
+    let on_all_hosts = |port: &u16| Vec::from_iter((0..hosts.count).map(|host| (host, *port)));
+    let node_places = Vec::from_iter(node_ports.iter().flat_map(on_all_hosts));
+    let sentinel_places = Vec::from_iter(sentinel_port.iter().flat_map(on_all_hosts));
+    let [mut node_addrs, sentinel_addrs] = [&node_places, &sentinel_places].map(|places| {
+        Vec::from_iter(places.iter().map(|(host, port)| SocketAddr::new(hosts.address(*host), *port)))
+    });
+    node_addrs
+        .extend(order.scenario.has_virtual_address(order.mode).then_some(SocketAddr::new(VIP, NODE_PORT)));
+    let logins = logins::register(&hosts.folder.join(OUTPUT), &node_addrs, &sentinel_addrs)?;
+
+    let nodes = (1..).zip(node_places).map(|(number, (host, port))| {
+        installer.start(format!("node-{number}"), &binaries.node, host, format!("node-{port}"), port)
+    });
+    let mut nodes = try_join_all(nodes).await?;
+    let sentinels = sentinel_places.into_iter().map(|(host, port)| {
+        installer.start(format!("sentinel-{}", host + 1), &binaries.sentinel, host, "sentinel".into(), port)
+    });
+    let sentinels = try_join_all(sentinels).await?;
+    if order.mode == Mode::Cluster {
+        installer.create_cluster(&nodes, nodes.len() / shards - 1).await?;
+        nodes = in_order_of_shards(nodes).await?;
+    }
+    Ok(Installed { nodes, sentinels, held: Held { _logins: logins, _ports: leases } })
+}
+
+impl Installer<'_> {
+    fn run_init(&self, node_ports: &[u16], sentinel_port: Option<u16>) -> Result<()> {
+        let Order { scenario, mode, .. } = self.order;
+        let mut line =
+            format!("init --mode {} --out {OUTPUT} --down-after {}ms", mode.name(), scenario.down_after_ms);
+        line.extend(node_ports.iter().map(|port| format!(" --port {port}")));
+        line.extend(sentinel_port.map(|port| format!(" --sentinel-port {port} --master-name {MASTER_NAME}")));
+        if *mode == Mode::Cluster && scenario.cluster.masters == 1 {
+            line += " --one-shard";
+        }
+        if scenario.has_virtual_address(*mode) {
+            line += &format!(" --vip {VIP}/24 --interface {INTERFACE}");
+        }
+        if !scenario.init_words().any(|word| word.starts_with("--memory") || word == "--no-maxmemory") {
+            line += &format!(" --memory {HOST_MEMORY}");
+        }
+        let addresses = (0..self.hosts.count).map(|host| self.hosts.address(host).to_string());
+        let mut init = self.ctl(Path::new("/dev/null"));
+        output_of(init.args(line.split(' ')).args(scenario.init_words()).args(addresses), "").map(drop)
+    }
+
+    /// `redoubtctl` with this configuration, and with none of the user's own.
+    fn ctl(&self, configuration: &Path) -> Command {
+        let mut ctl = Command::new(&self.ctl);
+        ctl.current_dir(&self.hosts.folder).env_clear().env("REDOUBTCTL_CONFIG", configuration);
+        ctl
+    }
+
+    /// Copies a host's files to its disk, with the paths of this machine in them.
+    fn copy_files(&self, host: usize) -> Result<()> {
+        let from = self.hosts.folder.join(OUTPUT).join(self.hosts.address(host).to_string());
+        let (disk, run) = (self.hosts.disk_of(host), self.hosts.run_of(host));
+        for file in files_under(&from)? {
+            let copy = disk.join(CONFIGURATION).join(file.strip_prefix(&from).unwrap_or(&file));
+            make_folder(copy.parent().unwrap_or(&disk))?;
+            fs::copy(&file, &copy).map_err(LabError::file("copy", &file))?;
+            if copy.extension().is_some_and(|ending| ending == "conf") {
+                change_lines(&copy, |line| relocated(line, &disk, &run))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts the server whose file and folders are called `unit` on its host.
+    async fn start(
+        &self,
+        name: String,
+        program: &Path,
+        host: usize,
+        unit: String,
+        port: u16,
+    ) -> Result<Server> {
+        let (Order { scenario, mode, .. }, disk) = (self.order, self.hosts.disk_of(host));
+        let (file, dir) =
+            (disk.join(CONFIGURATION).join(format!("{unit}.conf")), disk.join(STATE).join(&unit));
+        make_folder(&dir)?;
+        make_folder(&self.hosts.run_of(host).join("redoubt").join(&unit))?;
+        let depth = dir.strip_prefix(&self.hosts.folder).map_or(0, |below| below.iter().count());
+        let mut place = self.hosts.place_below(&format!("/proc/self/cwd{}", "/..".repeat(depth)), host, port);
+        place.addr = Some(SocketAddr::new(self.hosts.address(host), port));
+        place.prefix.insert(0, "REDOUBT_SHUTDOWN_ON_SIGTERM=failover".into());
+
+        let mut added = scenario.sentinel.sentinel_config.clone();
+        let mut text = fs::read_to_string(&file).map_err(LabError::file("read", &file))?;
+        if unit != "sentinel" {
+            text.extend(
+                scenario.zone_of(*mode, host).map(|zone| format!("availability-zone zone-{}\n", zone + 1)),
+            );
+            let own = scenario.redoubt_config(*mode).iter().filter(|_| is_ours(program));
+            added = scenario.node_config.iter().chain(own).cloned().collect();
+        }
+        let mut lines = Vec::from_iter(text.lines().map(String::from));
+        if !is_ours(program) {
+            lines.iter_mut().filter(|line| line.starts_with("user ")).for_each(give_all_rights);
+        }
+        loop {
+            let text: String = lines.iter().chain(&added).map(|line| format!("{line}\n")).collect();
+            fs::write(&file, text).map_err(LabError::file("write", &file))?;
+            match ServerSpec::installed(&name, program, &file, &dir)
+                .at(place.clone())
+                .start(self.scratch)
+                .await
+            {
+                Err(LabError::Start { log, .. })
+                    if !is_ours(program) && leave_out_refused(&mut lines, &log) => {}
+                started => return started,
+            }
+        }
+    }
+
+    async fn create_cluster(&self, nodes: &[Server], replicas: usize) -> Result<()> {
+        let mut create = self.ctl(&ctl_file(self.hosts));
+        create.args(["cluster", "create"]).args(nodes.iter().map(|node| node.addr().to_string()));
+        create.args(["--replicas", &replicas.to_string(), "--yes"]);
+        let mut create = tokio::process::Command::from(create);
+        let output = create.kill_on_drop(true).output().await.map_err(LabError::file("run", &self.ctl))?;
+        if output.status.success() {
+            return Ok(());
+        }
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        Err(LabError::Other(format!("`redoubtctl cluster create` has failed:\n{}", said.trim())))
+    }
+}
+
+/// The file with which `redoubtctl` reaches the deployment.
+pub(super) fn ctl_file(hosts: &Hosts) -> PathBuf {
+    hosts.disk_of(0).join(CONFIGURATION).join("redoubtctl.conf")
+}
+
+/// The configuration of a host's agent. Its socket and its state, for which `init` leaves the defaults, lie in its folder.
+pub(super) fn agent_config(hosts: &Hosts, host: usize) -> Result<String> {
+    let file = hosts.disk_of(host).join(CONFIGURATION).join("vip-hook.yaml");
+    let text = fs::read_to_string(&file).map_err(LabError::file("read", &file))?;
+    let mut text = text
+        .replace(" /etc/", &format!(" {ROUND}/{}/etc/", name_of(host)))
+        .replace(" /run/", &format!(" {ROUND}/{}/", run_dir(host)));
+    let dir = agent_dir(host);
+    text += &format!("socket: {ROUND}/{dir}/agent.sock\nstate-dir: {ROUND}/{dir}\n");
+    Ok(text)
+}
+
+fn change_lines(file: &Path, change: impl Fn(&str) -> String) -> Result<()> {
+    let text = fs::read_to_string(file).map_err(LabError::file("read", file))?;
+    fs::write(file, String::from_iter(text.lines().map(|line| change(line) + "\n")))
+        .map_err(LabError::file("write", file))
+}
+
+/// A line of a configuration, with each absolute path moved below `run` if it is in `/run`, and otherwise below `disk`.
+fn relocated(line: &str, disk: &Path, run: &Path) -> String {
+    let words = split(line.as_bytes()).unwrap_or_default();
+    if line.starts_with('#') || !words.iter().any(|word| word.starts_with(b"/")) {
+        return line.into();
+    }
+    let moved = |word: &Vec<u8>| {
+        let text = String::from_utf8_lossy(word);
+        let path = match (text.strip_prefix("/run/"), text.strip_prefix('/')) {
+            (Some(rest), _) => run.join(rest),
+            (None, Some(rest)) => disk.join(rest),
+            (None, None) => return quote(word),
+        };
+        quote(path.as_os_str().as_encoded_bytes())
+    };
+    Vec::from_iter(words.iter().map(moved)).join(" ")
+}
+
+/// Replaces the rights in a line such as `user NAME on >PASSWORD RIGHTS`.
+fn give_all_rights(line: &mut String) {
+    *line = Vec::from_iter(line.split(' ').take(4).chain(["~* &* +@all"])).join(" ");
+}
+
+/// Comments out the lines that a log quotes as `>>> 'line'`, and removes that log. Returns whether there were any.
+fn leave_out_refused(lines: &mut [String], log: &Path) -> bool {
+    let said = fs::read_to_string(log).unwrap_or_default();
+    let refused =
+        Vec::from_iter(said.lines().filter_map(|line| line.split_once(">>> '")?.1.strip_suffix('\'')));
+    let words = |line: &str| split(line.as_bytes()).ok();
+    let mut has_changed = false;
+    for line in lines.iter_mut().filter(|line| refused.iter().any(|quoted| words(quoted) == words(line))) {
+        *line = format!("# Unknown to this program: {line}");
+        has_changed = true;
+    }
+    has_changed && fs::remove_file(log).is_ok()
+}
+
+/// Sorts a cluster's nodes, so that node n belongs to shard n modulo the number of shards.
+async fn in_order_of_shards(nodes: Vec<Server>) -> Result<Vec<Server>> {
+    let places = wait::calmly_until("each node has slots or a master", LIMIT, async || {
+        let (view, mut places) = (Topology::of(&nodes[0]).await?, Vec::<(usize, u16)>::new());
+        for node in &nodes {
+            let unplaced = || LabError::Other(format!("{} has neither", node.name()));
+            let own = view.at(node.addr()).ok_or_else(unplaced)?;
+            let master = view.0.iter().find(|other| Some(&other.id) == own.master.as_ref());
+            let slot = *master.unwrap_or(own).slots.first().ok_or_else(unplaced)?.start();
+            let earlier_replicas = places.iter().filter(|(copy, other)| *copy > 0 && *other == slot).count();
+            places.push((if master.is_some() { earlier_replicas + 1 } else { 0 }, slot));
+        }
+        Ok::<_, LabError>(places)
+    })
+    .await?;
+    let mut placed = Vec::from_iter(places.into_iter().zip(nodes));
+    placed.sort_by_key(|(place, _)| *place);
+    Ok(placed.into_iter().map(|(_, node)| node).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_move_to_the_host_and_all_else_stays() {
+        for (line, expected) in [
+            (
+                "tls-cert-file /etc/redoubt/tls/host.crt",
+                r#"tls-cert-file "/my disk/etc/redoubt/tls/host.crt""#,
+            ),
+            ("any-new-directive /run/redoubt/node-1 yes", "any-new-directive /memory/redoubt/node-1 yes"),
+            ("# See /etc/redoubt.", "# See /etc/redoubt."),
+            ("user a on \">b\" ~*", "user a on \">b\" ~*"),
+        ] {
+            assert_eq!(relocated(line, Path::new("/my disk"), Path::new("/memory")), expected);
+        }
+    }
+}
