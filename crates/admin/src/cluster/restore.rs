@@ -8,15 +8,15 @@ use redoubt_persist::rdb::{DEFAULT_VERSION, Item};
 
 use super::args::Restore;
 use super::check;
-use super::survey::ranges_text;
 use crate::backup::send::{Form, PRODUCERS_LEFT_OUT, Receiver, send_keys, send_libraries};
 use crate::backup::source::Source;
 use crate::link::strings;
+use crate::nodes::ranges_text;
 use crate::{Admin, Result};
 
 pub(super) fn run(admin: &Admin, args: &Restore) -> Result {
     let out = &admin.out;
-    let (mut source, mut strays) = Source::of_backup(&args.directory)?;
+    let (mut source, mut strays) = Source::of_backup(admin, &args.directory)?;
     if args.merge_strays {
         source.parts.append(&mut strays.parts);
     }
@@ -48,6 +48,7 @@ pub(super) fn run(admin: &Admin, args: &Restore) -> Result {
         }
         Ok(())
     })?;
+    source.warn_of_marks(admin);
     let mut takes_producers = holds_producers;
     for node in &survey.nodes {
         node.demand_database(highest_db, args.directory.display())?;
