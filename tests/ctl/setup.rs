@@ -70,6 +70,7 @@ impl Site {
             let dir = new_folder(self.scratch.path(), &format!("{host}-{name}"));
             let (program, place) = (binaries::built(program).unwrap(), self.net.host(host));
             let text = fs::read_to_string(&file).unwrap().replace("/etc/redoubt", folder.to_str().unwrap());
+            let text = text.replace("/run/redoubt", "run");
             if name == "vip-hook.yaml" {
                 // The path of a socket has to be short.
                 let own = format!("socket: /proc/self/cwd/agent.sock\nstate-dir: {}\n", dir.display());

@@ -26,6 +26,8 @@ const CERTIFICATE_LIFE: Duration = Duration::from_secs(3650 * 86_400);
 const TLS_FOLDER: &str = "/etc/redoubt/tls";
 /// The time after which a master's host that refuses connections counts as down. systemd restarts a node much later.
 const DOWN_ON_REFUSED_MS: u64 = 50;
+const RECOVERS: &str =
+    "After a power cut of all hosts, service returns by itself with the fullest copy (docs/in-sync.md).";
 
 /// The least rights of each user, as in `docs/security.md`.
 pub const RIGHTS: [(&str, &str); 7] = [
@@ -261,6 +263,15 @@ impl Writer<'_> {
                 ["target-sync-replicas 1"],
             );
         }
+        if blueprint.has_set() && blueprint.appendonly {
+            text.add(
+                "A killed node proves from this folder that its append-only file lacks nothing (docs/in-sync.md).",
+                [format!("runtime-dir /run/redoubt/node-{port}")],
+            );
+            if blueprint.sentinels.is_none() {
+                text.add(RECOVERS, ["recover-after-power-cut yes"]);
+            }
+        }
         if blueprint.sentinels.is_none() {
             let timeout = format!("cluster-node-timeout {}", blueprint.down_after_ms);
             let refused = format!("cluster-down-on-refused {DOWN_ON_REFUSED_MS}");
@@ -304,6 +315,9 @@ impl Writer<'_> {
         }
         lines.extend(blueprint.virtual_ip().map(|ip| format!("sentinel vip {name} {}", ip.address)));
         text.add("The master, and when it counts as down (docs/sentinel.md).", lines);
+        if blueprint.has_set() && blueprint.appendonly {
+            text.add(RECOVERS, [format!("sentinel recover-after-power-cut {name} yes")]);
+        }
         if let Some(passwords) = &blueprint.passwords {
             let mut lines = vec![
                 line("requirepass", &passwords.sentinels),

@@ -63,6 +63,9 @@ fn each_flag_takes_its_lines_away() {
         ("--no-tls", "\ntls-port "),
         ("--no-strict-trust", "\nsentinel strict-trust yes"),
         ("--no-appendonly", "\nappendonly yes"),
+        ("--no-appendonly", "\nruntime-dir /run/redoubt/node-6379\n"),
+        ("--no-appendonly", "\nsentinel recover-after-power-cut mymaster yes"),
+        ("--no-in-sync", "\nsentinel recover-after-power-cut mymaster yes"),
         ("--no-maxmemory", "\nmaxmemory "),
         ("--no-in-sync", "\ntarget-sync-replicas 1"),
         ("--no-down-on-refused", "\nsentinel down-on-refused mymaster 50\n"),
@@ -91,7 +94,9 @@ fn a_cluster_has_in_sync_sets_and_heeds_refusals_unless_a_flag_says_otherwise() 
         let files = contents(folder.path());
         let nodes: Vec<_> = files.values().filter(|text| text.contains("\ncluster-enabled yes")).collect();
         assert_eq!(nodes.len(), 3 * ports, "{flags}");
-        for line in ["\ntarget-sync-replicas 1", "\ncluster-down-on-refused 50\n"] {
+        for line in
+            ["\ntarget-sync-replicas 1", "\ncluster-down-on-refused 50\n", "\nrecover-after-power-cut yes"]
+        {
             assert!(nodes.iter().all(|text| text.contains(line) == expected), "{flags}: {line}");
         }
     }
