@@ -153,7 +153,7 @@ fn a_successor_that_takes_the_short_lease_for_granted_is_found() {
 
 #[test]
 fn a_wait_that_is_too_brief_in_the_second_of_two_failovers_is_found() {
-    assert_eq!(found_in(Scenario::SickHosts, 0, Flaw::Node(Mistake::HidesItsWait)), Rule::Fresh);
+    assert_eq!(found_in(Scenario::SickHosts, 90, Flaw::Node(Mistake::HidesItsWait)), Rule::Fresh);
 }
 
 #[test]

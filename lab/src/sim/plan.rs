@@ -230,6 +230,11 @@ impl Plan {
                 plan.insync = Some(Settings { target, min: 0, max_unacknowledged_ms });
                 plan.quorum = plan.quorum.min(count as u32 / 2 + 1);
                 (plan.recovers, plan.rounds) = (true, rng.random_range(2..6));
+                if rng.random() {
+                    // Failovers are as quick as in the deployment of `init`, and a long lease outlasts two of them.
+                    plan.down_on_refused_ms = plan.down_after_ms / 60;
+                    plan.old_nodes = (0..plan.nodes()).filter(|_| rng.random_ratio(1, 3)).collect();
+                }
             }
         } else if rng.random_ratio(1, 4) {
             plan.redis_nodes = (0..plan.nodes()).filter(|_| rng.random()).collect();

@@ -37,7 +37,7 @@ impl SickHosts {
     pub fn round(&mut self, world: &mut World) {
         match self.rng.random_range(0..10) {
             0..2 => self.power_cut(world),
-            2 | 3 => self.quick_succession(world),
+            2..5 => self.quick_succession(world),
             _ => self.lasting_faults(world),
         }
         mend(world);
@@ -170,7 +170,7 @@ impl SickHosts {
         let successor =
             |w: &World| (0..w.nodes.len()).find(|n| *n != first && w.stores[*n].member.is_serving());
         world.run_until(limit, |w| successor(w).is_some());
-        if let Some(second) = successor(world).filter(|_| world.members().len() > 1 && self.rng.random()) {
+        if let Some(second) = successor(world).filter(|_| self.rng.random_ratio(3, 4)) {
             world.run(self.rng.random_range(0..=10 * (world.plan.delay.1 + world.plan.lag)));
             if world.members().iter().any(|n| ![first, second].contains(n)) {
                 world.kill_node(second);

@@ -206,3 +206,15 @@ fn a_replaced_master_with_a_higher_offset_is_not_the_fullest_copy() {
         expect(w, w.promise.written_by != A);
     });
 }
+
+#[test]
+fn a_former_master_that_has_kept_its_copy_may_be_the_fullest_after_a_power_cut() {
+    tell(as_init(), &[], |w| {
+        let (member, _) = member_and_spare(w);
+        w.kill_node(A);
+        until(w, |w| state(w, member) == State::Serving && w.members().len() == 2);
+        [B, C].into_iter().for_each(|n| w.cut_power(n));
+        (0..3).for_each(|n| w.start_node(n));
+        writes_go_on(w);
+    });
+}

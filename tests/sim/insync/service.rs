@@ -195,3 +195,24 @@ fn a_leader_may_die_at_any_moment_of_a_handover() {
         });
     }
 }
+
+#[test]
+fn the_second_of_two_quick_failovers_waits_for_the_first_masters_lease() {
+    let plan = Plan { old_nodes: vec![A], down_on_refused_ms: 20, ..plan(3, 2) };
+    tell(plan, &[(Flaw::Node(Mistake::HidesItsWait), Rule::Fresh)], |w| {
+        w.promise.only_reads = vec![A];
+        w.run(100 * MS);
+        let offset = w.offset(B);
+        until(w, |w| w.offset(B) > offset);
+        w.run(10 * MS);
+        w.stop_node(A);
+        w.reject_sentinels(w.host_of_node(A));
+        until(w, |w| [B, C].iter().any(|n| state(w, *n) == State::Serving));
+        w.run(30 * MS);
+        let second = if state(w, B) == State::Serving { B } else { C };
+        restart(w, second, Disk::Empty);
+        takes_over(w, B + C - second);
+        w.continue_node(A);
+        w.execute(A, false);
+    });
+}

@@ -1,12 +1,12 @@
 //! Power cuts, and the rule for the recovery that follows.
 //!
-//! A record whose master was in no record before gives up the writes that its copy lacks. The Sentinels may write one
+//! A record whose master was not in the set gives up the writes that its copy lacks. The Sentinels may write one
 //! only if every node of a record that may be the newest still has its file, and none of those files has more of the
 //! history that clients know.
 
 use redoubt_sentinel::core::insync::Record;
 
-use super::Disk;
+use super::{Disk, Promise};
 use crate::sim::checks::Rule;
 use crate::sim::node::Life;
 use crate::sim::world::World;
@@ -35,9 +35,14 @@ impl World {
 
     /// Checks a record that has just reached its first disk, and gives up the writes that a recovery loses.
     pub(super) fn check_recovery(&mut self, record: &Record) {
-        let mut earlier = self.promise.records.range(..record.epoch).map(|(_, earlier)| earlier).peekable();
-        let is_recovery = earlier.peek().is_some() && !earlier.any(|earlier| earlier.has(record.master.copy));
-        if !(is_recovery && self.plan.recovers) || self.promise.is_waived {
+        let Promise { records, told_epoch, is_waived, .. } = &self.promise;
+        // A leader that was overtaken may write its record late, and that will never be in force.
+        if !self.plan.recovers || *is_waived || *told_epoch >= record.epoch {
+            return;
+        }
+        // The leader has started from one of these records.
+        let bases: Vec<&Record> = records.range(told_epoch..&record.epoch).map(|(_, base)| base).collect();
+        if *told_epoch == 0 || bases.iter().any(|base| base.has(record.master.copy)) {
             return;
         }
         let Some(chosen) = self.stores.iter().position(|store| store.copy().has_file_of(record.master.copy))
@@ -49,12 +54,7 @@ impl World {
         let justifies = |base: &Record| {
             self.files_of(base).is_some_and(|nodes| nodes.into_iter().all(|n| self.known_part(n) <= kept))
         };
-        if self.promise.told_epoch > record.epoch {
-            // A leader that was overtaken has written this record late, and it will never be in force.
-            return;
-        }
-        if self.promise.records.range(self.promise.told_epoch..record.epoch).any(|(_, base)| justifies(base))
-        {
+        if bases.into_iter().any(justifies) {
             self.promise.history.truncate(kept);
         } else {
             let text = format!("{} goes on, and another file may have more", self.node_name(chosen));
