@@ -16,6 +16,10 @@ const LAGGING_MS: Ms = 200;
 /// A spare has everything if it has all that is older than this.
 const CURRENT_MS: Ms = 50;
 
+/// The shortest and the longest time for which a replica that gave way for lagging displaces no prompt one. It doubles
+/// each time, or a slow replica in another zone would come and go for ever.
+const PROBATION_MS: (Ms, Ms) = (2000, 600_000);
+
 /// A replica's place in the in-sync set. Replies wait for replicas in all states but `Out`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Standing {
@@ -67,6 +71,10 @@ struct Follower {
     counts_since: Ms,
     /// The earliest time at which the replica may join the set.
     barred_until: Ms,
+    /// The replica has made replies wait for [`LAGGING_MS`] since the last record.
+    has_lagged: bool,
+    /// The end of the replica's last probation, and its length.
+    probation: (Ms, Ms),
 }
 
 impl Follower {
@@ -89,6 +97,15 @@ impl Follower {
             is_healthy: !self.is_sick,
             distance: self.distance,
         }
+    }
+
+    /// The fitness with which a spare may displace a member. On probation only its promptness counts.
+    fn claim(&self, timeline: &Timeline) -> Fitness {
+        let fitness = self.fitness(timeline);
+        if timeline.awake < self.probation.0 {
+            return Fitness { is_healthy: false, distance: Distance::SameHost, ..fitness };
+        }
+        fitness
     }
 }
 
@@ -114,6 +131,10 @@ impl Followers {
         self.name(set, timeline);
         for follower in &mut self.all {
             follower.standing = if set.contains(follower.copy) { Standing::In } else { Standing::Out };
+            if std::mem::take(&mut follower.has_lagged) && follower.standing == Standing::Out {
+                let length_ms = (2 * follower.probation.1).clamp(PROBATION_MS.0, PROBATION_MS.1);
+                follower.probation = (timeline.awake + length_ms, length_ms);
+            }
         }
     }
 
@@ -142,6 +163,8 @@ impl Followers {
                 distance: Distance::OtherHost,
                 counts_since: 0,
                 barred_until: 0,
+                has_lagged: false,
+                probation: (0, 0),
             });
             self.all.len() - 1
         });
@@ -208,11 +231,13 @@ impl Followers {
     /// behind must first keep up for T, so that it does not flap.
     pub fn admit(&mut self, target: u32, timeline: &Timeline, terms: &Terms) {
         for follower in &mut self.all {
-            if !follower.is_linked || timeline.lateness(follower.offset) > terms.ack_timeout_ms / 2 {
+            follower.has_lagged |=
+                follower.standing != Standing::Out && !follower.fitness(timeline).is_prompt;
+            if timeline.lateness(follower.offset) > terms.ack_timeout_ms / 2 {
                 follower.barred_until = timeline.awake + terms.ack_timeout_ms;
             }
         }
-        let is_barred = |follower: &Follower| timeline.awake < follower.barred_until;
+        let is_barred = |follower: &Follower| !follower.is_linked || timeline.awake < follower.barred_until;
         while let Some(spare) = self.next_to_join(target, timeline, terms) {
             let spare = &mut self.all[spare];
             (spare.standing, spare.counts_since) = (Standing::Joining(timeline.end), timeline.awake);
@@ -233,7 +258,7 @@ impl Followers {
         let has_room = staying.clone().count() < target as usize;
         let is_wanted = |spare: &Follower| {
             let has_everything = timeline.lateness(spare.offset) <= CURRENT_MS;
-            let as_good = staying.clone().filter(|other| other.fitness(timeline) >= spare.fitness(timeline));
+            let as_good = staying.clone().filter(|other| other.fitness(timeline) >= spare.claim(timeline));
             has_room || (has_everything && as_good.count() < target as usize)
         };
         let is_spare = |f: &Follower| f.standing == Standing::Out && timeline.awake >= f.barred_until;

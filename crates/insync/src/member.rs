@@ -512,11 +512,10 @@ impl Member {
         self.outputs.pop_front()
     }
 
-    /// The number of replicas that the in-sync set should have. A master that is handing over adds a spare, if its
+    /// The number of replicas that the in-sync set should have. A master that needs a successor adds a spare, if its
     /// successor would otherwise have too few.
     fn target(&self) -> u32 {
-        let floor =
-            if self.hands_over_until.is_some() && self.settings.min > 0 { self.settings.min + 1 } else { 0 };
+        let floor = if self.needs_successor() && self.settings.min > 0 { self.settings.min + 1 } else { 0 };
         self.settings.replicas().max(floor).min(crate::MOST_REPLICAS)
     }
 

@@ -121,3 +121,48 @@ fn a_copy_that_returns_from_a_power_cut_is_another_one_with_the_same_file() {
         assert!(returned != copy && returned.has_file_of(copy) && !A.has_file_of(copy));
     }
 }
+
+#[test]
+fn a_slow_replica_in_another_zone_comes_back_ever_more_rarely() {
+    let mut stage = with_spare();
+    stage.member.set_zone("a");
+    receipt_of(&mut stage, C).zone = Zone::named("b");
+    let mut waits = Vec::new();
+    for epoch in [2, 4, 6] {
+        let began = stage.now;
+        while stage.wanted().is_none() {
+            stage.pass(10, &[B, C]);
+        }
+        waits.push(stage.now - began);
+        stage.tell(epoch, &[A, C], 0).unwrap();
+        stage.pass(10, &[B, C]);
+        stage.command(30);
+        stage.pass(200, &[B]);
+        assert_eq!(stage.wanted(), Some(set(&[A, B])));
+        stage.tell(epoch + 1, &[A, B], 0).unwrap();
+    }
+    assert_eq!(waits, [10, 2000, 4000]);
+    stage.pass(T + 10, &[B, C]);
+    stage.command(30);
+    stage.pass(210, &[C]);
+    assert_eq!(stage.wanted(), Some(set(&[A, C])), "it is still better than a replica that hangs");
+}
+
+#[test]
+fn a_replica_that_reconnects_just_before_it_is_dropped_joins_again_at_once() {
+    let mut stage = Stage::pair(ONE);
+    stage.links.clear();
+    stage.pass(70, &[]);
+    stage.ack(B, stage.end);
+    stage.tell(2, &[A], 0).unwrap();
+    stage.pass(10, &[B]);
+    assert_eq!(stage.wanted(), Some(set(&[A, B])));
+}
+
+#[test]
+fn a_sick_master_adds_the_spare_that_its_successor_needs_for_the_minimum() {
+    let mut stage = Stage::pair(Settings { min: 1, ..ONE });
+    stage.member.set_sickness(Some(Sickness::DiskHangs));
+    stage.pass(10, &[B, C]);
+    assert_eq!(stage.wanted(), Some(set(&[A, B, C])));
+}
