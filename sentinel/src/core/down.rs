@@ -16,11 +16,12 @@ impl Core {
         let master = &self.masters[m];
         let Some(instance) = master.instance(target) else { return };
         let key = instance.link;
-        self.close_if_quiet(m, key, now, due);
+        let grace = if matches!(target, Target::Peer(_)) { self.time_to_vote_ms(m, now) } else { 0 };
+        self.close_if_quiet(m, key, grace, now, due);
         let Some(link) = self.links.get(&key) else { return };
         let master = &self.masters[m];
         let Some(instance) = master.instance(target) else { return };
-        let limit = master.cfg.down_after_ms;
+        let limit = master.cfg.down_after_ms + grace;
         let silent = link.silent_ms(now) > limit;
         let refused_since = link.refused_since.filter(|_| *target == Target::Master);
         let refused_until = refused_since.and_then(|since| Some(since + self.refusal_limit(key)?));
@@ -36,6 +37,12 @@ impl Core {
         let rebooting = *target == Target::Master
             && master.rebooted_at.is_some_and(|at| due.passed(now, at + master.cfg.reboot_down_after_ms + 1));
         self.set_s_down(m, target, silent || refused || unproven || demoted || rebooting, now);
+    }
+
+    /// The extra time that other Sentinels get for their answers while we change an in-sync record. Our questions then
+    /// wait behind a promise that they are writing to disk.
+    fn time_to_vote_ms(&self, m: usize, now: Ms) -> Ms {
+        if self.masters[m].insync.is_changing() { self.persist.patience_ms(now) } else { 0 }
     }
 
     fn set_s_down(&mut self, m: usize, target: &Target, down: bool, now: Ms) {
@@ -60,8 +67,8 @@ impl Core {
 
     /// Reconnects a connection that has been quiet for too long: the network path may be broken although the process is
     /// fine.
-    fn close_if_quiet(&mut self, m: usize, key: LinkKey, now: Ms, due: &mut Due) {
-        let half = self.masters[m].cfg.down_after_ms / 2;
+    fn close_if_quiet(&mut self, m: usize, key: LinkKey, grace: Ms, now: Ms, due: &mut Due) {
+        let half = self.masters[m].cfg.down_after_ms / 2 + grace;
         let young = self.timers.min_link_reconnect_period;
         let silence = 3 * self.timers.publish_period;
         let Some(link) = self.links.get(&key) else { return };
@@ -107,13 +114,13 @@ impl Core {
     }
 
     /// The time at which a peer's answer expires. In TILT nobody is asked, so answers may have grown old.
-    fn stale_at(&self, peer: &Peer) -> Ms {
-        peer.answered_at.map_or(0, |at| at + 5 * self.timers.ask_period + 1)
+    fn stale_at(&self, m: usize, peer: &Peer, now: Ms) -> Ms {
+        peer.answered_at.map_or(0, |at| at + 5 * self.timers.ask_period + self.time_to_vote_ms(m, now) + 1)
     }
 
     fn forget_old_answers(&mut self, m: usize, now: Ms) {
         let mut peers = std::mem::take(&mut self.masters[m].peers);
-        for peer in peers.values_mut().filter(|p| now >= self.stale_at(p)) {
+        for peer in peers.values_mut().filter(|p| now >= self.stale_at(m, p, now)) {
             peer.says_down = false;
             peer.leader = None;
         }
@@ -124,7 +131,7 @@ impl Core {
     pub(super) fn ask_peers(&mut self, m: usize, forced: bool, now: Ms, due: &mut Due) {
         let period = self.timers.ask_period;
         for peer in self.masters[m].peers.values().filter(|p| p.says_down || p.leader.is_some()) {
-            due.at(self.stale_at(peer).max(now + 1));
+            due.at(self.stale_at(m, peer, now).max(now + 1));
         }
         if !self.may_ask(&self.masters[m]) {
             return;

@@ -53,9 +53,11 @@ impl Persist {
         self.retry_at.unwrap_or(Ms::MAX)
     }
 
-    /// How long a disk write takes at present. One that is still under way may show that sooner than those before it.
-    pub(super) fn write_ms(&self, now: Ms) -> Ms {
-        self.in_flight.map_or(0, |_| now - self.started_at).max(self.usual_ms)
+    /// The time to allow for a write, ours or another Sentinel's, that may have to wait for an earlier one. We take the
+    /// others' disks to be as slow as ours, which a write that is still under way may show first.
+    pub(super) fn patience_ms(&self, now: Ms) -> Ms {
+        let write_ms = self.in_flight.map_or(0, |_| now - self.started_at).max(self.usual_ms);
+        2 * write_ms.min(SLOWEST_WRITE_MS)
     }
 
     pub(super) fn is_writing(&self) -> bool {
@@ -63,6 +65,8 @@ impl Persist {
     }
 }
 
+/// The longest disk write that is allowed for. A slower disk hangs, and the Sentinels have to go on without it.
+const SLOWEST_WRITE_MS: Ms = 10_000;
 /// The maximum number of times that the pause after failed writes doubles.
 const MOST_DOUBLINGS: u32 = 4;
 

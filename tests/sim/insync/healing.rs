@@ -138,11 +138,14 @@ fn a_sentinel_whose_disk_hangs_names_the_new_master() {
 
 #[test]
 fn a_failover_ends_although_every_sync_takes_seconds() {
-    for seed in 1..=5 {
+    // A write syncs the file and its folder.
+    for (seed, write) in (1..=6).zip([2500 * MS, 5 * SECOND].into_iter().cycle()) {
         tell(Plan { seed, ..as_init() }, &[], |w| {
-            w.sentinels.iter_mut().for_each(|sentinel| sentinel.sync_takes = Some(2500 * MS));
+            // Only old connections are closed for being quiet.
+            w.run(15 * SECOND);
+            w.sentinels.iter_mut().for_each(|sentinel| sentinel.sync_takes = Some(write));
             let took = outage(w, |w| w.kill_node(A));
-            expect(w, took < 15 * SECOND);
+            expect(w, took < 5 * write);
         });
     }
 }

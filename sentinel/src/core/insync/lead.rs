@@ -42,6 +42,11 @@ impl InSync {
         if let Purpose::Replace(cause) = self.change.as_ref()?.purpose { Some(cause) } else { None }
     }
 
+    /// Whether we are trying to change the record.
+    pub(in crate::core) fn is_changing(&self) -> bool {
+        self.change.is_some()
+    }
+
     /// Whether we are about to change the master.
     pub(in crate::core) fn is_failing_over(&self) -> bool {
         self.order.is_some() || self.change.as_ref().is_some_and(Change::is_failover)

@@ -82,7 +82,7 @@ impl Core {
         if self.check_voters(m, purpose, &change.step.agreed).is_err() {
             return self.ask_voters(m, "CONSULT", now, due);
         }
-        if self.leader_at_work(m).is_some_and(|(_, until)| now < until) {
+        if self.leader_at_work(m, now).is_some_and(|(_, until)| now < until) {
             self.end_change(m);
             return Ok(true);
         }

@@ -89,7 +89,7 @@ impl Core {
                 let is_busy = master.failover.is_some()
                     || master.insync.change.as_ref().is_some_and(|change| change.is_elected())
                     || self
-                        .leader_at_work(m)
+                        .leader_at_work(m, now)
                         .is_some_and(|(id, until)| id != report.seat.run_id && now < until);
                 // No vote is given twice, not even to the same candidate: it may have forgotten what it did with the
                 // first vote.
@@ -110,9 +110,10 @@ impl Core {
     }
 
     /// The Sentinel that has our vote and is still at work, and until when we wait for it.
-    pub(super) fn leader_at_work(&self, m: usize) -> Option<(&str, Ms)> {
+    pub(super) fn leader_at_work(&self, m: usize, now: Ms) -> Option<(&str, Ms)> {
         let (id, _, since) = self.masters[m].insync.at_work.as_ref()?;
-        self.in_reach(m, id).then(|| (id.as_str(), since + UNDISTURBED_MS + 4 * self.persist.usual_ms))
+        self.in_reach(m, id)
+            .then(|| (id.as_str(), since + UNDISTURBED_MS + 2 * self.persist.patience_ms(now)))
     }
 
     /// Promises to confirm no record below `epoch`. The disk write `vote_seq` makes the promise durable.

@@ -20,8 +20,6 @@ use crate::core::{Core, Level};
 const STEP_MS: Ms = 1000;
 /// How long we wait for answers that are useful but not required.
 const STRAGGLERS_MS: Ms = 50;
-/// The longest disk write that a step allows for. A slower disk hangs, and the other Sentinels have to go on.
-const SLOWEST_WRITE_MS: Ms = 5000;
 /// How long an operator's failover is retried.
 const ORDER_MS: Ms = 5000;
 
@@ -105,12 +103,6 @@ impl Core {
         }
     }
 
-    /// The time that a step leaves for disk writes: one that is under way, and the step's own. We take the other
-    /// Sentinels' disks to be as slow as ours.
-    pub(super) fn time_for_disks(&self, now: Ms) -> Ms {
-        2 * self.persist.write_ms(now).min(SLOWEST_WRITE_MS)
-    }
-
     fn change_step(&mut self, m: usize, now: Ms, due: &mut Due) -> Stepped {
         let master = &self.masters[m];
         let Some(change) = &master.insync.change else { return Ok(self.await_turn(m, now, due)) };
@@ -119,7 +111,7 @@ impl Core {
         }
         let failures = master.insync.due_change.as_ref().map_or(0, |waiting| waiting.failures);
         let (phase, until) =
-            (change.phase, change.step.since + (STEP_MS << failures.min(3)) + self.time_for_disks(now));
+            (change.phase, change.step.since + (STEP_MS << failures.min(3)) + self.persist.patience_ms(now));
         let went_on = match phase {
             Phase::Look | Phase::Read => self.read_step(m, now, due),
             Phase::Consult => self.consult_step(m, now, due),
@@ -169,7 +161,7 @@ impl Core {
         self.note_return(m, now, due);
         let purpose = self.purpose_due(m, now);
         self.note_obstacle(m, purpose.as_ref().err(), now, due);
-        let is_barred = self.leader_at_work(m).is_some_and(|(_, until)| !due.passed(now, until));
+        let is_barred = self.leader_at_work(m, now).is_some_and(|(_, until)| !due.passed(now, until));
         let (delay, leisure) = (self.turn_delay(m), self.timers.publish_period / 8);
         let master = &mut self.masters[m];
         let Ok(Some(purpose)) = purpose else {
@@ -226,7 +218,7 @@ impl Core {
         let is_open = self.survey(m, number, now);
         let insync = &self.masters[m].insync;
         let Some(change) = &insync.change else { return Ok(false) };
-        if !change.is_elected() && self.leader_at_work(m).is_some_and(|(_, until)| now < until) {
+        if !change.is_elected() && self.leader_at_work(m, now).is_some_and(|(_, until)| now < until) {
             self.end_change(m);
             return Ok(true);
         }
@@ -314,7 +306,7 @@ impl Core {
         let Some(Change { step, .. }) = &mut insync.change else { return Ok(false) };
         step.asked.extend(unasked);
         let failures = insync.due_change.as_ref().map_or(0, |waiting| waiting.failures);
-        let timeout = (STRAGGLERS_MS << failures.min(6)) + 2 * self.persist.usual_ms;
+        let timeout = (STRAGGLERS_MS << failures.min(6)) + self.persist.patience_ms(now);
         let is_complete = step.agreed.len() + step.refusals > step.asked.len();
         if is_complete || (step.refusals > 0 && due.passed(now, step.since + timeout)) {
             return Err(format!("only {} Sentinels have agreed", step.agreed.len()));
