@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use rand::Rng;
 use redoubt_insync::CopyId;
 use redoubt_lab::binaries::Binaries;
+use redoubt_lab::cluster::{self, Cluster};
 use redoubt_lab::deployment::{Deployment, Shape};
 use redoubt_lab::server::{Server, ServerSpec};
 use redoubt_lab::{client, wait};
@@ -23,14 +24,14 @@ use crate::resync::scratch;
 use crate::sick_disk::shows;
 
 const LIMIT: Duration = Duration::from_secs(60);
+const LINES: &str = "appendonly yes\nruntime-dir run\ntarget-sync-replicas 1";
 const FOLDER: &str = "appendonlydir";
 
 async fn deployment(replicas: usize, down_after_ms: u64) -> Deployment {
     let shape = Shape { replicas, down_after_ms, ..Shape::usual(Binaries::locate(None, None).unwrap()) };
     let scratch = scratch();
     let disk = played_disk::location(&scratch);
-    let lines = "appendonly yes\nruntime-dir run\ntarget-sync-replicas 1";
-    let adapt = |_, node: ServerSpec| node.line(lines).at(disk.clone());
+    let adapt = |_, node: ServerSpec| node.line(LINES).at(disk.clone());
     Deployment::start_adapted(&shape, scratch, adapt, |_, sentinel| sentinel).await.unwrap()
 }
 
@@ -41,6 +42,10 @@ async fn copy_of(node: &Server) -> CopyId {
         CopyId::parse(&info["insync_copy"]).filter(|_| info["loading"] == "0").ok_or("it loads".to_owned())
     };
     wait::until("the node has loaded", LIMIT, probe).await.unwrap()
+}
+
+async fn offset_of(node: &Server) -> u64 {
+    node.info("replication").await.unwrap()["master_repl_offset"].parse().unwrap()
 }
 
 async fn set(master: &Server, key: &str) {
@@ -101,6 +106,27 @@ async fn any_number_of_processes_may_be_killed_at_once() {
         let found: usize = wait::until("EXISTS", LIMIT, async || master.ask(&exists).await).await.unwrap();
         assert_eq!(found, keys.len());
     }
+}
+
+#[tokio::test]
+async fn a_cluster_whose_processes_are_all_killed_returns_by_itself() {
+    let shape = cluster::Shape::of(&Binaries::locate(None, None).unwrap().node, 1, 2);
+    let mut cluster = Cluster::start(&shape.line(LINES), scratch()).await.unwrap();
+    let master = &cluster.nodes[cluster.owner(0).await.unwrap()];
+    shows(master, "insync_replicas", "1").await;
+    let offset = offset_of(master).await;
+    set(master, "k").await;
+    // A kill while this machine's disk blocks a write would find the mark ahead.
+    synced_beyond(master, offset).await;
+    cluster.nodes.iter_mut().for_each(|node| node.kill().unwrap());
+    for node in &mut cluster.nodes {
+        node.restart().await.unwrap();
+    }
+    let answers = async || {
+        let owner = &cluster.nodes[cluster.owner(0).await?];
+        owner.ask::<u64>(&["EXISTS", "k"]).await
+    };
+    assert_eq!(wait::until("the shard serves", LIMIT, answers).await.unwrap(), 1);
 }
 
 #[tokio::test]
@@ -170,7 +196,7 @@ async fn write_and_sync(master: &Server, replica: &Server) {
         other => Err(format!("{other:?}")),
     };
     wait::until("the replica is in the set", LIMIT, is_member).await.unwrap();
-    let offset = master.info("replication").await.unwrap()["master_repl_offset"].parse().unwrap();
+    let offset = offset_of(master).await;
     set(master, "synced").await;
     synced_beyond(replica, offset).await;
 }
@@ -187,6 +213,11 @@ async fn only_a_file_that_reaches_its_mark_passes_for_the_same_copy() {
     let mut deployment = deployment(1, 60_000).await;
     let [master, replica] = &mut deployment.nodes[..] else { unreachable!() };
     write_and_sync(master, replica).await;
+    assert_eq!(restart(replica, |_| {}).await, Returns::SameCopy);
+
+    write_and_sync(master, replica).await;
+    let () = replica.ask(&["BGREWRITEAOF"]).await.unwrap();
+    shows(replica, "aof_rewrite_in_progress", "0").await;
     assert_eq!(restart(replica, |_| {}).await, Returns::SameCopy);
 
     write_and_sync(master, replica).await;

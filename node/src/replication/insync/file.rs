@@ -278,7 +278,7 @@ mod tests {
 
     #[test]
     fn notes_read_as_they_were_written_and_are_comments_to_the_last_release() {
-        let stored = include_str!("../../../tests/stored/notes/dump.rdb.insync");
+        let stored = include_str!("../../../tests/stored/af27afd/dump.rdb.insync");
         let memory = Memory::parse(stored).unwrap();
         assert_eq!(memory.text(), stored);
         let end = (redoubt_replication::lineage::ReplId::parse(&[b'b'; 40]).unwrap(), 5310);
