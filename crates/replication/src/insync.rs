@@ -38,6 +38,16 @@ impl Feed {
         }
     }
 
+    /// Each replica, and whether it is a spare: replies wait for another replica, and not for this one.
+    pub fn spares(&self) -> impl Iterator<Item = (ReplicaId, bool)> {
+        let set = self.insync.status().set.filter(|set| self.insync.replies_wait() && set.replicas() > 0);
+        self.replicas.iter().map(move |(id, replica)| {
+            let is_out =
+                set.as_ref().zip(replica.receipt).is_some_and(|(set, receipt)| !set.contains(receipt.copy));
+            (*id, is_out)
+        })
+    }
+
     /// Updates the in-sync state machine with the stream and the replicas. `now_ms` is on that machine's clock.
     pub fn update_insync(&mut self, now_ms: u64) {
         if self.backlog.is_none() && self.insync.is_serving() {

@@ -11,6 +11,9 @@
 //!
 //! Several batches in one round of a worker's loop share one write: each first lets the other ready connections
 //! execute, and the first to continue afterwards writes for all.
+//!
+//! A spare of an in-sync set is the exception, since no reply waits for it. While writes come in quick succession, its
+//! own task sends it what has gathered after each [`GATHERING`]. That saves both nodes most of their wake-ups.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -23,6 +26,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use redoubt_net::stream::Sender;
 use redoubt_replication::backlog::{Reader, Slice};
 use tokio::io::AsyncWrite;
+use tokio::time::{Sleep, sleep};
 
 /// The maximum number of stream bytes in one write.
 const SLICE_BYTES: usize = 256 * 1024;
@@ -30,6 +34,9 @@ const SLICE_BYTES: usize = 256 * 1024;
 const TURN_BYTES: u64 = 1 << 20;
 /// The number of queued bytes from which a payload's chunks wait for room.
 const QUEUE_BYTES: usize = 512 * 1024;
+
+/// The time for which the stream gathers before it is sent to a busy master's spare.
+const GATHERING: Duration = Duration::from_millis(2);
 
 /// The output side of one replica's connection.
 #[derive(Debug, Default)]
@@ -54,6 +61,12 @@ struct State {
     waker: Option<Waker>,
     /// Bytes written since the connection became a replica's.
     written: u64,
+    is_spare: bool,
+    /// The time of the last write to a spare.
+    fed_at: Option<Instant>,
+    /// The stream gathers for a spare, until the replica's own task finds that no more of it comes.
+    gathers: bool,
+    gathering_ends: Option<Pin<Box<Sleep>>>,
 }
 
 #[derive(Debug)]
@@ -137,6 +150,35 @@ impl State {
         self.socket = Some(socket).filter(|_| !self.closed);
     }
 
+    /// Like [`State::flush`], but leaves a spare to its own task from the second write in quick succession on.
+    fn flush_or_gather(&mut self) {
+        if self.is_spare && self.gathers {
+            return;
+        }
+        let before = self.written;
+        self.flush(TURN_BYTES);
+        if self.is_spare && self.written > before {
+            let now = Instant::now();
+            self.gathers = self.fed_at.replace(now).is_some_and(|last| now - last < GATHERING);
+            if self.gathers {
+                self.wake();
+            }
+        }
+    }
+
+    /// Sends what has gathered for a spare, whenever that is due.
+    fn poll_gathered(&mut self, cx: &mut Context<'_>) {
+        while self.gathers {
+            let end = self.gathering_ends.get_or_insert_with(|| Box::pin(sleep(GATHERING)));
+            if end.as_mut().poll(cx).is_pending() {
+                return;
+            }
+            let before = self.written;
+            self.flush(TURN_BYTES);
+            (self.gathers, self.gathering_ends) = (self.is_spare && self.written > before, None);
+        }
+    }
+
     fn write_to(&mut self, socket: &Sender, most: u64) {
         let turn_ends = self.written + most;
         loop {
@@ -218,9 +260,15 @@ impl ReplicaWriter {
         }
     }
 
-    /// Writes as much of the pending output as the socket takes.
+    /// Writes as much of the pending output as the socket takes. A spare may get it a moment later.
     pub fn flush(&self) {
-        self.settle(self.state.lock());
+        self.state.lock().flush_or_gather();
+        self.room.notify_all();
+    }
+
+    /// Sets whether the replica is a spare of the in-sync set.
+    pub fn set_spare(&self, is_spare: bool) {
+        self.state.lock().is_spare = is_spare;
     }
 
     fn settle(&self, mut state: MutexGuard<'_, State>) {
@@ -254,6 +302,7 @@ impl ReplicaWriter {
     /// connection is to be closed.
     pub fn poll<S: AsyncWrite + Unpin>(&self, socket: &mut S, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut state = self.state.lock();
+        state.poll_gathered(cx);
         let turn_ends = state.written + TURN_BYTES;
         while !state.closed && state.stuck {
             if state.written >= turn_ends {
@@ -323,6 +372,30 @@ mod tests {
         assert_eq!(seen, "+FULLRESYNC\r\npayload stream goes on");
         assert_eq!(writer.written(), seen.len() as u64);
         assert_eq!(writer.push_chunk(b"more", Duration::ZERO), Pushed::Gone);
+    }
+
+    #[tokio::test]
+    async fn a_spare_gets_writes_in_quick_succession_together_and_a_member_at_once() {
+        let (ours, _theirs) = pair();
+        let (writer, backlog) = (ReplicaWriter::default(), Backlog::new(0, 1 << 20));
+        writer.join(sender(ours));
+        writer.start_stream(backlog.reader(0).expect("the beginning is held"));
+        let is_sent = || {
+            backlog.append(b"x");
+            writer.flush();
+            writer.written() == backlog.end()
+        };
+        writer.set_spare(true);
+        assert!(is_sent(), "the first write waits for nothing");
+        while is_sent() {}
+        poll_fn(|cx| {
+            assert!(writer.poll(&mut tokio::io::sink(), cx).is_pending());
+            if writer.written() == backlog.end() { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+        while is_sent() {}
+        writer.set_spare(false);
+        assert!(is_sent() && is_sent());
     }
 
     #[test]

@@ -82,6 +82,7 @@ impl Shared {
             if !matches!(output, Output::Kept(_)) {
                 // Wake the replication task: the in-sync state machine's timer may be due sooner now.
                 self.replication.notify_one();
+                core.note_spares();
             }
             let engine = &mut core.engine;
             match output {
@@ -202,6 +203,13 @@ impl Core {
                 .shutdown
                 .is_none_or(|phase| phase == ShutdownPhase::Requested);
         is_fit.then_some(receipt)
+    }
+
+    /// Tells the writers of the replicas which of them are spares.
+    fn note_spares(&self) {
+        for (replica, is_spare) in self.engine.replication.feed.spares() {
+            self.feeding.writer(replica).inspect(|writer| writer.set_spare(is_spare));
+        }
     }
 
     /// The state of the data, for the notes about the node's files.
