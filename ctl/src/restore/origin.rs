@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use chrono::DateTime;
-use redoubt_admin::Result;
 use redoubt_admin::backup::source::Source;
 use redoubt_admin::backup::{SUMMARY, Summary, TABLE};
 use redoubt_admin::deployment::Deployment;
 use redoubt_admin::terminal::printable;
+use redoubt_admin::{Result, error};
 
 use super::replay;
 use crate::backup::series;
@@ -29,7 +29,7 @@ impl Origin {
         let ends_in = |path: &Path, ending: &str| path.extension().is_some_and(|found| found == ending);
         if !path.is_dir() {
             if !path.is_file() {
-                return Err(format!(
+                return Err(error!(
                     "{} is no regular file, and a restore reads it twice. Copy it.",
                     named.display()
                 ));
@@ -39,7 +39,7 @@ impl Origin {
                 return Origin::of_append_only_file(ctl, path);
             }
             let name = format!("the snapshot {}", path.display());
-            return Ok(Origin { source: Source::of_snapshot(&path)?, path, name });
+            return Ok(Origin { source: Source::of_named_snapshot(&path)?, path, name });
         }
         if path.join(TABLE).exists() || path.join(SUMMARY).exists() {
             return Origin::of_backup(ctl, path);
@@ -54,12 +54,12 @@ impl Origin {
             ([], Some(newest)) if backups.windows(2).all(|two| two[0].is_like(&two[1])) => {
                 Origin::of_backup(ctl, newest.clone())
             }
-            ([], None) => Err(format!(
+            ([], None) => Err(error!(
                 "{} holds no finished backup (no {TABLE}), and no manifest of an append-only file. To restore a \
                  snapshot, name its file.",
                 path.display()
             )),
-            _ => Err(format!(
+            _ => Err(error!(
                 "{} holds the data of several deployments. Name the one to restore.",
                 path.display()
             )),
@@ -67,7 +67,7 @@ impl Origin {
     }
 
     fn of_backup(ctl: &Ctl, path: PathBuf) -> Result<Origin> {
-        let (source, strays) = Source::of_backup(&path)?;
+        let (source, strays) = Source::of_backup(ctl, &path)?;
         if let count @ 1.. = strays.count_keys(ctl)? {
             ctl.out.say(format_args!(
                 "[WARNING] {count} stray keys, which no client could reach, are left out. `redoubtctl cluster restore \
@@ -100,7 +100,8 @@ impl Origin {
                     "Node {} writes to {}, and would overwrite it during the restore. Restore a copy of it.",
                     node.member,
                     self.path.display()
-                )));
+                ))
+                .into());
             }
         }
         Ok(())
