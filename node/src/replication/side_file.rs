@@ -9,7 +9,7 @@
 //! | `dump.rdb.seal` | which snapshot a shutdown left; it is written once, at the exit | `persistence/restore/seal.rs` |
 //!
 //! A file is replaced as a whole, and synced. But a last line that begins with [`NOTE`] may change often, so a change of
-//! it alone is made in place, without a sync. A power cut may then bring an earlier note back.
+//! it alone is made in place. A change of only its digits is not synced: a power cut may bring an earlier number back.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -176,11 +176,14 @@ fn put(old: Option<&Contents>, new: &Contents) -> io::Result<()> {
     let last_line = new.text.trim_end().rfind('\n').map_or(0, |at| at + 1);
     let (before, last) = new.text.split_at(last_line);
     if last.starts_with(NOTE)
-        && old.is_some_and(|old| old.text.len() == new.text.len() && old.text.starts_with(before))
+        && let Some(old) = old.filter(|old| old.text.len() == new.text.len() && old.text.starts_with(before))
         && let Ok(file) = File::options().write(true).open(&new.path)
         && file.metadata()?.len() == new.text.len() as u64
     {
-        return file.write_all_at(last.as_bytes(), last_line as u64);
+        file.write_all_at(last.as_bytes(), last_line as u64)?;
+        let mut pairs = old.text.bytes().zip(new.text.bytes());
+        let keeps_words = pairs.all(|(old, new)| old == new || new.is_ascii_digit());
+        return if keeps_words { Ok(()) } else { file.sync_data() };
     }
     replace(&new.path, new.text.as_bytes()).map(drop)
 }

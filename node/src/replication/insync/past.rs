@@ -134,7 +134,7 @@ impl fmt::Display for Past {
         self.epochs
             .iter()
             .try_for_each(|Epoch { epoch, from }| writeln!(f, "{NOTE} epoch {epoch} from {from}"))?;
-        // The last line keeps its length, so that it changes in place: without a sync, and also on a full disk.
+        // The last line keeps its length, so that it changes in place: cheaply, and also on a full disk.
         let state = if self.is_sound { "sound" } else { "fails" };
         writeln!(f, "{NOTE} {state} {:020}", self.synced_offset)
     }
