@@ -253,6 +253,7 @@ async fn a_replica_that_has_acknowledged_more_than_its_disk_took_is_another_copy
     played_disk::begin(replica, "writes-hang");
     set(master, "unwritten").await;
     replica.catches_up(master, LIMIT).await.unwrap();
+    shows(replica, "sickness", "disk-hangs").await;
     let repair = |node: &Server| {
         played_disk::end(node, "writes-hang");
         played_disk::end(node, "syncs-hang");

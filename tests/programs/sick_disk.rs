@@ -1,4 +1,4 @@
-//! A node whose disk hangs or is full says so, and keeps answering.
+//! A node whose disk hangs or is full says so, and answers as far as it safely can.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 async fn node(scratch: &Scratch) -> Server {
     let program = Binaries::locate(None, None).unwrap().node;
-    let spec = ServerSpec::with_file("node", &program, &["appendonly yes", "save \"\""]);
+    let spec = ServerSpec::with_file("node", &program, &["appendonly yes", "save \"\"", "io-threads 1"]);
     spec.at(played_disk::location(scratch)).start(scratch).await.unwrap()
 }
 
@@ -41,16 +41,26 @@ async fn a_node_is_sick_for_as_long_as_its_disk_is_full() {
 }
 
 #[tokio::test]
-async fn a_node_whose_writes_block_behind_a_sync_serves_and_takes_orders() {
+async fn a_node_without_a_set_stops_acknowledging_what_its_disk_does_not_take() {
     let scratch = scratch();
     let node = node(&scratch).await;
     played_disk::begin(&node, "syncs-hang");
     let () = node.ask(&["SET", "k", "v"]).await.unwrap();
     shows(&node, "aof_pending_bio_fsync", "1").await;
     played_disk::begin(&node, "writes-hang");
-    let () = node.ask(&["SET", "k", "later"]).await.unwrap();
-    shows(&node, "sickness", "disk-hangs").await;
+    let write = async || client::ask::<()>(node.addr(), Duration::from_millis(500), &["SET", "k", "w"]).await;
+    let is_stuck = async || match write().await {
+        Err(_) if node.log().contains("This node cannot do its job: its disk hangs") => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    wait::calmly_until("the node is sick and silent", LIMIT, is_stuck).await.unwrap();
+}
 
+#[tokio::test]
+async fn a_node_whose_syncs_hang_takes_the_orders_of_a_sentinel() {
+    let scratch = scratch();
+    let node = node(&scratch).await;
+    played_disk::begin(&node, "syncs-hang");
     let mut sentinel = client::connect(node.addr(), LONG_TIMEOUT).await.unwrap();
     let mut say = async |line: &str| {
         client::cmd(&Vec::from_iter(line.split(' '))).query_async::<String>(&mut sentinel).await
@@ -60,7 +70,6 @@ async fn a_node_whose_writes_block_behind_a_sync_serves_and_takes_orders() {
     let late = say("CONFIG REWRITE").await.unwrap_err().to_string();
     assert!(late.contains("goes on in the background"), "{late}");
     assert_eq!(say("PING").await.unwrap(), "PONG");
-    played_disk::end(&node, "writes-hang");
     played_disk::end(&node, "syncs-hang");
     logged(&node, "CONFIG REWRITE executed with success").await;
 }

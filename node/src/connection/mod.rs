@@ -301,6 +301,10 @@ impl<S: Socket> Connection<S> {
                     self.replica_was_answered();
                     return Poll::Ready(Event::Close(Close::Now));
                 }
+                // A message may report a change, which a killed node must not lose while it stays the same copy.
+                if self.client.shared.aof.owes_flush() {
+                    self.client.shared.aof.flush();
+                }
                 return self.poll_messages(cx);
             }
             Poll::Ready(Mail::Answer) => {

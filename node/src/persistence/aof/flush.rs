@@ -3,7 +3,8 @@
 //! A thread that serves makes that write itself, for all connections that were ready with it. But during a sync a write
 //! may block until the sync ends, and with it the whole worker. So the *relay*, a thread of its own, writes then:
 //!
-//! - Without a mark (`mark/`), writes are put off until the sync ends, and go to the relay after two seconds.
+//! - Without a mark (`mark/`), writes are put off until the sync ends, and go to the relay after two seconds. Without an
+//!   in-sync set the serving thread makes them then, as in Redis: nothing else would keep what it acknowledges.
 //! - With one, they go to the relay at once, and the serving thread waits for [`PATIENCE`]. If the write takes longer,
 //!   the mark runs ahead, and nobody waits again until the file has caught up.
 
@@ -46,7 +47,10 @@ impl Aof {
         } else if !is_syncing || !self.may_postpone() {
             self.write_due(self.writer.lock());
         } else if !self.postpones() {
-            self.wake_relay();
+            match self.has_set.load(Ordering::Relaxed) {
+                true => self.wake_relay(),
+                false => self.write_due(self.writer.lock()),
+            }
         }
         if self.mark.is_in_use() && !self.mark.covers(changed) {
             self.wait_or_run_ahead(changed);

@@ -99,6 +99,8 @@ pub struct Aof {
     policy: AtomicU8,
     /// Whether `aof-timestamp-enabled` is on.
     stamps: AtomicBool,
+    /// The node knows of an in-sync set.
+    has_set: AtomicBool,
     /// Syncs are suspended for now (`no-appendfsync-on-rewrite`).
     spared: AtomicBool,
     /// The link to the master acknowledges only data on disk, so it must be woken after each sync.
@@ -153,6 +155,7 @@ impl Aof {
             rewrite: AtomicBool::new(false),
             policy: AtomicU8::new(AppendFsync::EverySec as u8),
             stamps: AtomicBool::new(false),
+            has_set: AtomicBool::new(false),
             spared: AtomicBool::new(false),
             wakes_link: AtomicBool::new(false),
             postponed_ms: AtomicU64::new(0),
@@ -380,6 +383,7 @@ impl Shared {
         let config = &core.engine.settings.config;
         let aof = &self.aof;
         aof.stamps.store(config.aof_timestamp_enabled, Ordering::Relaxed);
+        aof.has_set.store(core.engine.replication.feed.insync.is_on(), Ordering::Relaxed);
         aof.spared.store(config.no_appendfsync_on_rewrite && core.is_cut(), Ordering::Relaxed);
         let policy = config.appendfsync as u8;
         if aof.policy.swap(policy, Ordering::Relaxed) != policy {
