@@ -40,6 +40,10 @@ pub async fn demo(mut scenario: Scenario, system: System, fault: Fault, scratch:
     for planned in &mut scenario.faults {
         (planned.at_ms, planned.for_ms) = (planned.at_ms.max(STEADY_MS), STEADY_MS);
     }
+    if fault != Fault::Sigstop {
+        // Only a master that hangs is noticed by a timeout. On a slow machine, short ones would cut handshakes off.
+        scenario.load.timeout_ms = 2_000;
+    }
     view.say(&starting(&scenario));
     let order = Order::here(scenario, system, mode);
     let mut stage = Stage::start(&order, scratch.path()).await?;

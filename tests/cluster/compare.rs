@@ -15,17 +15,17 @@ use crate::lab::{ends, lab};
 
 const COMPARE: &str = "compare --scenario own.yaml --target-sync-replicas 0 --rounds 1 --jobs 2 --out run";
 
-fn with_scenario(yaml: &str) -> Scratch {
+pub fn with_scenario(yaml: &str) -> Scratch {
     let scratch = crate::scratch();
     std::fs::write(scratch.path().join("own.yaml"), yaml).unwrap();
     scratch
 }
 
-fn read(scratch: &Scratch, file: &str) -> String {
+pub fn read(scratch: &Scratch, file: &str) -> String {
     std::fs::read_to_string(scratch.path().join(file)).unwrap_or_default()
 }
 
-fn results<T: DeserializeOwned>(scratch: &Scratch, line: &str) -> T {
+pub fn results<T: DeserializeOwned>(scratch: &Scratch, line: &str) -> T {
     ends(0, &mut lab(scratch, line));
     serde_json::from_str(&read(scratch, "run/results.json")).unwrap()
 }

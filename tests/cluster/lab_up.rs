@@ -12,11 +12,11 @@ use tokio::process::{Child, Command};
 
 use crate::lab::{ends, lab};
 
-fn up(scratch: &Scratch, line: &str) -> Child {
+pub fn up(scratch: &Scratch, line: &str) -> Child {
     Command::from(lab(scratch, line)).stdout(Stdio::null()).kill_on_drop(true).spawn().unwrap()
 }
 
-async fn status_with(scratch: &Scratch, of: &Child, words: &str) -> String {
+pub async fn status_with(scratch: &Scratch, of: &Child, words: &str) -> String {
     let probe = async || {
         let output = lab(scratch, &format!("status {}", of.id().unwrap())).output().unwrap();
         let said = String::from_utf8(output.stdout).unwrap();

@@ -19,6 +19,8 @@ mod harness;
 mod insync;
 mod lab;
 mod lab_clients;
+mod lab_faults;
+mod lab_init;
 mod lab_report;
 mod lab_up;
 mod last_copy;

@@ -4,12 +4,14 @@
 const METHODS: &[(&str, &str)] = &[
     (
         "bench failover",
-        "In each round a master gets SIGKILL or SIGSTOP, is replaced, and returns as a replica. The outage lasts from the \
-         last write that the old master acknowledged to the first that its successor did. \"Beyond\" is the outage minus \
-         the timeout, or after SIGKILL minus --down-on-refused.\n\n\
-         In cluster mode, three masters and three replicas run without persistence, and the shards take turns. Three \
+        "In each round a node gets SIGKILL or SIGSTOP, and returns half a second after writes have resumed. All rounds of a \
+         fault share one deployment. As in `compare`, the outage is the longest time in which a shard acknowledged no \
+         write, here from one round's fault to the next. \"Beyond\" is the outage minus the timeout, or after a master's \
+         SIGKILL minus --down-on-refused. If a replica fails, it is the whole outage.\n\n\
+         In cluster mode, three masters and three replicas run, and the masters take turns. Three \
          clients send 3,000 writes a second over all slots, answered or not. They give up on an answer after 250 ms, and \
-         ask for the slot map every 5 ms while writes fail. Five more rounds kill two masters of a 6+6 cluster at once.",
+         ask for the slot map every 5 ms while writes fail. Without --init, nodes save nothing, and five more rounds kill \
+         two masters of a 6+6 cluster at once.",
     ),
     (
         "bench clients",
@@ -39,6 +41,13 @@ const METHODS: &[(&str, &str)] = &[
     (
         "bench insync",
         "Clients send SET without pipelining, alternately to a master that waits for its replica and to one that does not.",
+    ),
+    (
+        "bench throughput",
+        "Each system runs with the files of `redoubtctl init`: three nodes and three Sentinels, with TLS, passwords and \
+         append-only files. Only Redoubt waits for a replica. All keys are written once. Then the systems are loaded in \
+         turns, and each client alternates between SET and GET. All processes share the machine's cores. The ratio is the \
+         median of the rounds' ratios, against the best other system of that round.",
     ),
     (
         "bench reshard",

@@ -268,7 +268,7 @@ impl<'a> Injector<'a> {
         let has_ended = matches!(action, Action::RollingRestart | Action::Blackout);
         let (left_ms, index) = (if has_ended { 0 } else { active.fault.for_ms }, self.active.len());
         self.active.push(active);
-        if self.rewire(action, &hosts)? {
+        if self.rewire(action, &hosts)? || Action::ON_DISKS.contains(&action) {
             self.active[index].region.from_ms = ms(self.traffic.now_us());
         }
         if let Some(pass) = self.done.passes.last_mut() {
@@ -350,8 +350,9 @@ impl<'a> Injector<'a> {
     async fn heal(&mut self, active: Active) -> Result<()> {
         let Active { fault, seats, hosts, mut region, storm, .. } = active;
         let victims = &region.victims;
+        let healing_ms = ms(self.traffic.now_us());
         if let Some(pass) = self.done.passes.last_mut() {
-            pass.healed_ms = ms(self.traffic.now_us());
+            pass.healed_ms = healing_ms;
         }
         match fault.action {
             Action::Kill
@@ -393,7 +394,10 @@ impl<'a> Injector<'a> {
             | Action::Blackout
             | Action::Reshard => {}
         }
-        region.to_ms = ms(self.traffic.now_us());
+        // Firewalls and disks are well from some moment within their healing, so only the time before it is sure.
+        let is_sudden =
+            Action::ON_FIREWALLS.contains(&fault.action) || Action::ON_DISKS.contains(&fault.action);
+        region.to_ms = if is_sudden { healing_ms } else { ms(self.traffic.now_us()) };
         (self.say)(Step::Healed(&region));
         self.done.regions.push(region);
         Ok(())

@@ -178,6 +178,7 @@ impl Installer<'_> {
             let own = scenario.redoubt_config(*mode).iter().filter(|_| is_ours(program));
             added = scenario.node_config.iter().chain(own).cloned().collect();
         }
+        added.iter_mut().for_each(|line| *line = relocated(line, &disk, &self.hosts.run_of(host)));
         let mut lines = Vec::from_iter(text.lines().map(String::from));
         if !is_ours(program) {
             lines.iter_mut().filter(|line| line.starts_with("user ")).for_each(give_all_rights);

@@ -116,13 +116,12 @@ pub(crate) async fn conduct(
         Injector::new(order, stage, traffic, &mut logs, say).run().await?;
 
     say(Step::Note("waiting until the deployment is whole"));
-    let (healed, limit, groups) =
-        (Instant::now(), Duration::from_millis(scenario.recovery_ms), order.groups());
+    let (limit, groups) = (Duration::from_millis(scenario.recovery_ms), order.groups());
     if scenario.faults.iter().any(|fault| fault.until_served) {
-        // Such a pass has no time of its own for the return of its victims, so the load goes on meanwhile. A deployment
-        // that does not recover is reported below.
-        let _ = stage.whole(limit).await;
+        // Such a pass has no time of its own for the return of its victims, so the load goes on meanwhile.
+        troubles.extend(stage.whole(limit).await.err().map(|error| error.to_string()));
     }
+    let healed = Instant::now();
     let flows = traffic.flows_within(limit, |client| !groups[client].cut_off).await;
     round.duration_ms = ms(traffic.now_us());
     let mut history = traffic.stop().await?;

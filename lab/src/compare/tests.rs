@@ -23,6 +23,17 @@ fn the_shipped_scenarios_load_and_every_key_is_documented() {
 }
 
 #[test]
+fn every_shipped_scenario_runs_on_the_files_of_init_as_they_are() {
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../configs/lab");
+    let mut scenarios = Scenarios::load(&[folder.into()], None).unwrap();
+    scenarios.use_init(&[]).unwrap();
+    for (scenario, text) in scenarios.0 {
+        assert_eq!(scenario.targets(scenario.modes[0]), [1], "{}", text.name);
+        assert_eq!(scenario.with_target(1), scenario, "{}", text.name);
+    }
+}
+
+#[test]
 fn a_mistake_is_named_with_its_place() {
     let fault = |more: &str| format!("faults:\n- {{do: kill, at-ms: 0, {more}}}");
     for (yaml, complaint) in [
@@ -42,6 +53,12 @@ fn a_mistake_is_named_with_its_place() {
         (&fault("target: master, for-ms: 1, times: 2"), "only `do: rolling-restart`"),
         ("random: {do: rolling-restart, every-ms: 100, for-ms: 100}", "cannot be drawn at random"),
         ("{Repeat: '2', load: {rate: fast}}", "load.rate: invalid type"),
+        ("init-options: --no-tls", "add `init: true`"),
+        ("{init: true, init-options: --port=1}", "leave out --port"),
+        ("{init: true, cluster: {masters: 2}}", "`init` needs three hosts"),
+        ("{init: true, sentinel: {sentinels: 5}}", "one more than `replicas`"),
+        (&fault("target: zone, for-ms: 1"), "needs the key `zones`"),
+        ("faults: {do: kill-agent, target: master, at-ms: 0, for-ms: 1}", "`virtual-address`"),
         ("{Repeat: 2, repeat: 3}", "`repeat` stands twice"),
     ] {
         let error = Scenario::parse(yaml).unwrap_err();
@@ -68,6 +85,8 @@ fn a_scenario_runs_with_a_set_and_without_unless_its_own_lines_decide() {
     assert_eq!(targets("target-sync-replicas: 2"), [[2], [2]]);
     assert_eq!(targets("sentinel: {redoubt-config: target-sync-replicas 2}"), [vec![2], vec![0, 1]]);
     assert_eq!(targets("node-config: max-unacknowledged-ms 100"), [[0], [0]]);
+    assert_eq!(targets("init: true"), [[1], [1]]);
+    assert_eq!(targets("{init: true, init-options: --no-in-sync}"), [[0], [0]]);
 }
 
 #[test]

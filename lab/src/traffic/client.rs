@@ -124,9 +124,7 @@ impl Links {
             // The specification for Sentinel clients requires a ROLE check.
             Kind::Sentinel => {
                 let role: Vec<Value> = redis::cmd("ROLE").query_async(&mut connection).await?;
-                if !matches!(role.first(), Some(Value::BulkString(role)) if role == b"master") {
-                    return Err((ErrorKind::Client, "not the master").into());
-                }
+                demand_master(&role)?;
             }
             // Ask which node is behind the virtual IP: the history has to name it, or the checker could not tell two
             // masters apart.
@@ -152,10 +150,15 @@ impl Links {
                 .req_packed_commands(&both, 0, 2)
                 .await
                 .map(|mut replies| replies.pop().unwrap_or(Value::Nil))
+        } else if self.kind == Kind::Reader {
+            read_from_master(&mut connection, command).await
         } else {
             connection.req_packed_command(command).await
         };
         let reply = reply.and_then(Value::extract_error).map_err(|error| {
+            if error.kind() == ErrorKind::Client && self.kind == Kind::Reader {
+                return (Outcome::Failed, error);
+            }
             if error.code().is_none_or(|code| code == "READONLY" && self.kind != Kind::Plain) {
                 self.links.lock().retain(|_, other| !Arc::ptr_eq(other, &link));
             }
@@ -176,6 +179,23 @@ impl Links {
         }
         link.clone()
     }
+}
+
+/// Fails unless the reply to ROLE is a master's.
+fn demand_master(role: &[Value]) -> RedisResult<()> {
+    match role.first() {
+        Some(Value::BulkString(role)) if role == b"master" => Ok(()),
+        _ => Err((ErrorKind::Client, "not the master").into()),
+    }
+}
+
+/// Sends a read with ROLE behind it. A former master that has become a replica may lag, as any replica does, so its
+/// answers do not count.
+async fn read_from_master(connection: &mut MultiplexedConnection, read: &Cmd) -> RedisResult<Value> {
+    let mut replies =
+        connection.req_packed_commands(redis::pipe().add_command(read.clone()).cmd("ROLE"), 0, 2).await?;
+    let role = Vec::<Value>::from_redis_value(replies.pop().unwrap_or(Value::Nil))?;
+    demand_master(&role).map(|()| replies.pop().unwrap_or(Value::Nil))
 }
 
 /// The own address of the node behind a virtual IP. Only an administrator may ask for it, so the connection has those

@@ -1,0 +1,125 @@
+//! The deployment of `redoubtctl init` in the lab: `demo`, `up`, and the benchmarks.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::Command;
+
+use redoubt_lab::binaries::built;
+use redoubt_lab::cluster::LIMIT;
+use redoubt_lab::wait;
+use serde_json::Value;
+
+use crate::compare::results;
+use crate::lab::{ends, lab};
+use crate::lab_up::{status_with, up};
+
+fn read(file: &Path) -> String {
+    std::fs::read_to_string(file).unwrap()
+}
+
+/// The choices in a folder of `init`, without the secrets and the ports.
+fn choices(folder: &Path) -> Value {
+    let mut all: Value = serde_json::from_str(&read(&folder.join("deployment.json"))).unwrap();
+    for varying in ["/passwords/nodes", "/ports/0", "/sentinels/port", "/sentinels/trust_secret"] {
+        assert!(!all.pointer_mut(varying).unwrap().take().is_null(), "{varying}");
+    }
+    all["passwords"].take();
+    all
+}
+
+fn directives(file: &Path) -> BTreeSet<String> {
+    let text = read(file);
+    text.lines()
+        .filter(|line| !line.starts_with('#'))
+        .filter_map(|line| line.split(' ').next())
+        .map(String::from)
+        .collect()
+}
+
+#[test]
+fn the_demo_kills_a_master_in_both_modes_and_loses_nothing() {
+    for mode in ["sentinel", "cluster"] {
+        let said = ends(
+            0,
+            &mut lab(&crate::scratch(), &format!("demo --init --mode {mode} --writers 1 --pace-ms 10")),
+        );
+        for step in
+            ["files of `redoubtctl init`", "is killed", "is the new master", "back as a replica", ", 0 lost."]
+        {
+            assert!(said.contains(step), "{said}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn up_runs_what_init_writes_by_default_and_redoubtctl_reaches_it() {
+    let scratch = crate::scratch();
+    let mut running = up(&scratch, "up --init");
+    let status = status_with(&scratch, &running, "in the in-sync set: 1").await;
+    assert!(status.contains("replica of node-1") && status.contains("names node-1 as master"), "{status}");
+    let folder = Path::new(status.lines().next().unwrap().split_once("files in ").unwrap().1);
+
+    let ctl = |configuration: &Path, line: &str| {
+        let mut ctl = Command::new(built("redoubtctl").unwrap());
+        ctl.env("REDOUBTCTL_CONFIG", configuration).current_dir(scratch.path()).args(line.split(' '));
+        ctl
+    };
+    let line = "init --mode sentinel --memory 1gb --out own 127.0.0.11 127.0.0.12 127.0.0.13";
+    ends(0, &mut ctl(Path::new("/dev/null"), line));
+    assert_eq!(choices(&folder.join("init")), choices(&scratch.path().join("own")));
+    let installed = folder.join("host-1/etc/redoubt");
+    let mut files = installed.read_dir().unwrap().map(|entry| entry.unwrap().path());
+    let node = files.find(|file| file.file_name().unwrap().to_str().unwrap().starts_with("node-")).unwrap();
+    assert!(directives(&scratch.path().join("own/127.0.0.11/node-6379.conf")).is_subset(&directives(&node)));
+
+    let is_well = async || {
+        let output = ctl(&installed.join("redoubtctl.conf"), "status").output().unwrap();
+        if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
+    };
+    wait::calmly_until("redoubtctl status succeeds", LIMIT, is_well).await.unwrap();
+    ends(0, &mut lab(&scratch, "down"));
+    assert!(running.wait().await.unwrap().success());
+}
+
+#[test]
+fn the_outage_is_measured_round_by_round_for_a_master_and_for_a_replica() {
+    let scratch = crate::scratch();
+    scratch.subdir("run").unwrap();
+    let line = "bench failover --init --mode cluster --fault sigkill,replica-sigstop --rounds 2 --pace-ms 20";
+    let [master, replica]: [Value; 2] = results(&scratch, &format!("{line} --json run/results.json"));
+    for (series, is_replaced) in [(master, true), (replica, false)] {
+        let rounds = series["rounds"].as_array().unwrap();
+        assert_eq!((rounds.len(), rounds[0]["to"].is_u64()), (2, is_replaced), "{series}");
+        for round in rounds {
+            assert!(
+                round["outage_ms"].as_f64() > Some(0.0) && round["acknowledged"].as_u64() > Some(0),
+                "{round}"
+            );
+            assert_eq!(round["lost"], 0, "{round}");
+        }
+    }
+}
+
+#[test]
+fn with_netns_the_outage_at_a_virtual_address_is_measured_with_its_holders() {
+    let scratch = crate::scratch();
+    scratch.subdir("run").unwrap();
+    let [suite]: [Value; 1] =
+        results(&scratch, "bench vip --init --fault sigkill --rounds 1 --json run/results.json");
+    let round = &suite["rounds"][0];
+    assert!(round["from"] == 0 && round["to"].as_u64() > Some(0) && round["switch_ms"].is_f64(), "{round}");
+    assert!(round["dual_ms"] == 0.0 && round["neighbour"] == true && round["lost"] == 0, "{round}");
+}
+
+#[test]
+fn with_redis_server_throughput_is_measured_beside_a_peer_with_the_same_files() {
+    let scratch = crate::scratch();
+    scratch.subdir("run").unwrap();
+    let peer = redoubt_lab::binaries::Binaries::redis().unwrap().node;
+    let line = "bench throughput --clients 4 --keys 100 --rounds 1 --duration-ms 50 --json run/results.json";
+    let samples: Vec<Value> = results(&scratch, &format!("{line} --also redis={}", peer.display()));
+    let measured = samples.iter().filter(|sample| sample["per_second"].as_f64() > Some(0.0));
+    let measured =
+        Vec::from_iter(measured.map(|sample| format!("{} {}", sample["system"], sample["pipeline"])));
+    assert_eq!(measured, ["\"redoubt-node\" 1", "\"redis\" 1", "\"redoubt-node\" 16", "\"redis\" 16"]);
+}
