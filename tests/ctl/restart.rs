@@ -26,10 +26,13 @@ fn current() -> PathBuf {
     binaries::built("").unwrap()
 }
 
-fn released() -> PathBuf {
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("released");
-    assert!(folder.join(PROGRAMS[0]).exists(), "run tests/released, which fills {}", folder.display());
-    folder
+/// For each release, the folders of an upgrade from it and of the way back.
+fn up_and_back() -> [[PathBuf; 3]; 2] {
+    let last = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("released");
+    [last.join("first"), last].map(|folder| {
+        assert!(folder.join(PROGRAMS[0]).exists(), "run tests/released, which fills {}", folder.display());
+        [folder.clone(), current(), folder]
+    })
 }
 
 /// Stands in for the hosts' packages and service managers.
@@ -198,19 +201,25 @@ async fn clients_of_a_cluster_only_reconnect() {
 #[tokio::test]
 #[ignore = "needs the programs that tests/released builds"]
 async fn with_released_programs_sentinels_go_up_and_back() {
-    roll_under_sentinels(&[released(), current(), released()], 0, &[]).await;
+    for folders in up_and_back() {
+        roll_under_sentinels(&folders, 0, &[]).await;
+    }
 }
 
 #[tokio::test]
 #[ignore = "needs the programs that tests/released builds"]
 async fn with_released_programs_an_in_sync_set_goes_up_and_back() {
-    roll_under_sentinels(&[released(), current(), released()], 1, &[]).await;
+    for folders in up_and_back() {
+        roll_under_sentinels(&folders, 1, &[]).await;
+    }
 }
 
 #[tokio::test]
 #[ignore = "needs the programs that tests/released builds"]
 async fn with_released_programs_a_cluster_goes_up_and_back() {
-    roll_cluster(&[released(), current(), released()]).await;
+    for folders in up_and_back() {
+        roll_cluster(&folders).await;
+    }
 }
 
 #[tokio::test]
