@@ -57,7 +57,7 @@ impl Stage {
     /// Starts all servers and waits until the deployment is healthy. `folder` is an absolute path.
     pub async fn start(order: &Order, folder: &Path) -> Result<Stage> {
         let (scenario, hosts) = (&order.scenario, Hosts::new(order, folder)?);
-        let (binaries, scratch) = (order.system.binaries(folder)?, Scratch::at(folder));
+        let (binaries, scratch) = (order.system.binaries(order.mode, folder)?, Scratch::at(folder));
         let has_virtual_address = scenario.has_virtual_address(order.mode);
         let has_agents = has_virtual_address && scenario.sentinel.mover == Mover::Agent;
         let hook = has_agents.then(|| order.system.agent()).transpose()?;

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde::{Deserialize, Serialize};
 
-use super::results::Machine;
+use super::results::{Machine, Mode};
 use crate::binaries::{Binaries, built, is_ours, vip_hook};
 use crate::error::{LabError, Result};
 use crate::tool::output_of;
@@ -79,10 +79,11 @@ impl System {
         self.agent.clone().map_or_else(vip_hook, Ok)
     }
 
-    /// The system's programs. A missing Sentinel is created in `folder` as a link to the node.
-    pub(super) fn binaries(&self, folder: &Path) -> Result<Binaries> {
+    /// The system's programs. A Sentinel that `mode` needs and the system lacks is created in `folder`, as a link to
+    /// the node.
+    pub(super) fn binaries(&self, mode: Mode, folder: &Path) -> Result<Binaries> {
         let sentinel = self.sentinel.clone().unwrap_or_else(|| folder.join("redis-sentinel"));
-        if self.sentinel.is_none() {
+        if self.sentinel.is_none() && mode == Mode::Sentinel {
             std::os::unix::fs::symlink(&self.node, &sentinel)
                 .map_err(LabError::file("make the link", &sentinel))?;
         }
