@@ -2,6 +2,7 @@
 #
 #     make && sudo make install
 #     make deb                      # Debian packages, in target/debian
+#     make lab                      # the lab too; from then on `make`, `make install` and `make deb` include it
 #     make demo                     # a quick build without optimisation, and a failover to watch
 #
 # Other packages are built with DESTDIR, the root under which the files are put, and PREFIX=/usr. Nothing is enabled or
@@ -29,7 +30,11 @@ BUILD ?= $(TARGET)/dist
 PACKAGES ?= $(TARGET)/debian
 COMPRESSION ?= -Zxz
 
-PROGRAMS := redoubt-node redoubt-sentinel redoubt-vip-hook redoubt-lab redoubtctl
+HOST_PROGRAMS := redoubt-node redoubt-sentinel redoubt-vip-hook redoubtctl
+# No host needs the lab, and it takes long to build. So it is installed, and kept up to date, only once it has been built.
+# The shell looks for it, since `$(wildcard)` would overlook what the same run of make has built.
+PROGRAMS = $(HOST_PROGRAMS) $(shell test -e "$(BUILD)/redoubt-lab" && echo redoubt-lab)
+ALL_PROGRAMS := $(HOST_PROGRAMS) redoubt-lab
 DEMO_PROGRAMS := redoubt-node redoubt-sentinel redoubtctl redoubt-lab
 UNITS := $(notdir $(wildcard $(addprefix configs/systemd/*.,service socket timer)))
 # Never overwritten: they are the operator's.
@@ -45,6 +50,10 @@ put = sed -e 's|/usr/local/bin/|$(BINDIR)/|g' -e 's|/usr/local/share/doc/redoubt
 .PHONY: all
 all: tools
 	$(CARGO) build --profile dist --locked $(PROGRAMS:%=--bin %)
+
+.PHONY: lab
+lab: tools
+	$(CARGO) build --profile dist --locked $(ALL_PROGRAMS:%=--bin %)
 
 .PHONY: demo
 demo: tools
@@ -72,8 +81,9 @@ install:
 	    "$(DESTDIR)$(TMPFILESDIR)" "$(DESTDIR)$(DOCDIR)/examples"
 	$(INSTALL) -m 755 $(PROGRAMS:%="$(BUILD)/%") "$(DESTDIR)$(BINDIR)"
 	$(STRIP) $(PROGRAMS:%="$(DESTDIR)$(BINDIR)/%")
-	"$(BUILD)/redoubtctl" write-pages "$(DESTDIR)$(DATADIR)"
-	"$(BUILD)/redoubt-lab" write-pages "$(DESTDIR)$(DATADIR)"
+	@# The agent writes the pages of the node and the Sentinel too.
+	for program in $(filter-out redoubt-node redoubt-sentinel,$(PROGRAMS)); do \
+	    "$(BUILD)/$$program" write-pages "$(DESTDIR)$(DATADIR)" || exit 1; done
 	for unit in $(UNITS); do $(call put,644,configs/systemd/$$unit,$(UNITDIR)/$$unit) || exit 1; done
 	$(call put,644,configs/systemd/sysusers.conf,$(SYSUSERSDIR)/redoubt.conf)
 	$(call put,644,configs/systemd/tmpfiles.conf,$(TMPFILESDIR)/redoubt.conf)
@@ -92,9 +102,9 @@ install:
 # Configuration and data stay.
 .PHONY: uninstall
 uninstall:
-	rm -f $(PROGRAMS:%="$(DESTDIR)$(BINDIR)/%") $(UNITS:%="$(DESTDIR)$(UNITDIR)/%")
+	rm -f $(ALL_PROGRAMS:%="$(DESTDIR)$(BINDIR)/%") $(UNITS:%="$(DESTDIR)$(UNITDIR)/%")
 	rm -f "$(DESTDIR)$(SYSUSERSDIR)/redoubt.conf" "$(DESTDIR)$(TMPFILESDIR)/redoubt.conf"
-	for program in $(PROGRAMS); do \
+	for program in $(ALL_PROGRAMS); do \
 	    rm -f "$(DESTDIR)$(DATADIR)/man/man1/$$program.1" "$(DESTDIR)$(DATADIR)/man/man1/$$program"-*.1 \
 	        "$(DESTDIR)$(DATADIR)/bash-completion/completions/$$program.bash" \
 	        "$(DESTDIR)$(DATADIR)/zsh/site-functions/_$$program" \

@@ -8,7 +8,6 @@
 //! [`tls`] makes all servers and connections of the process use TLS, and [`logins`] reaches the servers of `init`.
 //! [`netns`] makes a network of hosts; [`vip`] is a deployment there whose clients know a virtual address.
 //! [`standing`] finds the deployments of `up` again. [`report`] shows what a comparison measured.
-//! [`pages`] writes the manual pages of all programs.
 //! [`sim`] stands apart: it runs Sentinels without processes, on virtual time.
 //!
 //! In `compare`, each round is a child process, in network namespaces of its own if it needs hosts. `compare/stage.rs`
@@ -41,7 +40,6 @@ pub mod history;
 pub mod launcher;
 pub mod logins;
 pub mod netns;
-pub mod pages;
 pub mod played;
 pub mod ports;
 pub mod process;

@@ -6,7 +6,7 @@ extern crate redoubt_vip_hook;
 
 mod cli;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
@@ -16,7 +16,7 @@ use redoubt_lab::bench::clients::redis_rs;
 use redoubt_lab::launcher::Launch;
 use redoubt_lab::scratch::Scratch;
 use redoubt_lab::tls::Tls;
-use redoubt_lab::{LabError, Result, pages, report, standing};
+use redoubt_lab::{LabError, Result, report, standing};
 use redoubt_vip_hook::cli::help;
 use redoubt_vip_hook::output;
 use tokio::signal::unix::{SignalKind, signal};
@@ -84,7 +84,7 @@ enum Verb {
         #[arg(allow_hyphen_values = true)]
         args: Vec<String>,
     },
-    /// Write the manual pages and the shells' completion of the lab and the servers, for `make install`.
+    /// Write the manual pages and the shells' completion of the lab, for `make install`.
     #[command(hide = true)]
     WritePages {
         /// A folder as /usr/share
@@ -163,6 +163,14 @@ impl Verb {
 
 fn command() -> clap::Command {
     help::usual(cli::examples::add(Cli::command()))
+}
+
+fn write_pages(share: &Path) -> std::io::Result<()> {
+    // Leave out the hidden subcommands, which shell completion would otherwise offer.
+    let verbs = Vec::from_iter(command().get_subcommands().filter(|verb| !verb.is_hide_set()).cloned());
+    let offered = clap::Command::new("redoubt-lab").version(env!("CARGO_PKG_VERSION")).subcommands(verbs);
+    redoubt_pages::write_completion(&help::usual(offered), share)?;
+    redoubt_pages::write_manual(command(), share)
 }
 
 fn main() -> ExitCode {
@@ -273,7 +281,7 @@ async fn dispatch(verb: Verb) -> Result<()> {
         Verb::History(verb) => cli::history::run(verb),
         Verb::RunBareLoop { args } => bare_loop::run(&args).map_err(LabError::io("the bare loop has failed")),
         Verb::RunChild(launch) => Err(launch.run()),
-        Verb::WritePages { share } => pages::write(command(), &share),
+        Verb::WritePages { share } => write_pages(&share).map_err(LabError::file("write to", &share)),
         Verb::Sim(args) => {
             args.run();
             Ok(())

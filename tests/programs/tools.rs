@@ -131,8 +131,9 @@ fn the_help_fits_a_terminal_of_80_columns() {
 #[test]
 fn every_program_has_a_manual_page_and_completion() {
     let scratch = scratch();
-    says("redoubt-lab", &["write-pages", scratch.path().to_str().unwrap()]);
-    says("redoubtctl", &["write-pages", scratch.path().to_str().unwrap()]);
+    for writer in ["redoubt-lab", "redoubt-vip-hook", "redoubtctl"] {
+        says(writer, &["write-pages", scratch.path().to_str().unwrap()]);
+    }
     for name in PROGRAMS.into_iter().chain(["redoubtctl"]) {
         for file in [
             format!("bash-completion/completions/{name}.bash"),

@@ -1,7 +1,12 @@
-//! The program's entry: everything is in the library.
+//! The program's entry: everything but the manual pages is in the library.
+
+mod pages;
 
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    redoubt_vip_hook::cli::main(std::env::args_os())
+    match &Vec::from_iter(std::env::args_os())[..] {
+        [_, verb, share] if verb == "write-pages" => pages::write(share.as_ref()),
+        words => redoubt_vip_hook::cli::main(words.to_vec()),
+    }
 }

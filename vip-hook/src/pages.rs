@@ -1,26 +1,25 @@
-//! Manual pages, and completion for the shells, of all programs but `redoubtctl`, which writes its own.
+//! `write-pages FOLDER`, with which `make install` gets the manual pages and the shells' completion of the three servers.
 //!
-//! They come from the descriptions that the command lines print as their help. Nodes and Sentinels read their command
-//! line as Redis's programs do, where every directive is an option, so theirs is described here.
+//! It is no verb of the command line, since the shells would offer it even if it were hidden. Nodes and Sentinels read
+//! their command line as Redis's programs do, where every directive is an option, so theirs is described here.
 
 use std::path::Path;
+use std::process::ExitCode;
 
 use clap::{Arg, ArgAction, Command, ValueHint};
 use redoubt_vip_hook::cli::{self, help};
 
-use crate::error::{LabError, Result};
-
-/// Writes the pages into a folder laid out like `/usr/share`. `lab` is the lab's command line.
-pub fn write(lab: Command, share: &Path) -> Result<()> {
-    // Leave out the lab's hidden subcommands, which shell completion would otherwise offer.
-    let verbs: Vec<Command> = lab.get_subcommands().filter(|verb| !verb.is_hide_set()).cloned().collect();
-    for offered in [program("redoubt-lab", "").subcommands(verbs), cli::command(), node(), sentinel()] {
-        redoubt_pages::write_completion(&offered, share).map_err(LabError::file("write to", share))?;
+/// Writes the pages into a folder that is laid out like `/usr/share`.
+pub fn write(share: &Path) -> ExitCode {
+    for program in [cli::command(), node(), sentinel()] {
+        if let Err(error) =
+            redoubt_pages::write_completion(&program, share).and(redoubt_pages::write_manual(program, share))
+        {
+            redoubt_vip_hook::eprintln!("redoubt-vip-hook: cannot write to {}: {error}", share.display());
+            return ExitCode::FAILURE;
+        }
     }
-    for described in [lab, cli::command(), node(), sentinel()] {
-        redoubt_pages::write_manual(described, share).map_err(LabError::file("write to", share))?;
-    }
-    Ok(())
+    ExitCode::SUCCESS
 }
 
 fn node() -> Command {
