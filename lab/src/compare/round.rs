@@ -111,13 +111,17 @@ pub(crate) async fn conduct(
     let (mut logs, start) = (Logs::of(stage).await, Instant::now() - Duration::from_micros(traffic.now_us()));
     let down_on_refused_ms = stage.down_on_refused_ms().await;
     let slots = if scenario.has(Action::Reshard) { Some(stage.slots().await) } else { None };
-    let watch = scenario.has_virtual_address(order.mode).then(|| Watch::start(&stage.hosts)).transpose()?;
+    let awaits_service = scenario.faults.iter().any(|fault| fault.until_served);
+    // Only the figures of such passes name the holders of the address. Other rounds are spared the probes.
+    let watch = (awaits_service && scenario.has_virtual_address(order.mode))
+        .then(|| Watch::start(&stage.hosts))
+        .transpose()?;
     let Done { regions, passes, mut troubles, late_us, resumed_us } =
         Injector::new(order, stage, traffic, &mut logs, say).run().await?;
 
     say(Step::Note("waiting until the deployment is whole"));
     let (limit, groups) = (Duration::from_millis(scenario.recovery_ms), order.groups());
-    if scenario.faults.iter().any(|fault| fault.until_served) {
+    if awaits_service {
         // Such a pass has no time of its own for the return of its victims, so the load goes on meanwhile.
         troubles.extend(stage.whole(limit).await.err().map(|error| error.to_string()));
     }
