@@ -48,7 +48,10 @@ impl Engine {
     pub(crate) fn give_room(&mut self, session: &Session, reply: &mut Reply) {
         let room = self.memory_room(session);
         self.running.room = Some(room);
-        reply.limit_to(room.min(self.output_room(session)));
+        // Unread replies that take more than the room already must not be copied into a buffer of twice the size.
+        let unmoved =
+            if reply.buf.len() > room { reply.buf.capacity() - reply.buf.len() } else { usize::MAX };
+        reply.limit_to(room.min(unmoved).min(self.output_room(session)));
     }
 
     /// The bytes that a reply to `client` may take, if the driver builds it.

@@ -138,6 +138,17 @@ fn the_room_of_a_reply_follows_the_memory_that_is_left() {
 }
 
 #[test]
+fn a_buffer_of_unread_replies_stops_growing_beyond_the_room() {
+    let mut h = full();
+    let mut reply = Reply::new(Protocol::Resp2);
+    let mut batch = h.engine.begin(h.client, h.now_ms).unwrap();
+    for _ in 0..100 {
+        batch.execute(&[b"GET", b"k"], &mut reply);
+    }
+    assert!(batch.is_cut && reply.buf.capacity() <= 2 * LEAST_BYTES, "{}", reply.buf.capacity());
+}
+
+#[test]
 fn a_reply_that_nobody_gets_closes_nobody() {
     let mut h = full();
     h.run("CLIENT REPLY SKIP");
