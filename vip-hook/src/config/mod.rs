@@ -164,9 +164,6 @@ impl Config {
                 _ => e.to_string(),
             })
         })?;
-        if bytes.is_empty() {
-            return Err(error("the file is empty; the examples have one to begin with".into()));
-        }
         text::decode(&bytes).and_then(|text| Config::parse(&text)).map_err(error)
     }
 

@@ -9,8 +9,12 @@ use std::os::unix::fs::FileExt;
 pub(super) fn shown_error(line: &str, message: &str) -> (String, String) {
     let shown = without_secrets(&without_unknown_values(line, message));
     let mut message = without_user_rule(message);
-    // Advice may quote the value.
-    if let Some(hidden) = shown.strip_suffix(" ...").and_then(|start| line.strip_prefix(start)) {
+    // Advice may quote the value, which stays unless the directive, or the one that was meant, takes a password.
+    let meant = message.split_once("Did you mean '").and_then(|(_, rest)| rest.split('\'').next());
+    let is_secret = without_secrets(line) != line || meant.is_some_and(announces_secret);
+    if let Some(hidden) =
+        shown.strip_suffix(" ...").and_then(|start| line.strip_prefix(start)).filter(|_| is_secret)
+    {
         let hidden = hidden.trim_start_matches([' ', '\t', '=', ':']);
         for (open, close) in [('"', '"'), ('`', '`'), (' ', '\'')] {
             message = message.replace(&format!("{open}{hidden}{close}"), &format!("{open}...{close}"));

@@ -89,11 +89,12 @@ fn no_form_of_an_error_shows_a_password() {
         ("user shop on >hunter2 +@raed", "Unknown category"),
         ("user shop on hunter2", "Error in user declaration 'hunter2': Syntax error"),
         ("requirepass=hunter2", "Bad directive"),
-        ("masterauht: hunter2", "Bad directive"),
+        ("masterauht: hunter2", "Bad directive\nDid you mean 'masterauth'?"),
     ] {
         let error = text(line)[0].error(why);
         assert!(!format!("{error} {}", error.brief()).contains("hunter2"), "{error}");
     }
+    assert!(text("port: 1")[0].error("Bad directive").to_string().contains("write 'port 1'"));
     for (name, line) in [("a.conf", "requirepass \"hunter2"), ("a.yaml", "requirepass: *hunter2")] {
         let error = Files::new(&[(name, line)]).load(name).unwrap_err();
         assert!(!format!("{error} {}", error.brief()).contains("hunter2"), "{error}");
