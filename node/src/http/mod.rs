@@ -76,6 +76,7 @@ fn figures(engine: &mut Engine, now_ms: i64) -> Answer {
     let (last_id, last_us) =
         logs.entries(Measure::Duration).next().map_or((0, 0), |last| (last.id, last.value));
     for (name, help, value) in [
+        ("redis_config_io_threads", "The directive io-threads.", f64::from(config.io_threads)),
         ("redis_config_maxclients", "The directive maxclients.", f64::from(config.maxclients)),
         ("redis_config_maxmemory", "The directive maxmemory.", config.maxmemory as f64),
         ("redis_slowlog_length", "The entries in the slow log.", slow as f64),
