@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 /// The version of Redis whose behaviour this node has, as clients look it up.
-pub use redoubt_wire::REDIS_VERSION;
 /// This program's own version.
 pub const REDOUBT_VERSION: &str = env!("CARGO_PKG_VERSION");
 

@@ -15,9 +15,7 @@ use super::{COMMANDS, Cx, Row, table};
 use crate::Engine;
 use crate::clients::NO_CLIENT;
 use crate::error::Handled;
-use crate::facts::{
-    FileMode, LoadProgress, Purpose, REDIS_VERSION, REDOUBT_VERSION, RunningSnapshot, ShutdownPhase,
-};
+use crate::facts::{FileMode, LoadProgress, Purpose, REDOUBT_VERSION, RunningSnapshot, ShutdownPhase};
 use crate::load::Loading;
 use crate::session::Session;
 
@@ -100,7 +98,7 @@ fn server(cx: &Cx<'_>, out: &mut Lines) {
     let (config, process) = (cx.config(), &cx.facts().process);
     let uptime = (cx.now_ms() - process.started_ms).max(0) / 1000;
     out.fields(&[
-        ("redis_version", &REDIS_VERSION),
+        ("redis_version", &config.reported_redis_version),
         ("redoubt_version", &REDOUBT_VERSION),
         ("redis_git_sha1", &"00000000"),
         ("redis_git_dirty", &0),

@@ -97,6 +97,29 @@ impl Codec<String> for Zone {
     }
 }
 
+/// The codec of `reported-redis-version`. Libraries fail on a version that is not three numbers.
+pub(super) struct Release;
+
+impl Codec<String> for Release {
+    fn parse(&self, args: &[&[u8]]) -> Result<String, ValueError> {
+        let version: String = Text.parse(args)?;
+        let is_number = |part: &str| part.parse::<u8>().is_ok_and(|number| number.to_string() == part);
+        if version.split('.').count() == 3 && version.split('.').all(is_number) {
+            Ok(version)
+        } else {
+            Err("a version is three numbers with dots between them, such as 7.4.0".into())
+        }
+    }
+
+    fn show(&self, value: &String) -> Vec<u8> {
+        Text.show(value)
+    }
+
+    fn lines(&self, value: &String) -> Vec<Vec<u8>> {
+        Text.lines(value)
+    }
+}
+
 impl Config {
     /// The syslog settings; `None` if the node does not log to syslog.
     pub fn syslog(&self) -> Option<syslog::Config> {

@@ -16,7 +16,7 @@ use redoubt_wire::service::Supervision;
 use super::choices::*;
 use super::cluster::Announced;
 use super::codec::*;
-use super::newer::{RdbVersion, SyslogFacility, Zone};
+use super::newer::{RdbVersion, Release, SyslogFacility, Zone};
 use super::row::{Bound, Row, Rules, Standing};
 use super::seeds::Seeds;
 use super::special::*;
@@ -199,6 +199,8 @@ directives! {
     "syslog-facility" [IMMUTABLE] syslog_facility: String = "local0".into(), SyslogFacility;
     /// Zone of this node, which INFO and HELLO tell clients that prefer replicas near them; empty for none. As in Valkey.
     "availability-zone" availability_zone: String = String::new(), Zone;
+    /// Version of Redis that INFO and HELLO name, by which libraries choose their commands. It changes nothing else. Redoubt's own.
+    "reported-redis-version" reported_redis_version: String = redoubt_wire::REDIS_VERSION.into(), Release;
     /// Whether a signal that ends the process leaves a line in the log.
     "crash-log-enabled" crash_log_enabled: bool = true, YesNo;
     /// Format of log lines: `redis`, or `json` for one object per line. Redoubt's own.

@@ -162,6 +162,7 @@ const OTHER_VALUES: &[(&str, &str)] = &[
     ("syslog-enabled", "yes"),
     ("syslog-ident", "\"node\""),
     ("syslog-facility", "local3"),
+    ("reported-redis-version", "\"7.4.0\""),
     ("availability-zone", "\"eu-west-1a\""),
     ("crash-log-enabled", "no"),
     ("log-format", "json"),

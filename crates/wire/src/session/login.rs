@@ -24,6 +24,11 @@ pub trait LoginHost: Host {
     /// HELLO's `role`: `master` or `replica`. A Sentinel's reply has no such field.
     fn role(&self) -> Option<&'static str>;
 
+    /// HELLO's `version`.
+    fn redis_version(&self) -> &str {
+        crate::REDIS_VERSION
+    }
+
     /// HELLO's `availability_zone`, if the server has one.
     fn availability_zone(&self) -> Option<&str> {
         None
@@ -75,7 +80,7 @@ fn greet(host: &impl LoginHost, reply: &mut Reply) {
     reply.bulk(b"server");
     reply.bulk(b"redis");
     reply.bulk(b"version");
-    reply.bulk(crate::REDIS_VERSION.as_bytes());
+    reply.bulk(host.redis_version().as_bytes());
     reply.bulk(b"proto");
     reply.integer(if reply.resp3() { 3 } else { 2 });
     reply.bulk(b"id");

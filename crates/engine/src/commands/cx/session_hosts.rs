@@ -60,6 +60,10 @@ impl LoginHost for Cx<'_> {
         Some(if self.engine.is_master() { "master" } else { "replica" })
     }
 
+    fn redis_version(&self) -> &str {
+        &self.config().reported_redis_version
+    }
+
     fn availability_zone(&self) -> Option<&str> {
         Some(self.config().availability_zone.as_str()).filter(|zone| !zone.is_empty())
     }

@@ -59,3 +59,17 @@ fn clients_are_told_the_zone() {
     let hello = h.run("HELLO");
     assert!(hello.starts_with("*16\r\n") && hello.ends_with("availability_zone\r\n$3\r\nz-a\r\n"), "{hello}");
 }
+
+#[test]
+fn info_and_hello_name_the_version_that_is_set() {
+    let mut h = crate::testing::Harness::new();
+    for wrong in ["7.4", "7.4.x", "7.4.0.1", "+7.4.0", "''"] {
+        assert!(
+            h.run(&format!("CONFIG SET reported-redis-version {wrong}")).contains("three numbers"),
+            "{wrong}"
+        );
+    }
+    h.run("CONFIG SET reported-redis-version 7.4.0");
+    assert!(h.run("INFO server").contains("redis_version:7.4.0\r\n"));
+    assert!(h.run("HELLO").contains("version\r\n$5\r\n7.4.0\r\n"));
+}
