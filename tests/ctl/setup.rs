@@ -1,5 +1,7 @@
 //! `init`, `add` and `remove` on hosts in network namespaces, with the ports, passwords and certificates of `init`.
 
+mod libraries;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write;
@@ -111,25 +113,31 @@ impl Site {
         self.until("status --strict", 0, "").await.out
     }
 
-    /// Sends a command as an application does: with its password, and no certificate of its own.
-    fn ask(&self, address: &str, line: &str) -> Result<String, String> {
-        let (folder, address) = (self.out().join("application"), address.parse::<SocketAddr>().unwrap());
-        let settings = Settings { ca_cert_file: Some(folder.join("ca.crt")), ..Settings::default() };
-        let tls = folder.exists().then(|| Certificates::load(&settings, Purpose::Client).unwrap());
-        let login = fs::read_to_string(folder.join("password"))
-            .map(|text| format!("AUTH application {}", text.trim()));
+    /// Sends a command after the command `login`, without a certificate of its own.
+    fn ask_after(&self, address: &str, login: &str, line: &str) -> Result<Value, String> {
+        let (authority, address) =
+            (self.out().join("application/ca.crt"), address.parse::<SocketAddr>().unwrap());
+        let settings = Settings { ca_cert_file: Some(authority.clone()), ..Settings::default() };
+        let tls = authority.exists().then(|| Certificates::load(&settings, Purpose::Client).unwrap());
         let reply = self.net.host(DESK).run(|| -> std::io::Result<Value> {
             let mut connection =
                 Connection::open([address], Duration::from_secs(10), Default::default(), tls.as_ref())?;
             let mut bytes = Vec::new();
-            for line in [login.as_deref().unwrap_or("PING"), line] {
+            for line in [login, line] {
                 encode_command(&mut bytes, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
             }
             connection.write_all(&bytes)?;
             connection.receive()?;
             Ok(connection.receive()?)
         });
-        let reply = reply.map_err(|error| error.to_string())?;
+        reply.map_err(|error| error.to_string())
+    }
+
+    /// Sends a command as an application does, with its password.
+    fn ask(&self, address: &str, line: &str) -> Result<String, String> {
+        let password = fs::read_to_string(self.out().join("application/password"));
+        let login = password.map_or("PING".into(), |text| format!("AUTH application {}", text.trim()));
+        let reply = self.ask_after(address, &login, line)?;
         let text = |value: &Value| String::from_utf8_lossy(value.as_bytes().unwrap_or_default()).into_owned();
         match (reply.error_text(), reply.as_slice()) {
             (Some(_), _) => Err(text(&reply)),
@@ -191,6 +199,16 @@ fn with_netns_sentinels_are_set_up_and_the_masters_dead_host_is_replaced() {
         let again = site.until("add 10.0.0.4 --yes", 0, "[OK]").await;
         assert!(!again.out.contains("a replica of"), "{}", again.out);
     });
+}
+
+#[tokio::test]
+async fn init_says_that_a_certificate_in_place_of_a_password_has_all_rights() {
+    let scratch = scratch();
+    let out = scratch.path().join("hosts").display().to_string();
+    let words = "init --mode cluster --no-passwords 10.0.0.1 10.0.0.2 10.0.0.3 --out".split(' ');
+    ctl(words.chain([out.as_str()]))
+        .await
+        .ends(0, &["*** Without passwords, the application's certificate has all rights"]);
 }
 
 #[test]

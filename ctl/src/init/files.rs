@@ -26,6 +26,8 @@ const CERTIFICATE_LIFE: Duration = Duration::from_secs(3650 * 86_400);
 const TLS_FOLDER: &str = "/etc/redoubt/tls";
 /// The time after which a master's host that refuses connections counts as down. systemd restarts a node much later.
 const DOWN_ON_REFUSED_MS: u64 = 50;
+/// From version 8 on, libraries expect the modules for search and JSON, which Redoubt does not have.
+const REPORTED_VERSION: &str = "7.4.0";
 const RECOVERS: &str =
     "After a power cut of all hosts, service returns by itself with the fullest copy (docs/in-sync.md).";
 
@@ -46,8 +48,8 @@ pub const RIGHTS: [(&str, &str); 7] = [
     ),
     (
         "application",
-        "allchannels -@all +ping +role +subscribe +psubscribe +client|setname +sentinel|get-master-addr-by-name \
-         +sentinel|masters +sentinel|master +sentinel|replicas +sentinel|slaves +sentinel|sentinels",
+        "allchannels -@all +ping +role +subscribe +psubscribe +unsubscribe +punsubscribe +client|setname \
+         +client|setinfo +client|tracking +sentinel|get-master-addr-by-name +sentinel|masters +sentinel|master +sentinel|replicas +sentinel|slaves +sentinel|sentinels",
     ),
     (
         "vip",
@@ -66,6 +68,8 @@ pub struct File {
 /// The files that belong to no host.
 pub fn shared(blueprint: &Blueprint, authority: Option<&Authority>) -> Result<Vec<File>> {
     let mut files = vec![(BLUEPRINT.into(), stored(blueprint)?)];
+    files
+        .extend(super::clients::files(blueprint).map(|(name, text)| (format!("{APPLICATION}/{name}"), text)));
     if let Some(passwords) = &blueprint.passwords {
         files.push((format!("{APPLICATION}/password"), format!("{}\n", passwords.application)));
     }
@@ -235,6 +239,10 @@ impl Writer<'_> {
                 "Beyond this limit writes are refused. For a cache, choose the policy allkeys-lru.",
                 [format!("maxmemory {}", memory_text(limit)), "maxmemory-policy noeviction".into()],
             );
+            text.add(
+                "Scripts have this memory besides, and fail beyond it (docs/configuration.md).",
+                [format!("lua-memory-limit {}mb", ((limit / 16) >> 20).clamp(16, 1024))],
+            );
             let backlog_mb = ((limit / 16) >> 20).clamp(1, 1024);
             let (hard_mb, soft_mb) = ((2 * backlog_mb).max(256), backlog_mb.max(64));
             text.add(
@@ -245,6 +253,10 @@ impl Writer<'_> {
                 ],
             );
         }
+        text.add(
+            "Libraries choose their commands by this version. Below 7.4 some leave out the expiry of a hash's field.",
+            [format!("reported-redis-version {REPORTED_VERSION}")],
+        );
         text.add(
             "A full synchronisation does not wait for further replicas.",
             ["repl-diskless-sync-delay 0"],
@@ -284,6 +296,9 @@ impl Writer<'_> {
                 lines,
             );
             return text.finish();
+        }
+        if blueprint.tls {
+            text.add("Without a cluster, this encrypts MIGRATE.", ["tls-cluster yes"]);
         }
         let first = &blueprint.hosts[0];
         if !self.joins && first != self.host {

@@ -4,6 +4,7 @@
 //! folder, so that `--join` can give a later host the same settings and secrets.
 
 mod blueprint;
+mod clients;
 mod files;
 mod folder;
 #[cfg(test)]
@@ -155,8 +156,11 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     ctl.out.say(format_args!(
         "[OK] The files are in {shown}. Keep it, and keep it secret: later hosts are made from it."
     ));
-    if is_new && (blueprint.tls || blueprint.passwords.is_some()) {
-        ctl.out.say(format_args!("What applications need is in {}.", out.join(files::APPLICATION).display()));
+    if is_new {
+        ctl.out.say(format_args!(
+            "What applications need is in {}, with a file for each common library.",
+            out.join(files::APPLICATION).display()
+        ));
     }
     print_commands(ctl, &blueprint, &hosts, out, is_new);
     Ok(())
@@ -295,6 +299,9 @@ fn describe(ctl: &Ctl, blueprint: &Blueprint, hosts: &[Host]) {
         (false, None, _) => {
             out.say("*** Whoever reaches these ports has all rights. Close them with a firewall.")
         }
+        (true, None, _) => out.say(
+            "*** Without passwords, the application's certificate has all rights, as an administrator has.",
+        ),
         (false, _, None) => out.say(
             "*** Whoever reaches the bus, 10000 above each port, is a member. Close it with a firewall.",
         ),

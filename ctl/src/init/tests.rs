@@ -50,7 +50,7 @@ fn secrets_are_private_and_the_authoritys_key_reaches_no_host() {
     }
     let key = files.remove(&folder.path().join("ca.key")).unwrap();
     assert!(
-        files.len() == 4 + 3 * 7 && files.values().all(|text| !text.contains(&key)),
+        files.len() == 4 + 12 + 3 * 7 && files.values().all(|text| !text.contains(&key)),
         "{:?}",
         files.keys()
     );
@@ -61,6 +61,7 @@ fn each_flag_takes_its_lines_away() {
     for (flag, directive) in [
         ("--no-passwords", "\nrequirepass "),
         ("--no-tls", "\ntls-port "),
+        ("--no-tls", "\ntls-cluster yes"),
         ("--no-strict-trust", "\nsentinel strict-trust yes"),
         ("--no-appendonly", "\nappendonly yes"),
         ("--no-appendonly", "\nruntime-dir /run/redoubt/node-6379\n"),
@@ -121,9 +122,12 @@ fn the_nodes_of_a_host_share_its_memory() {
     let folder = tempfile::tempdir().unwrap();
     init(folder.path(), "--mode cluster --memory 16gb --out @ fd00::1 fd00::2 [fd00::3]").unwrap();
     let text = fs::read_to_string(folder.path().join("fd00::3/node-6380.conf")).unwrap();
-    for line in
-        ["maxmemory 4915mb", "repl-backlog-size 307mb", "client-output-buffer-limit replica 614mb 307mb 60"]
-    {
+    for line in [
+        "maxmemory 4915mb",
+        "lua-memory-limit 307mb",
+        "repl-backlog-size 307mb",
+        "client-output-buffer-limit replica 614mb 307mb 60",
+    ] {
         assert!(text.lines().any(|known| known == line), "{text}");
     }
 }
@@ -205,4 +209,59 @@ fn a_stored_blueprint_gives_a_further_host_its_secrets_and_no_role() {
             .contains(r#"sentinels: ["10.0.0.2:26379", "10.0.0.3:26379", "10.0.0.4:26379"]"#)
     );
     assert!(!fs::read_to_string(folder.join("deployment.json")).unwrap().contains("db1"));
+}
+
+#[test]
+fn the_files_for_applications_name_only_files_that_are_there() {
+    for mode in ["sentinel", "cluster"] {
+        for flags in ["", " --no-tls", " --no-passwords", " --no-tls --no-passwords"] {
+            let folder = tempfile::tempdir().unwrap();
+            init(folder.path(), &format!("--mode {mode}{flags} --out @ {HOSTS}")).unwrap();
+            let folder = folder.path().join("application");
+            let files = contents(&folder);
+            let code = files.iter().filter(|(path, _)| !["crt", "key", "env"].contains(&extension(path)));
+            for (path, text) in code.filter(|(path, _)| !path.ends_with("password")) {
+                assert!(text.contains("10.0.0.3"), "{}", path.display());
+                for (name, mention) in
+                    [("password", "password\""), ("ca.crt", "ca.crt"), ("application.crt", "application.crt")]
+                {
+                    let is_named = text.replace('\'', "\"").contains(mention);
+                    assert_eq!(
+                        is_named,
+                        folder.join(name).exists(),
+                        "{mode}{flags}: {name} in {}",
+                        path.display()
+                    );
+                }
+            }
+        }
+    }
+}
+
+fn extension(path: &Path) -> &str {
+    path.extension().map_or("", |ending| ending.to_str().unwrap())
+}
+
+/// Each block of code in the manual that follows `<!-- init MODE FILE -->` is that file. `REDOUBT_WRITE_DOCS` makes it so.
+#[test]
+fn the_manual_shows_the_files_that_applications_get() {
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/clients.md");
+    let shown = fs::read_to_string(&page).unwrap();
+    let mut parts = shown.split("<!-- init ");
+    let mut expected = parts.next().unwrap().to_owned();
+    assert!(expected != shown, "the page shows no file");
+    for part in parts {
+        let (mode, name) = part.split_once(" -->").and_then(|(mark, _)| mark.split_once(' ')).unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        init(folder.path(), &format!("--mode {mode} --out @ {HOSTS}")).unwrap();
+        let text = fs::read_to_string(folder.path().join("application").join(name)).unwrap();
+        let [before, block, after] = Vec::from_iter(part.splitn(3, "```"))[..] else {
+            panic!("{name} has no block")
+        };
+        expected += &format!("<!-- init {before}```{}\n{text}```{after}", block.lines().next().unwrap());
+    }
+    if std::env::var_os("REDOUBT_WRITE_DOCS").is_some() {
+        return fs::write(page, expected).unwrap();
+    }
+    assert!(shown == expected, "docs/clients.md is out of date: run this test with REDOUBT_WRITE_DOCS=1");
 }

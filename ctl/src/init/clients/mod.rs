@@ -1,0 +1,120 @@
+//! The files with which applications connect, one for each library, made from the templates in this folder. No I/O.
+//!
+//! A template is the file's text, with two kinds of mark:
+//!
+//! - A line that begins with `?a,!b ` is kept only if the deployment is `a` and is not `b` ([`Filler::is`]).
+//! - `<<name>>` stands for a value ([`Filler::value`]), and `<<each TEXT>>` for that text once for each address.
+
+use std::net::SocketAddr;
+
+use redoubt_admin::terminal::joined;
+
+use super::blueprint::Blueprint;
+
+/// A client waits for a reply at least this long, since replies wait while an in-sync replica is replaced.
+const LEAST_TIMEOUT_MS: u64 = 1500;
+
+macro_rules! templates {
+    ($($name:literal),*) => { [$(($name, include_str!(concat!($name, ".in")))),*] };
+}
+
+const FOR_BOTH_MODES: [(&str, &str); 10] = templates![
+    "urls.env",
+    "redis_py.py",
+    "ioredis.js",
+    "node_redis.js",
+    "go_redis.go",
+    "Redoubt.java",
+    "redis_rb.rb",
+    "phpredis.php",
+    "redis_rs.rs",
+    "bullmq.js"
+];
+/// These job queues do not work with a cluster.
+const FOR_SENTINELS: [(&str, &str); 2] = templates!["celery_config.py", "sidekiq.rb"];
+
+/// The name and the text of each file.
+pub fn files(blueprint: &Blueprint) -> impl Iterator<Item = (&'static str, String)> {
+    let for_sentinels = FOR_SENTINELS.into_iter().filter(|_| blueprint.sentinels.is_some());
+    FOR_BOTH_MODES
+        .into_iter()
+        .chain(for_sentinels)
+        .map(|(name, template)| (name, Filler(blueprint).fill(template)))
+}
+
+struct Filler<'a>(&'a Blueprint);
+
+impl Filler<'_> {
+    fn fill(&self, template: &str) -> String {
+        let mut text = String::new();
+        for line in template.lines() {
+            let (conditions, mut rest) = match line.strip_prefix('?') {
+                Some(marked) => marked.split_once(' ').unwrap_or((marked, "")),
+                None => ("", line),
+            };
+            if !conditions.split_terminator(',').all(|condition| self.is(condition)) {
+                continue;
+            }
+            while let Some((before, marked)) = rest.split_once("<<") {
+                let (name, after) = marked.split_once(">>").expect("each mark of a template ends");
+                text.extend([before, &self.value(name)]);
+                rest = after;
+            }
+            text.extend([rest, "\n"]);
+        }
+        text
+    }
+
+    fn is(&self, condition: &str) -> bool {
+        let (tls, password) = (self.0.tls, self.0.passwords.is_some());
+        match condition {
+            "sentinel" => self.0.sentinels.is_some(),
+            "cluster" => self.0.sentinels.is_none(),
+            "vip" => self.0.virtual_ip().is_some(),
+            "tls" => tls,
+            "password" => password,
+            "certificate" => tls && !password,
+            // The application reads files from its folder.
+            "folder" => tls || password,
+            other => !self.is(other.strip_prefix('!').expect("templates have only known conditions")),
+        }
+    }
+
+    fn value(&self, name: &str) -> String {
+        let blueprint = self.0;
+        // A hung master is replaced only after this time, so a shorter timeout would gain nothing.
+        let timeout_ms = blueprint.down_after_ms.max(LEAST_TIMEOUT_MS);
+        match name {
+            "master" => joined(blueprint.sentinels.iter().map(|sentinels| &sentinels.master_name), ""),
+            "timeout_ms" => timeout_ms.to_string(),
+            "timeout_secs" => (timeout_ms as f64 / 1000.0).to_string(),
+            "scheme" => if blueprint.tls { "rediss" } else { "redis" }.into(),
+            "urls" => joined(self.addresses().map(|address| self.url(address)), ","),
+            "vip_url" => {
+                joined(blueprint.virtual_ip().map(|ip| self.url((ip.address, blueprint.ports[0]).into())), "")
+            }
+            other => {
+                let text = other.strip_prefix("each ").expect("templates have only known values");
+                let at = |address: SocketAddr| {
+                    (text.replace("ADDRESS", &address.to_string()))
+                        .replace("HOST", &address.ip().to_string())
+                        .replace("PORT", &address.port().to_string())
+                };
+                joined(self.addresses().map(at), ", ")
+            }
+        }
+    }
+
+    /// The addresses that a library asks first: each host's Sentinel, or else its first node.
+    fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
+        let port = self.0.sentinels.as_ref().map_or(self.0.ports[0], |sentinels| sentinels.port);
+        self.0.hosts.iter().map(move |host| (host.address, port).into())
+    }
+
+    /// A new deployment's passwords are hexadecimal, so they need no escapes.
+    fn url(&self, address: SocketAddr) -> String {
+        let login =
+            self.0.passwords.as_ref().map(|passwords| format!("application:{}@", passwords.application));
+        format!("{}://{}{address}", self.value("scheme"), login.unwrap_or_default())
+    }
+}

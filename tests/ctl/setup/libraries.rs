@@ -1,0 +1,293 @@
+//! The files that `init` writes for client libraries and job queues, run unchanged through a switchover and a kill.
+//!
+//! Each application counts upwards, and prints `ok N` once a write or a job with that number has succeeded. The writes go
+//! to a list of the application's own, and all lists are in one slot.
+
+use std::fs;
+use std::path::PathBuf;
+
+use redoubt_lab::process::Process;
+use redoubt_lab::{binaries, wait};
+
+use super::{DESK, LIMIT, Site, on_a_site};
+
+#[allow(dead_code)] // No script lies beside this test.
+#[path = "../../interpreters/mod.rs"]
+mod interpreters;
+
+/// The ending of the file's name chooses the interpreter. A name that begins with `jobs` is a job queue's.
+type Application = (&'static str, &'static str);
+
+const PYTHON_AND_NODE_JS: &[Application] = &[
+    (
+        "writes.py",
+        "import itertools, time, redis_py
+client = redis_py.connect()
+for n in itertools.count(1):
+    try: client.rpush('{k}writes.py', n); print('ok', n, flush=True)
+    except Exception as error: print(repr(error), flush=True)
+    time.sleep(0.05)",
+    ),
+    (
+        "writes_ioredis.js",
+        "const client = require('./ioredis.js').connect().on('error', console.log);
+count((n) => client.rpush('{k}writes_ioredis.js', n));",
+    ),
+    (
+        "writes_node_redis.js",
+        "const client = require('./node_redis.js').create().on('error', console.log);
+client.connect().then(() => count((n) => client.rPush('{k}writes_node_redis.js', n)));",
+    ),
+    (
+        "jobs_bullmq.js",
+        "const { Queue, Worker } = require('bullmq'), { options } = require('./bullmq.js');
+new Worker('k', async (job) => console.log('ok', job.data), options()).on('error', console.log);
+const queue = new Queue('k', options()).on('error', console.log);
+count((n) => queue.add('job', n), 'sent');",
+    ),
+];
+
+/// The loop of the applications in JavaScript. Its timer keeps Node.js running while a client has no socket.
+const COUNT: &str = "
+async function count(write, word = 'ok') {
+  setInterval(() => {}, 1000);
+  for (let n = 1; ; n++) {
+    await write(String(n)).then(() => console.log(word, n), console.log);
+    await new Promise((resume) => setTimeout(resume, 50));
+  }
+}";
+
+const CELERY: &[Application] = &[
+    (
+        "jobs_worker.py",
+        "import celery, os
+app = celery.Celery(config_source='celery_config')
+@app.task(name='echo')
+def echo(n): os.write(1, b'ok %d\\n' % n); return n
+app.worker_main('worker --pool solo --without-mingle --without-gossip'.split())",
+    ),
+    (
+        "jobs_caller.py",
+        "import celery, itertools, time
+app = celery.Celery(config_source='celery_config')
+for n in itertools.count(1):
+    try: print('ok', app.send_task('echo', [n]).get(timeout=10), flush=True)
+    except Exception as error: print(repr(error), flush=True)
+    time.sleep(0.05)",
+    ),
+];
+
+const PHP_AND_RUBY: &[Application] = &[
+    (
+        "writes.php",
+        "<?php require __DIR__ . '/phpredis.php';
+for ($n = 1; ; $n++, usleep(50000)) {
+    try {
+        $client ??= redoubt_connect();
+        $client->rPush('{k}writes.php', $n) or throw new Exception((string) $client->getLastError());
+        echo \"ok $n\\n\";
+    } catch (Exception $error) {
+        echo $error->getMessage(), \"\\n\";
+        $client = null;
+    }
+}",
+    ),
+    (
+        "writes.rb",
+        "require_relative 'redis_rb'
+$stdout.sync = true
+client = nil
+1.step do |n|
+  sleep 0.05
+  (client ||= RedoubtRedis.connect).rpush('{k}writes.rb', n)
+  puts \"ok #{n}\"
+rescue Redis::BaseError => e
+  puts e.inspect
+  client&.close
+  client = nil
+end",
+    ),
+];
+
+const SIDEKIQ: &[Application] = &[(
+    "jobs_sidekiq.rb",
+    "require 'sidekiq/cli'
+require_relative 'sidekiq'
+$stdout.sync = true
+class Echo
+  include Sidekiq::Worker
+  def perform(n) = puts(\"ok #{n}\")
+end
+Thread.new { 1.step { |n| sleep 0.05; (Echo.perform_async(n) rescue puts $!.inspect) } }
+Sidekiq::CLI.instance.tap { |cli| cli.parse(['-r', './sidekiq.rb', '-c', '1']) }.run",
+)];
+
+struct Running {
+    name: &'static str,
+    log: PathBuf,
+    process: Process,
+}
+
+impl Running {
+    fn start(site: &Site, (name, text): Application) -> Running {
+        let folder = site.out().join("application");
+        let on_path = |name| binaries::find_in_path(name).unwrap_or_else(|| panic!("there is no {name}"));
+        let (interpreter, more) = match name.rsplit('.').next().unwrap() {
+            "py" => (interpreters::python(), ""),
+            "js" => {
+                if !folder.join("node_modules").exists() {
+                    std::os::unix::fs::symlink(interpreters::node_modules(), folder.join("node_modules"))
+                        .unwrap();
+                }
+                (on_path("node"), COUNT)
+            }
+            "php" => (on_path("php"), ""),
+            _ => (on_path("ruby"), ""),
+        };
+        fs::write(folder.join(name), format!("{text}{more}\n")).unwrap();
+        let (program, args) = site.net.host(DESK).enter(&interpreter, &[name.into()]).unwrap();
+        let log = site.scratch.path().join(format!("{name}.log"));
+        Running { name, process: Process::spawn(&program, &args, None, &folder, &log).unwrap(), log }
+    }
+
+    fn acknowledged(&self) -> Vec<String> {
+        let log = fs::read_to_string(&self.log).unwrap();
+        log.split_inclusive('\n')
+            .filter_map(|line| Some(line.strip_prefix("ok ")?.strip_suffix('\n')?.into()))
+            .collect()
+    }
+}
+
+/// Waits until each application has succeeded a few more times.
+async fn all_go_on(applications: &mut [Running], when: &str) {
+    let before = Vec::from_iter(applications.iter().map(|application| application.acknowledged().len()));
+    for (application, before) in applications.iter_mut().zip(before) {
+        let what = format!("{} goes on {when}", application.name);
+        let goes_on = async || {
+            let log = fs::read_to_string(&application.log).unwrap();
+            assert_eq!(
+                application.process.exit_status().unwrap(),
+                None,
+                "{} has ended:\n{log}",
+                application.name
+            );
+            let last = Vec::from_iter(log.lines().rev().take(20)).join("\n");
+            if application.acknowledged().len() >= before + 5 { Ok(()) } else { Err(last) }
+        };
+        wait::calmly_until(&what, LIMIT, goes_on).await.unwrap();
+    }
+}
+
+/// Requires that each acknowledged write is in its list: exactly once, unless the libraries `may_repeat` it.
+async fn all_is_kept(site: &Site, applications: &[Running], master: &str, may_repeat: bool) {
+    for application in applications.iter().filter(|application| !application.name.starts_with("jobs")) {
+        let acknowledged = application.acknowledged();
+        let list = site.answer(master, &format!("LRANGE {{k}}{} 0 -1", application.name)).await;
+        for number in acknowledged {
+            let count = list.split(' ').filter(|stored| *stored == number).count();
+            assert!(
+                count == 1 || (count > 1 && may_repeat),
+                "{} has {number} {count} times",
+                application.name
+            );
+        }
+    }
+}
+
+/// The address of the master that has the lists.
+async fn master(site: &Site, is_cluster: bool) -> String {
+    let find = async || {
+        let ports: &[u16] = if is_cluster { &[6379, 6380] } else { &[6379] };
+        let mut nodes =
+            (1..=3).flat_map(|host| ports.iter().map(move |port| format!("10.0.0.{host}:{port}")));
+        nodes
+            .find(|node| site.ask(node, "SET {k}probe 1").is_ok())
+            .ok_or("no node takes the write".to_owned())
+    };
+    wait::calmly_until("there is a master", LIMIT, find).await.unwrap()
+}
+
+async fn go_through_a_switchover_and_a_kill(site: &mut Site, mode: &str, applications: &[&[Application]]) {
+    let is_cluster = mode == "cluster";
+    // The clients' timeout follows --down-after. A dead master is noticed at once all the same, by its refusals.
+    let made = site
+        .init(&format!("--mode {mode} --down-after 10s --json 10.0.0.1 10.0.0.2 10.0.0.3 --out"))
+        .await
+        .json();
+    (0..3).for_each(|host| site.start(host));
+    if is_cluster {
+        let create = made["commands"]["at_last"][0].as_str().unwrap();
+        site.until(create.strip_prefix("sudo redoubtctl ").unwrap(), 0, "").await;
+    }
+    site.healthy().await;
+    let mut applications =
+        Vec::from_iter(applications.concat().into_iter().map(|each| Running::start(site, each)));
+    all_go_on(&mut applications, "at first").await;
+
+    let first = master(site, is_cluster).await;
+    site.until(&format!("switchover --from {first} --yes"), 0, "").await;
+    all_go_on(&mut applications, "after the switchover").await;
+    let second = master(site, is_cluster).await;
+    assert_ne!(first, second);
+    all_is_kept(site, &applications, &second, false).await;
+    if !is_cluster {
+        let refused = refused_to_applications(site);
+        assert!(refused.is_empty(), "the Sentinels have refused {refused:?}");
+    }
+
+    site.healthy().await;
+    let host = (0..3).find(|host| second.starts_with(&format!("{}:", site.net.host(*host).address))).unwrap();
+    site.programs.remove(&host);
+    let third = master(site, is_cluster).await;
+    all_go_on(&mut applications, "after the kill").await;
+    all_is_kept(site, &applications, &third, true).await;
+}
+
+/// What the Sentinels' ACL LOG has about the user `application`, after the greeting of rueidis, which no test can run.
+fn refused_to_applications(site: &Site) -> Vec<String> {
+    for line in ["CLIENT TRACKING ON OPTIN", "CLIENT SETINFO LIB-NAME rueidis", "UNSUBSCRIBE +switch-master"]
+    {
+        site.ask("10.0.0.1:26379", line).unwrap();
+    }
+    let blueprint: serde_json::Value =
+        serde_json::from_str(&fs::read_to_string(site.out().join("deployment.json")).unwrap()).unwrap();
+    let login = format!("AUTH {}", blueprint["passwords"]["sentinels"].as_str().unwrap());
+    let logs =
+        (1..=3).map(|host| site.ask_after(&format!("10.0.0.{host}:26379"), &login, "ACL LOG 128").unwrap());
+    let entries = logs.flat_map(|log| log.as_slice().unwrap().to_vec());
+    let texts = entries.map(|entry| {
+        let words = entry.as_slice().unwrap().iter().filter_map(|word| word.as_bytes());
+        Vec::from_iter(words.map(String::from_utf8_lossy)).join(" ")
+    });
+    texts.filter(|text| text.contains("username application")).collect()
+}
+
+#[test]
+fn with_netns_with_python_with_node_js_under_sentinels() {
+    on_a_site("setup::libraries::with_netns_with_python_with_node_js_under_sentinels", async |site| {
+        go_through_a_switchover_and_a_kill(site, "sentinel", &[PYTHON_AND_NODE_JS, CELERY]).await;
+    });
+}
+
+#[test]
+fn with_netns_with_python_with_node_js_in_a_cluster() {
+    on_a_site("setup::libraries::with_netns_with_python_with_node_js_in_a_cluster", async |site| {
+        go_through_a_switchover_and_a_kill(site, "cluster", &[PYTHON_AND_NODE_JS]).await;
+    });
+}
+
+#[test]
+#[ignore = "needs PHP and Ruby, which only tests/run --long installs"]
+fn with_netns_with_php_and_ruby_under_sentinels() {
+    on_a_site("setup::libraries::with_netns_with_php_and_ruby_under_sentinels", async |site| {
+        go_through_a_switchover_and_a_kill(site, "sentinel", &[PHP_AND_RUBY, SIDEKIQ]).await;
+    });
+}
+
+#[test]
+#[ignore = "needs PHP and Ruby, which only tests/run --long installs"]
+fn with_netns_with_php_and_ruby_in_a_cluster() {
+    on_a_site("setup::libraries::with_netns_with_php_and_ruby_in_a_cluster", async |site| {
+        go_through_a_switchover_and_a_kill(site, "cluster", &[PHP_AND_RUBY]).await;
+    });
+}
