@@ -162,6 +162,7 @@ const OTHER_VALUES: &[(&str, &str)] = &[
     ("syslog-ident", "\"node\""),
     ("syslog-facility", "local3"),
     ("availability-zone", "\"eu-west-1a\""),
+    ("reported-redis-version", "\"7.4.0\""),
     ("crash-log-enabled", "no"),
     ("log-format", "json"),
     ("shutdown-timeout", "0"),
