@@ -29,7 +29,7 @@ const STRAGGLERS_MS: Ms = 50;
 /// The delay of a member's candidacy for each member that would be a better master.
 const PER_RANK_MS: Ms = 100;
 /// The delay of a change that no client waits for, so that one record serves several.
-const LEISURE_MS: Ms = 200;
+const TIDY_DELAY_MS: Ms = 200;
 /// The pause after the first failed attempt. It doubles with each further one, up to 3.2 s.
 const FIRST_PAUSE_MS: Ms = 25;
 /// The interval at which a plan that met an obstacle is made again, since most obstacles end without an event.
@@ -97,8 +97,8 @@ impl Round {
 impl Cluster {
     /// Takes all steps that are due for the record of our shard.
     pub(super) fn change_record(&mut self) {
-        if self.insync.own.accepts_loss_until.is_some_and(|until| self.has_come(until)) {
-            self.insync.own.accepts_loss_until = None;
+        self.tend_records_at(self.insync.own.accepts_loss_until.unwrap_or(Ms::MAX));
+        if self.insync.own.accepts_loss_until.take_if(|until| *until <= self.now.ms).is_some() {
             self.log(
                 Level::Warning,
                 "CLUSTER FAILOVER ACCEPT-LOSS timed out. CLUSTER INSYNC says why.".into(),
@@ -127,8 +127,8 @@ impl Cluster {
         let (Some(kept), Some(me)) = (self.own_kept(), self.summary()) else {
             return Err("the node loads".into());
         };
-        let is_outrun =
-            kept.promised > epoch || kept.epoch() == epoch && matches!(phase, Phase::Vote | Phase::Ask);
+        let has_rival_record = kept.epoch() == epoch && matches!(phase, Phase::Vote | Phase::Ask);
+        let is_outrun = kept.promised > epoch || has_rival_record;
         if is_outrun && phase != Phase::Tell {
             return Err("another node stands in a later epoch".into());
         }
@@ -150,13 +150,17 @@ impl Cluster {
         let (slow_steps, until) = self.insync.own.slow_steps;
         let slow_steps = if self.now.ms < until { slow_steps } else { 0 };
         let timeout = if is_contested { STRAGGLERS_MS << failures.min(7) } else { STEP_MS << slow_steps };
-        if !went_on && self.has_come(since + timeout) {
-            if !is_contested {
-                self.insync.own.slow_steps = ((slow_steps + 1).min(3), self.now.ms + SLOW_MS);
-            }
-            return Err(format!("no answer in time (step {phase:?})"));
+        if went_on {
+            return Ok(true);
         }
-        Ok(went_on)
+        if self.now.ms < since + timeout {
+            self.tend_records_at(since + timeout);
+            return Ok(false);
+        }
+        if !is_contested {
+            self.insync.own.slow_steps = ((slow_steps + 1).min(3), self.now.ms + SLOW_MS);
+        }
+        Err(format!("no answer in time (step {phase:?})"))
     }
 
     /// Begins an election if a change is due and our turn has come.
@@ -164,7 +168,8 @@ impl Cluster {
         let now = self.now.ms;
         let planned = self.plan(now);
         self.note_obstacle(planned.as_ref().err());
-        self.has_come(if planned.is_err() { now + OBSTACLE_MS } else { self.insync.own.contest.due_at() });
+        let again_at = if planned.is_err() { now + OBSTACLE_MS } else { self.insync.own.contest.due_at() };
+        self.tend_records_at(again_at);
         let own = &mut self.insync.own;
         let Ok(Some(Plan { purpose, .. })) = planned else {
             // Keep the count of failures for a while: the reason for a change may come and go.
@@ -174,7 +179,7 @@ impl Cluster {
         let is_urgent = |purpose| purpose != Purpose::Tidy;
         own.due_change.take_if(|due| is_urgent(due.purpose) != is_urgent(purpose));
         let is_new = own.due_change.is_none();
-        let from = now + if is_urgent(purpose) { 0 } else { LEISURE_MS };
+        let from = now + if is_urgent(purpose) { 0 } else { TIDY_DELAY_MS };
         let due = own.due_change.get_or_insert(DueChange { purpose, since: now, from, failures: 0 });
         let (since, mut from) = (due.since, due.from);
         if matches!(purpose, Purpose::Replace(_) | Purpose::Reappoint) && !self.serves_set() {
@@ -184,7 +189,8 @@ impl Cluster {
             }
             from = from.max(since + self.successor_delay(purpose, since));
         }
-        if !self.has_come(from) {
+        if now < from {
+            self.tend_records_at(from);
             return false;
         }
         let known = self.own_kept().map_or(0, |kept| kept.promised.max(kept.told));
@@ -230,7 +236,7 @@ impl Cluster {
     }
 
     /// Sends the phase's request to those of `nodes` that have not had it.
-    fn canvass(&mut self, verb: Verb, nodes: BTreeSet<NodeId>) {
+    fn send_requests(&mut self, verb: Verb, nodes: BTreeSet<NodeId>) {
         let Some(Change { round, .. }) = &self.insync.own.change else { return };
         let (step, mut unasked) = (round.step, &nodes - &round.asked);
         unasked.retain(|id| {
@@ -249,15 +255,15 @@ impl Cluster {
             return Ok(false);
         };
         let has_majority = base.is_some_and(|base| self.is_majority(base, &round.seats()));
-        if plan.needs_majority && !has_majority
-            || plan.required.iter().any(|id| !round.agreed.contains_key(id))
-        {
+        let has_required = plan.required.iter().all(|id| round.agreed.contains_key(id));
+        let is_elected = has_required && (has_majority || !plan.needs_majority);
+        if !is_elected {
             let seated = self
                 .own_kept()
                 .and_then(|kept| kept.record.as_ref())
                 .into_iter()
                 .flat_map(|base| base.seated());
-            self.canvass(Verb::Vote, seated.chain(plan.required).collect());
+            self.send_requests(Verb::Vote, seated.chain(plan.required).collect());
             return Ok(false);
         }
         let draft = self.draft(epoch, plan, &round.agreed).ok_or("the node loads")?;
@@ -373,11 +379,11 @@ impl Cluster {
         let is_written = self.is_majority(record, &round.seats())
             && required.clone().all(|id| round.agreed.contains_key(&id) && is_bound(&id));
         if !is_written && !self.planted.is(Mistake::TellsBeforeWrite) {
-            self.canvass(Verb::Write, record.seated().chain(required).collect());
+            self.send_requests(Verb::Write, record.seated().chain(required).collect());
             return false;
         }
         self.begin_phase(Phase::Tell);
-        self.take_office(draft);
+        self.become_master(draft);
         let Record { settings, ack_timeout_ms, .. } = record.set;
         self.order(draft, Step::Tell { set: record.set(), settings, ack_timeout_ms, hush_ms: draft.hush_ms });
         true

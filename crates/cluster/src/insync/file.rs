@@ -114,8 +114,11 @@ impl Cluster {
 
     pub(super) fn write_records_if_due(&mut self) {
         let disk = &self.insync.disk;
-        if !disk.dirty || disk.writing.is_some() || !self.has_come(disk.retry_at) {
+        if !disk.dirty || disk.writing.is_some() {
             return;
+        }
+        if self.now.ms < disk.retry_at {
+            return self.tend_records_at(disk.retry_at);
         }
         let mut text = format!("{HEADING}\nnode {}\n", self.id());
         for (shard, Kept { seat, promised, told, record, .. }) in &self.insync.kept {

@@ -126,14 +126,15 @@ impl Cluster {
         let concerns_us =
             note.shard == self.shard() || names_us || matches!(note.verb, Verb::Vote | Verb::Write);
         let is_known = self.insync.kept.contains_key(&note.shard);
-        if note.to != self.id() || !is_known && (!concerns_us || self.insync.kept.len() >= MAX_NODES) {
+        let is_kept = is_known || (concerns_us && self.insync.kept.len() < MAX_NODES);
+        if note.to != self.id() || !is_kept {
             return;
         }
         self.insync.dirty = true;
         self.hear(sender, note);
-        let is_our_master = self.members[self.me].master() == Some(sender);
-        let may_begin =
-            note.shard != self.shard() || is_our_master && !self.members[self.me].standing.master_forgot;
+        let me = &self.members[self.me];
+        let trusts_as_master = me.master() == Some(sender) && !me.standing.master_forgot;
+        let may_begin = note.shard != self.shard() || trusts_as_master;
         let ignores_promise = self.planted.is(Mistake::ConfirmsOlderRecord);
         let kept = self.keep(note.shard);
         let grants = match (note.verb, &note.record) {
@@ -141,8 +142,8 @@ impl Cluster {
             // No vote is given twice, not even to the same candidate: it may have forgotten what it did with the first.
             (Verb::Vote, _) => note.epoch > kept.promised,
             (Verb::Write, Some(record)) => {
-                (kept.record == note.record && record.epoch == kept.promised || ignores_promise)
-                    && (may_begin || !record.is_first)
+                let is_newest = kept.record == note.record && record.epoch == kept.promised;
+                (is_newest || ignores_promise) && (may_begin || !record.is_first)
             }
             _ => false,
         };
@@ -225,20 +226,23 @@ impl Cluster {
         for shard in self.insync.kept.keys().copied().collect::<Vec<_>>() {
             let record = self.insync.kept[&shard].in_force();
             let gone_at = record.map_or(Ms::MAX, |record| self.master_is_gone_at(shard, record));
-            let misses = self.has_come(gone_at);
-            let is_lively = misses || self.insync.resigns || shard == self.shard() && self.has_set();
+            self.tend_records_at(gone_at);
+            let misses = gone_at <= now;
+            let is_our_set = shard == self.shard() && self.has_set();
+            let is_lively = misses || self.insync.resigns || is_our_set;
             let kept = self.keep(shard);
             if std::mem::replace(&mut kept.missed, misses) != misses {
                 kept.spread_now();
             }
             let (at, pause) = kept.spread;
-            if !self.has_come(at) {
+            if now < at {
+                self.tend_records_at(at);
                 continue;
             }
             let is_fresh = pause == 0 && shard == self.shard();
             let pause =
                 if is_lively || is_fresh { (2 * pause).clamp(SPREAD_MS.0, SPREAD_MS.1) } else { UNNEEDED_MS };
-            self.has_come(now + pause);
+            self.tend_records_at(now + pause);
             let is_needed = self.is_needed(shard);
             let kept = self.keep(shard);
             kept.spread = (now + pause, pause);
@@ -258,8 +262,8 @@ impl Cluster {
         let kept = &self.insync.kept[&shard];
         let counts =
             |record: &Arc<ShardRecord>| kept.told < record.epoch || record.seated().any(|id| id == self.id());
-        shard == self.shard()
-            || kept.record.as_ref().is_some_and(counts) && self.nodes_of(shard).next().is_some()
+        let is_voter = kept.record.as_ref().is_some_and(counts) && self.nodes_of(shard).next().is_some();
+        shard == self.shard() || is_voter
     }
 
     /// The nodes that get our notes about a shard: its own nodes, and from those also the seats.
@@ -280,7 +284,12 @@ impl Cluster {
         for (shard, kept) in &mut self.insync.kept {
             let is_seated =
                 || kept.record.as_ref().is_none_or(|record| record.seated().any(|id| id == node.id));
-            if *shard == node.shard && (*shard == own || kept.missed) || *shard == own && is_seated() {
+            let needs_our_note = if *shard == own {
+                node.shard == own || is_seated()
+            } else {
+                node.shard == *shard && kept.missed
+            };
+            if needs_our_note {
                 kept.spread_now();
             }
         }

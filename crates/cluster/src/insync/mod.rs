@@ -200,9 +200,10 @@ impl Cluster {
             self.insync.own = Own { shard: Some(self.shard()), ..Own::default() };
             self.insync.dirty = true;
         }
-        let is_stirred =
+        let may_have_work =
             self.state.dirty || self.hand_over != HandOver::None || self.insync.due <= self.now.ms;
-        if std::mem::take(&mut self.insync.dirty) || is_stirred && self.insync.marks.speaks {
+        let is_involved = may_have_work && self.insync.marks.speaks;
+        if std::mem::take(&mut self.insync.dirty) || is_involved {
             self.insync.due = Ms::MAX;
             self.take_summary();
             self.update_marks();
@@ -218,12 +219,11 @@ impl Cluster {
         }
     }
 
-    /// Whether `at` has come. If not, the records are looked at again then.
-    fn has_come(&mut self, at: Ms) -> bool {
+    /// Has the records looked at again at `at`, unless that time has passed.
+    fn tend_records_at(&mut self, at: Ms) {
         if at > self.now.ms {
             self.insync.due = self.insync.due.min(at);
         }
-        at <= self.now.ms
     }
 
     /// Learns from the engine which record was told, and tells it of a beginning or an end of the set that it has missed.
@@ -254,8 +254,9 @@ impl Cluster {
         // A master that was replaced has ignored the claims on its slots so far. It must hear them before it serves.
         if self.members[self.me].is_master() && end.master.addr != Some(self.id()) {
             let since = *self.insync.own.heard_end_at.get_or_insert(self.now.ms);
-            if !self.has_come(since + self.config.node_timeout_ms.max(AFTER_START_MS)) {
-                return;
+            let until = since + self.config.node_timeout_ms.max(AFTER_START_MS);
+            if self.now.ms < until {
+                return self.tend_records_at(until);
             }
         }
         self.assign_duty(Duty::Learn { epoch: end.epoch, settings: end.settings });

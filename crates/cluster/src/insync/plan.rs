@@ -271,7 +271,8 @@ impl Cluster {
         let seats = self.choose_seats(&base.seats);
         let held: BTreeSet<NodeId> =
             base.seats.iter().filter(|seat| self.is_held(seat)).filter_map(node_of).collect();
-        if seats.is_empty() || seats == held && held.len() == base.seats.len() {
+        let is_unchanged = seats == held && held.len() == base.seats.len();
+        if seats.is_empty() || is_unchanged {
             return Ok(None);
         }
         // Once a record names the new seats, no change is possible without their majority. So that has to vote first.
@@ -398,11 +399,19 @@ impl Cluster {
     }
 
     pub(super) fn is_majority(&self, record: &ShardRecord, seats: &BTreeSet<Seat>) -> bool {
-        let (agreed, all) = (|| record.seats.intersection(seats).count(), &record.seats);
-        let held = || all.iter().filter(|seat| self.is_held(seat)).count();
-        record.is_majority(seats)
-            || self.planted.is(Mistake::NoMajorityOfSeats) && 2 * (agreed() + 1) > all.len()
-            || self.planted.is(Mistake::ForgetShrinksMajority) && 2 * agreed() > held()
+        record.is_majority(seats) || self.is_mistaken_for_majority(record, seats)
+    }
+
+    /// Whether a planted mistake lets too few seats pass.
+    fn is_mistaken_for_majority(&self, record: &ShardRecord, seats: &BTreeSet<Seat>) -> bool {
+        let agreed = || record.seats.intersection(seats).count();
+        match self.planted.get() {
+            Some(Mistake::NoMajorityOfSeats) => 2 * (agreed() + 1) > record.seats.len(),
+            Some(Mistake::ForgetShrinksMajority) => {
+                2 * agreed() > record.seats.iter().filter(|seat| self.is_held(seat)).count()
+            }
+            _ => false,
+        }
     }
 
     /// Whether slots move into or out of this shard, atomically or key by key.

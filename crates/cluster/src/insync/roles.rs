@@ -53,7 +53,7 @@ impl Contest {
 
 impl Cluster {
     /// Makes this node the master of the record that it is about to be told.
-    pub(super) fn take_office(&mut self, draft: &Draft) {
+    pub(super) fn become_master(&mut self, draft: &Draft) {
         let Draft { record, plan, .. } = draft;
         let is_new = std::mem::replace(&mut self.insync.own.appointed, record.appointed) != record.appointed;
         self.insync.own.accepts_loss_until.take_if(|_| plan.purpose == Purpose::Replace(Cause::AcceptLoss));
@@ -75,7 +75,8 @@ impl Cluster {
             let pause = (2 * contest.pause(now)).clamp(OUTBID_MS.0, OUTBID_MS.1);
             contest.next = (now + pause, pause);
         }
-        if is_contested || is_new && !draft.keeps_slots {
+        let begins_term = is_new && !draft.keeps_slots;
+        if is_contested || begins_term {
             self.current_epoch += 1;
             self.members[self.me].config_epoch = self.current_epoch;
             let text = format!(
@@ -116,10 +117,9 @@ impl Cluster {
             |key: &Key| self.members[*key].is_master() && self.members[*key].shard == self.shard();
         let master = record.master.addr.and_then(|id| self.members.find(&id)).filter(is_master);
         let Some(master) = master.filter(|key| was_told && *key != self.me) else { return };
-        let own = &mut self.insync.own;
-        if own.due_change.is_some() && !self.disk.following && self.members[self.me].is_replica()
-            || self.is_changing_record()
-        {
+        let has_left_its_master = self.members[self.me].is_replica() && !self.disk.following;
+        let is_candidate = has_left_its_master && self.insync.own.due_change.is_some();
+        if is_candidate || self.is_changing_record() {
             return;
         }
         let own = &mut self.insync.own;
@@ -148,13 +148,14 @@ impl Cluster {
     pub(super) fn yield_if_due(&mut self) {
         let Some(me) = self.summary().filter(|me| self.serves_set() && !me.is_sealed) else { return };
         let order = Order { epoch: me.promised.max(me.terms.epoch + 1), copy: me.copy, step: Step::Yield };
-        if matches!(self.hand_over, HandOver::Giving { .. })
-            && self.insync.own.change.is_none()
-            && self.has_come(self.insync.own.yield_at)
-        {
-            self.insync.own.yield_at = self.now.ms + REPEAT_MS;
-            self.assign_duty(Duty::Obey(order));
+        if !matches!(self.hand_over, HandOver::Giving { .. }) || self.insync.own.change.is_some() {
+            return;
         }
+        if self.now.ms < self.insync.own.yield_at {
+            return self.tend_records_at(self.insync.own.yield_at);
+        }
+        self.insync.own.yield_at = self.now.ms + REPEAT_MS;
+        self.assign_duty(Duty::Obey(order));
     }
 
     /// The part of another node's claim that may be granted. A master with a set keeps its own slots, and answers a

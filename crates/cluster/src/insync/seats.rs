@@ -24,7 +24,7 @@ impl Cluster {
     /// Whether a node could answer a note now.
     pub(super) fn is_in_reach(&self, key: Key) -> bool {
         let node = &self.members[key];
-        key == self.me || node.is_up() && node.insync.speaks && node.reachable().is_some()
+        key == self.me || (node.is_up() && node.insync.speaks && node.reachable().is_some())
     }
 
     /// Whether a seat's node is known, and has not said that it has lost the seat with its file.
