@@ -1,6 +1,8 @@
 //! The in-sync set of a cluster's shards, with real processes. The simulator has the faults; these tests show that the
 //! drivers and the tools do their parts.
 
+mod healing;
+
 use std::collections::HashMap;
 use std::time::Duration;
 

@@ -61,6 +61,7 @@ const IS_MEMBER: u8 = 0x10;
 /// The values of the next two bits, in the order of [`Mode`].
 const MODES: [Mode; 4] = [Mode::Off, Mode::Wanted, Mode::On, Mode::Ended];
 const MODE_SHIFT: u8 = 2;
+const IS_SICK: u8 = 0x02;
 
 /// A framing error: the connection does not carry the bus protocol, and must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -128,8 +129,11 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
         let marks = fields.u8()?;
         fields.skip(1)?;
         let own = fields.u8()?;
-        let standing =
-            Standing { master_forgot: own & MASTER_FORGOT != 0, may_differ: own & MAY_DIFFER != 0 };
+        let standing = Standing {
+            master_forgot: own & MASTER_FORGOT != 0,
+            may_differ: own & MAY_DIFFER != 0,
+            is_sick: own & IS_SICK != 0,
+        };
         let mode = MODES[usize::from(own >> MODE_SHIFT & 3)];
         let insync = insync::Marks { mode, speaks: own & READS_NOTES != 0, is_member: own & IS_MEMBER != 0 };
         let (paused, force, extensions) = (marks & 1 != 0, marks & 2 != 0, marks & 4 != 0);
@@ -287,8 +291,10 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) {
         out.extend_from_slice(&number.to_be_bytes());
     }
     let marks = header.marks;
-    let Standing { master_forgot, may_differ } = marks.standing;
-    let own = (u8::from(master_forgot) * MASTER_FORGOT) | (u8::from(may_differ) * MAY_DIFFER);
+    let Standing { master_forgot, may_differ, is_sick } = marks.standing;
+    let own = (u8::from(master_forgot) * MASTER_FORGOT)
+        | (u8::from(may_differ) * MAY_DIFFER)
+        | (u8::from(is_sick) * IS_SICK);
     let insync::Marks { mode, speaks, is_member } = marks.insync;
     let own = own
         | (u8::from(speaks) * READS_NOTES)

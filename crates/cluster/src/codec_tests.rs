@@ -216,7 +216,7 @@ fn message() -> impl Strategy<Value = Message> {
                     paused,
                     force,
                     extensions: true,
-                    standing: Standing { master_forgot: force, may_differ: state_ok },
+                    standing: Standing { master_forgot: force, may_differ: state_ok, is_sick: paused },
                     insync: insync::Marks {
                         mode: MODES[usize::from(ports.3 % 4)],
                         speaks: paused,

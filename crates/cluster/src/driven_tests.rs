@@ -316,7 +316,7 @@ fn only_a_sibling_that_remembers_more_stands_before_a_replica_whose_master_forgo
         replica.handle(at(1), Input::Replication { offset: 50, master_heard_at: 1 });
         let master = replica.members.find(&id(0)).unwrap();
         replica.members[master].offset = 500;
-        hear_sibling(&mut replica, offset, message::Standing { master_forgot, may_differ: false });
+        hear_sibling(&mut replica, offset, message::Standing { master_forgot, ..Default::default() });
         replica.set_master_forgot(at(1), true);
         assert_eq!(!requests(&mut replica).is_empty(), stands, "a sibling at {offset}");
     }
@@ -331,7 +331,7 @@ fn a_replica_that_may_differ_ranks_behind_all_that_have_data() {
         connect(&mut replica, 1);
         replica.handle(at(1), Input::Replication { offset: 50, master_heard_at: 1 });
         replica.set_may_differ(at(1), we_differ);
-        hear_sibling(&mut replica, offset, message::Standing { master_forgot: false, may_differ });
+        hear_sibling(&mut replica, offset, message::Standing { may_differ, ..Default::default() });
         hear(&mut replica, INBOUND, 2, Body::Fail(id(0)));
         assert_eq!(!requests(&mut replica).is_empty(), stands, "a sibling at {offset}");
     }
@@ -346,7 +346,7 @@ fn a_replica_that_may_differ_is_offered_a_handover_last() {
         at(1),
         Input::Message { conn: whole, message: Arc::new(Message { header, body: pong(Vec::new()) }) },
     );
-    hear_sibling(&mut master, 90, message::Standing { master_forgot: false, may_differ: true });
+    hear_sibling(&mut master, 90, message::Standing { may_differ: true, ..Default::default() });
     for (attempt, to) in [whole, INBOUND].into_iter().enumerate() {
         master.offer_mastership(at(1), attempt);
         let offer = |o: &Output| matches!(o, Output::Send { conn, message } if *conn == to && message.body == Body::HandOver);

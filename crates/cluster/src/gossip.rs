@@ -33,6 +33,9 @@ impl Cluster {
         kind: Heartbeat,
         reads_extensions: bool,
     ) {
+        if self.withholds(conn, kind) {
+            return;
+        }
         let gossip = self.pick_gossip(to);
         let extensions = if reads_extensions { self.extensions(to) } else { Vec::new() };
         let body = Body::Heartbeat { kind, gossip, extensions };

@@ -37,8 +37,7 @@ impl Cluster {
             _ => {
                 let ends = [("detection", old.ailing_since), ("agreement", old.failed_at), ("election", now)];
                 let phases = Phase::series(old.heard_at, &ends);
-                let cause = if old.has_refused { Cause::Refused } else { Cause::Down };
-                (cause, if phases.is_empty() { since_reason() } else { phases })
+                (old.cause_of_failure(), if phases.is_empty() { since_reason() } else { phases })
             }
         };
         // The offsets can be compared if we hold the master's history, and nothing of it is still on its way.
@@ -50,9 +49,16 @@ impl Cluster {
         self.course.won = Some((Failover { cause: Some(cause), phases, ..failover }, now));
     }
 
+    /// Prepares the record of a loss after which this node is still the master.
+    pub(super) fn note_loss_in_place(&mut self, cause: Cause) {
+        self.course.won =
+            Some((Failover { cause: Some(cause), ..self.failover(self.me, self.me) }, self.now.ms));
+    }
+
     /// Emits the record of our takeover, which is on disk now.
     pub(super) fn record_victory(&mut self) {
         let Some((mut failover, won_at)) = self.course.won.take() else { return };
+        failover.epoch = self.members[self.me].config_epoch;
         failover.phases.extend(Phase::series(won_at, &[("promotion", self.now.ms)]));
         let is_late = self.course.asked.is_some_and(|(_, asked_at)| self.now.ms > asked_at + TAKE_MS);
         if failover.lacked == Lacked::Nothing && is_late {

@@ -21,7 +21,8 @@
 //! Votes and claims of slots leave only when `nodes.conf` holds them. `strangers` keeps out other clusters, clones and
 //! forgotten nodes. `open_slots` carries open slots through a failover, and `standing` brings what replication knows of
 //! a replica's data into the election. `search` finds members again after all addresses have changed. `migration`
-//! decides who serves a slot that moves atomically. In a shard with an in-sync set, `insync` replaces steps 2 to 6.
+//! decides who serves a slot that moves atomically. In a shard with an in-sync set, `insync` replaces steps 2 to 6. A
+//! master whose host is sick does not die, so it makes way by itself: `step_down`.
 
 pub mod codec;
 pub mod id;
@@ -52,6 +53,7 @@ mod search;
 mod slots;
 mod standing;
 mod state;
+mod step_down;
 mod strangers;
 mod views;
 
@@ -137,6 +139,8 @@ pub struct Config {
     pub replica_priority: u32,
     /// `cluster-failover-paused-until`, in milliseconds since 1970; 0 without a pause.
     pub failover_paused_until_ms: u64,
+    /// `recover-after-power-cut`.
+    pub recover_after_power_cut: bool,
     /// `cluster-seeds`.
     pub seeds: Vec<BusAddress>,
     /// `cluster-require-full-coverage`.
@@ -174,6 +178,7 @@ impl Default for Config {
             replica_no_failover: false,
             replica_priority: 0,
             failover_paused_until_ms: 0,
+            recover_after_power_cut: false,
             seeds: Vec::new(),
             require_full_coverage: true,
             tls: false,
@@ -244,6 +249,13 @@ pub enum Input {
     },
     /// A write of `nodes.conf.insync` ended, with the error's text if it failed.
     RecordsPersisted(Result<(), String>),
+    /// The attempt that [`Output::Probe`] asked for has ended.
+    Probed {
+        /// The shard that the request named.
+        shard: NodeId,
+        /// Whether a connection was established in time.
+        has_connected: bool,
+    },
 }
 
 /// An action for the driver to perform.
@@ -282,6 +294,17 @@ pub enum Output {
     PersistRecords {
         /// The full contents of the file.
         text: String,
+    },
+    /// Open a TCP connection to a master's port for clients, close it again, and answer with `Probed`.
+    Probe {
+        /// The master's shard.
+        shard: NodeId,
+        /// The master's address.
+        ip: Text,
+        /// The port at which its replicas follow it.
+        port: u16,
+        /// The time after which the attempt has failed.
+        timeout_ms: Ms,
     },
     /// Act on the node's part in the in-sync set, and report the outcome with [`Cluster::set_summary`].
     InSync(insync::Duty),
@@ -357,6 +380,7 @@ pub struct Cluster {
     election: election::Election,
     search: search::Search,
     hand_over: manual_failover::HandOver,
+    step_down: step_down::StepDown,
     insync: insync::InSync,
     course: history::Course,
     state: state::State,
@@ -400,6 +424,7 @@ impl Cluster {
             election: election::Election::default(),
             search: search::Search::new(conf.is_some()),
             hand_over: manual_failover::HandOver::None,
+            step_down: step_down::StepDown::default(),
             insync: insync::InSync::default(),
             course: history::Course::default(),
             state: state::State::new(now.ms),
@@ -465,6 +490,7 @@ impl Cluster {
             Input::WritesHeld { offset } => self.writes_held(offset),
             Input::Persisted { seq, result } => self.persisted(seq, result),
             Input::RecordsPersisted(result) => self.records_persisted(result),
+            Input::Probed { shard, has_connected } => self.probed(shard, has_connected),
         }
         self.finish();
     }
@@ -510,6 +536,7 @@ impl Cluster {
         self.tell_suspicions();
         self.advance_hand_over();
         self.tend_records();
+        self.step_down_if_due();
         self.stand_if_due();
         self.redirect_open_slots();
         self.judge_state();

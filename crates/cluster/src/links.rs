@@ -43,6 +43,8 @@ pub(super) struct Conn {
     pub since: Ms,
     /// When a member's message last arrived on this connection.
     pub heard_at: Ms,
+    /// The number of PINGs that a member has sent on this connection.
+    pub pings: u64,
     pub local_ip: Text,
     pub peer_ip: Text,
 }
@@ -168,7 +170,8 @@ impl Cluster {
     }
 
     pub(super) fn accepted(&mut self, conn: ConnId, local_ip: Text, peer_ip: Text) {
-        self.conns.insert(conn, Conn { node: None, since: self.now.ms, heard_at: 0, local_ip, peer_ip });
+        self.conns
+            .insert(conn, Conn { node: None, since: self.now.ms, heard_at: 0, pings: 0, local_ip, peer_ip });
     }
 
     /// Handles the end of a connection or of an attempt. `refused_since` is set if the attempt was refused and counts.
@@ -331,7 +334,10 @@ impl Cluster {
             if self.is_twin(conn, sender, header) {
                 return self.close(conn);
             }
-            self.conns.entry(conn).and_modify(|conn| conn.heard_at = self.now.ms);
+            if let Some(known) = self.conns.get_mut(&conn) {
+                known.heard_at = self.now.ms;
+                known.pings += u64::from(matches!(body, Body::Heartbeat { kind: Heartbeat::Ping, .. }));
+            }
             self.know_link(conn, sender);
             self.note_header(sender, header);
         }
@@ -381,7 +387,10 @@ impl Cluster {
         (node.offset, node.offset_at) = (header.offset, now);
         node.extensions |= header.marks.extensions || header.flags.any(Flags::EXTENSIONS);
         node.refusals = header.flags.any(Flags::REFUSALS);
-        node.standing = header.marks.standing;
+        let was_sick = std::mem::replace(&mut node.standing, header.marks.standing).is_sick;
+        if was_sick != header.marks.standing.is_sick {
+            self.sickness_changed(sender);
+        }
         self.state.heard();
         self.note_marks(sender, header.marks.insync);
         self.note_epochs(sender, header);

@@ -9,8 +9,8 @@
 //!
 //! If that takes too long, the replica gives up a moment before the master takes writes again.
 //!
-//! A master that shuts down can ask a replica to begin. It sends the message of step 1 in the opposite direction, which
-//! Redis ignores.
+//! A master that shuts down or is sick can ask a replica to begin. It sends the message of step 1 in the opposite
+//! direction, which Redis ignores.
 
 use redoubt_history::Cause;
 
@@ -77,14 +77,19 @@ impl Cluster {
         self.look_at_clock(now);
         let fit = self.members.replicas_of(self.me).filter(|(_, node)| node.is_up() && !node.no_failover);
         let fit = fit.filter(|(_, node)| node.insync.is_member || !self.has_set());
-        // Any replica catches up in a handover, so a drained one comes last whatever its offset.
-        let rank = |key: Key| (self.members[key].priority >= DRAINED_PRIORITY, self.merit(key));
-        let mut fit: Vec<_> = fit.filter_map(|(key, node)| Some((rank(key), node.reachable()?))).collect();
-        fit.sort_unstable();
-        if self.hand_over == HandOver::None && self.members[self.me].is_master() && !fit.is_empty() {
-            self.send(fit[attempt % fit.len()].1, Body::HandOver);
-        }
+        self.offer_to(fit.map(|(key, _)| key).collect(), attempt);
         self.finish();
+    }
+
+    /// Like [`Cluster::offer_mastership`], among the given nodes.
+    pub(super) fn offer_to(&mut self, mut nodes: Vec<Key>, attempt: usize) {
+        nodes.retain(|key| self.members[*key].reachable().is_some());
+        // Any replica catches up in a handover, so a sick or drained one comes last whatever its offset.
+        let is_drained = |key: Key| self.members[key].priority >= DRAINED_PRIORITY;
+        nodes.sort_unstable_by_key(|key| (self.is_sick(*key), is_drained(*key), self.merit(*key)));
+        if self.hand_over == HandOver::None && self.members[self.me].is_master() && !nodes.is_empty() {
+            self.tell(nodes[attempt % nodes.len()], Body::HandOver);
+        }
     }
 
     /// Handles our master's request that we take over. If we are not in sync, we would only hold up its writes.
@@ -92,9 +97,11 @@ impl Cluster {
         let is_ours = self.members[self.me].master() == Some(from);
         let is_fit = self.insync.marks.is_member || !self.has_set();
         if is_ours && is_fit && self.hand_over == HandOver::None && self.master_heard_at != NEVER {
-            self.log(Level::Notice, "The master shuts down, and asks this replica to take over.".into());
+            let (cause, why) =
+                if self.is_sick(from) { (Cause::Sick, "is sick") } else { (Cause::Shutdown, "shuts down") };
+            self.log(Level::Notice, format!("The master {why}, and asks this replica to take over."));
             self.begin_take_over(from, false);
-            self.course.asked = Some((Cause::Shutdown, self.now.ms));
+            self.course.asked = Some((cause, self.now.ms));
         }
     }
 

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::ops::{Index, IndexMut};
 use std::sync::Arc;
 
+use redoubt_history::Cause;
 use redoubt_wire::slot_set::SlotSet;
 use slab::Slab;
 
@@ -73,8 +74,10 @@ pub(super) struct Node {
     pub no_failover: bool,
     /// The node's `cluster-replica-priority`. Only replicas of the same master send it to each other.
     pub priority: u32,
-    /// For a replica: the state of its data, as it reports it.
+    /// Whether the node is sick, and for a replica the state of its data, as it reports them.
     pub standing: Standing,
+    /// When the node last became sick or healthy, as far as we have heard.
+    pub sickness_changed_at: Ms,
     /// The node's part in the in-sync set, as it reports it.
     pub insync: Marks,
     pub migrate_to: bool,
@@ -150,6 +153,7 @@ impl Node {
             no_failover: false,
             priority: 0,
             standing: Standing::default(),
+            sickness_changed_at: 0,
             insync: Marks::default(),
             migrate_to: false,
             extensions: false,
@@ -203,6 +207,17 @@ impl Node {
 
     pub fn has_failed(&self) -> bool {
         self.health == Health::Failed
+    }
+
+    /// The cause of a failover that replaces this node because it has failed.
+    pub fn cause_of_failure(&self) -> Cause {
+        if self.has_refused {
+            Cause::Refused
+        } else if self.standing.is_sick {
+            Cause::Sick
+        } else {
+            Cause::Down
+        }
     }
 
     pub fn has_address(&self) -> bool {

@@ -259,11 +259,13 @@ pub struct Marks {
     pub insync: insync::Marks,
 }
 
-/// The state of a replica's data, besides its offset. Only Redoubt sends it, in bits that Redis and Valkey ignore.
+/// The facts besides its offset that rank a replica as a successor. Only Redoubt sends it, in bits that Redis and Valkey ignore.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Standing {
     /// The replica's master has restarted with less data than the replica has.
     pub master_forgot: bool,
     /// The replica's data may differ from its master's at the same offset.
     pub may_differ: bool,
+    /// The sender's host is sick, so it cannot do its job. A master says this too.
+    pub is_sick: bool,
 }

@@ -76,6 +76,20 @@ pub(super) enum Mistake {
     MemberMigrates,
     /// A set starts in a shard that has a Redis node.
     StartsBesideRedis,
+    /// A sick master keeps its role.
+    SickMasterStays,
+    /// A sick replica ranks like a healthy one.
+    ElectsSick,
+    /// A master drops a healthy replica without asking whether its own port is blocked.
+    DropsSuccessor,
+    /// A master that can neither reach its replica nor drop it does not ask to be replaced.
+    StrandedMasterStays,
+    /// The seats are chosen without regard to zones.
+    SeatsIgnoreZones,
+    /// After a power cut a shard goes on as soon as one member's node is back.
+    RecoversWithoutAll,
+    /// After a power cut any node goes on with its copy, whatever the others hold.
+    RecoversWithAnyCopy,
     /// The target of a migration writes no snapshot. The simulator's model of its driver makes this mistake.
     #[cfg(test)]
     NoSnapshot,

@@ -70,10 +70,15 @@ impl Cluster {
     }
 
     /// The time until which this replica keeps following a master that has failed, in case that was a verdict on
-    /// refusals. It is when the master's silence alone would have sufficed.
+    /// refusals, or a sick master's own. It is when the master's silence alone would have sufficed.
     pub(super) fn fed_until(&self, master: Key) -> Ms {
         let master = &self.members[master];
-        let waits = self.config.down_on_refused_ms > 0 && self.is_fed && master.has_failed();
+        let may_lack_writes = if master.standing.is_sick {
+            self.offset < master.offset
+        } else {
+            self.config.down_on_refused_ms > 0
+        };
+        let waits = may_lack_writes && self.is_fed && master.has_failed();
         if waits { master.heard_at.min(master.ailing_since) + self.config.node_timeout_ms } else { 0 }
     }
 }

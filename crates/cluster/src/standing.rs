@@ -10,6 +10,7 @@ use std::cmp::Reverse;
 use super::id::NodeId;
 use super::members::Key;
 use super::message::{Heartbeat, Standing};
+use super::mistakes::Mistake;
 use super::{Cluster, Level, Ms, Now};
 
 /// The shortest time between two PINGs that replication asks for.
@@ -23,6 +24,7 @@ pub(super) struct Merit {
     /// The replica has not copied its master yet. Data that may differ are better than none.
     is_empty: bool,
     may_differ: bool,
+    is_sick: bool,
     offset: Reverse<u64>,
     priority: u32,
     id: NodeId,
@@ -97,7 +99,7 @@ impl Cluster {
     /// Ranks a replica, this node or another, as a successor.
     pub(super) fn merit(&self, key: Key) -> Merit {
         let node = &self.members[key];
-        let Standing { master_forgot, may_differ } = node.standing;
+        let Standing { master_forgot, may_differ, is_sick } = node.standing;
         let (offset, priority) = if key == self.me {
             (self.offset, self.config.replica_priority)
         } else {
@@ -110,6 +112,7 @@ impl Cluster {
             lacks_forgotten: !master_forgot && !is_ahead,
             is_empty: offset == 0,
             may_differ,
+            is_sick: is_sick && !self.planted.is(Mistake::ElectsSick),
             offset: Reverse(offset),
             priority,
             id: node.id,

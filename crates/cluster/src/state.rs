@@ -176,6 +176,7 @@ impl Cluster {
                 self.state.due = self.state.due.min(from);
             }
         }
+        ok &= !self.is_silent();
         if let Some((_, until)) = self.dispute() {
             (ok, self.state.due) = (false, self.state.due.min(until));
         }

@@ -321,7 +321,11 @@ fn nonsense(rng: &mut Xoshiro256PlusPlus) -> Message {
             paused: rng.random(),
             force: rng.random(),
             extensions: rng.random(),
-            standing: message::Standing { master_forgot: rng.random(), may_differ: rng.random() },
+            standing: message::Standing {
+                master_forgot: rng.random(),
+                may_differ: rng.random(),
+                is_sick: rng.random(),
+            },
         },
     };
     Message { header, body }

@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Weak, mpsc};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use redoubt_cluster::insync::Records;
@@ -17,6 +18,7 @@ use redoubt_cluster::{Cluster, ConnId, Input, Ms, NEVER, Now, Output, codec};
 use redoubt_engine::cluster::{Bus, LinkFigures};
 use redoubt_engine::config::Config;
 use redoubt_history::Journal;
+use redoubt_insync::Sickness;
 use redoubt_net::dial;
 use redoubt_net::listen::{Accepted, Ports, Takes};
 use redoubt_net::stream::Stream;
@@ -154,6 +156,21 @@ impl ClusterBus {
     pub(super) fn accept(self: &Arc<Self>) {
         let bus = self.clone();
         self.ports.lock().start(move |accepted| bus.accepted(accepted));
+    }
+
+    /// Tells the state machine from now on whether the node is sick. That happens on the bus's own thread, since any other
+    /// may be stuck in a write.
+    pub(super) fn watch_health(&self, mut sickness: watch::Receiver<Option<Sickness>>) {
+        let bus = self.this();
+        self.runtime.spawn(async move {
+            loop {
+                let is_sick = sickness.borrow_and_update().is_some();
+                bus.turn(|state, now| state.machine.set_sick(now, is_sick));
+                if sickness.changed().await.is_err() {
+                    return;
+                }
+            }
+        });
     }
 
     /// Closes the links whose use of TLS contradicts the current directives. Each node opens its own again.
@@ -300,6 +317,14 @@ impl ClusterBus {
                     });
                     state.send(now, conn, frame.clone());
                 }
+                Output::Probe { shard, ip, port, timeout_ms } => {
+                    let (bus, source) = (self.this(), state.settings.source);
+                    self.runtime.spawn(async move {
+                        let attempt = dial::to_host(&ip, port, source, None);
+                        let outcome = tokio::time::timeout(Duration::from_millis(timeout_ms), attempt).await;
+                        bus.handle(Input::Probed { shard, has_connected: matches!(outcome, Ok(Ok(_))) });
+                    });
+                }
                 // The send cannot fail: the writer thread lives as long as the process.
                 Output::Persist { seq, text } => drop(self.disk.send(Write::Nodes(seq, text))),
                 Output::PersistRecords { text } => drop(self.disk.send(Write::Records(text))),
@@ -321,8 +346,11 @@ impl ClusterBus {
         is_tls: bool,
         socket: impl Future<Output = std::io::Result<Stream>> + Send + 'static,
     ) {
-        let bus = self.me.upgrade().expect("a bus is only made inside an Arc");
-        state.links.insert(conn, Link::start(bus, &self.runtime, conn, is_tls, socket));
+        state.links.insert(conn, Link::start(self.this(), &self.runtime, conn, is_tls, socket));
+    }
+
+    fn this(&self) -> Arc<ClusterBus> {
+        self.me.upgrade().expect("a bus is only made inside an Arc")
     }
 }
 

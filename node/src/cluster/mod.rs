@@ -2,7 +2,7 @@
 //!
 //! The machine lies behind a lock of its own (`bus.rs`). One thread serves its connections (`link.rs`) and timers, and another
 //! writes its files (`file.rs`). Neither takes the engine's lock, so a node answers its peers during a long command, and while its
-//! disk is slow. A task of the control thread brings the machine's orders to an engine that no client wakes.
+//! disk is slow or hangs. A task of the control thread brings the machine's orders to an engine that no client wakes.
 
 mod bus;
 mod file;
@@ -94,6 +94,7 @@ impl Opened {
             self.begin();
         }
         tokio::spawn(bring_orders(shared.clone(), self.bus.clone()));
+        self.bus.watch_health(shared.health.subscribe());
     }
 
     /// Reports to the cluster that the node has loaded its files.

@@ -46,6 +46,7 @@ impl Settings {
             failover_paused_until_ms: config
                 .cluster_failover_paused_until_secs
                 .map_or(0, |secs| u64::from(secs) * 1000),
+            recover_after_power_cut: config.recover_after_power_cut,
             seeds: config.seed_places(),
             tls: config.tls_cluster,
             tls_replication: config.tls_replication,

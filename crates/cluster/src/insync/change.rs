@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rand::Rng;
-use redoubt_history::Cause;
 use redoubt_insync::record::{HIGHEST_EPOCH, Holder, Record, Seat, ack_timeout_ms};
 use redoubt_insync::{CopyId, LONGEST_ACK_TIMEOUT_MS, Order, Step};
 
@@ -25,9 +24,7 @@ const STEP_MS: Ms = 1000;
 /// The time for which a step that took too long counts. Slow disks stay slow when the reason for a change comes and goes.
 const SLOW_MS: Ms = 30_000;
 /// How long we wait for answers that are useful but not required.
-const STRAGGLERS_MS: Ms = 50;
-/// The delay of a member's candidacy for each member that would be a better master.
-const PER_RANK_MS: Ms = 100;
+pub(super) const STRAGGLERS_MS: Ms = 50;
 /// The delay of a change that no client waits for, so that one record serves several.
 const TIDY_DELAY_MS: Ms = 200;
 /// The pause after the first failed attempt. It doubles with each further one, up to 3.2 s.
@@ -118,6 +115,13 @@ impl Cluster {
         self.insync.own.change.as_ref().is_some_and(|change| change.draft.is_some())
     }
 
+    /// Whether the record that this node is about to write recovers from a power cut.
+    #[cfg(test)]
+    pub(crate) fn is_recovering(&self) -> bool {
+        let draft = self.insync.own.change.as_ref().and_then(|change| change.draft.as_ref());
+        draft.is_some_and(|draft| draft.plan.purpose == Purpose::Replace(redoubt_history::Cause::PowerCut))
+    }
+
     fn change_step(&mut self) -> Stepped {
         let Some(Change { epoch, phase, round, draft }) = &self.insync.own.change else {
             return Ok(self.await_turn());
@@ -171,7 +175,7 @@ impl Cluster {
         let again_at = if planned.is_err() { now + OBSTACLE_MS } else { self.insync.own.contest.due_at() };
         self.tend_records_at(again_at);
         let own = &mut self.insync.own;
-        let Ok(Some(Plan { purpose, .. })) = planned else {
+        let Ok(Some(plan @ Plan { purpose, .. })) = planned else {
             // Keep the count of failures for a while: the reason for a change may come and go.
             own.due_change.take_if(|due| due.failures == 0 || now > due.from + STEP_MS);
             return false;
@@ -187,7 +191,7 @@ impl Cluster {
                 // The answers bring the other members' copies and offsets.
                 self.keep(self.shard()).spread_now();
             }
-            from = from.max(since + self.successor_delay(purpose, since));
+            from = from.max(since + self.successor_delay(&plan, since));
         }
         if now < from {
             self.tend_records_at(from);
@@ -205,22 +209,6 @@ impl Cluster {
             Some(Change { epoch, phase: Phase::Vote, round: Round::default(), draft: None });
         self.begin_phase(Phase::Vote);
         true
-    }
-
-    /// How long a member waits before it stands: for the other members' answers, and for those that have more data.
-    fn successor_delay(&self, purpose: Purpose, since: Ms) -> Ms {
-        let Some(base) = self.record() else { return 0 };
-        let mut others = self.members_heard(base, since);
-        others.retain(|(_, copy)| *copy != base.master.copy);
-        let is_rival = |(key, _): &&(Key, CopyId)| self.merit(*key) < self.merit(self.me);
-        let rank = match purpose {
-            Purpose::Replace(Cause::Down | Cause::Refused | Cause::Restarted) => {
-                others.iter().filter(is_rival).count()
-            }
-            _ => 0,
-        };
-        let expected = base.replicas.len().saturating_sub(usize::from(purpose != Purpose::Reappoint));
-        rank as Ms * PER_RANK_MS + if others.len() < expected { STRAGGLERS_MS } else { 0 }
     }
 
     fn begin_phase(&mut self, phase: Phase) {
@@ -343,7 +331,7 @@ impl Cluster {
     ///
     /// A master grants no claims on its own slots. So its table still lists those for which it was outbid, and if it
     /// `is_replaced`, those that its successors gave away.
-    fn slots_after_loss(&self, recorded: Option<&SlotSet>, is_replaced: bool) -> SlotSet {
+    pub(super) fn slots_after_loss(&self, recorded: Option<&SlotSet>, is_replaced: bool) -> SlotSet {
         let mut slots = recorded.map(|slots| slots.without(&self.foreign_slots(slots))).unwrap_or_default();
         for key in self.nodes_of(self.shard()).chain((!is_replaced).then_some(self.me)) {
             slots.extend(&self.members[key].slots.without(&self.table.unclaimed));

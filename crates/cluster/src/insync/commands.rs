@@ -164,14 +164,18 @@ impl Cluster {
                 "This master serves with every acknowledged write, so there is no loss to accept".into()
             );
         }
-        let better = self
-            .record()
-            .filter(|record| !record.has(me.copy))
-            .and_then(|record| self.member_in_reach(record));
-        if let Some(member) = better {
+        let without_us = self.record().filter(|record| !record.has(me.copy));
+        if let Some(member) = without_us.and_then(|record| self.member_in_reach(record)) {
             let name = self.node_name(member);
             return Err(format!(
                 "Node {name} is in the in-sync set, and has every acknowledged write: let it take over"
+            ));
+        }
+        if let Some(node) = without_us.and_then(|record| self.node_with_fuller_copy(record)) {
+            let name = self.node_name(node);
+            return Err(format!(
+                "Node {name} has a fuller copy, which would be overwritten: accept the loss there. To go on with this node's \
+                 data all the same, stop that node first"
             ));
         }
         self.plan_loss(me).map_err(|why| format!("The in-sync set cannot change: {why}"))?;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use rand::Rng;
 use redoubt_insync::record::Seat;
 
-use super::note::{Held, Note, ShardRecord, Verb};
+use super::note::{Held, Note, Probe, ShardRecord, Verb};
 use crate::id::NodeId;
 use crate::members::{Key, MAX_NODES};
 use crate::message::Body;
@@ -36,6 +36,10 @@ pub(crate) struct Kept {
     pub told: u64,
     /// The newest record that this node knows. It may never have reached a majority.
     pub record: Option<Arc<ShardRecord>>,
+    /// Our last attempt to connect to the port of the record's master, and when it began or ended.
+    pub(super) probe: Option<(Probe, Ms)>,
+    /// The epoch of the record whose master has asked, in its last note, to be replaced.
+    pub(super) given_up: Option<u64>,
     /// Our last notes said that the record's master is gone.
     missed: bool,
     /// The time of the next notes, and the pause after them.
@@ -53,6 +57,7 @@ pub(super) struct Peer {
     pub misses_master: bool,
     pub resigns: bool,
     pub loads: bool,
+    pub probe: Option<Probe>,
     pub held: Option<Held>,
 }
 
@@ -132,6 +137,7 @@ impl Cluster {
         }
         self.insync.dirty = true;
         self.hear(sender, note);
+        self.probe_if_asked(sender, note);
         let me = &self.members[self.me];
         let trusts_as_master = me.master() == Some(sender) && !me.standing.master_forgot;
         let may_begin = note.shard != self.shard() || trusts_as_master;
@@ -162,12 +168,17 @@ impl Cluster {
             note.record.iter().for_each(|record| self.keep_record(note.shard, record));
             self.note_told(note.shard, note.told);
         }
+        if let Some(record) =
+            note.record.as_ref().filter(|record| record.master.addr == Some(self.members[sender].id))
+        {
+            self.keep(note.shard).given_up = note.misses_master.then_some(record.epoch);
+        }
         if note.shard == self.shard() {
             let own = &mut self.insync.own;
             own.promised_elsewhere = own.promised_elsewhere.max(note.promised);
-            let Note { seat, misses_master, resigns, loads, held, .. } = *note;
+            let Note { seat, misses_master, resigns, loads, probe, held, .. } = *note;
             let appointed = note.record.as_ref().map_or(0, |record| record.appointed);
-            let peer = Peer { at: self.now.ms, seat, appointed, misses_master, resigns, loads, held };
+            let peer = Peer { at: self.now.ms, seat, appointed, misses_master, resigns, loads, probe, held };
             own.peers.insert(self.members[sender].id, peer);
         }
     }
@@ -191,33 +202,18 @@ impl Cluster {
             misses_master: kept.in_force().is_some_and(|record| self.misses_master(shard, record)),
             resigns: self.insync.resigns,
             loads: self.state.loading,
+            asks_probe: is_own && self.insync.own.port_check.is_some_and(|check| check.is_open.is_none()),
+            probe: kept.probe.map(|(probe, _)| probe),
             held: me.map(|me| Held {
                 copy: me.copy,
                 sealed_in: if me.is_sealed { me.terms.epoch } else { 0 },
                 awaits_restore: me.awaits_restore,
+                extent: Some(self.extent(me)),
             }),
             record: kept.record.clone(),
         };
         self.send(conn, Body::InSync(Box::new(note)));
         true
-    }
-
-    /// The time from which we take the master of a record for gone. Unlike a suspicion (PFAIL), that counts from its
-    /// last message, so a host that dies silently costs no more time than a process that is killed.
-    fn master_is_gone_at(&self, shard: NodeId, record: &ShardRecord) -> Ms {
-        let Some(key) = record.master.addr.and_then(|id| self.members.find(&id)) else { return 0 };
-        let (node, timeout) = (&self.members[key], self.config.node_timeout_ms);
-        // A node's id stands for its shard until it has named that.
-        let has_left = node.shard != shard && node.shard != node.id;
-        match node.asked_at {
-            _ if has_left || !node.is_up() => 0,
-            _ if key == self.me => Ms::MAX,
-            asked_at => (node.heard_at + timeout).max(asked_at.unwrap_or(self.now.ms) + timeout / 2),
-        }
-    }
-
-    pub(super) fn misses_master(&self, shard: NodeId, record: &ShardRecord) -> bool {
-        self.master_is_gone_at(shard, record) <= self.now.ms
     }
 
     /// Sends the notes that are due, and drops the records that have long been unneeded.

@@ -25,18 +25,21 @@
 //! A first record needs every node of the shard, because each has to stop taking part in usual elections.
 //!
 //! `note` has the messages, `keeper` a node's records and promises, and `file` their stored form. `change` takes the steps
-//! above, `seats` chooses the seats, `roles` makes the bus follow the record, `commands` guards the operator's commands,
-//! and `show` explains.
+//! above, `succession` says when a master is replaced and by whom, `seats` chooses the seats, `port` finds out whether a master's port is blocked, `fullest` recovers from a power cut, `roles` makes the bus follow the
+//! record, `commands` guards the operator's commands, and `show` explains.
 
 mod change;
 mod commands;
 mod file;
+mod fullest;
 mod keeper;
 mod note;
 mod plan;
+mod port;
 mod roles;
 mod seats;
 mod show;
+mod succession;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,7 +48,7 @@ pub use file::Records;
 use keeper::Kept;
 pub use note::{Marks, Mode, Note, ShardRecord};
 #[cfg(test)]
-pub(crate) use note::{Verb, tests::sample as sample_note};
+pub(crate) use note::{Verb, node_of, tests::sample as sample_note};
 use redoubt_insync::{Order, Settings, State, Summary};
 
 use crate::id::NodeId;
@@ -88,6 +91,8 @@ pub(crate) struct InSync {
     is_invited: bool,
     /// An operator wants this node's seats moved to other nodes.
     resigns: bool,
+    /// The offset of the data that this replica has loaded from its files, until it follows its master.
+    loaded_offset: u64,
     /// The node has to look at its records again.
     pub dirty: bool,
     due: Ms,
@@ -115,7 +120,10 @@ struct Own {
     heard_end_at: Option<Ms>,
     /// The time at which an operator's ACCEPT-LOSS expires.
     accepts_loss_until: Option<Ms>,
+    /// The time since which all nodes of the record have been back from a power cut.
+    back_since: Option<Ms>,
     contest: roles::Contest,
+    port_check: Option<port::PortCheck>,
     /// The earliest time for the next order to yield.
     yield_at: Ms,
 }
@@ -207,6 +215,8 @@ impl Cluster {
             self.insync.due = Ms::MAX;
             self.take_summary();
             self.update_marks();
+            self.check_own_port();
+            self.watch_for_return();
             self.change_record();
             self.follow_record();
             self.yield_if_due();

@@ -6,6 +6,8 @@
 //! <verb> <receiver> <shard> <step> <epoch> <seat> <promised> <told> <flags> <copy> [<shard's record>]
 //! ```
 //!
+//! Older versions ignore flags that they do not know, so new facts go there, also those with values.
+//!
 //! A shard's record is `first` or `later`, its slots as in `0-99,200-200`, and a [`Record`].
 
 use std::fmt;
@@ -81,6 +83,17 @@ const VERBS: [(Verb, &str); 5] = [
     (Verb::No, "NO"),
 ];
 
+/// The state of an attempt to connect to the port of a shard's master.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Probe {
+    Trying,
+    Connected,
+    Failed,
+}
+
+const PROBES: [(Probe, &str); 3] =
+    [(Probe::Trying, "probes"), (Probe::Connected, "port-open"), (Probe::Failed, "port-blocked")];
+
 /// The data of a node of the shard that a note is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Held {
@@ -89,6 +102,17 @@ pub(crate) struct Held {
     pub sealed_in: u64,
     /// An operator has restored a backup on this master.
     pub awaits_restore: bool,
+    /// Versions before 0.3.0 do not send this.
+    pub extent: Option<Extent>,
+}
+
+/// How far a node's data go; the fields are those of a [`Holding`](redoubt_insync::Holding).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Extent {
+    pub known_epoch: u64,
+    pub data_epoch: u64,
+    pub offset: u64,
+    pub serves_set: bool,
 }
 
 /// A message about one shard's record. Every note carries its sender's whole state for that shard.
@@ -107,12 +131,16 @@ pub struct Note {
     pub(crate) promised: u64,
     /// The epoch of the newest record that is known to have been told to its master.
     pub(crate) told: u64,
-    /// The sender takes the master of `record` for gone.
+    /// The sender takes the master of `record` for gone. From that master itself, it is a request to be replaced.
     pub(crate) misses_master: bool,
     /// The sender wants to give up its seats.
     pub(crate) resigns: bool,
     /// The sender is loading data, and may turn out to hold another copy than `held`.
     pub(crate) loads: bool,
+    /// The sender is the master, and asks the receiver to connect to its port.
+    pub(crate) asks_probe: bool,
+    /// The sender's recent attempt to do that.
+    pub(crate) probe: Option<Probe>,
     pub(crate) held: Option<Held>,
     pub(crate) record: Option<Arc<ShardRecord>>,
 }
@@ -162,9 +190,43 @@ impl fmt::Display for ShardRecord {
 }
 
 impl Held {
-    fn parse(word: &str, awaits_restore: bool) -> Option<Held> {
+    fn parse(word: &str, flags: &str) -> Option<Held> {
         let (copy, sealed_in) = word.split_once('/')?;
-        Some(Held { copy: CopyId::parse(copy)?, sealed_in: parse_epoch(sealed_in)?, awaits_restore })
+        Some(Held {
+            copy: CopyId::parse(copy)?,
+            sealed_in: parse_epoch(sealed_in)?,
+            awaits_restore: flags.split(',').any(|flag| flag == "restored"),
+            extent: flags.split(',').find_map(Extent::parse),
+        })
+    }
+}
+
+impl Extent {
+    fn parse(flag: &str) -> Option<Extent> {
+        let ["data", known_epoch, data_epoch, offset, serves_set, ..] =
+            flag.split(':').collect::<Vec<_>>()[..]
+        else {
+            return None;
+        };
+        Some(Extent {
+            known_epoch: parse_epoch(known_epoch)?,
+            data_epoch: parse_epoch(data_epoch)?,
+            offset: offset.parse().ok()?,
+            serves_set: serves_set == "1",
+        })
+    }
+}
+
+impl fmt::Display for Extent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "data:{}:{}:{}:{}",
+            self.known_epoch,
+            self.data_epoch,
+            self.offset,
+            u8::from(self.serves_set)
+        )
     }
 }
 
@@ -177,7 +239,7 @@ impl Note {
         else {
             return None;
         };
-        let has = |flag| flags.split(',').any(|word| word == flag);
+        let has = |flag: &str| flags.split(',').any(|word| word == flag);
         Some(Note {
             verb: VERBS.iter().find(|(_, word)| *word == verb)?.0,
             to: NodeId::from_word(to)?,
@@ -190,7 +252,9 @@ impl Note {
             misses_master: has("misses"),
             resigns: has("resigns"),
             loads: has("loads"),
-            held: if held == "-" { None } else { Some(Held::parse(held, has("restored"))?) },
+            asks_probe: has("probe-me"),
+            probe: PROBES.iter().find(|(_, flag)| has(flag)).map(|(probe, _)| *probe),
+            held: if held == "-" { None } else { Some(Held::parse(held, flags)?) },
             record: match record {
                 [text] => Some(Arc::new(ShardRecord::parse(text)?)),
                 _ => None,
@@ -208,8 +272,12 @@ impl fmt::Display for Note {
             ("resigns", self.resigns),
             ("loads", self.loads),
             ("restored", is_restored),
+            ("probe-me", self.asks_probe),
         ];
-        let flags = list_text(flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag));
+        let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag);
+        let flags = flags.chain(self.probe.map(|probe| PROBES[probe as usize].1)).map(str::to_owned);
+        let flags =
+            list_text(flags.chain(held.and_then(|held| held.extent).map(|extent| extent.to_string())));
         let held = list_text(held.map(|held| format!("{}/{}", held.copy, held.sealed_in)));
         let verb = VERBS[self.verb as usize].1;
         write!(f, "{verb} {to} {shard} {step} {epoch} {seat:016x} {promised} {told} {flags} {held}")?;
@@ -226,7 +294,7 @@ pub(crate) mod tests {
     pub fn sample() -> String {
         let [a, b] = ["a", "b"].map(|digit| digit.repeat(40));
         format!(
-            "WRITE {a} {b} 77 9 00000000000000ff 9 7 misses,loads,restored 000000000000000b/7 later 0-99,200-200 \
+            "WRITE {a} {b} 77 9 00000000000000ff 9 7 misses,loads,restored,probe-me,port-open,data:7:6:1234:1 000000000000000b/7 later 0-99,200-200 \
              9 7 0 1,0,0 500 000000000000000b@{b} 000000000000000a {a}/0000000000000001,{b}/0000000000000002 -"
         )
     }

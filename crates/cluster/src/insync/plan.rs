@@ -11,6 +11,7 @@ use redoubt_insync::{CopyId, Set, Settings, State, Summary};
 
 use super::note::{ShardRecord, node_of};
 use super::seats::FEWEST_SEATS;
+use super::succession::Vacancy;
 use crate::id::NodeId;
 use crate::manual_failover::HandOver;
 use crate::members::{Key, Node};
@@ -18,7 +19,7 @@ use crate::mistakes::Mistake;
 use crate::{Cluster, Ms};
 
 /// The way out of most obstacles, for their messages.
-const WAY_OUT: &str = "CLUSTER FAILOVER ACCEPT-LOSS on the node with the best data goes on without them";
+const WAY_OUT: &str = "`redoubtctl recover`, or CLUSTER FAILOVER ACCEPT-LOSS on the node with the best data, goes on without them";
 
 /// The purpose of a change of the record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +61,7 @@ type Planned = Result<Option<Plan>, String>;
 
 impl Plan {
     /// A plan in which this node is the only member.
-    fn new(purpose: Purpose, me: &Summary, settings: Settings) -> Plan {
+    pub fn new(purpose: Purpose, me: &Summary, settings: Settings) -> Plan {
         Plan {
             purpose,
             set: [me.copy].into_iter().collect(),
@@ -79,6 +80,10 @@ impl Cluster {
         let (Some(me), Some(kept)) = (self.summary().filter(|_| !self.state.loading), self.own_kept()) else {
             return Ok(None);
         };
+        if self.is_silent() {
+            // A change of ours would only get in the way of the successor's.
+            return Ok(None);
+        }
         if self.insync.own.accepts_loss_until.is_some() {
             return self.plan_loss(me).map(Some);
         }
@@ -134,7 +139,7 @@ impl Cluster {
         if me.awaits_restore && base.master.addr == Some(self.id()) {
             return Ok(Some(Plan::new(Purpose::Restore, me, base.settings)));
         }
-        let Some(cause) = self.why_replace(base)? else { return Ok(None) };
+        let Some(Vacancy { cause, has_yielded }) = self.vacancy(base)? else { return Ok(None) };
         let is_manual = matches!(cause, Cause::Forced | Cause::Switchover);
         let mistake = if is_manual { Mistake::FailsOverToSpare } else { Mistake::PromotesOutsider };
         if !base.has(me.copy) && !self.planted.is(mistake) {
@@ -142,6 +147,9 @@ impl Cluster {
                 return Ok(None);
             }
             self.check_none_loads(base)?;
+            if let Some(planned) = self.plan_recovery(me, base) {
+                return planned.map(Some);
+            }
             return Err(format!(
                 "no member of the set ({}) is in reach with the data that it had. Bring one back, and wait while it answers LOADING. If the data are lost: {WAY_OUT}",
                 base.holders().map(|holder| self.holder_name(holder)).collect::<Vec<_>>().join(", ")
@@ -150,9 +158,9 @@ impl Cluster {
         let mut plan = with_present(Purpose::Replace(cause));
         // A node whose disk fails could not claim the slots, and would only keep another member from doing so.
         plan.required.insert(self.id());
-        plan.follows_yield = matches!(cause, Cause::Switchover | Cause::Shutdown);
+        plan.follows_yield = has_yielded;
         if cause == Cause::Switchover {
-            // A master that shuts down stays out: it is about to exit, and replies would wait for it.
+            // A master that shuts down or is sick stays out, since replies would wait for it.
             plan.set.0.insert(base.master.copy);
         }
         Ok(Some(plan))
@@ -169,43 +177,8 @@ impl Cluster {
         (nodes().any(Node::is_master) && nodes().all(is_bound)).then(|| nodes().map(|node| node.id).collect())
     }
 
-    /// The cause for which the master of `base` is to be replaced, if there is one.
-    fn why_replace(&self, base: &ShardRecord) -> Result<Option<Cause>, String> {
-        let master = base.master.addr.and_then(|id| self.insync.own.peers.get(&id));
-        let held = match master.filter(|peer| peer.appointed == base.appointed) {
-            _ if base.master.addr == Some(self.id()) => return Ok(Some(Cause::Restarted)),
-            peer => peer.and_then(|peer| peer.held),
-        };
-        if let (true, Some((cause, _))) = (self.may_take_over(), self.course.asked) {
-            let is_sealed =
-                held.is_some_and(|held| (held.copy, held.sealed_in) == (base.master.copy, base.epoch));
-            if cause == Cause::Forced || is_sealed {
-                return Ok(Some(cause));
-            }
-        }
-        let misses = self.misses_master(self.shard(), base);
-        if !misses && held.is_none_or(|held| held.copy == base.master.copy || held.awaits_restore) {
-            return Ok(None);
-        }
-        if self.config.replica_no_failover {
-            return Err("cluster-replica-no-failover is set on this node".into());
-        }
-        if !misses {
-            return Ok(Some(Cause::Restarted));
-        }
-        if self.is_failover_paused() {
-            return Err("cluster-failover-paused-until is set. `redoubtctl resume` ends the pause".into());
-        }
-        let node = base.master.addr.and_then(|id| self.members.find(&id)).map(|key| &self.members[key]);
-        let agreed = self.seats_where(true, |_, peer| peer.misses_master && peer.appointed == base.appointed);
-        if !base.is_majority(&agreed) && !node.is_some_and(|node| node.has_failed()) {
-            return self.check_majority(base).map(|()| None);
-        }
-        Ok(Some(if node.is_some_and(|node| node.has_refused) { Cause::Refused } else { Cause::Down }))
-    }
-
     /// The other nodes that have said since `since` that they hold a copy of the set, with that copy.
-    pub(super) fn members_heard(&self, base: &ShardRecord, since: Ms) -> Vec<(Key, CopyId)> {
+    pub(crate) fn members_heard(&self, base: &ShardRecord, since: Ms) -> Vec<(Key, CopyId)> {
         let heard = self.insync.own.peers.iter().filter(|(_, peer)| peer.at >= since);
         let copies = heard.filter_map(|(id, peer)| Some((self.members.find(id)?, peer.held?.copy)));
         copies.filter(|(key, copy)| base.has(*copy) && self.is_in_reach(*key)).collect()
@@ -245,6 +218,7 @@ impl Cluster {
     fn plan_amendment(&self, me: &Summary, base: &ShardRecord) -> Planned {
         let same = Plan { set: base.set(), ..Plan::new(Purpose::Amend, me, base.settings) };
         match &me.wish {
+            Some(wish) if wish.settings.is_on() && self.keeps_successor(&wish.set) => return Ok(None),
             Some(wish) if wish.settings.is_on() => {
                 return Ok(Some(Plan { set: wish.set.clone(), settings: wish.settings, ..same }));
             }
@@ -276,11 +250,12 @@ impl Cluster {
             return Ok(None);
         }
         // Once a record names the new seats, no change is possible without their majority. So that has to vote first.
+        let can_vote = |key: Key| self.is_in_reach(key) && !self.is_sick(key);
         let (required, away): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
-            seats.iter().partition(|id| self.members.find(id).is_some_and(|key| self.is_in_reach(key)));
+            seats.iter().partition(|id| self.members.find(id).is_some_and(can_vote));
         match away.first().and_then(|id| self.members.find(id)) {
             Some(key) if away.len() >= required.len() => Err(format!(
-                "the seats cannot move while {} is out of reach. Start it, or add a node to the cluster",
+                "the seats cannot move while {} is out of reach or sick. Bring it back, or add a node to the cluster",
                 self.node_name(key)
             )),
             _ => Ok(Some(Plan { required, seats: Some(seats), ..tidy })),

@@ -96,7 +96,17 @@ impl Cluster {
                 "A backup was restored on this master: the in-sync set begins anew with it".into(),
             );
         }
-        let Some(master) = self.members[self.me].master() else { return };
+        if purpose == Purpose::Replace(Cause::PowerCut) {
+            let text = "The in-sync set is back from a power cut, and goes on with this node's copy, which is the fullest. \
+                Writes that were acknowledged just before the cut may be lost.";
+            self.log(Level::Warning, text.into());
+        }
+        let Some(master) = self.members[self.me].master() else {
+            if let Purpose::Replace(cause @ (Cause::AcceptLoss | Cause::PowerCut)) = purpose {
+                self.note_loss_in_place(cause);
+            }
+            return;
+        };
         self.log(Level::Notice, "Failover election won: I'm the new master.".into());
         self.election.since = self.insync.own.due_change.as_ref().map(|due| due.since);
         self.note_victory(master, true);

@@ -1,7 +1,7 @@
 //! The choice of the nodes that keep a shard's record.
 //!
-//! Any change of the list is safe ([`redoubt_insync::record`]), so the choice is only policy. The loss of a host should
-//! cost as few seats as possible, a seat should be on a node that works, and it should stay where it is.
+//! Any change of the list is safe ([`redoubt_insync::record`]), so the choice is only policy. The loss of a zone
+//! (`availability-zone`) or a host should cost as few seats as possible, a seat should be on a node that works, and it should stay where it is.
 
 use std::collections::BTreeSet;
 
@@ -11,6 +11,7 @@ use super::note::{ShardRecord, node_of};
 use super::shard_number;
 use crate::id::NodeId;
 use crate::members::{Key, Node};
+use crate::mistakes::Mistake;
 use crate::{Cluster, Ms};
 
 /// The number of seats that a first record needs.
@@ -19,6 +20,23 @@ pub(super) const FEWEST_SEATS: usize = 3;
 const MOST_SEATS: usize = 5;
 /// The time for which a node's word that it resigns counts. It may be restarted meanwhile, and then never take it back.
 const RESIGNED_MS: Ms = 120_000;
+
+/// A node's rank as the next one to get a seat. The smallest is the best; the fields are compared in order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    seats_in_zone: usize,
+    seats_on_host: usize,
+    /// The node is down or sick.
+    is_ailing: bool,
+    is_new: bool,
+    /// A hash of shard and node, which spreads the seats of many shards over the cluster.
+    lot: u64,
+}
+
+/// Whether the loss of one zone would leave `seats` without their majority.
+fn depend_on_a_zone(seats: &[&Node]) -> bool {
+    seats.iter().any(|seat| 2 * seats.iter().filter(|other| other.zone == seat.zone).count() >= seats.len())
+}
 
 impl Cluster {
     /// Whether a node could answer a note now.
@@ -45,6 +63,13 @@ impl Cluster {
         record.seats.iter().chain(&record.former_seats).filter(answers).cloned().collect()
     }
 
+    /// Whether the seats of the nodes that are `chosen` could change a record by themselves.
+    pub(crate) fn has_majority_of(&self, record: &ShardRecord, chosen: impl Fn(Key) -> bool) -> bool {
+        let mut seats = self.seats_in_reach(record);
+        seats.retain(|seat| node_of(seat).and_then(|id| self.members.find(&id)).is_some_and(&chosen));
+        record.is_majority(&seats)
+    }
+
     /// The nodes that should have the seats, given the `present` ones. There are fewer than three only in a cluster that
     /// has no more.
     pub(super) fn choose_seats(&self, present: &BTreeSet<Seat>) -> BTreeSet<NodeId> {
@@ -66,15 +91,24 @@ impl Cluster {
         let apart = if hosts.len() == 1 { candidates.len() } else { hosts.len() };
         let count = if apart >= MOST_SEATS { MOST_SEATS } else { FEWEST_SEATS };
         let (mut chosen, salt) = (Vec::<&Node>::new(), shard_number(self.shard()));
+        let heeds_zones = !self.planted.is(Mistake::SeatsIgnoreZones);
         while chosen.len() < count {
-            let rank = |(key, node): &(Key, &Node)| {
-                let neighbours = chosen.iter().filter(|other| other.ip == node.ip).count();
-                // A hash of shard and node spreads the seats of many shards over the cluster.
-                let lot = (shard_number(node.id) ^ salt).wrapping_mul(0x9E37_79B9_7F4A_7C15);
-                (neighbours, *key != self.me && !node.is_up(), !seated.contains(&node.id), lot)
+            let rank = |(_, node): &(Key, &Node)| Rank {
+                seats_in_zone: chosen.iter().filter(|other| heeds_zones && other.zone == node.zone).count(),
+                seats_on_host: chosen.iter().filter(|other| other.ip == node.ip).count(),
+                is_ailing: !node.is_up() || node.standing.is_sick,
+                is_new: !seated.contains(&node.id),
+                lot: (shard_number(node.id) ^ salt).wrapping_mul(0x9E37_79B9_7F4A_7C15),
             };
             let Some(best) = (0..candidates.len()).min_by_key(|at| rank(&candidates[*at])) else { break };
             chosen.push(candidates.swap_remove(best).1);
+        }
+        // Five seats are worse than three if the small zones have no nodes for the last two.
+        if chosen.len() > FEWEST_SEATS
+            && depend_on_a_zone(&chosen)
+            && !depend_on_a_zone(&chosen[..FEWEST_SEATS])
+        {
+            chosen.truncate(FEWEST_SEATS);
         }
         chosen.into_iter().map(|node| node.id).collect()
     }

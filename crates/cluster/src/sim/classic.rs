@@ -149,7 +149,7 @@ impl Classic {
             }
             Input::Message { conn, message } => self.message(conn, &message),
             Input::Replication { offset, .. } | Input::WritesHeld { offset } => self.offset = offset,
-            Input::Persisted { .. } | Input::RecordsPersisted(_) => {}
+            Input::Persisted { .. } | Input::RecordsPersisted(_) | Input::Probed { .. } => {}
         }
     }
 
@@ -294,6 +294,11 @@ impl Classic {
     fn message(&mut self, conn: ConnId, message: &Message) {
         let Message { header, body } = message;
         let (id, now) = (header.sender, self.now);
+        // Redis closes a connection on which another node answers than the one that it has called.
+        if matches!(conn, ConnId::Out(_)) && self.conns.get(&conn).is_some_and(|called| *called != Some(id)) {
+            self.out.push_back(Output::Close { conn });
+            return self.handle(Now { ms: now, unix_ms: 0 }, Input::Disconnected { conn });
+        }
         let Some(peer) = self.peers.get_mut(&id).filter(|_| id != self.id) else { return };
         if matches!(conn, ConnId::In(_)) {
             self.conns.insert(conn, Some(id));

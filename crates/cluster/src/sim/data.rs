@@ -62,12 +62,15 @@ impl World {
     pub(super) fn tick(&mut self) {
         for host in 0..self.hosts.len() {
             let node = &self.hosts[host];
-            if node.machine.is_none() || node.stopped_until > self.now {
+            if node.machine.is_none() || node.stopped_until > self.now || self.disk_hangs(host) {
                 continue;
             }
             if node.following.is_some() {
                 self.replicate(host);
-            } else if !node.held && node.machine.as_ref().is_some_and(Machine::is_master) {
+            } else if !node.held
+                && !self.is_ill(host)
+                && node.machine.as_ref().is_some_and(Machine::is_master)
+            {
                 self.hosts[host].data.offset += self.rng.random_range(1..50);
                 if let Some(slot) =
                     self.plan.samples().into_iter().find(|slot| self.hosts[host].serves(*slot))

@@ -76,6 +76,8 @@ impl World {
         for host in 0..self.hosts.len() {
             let machine = &mut self.hosts[host];
             (machine.slow_disk_until, machine.bad_disk_until, machine.failing_syncs_until) = (0, 0, 0);
+            machine.port_blocked_until = 0;
+            self.cure(host);
             self.start(host);
         }
         if self.trace {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::data::{Data, Upstream};
 use super::machine::Machine;
 use super::returns::Files;
+use super::sickness::Illness;
 use crate::id::NodeId;
 use crate::message::Text;
 use crate::slot_map::SlotMap;
@@ -27,6 +28,9 @@ pub(super) struct Host {
     pub writing: Option<String>,
     pub slow_disk_until: Ms,
     pub bad_disk_until: Ms,
+    pub illness: Option<Illness>,
+    /// A firewall drops what is sent to the node's port for clients and replicas until this time.
+    pub port_blocked_until: Ms,
     /// The process is suspended until this time.
     pub stopped_until: Ms,
     /// How far the wall clock is ahead of virtual time.
@@ -61,6 +65,8 @@ impl Host {
             writing: None,
             slow_disk_until: 0,
             bad_disk_until: 0,
+            illness: None,
+            port_blocked_until: 0,
             stopped_until: 0,
             wall_ahead_ms: 1_700_000_000_000,
             timer_at: None,

@@ -7,7 +7,7 @@
 //! the rules that hold meanwhile. In some runs nodes also come back with less data, on other files or at other addresses
 //! (`returns`); `data` is the model of replication by which such a return could cost the last copy.
 //!
-//! `shards` has the runs with in-sync sets.
+//! `sickness` has hosts whose disks are full or hang, and `shards` the runs with in-sync sets.
 //!
 //! ```text
 //! REDOUBT_CLUSTER_SEED=17 cargo test -p redoubt-cluster sim::tests::one_seed -- --nocapture
@@ -26,6 +26,7 @@ pub(super) mod plan;
 mod refusals;
 mod returns;
 mod shards;
+mod sickness;
 mod stories;
 mod tests;
 mod world;

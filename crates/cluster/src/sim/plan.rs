@@ -37,6 +37,8 @@ pub(crate) struct Plan {
     pub swaps: Vec<(usize, usize)>,
     /// Whether nodes also restart with less data, on foreign files, or at other addresses.
     pub returns: bool,
+    /// The number of availability zones; 0 if the nodes name none.
+    pub zones: usize,
     /// The in-sync sets, in a run that has them.
     pub sets: Option<Sets>,
     /// Changes a host's settings.
@@ -59,6 +61,7 @@ impl Plan {
             shift: 0,
             swaps: Vec::new(),
             returns: false,
+            zones: 0,
             sets: None,
             tune: |_, _| {},
         }
@@ -79,6 +82,7 @@ impl Plan {
             shift: 0,
             swaps: Vec::new(),
             returns: false,
+            zones: 0,
             sets: None,
             tune: |_, _| {},
         }
@@ -107,6 +111,11 @@ impl Plan {
         ip(self.swaps.iter().rev().fold(host, before) + self.shift)
     }
 
+    /// A host's availability zone. Neighbours share one, so that an order by chance does not spread anything.
+    pub fn zone(&self, host: usize) -> String {
+        if self.zones == 0 { String::new() } else { format!("zone-{}", host * self.zones / self.nodes()) }
+    }
+
     pub fn config(&self, host: usize) -> Config {
         let mut config = Config {
             node_timeout_ms: self.node_timeout_ms,
@@ -115,6 +124,8 @@ impl Plan {
             announce_ip: self.ip(host).into(),
             tcp_port: 7000,
             bus_port: 17000,
+            zone: self.zone(host).into(),
+            recover_after_power_cut: self.sets.is_some_and(|sets| sets.recovers),
             // Disable replica migration in runs with `returns`: their checks expect every shard to keep its nodes.
             allow_replica_migration: !self.returns,
             ..Config::default()

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
+use redoubt_history::Failover;
 use redoubt_simkit::queue::{Entry, Queue};
 
 use super::Outcome;
@@ -91,6 +92,8 @@ pub(crate) struct World {
     pub(super) numbers: u32,
     /// The maximum extra latency of messages.
     pub(super) jitter_ms: Ms,
+    /// The failovers that their winners have put on record.
+    pub(super) history: Vec<Failover>,
     pub trace: bool,
 }
 
@@ -110,6 +113,7 @@ impl World {
             planted,
             numbers: 0,
             jitter_ms: 0,
+            history: Vec::new(),
             trace: false,
         };
         if world.plan.sets.is_some() {
@@ -188,6 +192,7 @@ impl World {
             }
             Event::Dial { from, to, until } => self.dial(from, to, until),
             Event::Arrive { wire, side } => self.arrive(wire, side),
+            event @ Event::Written { host, .. } if self.disk_hangs(host) => self.after(TICK_MS, event),
             Event::Written { host, life, seq, error } => self.written(host, life, seq, error),
             Event::Fault(fault) => self.suffer(fault),
             Event::Engine { host, life, event } | Event::Waking { host, life, event } => {
@@ -196,10 +201,12 @@ impl World {
                 }
             }
             Event::Tick if self.plan.sets.is_some() => {
+                self.report_sickness();
                 self.tick_engines();
                 self.after(shards::TICK_MS, Event::Tick);
             }
             Event::Tick => {
+                self.report_sickness();
                 self.tick();
                 self.after(TICK_MS, Event::Tick);
             }
@@ -297,6 +304,11 @@ impl World {
         (0..self.hosts.len()).find(|host| self.plan.ip(*host) == place || name(*host) == place)
     }
 
+    /// Whether `from` can connect to the port of `to` for clients and replicas.
+    pub(super) fn reaches_port(&self, from: usize, to: usize) -> bool {
+        self.net.routes.connects(from, to) && self.hosts[to].port_blocked_until <= self.now
+    }
+
     pub(super) fn input(&mut self, host: usize, input: Input) {
         self.with(host, |machine, now| machine.handle(now, input));
     }
@@ -345,7 +357,7 @@ impl World {
                 let slow = self.hosts[host].slow_disk_until > self.now;
                 let delay = if slow { self.rng.random_range(50..3000) } else { self.rng.random_range(1..5) };
                 self.hosts[host].writing = Some(text);
-                let error = self.hosts[host].bad_disk_until > self.now;
+                let error = self.disk_fails(host);
                 // Sometimes kill the process while it writes `nodes.conf`, to expose anything that it announced too
                 // early.
                 if self.rng.random_bool(0.02) {
@@ -369,6 +381,13 @@ impl World {
                 (replica.following, replica.upstream, replica.holds) = (None, None, false);
                 self.begin_history(host);
             }
+            Output::Probe { shard, ip, timeout_ms, .. } => {
+                let is_open = |to: usize| self.hosts[to].machine.is_some() && self.reaches_port(host, to);
+                let has_connected = self.host_at(&ip).is_some_and(is_open);
+                let delay = if has_connected { 2 * self.latency() } else { timeout_ms };
+                self.after(delay, Event::Input { host, life, input: Input::Probed { shard, has_connected } });
+            }
+            Output::HoldWrites { .. } if self.disk_hangs(host) => {}
             Output::HoldWrites { .. } => {
                 self.hosts[host].held = true;
                 let offset = self.hosts[host].data.offset;
@@ -384,6 +403,9 @@ impl World {
                 self.note(host, &line.text);
             }
             Output::DropKeys { slots } => self.hosts[host].data.drop_slots(&slots),
+            Output::Record(redoubt_history::Event::Failover(failover)) if failover.cause.is_some() => {
+                self.history.push(*failover);
+            }
             Output::DropData | Output::Deliver { .. } | Output::Record(_) => {}
             Output::PersistRecords { .. } | Output::InSync(_) => unreachable!("no node has an in-sync set"),
         }

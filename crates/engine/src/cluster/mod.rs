@@ -88,6 +88,8 @@ pub struct Member {
     owes_offset: bool,
     /// The last report to the state machine said that a dataset is being loaded.
     loads: bool,
+    /// The last report to the state machine on the offset of the data that this replica has from its own files.
+    loaded_offset: u64,
     /// The last report to the state machine said that this replica follows its master's stream.
     is_fed: bool,
     /// The last report to the state machine: whether our master lost its data, and whether our data may differ from the
@@ -112,6 +114,12 @@ impl Member {
         let (mut act, mut result) = (Some(act), None);
         self.bus.visit(&mut |cluster, now| result = act.take().map(|act| act(cluster, now)));
         result.expect("a visit calls its function once")
+    }
+
+    fn report_loading(&mut self, loads: bool) {
+        if std::mem::replace(&mut self.loads, loads) != loads {
+            self.visit(|cluster, now| cluster.set_loading(now, loads));
+        }
     }
 
     /// Queues a pub/sub message to be sent to the other nodes when the batch ends.
@@ -145,6 +153,7 @@ impl Engine {
             lost: SlotSet::default(),
             owes_offset: false,
             loads: false,
+            loaded_offset: 0,
             is_fed: false,
             standing: (false, false),
             summary: None,
@@ -340,6 +349,10 @@ impl Engine {
     #[inline]
     pub fn settle_cluster(&mut self) {
         let Some(member) = &mut self.cluster else { return };
+        let loads = self.dataset.loading == Loading::Exclusive;
+        if loads {
+            member.report_loading(true);
+        }
         let offset = self.effects.offset();
         let forgot = matches!(self.replication.hold(), Some(Hold::MasterForgot { .. }));
         match self.replication.link().map(|link| link.in_sync_until()) {
@@ -363,9 +376,10 @@ impl Engine {
         if std::mem::replace(&mut member.is_fed, is_fed) != is_fed {
             member.visit(|cluster, now| cluster.set_fed(now, is_fed));
         }
-        let loads = self.dataset.loading == Loading::Exclusive;
-        if std::mem::replace(&mut member.loads, loads) != loads {
-            member.visit(|cluster, now| cluster.set_loading(now, loads));
+        let is_from_files = self.replication.link().is_some_and(|link| link.in_sync_until().is_none());
+        let loaded_offset = if is_from_files && !loads { offset } else { 0 };
+        if std::mem::replace(&mut member.loaded_offset, loaded_offset) != loaded_offset {
+            member.visit(|cluster, now| cluster.set_loaded_offset(now, loaded_offset));
         }
         if std::mem::take(&mut member.owes_offset) {
             member.visit(|cluster, now| cluster.handle(now, Input::WritesHeld { offset }));
@@ -377,6 +391,10 @@ impl Engine {
             });
         }
         self.report_summary();
+        // The end of a load comes last, since other nodes then go by what this one has said about its data.
+        if let Some(member) = self.cluster.as_mut().filter(|_| !loads) {
+            member.report_loading(false);
+        }
     }
 
     /// Reports to the cluster which slots have keys here, after the node has loaded its own files. The driver delivers

@@ -20,6 +20,9 @@ const CALM_MS: std::ops::Range<Ms> = 1900..2900;
 /// The longest time from the last fault until the cluster is whole. Notes are repeated after ten seconds at the latest.
 const RECOVERY_MS: Ms = 40_000;
 
+/// The share of runs that end with faults that last (`service`).
+const LASTING_FAULTS: f64 = 0.5;
+
 /// The result of a run with in-sync sets.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Outcome {
@@ -28,11 +31,16 @@ pub(super) struct Outcome {
     pub replies: u64,
     pub failovers: u64,
     pub migrations: u64,
-    /// The losses that the operator accepted.
+    /// The losses that the operator accepted, or that a power cut has caused.
     pub losses: u64,
+    /// The attempts of shards to go on by themselves after a power cut.
+    pub recoveries: u64,
     /// The runs that ended early, because a loss was accepted while slots moved.
     pub cut_short: u64,
     pub recovery_ms: Ms,
+    /// The lasting faults under which writes had to resume, and the longest time that took.
+    pub outages: u64,
+    pub outage_ms: Ms,
 }
 
 impl World {
@@ -45,7 +53,11 @@ impl World {
         world.schedule(0, Fault::Any);
         world.run_until(world.now + faults_ms, |world| world.shards.promise.is_over);
         world.plan.faults_ms = 0;
-        let recovery_ms = world.recover();
+        let mut recovery_ms = world.recover();
+        let is_biased = world.sets().bias.is_some();
+        let outage_ms =
+            (is_biased || world.rng.random_bool(LASTING_FAULTS)).then(|| world.check_service()).flatten();
+        recovery_ms = recovery_ms.max(world.recover());
         let promise = &world.shards.promise;
         Outcome {
             broken: world.checks.broken.clone(),
@@ -53,8 +65,11 @@ impl World {
             failovers: promise.failovers,
             migrations: promise.migrations,
             losses: promise.losses,
+            recoveries: promise.recoveries,
             cut_short: promise.is_over.into(),
             recovery_ms,
+            outages: outage_ms.is_some().into(),
+            outage_ms: outage_ms.unwrap_or(0),
         }
     }
 
@@ -111,6 +126,9 @@ impl World {
                 None if bus.record().is_some_and(lacks) => "has an incomplete set",
                 None if bus.record().is_some_and(|record| self.working_seats(record) != record.seats) => {
                     "has dead seats"
+                }
+                None if bus.record().is_some_and(|record| self.depends_on_a_zone(record)) => {
+                    "has most seats in one zone"
                 }
                 _ => continue,
             };
@@ -221,21 +239,19 @@ impl World {
         let near: Vec<usize> = (0..self.hosts.len()).filter(|host| host % self.plan.masters < 3).collect();
         let host = near[self.rng.random_range(0..near.len())];
         if self.bus(host).is_none() || self.hosts[host].stopped_until > self.now {
-            return false;
+            return self.sets().bias.is_some();
+        }
+        if let Some((bias, _)) = self.sets().bias.filter(|(_, share)| self.rng.random_bool(*share)) {
+            (bias.fault)(self, host);
+            return true;
         }
         let timeout = self.plan.node_timeout_ms;
         let (long, store) = (self.rng.random_range(10..3 * timeout), &mut self.shards.stores[host]);
-        match self.rng.random_range(0..32) {
+        match self.rng.random_range(0..38) {
             0 | 25 => store.uplink.lag_ms = if store.uplink.lag_ms == 0 { long / 6 } else { 0 },
             1 => store.busy_until = self.now + long / 2,
-            2 => {
-                store.uplink.needs_copy = true;
-                self.close_links(host);
-                if self.rng.random_bool(0.6) {
-                    self.kill_master_soon(host, 300);
-                }
-            }
-            3 => store.files.dataset = store.dataset.clone(),
+            2 => self.force_full_sync(host),
+            3 if !store.has_file => store.files.dataset = store.dataset.clone(),
             4..=5 => self.lose_files(host),
             6 if self.plan.classic == 0 => {
                 let other = self.rng.random_range(0..self.hosts.len());
@@ -244,28 +260,16 @@ impl World {
                 self.plan.swaps.push((host, other));
             }
             7..=8 => self.isolate_master(host, long),
-            9 => {
-                // A master and its replica lose each other, while both reach the seats.
-                let master = self.master_of(host).unwrap_or(host);
-                self.net.routes.cut(host, master);
-                self.net.routes.cut(master, host);
-                self.schedule(long, Fault::Heal);
-                // The replica stands at about the time at which its master drops it from the set.
-                let delay = self.rng.random_range(timeout / 2..timeout);
-                self.tell_engine(host, delay, Event::Force);
-            }
+            9 => self.cut_replica_off(host),
             10..=11 => self.kill_master_soon(host, timeout),
-            26 if self.plan.faults_ms > 6000 => {
-                // A shard is left without replicas for so long that one of another shard migrates to it.
-                for replica in self.shard_hosts(host) {
-                    if self.master_of(replica) != Some(replica) {
-                        self.kill(replica, true);
-                        self.schedule(8000, Fault::Start { host: replica });
-                    }
-                }
-            }
+            26 if self.plan.faults_ms > 6000 => self.orphan_shard(host),
             26 => self.stop_with_command(self.master_of(host).unwrap_or(host), long),
             12..=24 => self.operate(host),
+            32..=33 => self.fall_ill_by_chance(host, 2 * long),
+            34 => self.fall_ill_by_chance(self.master_of(host).unwrap_or(host), 3 * long),
+            36 if !self.sets().toggles && self.sets().with_file > 0.0 => self.cut_power(host),
+            37 => self.fail_over_twice(host),
+            35 => self.block_port(self.master_of(host).unwrap_or(host), 2 * long),
             _ => return false,
         }
         true
@@ -284,6 +288,21 @@ impl World {
         self.schedule(for_ms, Fault::Heal);
         if self.rng.random_bool(0.4) {
             self.order(host, Command::Failover(Takeover::Forced));
+        }
+    }
+
+    /// Cuts a master off with its clients, and has two replicas take over one right after the other.
+    pub(super) fn fail_over_twice(&mut self, host: usize) {
+        let Some(master) = self.master_of(host) else { return };
+        let long = 2 * self.plan.node_timeout_ms;
+        self.shards.stores[master].reads_until = self.now + long;
+        self.net.routes.partition([master]);
+        self.note(master, "is cut off");
+        self.schedule(long, Fault::Heal);
+        let mut delay = 0;
+        for replica in self.shard_hosts(host).into_iter().filter(|other| *other != master) {
+            self.tell_engine(replica, delay, Event::Force);
+            delay += self.rng.random_range(20..self.plan.node_timeout_ms / 3);
         }
     }
 
@@ -313,6 +332,7 @@ impl World {
         let files = &mut self.shards.stores[host].files;
         if what != 0 {
             (files.dataset, files.terms, files.claim) = (Dataset::empty(keys), Terms::default(), None);
+            files.file_of = None;
         }
         if what != 1 {
             files.records.clear();

@@ -145,6 +145,9 @@ impl World {
                         let store = &mut self.shards.stores[host];
                         store.files.dataset = store.dataset.clone();
                     }
+                    if answer == Answer::Taken {
+                        self.meet_doom(host);
+                    }
                     let delay = self.latency();
                     self.tell_engine(from.0, delay, Event::Answer(host, from.1, answer));
                 }

@@ -36,7 +36,7 @@ pub(super) struct Uplink {
     to: Option<(usize, u64)>,
     pub is_up: bool,
     /// The snapshot that is being loaded, and when that ends.
-    loading: Option<(Rc<Dataset>, Ms)>,
+    pub loading: Option<(Rc<Dataset>, Ms)>,
     /// The time at which the replica connects anew unless it has received something.
     pub retry_at: Ms,
     /// When the replica was last in sync, if ever since its start.
@@ -125,7 +125,7 @@ impl World {
         let stream = if store.uplink.needs_copy { Chain::default() } else { store.dataset.stream.clone() };
         self.close_links(host);
         let Some(to) = self.host_at(&ip).map(|master| (master, self.fresh_number())) else { return };
-        let answers = self.bus(to.0).is_some() && self.net.routes.connects(host, to.0);
+        let answers = self.bus(to.0).is_some() && self.reaches_port(host, to.0);
         let uplink = &mut self.shards.stores[host].uplink;
         (uplink.to, uplink.retry_at) =
             (answers.then_some(to), now + if answers { timeout } else { REPEAT_MS });

@@ -3,18 +3,22 @@
 //!
 //! Clients read and write at every node that takes itself for a slot's master, and `promise` checks that all replies fit
 //! one history, and `votes` checks the seats. `store` is a node's engine, `links` its replication, and `jobs` its migrations. `faults` adds to the
-//! usual faults, and `operator` changes the cluster and repairs what only a person may.
+//! usual faults, `power` has power cuts, `service` checks that writes resume under faults that last, and `operator` changes the cluster and repairs what only a person may.
 //!
 //! ```text
 //! REDOUBT_SHARDS_SEED=17 cargo test -p redoubt-cluster shards::tests::faults -- --nocapture
 //! REDOUBT_SHARDS_SEEDS=100000 cargo test --release -p redoubt-cluster shards::tests::faults -- --nocapture
 //! ```
 
+mod biases;
 mod faults;
+mod healing;
 mod jobs;
 mod links;
 mod operator;
+mod power;
 mod promise;
+mod service;
 mod store;
 mod stories;
 mod tests;
@@ -46,8 +50,16 @@ pub(crate) struct Sets {
     pub toggles: bool,
     /// The share of nodes whose disks have all that they acknowledge.
     pub durable: f64,
+    /// The share of nodes with an append-only file that outlives a kill, but loses its end in a power cut.
+    pub with_file: f64,
+    /// `recover-after-power-cut`.
+    pub recovers: bool,
+    /// The share of starts after which a node uses and heeds only the long lease, as versions before 0.3.0 do.
+    pub long_leases: f64,
     /// The share of faults that may take the memory of a set's last member.
     pub reckless: f64,
+    /// A fault that the run favours, and its share of all faults.
+    pub bias: Option<(biases::Bias, f64)>,
     pub mistake: Option<redoubt_insync::Mistake>,
 }
 
@@ -68,6 +80,8 @@ pub(super) struct Shards {
 pub(super) enum Event {
     /// The engine takes the orders of its bus.
     Orders,
+    /// The timer of the engine's part in the set fires.
+    Timer,
     /// A client's command arrives.
     Command,
     /// A fault hits the host in the middle of a change.
@@ -112,7 +126,18 @@ impl Plan {
             node_timeout_ms: [600, 1000][rng.random_range(0..2)],
             classic: usize::from(toggles && masters > 2 && rng.random_bool(0.3)),
             faults_ms: if rng.random_bool(0.1) { 10_000 } else { 3500 },
-            sets: Some(Sets { settings, toggles, durable, reckless: 0.1, mistake: None }),
+            zones: [0, 0, 2, 3][rng.random_range(0..4)],
+            sets: Some(Sets {
+                settings,
+                toggles,
+                durable,
+                with_file: [0.0, 0.5, 1.0, 1.0][rng.random_range(0..4)],
+                recovers: !toggles && rng.random_bool(0.7),
+                long_leases: [0.0, 0.0, 0.5][rng.random_range(0..3)],
+                reckless: 0.1,
+                bias: None,
+                mistake: None,
+            }),
             tune: |_, config| config.ping_interval_ms = Some(config.node_timeout_ms * 2 / 5),
             ..Plan::random(rng)
         }
@@ -133,7 +158,9 @@ impl World {
         self.shards.promise = Promise::new(self.shards.keys.len());
         for _ in 0..self.hosts.len() {
             let (sets, keys) = (self.sets(), self.shards.keys.len());
-            self.shards.stores.push(Store::new(keys, sets.settings, self.rng.random_bool(sets.durable)));
+            let mut store = Store::new(keys, sets.settings, self.rng.random_bool(sets.durable));
+            store.has_file = self.rng.random_bool(sets.with_file);
+            self.shards.stores.push(store);
         }
     }
 
@@ -147,15 +174,30 @@ impl World {
         self.shards.numbers
     }
 
+    /// The time until which a long command or a hanging disk keeps a host's engine from all work.
+    fn busy_until(&self, host: usize) -> Ms {
+        let hangs_until =
+            self.hosts[host].illness.filter(|_| self.disk_hangs(host)).map(|illness| illness.until);
+        self.shards.stores[host].busy_until.max(hangs_until.unwrap_or(0))
+    }
+
+    /// Whether a firewall blocks the port of the one of two hosts that is a master.
+    fn is_feed_blocked(&self, one: usize, other: usize) -> bool {
+        let is_blocked = |host: usize| self.hosts[host].port_blocked_until > self.now;
+        [one, other].into_iter().any(|host| is_blocked(host) && self.shards.stores[host].master.is_none())
+    }
+
     /// Handles an event for a host's engine.
     pub(super) fn engine_event(&mut self, host: usize, event: Event) {
-        let busy_until = self.shards.stores[host].busy_until;
+        let busy_until = self.busy_until(host);
         match event {
+            Event::Written { .. } if self.disk_hangs(host) => return self.tell_engine(host, TICK_MS, event),
             Event::Written { error } => return self.records_written(host, error),
             _ if self.bus(host).is_none() => return,
             Event::Ambush => return self.ambush(host),
             _ if busy_until > self.now => return self.tell_engine(host, busy_until - self.now, event),
             Event::Orders => {}
+            Event::Timer => self.shards.stores[host].timer_at = None,
             Event::Command => {
                 self.take_orders(host);
                 self.run_command(host);
@@ -163,6 +205,7 @@ impl World {
             Event::Force => _ = self.order(host, Command::Failover(Takeover::Forced)),
             Event::Packet(from, ..) | Event::Request(from, ..) | Event::Answer(from, ..)
                 if !self.net.routes.is_open(from, host) => {}
+            Event::Packet(from, ..) if self.is_feed_blocked(from, host) => {}
             Event::Packet(from, connection, word) => self.take_word(host, (from, connection), word),
             Event::Request(from, number, request, values) => {
                 self.take_request(host, (from, number), request, values)
@@ -175,10 +218,11 @@ impl World {
     /// Runs the engines' timers, and a client's command at each master.
     pub(super) fn tick_engines(&mut self) {
         for host in 0..self.hosts.len() {
-            let is_idle = self.hosts[host].stopped_until.max(self.shards.stores[host].busy_until) <= self.now;
+            let is_idle = self.hosts[host].stopped_until.max(self.busy_until(host)) <= self.now;
             if is_idle && self.bus(host).is_some() {
                 self.take_orders(host);
                 self.tend_links(host);
+                self.sync_file_by_chance(host);
                 self.run_command(host);
                 if self.shards.stores[host].master.is_none() {
                     self.settle_engine(host);

@@ -101,7 +101,7 @@ impl World {
     }
 
     /// Tries to move a key as `redis-cli --cluster reshard` does, which a shard with a set has to refuse.
-    fn move_key_by_key(&mut self, host: usize) {
+    pub(super) fn move_key_by_key(&mut self, host: usize) {
         let Some(source) =
             self.master_of(host).filter(|source| self.bus(*source).is_some_and(Cluster::serves_set))
         else {
@@ -134,7 +134,7 @@ impl World {
             && self.shard_hosts(host).len() > 2
     }
 
-    fn move_replica(&mut self, host: usize) {
+    pub(super) fn move_replica(&mut self, host: usize) {
         if self.is_dispensable(host) {
             self.join_a_shard(host);
         }
@@ -169,6 +169,7 @@ impl World {
             if self.leave(host, Command::Reset { hard: true, holds_keys: false }) {
                 // On its old snapshot the node would claim the keys' slots, as a cluster of its own.
                 self.shards.stores[host].files.dataset = Dataset::empty(self.shards.keys.len());
+                self.shards.stores[host].files.file_of = None;
             }
         }
     }
@@ -181,6 +182,7 @@ impl World {
             self.kill(host, true);
             let store = &mut self.shards.stores[host];
             (store.files.dataset, store.files.claim, store.files.is_restore) = (backup, None, true);
+            store.files.file_of = None;
             self.note(host, "is restored");
             self.start(host);
         }
@@ -291,15 +293,19 @@ impl World {
                 hosts.iter().map(|host| self.shards.stores[*host].member.terms().epoch).max().unwrap_or(0);
             let mut members = record.as_ref().map(|record| self.members_of(record)).unwrap_or_default();
             members.retain(|member| hosts.contains(member));
+            let says = |what| bus.describe_insync().iter().any(|(_, text)| text.contains(what));
             let is_stuck = match &record {
                 Some(record) => {
-                    members.is_empty()
+                    let has_files = self
+                        .hosts_with_files(record)
+                        .is_some_and(|all| all.iter().all(|one| hosts.contains(one)));
+                    let recovers = self.sets().recovers && has_files && !says("were moving");
+                    (members.is_empty() && !recovers)
                         || !record.is_majority(&self.working_seats(record))
                         || told > record.epoch
                 }
                 None => knows_set && bus.has_set(),
             };
-            let says = |what| bus.describe_insync().iter().any(|(_, text)| text.contains(what));
             let is_held_up = says("holds more than this master");
             if says("cannot take part") || says("restarted in a migration") {
                 self.configure_set(host, 0);
@@ -314,10 +320,8 @@ impl World {
             if resigns {
                 self.ask(host, |bus, now| bus.command(now, Command::Resign(false)));
             }
-            let best = members
-                .first()
-                .or(hosts.iter().max_by_key(|host| self.shards.stores[**host].dataset.offset()));
-            if is_stuck && best == Some(&host) || is_held_up {
+            let best = members.first().copied().or(self.host_with_fullest_copy(&hosts));
+            if (is_stuck && best == Some(host)) || is_held_up {
                 self.accept_loss_on(host);
             }
         }

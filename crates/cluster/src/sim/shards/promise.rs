@@ -65,6 +65,8 @@ pub(super) struct Promise {
     pub failovers: u64,
     pub migrations: u64,
     pub losses: u64,
+    /// The number of times that a shard has gone on by itself after a power cut.
+    pub recoveries: u64,
 }
 
 impl Promise {
@@ -98,6 +100,15 @@ impl Promise {
     /// The number of acknowledged writes to a key.
     pub fn length(&self, key: usize) -> u64 {
         self.acknowledged[key].0.as_ref().map_or(0, Chain::len)
+    }
+
+    /// The number of acknowledged writes to a key that `value` has.
+    pub fn kept_writes(&self, key: usize, value: &Chain) -> u64 {
+        let mut kept = self.acknowledged[key].0.as_ref().unwrap_or(&Chain(None));
+        while let Some(link) = kept.0.as_ref().filter(|_| !value.begins_with(kept)) {
+            kept = &link.1;
+        }
+        kept.len()
     }
 
     /// Whether `value` has every acknowledged write of a key.

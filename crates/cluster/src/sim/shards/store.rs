@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use rand::Rng;
-use redoubt_insync::{self as insync, CopyId, Facts, Member, Order, Settings, Step, Summary, Terms};
+use redoubt_insync::{
+    self as insync, CopyId, Facts, Member, Mistake, Order, Settings, Sickness, Step, Summary, Terms,
+};
 use redoubt_wire::slot_set::SlotSet;
 
 use super::Event;
@@ -18,6 +20,9 @@ use crate::migration::{Record, Service};
 use crate::sim::world::World;
 use crate::slot_map::SlotMap;
 use crate::{Input, Ms, NEVER, Output};
+
+/// A master looks at its replicas no more often than this while nothing is due. The ticks serve for that.
+const SOONEST_LOOK_MS: Ms = 37;
 
 /// A dataset, with the stream that has led to it.
 #[derive(Clone, Debug, Default)]
@@ -37,6 +42,8 @@ pub(super) struct Files {
     /// The two facts of `dump.rdb.insync`.
     pub terms: Terms,
     pub claim: Option<CopyId>,
+    /// The copy that `dataset` is the append-only file of, if that file is sound.
+    pub file_of: Option<CopyId>,
     /// `nodes.conf.insync`, and a write of it that is in progress.
     pub records: String,
     writing: Option<String>,
@@ -49,6 +56,10 @@ pub(super) struct Store {
     pub files: Files,
     /// The node's disk has everything that it acknowledges.
     pub is_durable: bool,
+    /// The node writes everything to an append-only file before it acknowledges, but syncs only now and then.
+    pub has_file: bool,
+    /// When the timer of `member` fires.
+    pub timer_at: Option<Ms>,
     pub member: Member,
     pub dataset: Dataset,
     /// The id and the address of the master, on a replica.
@@ -62,12 +73,15 @@ pub(super) struct Store {
     pub busy_until: Ms,
     /// The node's clients only read until then, so that no write holds their replies up.
     pub reads_until: Ms,
+    /// This master dies when it is next told a set with a replica, or has taken slots.
+    pub is_doomed: bool,
     /// The operator has told this node to leave its shard.
     pub may_leave: bool,
     orders: VecDeque<Output>,
     /// The replies that wait for the set, each with its place.
     waiting: Vec<(u64, Reply)>,
     reported: Option<Summary>,
+    loaded_offset: u64,
     /// The next order tells a node outside of the set that it is the master.
     is_outsider: bool,
 }
@@ -89,15 +103,21 @@ impl Dataset {
 
 impl Store {
     pub fn new(keys: usize, directives: Settings, is_durable: bool) -> Store {
-        Store::started(Files { directives, dataset: Dataset::empty(keys), ..Files::default() }, is_durable)
+        Store::started(
+            Files { directives, dataset: Dataset::empty(keys), ..Files::default() },
+            is_durable,
+            false,
+        )
     }
 
-    fn started(files: Files, is_durable: bool) -> Store {
+    fn started(files: Files, is_durable: bool, has_file: bool) -> Store {
         Store {
             member: Member::new(0, CopyId(0), false, files.directives, files.terms),
             dataset: files.dataset.clone(),
             files,
             is_durable,
+            has_file,
+            timer_at: None,
             master: None,
             uplink: Uplink::default(),
             feeds: BTreeMap::new(),
@@ -106,10 +126,12 @@ impl Store {
             paused_until: 0,
             busy_until: 0,
             reads_until: 0,
+            is_doomed: false,
             may_leave: false,
             orders: VecDeque::new(),
             waiting: Vec::new(),
             reported: None,
+            loaded_offset: 0,
             is_outsider: false,
         }
     }
@@ -125,7 +147,7 @@ impl Store {
 
 impl World {
     pub(super) fn fresh_copy(&mut self) -> CopyId {
-        CopyId(self.fresh_number())
+        CopyId(self.fresh_number() * 0x1_0000_0001)
     }
 
     pub(super) fn first_slot(&self, key: usize) -> u16 {
@@ -140,11 +162,17 @@ impl World {
     /// Starts a host's engine from its files, before the first outputs of its bus are carried out.
     pub(in crate::sim) fn start_engine(&mut self, host: usize) {
         let Some(is_master) = self.bus(host).map(|bus| bus.master_id().is_none()) else { return };
-        let (fresh, mistake) = (self.fresh_copy(), self.sets().mistake);
+        let (fresh, sets) = (self.fresh_copy(), self.sets());
+        let mistake =
+            self.rng.random_bool(sets.long_leases).then_some(Mistake::UsesLongLease).or(sets.mistake);
         let store = &mut self.shards.stores[host];
-        *store = Store::started(std::mem::take(&mut store.files), store.is_durable);
-        let Files { directives, terms, claim, .. } = store.files;
-        store.member = Member::new(self.now, claim.unwrap_or(fresh), is_master, directives, terms);
+        *store = Store::started(std::mem::take(&mut store.files), store.is_durable, store.has_file);
+        let Files { directives, terms, claim, file_of, .. } = store.files;
+        let copy = claim.or(file_of.map(|former| former.after_power_cut(fresh))).unwrap_or(fresh);
+        store.files.file_of = file_of.map(|_| copy);
+        store.member = Member::new(self.now, copy, is_master, directives, terms);
+        store.member.set_data_epoch(store.dataset.beat.terms.epoch);
+        store.member.set_zone(&self.plan.zone(host));
         mistake.into_iter().for_each(|mistake| store.member.plant(mistake));
         if std::mem::take(&mut store.files.is_restore) {
             store.member.declare_restore();
@@ -172,7 +200,9 @@ impl World {
     /// Leaves a killed host's files as its next start finds them.
     pub(in crate::sim) fn stop_engine(&mut self, host: usize, has_power: bool, reached_disk: bool) {
         let is_spared = self.is_last_member(host) && !self.rng.random_bool(self.sets().reckless);
-        let saves = self.rng.random_bool(0.2) || is_spared;
+        let is_ill = self.is_ill(host);
+        let has_file = self.shards.stores[host].has_file && !is_ill;
+        let saves = if has_file { has_power } else { self.rng.random_bool(0.2) || is_spared };
         if has_power {
             self.close_links(host);
         }
@@ -183,8 +213,10 @@ impl World {
         }
         (files.terms, files.claim) =
             (Some(store.member.terms()).filter(|terms| terms.epoch > 0).unwrap_or_default(), None);
+        files.file_of.take_if(|copy| is_ill || *copy != store.member.copy());
         if store.is_durable || saves {
             files.dataset = store.dataset.clone();
+            files.file_of = has_file.then(|| store.member.copy());
             files.claim = store.member.is_on().then(|| store.member.copy());
         }
     }
@@ -197,20 +229,18 @@ impl World {
                 let delay = if slow { self.rng.random_range(50..1000) } else { self.rng.random_range(1..5) };
                 self.shards.stores[host].files.writing = Some(text);
                 self.plan_ambush(host, 0.02, delay);
-                self.tell_engine(
-                    host,
-                    delay,
-                    Event::Written { error: self.hosts[host].bad_disk_until > self.now },
-                );
+                self.tell_engine(host, delay, Event::Written { error: self.disk_fails(host) });
             }
             Output::Connect { .. }
             | Output::Close { .. }
             | Output::Send { .. }
             | Output::Persist { .. }
+            | Output::Probe { .. }
+            | Output::Record(_)
             | Output::Log(_) => {
                 return Some(output);
             }
-            Output::Deliver { .. } | Output::Record(_) => {}
+            Output::Deliver { .. } => {}
             order => {
                 if self.shards.stores[host].orders.is_empty() {
                     let delay = self.rng.random_range(0..=1);
@@ -229,6 +259,13 @@ impl World {
             self.check_told(host, *epoch);
         }
         let Some(bus) = self.bus(host) else { return };
+        if let Output::InSync(Duty::Obey(Order { step: Step::Ask(_), copy, .. })) = order
+            && let Some(base) = bus.record().filter(|_| bus.is_recovering()).cloned()
+        {
+            self.shards.promise.chosen.insert(*copy);
+            self.shards.promise.recoveries += 1;
+            return self.check_recovery(host, &base);
+        }
         let Some(record) = bus.record().filter(|record| record.settings.is_on() && !record.is_first) else {
             return;
         };
@@ -320,7 +357,10 @@ impl World {
         self.trace_engine(host, || format!("{order}: {obeyed:?}"));
         match (&order.step, obeyed) {
             (Step::Ask(_), Ok(())) => self.promote(host),
-            (Step::Tell { settings, .. }, Ok(())) => {
+            (Step::Tell { settings, set, .. }, Ok(())) => {
+                if set.replicas() > 0 {
+                    self.meet_doom(host);
+                }
                 let Some(bus) = self.bus(host) else { return };
                 let (keys, foreign) =
                     (self.keys_in(&bus.members[bus.me].slots), bus.foreign_slots(&SlotSet::full()));
@@ -372,6 +412,7 @@ impl World {
         let (copy, keys) = (self.fresh_copy(), self.shards.keys.len());
         let store = &mut self.shards.stores[host];
         store.member.replace_copy(copy);
+        store.member.set_data_epoch(0);
         store.dataset = Dataset::empty(keys);
         store.jobs.migrations.load(Vec::new());
         self.trace_engine(host, || format!("drops its data for copy {copy}"));
@@ -389,12 +430,14 @@ impl World {
     /// Sends a client's read or write to a node, for one of the keys that it takes for its own.
     pub(super) fn run_command(&mut self, host: usize) {
         let store = &self.shards.stores[host];
-        if store.master.is_some() || store.member.may_serve().is_err() {
+        let is_blocked = self.hosts[host].port_blocked_until > self.now;
+        if is_blocked || store.master.is_some() || store.member.may_serve().is_err() {
             return;
         }
         let (count, from) = (self.shards.keys.len(), self.rng.random_range(0..self.shards.keys.len()));
         let mut keys = (0..count).map(|at| (from + at) % count);
         let Some(key) = keys.find(|key| store.is_routed_here(self.first_slot(*key))) else { return };
+        let is_ill = self.is_ill(host);
         let store = &mut self.shards.stores[host];
         let is_paused = store.paused_until > self.now;
         if is_paused && store.member.has_yielded() {
@@ -402,7 +445,7 @@ impl World {
         }
         let may_write =
             !is_paused && store.reads_until <= self.now && store.member.may_write(|| self.now).is_ok();
-        if may_write && self.rng.random_bool(0.6) {
+        if may_write && !is_ill && self.rng.random_bool(0.6) {
             store.dataset.values[key].grow();
             store.dataset.stream.grow();
         }
@@ -426,11 +469,13 @@ impl World {
 
     /// Does what the real engine does after each batch.
     pub(super) fn settle_engine(&mut self, host: usize) {
-        if self.bus(host).is_none() {
+        if self.bus(host).is_none() || self.disk_hangs(host) {
             return;
         }
         self.take_orders(host);
         self.drive_jobs(host);
+        let sickness = self.feels_ill(host).then_some(Sickness::DiskFails);
+        self.shards.stores[host].member.set_sickness(sickness);
         self.update_member(host);
         while let Some(output) = self.shards.stores[host].member.poll_output() {
             let store = &mut self.shards.stores[host];
@@ -451,6 +496,7 @@ impl World {
             }
         }
         self.feed_replicas(host);
+        self.set_timer(host);
         let store = &mut self.shards.stores[host];
         let (offset, master_heard_at) = match (&store.master, store.uplink.heard_at) {
             (None, _) => (store.dataset.offset(), NEVER),
@@ -458,12 +504,29 @@ impl World {
         };
         let summary = Some(store.member.summary());
         let is_news = std::mem::replace(&mut store.reported, summary.clone()) != summary;
+        let loaded = store.dataset.offset() - offset;
+        let has_loaded = std::mem::replace(&mut store.loaded_offset, loaded) != loaded;
         self.ask(host, |bus, now| {
             bus.handle(now, Input::Replication { offset, master_heard_at });
+            if has_loaded {
+                bus.set_loaded_offset(now, loaded);
+            }
             if is_news {
                 bus.set_summary(now, summary);
             }
         });
+    }
+
+    /// Wakes a host's engine if its part in the set has something to do before the next tick.
+    fn set_timer(&mut self, host: usize) {
+        let store = &mut self.shards.stores[host];
+        let Some(delay) = store.member.tick_ms(self.now).filter(|delay| *delay < SOONEST_LOOK_MS) else {
+            return;
+        };
+        if store.timer_at.is_none_or(|at| at > self.now + delay) {
+            store.timer_at = Some(self.now + delay);
+            self.tell_engine(host, delay, Event::Timer);
+        }
     }
 
     fn update_member(&mut self, host: usize) {

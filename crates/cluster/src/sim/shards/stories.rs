@@ -8,38 +8,43 @@ use crate::sim::World;
 use crate::sim::plan::Plan;
 use crate::{Command, Ms, Takeover};
 
-fn plan(masters: usize, replicas: usize) -> Plan {
+pub(super) fn plan(masters: usize, replicas: usize) -> Plan {
     let settings = Settings { target: 1, ..Settings::default() };
-    let sets = Sets { settings, toggles: false, durable: 0.0, reckless: 1.0, mistake: None };
+    let sets = Sets {
+        settings,
+        toggles: false,
+        durable: 0.0,
+        with_file: 0.0,
+        recovers: false,
+        long_leases: 0.0,
+        reckless: 1.0,
+        bias: None,
+        mistake: None,
+    };
     Plan { sets: Some(sets), ..Plan::small(masters, replicas) }
 }
 
 impl World {
-    fn with_whole_sets(seed: u64, plan: Plan) -> World {
+    pub(super) fn with_whole_sets(seed: u64, plan: Plan) -> World {
         let mut world = World::new(seed, plan, None);
         world.become_whole();
         world
     }
 
     /// Ends all faults, and requires the cluster to become whole.
-    fn become_whole(&mut self) {
+    pub(super) fn become_whole(&mut self) {
         self.recover();
         assert_eq!(self.checks.broken, None);
     }
 
     /// The time until the first shard acknowledges a write that is sent from now on, at most `limit`.
-    fn outage(&mut self, limit: Ms) -> Option<Ms> {
-        let from = self.now;
-        let longest =
-            |key: usize| self.shards.stores.iter().map(|store| store.dataset.values[key].len()).max();
-        let written = [longest(0), longest(1)].map(Option::unwrap);
-        let goes_on = |world: &World| (0..2).any(|key| world.shards.promise.length(key) > written[key]);
-        let went_on = self.run_until(from + limit, goes_on);
+    pub(super) fn outage(&mut self, limit: Ms) -> Option<Ms> {
+        let outage = self.outage_of(&[0, 1], limit);
         assert_eq!(self.checks.broken, None);
-        went_on.then(|| self.now - from)
+        outage
     }
 
-    fn member_of_first_shard(&self) -> usize {
+    pub(super) fn member_of_first_shard(&self) -> usize {
         let members = self.members_of(&self.newest_record(0).unwrap());
         members.into_iter().find(|host| self.master_of(*host) != Some(*host)).unwrap()
     }
@@ -49,7 +54,7 @@ impl World {
         self.with_migrations(from, |all, host| all.export(host, order)).unwrap().unwrap();
     }
 
-    fn says(&self, host: usize, field: &str) -> String {
+    pub(super) fn says(&self, host: usize, field: &str) -> String {
         let fields = self.bus(host).unwrap().describe_insync();
         fields.into_iter().find(|(name, _)| *name == field).unwrap_or_default().1
     }
@@ -70,9 +75,11 @@ fn after_the_death_of_any_one_node_writes_go_on_within_the_node_timeout_and_300_
 }
 
 #[test]
-fn refusals_shorten_the_outage_to_twice_t_and_no_further() {
-    let mut world =
-        World::with_whole_sets(1, Plan { node_timeout_ms: 15_000, down_on_refused_ms: 50, ..plan(1, 2) });
+fn behind_a_master_that_names_no_lease_refusals_shorten_the_outage_to_twice_t_and_no_further() {
+    let plan = Plan { node_timeout_ms: 15_000, down_on_refused_ms: 50, ..plan(1, 2) };
+    let mut world = World::new(1, plan, None);
+    world.shards.stores[0].member.plant(redoubt_insync::Mistake::UsesLongLease);
+    world.become_whole();
     world.kill(0, true);
     assert!(world.outage(2100).is_some_and(|ms| ms > 1800));
 }
@@ -317,6 +324,7 @@ fn a_loss_is_accepted_on_a_master_only_after_a_record_has_replaced_it() {
     world.net.routes.partition([0]);
     assert!(world.run_until(world.now + 3000, |world| world.bus(3).unwrap().serves_set()));
     world.kill(3, true);
+    world.shards.stores[3].files.claim = None;
     world.become_whole();
     assert_eq!(world.shards.promise.losses, 1);
 }

@@ -3,6 +3,7 @@
 use redoubt_insync::Mistake as OfMember;
 use redoubt_simkit::seeds::{Seeds, short_or_long};
 
+use super::biases::*;
 use super::faults::Outcome;
 use crate::mistakes::Mistake;
 use crate::sim::World;
@@ -17,36 +18,54 @@ enum Planted {
 use Planted::{Bus, Member};
 
 /// A mistake for each of the ten rules, and for each way in which a cluster could go around the record. Each has a part of
-/// the text of the rule that it breaks, and the seed to try first, which saves time as long as that seed still finds the mistake.
-const MISTAKES: [(&str, Planted, &str, u64); 24] = [
-    ("rule 1", Member(OfMember::KeepsItsId), "acknowledged write", 1368),
-    ("rule 2", Bus(Mistake::ConfirmsOlderRecord), "below its promise", 49),
-    ("rule 2", Bus(Mistake::GrantBeforeDisk), "not on its disk", 0),
-    ("rule 3", Bus(Mistake::VoteWithoutRecord), "acknowledged write", 51),
-    ("rule 3", Bus(Mistake::NoMajorityOfSeats), "no majority", 0),
-    ("rule 4", Bus(Mistake::PromotesOutsider), "acknowledged write", 3),
-    ("rule 5", Bus(Mistake::TellsBeforeWrite), "no majority", 0),
-    ("rule 6", Member(OfMember::NewcomerCountsLate), "acknowledged write", 216),
-    ("rule 7", Member(OfMember::WishesTooEarly), "acknowledged write", 604),
-    ("rule 8", Member(OfMember::LeavesUntold), "acknowledged write", 35),
-    ("rule 9", Member(OfMember::ReadsWithoutProof), "acknowledged write", 156),
-    ("rule 9", Member(OfMember::AnswersAtOnce), "acknowledged write", 166),
-    ("rule 10", Member(OfMember::ServesUntold), "acknowledged write", 317),
-    ("rule 10", Bus(Mistake::ElectsAsUsual), "without a record", 618),
-    ("claims on the bus", Bus(Mistake::ClaimsBeatRecord), "without a record", 10),
-    ("atomic migration", Bus(Mistake::TakeAlone), "acknowledged write", 2870),
-    ("atomic migration", Bus(Mistake::MigratesToPlain), "acknowledged write", 523),
-    ("moving key by key", Bus(Mistake::MovesKeyByKey), "acknowledged write", 215),
-    ("TAKEOVER", Bus(Mistake::TakesOverAlone), "acknowledged write", 154),
-    ("CLUSTER FAILOVER", Bus(Mistake::FailsOverToSpare), "acknowledged write", 25),
-    ("FORGET", Bus(Mistake::ForgetShrinksMajority), "no majority", 13),
-    ("replica migration", Bus(Mistake::MemberMigrates), "by itself", 9353),
-    ("a change of shard", Member(OfMember::KeepsOldShard), "not in sync", 64),
-    ("Redis in the shard", Bus(Mistake::StartsBesideRedis), "beside a Redis", 184),
+/// the text of the rule that it breaks, the runs in which to look, and the seed to try first, which saves time as long as
+/// that seed still finds the mistake.
+const MISTAKES: [(&str, Planted, &str, Option<Bias>, u64); 33] = [
+    ("rule 1", Member(OfMember::KeepsItsId), "acknowledged write", FULL_SYNCS, 11),
+    ("rule 2", Bus(Mistake::ConfirmsOlderRecord), "below its promise", EVEN, 29),
+    ("rule 2", Bus(Mistake::GrantBeforeDisk), "not on its disk", EVEN, 0),
+    ("rule 3", Bus(Mistake::VoteWithoutRecord), "acknowledged write", CUT_REPLICAS, 0),
+    ("rule 3", Bus(Mistake::NoMajorityOfSeats), "no majority", EVEN, 0),
+    ("rule 4", Bus(Mistake::PromotesOutsider), "acknowledged write", EVEN, 0),
+    ("rule 5", Bus(Mistake::TellsBeforeWrite), "no majority", EVEN, 0),
+    ("rule 6", Member(OfMember::NewcomerCountsLate), "acknowledged write", LAGGING_NEWCOMERS, 3),
+    ("rule 7", Member(OfMember::WishesTooEarly), "acknowledged write", LAGGING_NEWCOMERS, 0),
+    ("rule 8", Member(OfMember::LeavesUntold), "acknowledged write", CUT_REPLICAS, 3),
+    ("rule 9", Member(OfMember::ReadsWithoutProof), "acknowledged write", OLD_MASTERS_CUT_OFF, 71),
+    ("rule 9", Member(OfMember::AnswersAtOnce), "acknowledged write", OLD_MASTERS_CUT_OFF, 4),
+    ("rule 10", Member(OfMember::ServesUntold), "acknowledged write", RESTARTS, 86),
+    ("rule 10", Bus(Mistake::ElectsAsUsual), "without a record", LOST_SETS, 39),
+    ("claims on the bus", Bus(Mistake::ClaimsBeatRecord), "without a record", EVEN, 18),
+    ("atomic migration", Bus(Mistake::TakeAlone), "acknowledged write", LOST_TARGETS, 71),
+    ("atomic migration", Bus(Mistake::MigratesToPlain), "acknowledged write", PLAIN_TARGETS, 161),
+    ("moving key by key", Bus(Mistake::MovesKeyByKey), "acknowledged write", KEY_BY_KEY, 0),
+    ("TAKEOVER", Bus(Mistake::TakesOverAlone), "acknowledged write", TAKEOVERS, 13),
+    ("CLUSTER FAILOVER", Bus(Mistake::FailsOverToSpare), "acknowledged write", FORCED_SPARES, 2),
+    ("FORGET", Bus(Mistake::ForgetShrinksMajority), "no majority", EVEN, 11),
+    ("replica migration", Bus(Mistake::MemberMigrates), "by itself", ORPHANS, 251),
+    ("a change of shard", Member(OfMember::KeepsOldShard), "not in sync", MOVING_REPLICAS, 7),
+    ("Redis in the shard", Bus(Mistake::StartsBesideRedis), "beside a Redis", BESIDE_REDIS, 184),
+    ("a sick master", Bus(Mistake::SickMasterStays), "no service", CALM, 4),
+    ("a sick replica", Bus(Mistake::ElectsSick), "although it is sick", CALM_WITH_TWO_MEMBERS, 420),
+    ("a blocked port", Bus(Mistake::DropsSuccessor), "no service", CALM, 2),
+    ("a master that cannot drop", Bus(Mistake::StrandedMasterStays), "no service", CALM, 47),
+    ("zones", Bus(Mistake::SeatsIgnoreZones), "in one zone", CALM_IN_ZONES, 7),
+    ("rule 9", Member(OfMember::AssumesShortLease), "acknowledged write", OLD_MASTERS_CUT_OFF, 4),
+    ("rule 9", Member(OfMember::HidesItsWait), "acknowledged write", QUICK_FAILOVERS, 2111),
+    ("a power cut", Bus(Mistake::RecoversWithoutAll), "without a member's file", POWER_CUTS, 31),
+    ("a power cut", Bus(Mistake::RecoversWithAnyCopy), "recovers with less", POWER_CUTS, 31),
 ];
 
-fn run(seed: u64, planted: Option<Planted>, trace: bool) -> Outcome {
+/// The plan of a seed with a bias, unless it does not fit.
+fn biased_plan(seed: u64, bias: Option<Bias>) -> Option<Plan> {
     let mut plan = Plan::with_sets(seed);
+    let (Some(bias), Some(sets)) = (bias, &mut plan.sets) else { return Some(plan) };
+    sets.bias = Some((bias, [0.7, 0.9, 1.0][seed as usize % 3]));
+    let sets = *sets;
+    (plan.masters <= 6 && (bias.fits)(&plan, sets)).then_some(plan)
+}
+
+fn run(seed: u64, mut plan: Plan, planted: Option<Planted>, trace: bool) -> Outcome {
     if let (Some(sets), Some(Member(mistake))) = (&mut plan.sets, planted) {
         sets.mistake = Some(mistake);
     }
@@ -67,38 +86,60 @@ fn faults_never_break_the_promise() {
     let (seeds, mut total, mut largest) =
         (Seeds::new("SHARDS", first..first + 2000, 40), Outcome::default(), 0);
     seeds.run(|seed| {
-        let outcome = run(seed, None, seeds.is_replay());
+        let outcome = run(seed, Plan::with_sets(seed), None, seeds.is_replay());
         total.replies += outcome.replies;
         total.failovers += outcome.failovers;
         total.migrations += outcome.migrations;
         total.losses += outcome.losses;
+        total.recoveries += outcome.recoveries;
         total.cut_short += outcome.cut_short;
         total.recovery_ms = total.recovery_ms.max(outcome.recovery_ms);
+        total.outages += outcome.outages;
+        total.outage_ms = total.outage_ms.max(outcome.outage_ms);
         largest = largest.max(Plan::with_sets(seed).masters);
         outcome.broken
     });
     println!("{} runs of up to {largest} shards: {total:?}", seeds.count());
     let runs = seeds.count();
-    let is_busy = total.failovers > runs && total.migrations > runs / 10 && total.replies > 50 * runs;
+    let is_busy = total.failovers > runs
+        && total.migrations > runs / 10
+        && total.replies > 50 * runs
+        && total.outages > runs / 10;
     assert!(seeds.is_replay() || is_busy && total.cut_short < runs / 10, "{total:?}");
+}
+
+/// Without its mistake, a biased run has to pass like any other.
+#[test]
+fn biased_faults_never_break_the_promise() {
+    let seeds = Seeds::new("SHARDS", 0..3300, 11);
+    seeds.run(|seed| {
+        let (.., bias, _) = MISTAKES[(seed * 7) as usize % MISTAKES.len()];
+        let (seed, plan) = (1000 * seed..).find_map(|seed| Some((seed, biased_plan(seed, bias)?)))?;
+        run(seed, plan, None, seeds.is_replay()).broken
+    });
 }
 
 #[test]
 fn a_seed_replays_exactly() {
-    assert_eq!(run(3, None, false), run(3, None, false));
+    let run = || run(3, Plan::with_sets(3), None, false);
+    assert_eq!(run(), run());
 }
 
 /// The random runs must find every planted mistake; otherwise those that pass prove nothing.
 #[test]
 fn each_planted_mistake_is_found() {
     let only = std::env::var("REDOUBT_SHARDS_MISTAKE").unwrap_or_default();
-    let search = short_or_long(1000, 20_000);
+    let search = short_or_long(500, 20_000);
     let mut unnoticed = Vec::new();
-    for (subject, planted, rule, first) in
+    for (subject, planted, rule, bias, first) in
         MISTAKES.into_iter().filter(|row| format!("{:?}", row.1).contains(&only))
     {
-        let find = |seed| run(seed, Some(planted), false).broken.filter(|what| what.contains(rule));
-        let found = (first..first + search).find_map(|seed| Some((seed, find(seed)?)));
+        let find = |(seed, plan)| {
+            let broken = run(seed, plan, Some(planted), false).broken;
+            Some((seed, broken.filter(|what| what.contains(rule))?))
+        };
+        let found =
+            (first..).filter_map(|seed| Some((seed, biased_plan(seed, bias)?))).take(search).find_map(find);
         println!("{subject}, {planted:?}: {found:?}");
         unnoticed.extend(found.is_none().then_some(planted));
     }

@@ -1,0 +1,147 @@
+//! When the master of a record is replaced, and which member of the set asks for votes first.
+//!
+//! Any member may replace its master at any time without losing a write, so all of this is policy. It does so when a
+//! majority of the seats takes the master for *gone*, which a master is in three cases:
+//!
+//! - It has been silent for the node timeout, or has failed (FAIL).
+//! - It has been sick for some seconds. Usually it has stepped down by then (`step_down`).
+//! - It has given up, because its port is blocked (`port`), or because it can neither reach a replica nor drop it.
+
+use redoubt_history::Cause;
+use redoubt_insync::State;
+use redoubt_insync::record::Holder;
+
+use super::change::STRAGGLERS_MS;
+use super::note::{Held, ShardRecord};
+use super::plan::{Plan, Purpose};
+use crate::id::NodeId;
+use crate::members::Node;
+use crate::mistakes::Mistake;
+use crate::{Cluster, Ms};
+
+/// The delay of a member's candidacy for each member that would be a better master.
+const PER_RANK_MS: Ms = 100;
+/// The time for which a sick member leaves the takeover to a healthy one, so that it does not outbid that one's election.
+const SICK_WAITS_MS: Ms = 5000;
+/// The time after which a sick master counts as gone. It is longer than the master's own handover may take.
+pub(super) const SICK_MASTER_MS: Ms = 3000;
+
+/// The reason why a shard needs another master.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Vacancy {
+    pub cause: Cause,
+    /// The master has paused its writes and given up its lease, and this node has all of its stream.
+    pub has_yielded: bool,
+}
+
+impl Cluster {
+    /// The reason to replace the master of `base`, if there is one.
+    ///
+    /// # Errors
+    /// Says what keeps this node from replacing a master that is gone.
+    pub(super) fn vacancy(&self, base: &ShardRecord) -> Result<Option<Vacancy>, String> {
+        let abrupt = |cause| Some(Vacancy { cause, has_yielded: false });
+        if base.master.addr == Some(self.id()) {
+            return Ok(abrupt(Cause::Restarted));
+        }
+        let master = base.master.addr.and_then(|id| self.insync.own.peers.get(&id));
+        let held = master.filter(|peer| peer.appointed == base.appointed).and_then(|peer| peer.held);
+        let is_same_copy = |held: &Held| held.copy == base.master.copy;
+        let is_sealed = held.filter(is_same_copy).is_some_and(|held| held.sealed_in == base.epoch);
+        match self.course.asked.filter(|_| self.may_take_over()) {
+            Some((Cause::Forced, _)) => return Ok(abrupt(Cause::Forced)),
+            Some((cause, _)) if is_sealed => return Ok(Some(Vacancy { cause, has_yielded: true })),
+            _ => {}
+        }
+        let node = base.master.addr.and_then(|id| self.members.find(&id)).map(|key| &self.members[key]);
+        let is_no_better =
+            self.is_sick(self.me) && node.is_some_and(|node| node.standing.is_sick && node.is_up());
+        let is_gone = self.misses_master(self.shard(), base) && !is_no_better;
+        let has_lost_its_copy = held.is_some_and(|held| !is_same_copy(&held) && !held.awaits_restore);
+        if !is_gone && !has_lost_its_copy {
+            return Ok(None);
+        }
+        if self.config.replica_no_failover {
+            return Err("cluster-replica-no-failover is set on this node".into());
+        }
+        if !is_gone {
+            return Ok(abrupt(Cause::Restarted));
+        }
+        if self.is_failover_paused() {
+            return Err("cluster-failover-paused-until is set. `redoubtctl resume` ends the pause".into());
+        }
+        let agreed = self.seats_where(true, |_, peer| peer.misses_master && peer.appointed == base.appointed);
+        if !base.is_majority(&agreed) && !node.is_some_and(Node::has_failed) {
+            return self.check_majority(base).map(|()| None);
+        }
+        Ok(abrupt(node.map_or(Cause::Down, Node::cause_of_failure)))
+    }
+
+    pub(super) fn misses_master(&self, shard: NodeId, record: &ShardRecord) -> bool {
+        self.master_is_gone_at(shard, record) <= self.now.ms
+    }
+
+    /// The time from which we take the master of a record for gone. Unlike a suspicion (PFAIL), that counts from its
+    /// last message, so a host that dies silently costs no more time than a process that is killed.
+    pub(super) fn master_is_gone_at(&self, shard: NodeId, record: &ShardRecord) -> Ms {
+        let Some(key) = record.master.addr.and_then(|id| self.members.find(&id)) else { return 0 };
+        let (node, timeout) = (&self.members[key], self.config.node_timeout_ms);
+        // A node's id stands for its shard until it has named that.
+        let has_left = node.shard != shard && node.shard != node.id;
+        let has_given_up =
+            self.insync.kept.get(&shard).is_some_and(|kept| kept.given_up == Some(record.epoch));
+        if has_left || !node.is_up() || has_given_up {
+            return 0;
+        }
+        if key == self.me {
+            return if self.gives_up(record) { 0 } else { Ms::MAX };
+        }
+        let silent_at = (node.heard_at + timeout).max(node.asked_at.unwrap_or(self.now.ms) + timeout / 2);
+        if node.standing.is_sick && !self.planted.is(Mistake::SickMasterStays) {
+            // If we have just recovered, the master may be about to do so too.
+            let since = node.sickness_changed_at.max(self.members[self.me].sickness_changed_at);
+            return silent_at.min(since + SICK_MASTER_MS);
+        }
+        silent_at
+    }
+
+    /// Whether this master cannot serve, and could not change that by a record of its own.
+    fn gives_up(&self, record: &ShardRecord) -> bool {
+        let is_stalled = self.summary().is_some_and(|me| me.state == State::Stalled);
+        let is_stranded = is_stalled && !self.has_majority_of(record, |key| !self.is_sick(key));
+        self.is_port_blocked() || (is_stranded && !self.planted.is(Mistake::StrandedMasterStays))
+    }
+
+    /// Whether a replica of the set could replace its master, unless it is merely out of our reach.
+    pub(super) fn may_take_over_by_itself(&self, holder: &Holder<NodeId>) -> bool {
+        let Some(id) = holder.addr.or_else(|| self.node_with(holder.copy)) else { return false };
+        let held = self.insync.own.peers.get(&id).and_then(|peer| peer.held);
+        let is_fit = |node: &Node| !node.has_refused && !node.standing.is_sick && !node.no_failover;
+        held.is_none_or(|held| held.copy == holder.copy)
+            && self.members.find(&id).is_some_and(|key| is_fit(&self.members[key]))
+    }
+
+    /// How long a member waits before it asks for votes: for the other members' answers, and for the better ones.
+    pub(super) fn successor_delay(&self, plan: &Plan, since: Ms) -> Ms {
+        let Some(base) = self.record() else { return 0 };
+        let mut others = self.members_heard(base, since);
+        others.retain(|(_, copy)| *copy != base.master.copy);
+        let expected = base.replicas.len().saturating_sub(usize::from(plan.purpose != Purpose::Reappoint));
+        let for_answers = if others.len() < expected { STRAGGLERS_MS } else { 0 };
+        let is_chosen = match plan.purpose {
+            Purpose::Replace(cause) => {
+                plan.follows_yield || matches!(cause, Cause::Forced | Cause::AcceptLoss | Cause::PowerCut)
+            }
+            _ => true,
+        };
+        if is_chosen {
+            return for_answers;
+        }
+        let has_healthy_rival = || base.replicas.iter().any(|holder| self.may_take_over_by_itself(holder));
+        if self.is_sick(self.me) && has_healthy_rival() && !self.planted.is(Mistake::ElectsSick) {
+            return SICK_WAITS_MS;
+        }
+        let rank = others.iter().filter(|(key, _)| self.merit(*key) < self.merit(self.me)).count();
+        rank as Ms * PER_RANK_MS + for_answers
+    }
+}

@@ -1,0 +1,188 @@
+//! Random runs that favour one fault, in clusters of a fitting shape.
+//!
+//! Some planted mistakes show in one of thousands of even runs. A search for them would take too long, and would begin anew
+//! with each change of the protocol. A biased run is still random in everything else.
+
+use rand::Rng;
+
+use super::Sets;
+use crate::sim::faults::Fault;
+use crate::sim::plan::Plan;
+use crate::sim::world::World;
+use crate::{Command, Ms, Takeover};
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Bias {
+    /// Whether the fault can have its effect in a cluster of this plan.
+    pub fits: fn(&Plan, Sets) -> bool,
+    /// The fault, for a running host.
+    pub fault: fn(&mut World, usize),
+}
+
+const fn bias(fits: fn(&Plan, Sets) -> bool, fault: fn(&mut World, usize)) -> Option<Bias> {
+    Some(Bias { fits, fault })
+}
+
+fn any(_: &Plan, sets: Sets) -> bool {
+    !sets.toggles
+}
+
+fn has_spares(plan: &Plan, sets: Sets) -> bool {
+    !sets.toggles && plan.replicas > sets.settings.target as usize
+}
+
+fn has_two_members(plan: &Plan, sets: Sets) -> bool {
+    !sets.toggles && plan.replicas >= 2 && sets.settings.target == 2 && sets.settings.min == 0
+}
+
+fn has_shards(plan: &Plan, sets: Sets) -> bool {
+    !sets.toggles && plan.masters > 1
+}
+
+pub(super) const EVEN: Option<Bias> = None;
+pub(super) const CALM: Option<Bias> = bias(any, |_, _| {});
+pub(super) const CALM_WITH_TWO_MEMBERS: Option<Bias> = bias(has_two_members, |_, _| {});
+pub(super) const CALM_IN_ZONES: Option<Bias> = bias(|plan, _| plan.zones >= 3 && plan.masters > 1, |_, _| {});
+pub(super) const BESIDE_REDIS: Option<Bias> =
+    bias(|plan, sets| plan.classic > 0 && sets.settings.is_on(), |_, _| {});
+pub(super) const FULL_SYNCS: Option<Bias> = bias(any, World::force_full_sync);
+pub(super) const CUT_REPLICAS: Option<Bias> = bias(any, World::cut_replica_off);
+pub(super) const LAGGING_NEWCOMERS: Option<Bias> = bias(any, World::lose_master_with_newcomer);
+pub(super) const RESTARTS: Option<Bias> =
+    bias(|_, sets| sets.durable + sets.with_file == 0.0, World::restart_master);
+pub(super) const LOST_SETS: Option<Bias> =
+    bias(|plan, sets| plan.masters > 2 && has_spares(plan, sets), World::kill_set);
+pub(super) const OLD_MASTERS_CUT_OFF: Option<Bias> =
+    bias(|_, sets| sets.long_leases > 0.0, World::fail_over_twice);
+pub(super) const QUICK_FAILOVERS: Option<Bias> =
+    bias(|plan, sets| sets.long_leases > 0.0 && has_two_members(plan, sets), World::fail_over_twice);
+pub(super) const TAKEOVERS: Option<Bias> =
+    bias(any, |world, host| world.take_over_lagging(host, Takeover::Alone));
+pub(super) const FORCED_SPARES: Option<Bias> =
+    bias(has_spares, |world, host| world.take_over_lagging(host, Takeover::Forced));
+pub(super) const LOST_TARGETS: Option<Bias> = bias(has_shards, World::lose_target);
+pub(super) const PLAIN_TARGETS: Option<Bias> =
+    bias(|plan, sets| plan.masters > 1 && sets.toggles && sets.settings.is_on(), World::lose_plain_target);
+pub(super) const KEY_BY_KEY: Option<Bias> = bias(has_shards, |world, host| {
+    world.doom_targets(host);
+    world.move_key_by_key(host);
+});
+pub(super) const MOVING_REPLICAS: Option<Bias> =
+    bias(|plan, sets| has_shards(plan, sets) && plan.replicas > 1, World::move_replica);
+pub(super) const ORPHANS: Option<Bias> = bias(
+    |plan, sets| has_shards(plan, sets) && plan.replicas > 1 && plan.faults_ms > 6000,
+    |world, _| world.orphan_shard(0),
+);
+pub(super) const POWER_CUTS: Option<Bias> =
+    bias(|_, sets| sets.recovers && sets.with_file == 1.0 && sets.durable == 0.0, World::cut_power_seldom);
+
+impl World {
+    /// Lets a host's stream reach its replicas late, though not so late that they leave the set.
+    fn slow_replicas_down(&mut self, host: usize) {
+        for replica in self.shard_hosts(host) {
+            self.shards.stores[replica].uplink.lag_ms = self.rng.random_range(40..120);
+        }
+    }
+
+    /// Cuts a master off from its replicas, with all that is on its way to them, and kills it.
+    pub(super) fn meet_doom(&mut self, host: usize) {
+        if self.plan.faults_ms > 0 && std::mem::take(&mut self.shards.stores[host].is_doomed) {
+            self.shard_hosts(host).into_iter().for_each(|replica| self.net.routes.cut(host, replica));
+            self.net.routes.heal(host, host);
+            let delay = self.rng.random_range(0..=2 * self.plan.latency_ms);
+            self.schedule(delay, Fault::Kill { host });
+            self.schedule(2 * self.plan.node_timeout_ms, Fault::Heal);
+        }
+    }
+
+    /// Makes a master lose its replica for a while. The master dies as soon as one is back in its set.
+    fn lose_master_with_newcomer(&mut self, host: usize) {
+        let Some(master) = self.master_of(host).filter(|master| *master != host) else { return };
+        if !std::mem::replace(&mut self.shards.stores[master].is_doomed, true) {
+            self.slow_replicas_down(host);
+            self.hosts[host].stopped_until = self.now + self.plan.node_timeout_ms * 2 / 3;
+        }
+    }
+
+    fn restart_master(&mut self, host: usize) {
+        if let Some(master) = self.master_of(host).filter(|_| self.rng.random_bool(0.2)) {
+            self.kill(master, true);
+            self.start(master);
+            self.net.routes.partition([master]);
+            self.schedule(self.plan.faults_ms, Fault::Heal);
+        }
+    }
+
+    /// Kills the members of a host's set, and leaves the spares.
+    fn kill_set(&mut self, host: usize) {
+        let members = self.newest_record(host).map(|record| self.members_of(&record)).unwrap_or_default();
+        if members.len() > 1 && self.hosts.iter().all(|host| host.machine.is_some()) {
+            members.into_iter().for_each(|member| self.kill_for_a_while(member));
+        }
+    }
+
+    fn take_over_lagging(&mut self, host: usize, takeover: Takeover) {
+        self.order(host, Command::Failover(takeover));
+        self.slow_replicas_down(host);
+    }
+
+    fn lose_target(&mut self, host: usize) {
+        self.doom_targets(host);
+        self.migrate(host);
+    }
+
+    /// Makes the masters of the other shards die as soon as they have taken slots, before their replicas have the keys.
+    fn doom_targets(&mut self, host: usize) {
+        for other in 0..self.hosts.len() {
+            let is_target = self.master_of(other) == Some(other) && self.master_of(host) != Some(other);
+            self.shards.stores[other].is_doomed = is_target;
+            self.slow_replicas_down(other);
+        }
+    }
+
+    fn lose_plain_target(&mut self, _: usize) {
+        if self.shards.stores[1].member.is_on() {
+            return self.configure_set(1, 0);
+        }
+        self.lose_target(0);
+    }
+
+    fn cut_power_seldom(&mut self, host: usize) {
+        let is_served =
+            self.master_of(host).and_then(|master| self.bus(master)).is_some_and(|bus| bus.serves_set());
+        if is_served && self.rng.random_bool(0.4) {
+            self.cut_power(host);
+        }
+    }
+
+    /// Makes a replica need a full synchronisation. Its master often dies meanwhile.
+    pub(super) fn force_full_sync(&mut self, host: usize) {
+        self.shards.stores[host].uplink.needs_copy = true;
+        self.close_links(host);
+        if self.rng.random_bool(0.6) {
+            self.kill_master_soon(host, 300);
+        }
+    }
+
+    /// Makes a master and its replica lose each other, while both reach the seats.
+    pub(super) fn cut_replica_off(&mut self, host: usize) {
+        let (master, timeout) = (self.master_of(host).unwrap_or(host), self.plan.node_timeout_ms);
+        self.net.routes.cut(host, master);
+        self.net.routes.cut(master, host);
+        let for_ms: Ms = self.rng.random_range(10..3 * timeout);
+        self.schedule(for_ms, Fault::Heal);
+        // The replica stands at about the time at which its master drops it from the set.
+        let delay = self.rng.random_range(timeout / 2..timeout);
+        self.tell_engine(host, delay, super::Event::Force);
+    }
+
+    /// Leaves a shard without replicas for so long that one of another shard migrates to it.
+    pub(super) fn orphan_shard(&mut self, host: usize) {
+        for replica in self.shard_hosts(host) {
+            if self.master_of(replica) != Some(replica) {
+                self.kill(replica, true);
+                self.schedule(8000, Fault::Start { host: replica });
+            }
+        }
+    }
+}

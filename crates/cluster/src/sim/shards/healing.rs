@@ -1,0 +1,210 @@
+//! Stories of shards that heal by themselves: after a crash, on a sick host, behind a firewall, and after a power cut.
+
+use redoubt_history::Cause;
+
+use super::Sets;
+use super::stories::plan;
+use crate::sim::World;
+use crate::sim::plan::Plan;
+use crate::sim::sickness::{FOR_EVER, KINDS, Kind};
+use crate::{Command, Ms, Takeover};
+
+/// A cluster whose nodes go by refusals, and whose node timeout no story waits for.
+fn hasty(masters: usize, replicas: usize) -> Plan {
+    Plan { node_timeout_ms: 15_000, down_on_refused_ms: 50, ..plan(masters, replicas) }
+}
+
+fn with_files(masters: usize, replicas: usize, recovers: bool) -> Plan {
+    let plan = plan(masters, replicas);
+    Plan { sets: plan.sets.map(|sets| Sets { with_file: 1.0, recovers, ..sets }), ..plan }
+}
+
+impl World {
+    /// A cluster that has served for some seconds.
+    fn in_service(seed: u64, plan: Plan) -> World {
+        let mut world = World::with_whole_sets(seed, plan);
+        world.wait(3000);
+        world
+    }
+
+    fn wait(&mut self, ms: Ms) {
+        self.run_until(self.now + ms, |_| false);
+        assert_eq!(self.checks.broken, None);
+    }
+
+    /// Like [`World::outage`], for clients that try again every millisecond.
+    fn exact_outage(&mut self, limit: Ms) -> Option<Ms> {
+        for host in (0..self.hosts.len()).step_by(self.plan.masters) {
+            (0..limit).for_each(|delay| self.tell_engine(host, delay, super::Event::Command));
+        }
+        self.outage(limit)
+    }
+
+    fn causes(&self) -> Vec<Cause> {
+        self.history.iter().filter_map(|failover| failover.cause).collect()
+    }
+
+    /// Cuts the power of all hosts. The file of `fullest` has everything, and the others lack the last two seconds.
+    fn lose_power_with(&mut self, fullest: usize) {
+        let older: Vec<_> = self.shards.stores.iter().map(|store| store.dataset.clone()).collect();
+        self.wait(2000);
+        for (host, older) in older.into_iter().enumerate() {
+            self.kill(host, false);
+            let store = &mut self.shards.stores[host];
+            store.files.dataset = if host == fullest { store.dataset.clone() } else { older };
+        }
+    }
+}
+
+#[test]
+fn writes_resume_within_150_ms_after_a_master_or_its_replica_is_killed() {
+    for (seed, (masters, replicas)) in [(1, 2), (3, 1), (3, 2)].into_iter().enumerate() {
+        for kills_master in [true, false] {
+            let mut world = World::in_service(seed as u64, hasty(masters, replicas));
+            let victim = if kills_master { 0 } else { world.member_of_first_shard() };
+            world.kill(victim, true);
+            assert!(world.exact_outage(150).is_some(), "seed {seed}, host {victim}");
+        }
+    }
+}
+
+#[test]
+fn a_spare_replaces_a_replica_that_hangs_within_400_ms() {
+    let mut world = World::in_service(1, hasty(1, 2));
+    let member = world.member_of_first_shard();
+    world.hosts[member].stopped_until = world.now + FOR_EVER;
+    assert!(world.exact_outage(400).is_some());
+}
+
+#[test]
+fn a_sick_master_is_replaced_long_before_the_node_timeout() {
+    for (masters, replicas) in [(1, 2), (3, 1)] {
+        for kind in KINDS {
+            let mut world = World::in_service(2, hasty(masters, replicas));
+            world.fall_ill(0, kind, FOR_EVER);
+            assert!(world.outage(1200).is_some(), "{masters} shards, {kind:?}");
+            assert_eq!(world.causes(), [Cause::Sick]);
+        }
+    }
+}
+
+#[test]
+fn a_sick_master_that_is_alone_passes_its_data_on_and_hands_over() {
+    let mut world = World::in_service(3, plan(3, 1));
+    world.kill(3, true);
+    world.wait(3000);
+    world.fall_ill(0, Kind::DiskFull, FOR_EVER);
+    world.wait(3000);
+    world.start(3);
+    assert!(world.outage(3000).is_some());
+}
+
+#[test]
+fn no_master_moves_while_every_disk_is_full() {
+    let mut world = World::in_service(4, plan(3, 1));
+    (0..6).for_each(|host| world.fall_ill(host, Kind::FileFails, 15_000));
+    world.wait(15_000);
+    assert!(world.outage(1000).is_some());
+    assert_eq!(world.causes(), []);
+}
+
+#[test]
+fn a_seat_whose_disk_hangs_or_is_full_holds_no_change_up() {
+    for kind in KINDS {
+        let mut world = World::in_service(5, hasty(3, 1));
+        let seats = world.says(0, "seats");
+        let sick = [1, 2, 4, 5].into_iter().find(|host| seats.contains(world.id(*host).as_str())).unwrap();
+        world.fall_ill(sick, kind, FOR_EVER);
+        world.kill(0, true);
+        assert!(world.exact_outage(150).is_some(), "{kind:?}");
+    }
+}
+
+#[test]
+fn a_master_whose_port_is_blocked_keeps_its_replica_and_is_replaced_by_it() {
+    for (masters, replicas) in [(1, 2), (3, 1)] {
+        let mut world = World::in_service(6, hasty(masters, replicas));
+        let member = world.member_of_first_shard();
+        world.block_port(0, FOR_EVER);
+        assert!(world.outage(3000).is_some(), "{masters} shards");
+        assert_eq!(world.master_of(0), Some(member));
+    }
+}
+
+#[test]
+fn a_master_that_only_its_replica_cannot_reach_drops_that_and_stays() {
+    let mut world = World::in_service(7, hasty(3, 1));
+    world.net.routes.cut(3, 0);
+    assert!(world.outage(1200).is_some());
+    assert_eq!(world.causes(), []);
+}
+
+#[test]
+fn the_seats_outlive_any_one_zone() {
+    for (masters, replicas) in [(3, 2), (3, 1), (4, 1)] {
+        let world = World::with_whole_sets(8, Plan { zones: 3, ..plan(masters, replicas) });
+        assert!((0..masters).all(|shard| !world.depends_on_a_zone(&world.newest_record(shard).unwrap())));
+    }
+    let mut small_zones = plan(3, 1);
+    small_zones.tune = |host, config| config.zone = ["a", "a", "a", "a", "b", "c"][host].into();
+    let world = World::with_whole_sets(8, small_zones);
+    let seats = world.says(0, "seats");
+    assert_eq!(seats.split(' ').count(), 3);
+    assert!([4, 5].into_iter().all(|host| seats.contains(world.id(host).as_str())));
+}
+
+#[test]
+fn after_a_power_cut_the_fullest_copy_goes_on_and_the_history_says_so() {
+    for fullest in 0..3 {
+        let mut world = World::in_service(9, with_files(1, 2, true));
+        world.lose_power_with(fullest);
+        (0..3).for_each(|host| world.start(host));
+        world.wait(3000);
+        assert_eq!((world.master_of(0), world.causes()), (Some(fullest), vec![Cause::PowerCut]));
+        assert!(world.outage(1000).is_some());
+    }
+}
+
+#[test]
+fn after_a_power_cut_a_spare_is_waited_for_a_while_and_a_member_for_ever() {
+    for is_spare in [true, false] {
+        let mut world = World::in_service(10, with_files(3, 2, true));
+        let member = world.member_of_first_shard();
+        let away = if is_spare { 9 - member } else { member };
+        world.lose_power_with(away);
+        (0..9).filter(|host| *host != away).for_each(|host| world.start(host));
+        world.wait(9000);
+        assert_eq!(world.master_of(0).map(|host| world.bus(host).unwrap().serves_set()), Some(false));
+        world.wait(20_000);
+        assert_eq!(world.outage(1000).is_some(), is_spare, "{}", world.says(0, "why"));
+    }
+}
+
+#[test]
+fn nothing_is_decided_without_the_directive_or_for_a_member_that_returns_empty() {
+    for recovers in [false, true] {
+        let mut world = World::in_service(11, with_files(1, 2, recovers));
+        let member = world.member_of_first_shard();
+        world.lose_power_with(member);
+        if recovers {
+            let files = &mut world.shards.stores[member].files;
+            (files.dataset, files.file_of) = (super::store::Dataset::empty(2), None);
+        }
+        (0..3).for_each(|host| world.start(host));
+        assert_eq!(world.outage(30_000), None);
+    }
+}
+
+#[test]
+fn a_loss_is_accepted_only_on_the_fullest_copy_and_is_on_record_although_the_master_stays() {
+    let mut world = World::in_service(12, with_files(1, 2, false));
+    world.lose_power_with(0);
+    (0..3).for_each(|host| world.start(host));
+    world.wait(3000);
+    let refusal = world.command(1, Command::Failover(Takeover::AcceptLoss)).unwrap_err();
+    assert!(refusal.contains("has a fuller copy") && refusal.contains(world.id(0).as_str()), "{refusal}");
+    world.accept_loss_on(0);
+    world.wait(3000);
+    let [failover] = &world.history[..] else { panic!("{:?}", world.history) };
+    assert_eq!((failover.cause, &failover.from), (Some(Cause::AcceptLoss), &failover.to));
+}

@@ -1,0 +1,76 @@
+//! Append-only files that are synced now and then, power cuts, and the rules for the recovery from one:
+//!
+//! - A shard goes on by itself only if each member of its record is back with its file.
+//! - It then keeps every acknowledged write that one of those files has.
+//! - It needs no person for that (`operator`).
+
+use rand::Rng;
+use redoubt_insync::Holding;
+
+use super::TICK_MS;
+use crate::Ms;
+use crate::insync::ShardRecord;
+use crate::sim::faults::Fault;
+use crate::sim::world::World;
+
+/// The average time between two syncs of an append-only file.
+const SYNC_MS: Ms = 300;
+
+impl World {
+    /// Sometimes brings a host's append-only file to its disk.
+    pub(super) fn sync_file_by_chance(&mut self, host: usize) {
+        let is_due = self.rng.random_range(0..SYNC_MS) < TICK_MS && !self.is_ill(host);
+        let store = &mut self.shards.stores[host];
+        if is_due && store.has_file && store.uplink.loading.is_none() {
+            store.files.dataset = store.dataset.clone();
+            store.files.file_of = Some(store.member.copy());
+        }
+    }
+
+    /// Cuts the power of a host's shard, or of all hosts. They return in any order, and some lose it again.
+    pub(super) fn cut_power(&mut self, host: usize) {
+        let hosts = if self.rng.random() { self.shard_hosts(host) } else { (0..self.hosts.len()).collect() };
+        for host in &hosts {
+            self.kill(*host, false);
+        }
+        for host in hosts {
+            let back = self.rng.random_range(10..2 * self.plan.node_timeout_ms);
+            self.schedule(back, Fault::Start { host });
+            if self.rng.random_bool(0.2) {
+                let again = back + self.rng.random_range(0..self.plan.node_timeout_ms);
+                self.schedule(again, Fault::Kill { host });
+            }
+        }
+    }
+
+    /// The running hosts that have the files of a record's members, if all of them do.
+    pub(super) fn hosts_with_files(&self, record: &ShardRecord) -> Option<Vec<usize>> {
+        let has_file = |host: usize, copy| self.shards.stores[host].member.copy().has_file_of(copy);
+        let host_of = |copy| (0..self.hosts.len()).find(|host| has_file(*host, copy));
+        record.holders().map(|holder| host_of(holder.copy)).collect()
+    }
+
+    /// Checks a host that is about to go on from `base` by itself after a power cut.
+    pub(super) fn check_recovery(&mut self, host: usize, base: &ShardRecord) {
+        let Some(others) = self.hosts_with_files(base) else {
+            return self.checks.break_rule(self.now, format!("host {host} recovers without a member's file"));
+        };
+        let value = |host: usize, key: usize| &self.shards.stores[host].dataset.values[key];
+        let kept = |host, key| self.shards.promise.kept_writes(key, value(host, key));
+        let keys = self.keys_in(&base.slots);
+        // A host that is down again may have been further than the last that was heard of it.
+        let is_fuller = |other: &usize| keys.iter().any(|key| kept(*other, *key) > kept(host, *key));
+        if let Some(other) = others.into_iter().filter(|other| self.bus(*other).is_some()).find(is_fuller) {
+            self.checks.break_rule(self.now, format!("host {host} recovers with less than host {other} has"));
+        }
+    }
+
+    /// The one of `hosts` that an operator chooses, as `redoubtctl status` advises.
+    pub(super) fn host_with_fullest_copy(&self, hosts: &[usize]) -> Option<usize> {
+        let holding = |host: &usize| {
+            let store = &self.shards.stores[*host];
+            Holding::of(&store.member.status(), store.dataset.offset(), store.master.is_none(), false, true)
+        };
+        Holding::rank(&hosts.iter().map(holding).collect::<Vec<_>>(), None).first().map(|at| hosts[*at])
+    }
+}
