@@ -39,8 +39,18 @@ impl Cluster {
         let is_in_order = node.inbound.is_none_or(|inbound| inbound == conn);
         // A node sends no extensions until it knows that we read them.
         let is_silent = node.refusals && extensions.is_empty();
+        // Until a PING was answered, the master may take this address for that of a node in another shard, which is sent
+        // no open slots. It sends a second PING only after the answer.
+        let may_be_misdirected = matches!(conn, ConnId::In(_))
+            && self.conns.get(&conn).is_some_and(|conn| conn.pings < 2)
+            && !extensions.iter().any(|extension| matches!(extension, Extension::OpenSlots { .. }));
         let is_ours = self.members[self.me].master() == Some(sender) && node.is_master();
-        if !is_ours || !is_in_order || is_silent || self.planted.is(Mistake::OpenSlotsStay) {
+        if !is_ours
+            || !is_in_order
+            || is_silent
+            || may_be_misdirected
+            || self.planted.is(Mistake::OpenSlotsStay)
+        {
             return;
         }
         let (mut leaving, mut coming) = (BTreeMap::new(), BTreeMap::new());

@@ -378,3 +378,31 @@ fn a_master_that_restarts_empty_is_replaced_although_it_never_failed() {
         a_replica_saves_the_keys(plan, |world| world.lose_data(0, Data::default()));
     }
 }
+
+#[test]
+fn a_heartbeat_for_the_former_owner_of_an_address_closes_no_open_slot() {
+    let mut world = World::new(1, Plan { returns: true, ..Plan::small(3, 1) }, None);
+    world.prepare_returns();
+    world.run_until(world.now + 1000, |_| false);
+    let imports = |world: &World| world.hosts[4].file.contains("-<-");
+    assert!(imports(&world));
+    // The importing master's replica gets the address of another shard's. The master calls that, and is not called back.
+    for host in [4, 5] {
+        world.kill(host, true);
+    }
+    world.plan.swaps.push((4, 5));
+    world.run_until(world.now + 50, |_| false);
+    world.start(4);
+    assert!(!world.run_until(world.now + 3000, |world| !imports(world)));
+}
+
+#[test]
+fn a_classic_node_finds_a_member_again_after_a_stranger_at_its_address_has_lost_power() {
+    let mut world = World::peaceful(1, Plan { classic: 2, ..Plan::small(3, 1) });
+    world.pose(3, Files::default());
+    world.start(3);
+    world.run_until(world.now + 3 * TIMEOUT, |_| false);
+    world.kill(3, false);
+    world.unmask();
+    world.settle(5 * TIMEOUT);
+}
