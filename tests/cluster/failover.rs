@@ -51,3 +51,22 @@ async fn a_master_that_hung_and_was_replaced_refuses_the_write_that_waited_for_i
     let refusal = reply().await;
     assert!(refusal.starts_with("-CLUSTERDOWN") || refusal.starts_with("-MOVED"), "{refusal}");
 }
+
+#[tokio::test]
+async fn a_switchover_sends_a_blocked_client_to_the_new_master() {
+    let cluster = crate::cluster(1, 1).await;
+    let (replies, mut requests) = TcpStream::connect(cluster.nodes[0].addr()).await.unwrap().into_split();
+    let mut replies = BufReader::new(replies).lines();
+    let mut reply =
+        async || tokio::time::timeout(LIMIT, replies.next_line()).await.unwrap().unwrap().unwrap();
+    requests.write_all(format!("BLPOP {} 0\r\n", key_in(0)).as_bytes()).await.unwrap();
+    let is_blocked = async || {
+        let clients = cluster.nodes[0].info("clients").await.unwrap();
+        (clients["blocked_clients"] == "1").then_some(()).ok_or("not yet")
+    };
+    redoubt_lab::wait::until("the client is blocked", LIMIT, is_blocked).await.unwrap();
+    let () = cluster.nodes[1].ask(&["CLUSTER", "FAILOVER"]).await.unwrap();
+    assert_eq!(reply().await, format!("-MOVED 0 {}", cluster.nodes[1].addr()));
+    requests.write_all(b"PING\r\n").await.unwrap();
+    assert_eq!(reply().await, "+PONG");
+}

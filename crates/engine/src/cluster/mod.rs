@@ -78,6 +78,8 @@ pub struct Member {
     pub map: Arc<SlotMap>,
     /// Blocked clients and subscribers have not been checked against the new slot map yet.
     map_is_new: bool,
+    /// One of the orders that are being carried out has given the node another master.
+    follows_anew: bool,
     /// The cost of commands, by slot.
     pub stats: SlotStats,
     /// The slot of the running command, if it has keys.
@@ -148,6 +150,7 @@ impl Engine {
             bus,
             map: Arc::default(),
             map_is_new: false,
+            follows_anew: false,
             stats: SlotStats::default(),
             slot: None,
             lost: SlotSet::default(),
@@ -185,6 +188,13 @@ impl Engine {
     pub fn take_orders(&mut self) {
         let orders = self.cluster.as_ref().map(|member| member.bus.take_orders());
         orders.into_iter().flatten().for_each(|order| self.obey(order));
+        if let Some(member) = self.cluster.as_mut().filter(|member| member.follows_anew) {
+            // A change of role ends all waits. The map came after the order to follow, and says where their keys are now.
+            member.follows_anew = false;
+            let map = member.map.clone();
+            self.redirect_waiting(&map);
+            self.output(Output::RoleChanged);
+        }
     }
 
     /// Takes the cluster's orders before a batch of `client`. The role must not change during a command of the master's
@@ -213,8 +223,8 @@ impl Engine {
                 member.lost = SlotSet::default();
                 let master = MasterAddress { host: ip.to_string(), port };
                 if self.settings.config.replicaof.as_ref() != Some(&master) {
+                    member.follows_anew = true;
                     self.follow(master.host, port);
-                    self.output(Output::RoleChanged);
                 } else if self.replication.feed.insync.is_on() {
                     // The master refused this replica while it waited for its record, and now waits for the replica.
                     self.replication.hurry(self.monotonic_ms());
