@@ -11,7 +11,7 @@
 use std::fmt::{self, Write};
 use std::sync::LazyLock;
 
-use redoubt_admin::link::Info;
+use redoubt_admin::info::Info;
 use redoubt_persist::rdb::crc64;
 use redoubt_wire::slots::{SLOT_COUNT, key_slot};
 
@@ -101,11 +101,6 @@ impl Lineage {
             backlog: before("repl_backlog_first_byte_offset")
                 .filter(|_| info.get("repl_backlog_active") == "1"),
         })
-    }
-
-    /// Whether the master's data descend from `history`, even if they have lost its last writes.
-    pub fn knows(&self, history: History) -> bool {
-        history == self.history || self.former.is_some_and(|(former, _)| former == history)
     }
 
     /// Whether the master's data have passed through this place.
@@ -239,7 +234,7 @@ mod tests {
         let places = [(a, 99), (a, 100), (a, 500), (a, 501), (b, 900), (b, 901), (History::random(), 200)];
         let continues = places.map(|(history, offset)| lineage.continues(history, offset));
         assert_eq!(continues, [false, true, true, false, true, false, false]);
-        assert!(lineage.holds(a, 99) && lineage.knows(a) && !lineage.knows(History::random()));
+        assert!(lineage.holds(a, 99));
         let due = Mark { due_ms: Some(10), ..at(1) };
         assert!(due.point(9).is_some() && due.point(10).is_none() && due.stale().point(9).is_none());
     }

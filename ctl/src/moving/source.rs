@@ -185,8 +185,9 @@ impl Order<'_> {
                 Some(tap) => tap,
                 None => Arc::new(scan::listen(self.side, address, self.scope)?),
             };
-            let place = draft.tap.insert(tap).0.end();
-            scan::snapshot(self.side, address, self.scope, spool)?;
+            let feed = &draft.tap.insert(tap).0;
+            let place = feed.end();
+            scan::snapshot(self.side, address, self.scope, spool, feed)?;
             place
         } else {
             // The second link is ready beforehand, since the backlog has to last until it asks.
@@ -194,7 +195,11 @@ impl Order<'_> {
             let (history, offset) = tap::request_snapshot(&link)?;
             match &draft.tap {
                 Some(tap) if tap.0.end().0 == history && tap.0.spool.range().start <= offset => {}
-                Some(_) => return Err(format!("The snapshot of {address} does not fit its stream.").into()),
+                Some(_) => {
+                    return Err(Fault::Passing(format!(
+                        "The snapshot of {address} does not fit its stream."
+                    )));
+                }
                 None => {
                     draft.tap = Some(Arc::new(Tap::follow(self.side, second, history, Spool::new(offset))?))
                 }
