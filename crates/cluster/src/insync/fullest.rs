@@ -80,9 +80,10 @@ impl Cluster {
     fn is_back_from_power_cut(&self, base: &ShardRecord) -> bool {
         let holdings = self.holdings(base);
         let is_back = |copy: CopyId| holdings.iter().any(|(_, holding)| holding.copy.has_file_of(copy));
-        let are_back = match self.planted.get() {
-            Some(Mistake::RecoversWithoutAll) => base.holders().any(|holder| is_back(holder.copy)),
-            _ => base.holders().all(|holder| is_back(holder.copy)),
+        let are_back = if self.planted.is(Mistake::RecoversWithoutAll) {
+            base.holders().any(|holder| is_back(holder.copy))
+        } else {
+            base.holders().all(|holder| is_back(holder.copy))
         };
         are_back && !holdings.iter().any(|(_, holding)| base.has(holding.copy))
     }

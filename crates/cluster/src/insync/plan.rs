@@ -380,13 +380,11 @@ impl Cluster {
     /// Whether a planted mistake lets too few seats pass.
     fn is_mistaken_for_majority(&self, record: &ShardRecord, seats: &BTreeSet<Seat>) -> bool {
         let agreed = || record.seats.intersection(seats).count();
-        match self.planted.get() {
-            Some(Mistake::NoMajorityOfSeats) => 2 * (agreed() + 1) > record.seats.len(),
-            Some(Mistake::ForgetShrinksMajority) => {
-                2 * agreed() > record.seats.iter().filter(|seat| self.is_held(seat)).count()
-            }
-            _ => false,
+        if self.planted.is(Mistake::NoMajorityOfSeats) {
+            return 2 * (agreed() + 1) > record.seats.len();
         }
+        let held = || record.seats.iter().filter(|seat| self.is_held(seat)).count();
+        self.planted.is(Mistake::ForgetShrinksMajority) && 2 * agreed() > held()
     }
 
     /// Whether slots move into or out of this shard, atomically or key by key.
