@@ -25,18 +25,21 @@
 //! A first record needs every node of the shard, because each has to stop taking part in usual elections.
 //!
 //! `note` has the messages, `keeper` a node's records and promises, and `file` their stored form. `change` takes the steps
-//! above, `seats` chooses the seats, `roles` makes the bus follow the record, `commands` guards the operator's commands,
-//! and `show` explains.
+//! above, `succession` says when a master is replaced and by whom, `seats` chooses the seats, `port` finds out whether a master's port is blocked, `fullest` recovers from a power cut, `roles` makes the bus follow the
+//! record, `commands` guards the operator's commands, and `show` explains.
 
 mod change;
 mod commands;
 mod file;
+mod fullest;
 mod keeper;
 mod note;
 mod plan;
+mod port;
 mod roles;
 mod seats;
 mod show;
+mod succession;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,7 +48,7 @@ pub use file::Records;
 use keeper::Kept;
 pub use note::{Marks, Mode, Note, ShardRecord};
 #[cfg(test)]
-pub(crate) use note::{Verb, tests::sample as sample_note};
+pub(crate) use note::{Verb, node_of, tests::sample as sample_note};
 use redoubt_insync::{Order, Settings, State, Summary};
 
 use crate::id::NodeId;
@@ -88,6 +91,8 @@ pub(crate) struct InSync {
     is_invited: bool,
     /// An operator wants this node's seats moved to other nodes.
     resigns: bool,
+    /// The offset of the data that this replica has loaded from its files, until it follows its master.
+    loaded_offset: u64,
     /// The node has to look at its records again.
     pub dirty: bool,
     due: Ms,
@@ -115,7 +120,10 @@ struct Own {
     heard_end_at: Option<Ms>,
     /// The time at which an operator's ACCEPT-LOSS expires.
     accepts_loss_until: Option<Ms>,
+    /// The time since which all nodes of the record have been back from a power cut.
+    back_since: Option<Ms>,
     contest: roles::Contest,
+    port_check: Option<port::PortCheck>,
     /// The earliest time for the next order to yield.
     yield_at: Ms,
 }
@@ -200,12 +208,15 @@ impl Cluster {
             self.insync.own = Own { shard: Some(self.shard()), ..Own::default() };
             self.insync.dirty = true;
         }
-        let is_stirred =
+        let may_have_work =
             self.state.dirty || self.hand_over != HandOver::None || self.insync.due <= self.now.ms;
-        if std::mem::take(&mut self.insync.dirty) || is_stirred && self.insync.marks.speaks {
+        let is_involved = may_have_work && self.insync.marks.speaks;
+        if std::mem::take(&mut self.insync.dirty) || is_involved {
             self.insync.due = Ms::MAX;
             self.take_summary();
             self.update_marks();
+            self.check_own_port();
+            self.watch_for_return();
             self.change_record();
             self.follow_record();
             self.yield_if_due();
@@ -218,12 +229,11 @@ impl Cluster {
         }
     }
 
-    /// Whether `at` has come. If not, the records are looked at again then.
-    fn has_come(&mut self, at: Ms) -> bool {
+    /// Has the records looked at again at `at`, unless that time has passed.
+    fn tend_records_at(&mut self, at: Ms) {
         if at > self.now.ms {
             self.insync.due = self.insync.due.min(at);
         }
-        at <= self.now.ms
     }
 
     /// Learns from the engine which record was told, and tells it of a beginning or an end of the set that it has missed.
@@ -254,8 +264,9 @@ impl Cluster {
         // A master that was replaced has ignored the claims on its slots so far. It must hear them before it serves.
         if self.members[self.me].is_master() && end.master.addr != Some(self.id()) {
             let since = *self.insync.own.heard_end_at.get_or_insert(self.now.ms);
-            if !self.has_come(since + self.config.node_timeout_ms.max(AFTER_START_MS)) {
-                return;
+            let until = since + self.config.node_timeout_ms.max(AFTER_START_MS);
+            if self.now.ms < until {
+                return self.tend_records_at(until);
             }
         }
         self.assign_duty(Duty::Learn { epoch: end.epoch, settings: end.settings });
