@@ -64,6 +64,9 @@ pub enum Verb {
     /// Show the members, what is wrong, and which host's loss would stop service or cost data
     Status(crate::status::Arguments),
 
+    /// Go on without members that are gone for good: shows what would be lost, asks, and brings service back
+    Recover(Target),
+
     /// Show what happened: failovers with their causes and losses, restarts, stalls and full synchronisations
     History(crate::history::Arguments),
 

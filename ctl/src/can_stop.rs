@@ -22,7 +22,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     let (deployment, host) = (ctl.survey()?, &args.host);
     let leaving = deployment.named(host)?;
     ctl.out.record("members", leaving.iter().map(ToString::to_string).collect::<Vec<_>>());
-    if let Some(why) = obstacle(&deployment, &leaving) {
+    if let Some(why) = obstacle(&deployment, &leaving).or_else(|| obstacle_of_drains(&deployment, &leaving)) {
         return Err(Error::no(format_args!("{host} must not stop now. {}", printable(&why))));
     }
     ctl.out.say(format_args!("[OK] {host} may stop."));
@@ -60,6 +60,23 @@ pub fn obstacle(deployment: &Deployment, leaving: &[&Member]) -> Option<String> 
     trouble
         .or_else(|| deployment.login_trouble().filter(|_| has_node))
         .map(|finding| format!("{} {}", finding.text, finding.fix))
+}
+
+/// The reason why these members must not stop while other hosts are drained, which may be stopped at any moment.
+pub fn obstacle_of_drains(deployment: &Deployment, leaving: &[&Member]) -> Option<String> {
+    let is_drained = |host: &&str| {
+        let mut nodes = deployment.nodes.iter().filter(|node| node.member.host == *host).peekable();
+        nodes.peek().is_some() && nodes.all(|node| node.is_drained() && !is_among(&node.member, leaving))
+    };
+    let drained: Vec<&str> = deployment.hosts().into_iter().filter(is_drained).collect();
+    let loss = deployment
+        .losses()
+        .of_stop(|member| is_among(member, leaving) || drained.contains(&member.host.as_str()));
+    let first = drained.first().filter(|_| !loss.is_harmless())?;
+    Some(format!(
+        "Drained hosts count as stopped, and together with {} that would {loss}. Run `redoubtctl undrain {first}` first.",
+        drained.join(", ")
+    ))
 }
 
 fn is_among(member: &Member, members: &[&Member]) -> bool {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use redoubt_admin::access::Access;
 use redoubt_admin::deployment::survey::{Entry, survey};
 use redoubt_admin::deployment::{Deployment, Member};
+use redoubt_admin::lease::Lease;
 use redoubt_admin::link::Link;
 use redoubt_admin::options::{Options, Target};
 use redoubt_admin::{Admin, Result, error};
@@ -24,6 +25,8 @@ pub struct Ctl {
     entry: RefCell<Entry>,
     /// The file that addresses and passwords were read from.
     pub file: Option<PathBuf>,
+    /// The lease of a verb that changes the deployment.
+    pub lease: Option<Lease>,
 }
 
 impl Deref for Ctl {
@@ -36,11 +39,11 @@ impl Deref for Ctl {
 
 impl Ctl {
     pub fn new(options: Options) -> Ctl {
-        Ctl { admin: Admin::new(&options), options, entry: RefCell::default(), file: None }
+        Ctl { admin: Admin::new(&options), options, entry: RefCell::default(), file: None, lease: None }
     }
 
     /// Settles the addresses, logins and certificates with which the verb reaches `target`.
-    pub fn at(&mut self, target: &Target) -> Result<&Ctl> {
+    pub fn at(&mut self, target: &Target) -> Result<&mut Ctl> {
         let access = Access::from_options(&self.options, target.address.as_deref())?;
         self.file.clone_from(&access.file);
         self.admin.enter(access, self.options.askpass)?;
@@ -48,8 +51,21 @@ impl Ctl {
         Ok(self)
     }
 
+    /// Makes sure that no other verb changes the deployment until this one, which is called `verb`, has ended.
+    pub fn alone(&mut self, verb: &str) -> Result<&mut Ctl> {
+        if !self.dry_run {
+            self.lease = self.lease(&self.survey()?, verb)?;
+        }
+        Ok(self)
+    }
+
+    /// Like [`Ctl::alone`], if the verb's arguments ask for a change.
+    pub fn alone_if(&mut self, changes: bool, verb: &str) -> Result<&mut Ctl> {
+        if changes { self.alone(verb) } else { Ok(self) }
+    }
+
     /// Like [`Ctl::at`], for a verb that works on all databases, and so must not be given the URL of one.
-    pub fn at_all_databases(&mut self, target: &Target) -> Result<&Ctl> {
+    pub fn at_all_databases(&mut self, target: &Target) -> Result<&mut Ctl> {
         match Access::from_options(&self.options, target.address.as_deref())?.database {
             Some(db @ 1..) => Err(error!(
                 "ADDRESS names database {db}, and this verb works on all of them. Leave /{db} out."
@@ -60,6 +76,7 @@ impl Ctl {
 
     /// Surveys the deployment. Later surveys may begin at any member that answered, so the first one may go away.
     pub fn survey(&self) -> Result<Deployment> {
+        self.check_lease()?;
         let deployment = survey(&self.admin, &self.entry.borrow())?;
         let mut entry = self.entry.borrow_mut();
         // A Sentinel names all members at once, while a node takes up to two seconds to reveal the Sentinels.
@@ -93,13 +110,19 @@ impl Ctl {
         if self.stops_here() {
             return Ok(false);
         }
-        self.out.confirm("Carry it out? (type 'yes' to accept): ").map(|()| true)
+        self.out.confirm("Carry it out? (type 'yes' to accept): ")?;
+        self.check_lease().map(|()| true)
+    }
+
+    fn check_lease(&self) -> Result {
+        self.lease.as_ref().map_or(Ok(()), Lease::check)
     }
 
     /// Surveys until `obstacle` returns `None`, and returns that survey. Gives up when one obstacle lasts for the timeout.
     pub fn survey_until(&self, obstacle: impl Fn(&Deployment) -> Option<String>) -> Result<Deployment> {
         let mut last = None;
         self.wait(|| {
+            self.check_lease()?;
             let found = match self.survey() {
                 Ok(deployment) => obstacle(last.insert(deployment)),
                 Err(error) => Some(error.to_string()),

@@ -4,6 +4,7 @@
 //! found, prints that, and then takes the steps that are still missing. So a verb that was killed can be run again.
 
 mod add;
+mod advice;
 mod args;
 mod backup;
 mod can_stop;
@@ -15,6 +16,7 @@ mod maintenance;
 mod membership;
 mod moving;
 mod pages;
+mod recover;
 mod remove;
 mod restore;
 mod settings;
@@ -56,29 +58,37 @@ fn main() -> ExitCode {
 fn carry_out(ctl: &mut Ctl, verb: Verb) -> Result {
     match verb {
         Verb::Init(args) => Ok(init::run(ctl, &args)?),
-        Verb::Add(args) => add::run(ctl.at(&args.target)?, &args),
-        Verb::Remove(args) => remove::run(ctl.at(&args.target)?, &args),
+        Verb::Add(args) => add::run(ctl.at(&args.target)?.alone("add")?, &args),
+        Verb::Remove(args) => remove::run(ctl.at(&args.target)?.alone("remove")?, &args),
 
         Verb::Status(args) => status::run(ctl.at(&args.target)?, &args),
+
+        Verb::Recover(target) => recover::run(ctl.at(&target)?),
 
         Verb::History(args) => history::run(ctl.at(&args.target)?, &args),
 
         Verb::CanStop(args) => can_stop::run(ctl.at(&args.target)?, &args),
 
         Verb::Backup(args) => backup::run(ctl.at_all_databases(&args.target)?, &args),
-        Verb::Restore(args) => restore::run(ctl.at_all_databases(&args.target)?, &args),
+        Verb::Restore(args) => restore::run(ctl.at_all_databases(&args.target)?.alone("restore")?, &args),
         Verb::Verify(args) => verify::run(ctl, &args),
         Verb::Move(args) => moving::run(ctl, &args),
-        Verb::Config(args) => settings::config::run(ctl.at(&args.target)?, &args),
-        Verb::User(args) => settings::user::run(ctl.at(&args.target)?, &args),
-        Verb::Password(args) => settings::password::run(ctl.at(&args.target)?, &args),
+        Verb::Config(args) => {
+            settings::config::run(ctl.at(&args.target)?.alone_if(args.changes(), "config")?, &args)
+        }
+        Verb::User(args) => {
+            settings::user::run(ctl.at(&args.target)?.alone_if(args.changes(), "user")?, &args)
+        }
+        Verb::Password(args) => settings::password::run(ctl.at(&args.target)?.alone("password")?, &args),
 
-        Verb::Switchover(args) => maintenance::switchover::run(ctl.at(&args.target)?, &args),
+        Verb::Switchover(args) => {
+            maintenance::switchover::run(ctl.at(&args.target)?.alone("switchover")?, &args)
+        }
         Verb::Pause(args) => maintenance::pause::pause(ctl.at(&args.target)?, &args),
         Verb::Resume(target) => maintenance::pause::resume(ctl.at(&target)?),
-        Verb::Drain(args) => maintenance::drain::drain(ctl.at(&args.target)?, &args),
-        Verb::Undrain(args) => maintenance::drain::undrain(ctl.at(&args.target)?, &args),
-        Verb::Restart(args) => maintenance::restart::run(ctl.at(&args.target)?, &args),
+        Verb::Drain(args) => maintenance::drain::drain(ctl.at(&args.target)?.alone("drain")?, &args),
+        Verb::Undrain(args) => maintenance::drain::undrain(ctl.at(&args.target)?.alone("undrain")?, &args),
+        Verb::Restart(args) => maintenance::restart::run(ctl.at(&args.target)?.alone("restart")?, &args),
 
         Verb::Cluster(_) => unreachable!("the verbs of a cluster print their errors as redis-cli does"),
     }

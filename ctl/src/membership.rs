@@ -120,9 +120,10 @@ pub fn unsettled(deployment: &Deployment) -> Option<String> {
 /// Prints what is left to the operator.
 pub fn report(ctl: &Ctl, deployment: &Deployment, have_sentinels_changed: bool) {
     let findings = deployment.findings();
-    for finding in &findings {
-        ctl.out.say(format_args!("*** {}", printable(&format!("{} {}", finding.text, finding.fix))));
-    }
+    crate::advice::advice(&findings, ctl.options.verbose)
+        .iter()
+        .flat_map(|text| text.lines())
+        .for_each(|line| ctl.out.say(line));
     ctl.out.record("findings", findings);
     if have_sentinels_changed && !deployment.virtual_ips.is_empty() {
         let entries = deployment.sentinels.iter().map(|sentinel| match &sentinel.member.address {

@@ -1,17 +1,20 @@
 //! `status`: the members, the holder of each virtual IP, and the findings.
 
+use std::collections::BTreeSet;
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
-use redoubt_admin::deployment::findings::{Finding, Gravity};
+use redoubt_admin::deployment::findings::{Finding, Gravity, by_cause};
 use redoubt_admin::deployment::replica::Flaw;
 use redoubt_admin::deployment::{Absence, Deployment, Member, Mode, Node};
 use redoubt_admin::options::Target;
-use redoubt_admin::terminal::printable;
+use redoubt_admin::terminal::{joined, printable};
 use redoubt_admin::{Error, Result};
 use serde_json::{Value, json};
 
+use crate::advice::{advice, wrapped};
 use crate::ctl::Ctl;
+use crate::history::possible_losses;
 use crate::table::{size, table};
 
 const WATCH_PAUSE: Duration = Duration::from_secs(2);
@@ -29,7 +32,7 @@ pub struct Arguments {
 }
 
 pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
-    let deployment = ctl.survey()?;
+    let deployment = inspect(ctl)?;
     if args.watch {
         return watch(ctl, deployment);
     }
@@ -37,8 +40,11 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     if ctl.out.is_json() {
         as_json(&deployment, &findings).into_iter().for_each(|(name, value)| ctl.out.record(name, value));
     } else {
-        as_text(&deployment, &findings).lines().for_each(|line| ctl.out.say(line));
+        as_text(&deployment, &findings, ctl.options.verbose).lines().for_each(|line| ctl.out.say(line));
     }
+    let losses = possible_losses(ctl, &deployment);
+    losses.iter().for_each(|loss| ctl.out.say(wrapped("***", loss)));
+    ctl.out.record("possible_losses", losses);
     match findings.first() {
         Some(worst) if worst.gravity == Gravity::Outage => Err(Error::no("Clients are refused.")),
         Some(_) if args.strict => Err(Error::no("There are findings (--strict).")),
@@ -52,6 +58,11 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     }
 }
 
+fn inspect(ctl: &Ctl) -> Result<Deployment> {
+    let mut deployment = ctl.survey()?;
+    ctl.inspect(&mut deployment).map(|()| deployment)
+}
+
 /// Shows one survey after the other, until nobody reads them.
 fn watch(ctl: &Ctl, first: Deployment) -> Result {
     let mut surveyed: Result<Deployment> = Ok(first);
@@ -60,7 +71,7 @@ fn watch(ctl: &Ctl, first: Deployment) -> Result {
             (Ok((findings, deployment)), true) => {
                 Value::from_iter(as_json(&deployment, &findings)).to_string()
             }
-            (Ok((findings, deployment)), false) => as_text(&deployment, &findings),
+            (Ok((findings, deployment)), false) => as_text(&deployment, &findings, ctl.options.verbose),
             (Err(error), true) => json!({"error": error.to_string()}).to_string(),
             (Err(error), false) => format!("[ERR] {}\n", printable(&error)),
         };
@@ -72,7 +83,7 @@ fn watch(ctl: &Ctl, first: Deployment) -> Result {
             return Ok(());
         }
         std::thread::sleep(WATCH_PAUSE);
-        surveyed = ctl.survey();
+        surveyed = inspect(ctl);
     }
 }
 
@@ -99,6 +110,7 @@ fn reach(member: &Member) -> &'static str {
 fn state(deployment: &Deployment, node: &Node) -> &'static str {
     match (reach(&node.member), deployment.flaw_of(node)) {
         (reach, _) if reach != "up" || deployment.is_master(node) => reach,
+        _ if deployment.mode == Mode::Cluster && node.acts_as_master() => "replaced",
         (_, Some(Flaw::Detached)) => "no link",
         (_, Some(Flaw::HoldsBack)) => "holds back",
         (_, Some(Flaw::Copying)) => "copying",
@@ -107,7 +119,7 @@ fn state(deployment: &Deployment, node: &Node) -> &'static str {
     }
 }
 
-fn as_text(deployment: &Deployment, findings: &[Finding]) -> String {
+fn as_text(deployment: &Deployment, findings: &[Finding], in_full: bool) -> String {
     let mut lines = vec![match deployment.mode {
         Mode::Sentinel => format!(">>> Master {} under Sentinels", printable(&deployment.name)),
         Mode::Cluster => format!(">>> Cluster of {} nodes", deployment.nodes.len()),
@@ -124,17 +136,15 @@ fn as_text(deployment: &Deployment, findings: &[Finding]) -> String {
         let holder = deployment.holder_of(virtual_ip).map_or("no member", |node| &node.member.host);
         lines.push(printable(&format!("The virtual IP {} is held by {holder}.", virtual_ip.address.host)));
     }
+    let commits: BTreeSet<&str> = deployment.members().filter_map(Member::commit).collect();
+    lines.extend(
+        (!commits.is_empty()).then(|| wrapped("Built from", &format!("commit {}.", joined(commits, ", ")))),
+    );
     lines.push(String::new());
-    for Finding { name, gravity, text, fix, .. } in findings {
-        let mark = match gravity {
-            Gravity::Outage => "[ERR] Outage",
-            Gravity::Degraded => "[WARNING] Degraded",
-            Gravity::Risk => "[WARNING] Risk",
-        };
-        lines.extend([format!("{mark} ({name}): {}", printable(text)), format!("    {}", printable(fix))]);
-    }
+    lines.extend(advice(findings, in_full));
     if findings.is_empty() {
-        lines.push("[OK] No findings. The deployment survives the loss of any one host.".into());
+        let places = if deployment.zones().is_empty() { "host" } else { "host or zone" };
+        lines.push(format!("[OK] No findings. The deployment survives the loss of any one {places}."));
     }
     if !deployment.masters().all(|master| master.member.info.wants_set() || !master.member.answers()) {
         lines.push("Replication is asynchronous, so a failover can lose the latest writes.".into());
@@ -170,7 +180,7 @@ fn node_row(deployment: &Deployment, node: &Node) -> Vec<String> {
     row
 }
 
-fn as_json(deployment: &Deployment, findings: &[Finding]) -> [(&'static str, Value); 7] {
+fn as_json(deployment: &Deployment, findings: &[Finding]) -> [(&'static str, Value); 8] {
     let node = |node: &Node| {
         let (member, is_master) = (&node.member, deployment.is_master(node));
         let owns_slots = deployment.mode == Mode::Cluster && is_master;
@@ -182,6 +192,7 @@ fn as_json(deployment: &Deployment, findings: &[Finding]) -> [(&'static str, Val
             "master": (!is_master).then(|| deployment.master_of(node.shard).member.to_string()),
             "state": state(deployment, node),
             "version": member.version(),
+            "commit": member.commit(),
             "lag_bytes": deployment.lag_of(node).filter(|_| !is_master),
             "keys": member.answers().then(|| node.keys()),
             "used_memory": member.info.number("used_memory"),
@@ -190,7 +201,13 @@ fn as_json(deployment: &Deployment, findings: &[Finding]) -> [(&'static str, Val
         })
     };
     let sentinels = deployment.sentinels.iter().map(|sentinel| &sentinel.member).map(|member| {
-        json!({"address": member.to_string(), "host": member.host, "state": reach(member), "version": member.version()})
+        json!({
+            "address": member.to_string(),
+            "host": member.host,
+            "state": reach(member),
+            "version": member.version(),
+            "commit": member.commit(),
+        })
     });
     let virtual_ips = deployment.virtual_ips.iter().map(|virtual_ip| {
         let holder = deployment.holder_of(virtual_ip).map(|node| node.member.to_string());
@@ -207,5 +224,6 @@ fn as_json(deployment: &Deployment, findings: &[Finding]) -> [(&'static str, Val
         ("virtual_ips", virtual_ips.collect()),
         ("hosts", hosts.collect()),
         ("findings", json!(findings)),
+        ("first", json!(by_cause(findings).first().map(|cause| cause.finding))),
     ]
 }

@@ -88,7 +88,7 @@ async fn a_reshard_that_is_killed_and_run_again_moves_what_was_asked_for() {
         Verbs
             .run(&cluster, "fix @0")
             .await
-            .fails(&["Another reshard or rebalance of this cluster is running"]);
+            .fails(&["`redoubtctl cluster reshard` is changing this deployment"]);
         first.kill().await.unwrap();
         tell(source, release).await;
         Verbs.run(&cluster, &line).await.has(&["Going on with the plan of the interrupted run"]);

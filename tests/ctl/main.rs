@@ -10,6 +10,7 @@ mod from_redis;
 mod hosts;
 mod monitoring;
 mod moving;
+mod obey;
 mod settings;
 mod setup;
 mod shards;

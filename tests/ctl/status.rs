@@ -211,6 +211,25 @@ async fn troubles_of_disks_and_certificates_are_named_with_fixes_that_work() {
 }
 
 #[tokio::test]
+async fn the_password_goes_only_to_a_server_with_the_name_of_a_member() {
+    let (scratch, authority) = (crate::scratch(), Authority::new("test").unwrap());
+    let server = ServerSpec::with_file("node", &crate::node(), &[]).start(&scratch).await.unwrap();
+    authority.equip(server.dir(), "host", &["shop.example"]).unwrap();
+    let port = redoubt_lab::ports::PortLease::take_with_bus().unwrap();
+    let files = "tls-cert-file host.crt tls-key-file host.key tls-ca-cert-file ca.crt tls-auth-clients no";
+    tell(&server, &format!("CONFIG SET tls-port {} {files}", port.port())).await;
+    for (name, code) in [("member.example", 1), ("shop.example", 0)] {
+        let (file, port) = (server.dir().join("ctl.conf"), port.port());
+        let lines = format!(
+            "address 127.0.0.1:{port}\npassword secret\ntls yes\ncacert ca.crt\nexpected-peer-name {name}"
+        );
+        std::fs::write(&file, lines).unwrap();
+        ctl(["status", "--config", file.to_str().unwrap()]).await.ends(code, &[]);
+        assert_eq!(server.info("commandstats").await.unwrap().contains_key("cmdstat_auth"), code == 0);
+    }
+}
+
+#[tokio::test]
 async fn members_that_are_down_are_named_and_keep_other_hosts_from_stopping() {
     let hosts = Hosts::default();
     let mut deployment = three_hosts(&hosts, NEVER_DOWN_MS, &[]).await;
@@ -305,6 +324,10 @@ async fn troubles_of_a_cluster_are_named_with_fixes_that_work() {
     finds(&entry, "cluster-down", &[]).await;
     ctl(["cluster", "fix", &entry, "--yes"]).await.ends(0, &[]);
     all_well(&entry).await;
+
+    tell(&cluster.nodes[1], "CONFIG SET min-replicas-to-write 9").await;
+    ctl(["cluster", "check", &entry]).await.ends(1, &["refuses writes"]);
+    tell(&cluster.nodes[1], "CONFIG SET min-replicas-to-write 0").await;
 
     cluster.nodes[3].kill().unwrap();
     finds(&entry, "host-costs-data", &["127.0.0.1", "Fix the findings above"]).await;

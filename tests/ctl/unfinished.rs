@@ -1,4 +1,4 @@
-//! Restores that could leave a part of the data and say OK, and arguments that could be taken for others.
+//! Restores that could leave a part of the data and say OK, verbs that run at once, and arguments that could be taken for others.
 
 use std::fs;
 use std::process::Stdio;
@@ -6,7 +6,7 @@ use std::process::Stdio;
 use redoubt_lab::cluster::{Cluster, LIMIT, Shape, key_in};
 use redoubt_lab::server::{Server, ServerSpec};
 use redoubt_lab::wait;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
 use crate::{ctl, node, program, scratch};
 
@@ -39,6 +39,11 @@ async fn a_restore_that_has_not_ended_is_a_finding_and_stops_backups() {
     for node in &cluster.nodes {
         tell(node, "ACL SETUSER default allkeys").await;
     }
+    let status = ctl(["status", &address, "--strict", "--json"]).await;
+    assert_eq!(
+        status.ends(3, &[]).json()["first"]["acts"][0]["words"],
+        serde_json::json!(["restore", backup])
+    );
     let later = format!("{backup}/../../later");
     for words in [&["backup", &address, &later][..], &["cluster", "backup", &address, &later]] {
         ctl(words).await.ends(1, &["has not ended"]);
@@ -53,8 +58,7 @@ async fn a_verb_outlasts_the_timeout_of_idle_connections() {
     let mut command = program();
     command.args(["cluster", "restore", &address, &backup]).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = command.spawn().unwrap();
-    let mut lines =
-        tokio::io::AsyncBufReadExt::lines(tokio::io::BufReader::new(child.stdout.take().unwrap()));
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     while !lines.next_line().await.unwrap().unwrap().contains("The cluster holds 2 keys") {}
     for node in &cluster.nodes {
         tell(node, "CONFIG SET timeout 1").await;
@@ -67,6 +71,28 @@ async fn a_verb_outlasts_the_timeout_of_idle_connections() {
     child.stdin.take().unwrap().write_all(b"yes\n").await.unwrap();
     while !lines.next_line().await.unwrap().unwrap().starts_with("[OK] Restored") {}
     assert!(child.wait().await.unwrap().success());
+}
+
+#[tokio::test]
+async fn a_verb_that_changes_a_deployment_keeps_others_out_until_it_is_killed() {
+    let (_cluster, address, backup) = backed_up_cluster().await;
+    let mut command = program();
+    command
+        .args(["restore", &address, &backup])
+        .env("USER", "ann")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped());
+    let mut first = command.spawn().unwrap();
+    let mut lines = BufReader::new(first.stdout.take().unwrap()).lines();
+    while lines.next_line().await.unwrap().unwrap() != ">>> The plan:" {}
+    let second = ["restore", &address, &backup, "--yes", "--no-backup"];
+    for words in [&second[..], &["config", &address, "set", "hz", "20"], &["cluster", "rebalance", &address]]
+    {
+        ctl(words).await.ends(1, &["`redoubtctl restore` is changing this deployment (ann@"]);
+    }
+    ctl(["config", &address, "get", "hz"]).await.ends(0, &[]);
+    first.kill().await.unwrap();
+    ctl(second).await.ends(0, &["Restored 2 keys"]);
 }
 
 #[tokio::test]

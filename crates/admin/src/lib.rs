@@ -10,6 +10,7 @@ pub mod deployment;
 mod error;
 pub mod info;
 pub mod interrupt;
+pub mod lease;
 pub mod link;
 pub mod marks;
 pub mod nodes;

@@ -341,6 +341,15 @@ impl Link {
         Ok(self.info("INFO server")?.clock_ahead_ms(asked_at))
     }
 
+    /// The fields of each line of CLIENT LIST.
+    pub fn clients(&self) -> Result<Vec<Fields>> {
+        let pair = |word: &str| word.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()));
+        Ok(text(&self.call("CLIENT LIST")?)
+            .lines()
+            .map(|line| line.split(' ').filter_map(pair).collect())
+            .collect())
+    }
+
     /// Database 0, and the server's other databases that hold keys, in order.
     pub fn databases(&self) -> Result<Vec<u32>> {
         let others = self.info("INFO keyspace")?.other_databases();

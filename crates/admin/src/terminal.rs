@@ -3,7 +3,7 @@
 //! A pipe gets redis-cli's line for each slot or key. A terminal gets colours, and a progress bar in the place of those lines. With
 //! `--json`, standard output carries one object and nothing else.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
@@ -19,7 +19,7 @@ use crate::{Error, Kind, Result, error};
 /// The terminal on which a verb prints its output and prompts the user.
 pub struct Terminal {
     json: bool,
-    yes: bool,
+    yes: Cell<bool>,
     detailed: bool,
     result: RefCell<Map<String, Value>>,
     bar: RefCell<WeakProgressBar>,
@@ -39,7 +39,7 @@ impl Terminal {
     pub fn new(json: bool, yes: bool, verbose: bool) -> Terminal {
         Terminal {
             json,
-            yes,
+            yes: yes.into(),
             detailed: verbose || !(json || io::stdout().is_terminal()),
             result: RefCell::default(),
             bar: RefCell::default(),
@@ -109,10 +109,15 @@ impl Terminal {
 
     /// Fails unless the user answers `yes`.
     pub fn confirm(&self, question: &str) -> Result {
-        match self.yes || self.ask(question, "--yes")? == "yes" {
+        match self.yes.get() || self.ask(question, "--yes")? == "yes" {
             true => Ok(()),
             false => Err(Error::refused("Aborting: the answer was not 'yes'.")),
         }
+    }
+
+    /// Answers all further questions for consent, since the user has agreed to a plan that includes their subjects.
+    pub fn ask_no_more(&self) {
+        self.yes.set(true);
     }
 
     /// The login that the flags describe. With `ask`, the user types the password.

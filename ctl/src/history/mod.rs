@@ -10,12 +10,13 @@ mod words;
 use std::time::Duration;
 
 use chrono::{DateTime, Local, SecondsFormat};
+use redoubt_admin::deployment::maintenance::span;
 use redoubt_admin::deployment::{Absence, Deployment, Member, Mode, field};
 use redoubt_admin::link::{Address, Link, Login, fields, is_error};
 use redoubt_admin::options::Target;
 use redoubt_admin::terminal::printable;
 use redoubt_admin::{Error, Result, error};
-use redoubt_history::{Event, Record, clipped, unix_ms};
+use redoubt_history::{Cause, Event, Record, clipped, unix_ms};
 use redoubt_net::tls::Certificates;
 use serde_json::{Value, json};
 use timeline::Entry;
@@ -23,6 +24,8 @@ use timeline::Entry;
 use crate::ctl::Ctl;
 use crate::table::table;
 
+/// `status` tells of a possible loss for this long.
+const RECENT_MS: u64 = 7 * 86_400_000;
 /// The members that are asked at the same time.
 const AT_ONCE: usize = 32;
 /// A member's clock is reported if it is off by this much, since it then puts its records out of order.
@@ -56,7 +59,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     }
     let deployment = ctl.survey()?;
     let (mut records, mut notes, mut answered) = (Vec::new(), Vec::new(), 0);
-    for (member, answer) in deployment.members().zip(ask_all(ctl, &deployment)) {
+    for (member, answer) in deployment.members().zip(ask_all(ctl, deployment.members())) {
         answered += usize::from(answer.is_ok());
         let answer =
             answer.unwrap_or_else(|why| Answer { notes: vec![why.to_string()], ..Answer::default() });
@@ -85,6 +88,33 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     }
 }
 
+/// A sentence for each recent failover that may have lost acknowledged writes of an in-sync set.
+pub fn possible_losses(ctl: &Ctl, deployment: &Deployment) -> Vec<String> {
+    let masters =
+        deployment.masters().filter(|master| master.member.info.wants_set()).map(|master| &master.member);
+    let sentinels = deployment.sentinels.iter().map(|sentinel| &sentinel.member);
+    // Only the leader of a failover knows its cause: a Sentinel, or in a cluster the new master.
+    let leaders: Vec<&Member> = match deployment.mode {
+        Mode::Cluster => masters.collect(),
+        _ if masters.count() > 0 => sentinels.collect(),
+        _ => Vec::new(),
+    };
+    let records = ask_all(ctl, leaders.into_iter()).into_iter().flatten().flat_map(|answer| answer.records);
+    let loss = |record: Record| {
+        let age_ms = unix_ms().saturating_sub(record.time_ms);
+        let Event::Failover(failover) = &record.event else { return None };
+        let how = match failover.cause? {
+            Cause::PowerCut => "after a power cut",
+            Cause::AcceptLoss => "by an operator's decision",
+            _ => return None,
+        };
+        let (age, master) = (span(age_ms / 1000), &failover.to);
+        (age_ms < RECENT_MS && concerns(deployment, &record))
+            .then(|| format!("{age} ago {master} went on {how}, and may lack the last writes before that. See `redoubtctl history`."))
+    };
+    records.filter_map(loss).collect()
+}
+
 /// Whether a record is about this deployment: a Sentinel may watch other masters too.
 fn concerns(deployment: &Deployment, record: &Record) -> bool {
     match &record.event {
@@ -96,10 +126,10 @@ fn concerns(deployment: &Deployment, record: &Record) -> bool {
 }
 
 /// The answer of each member, in their order. An error completes a sentence that begins with the member's address.
-fn ask_all(ctl: &Ctl, deployment: &Deployment) -> Vec<Result<Answer>> {
+fn ask_all<'a>(ctl: &Ctl, members: impl Iterator<Item = &'a Member>) -> Vec<Result<Answer>> {
     let sentinel_login = ctl.sentinel_login.as_ref().unwrap_or(&ctl.login);
-    let logins = deployment.nodes.iter().map(|_| &ctl.login).chain(std::iter::repeat(sentinel_login));
-    let members: Vec<(&Member, &Login)> = deployment.members().zip(logins).collect();
+    let login_on = |member: &Member| if member.is_sentinel() { sentinel_login } else { &ctl.login };
+    let members: Vec<(&Member, &Login)> = members.map(|member| (member, login_on(member))).collect();
     let (tls, timeout) = (ctl.tls.as_ref(), ctl.timeout);
     let ask_some = |some: &[(&Member, &Login)]| -> Vec<Result<Answer>> {
         std::thread::scope(|scope| {
@@ -131,7 +161,7 @@ fn ask(member: &Member, login: &Login, tls: Option<&Certificates>, timeout: Dura
     }
     let link = Link::open_if_allowed(&member.address, &[login], tls, timeout).map_err(|why| missing(&why))?;
     let asked_ms = unix_ms();
-    let command = if member.info.get("sentinel_masters").is_empty() { "HISTORY" } else { "SENTINEL HISTORY" };
+    let command = if member.is_sentinel() { "SENTINEL HISTORY" } else { "HISTORY" };
     let reply = link.try_call(command).map_err(|why| missing(&why))?;
     let answered_ms = unix_ms();
     if is_error(&reply, "ERR unknown") {

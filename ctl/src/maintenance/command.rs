@@ -40,7 +40,7 @@ impl Template {
     /// The program and the arguments that restart this member.
     pub fn words_for(&self, member: &Member) -> Result<Vec<String>> {
         let port = member.address.port.to_string();
-        let (kind, unit) = if member.info.get("sentinel_masters").is_empty() {
+        let (kind, unit) = if !member.is_sentinel() {
             // The shipped unit `redoubt-node@NAME` reads `node-NAME.conf`.
             let file = std::path::Path::new(member.info.get("config_file")).file_stem();
             let name = file.and_then(|stem| stem.to_str()?.strip_prefix("node-"));
@@ -80,7 +80,9 @@ pub fn run(ctl: &Ctl, words: &[String]) -> Result {
     let line = shown(words);
     // A terminal is passed on for passwords. Other input may be the rest of a script, which ssh would swallow.
     let input = if std::io::stdin().is_terminal() { Stdio::inherit() } else { Stdio::null() };
-    let started = Command::new(&words[0]).args(&words[1..]).stdin(input).stdout(std::io::stderr()).spawn();
+    let lease = ctl.lease.as_ref().map(|lease| (redoubt_admin::lease::VARIABLE, &lease.name));
+    let started =
+        Command::new(&words[0]).args(&words[1..]).envs(lease).stdin(input).stdout(std::io::stderr()).spawn();
     let mut child = started.map_err(|error| format!("Cannot run `{line}`: {error}."))?;
     let start = std::time::Instant::now();
     let ended = ctl.wait(|| {

@@ -76,6 +76,10 @@ pub fn drain(ctl: &Ctl, args: &Arguments) -> Result {
             .unwrap_or_else(|error| Some(error.to_string()));
         Ok(obstacle.clone())
     });
+    if obstacle.is_none() {
+        let now = ctl.survey()?;
+        obstacle = can_stop::obstacle_of_drains(&now, &now.named(host)?);
+    }
     ctl.out.record("can_stop", obstacle.is_none());
     obstacle
         .map_or(Ok(()), |why| Err(Error::no(format_args!("{host} must not stop yet. {}", printable(&why)))))

@@ -30,7 +30,15 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
             (only(&deployment, Some(to), "node", "--to", fits)?, Choice::Named)
         }
         (from, None) => {
-            let best = handover::successor(&deployment, master(from)?, &[], &[]);
+            let master = master(from)?;
+            // A host without a port is a valid ADDRESS, but may well have been meant as the successor. It is one if it can be.
+            let meant = args.target.address.as_deref().filter(|address| !address.contains(':'));
+            let meant = meant.and_then(|host| deployment.nodes_named(host).ok()).unwrap_or_default();
+            let is_elsewhere =
+                |node: &&Node| meant.iter().all(|other| other.member.address != node.member.address);
+            let others: Vec<&Node> = deployment.nodes.iter().filter(is_elsewhere).collect();
+            let best = handover::successor(&deployment, master, &others, &[])
+                .or_else(|_| handover::successor(&deployment, master, &[], &[]));
             (best.map_err(Error::no)?, Choice::Free)
         }
     };

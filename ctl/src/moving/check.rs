@@ -108,7 +108,8 @@ pub fn check(
 ) -> Outcome {
     let shards = layout::look(&job.to)?;
     let highest_db = snapshots.iter().filter_map(|snapshot| snapshot.databases.last()).max();
-    let has_databases = highest_db.map_or(Ok(()), |db| demand_database(target, *db));
+    // Every server has database 0, and a user may lack the right to SELECT.
+    let has_databases = highest_db.filter(|db| **db > 0).map_or(Ok(()), |db| demand_database(target, *db));
     let mut outcomes = vec![has_databases.and_then(|()| demand_room_for_names(job, target, snapshots))];
     outcomes.extend(target_nodes(job)?.iter().map(|link| demand_commands(link, snapshots)));
     for shard in &shards {

@@ -99,6 +99,12 @@ struct Set {
     gaps: Gaps,
 }
 
+impl Arguments {
+    pub fn changes(&self) -> bool {
+        matches!(self.action, Action::Set(_))
+    }
+}
+
 pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     let deployment = ctl.survey()?;
     let pattern = match &args.action {

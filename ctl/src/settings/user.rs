@@ -99,6 +99,12 @@ pub fn shield_rules(words: &mut [OsString]) {
     }
 }
 
+impl Arguments {
+    pub fn changes(&self) -> bool {
+        !matches!(self.action, Action::List | Action::Diff)
+    }
+}
+
 pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     let deployment = &ctl.survey()?;
     match &args.action {

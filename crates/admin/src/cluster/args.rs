@@ -114,6 +114,13 @@ impl Verb {
         Verb::AddNode(AddNode { new, entry, replica: master.is_some(), master })
     }
 
+    /// `fix`.
+    pub fn fix(entry: &Address) -> Verb {
+        let check = Check { entry: Entry::at(entry), search_owners: false };
+        let keys = Keys { pipeline: PIPELINE, replace: false };
+        Verb::Fix(Fix { check, with_unreachable: false, undo: false, merge_strays: false, keys })
+    }
+
     /// `del-node`.
     pub fn del_node(entry: &Address, id: &str) -> Verb {
         Verb::DelNode(DelNode { entry: entry.clone(), id: id.into() })
@@ -133,7 +140,7 @@ impl Verb {
 impl Rebalance {
     fn at(entry: &Address) -> Rebalance {
         Rebalance {
-            entry: Entry { node: Some(entry.to_string()), port: None },
+            entry: Entry::at(entry),
             weights: Vec::new(),
             use_empty: false,
             threshold: THRESHOLD_PERCENT,
@@ -154,6 +161,10 @@ pub struct Entry {
 }
 
 impl Entry {
+    fn at(node: &Address) -> Entry {
+        Entry { node: Some(node.to_string()), port: None }
+    }
+
     /// The node that the user has named, or else the first of the file's nodes that answers.
     pub(super) fn address(&self, admin: &Admin) -> Result<Address> {
         let known = &admin.entry.addresses;

@@ -40,6 +40,7 @@ use args::Cli;
 pub use args::{AFTER_HELP, Verb, flag_each_weight};
 
 use crate::access::Access;
+use crate::lease::Lease;
 use crate::options::{Options, exit_with};
 use crate::{Admin, OPEN_FILES, Result};
 
@@ -67,8 +68,31 @@ pub fn run_verb(
     admin.out.record("dry_run", options.dry_run);
     let result = load(options.config.as_deref())
         .and_then(|access| admin.enter(access.with_options(&options, None)?, options.askpass))
-        .and_then(|()| admin.cluster_verb(verb));
+        .and_then(|()| lease_for(&admin, &verb))
+        .and_then(|_lease| admin.cluster_verb(verb));
     admin.out.finish_like_redis_cli(result)
+}
+
+/// The cluster's lease, if the verb changes the cluster. A cluster that cannot be surveyed is left to the verb, which says why.
+fn lease_for(admin: &Admin, verb: &Verb) -> Result<Option<Lease>> {
+    let (name, entry) = match verb {
+        _ if admin.dry_run => return Ok(None),
+        Verb::Fix(args) => ("cluster fix", args.check.entry.address(admin)?),
+        Verb::AddNode(args) => ("cluster add-node", args.entry.clone()),
+        Verb::DelNode(args) => ("cluster del-node", args.entry.clone()),
+        Verb::Reshard(args) => ("cluster reshard", args.entry.address(admin)?),
+        Verb::Rebalance(args) => ("cluster rebalance", args.entry.address(admin)?),
+        Verb::Import(args) => ("cluster import", args.entry.address(admin)?),
+        Verb::Restore(args) => ("cluster restore", args.entry.clone()),
+        Verb::SetTimeout(args) => ("cluster set-timeout", args.entry.clone()),
+        Verb::Create(_)
+        | Verb::Check(_)
+        | Verb::Info(_)
+        | Verb::Call(_)
+        | Verb::Backup(_)
+        | Verb::Simulate(_) => return Ok(None),
+    };
+    admin.deployment_at(&entry).map_or(Ok(None), |deployment| admin.lease(&deployment, name))
 }
 
 impl Admin {

@@ -62,6 +62,8 @@ struct Replica<'a> {
     is_successor: bool,
     /// A pause or a setting keeps the replica from starting a failover.
     is_held: bool,
+    /// The virtual IP could not follow the master role to the replica.
+    lacks_agent: bool,
 }
 
 impl Deployment {
@@ -75,6 +77,7 @@ impl Deployment {
                 node,
                 is_linked: matches!(flaw, None | Some(Flaw::Differs | Flaw::NeverStands)),
                 differs,
+                lacks_agent: self.lacks_agent(node),
                 may_join_set: self.may_join_set(node),
                 is_successor: self.can_take_over(node) || differs && !self.has_set(node),
                 is_held: node.pause_left_secs().is_some() || flaw == Some(Flaw::NeverStands),
@@ -180,11 +183,16 @@ fn judge_shard(
     if remains(name) {
         return loss.stops.extend(lacks_replicas(master, linked.count().max(spare), eligible));
     }
-    let successor =
-        linked.clone().filter(|replica| replica.is_successor).min_by_key(|replica| replica.differs);
+    let successor = linked
+        .clone()
+        .filter(|replica| replica.is_successor)
+        .min_by_key(|replica| (replica.differs, !replica.lacks_agent));
     loss.stops.extend(match successor {
         Some(_) if linked.clone().all(|replica| replica.is_held) => {
             Some(format!("automatic failover from {name} is paused"))
+        }
+        Some(successor) if successor.lacks_agent => {
+            Some(format!("no agent on {} would take the virtual IP", successor.node.member.host))
         }
         Some(successor) => {
             lacks_replicas(successor.node, (left.count() - 1).max(spare), eligible.saturating_sub(1))

@@ -7,10 +7,12 @@
 //! Each member is believed about itself only. What it says of the others shows whether they can reach each other.
 
 pub mod findings;
+mod inspection;
 pub mod loss;
 pub mod maintenance;
 mod parallel;
 mod probe;
+pub mod recovery;
 pub mod replica;
 mod shards;
 pub mod survey;
@@ -19,6 +21,7 @@ mod testing;
 
 use std::collections::BTreeSet;
 
+pub use inspection::Inspection;
 use redoubt_cluster::id::NodeId;
 use redoubt_cluster::nodes_conf::NodeLine;
 use redoubt_wire::slot_set::SlotSet;
@@ -54,6 +57,8 @@ pub struct Deployment {
     pub shards: Vec<Shard>,
     /// The addresses that `sentinel vip` names.
     pub virtual_ips: Vec<VirtualIp>,
+    /// What only [`Admin::inspect`](crate::Admin::inspect) finds out.
+    pub inspection: Inspection,
 }
 
 /// The part of a survey that nodes and Sentinels have in common.
@@ -129,6 +134,8 @@ pub struct Sentinel {
     pub peers: Vec<Fields>,
     /// The reply of SENTINEL INSYNC; empty for a redis-sentinel.
     pub insync: Fields,
+    /// The IP address of each agent that keeps asking. `None` without a virtual IP, or if CLIENT LIST was refused.
+    pub agents: Option<Vec<String>>,
 }
 
 /// A master with its replicas.
@@ -296,6 +303,22 @@ impl Member {
     /// Whether the member is a program of Redoubt, and not of Redis or Valkey.
     pub fn is_redoubt(&self) -> bool {
         !self.info.get("redoubt_version").is_empty()
+    }
+
+    /// Whether the member answers as a Sentinel.
+    pub fn is_sentinel(&self) -> bool {
+        !self.info.get("sentinel_masters").is_empty()
+    }
+
+    /// The commit from which the member's program was built, if it is Redoubt and knows that.
+    pub fn commit(&self) -> Option<&str> {
+        Some(self.info.get("redis_git_sha1"))
+            .filter(|commit| self.is_redoubt() && commit.bytes().any(|digit| digit != b'0'))
+    }
+
+    /// The member's version with its commit, such as `Redoubt 0.3.0 (76d70cf5)`.
+    pub fn build(&self) -> String {
+        self.version() + &self.commit().map(|commit| format!(" ({commit})")).unwrap_or_default()
     }
 
     /// The member's program and version, such as `Redoubt 0.1.0`; empty if it does not answer.

@@ -6,7 +6,7 @@ use redoubt_cluster::id::NodeId;
 use redoubt_net::tls::Certificates;
 use redoubt_wire::resp::value::Value;
 
-use super::{Absence, ClusterView, Member, Node, Sentinel, address_of};
+use super::{Absence, ClusterView, Member, Node, Sentinel, address_of, field};
 use crate::info::Info;
 use crate::link::{Address, Batch, Fields, Link, Login, fields, is_error, text, users};
 use crate::nodes::{View, look};
@@ -18,6 +18,9 @@ const HELLO_CHANNEL: &str = "__sentinel__:hello";
 pub(super) const HELLO_WAIT: Duration = Duration::from_millis(2100);
 /// The interval at which a Sentinel that knows no other is asked again.
 const PEERS_PAUSE: Duration = Duration::from_millis(250);
+
+/// An agent counts as gone when it has not asked for this long.
+const AGENT_SILENCE_SECS: u64 = 5;
 
 /// The logins, certificates and timeout with which a survey's threads connect.
 #[derive(Clone)]
@@ -133,9 +136,11 @@ impl Prober {
                     .map(fields)
                     .collect())
             };
+            let master = fields(&link.accept(replies[0].clone())?);
             Ok(Sentinel {
                 member,
-                master: fields(&link.accept(replies[0].clone())?),
+                agents: master.contains_key("vip").then(|| agents(&link)).flatten(),
+                master,
                 replicas: list(1)?,
                 peers: list(2)?,
                 insync: fields(&replies[3]),
@@ -170,7 +175,15 @@ pub(super) fn absent_node(address: &Address, id: Option<NodeId>, why: Error) -> 
 pub(super) fn absent_sentinel(address: &Address, why: Error) -> Sentinel {
     let (master, insync) = (Fields::new(), Fields::new());
     let member = absent(address, why);
-    Sentinel { member, id: String::new(), master, replicas: Vec::new(), peers: Vec::new(), insync }
+    Sentinel {
+        member,
+        id: String::new(),
+        master,
+        replicas: Vec::new(),
+        peers: Vec::new(),
+        insync,
+        agents: None,
+    }
 }
 
 fn absent(address: &Address, why: Error) -> Member {
@@ -220,6 +233,19 @@ fn cluster_view(link: &Link, id: NodeId, info: &Info) -> Result<(ClusterView, Vi
         me,
     };
     Ok((own, view))
+}
+
+/// The IP addresses of a Sentinel's clients that are agents. Each asks it twice a second: with VOUCH beside a master, and
+/// with MASTER beside a replica. Other clients that ask with MASTER are rare, or soon idle.
+fn agents(link: &Link) -> Option<Vec<String>> {
+    let clients = link.clients().ok()?;
+    let is_agent = |client: &&Fields| {
+        let command = field(client, "cmd");
+        ["sentinel|vouch", "sentinel|master", "sentinel|get-master-addr-by-name"].contains(&command)
+            && field(client, "idle").parse().is_ok_and(|secs: u64| secs <= AGENT_SILENCE_SECS)
+    };
+    let ip = |client: &Fields| Some(field(client, "addr").parse::<Address>().ok()?.host);
+    Some(clients.iter().filter(is_agent).filter_map(ip).collect())
 }
 
 fn choose_master(link: &Link, wanted: Option<&str>) -> Result<String> {

@@ -89,6 +89,13 @@ impl Deployment {
         self.replicas_of(node.shard).any(|other| other.member.is_at(host, port))
     }
 
+    /// Whether a replica that is meant to be a successor follows another replica, where no Sentinel finds it.
+    pub(super) fn is_overlooked(&self, node: &Node) -> bool {
+        let is_meant =
+            node.member.info.get("slave_priority") != "0" && node.member.info.get("replica_announced") != "0";
+        !self.sentinels.is_empty() && is_meant && self.is_chained(node)
+    }
+
     /// Whether the master misses a replica's acknowledgements. A link that drops packets counts as up for a minute.
     fn lags(&self, node: &Node) -> bool {
         let master = &self.master_of(node.shard).member.info;
@@ -121,7 +128,8 @@ impl Deployment {
 
     /// Whether a failover could promote this replica now, with all of its master's data but the latest writes.
     pub fn can_take_over(&self, node: &Node) -> bool {
-        self.flaw_of(node).is_none() && (!self.has_set(node) || self.is_in_set(node))
+        let is_well = node.member.info.get("sickness").is_empty();
+        is_well && self.flaw_of(node).is_none() && (!self.has_set(node) || self.is_in_set(node))
     }
 }
 
@@ -145,5 +153,6 @@ mod tests {
         deployment.nodes[2].member.info.0 += "\nmaster_host:a\nmaster_port:7001";
         let loss = deployment.losses().of_host("a");
         assert_eq!((loss.stops.len(), loss.loses.len()), (1, 0));
+        assert!(deployment.findings().iter().any(|finding| finding.name == "replica-chained"));
     }
 }

@@ -101,6 +101,6 @@ fn group(nodes: BTreeMap<NodeId, Node>, view: &View) -> Deployment {
         }
     }
     let nodes = nodes.into_iter().map(|(id, node)| Node { shard: shard_of[&masters[&id]], ..node }).collect();
-    let (name, sentinels, virtual_ips) = Default::default();
-    Deployment { mode: Mode::Cluster, name, nodes, sentinels, shards, virtual_ips }
+    let (name, sentinels, virtual_ips, inspection) = Default::default();
+    Deployment { mode: Mode::Cluster, name, nodes, sentinels, shards, virtual_ips, inspection }
 }

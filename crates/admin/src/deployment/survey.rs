@@ -92,7 +92,7 @@ fn enter(prober: &Prober, entry: &Entry) -> Result<(Address, Introduction)> {
     stray.ok_or_else(|| Error::all(entry.addresses.iter().take(10).map(error)))
 }
 
-fn is_stray(introduction: &Introduction) -> bool {
+pub(super) fn is_stray(introduction: &Introduction) -> bool {
     let Introduction::Cluster(_, view) = introduction else { return false };
     view.len() == 1 && view.values().all(|me| me.ranges.is_empty())
 }
@@ -241,6 +241,7 @@ impl Search {
             nodes: without_aliases(nodes, |node| &node.member, rank),
             sentinels: without_aliases(sentinels, |one| &one.member, |address| peers.contains(address)),
             shards: Vec::new(),
+            inspection: Default::default(),
             virtual_ips: self
                 .virtual_ips
                 .into_iter()

@@ -17,6 +17,7 @@ pub fn under_sentinels(nodes: &str, sentinels: &str) -> Deployment {
         replicas: Vec::new(),
         peers: vec![Fields::new(); sentinels.len() - 1],
         insync: Fields::new(),
+        agents: None,
     };
     Deployment {
         mode: Mode::Sentinel,
@@ -36,8 +37,8 @@ pub fn cluster(words: &[&str]) -> Deployment {
             nodes.push(Node { member, shard, id: None, config: Some(Fields::new()), cluster: None });
         }
     }
-    let (name, sentinels, virtual_ips) = Default::default();
-    Deployment { mode: Mode::Cluster, name, nodes, sentinels, shards, virtual_ips }
+    let (name, sentinels, virtual_ips, inspection) = Default::default();
+    Deployment { mode: Mode::Cluster, name, nodes, sentinels, shards, virtual_ips, inspection }
 }
 
 /// Gives each shard of a cluster an in-sync set of all its nodes, with seats on the nodes at these indices.

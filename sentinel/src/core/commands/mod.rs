@@ -7,6 +7,7 @@ mod failure;
 mod figures;
 mod global;
 mod insync;
+mod prune;
 mod show;
 mod specs;
 mod trust;
@@ -85,6 +86,7 @@ const SUBCOMMANDS: &[Subcommand] = rows! {
     PENDING_SCRIPTS "" Core::pending_scripts;
     PRIMARIES "" Core::all_masters;
     PRIMARY "<primary-name>" Core::master;
+    PRUNE "<master-name>" Core::prune;
     REMOVE "<master-name>" Core::remove;
     REPLICAS "<master-name>" Core::replicas;
     RESET "<pattern>" Core::reset;

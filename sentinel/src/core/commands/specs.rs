@@ -54,6 +54,7 @@ pub static SENTINEL: CommandSpec = command(
     &PENDING_SCRIPTS,
     &PRIMARIES,
     &PRIMARY,
+    &PRUNE,
     &REMOVE,
     &REPLICAS,
     &RESET,
@@ -188,6 +189,10 @@ pub(super) static PRIMARIES: CommandSpec =
 /// Valkey's name for MASTER.
 pub(super) static PRIMARY: CommandSpec =
     sub("primary", 3, "8.0.0", "O(1)", "Shows state and settings of a primary.").args(&[PRIMARY_NAME]);
+
+pub(super) static PRUNE: CommandSpec =
+    sub("prune", 3, "7.2.0", "O(N) in the Sentinels", "Forgets a master's other Sentinels that are down.")
+        .args(&[MASTER]);
 
 pub(super) static REMOVE: CommandSpec =
     sub("remove", 3, "2.8.4", "O(N) in its nodes", "Ceases to watch a master.").args(&[MASTER]);

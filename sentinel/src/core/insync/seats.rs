@@ -80,7 +80,7 @@ impl Core {
                     format!("answers '{text}'. All have to be redoubt-sentinels that allow SENTINEL INSYNC")
                 }
                 _ => format!(
-                    "is out of reach. Start it, or send SENTINEL RESET {} to all others",
+                    "is out of reach. Start it. If it is gone for good, run `redoubtctl recover`, or send SENTINEL PRUNE {} to all others",
                     master.name()
                 ),
             };
@@ -88,9 +88,11 @@ impl Core {
         }
         if seats.len() < master.cfg.quorum as usize {
             return Err(format!(
-                "the quorum is {}, and only {} Sentinels have met. Start the others",
+                "the quorum is {}, and only {} Sentinels have met. Start the others. If they are gone for good: SENTINEL SET {} quorum {}",
                 master.cfg.quorum,
-                seats.len()
+                seats.len(),
+                master.name(),
+                seats.len() / 2 + 1
             ));
         }
         Ok(())

@@ -3,11 +3,9 @@
 use redoubt_wire::slot_set::SlotSet;
 
 use super::Gravity::{Degraded, Outage};
-use super::{Found, listed};
+use super::{Fix, Found, listed};
 use crate::deployment::{ClusterView, Deployment, Member};
 use crate::nodes::ranges_text;
-
-const FIX: &str = "Run `redoubtctl cluster fix HOST:PORT`.";
 
 pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
     let views: Vec<(&Member, &ClusterView)> =
@@ -16,11 +14,16 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
     let those = |holds: &dyn Fn(&ClusterView) -> bool| -> Vec<&Member> {
         views.iter().filter(|(_, view)| holds(view)).map(|(member, _)| *member).collect()
     };
+    let repair = |before: &str| Fix::of(before, deployment.cluster_verb("fix", &[]), ".");
     let uncovered = deployment.shards.iter().fold(SlotSet::full(), |rest, shard| rest.without(&shard.slots));
     if !uncovered.is_empty() {
         let text = format!("No master owns the slots {}.", ranges_text(&uncovered));
         let is_new = uncovered == SlotSet::full();
-        let fix = if is_new { "Make a cluster of the nodes with `redoubtctl cluster create`." } else { FIX };
+        let fix = if is_new {
+            "Make a cluster of the nodes with `redoubtctl cluster create`.".into()
+        } else {
+            repair("Run")
+        };
         found.add(Outage, "slots-uncovered", [], text, fix);
     }
     if let down @ [_, ..] = &those(&|view| !view.is_up)[..] {
@@ -29,7 +32,9 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
         found.add(Outage, "cluster-down", down.iter().copied(), text, fix);
     }
     for (member, view) in &views {
-        view.in_doubt.iter().for_each(|text| found.add(Outage, "migration-in-doubt", [*member], text, FIX));
+        view.in_doubt
+            .iter()
+            .for_each(|text| found.add(Outage, "migration-in-doubt", [*member], text, repair("Run")));
     }
     if let open @ [_, ..] = &those(&|view| !view.me.migrating.is_empty() || !view.me.importing.is_empty())[..]
     {
@@ -39,7 +44,7 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
             "slots-open",
             open.iter().copied(),
             text,
-            format!("Wait for a reshard that runs. Otherwise: {FIX}"),
+            repair("Wait for a reshard that runs. Otherwise run"),
         );
     }
     let firewall = "If this lasts, check that the nodes reach each other's bus ports.";

@@ -1,30 +1,76 @@
-//! Findings about what an operator has switched off for a while, and may have forgotten.
+//! Findings about what an operator has begun or switched off for a while, and may have forgotten.
 
-use super::Gravity::Risk;
-use super::{Found, listed};
+use super::Gravity::{Degraded, Risk};
+use super::{Act, Fix, Found, listed};
 use crate::deployment::maintenance::span;
 use crate::deployment::{Deployment, Member};
+use crate::marks;
 
 pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
     let (members, left): (Vec<&Member>, Vec<u64>) = deployment.paused().into_iter().unzip();
     if let Some(longest) = left.into_iter().max() {
         let text =
             format!("Automatic failover is paused for another {} on {}.", span(longest), listed(&members));
-        let fix = "Run `redoubtctl resume` when the work is done, or now if a master has to be replaced.";
+        let fix = Fix::of(
+            "Run",
+            Act::run(["resume"]),
+            " when the work is done, or now if a master has to be replaced.",
+        );
         found.add(Risk, "failover-paused", members, text, fix);
     }
     for host in deployment.hosts() {
         let drained = || deployment.nodes.iter().filter(|node| node.member.host == host && node.is_drained());
-        let mut fix = format!("Run `redoubtctl undrain {host}` when the work on it is done.");
+        let mut after = " when the work on it is done.".to_owned();
         let text = match drained().find(|node| deployment.serves(node)) {
             Some(master) => {
-                fix += &format!(" Until then, `redoubtctl drain {host}` moves that master away.");
+                after += &format!(" Until then, `redoubtctl drain {host}` moves that master away.");
                 format!("Host {host} is drained, but {} is a master.", master.member)
             }
             None if drained().next().is_none() => continue,
             None => format!("Host {host} is drained: its nodes take over only as a last resort."),
         };
-        found.add(Risk, "host-drained", drained().map(|node| &node.member), text, fix);
+        found.add(
+            Risk,
+            "host-drained",
+            drained().map(|node| &node.member),
+            text,
+            Fix::of("Run", Act::run(["undrain", host]), &after),
+        );
+    }
+    judge_inspection(deployment, found);
+}
+
+fn judge_inspection(deployment: &Deployment, found: &mut Found) {
+    let inspection = &deployment.inspection;
+    if let Some(source) = &inspection.unfinished.restore_from {
+        let text = format!("The restore of {source} has not ended, so keys may be missing.");
+        let after = format!(". To keep the data as they are, run `DEL {}`.", marks::RESTORE);
+        let fix = Fix::of("Wait for it if it runs. Otherwise run", Act::run(["restore", source]), &after);
+        found.add(Degraded, "restore-unfinished", [], text, fix);
+    }
+    if let Some(source) = &inspection.unfinished.move_from {
+        let text =
+            format!("The move from {source} has not ended: keys may be missing, and none expires by itself.");
+        let fix =
+            "Run that `redoubtctl move` again, with --cut-over to end it or with --abandon to give it up.";
+        found.add(Risk, "move-unfinished", [], text, fix);
+    }
+    if let Some(why) = &inspection.unread_marks {
+        let text = format!("Whether a restore or a move is unfinished was not checked. {why}");
+        found.add(
+            Risk,
+            "not-checked",
+            [],
+            text,
+            "Log in as a user who may run GET and HGET on `redoubtctl-*`.",
+        );
+    }
+    for address in &inspection.outsiders {
+        let text = format!(
+            "{address} is named as a member, but belongs to a second deployment, which may take writes too."
+        );
+        let fix = "If its host was given up, stop its services and move their files away. If it is new, run `redoubtctl add`.";
+        found.add(Degraded, "second-deployment", [], text, fix);
     }
 }
 

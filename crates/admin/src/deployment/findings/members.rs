@@ -2,9 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use redoubt_insync::Sickness;
+
 use super::Gravity::{Degraded, Outage, Risk};
-use super::{Found, listed};
-use crate::deployment::{Absence, Deployment, Member, Mode, Node};
+use super::{Act, Fix, Found, listed};
+use crate::deployment::maintenance::span;
+use crate::deployment::{Absence, Deployment, Member, Node};
+use crate::info::CLOCK_TOLERANCE_MS;
 use crate::terminal::joined;
 
 const DAY_SECS: i64 = 86_400;
@@ -16,35 +20,23 @@ const NEARLY_FULL: u64 = 90;
 pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
     for node in &deployment.nodes {
         let is_needed = deployment.serves(node);
-        let is_orphan = deployment.mode == Mode::Cluster
-            && !deployment.replicas_of(node.shard).any(|replica| replica.member.answers());
         match &node.member.absence {
-            Some(Absence::Down(why)) if is_needed && is_orphan => {
+            Some(Absence::Down(why)) if is_needed && deployment.needs_recovery(node.shard) => {
                 let text = format!("Master {} is down. {why}", node.member);
-                let fix = "No replica of it runs. Start a node of its shard, and see its log. If all are gone for good, see \
-                    \"A shard that is gone\" in docs/cluster-admin.md.";
+                let fix = Fix::start_or_recover(deployment.down());
                 found.add(Outage, "master-down", [&node.member], text, fix);
             }
             _ => judge_member(&node.member, if is_needed { "Master" } else { "Node" }, found),
         }
         judge_disk(node, is_needed, found);
+        judge_sickness(node, is_needed, found);
         judge_memory(node, is_needed, found);
     }
     for sentinel in &deployment.sentinels {
         judge_member(&sentinel.member, "Sentinel", found);
     }
-    let answering = || deployment.members().filter(|member| member.answers());
-    let versions: BTreeSet<String> = answering().map(Member::version).collect();
-    if versions.len() > 1 {
-        let text = format!("The members run different versions: {}.", joined(&versions, ", "));
-        found.add(
-            Risk,
-            "versions-differ",
-            answering(),
-            text,
-            "Finish the upgrade, with `redoubtctl restart`.",
-        );
-    }
+    judge_versions(deployment, found);
+    judge_clocks(deployment, found);
     let hide_settings = deployment.nodes.iter().filter(|node| node.config.is_none()).map(|node| &node.member);
     let hiding = hide_settings.filter(|member| member.users.is_some());
     let hiding = hiding.chain(deployment.members().filter(|member| member.users.is_none()));
@@ -56,6 +48,55 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
     }
 }
 
+fn judge_versions(deployment: &Deployment, found: &mut Found) {
+    let answering = || deployment.members().filter(|member| member.answers());
+    // Nodes and Sentinels are two programs, which need not be built from one commit.
+    let count_builds = |of_sentinels: bool| {
+        let members = answering().filter(|member| member.is_sentinel() == of_sentinels);
+        members.map(Member::build).collect::<BTreeSet<_>>().len()
+    };
+    let versions: BTreeSet<String> = answering().map(Member::version).collect();
+    if versions.len() > 1 || count_builds(false) > 1 || count_builds(true) > 1 {
+        let builds: BTreeSet<String> = answering().map(Member::build).collect();
+        let text = format!("The members run different versions: {}.", joined(&builds, ", "));
+        found.add(
+            Risk,
+            "versions-differ",
+            answering(),
+            text,
+            "Finish the upgrade, with `redoubtctl restart`.",
+        );
+    }
+}
+
+/// Expiry times are absolute, so a successor whose clock is ahead deletes keys early.
+fn judge_clocks(deployment: &Deployment, found: &mut Found) {
+    let members = deployment.nodes.iter().map(|node| &node.member);
+    let clocks = members.filter_map(|member| Some((member.clock_ahead_ms?, member)));
+    let (earliest, latest) = (clocks.clone().min_by_key(|clock| clock.0), clocks.max_by_key(|clock| clock.0));
+    if let Some(((early_ms, early), (late_ms, late))) = earliest.zip(latest)
+        && late_ms - early_ms > CLOCK_TOLERANCE_MS
+    {
+        let span = span(late_ms.abs_diff(early_ms) / 1000);
+        let text = format!(
+            "The clock of {late} is {span} ahead of that of {early}. As a master it deletes keys that much earlier."
+        );
+        let wrong = if late_ms.abs() >= early_ms.abs() { late } else { early };
+        let fix = format!("Set the clock of {} right, and keep all clocks so with NTP.", wrong.host);
+        found.add(Risk, "clocks-differ", [late, early], text, fix);
+    }
+}
+
+fn judge_sickness(node: &Node, is_master: bool, found: &mut Found) {
+    let member = &node.member;
+    let word = member.info.get("sickness");
+    if !word.is_empty() {
+        let text = format!("Node {member} cannot do its job: {}.", Sickness::parse(word));
+        let fix = format!("See its log, and check the disk and the load of {}.", member.host);
+        found.add(if is_master { Outage } else { Degraded }, "node-sick", [member], text, fix);
+    }
+}
+
 fn judge_member(member: &Member, kind: &str, found: &mut Found) {
     let (info, is_master) = (&member.info, kind == "Master");
     match &member.absence {
@@ -63,9 +104,9 @@ fn judge_member(member: &Member, kind: &str, found: &mut Found) {
             let (gravity, name) = if is_master { (Outage, "master-down") } else { (Degraded, "member-down") };
             let first = if is_master { "Start it unless a failover follows" } else { "Start it" };
             let when = if is_master { " once a replica has taken over" } else { "" };
-            let fix = format!(
-                "{first}, and see its log. If it is gone for good, run `redoubtctl remove {member}`{when}."
-            );
+            let remove = Act::run(["remove", &member.to_string()]);
+            let fix = format!("{first}, and see its log. If it is gone for good, run {remove}{when}.");
+            let fix = Fix::new(fix, [Act::start([member]), if is_master { Act::Wait } else { remove }]);
             found.add(gravity, name, [member], format!("{kind} {member} is down. {why}"), fix);
         }
         Some(Absence::Refused(why)) => {
@@ -84,7 +125,13 @@ fn judge_member(member: &Member, kind: &str, found: &mut Found) {
     }
     if info.get("loading") == "1" {
         let text = format!("{kind} {member} is loading its data.");
-        found.add(if is_master { Outage } else { Degraded }, "loading", [member], text, "Wait for it.");
+        found.add(
+            if is_master { Outage } else { Degraded },
+            "loading",
+            [member],
+            text,
+            Fix::wait("Wait for it."),
+        );
     }
     if let (Some(clients), Some(most)) = (info.number("connected_clients"), info.number("maxclients"))
         && clients * 100 >= most * NEARLY_FULL
@@ -157,8 +204,8 @@ fn judge_disk(node: &Node, is_master: bool, found: &mut Found) {
     }
     if let file @ [_, ..] = info.get("aside_file").as_bytes() {
         let text = format!("Node {member} gave up data, and set them aside as {}.", file.escape_ascii());
-        let fix =
-            "If they are needed, load them with `redoubtctl restore`. Then delete them, or move them away.";
+        let fix = "`redoubtctl restore FILE --merge` adds those of its keys that are missing, also ones that were deleted on purpose. \
+ Then delete the file, or move it away.";
         found.add(Risk, "data-set-aside", [member], text, fix);
     }
 }
@@ -190,5 +237,49 @@ fn judge_memory(node: &Node, is_master: bool, found: &mut Found) {
         let text =
             format!("Master {member} uses {}% of its `maxmemory`, and evicts nothing.", used * 100 / limit);
         found.add(Risk, "memory-near-limit", [member], text, fix);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::deployment::testing::under_sentinels;
+
+    fn gravity_of(deployment: &Deployment, name: &str) -> Option<super::super::Gravity> {
+        deployment.findings().into_iter().find(|finding| finding.name == name).map(|finding| finding.gravity)
+    }
+
+    #[test]
+    fn clocks_are_compared_with_each_other_and_not_with_this_machine() {
+        for (ahead_ms, expected) in [([0, 86_400_000], Some(Risk)), ([86_400_000, 86_401_000], None)] {
+            let mut deployment = under_sentinels("ab", "abc");
+            deployment
+                .nodes
+                .iter_mut()
+                .zip(ahead_ms)
+                .for_each(|(node, ms)| node.member.clock_ahead_ms = Some(ms));
+            assert_eq!(gravity_of(&deployment, "clocks-differ"), expected);
+        }
+    }
+
+    #[test]
+    fn a_sick_master_is_an_outage_and_a_sick_replica_is_no_successor() {
+        for (at, gravity) in [(0, Outage), (1, Degraded)] {
+            let mut deployment = under_sentinels("ab", "abc");
+            deployment.nodes[at].member.info.0 += "\nsickness:disk-hangs";
+            assert_eq!(gravity_of(&deployment, "node-sick"), Some(gravity));
+            assert_eq!(deployment.can_take_over(&deployment.nodes[1]), at == 0);
+        }
+    }
+
+    #[test]
+    fn two_builds_of_one_version_are_an_unfinished_upgrade() {
+        let mut deployment = crate::deployment::testing::cluster(&["ab"]);
+        for (commits, expected) in [(["1a", "1a"], None), (["1a", "00000000"], Some(Risk))] {
+            for (node, commit) in deployment.nodes.iter_mut().zip(commits) {
+                node.member.info.0 = format!("redoubt_version:0.3.0\nredis_git_sha1:{commit}");
+            }
+            assert_eq!(gravity_of(&deployment, "versions-differ"), expected);
+        }
     }
 }

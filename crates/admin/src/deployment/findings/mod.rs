@@ -1,16 +1,24 @@
 //! The findings: a deployment's present troubles, and the risks of its next failure. No I/O.
 //!
 //! Each file has the rules for one subject. The names of findings are stable, because scripts and alerts match them, and
-//! `docs/status.md` lists them all.
+//! the manual lists them all.
 
+mod agents;
+mod causes;
 mod cluster;
+mod fix;
 mod maintenance;
 mod members;
+mod places;
 mod replication;
 mod sentinels;
 mod set;
 pub mod settings;
 
+use std::collections::{BTreeMap, BTreeSet};
+
+pub use causes::{Cause, by_cause};
+pub use fix::{Act, Fix};
 use serde::Serialize;
 
 use super::{Deployment, Member};
@@ -39,8 +47,12 @@ pub struct Finding {
     pub members: Vec<String>,
     /// What is wrong, as a sentence.
     pub text: String,
-    /// What to do about it, as a sentence.
-    pub fix: String,
+    /// What to do about it.
+    #[serde(flatten)]
+    pub fix: Fix,
+    /// The shard that it concerns, if it concerns just one.
+    #[serde(skip)]
+    shard: Option<usize>,
 }
 
 impl Deployment {
@@ -54,7 +66,16 @@ impl Deployment {
         cluster::judge(self, &mut found);
         settings::judge(self, &mut found);
         maintenance::judge(self, &mut found);
-        judge_hosts(self, &mut found);
+        agents::judge(self, &mut found);
+        places::judge(self, &mut found);
+        let shards: BTreeMap<String, usize> =
+            self.nodes.iter().map(|node| (node.member.to_string(), node.shard)).collect();
+        // A cluster that is down is so for all shards, whichever nodes say it.
+        for finding in found.0.iter_mut().filter(|finding| finding.name != "cluster-down") {
+            let concerned: BTreeSet<_> =
+                finding.members.iter().filter_map(|member| shards.get(member)).collect();
+            finding.shard = concerned.first().filter(|_| concerned.len() == 1).map(|shard| **shard);
+        }
         found.0.sort_by_key(|finding| finding.gravity);
         found.0
     }
@@ -82,10 +103,10 @@ impl Found {
         name: &'static str,
         members: impl IntoIterator<Item = &'a Member>,
         text: impl Into<String>,
-        fix: impl Into<String>,
+        fix: impl Into<Fix>,
     ) {
         let members = members.into_iter().map(ToString::to_string).collect();
-        self.0.push(Finding { name, gravity, members, text: text.into(), fix: fix.into() });
+        self.0.push(Finding { name, gravity, members, text: text.into(), fix: fix.into(), shard: None });
     }
 }
 
@@ -96,37 +117,15 @@ fn listed(members: &[&Member]) -> String {
     if members.len() > NAMED { format!("{names} and {} more", members.len() - NAMED) } else { names }
 }
 
-fn judge_hosts(deployment: &Deployment, found: &mut Found) {
-    // Where service has stopped already, every host would get the same finding.
-    let losses = deployment.losses();
-    if !losses.of(|_| false).is_harmless() {
-        return;
+impl Deployment {
+    /// A verb of `redoubtctl cluster`, at a node that answers.
+    fn cluster_verb(&self, verb: &str, flags: &[&str]) -> Act {
+        let entry = self.nodes.iter().find(|node| node.member.answers()).map(|node| node.member.to_string());
+        Act::run(["cluster", verb].into_iter().chain(entry.as_deref()).chain(flags.iter().copied()))
     }
-    let lacks_sets = deployment.needs_sets_to_fail_over()
-        && !deployment.masters().any(|master| deployment.has_set(master));
-    for host in deployment.hosts() {
-        let loss = losses.of_host(host);
-        if loss.is_harmless() {
-            continue;
-        }
-        let name = if loss.loses.is_empty() { "host-stops-service" } else { "host-costs-data" };
-        let fix = match (found.0.iter().any(|other| other.gravity < Gravity::Risk), deployment.mode) {
-            (true, _) => "Fix the findings above first: a member that is out of order may be the cause.",
-            (false, _) if !deployment.paused().is_empty() => "End the pause first, with `redoubtctl resume`.",
-            (false, _) if lacks_sets => {
-                "Fewer than three shards fail over only with in-sync sets, on three hosts. Run `redoubtctl config set \
-                 target-sync-replicas 1`, or add shards with `redoubtctl add --shard`."
-            }
-            (false, super::Mode::Cluster) => {
-                "Run `redoubtctl cluster rebalance HOST:PORT --spread`. With fewer than three hosts, or a master \
-                 without a replica, first add nodes with `redoubtctl add`."
-            }
-            (false, _) => {
-                "Run Sentinels on three hosts and replicas on other hosts than their master: `redoubtctl add`, then \
-                 `redoubtctl remove`."
-            }
-        };
-        let members = deployment.members().filter(|member| member.host == host);
-        found.add(Gravity::Risk, name, members, format!("The loss of host {host} would {loss}."), fix);
+
+    /// The members that are down.
+    pub fn down(&self) -> impl Iterator<Item = &Member> {
+        self.members().filter(|member| matches!(member.absence, Some(super::Absence::Down(_))))
     }
 }

@@ -2,8 +2,8 @@
 
 use sha2::{Digest, Sha256};
 
-use super::Found;
 use super::Gravity::{Degraded, Outage, Risk};
+use super::{Act, Fix, Found};
 use crate::deployment::replica::Flaw;
 use crate::deployment::{Deployment, Mode, Node, field};
 
@@ -25,38 +25,34 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
 fn judge_master(master: &Node, found: &mut Found) {
     let (member, info) = (&master.member, &master.member.info);
     let wanted = master.number("min-replicas-to-write");
-    let (why, fix) = if !master.acts_as_master() {
+    let lower = "Start its replicas, or lower that directive.";
+    let (why, fix): (String, Fix) = if !master.acts_as_master() {
         (
             "it says that it is a replica".into(),
-            "If no failover is running, see its log and `redoubtctl history`.",
+            Fix::wait("If no failover is running, see its log and `redoubtctl history`."),
         )
     } else if info.get("master_rejoin_guard") == "waiting" {
         (
             "it was restarted, and a replica may hold more".into(),
-            "Start its replicas and Sentinels; see its log.",
+            "Start its replicas and Sentinels; see its log.".into(),
         )
     } else if matches!(info.get("paused_actions"), "write" | "all") {
-        ("its clients are paused".into(), "If no failover is running, run CLIENT UNPAUSE on it.")
-    } else if matches!(info.get("insync_state"), "waiting" | "stalled") && master.cluster.is_some() {
         (
-            "it has no word from its in-sync set or from most of its seats".into(),
-            "Start the nodes that are down. If all run, see the findings on the set, and CLUSTER INSYNC.",
+            "its clients are paused".into(),
+            Fix::of("If no failover is running, run", Act::send(member, "CLIENT UNPAUSE"), "."),
         )
     } else if matches!(info.get("insync_state"), "waiting" | "stalled") {
-        (
-            "it has no word from its in-sync set or from most Sentinels".into(),
-            "Start the members that are down. If all run, see the findings on the set, and SENTINEL INSYNC.",
-        )
+        let (voters, command) =
+            if master.cluster.is_some() { ("of its voters", "CLUSTER") } else { ("Sentinels", "SENTINEL") };
+        let fix =
+            format!("Start the members that are down. If all run and this lasts, see {command} INSYNC.");
+        (format!("it has no word from its in-sync set or from most {voters}"), Fix::wait(&fix))
     } else if info.number("insync_replicas").is_some_and(|count| count < master.number("min-sync-replicas")) {
-        (
-            "its in-sync set is smaller than `min-sync-replicas`".into(),
-            "Start its replicas, or lower that directive.",
-        )
+        ("its in-sync set is smaller than `min-sync-replicas`".into(), lower.into())
     } else if let Some(good) = info.number("min_slaves_good_slaves").filter(|good| *good < wanted) {
-        let why = format!("it has {good} good replicas, and `min-replicas-to-write {wanted}`");
-        (why, "Start its replicas, or lower that directive.")
+        (format!("it has {good} good replicas, and `min-replicas-to-write {wanted}`"), lower.into())
     } else {
-        (String::new(), "")
+        (String::new(), "".into())
     };
     if !why.is_empty() {
         found.add(Outage, "master-refuses", [member], format!("Master {member} refuses writes: {why}."), fix);
@@ -68,7 +64,10 @@ fn judge_master(master: &Node, found: &mut Found) {
             "failover-runs",
             [member],
             text,
-            "Wait for its end, or run FAILOVER ABORT on it.",
+            Fix::new(
+                "Wait for its end, or run FAILOVER ABORT on it.",
+                [Act::Wait, Act::send(member, "FAILOVER ABORT")],
+            ),
         );
     }
 }
@@ -77,7 +76,16 @@ fn judge_replica(deployment: &Deployment, replica: &Node, found: &mut Found) {
     let (member, info) = (&replica.member, &replica.member.info);
     let master = &deployment.master_of(replica.shard).member;
     let is_cluster = deployment.mode == Mode::Cluster;
-    let follow = format!("run `REPLICAOF {} {}` on it", master.address.host, master.address.port);
+    let follow = Act::send(member, &format!("REPLICAOF {} {}", master.address.host, master.address.port));
+    if replica.acts_as_master() && is_cluster {
+        let text = format!(
+            "Node {member} was replaced as master by {master}, and has not heard of it. It acknowledges no write."
+        );
+        let fix = Fix::wait(
+            "Let it reach the bus ports of the other nodes again. It then follows its successor by itself.",
+        );
+        return found.add(Degraded, "master-replaced", [member], text, fix);
+    }
     if replica.acts_as_master() {
         let text =
             format!("Node {member} acts as a second master beside {master}, and its writes will be lost.");
@@ -86,7 +94,7 @@ fn judge_replica(deployment: &Deployment, replica: &Node, found: &mut Found) {
             "second-master",
             [member],
             text,
-            format!("If its data may go, {follow}."),
+            Fix::of("If its data may go, run", follow, "."),
         );
     }
     let Some(flaw) = deployment.flaw_of(replica) else { return };
@@ -101,9 +109,9 @@ fn judge_replica(deployment: &Deployment, replica: &Node, found: &mut Found) {
                 info.get("master_port")
             );
             let fix = if is_cluster {
-                "Wait for the failover to settle.".into()
+                Fix::wait("Wait for the failover to settle.")
             } else {
-                format!("If its data may go, {follow}.")
+                Fix::of("If its data may go, run", follow, ".")
             };
             (Degraded, "replica-detached", fix)
         }
@@ -113,9 +121,11 @@ fn judge_replica(deployment: &Deployment, replica: &Node, found: &mut Found) {
             (Degraded, "replica-detached", "Its log says why. Check `masterauth`, TLS and firewalls.".into())
         }
         Flaw::Lags => (Degraded, "replica-lags", "Check its load, and the network to its master.".into()),
-        Flaw::Copying => {
-            (Degraded, "replica-copies", "Wait. If it begins again and again, see its master's log.".into())
-        }
+        Flaw::Copying => (
+            Degraded,
+            "replica-copies",
+            Fix::wait("Wait. If it begins again and again, see its master's log."),
+        ),
         Flaw::HoldsBack => {
             (Degraded, "replica-holds-back", "It may hold the last copy: see docs/last-copy.md.".into())
         }
@@ -123,6 +133,16 @@ fn judge_replica(deployment: &Deployment, replica: &Node, found: &mut Found) {
             let fix =
                 "Remove the cause that its log names. Then stop it, move its data files away, and start it.";
             (Risk, "replica-differs", fix.into())
+        }
+        Flaw::NeverStands if deployment.is_overlooked(replica) => {
+            what = format!(
+                "follows another replica, so the Sentinels do not know it and it never takes over from {master}"
+            );
+            (
+                Risk,
+                "replica-chained",
+                Fix::of("Run", follow, ". If it is meant to be so, give it `replica-priority 0`."),
+            )
         }
         // Operators keep replicas that are never candidates on purpose. The findings about hosts tell if no other
         // replica could take over.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Gravity::{Degraded, Outage, Risk};
-use super::{Found, listed};
+use super::{Fix, Found, listed};
 use crate::deployment::{Deployment, Member, Mode, Node, Sentinel, describes, field, has_flag};
 use crate::link::Fields;
 use crate::terminal::joined;
@@ -19,7 +19,7 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
             "Start three Sentinels. If they run, name one of them as ADDRESS to see what keeps them away.";
         found.add(Degraded, "no-sentinel", [master], text, fix);
     }
-    let Some(best) = deployment.best_sentinel() else { return };
+
     let answering: Vec<_> =
         deployment.sentinels.iter().filter(|sentinel| sentinel.member.answers()).collect();
     let members = || answering.iter().map(|sentinel| &sentinel.member);
@@ -27,12 +27,10 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
         judge_state(sentinel, &deployment.master_of(0).member, found);
         judge_reach(deployment, sentinel, found);
     }
-    let needed = best.number("quorum").max(deployment.sentinels.len() as u64 / 2 + 1);
-    if (answering.len() as u64) < needed {
+    if let Some(needed) = deployment.missing_quorum() {
         let text =
             format!("No failover is possible: it needs {needed} Sentinels, and {} answer.", answering.len());
-        let fix = "Start the Sentinels that are down, add some, or run `redoubtctl remove` for those that are gone.";
-        found.add(Degraded, "no-quorum", members(), text, fix);
+        found.add(Degraded, "no-quorum", members(), text, Fix::start_or_recover(deployment.down()));
     }
     for name in SHARED {
         let values: BTreeSet<_> = answering.iter().map(|sentinel| field(&sentinel.master, name)).collect();
@@ -53,27 +51,31 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
 
 fn judge_state(sentinel: &Sentinel, master: &Member, found: &mut Found) {
     let (member, info) = (&sentinel.member, &sentinel.member.info);
-    let mut add = |name, what: &str, fix: &str| {
+    let mut add = |name, what: &str, fix: Fix| {
         found.add(Degraded, name, [member], format!("Sentinel {member} {what}."), fix)
     };
     if has_flag(&sentinel.master, "failover_in_progress") {
-        add("failover-runs", "leads a failover", "Wait for its end.");
+        add("failover-runs", "leads a failover", Fix::wait("Wait for its end."));
     } else if !sentinel.names(master) {
         let what = format!("names another master than {master}");
-        add("sentinels-disagree", &what, "If this lasts, check that the two reach each other and the nodes.");
+        add(
+            "sentinels-disagree",
+            &what,
+            Fix::wait("If this lasts, check that the two reach each other and the nodes."),
+        );
     }
     if info.get("sentinel_tilt") == "1" {
         add(
             "sentinel-tilt",
             "is in TILT mode, and does not act",
-            "Wait 30 seconds. Its host stalled, or its clock jumped.",
+            Fix::wait("Wait 30 seconds. Its host stalled, or its clock jumped."),
         );
     }
     if !matches!(info.get("sentinel_state_save_status"), "" | "ok") {
         add(
             "disk-fails",
             "cannot write its file, and so does not vote",
-            "Its log has the error. Free space, or repair the rights.",
+            "Its log has the error. Free space, or repair the rights.".into(),
         );
     }
 }
@@ -112,7 +114,9 @@ fn judge_reach(deployment: &Deployment, sentinel: &Sentinel, found: &mut Found) 
     }
     if !unknown.is_empty() {
         let text = format!("Sentinel {member} does not know {}.", listed(&unknown));
-        let fix = "Wait ten seconds. If this lasts, see its log, and check `trust-secret` and the announced addresses.";
+        let fix = Fix::wait(
+            "Wait ten seconds. If this lasts, see its log, and check `trust-secret` and the announced addresses.",
+        );
         found.add(Degraded, "sentinel-misses-member", [member].into_iter().chain(unknown), text, fix);
     }
 }

@@ -1,7 +1,7 @@
 //! Findings about the in-sync sets: the one that the Sentinels keep, or that of each shard of a cluster.
 
 use super::Gravity::{Degraded, Risk};
-use super::{Found, listed};
+use super::{Act, Fix, Found, listed};
 use crate::deployment::{Deployment, Member, Mode, Node, field};
 use crate::link::Fields;
 
@@ -36,62 +36,56 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
             "Other shards have an in-sync set, but not those of {}. A failover there may lose writes, and slots cannot move between the two kinds.",
             listed(&plain)
         );
-        found.add(Risk, "set-missing", plain, text, "Run `redoubtctl config set target-sync-replicas 1`.");
+        found.add(
+            Risk,
+            "set-missing",
+            plain,
+            text,
+            Fix::of("Run", Act::run(["config", "set", "target-sync-replicas", "1"]), "."),
+        );
     }
-}
-
-/// The node of a shard with which to go on: a member of the set, or else the one that has applied most.
-fn best_node<'a>(deployment: &'a Deployment, master: &'a Node, reports: &[(&Member, &Fields)]) -> &'a Member {
-    let merit = |member: &&Member| {
-        let copy = member.info.get("insync_copy");
-        let is_member =
-            reports.iter().any(|(_, set)| !copy.is_empty() && field(set, "copies").contains(copy));
-        (is_member, member.info.number("master_repl_offset"))
-    };
-    let nodes = deployment.replicas_of(master.shard).chain([master]).map(|node| &node.member);
-    nodes.max_by_key(merit).unwrap_or(&master.member)
 }
 
 fn judge_set(deployment: &Deployment, master: &Node, reports: &[(&Member, &Fields)], found: &mut Found) {
     let in_state = |state: &str| reports.iter().find(|(_, fields)| field(fields, "state") == state);
     let wanted = master.number("target-sync-replicas");
     let count = master.member.info.number("insync_replicas").unwrap_or(0);
-    let (set, way_out, page) = match deployment.mode {
-        Mode::Cluster => (
-            format!("The in-sync set of {}", master.member),
-            format!(
-                "`CLUSTER FAILOVER ACCEPT-LOSS` on {} goes on with the best copy",
-                best_node(deployment, master, reports)
-            ),
-            "docs/in-sync-cluster.md",
-        ),
-        _ => (
-            "The in-sync set".into(),
-            format!("`SENTINEL FAILOVER {} ACCEPT-LOSS` goes on with the best copy", deployment.name),
-            "docs/in-sync.md",
-        ),
+    let set = match deployment.mode {
+        Mode::Cluster => format!("The in-sync set of {}", master.member),
+        _ => "The in-sync set".into(),
     };
     if let Some((member, fields)) = in_state("blocked") {
-        // A shard that has lost its record has no epoch either, but only an accepted loss helps it.
-        let is_unborn = deployment.mode == Mode::Cluster
-            && master.member.answers()
-            && !fields.contains_key("epoch")
-            && !field(fields, "why").contains("ACCEPT-LOSS");
+        let is_unborn = deployment.is_set_unborn(master.shard, fields);
         let effect = if is_unborn { "cannot start" } else { "cannot change, so no failover is possible" };
         let text = format!("{set} {effect}: {}.", field(fields, "why"));
-        let fix = match deployment.members().all(Member::answers) {
-            false => {
-                format!("Start the members that are down. If they are gone for good, see {page}.")
-            }
-            true if is_unborn => "If this lasts, remove that cause, or set `target-sync-replicas 0`.".into(),
-            true => format!(
-                "All members run, so if this lasts it needs your decision, as after a power cut: {way_out}, which may lack the \
-                 latest writes ({page})."
+        let (is_all_up, best) = (deployment.down().next().is_none(), deployment.copies_of(master.shard));
+        let fix = match (deployment.needs_recovery(master.shard), best.first()) {
+            (true, Some(best)) if is_all_up => Fix::of(
+                "All members run, so if this lasts it needs your decision:",
+                Act::run(["recover"]),
+                &format!(
+                    " goes on with the fullest copy, on {}, which may lack the latest writes.",
+                    best.member
+                ),
             ),
+            (true, _) => Fix::start_or_recover(deployment.down()),
+            (false, _) if !is_all_up => {
+                Fix::new("Start the members that are down.", [Act::start(deployment.down())])
+            }
+            (false, _) if is_unborn => {
+                Fix::wait("If this lasts, remove that cause, or set `target-sync-replicas 0`.")
+            }
+            (false, _) => Fix::wait("If this lasts, remove that cause."),
         };
         found.add(Degraded, "set-blocked", [*member], text, fix);
     } else if let Some((member, _)) = in_state("changing") {
-        found.add(Degraded, "set-changes", [*member], format!("{set} is changing."), "Wait for it.");
+        found.add(
+            Degraded,
+            "set-changes",
+            [*member],
+            format!("{set} is changing."),
+            Fix::wait("Wait for it."),
+        );
     } else if count < wanted {
         let why = reports.iter().find_map(|(_, fields)| fields.get("why"));
         let why = why.map(|why| format!(": {why}")).unwrap_or_default();

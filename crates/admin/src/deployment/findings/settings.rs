@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Gravity::Risk;
-use super::{Found, listed};
+use super::{Act, Fix, Found, listed};
 use crate::deployment::{Deployment, Member};
 use crate::terminal::joined;
 
@@ -52,7 +52,17 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
         };
         let sides = values.iter().map(|(value, members)| format!("\"{value}\" on {}", listed(members)));
         let text = format!("A failover would change `{name}`: it is {}.", joined(sides, ", and "));
-        let fix = format!("Run `redoubtctl config set {name} VALUE`.");
+        let has_master = |members: &[&Member]| {
+            deployment
+                .masters()
+                .any(|master| members.iter().any(|member| member.address == master.member.address))
+        };
+        let fix = match values.iter().find(|(_, members)| has_master(members)) {
+            Some((value, _)) => {
+                Fix::of("To keep the master's value, run", Act::run(["config", "set", name, value]), ".")
+            }
+            None => format!("Run `redoubtctl config set {name} VALUE`.").into(),
+        };
         found.add(Risk, "settings-differ", values.into_values().flatten(), text, fix);
     }
     judge_users("A failover would change the user", deployment.nodes.iter().map(|node| &node.member), found);
@@ -85,9 +95,16 @@ fn judge_users<'a>(opening: &str, members: impl Iterator<Item = &'a Member>, fou
                 ("users-differ", format!("its rules or passwords are not the same on {groups}"))
             }
         };
-        let fix = format!(
-            "Run `redoubtctl user copy {name} --from HOST:PORT`, with a member on which it is right."
-        );
+        let fix = match sides.iter().filter(|(rules, _)| rules.is_some()).collect::<Vec<_>>()[..] {
+            [(_, having)] => {
+                let copy = Act::run(["user", "copy", name, "--from", &having[0].to_string()]);
+                Fix::of("Run", copy, ", unless that user was to be deleted.")
+            }
+            _ => format!(
+                "Run `redoubtctl user copy {name} --from HOST:PORT`, with a member on which it is right."
+            )
+            .into(),
+        };
         found.add(Risk, finding, sides.into_values().flatten(), format!("{opening} {name}: {how}."), fix);
     }
 }

@@ -1,0 +1,122 @@
+//! The fix of a finding: a sentence for people, and the acts that it names as values that a program can carry out.
+
+use std::fmt;
+
+use serde::Serialize;
+
+use crate::deployment::Member;
+
+/// What to do about a finding.
+#[derive(Clone, Debug, Serialize)]
+pub struct Fix {
+    /// The fix in words.
+    #[serde(rename = "fix")]
+    text: String,
+    /// The acts that the words name. Each is an alternative to those before it, for when they cannot be done. There are
+    /// none if the fix needs a person's search or choice.
+    pub acts: Vec<Act>,
+}
+
+/// One thing that an operator can do.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase", tag = "act")]
+pub enum Act {
+    /// Wait: the finding passes by itself.
+    Wait,
+    /// Start the processes of members that are down.
+    Start {
+        /// The members' addresses.
+        members: Vec<String>,
+    },
+    /// Run `redoubtctl`.
+    Run {
+        /// The arguments, without an ADDRESS if the verb can take that from the file or the environment.
+        words: Vec<String>,
+    },
+    /// Send a command to a member.
+    Send {
+        /// The member's address.
+        to: String,
+        /// The command and its arguments.
+        words: Vec<String>,
+    },
+}
+
+impl Fix {
+    pub(super) fn new(text: impl Into<String>, acts: impl IntoIterator<Item = Act>) -> Fix {
+        Fix { text: text.into(), acts: acts.into_iter().collect() }
+    }
+
+    pub(super) fn wait(text: &str) -> Fix {
+        Fix::new(text, [Act::Wait])
+    }
+
+    /// A fix of one act, which stands between `before` and `after` in the sentence.
+    pub(super) fn of(before: &str, act: Act, after: &str) -> Fix {
+        Fix::new(format!("{before} {act}{after}"), [act])
+    }
+
+    /// Starting the members that are down, or else `recover`.
+    pub(super) fn start_or_recover<'a>(down: impl IntoIterator<Item = &'a Member>) -> Fix {
+        let recover = Act::run(["recover"]);
+        let text = format!("Start the members that are down. If they are gone for good, run {recover}.");
+        Fix::new(text, [Act::start(down), recover])
+    }
+}
+
+impl Act {
+    pub(super) fn start<'a>(members: impl IntoIterator<Item = &'a Member>) -> Act {
+        Act::Start { members: members.into_iter().map(Member::to_string).collect() }
+    }
+
+    pub(super) fn run<'a>(words: impl IntoIterator<Item = &'a str>) -> Act {
+        Act::Run { words: words.into_iter().map(String::from).collect() }
+    }
+
+    /// A command that is written as a line.
+    pub(super) fn send(to: &Member, line: &str) -> Act {
+        Act::Send { to: to.to_string(), words: line.split(' ').map(String::from).collect() }
+    }
+}
+
+impl<T: Into<String>> From<T> for Fix {
+    fn from(text: T) -> Fix {
+        Fix::new(text, [])
+    }
+}
+
+impl fmt::Display for Fix {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+/// The act as the object of "run". The words of a command line are quoted so that they can be pasted into a shell.
+impl fmt::Display for Act {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let quoted = |word: &String| {
+            let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:/=,+@".contains(&byte);
+            match !word.is_empty() && word.bytes().all(is_plain) {
+                true => word.clone(),
+                false => format!("'{}'", word.replace('\'', r"'\''")),
+            }
+        };
+        match self {
+            Act::Wait => f.write_str("nothing"),
+            Act::Start { members } => f.write_str(&members.join(", ")),
+            Act::Run { words } => {
+                write!(f, "`redoubtctl {}`", crate::terminal::joined(words.iter().map(quoted), " "))
+            }
+            Act::Send { to, words } => write!(f, "`{}` on {to}", words.join(" ")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_members_text_stays_one_word_in_a_shell() {
+        let act = super::Act::run(["config", "set", "save", "3600 1", "", "it's;$x"]);
+        assert_eq!(act.to_string(), r"`redoubtctl config set save '3600 1' '' 'it'\''s;$x'`");
+    }
+}

@@ -1,0 +1,112 @@
+//! Which shards cannot go on without a person, and with which copy of the data they would. No I/O.
+
+use redoubt_insync::{CopyId, Holding, Set, Status};
+
+use super::replica::Flaw;
+use super::{Deployment, Mode, Node, field};
+use crate::link::Fields;
+
+impl Deployment {
+    /// The number of Sentinels that a failover needs, if fewer answer.
+    pub fn missing_quorum(&self) -> Option<u64> {
+        let needed = self.best_sentinel()?.number("quorum").max(self.sentinels.len() as u64 / 2 + 1);
+        let answering = self.sentinels.iter().filter(|sentinel| sentinel.member.answers()).count();
+        ((answering as u64) < needed).then_some(needed)
+    }
+
+    /// Whether a shard has stopped or cannot fail over, and stays so unless members return or an operator gives them up.
+    pub fn needs_recovery(&self, shard: usize) -> bool {
+        let (master, reports) = (self.master_of(shard), self.set_reports(shard));
+        let is_blocked =
+            |(_, set): &(_, &Fields)| field(set, "state") == "blocked" && !self.is_set_unborn(shard, set);
+        match self.mode {
+            Mode::Standalone => false,
+            Mode::Sentinel => {
+                self.missing_quorum().is_some() || !reports.is_empty() && reports.iter().all(is_blocked)
+            }
+            Mode::Cluster if !self.serves(master) => false,
+            Mode::Cluster if !reports.is_empty() => reports.iter().any(is_blocked),
+            Mode::Cluster => {
+                let voters = || self.masters().filter(|master| self.serves(master));
+                let has_majority =
+                    voters().filter(|master| master.member.answers()).count() * 2 > voters().count();
+                !master.member.answers() && (!has_majority || self.copies_of(shard).is_empty())
+            }
+        }
+    }
+
+    /// Whether a report is about a cluster's shard that waits for its first record. One that has lost its record has no
+    /// epoch either, but its master remembers one, or has less data than a replica.
+    pub(super) fn is_set_unborn(&self, shard: usize, report: &Fields) -> bool {
+        let master = &self.master_of(shard).member;
+        let offset = |node: &Node| node.member.info.number("master_repl_offset").unwrap_or(0);
+        let is_behind = master.info.get("insync_state") == "waiting"
+            && self.replicas_of(shard).any(|replica| offset(replica) > offset(self.master_of(shard)).max(1));
+        let had_record =
+            report.contains_key("epoch") || master.info.number("insync_epoch").is_some_and(|epoch| epoch > 0);
+        self.mode == Mode::Cluster && master.answers() && !had_record && !is_behind
+    }
+
+    /// The nodes of a shard that answer, the one with the fullest copy of the data first.
+    pub fn copies_of(&self, shard: usize) -> Vec<&Node> {
+        let mut nodes: Vec<&Node> =
+            self.nodes.iter().filter(|node| node.shard == shard && node.member.answers()).collect();
+        let Some(holdings) = nodes.iter().map(|node| self.holding_of(node)).collect::<Option<Vec<_>>>()
+        else {
+            // Redis and Valkey tell nothing but their offsets.
+            nodes.sort_by_key(|node| std::cmp::Reverse(node.member.info.number("master_repl_offset")));
+            return nodes;
+        };
+        let record = self.newest_record(shard);
+        let order = Holding::rank(&holdings, record.as_ref().map(|(epoch, set)| (*epoch, set)));
+        order.into_iter().map(|at| nodes[at]).collect()
+    }
+
+    /// Whether a node holds a copy that the newest record names, and so has every acknowledged write.
+    pub fn has_every_write(&self, node: &Node) -> bool {
+        let others = self.copies_of(node.shard).into_iter().filter_map(|other| self.holding_of(other));
+        let newest = others.map(|holding| holding.known_epoch).max().unwrap_or(0);
+        let both = self.newest_record(node.shard).zip(self.holding_of(node));
+        both.is_some_and(|((epoch, set), holding)| epoch >= newest && set.contains(holding.copy))
+    }
+
+    /// What a node holds, if it is Redoubt.
+    pub fn holding_of(&self, node: &Node) -> Option<Holding> {
+        let info = &node.member.info;
+        let offset = info.number("master_repl_offset").unwrap_or(0);
+        let may_differ = info.get("replica_may_differ") == "1" || self.flaw_of(node) == Some(Flaw::Differs);
+        Some(Holding::of(
+            &Status::parse(&info.0)?,
+            offset,
+            node.acts_as_master(),
+            may_differ,
+            self.is_master(node),
+        ))
+    }
+
+    /// The epoch and the set of the newest record that a voter in reach has.
+    fn newest_record(&self, shard: usize) -> Option<(u64, Set)> {
+        let records = self.set_reports(shard).into_iter().filter_map(|(_, report)| {
+            let copies = report.get("copies")?.split(' ').filter_map(CopyId::parse);
+            Some((field(report, "epoch").parse().ok()?, copies.collect()))
+        });
+        records.max_by_key(|(epoch, _)| *epoch)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::deployment::testing::under_sentinels;
+
+    #[test]
+    fn the_offset_of_a_replaced_master_does_not_beat_the_writes_of_its_successor() {
+        let mut deployment = under_sentinels("abc", "abc");
+        for (at, (epoch, offset)) in [(3, 200_000), (4, 9000), (4, 8000)].into_iter().enumerate() {
+            deployment.nodes[at].member.info.0 += &format!(
+                "\nmaster_repl_offset:{offset}\ninsync_state:waiting\ninsync_copy:{at:016x}\ninsync_epoch:4\ninsync_data_epoch:{epoch}"
+            );
+        }
+        let hosts: Vec<&str> = deployment.copies_of(0).iter().map(|node| node.member.host.as_str()).collect();
+        assert_eq!(hosts, ["b", "c", "a"]);
+    }
+}

@@ -1,0 +1,171 @@
+//! One verb at a time: a verb that changes a deployment holds a lease in it.
+//!
+//! The lease is a named connection to each of a few members, which CLIENT LIST shows to the next verb. So it lies outside of
+//! the data, works with Redis and Valkey too, and ends with its process. A verb first names its connections and then looks
+//! for others, so of two that begin together at least one sees the other. A verb that hangs, or whose machine is gone,
+//! stops using its connections, and they cease to count after [`LIFETIME`].
+
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use redoubt_net::tls::Certificates;
+
+use crate::deployment::{Deployment, field};
+use crate::link::{Address, Link, Login};
+use crate::terminal::printable;
+use crate::{Admin, Error, Result, error};
+
+/// The environment variable by which a verb passes its lease to the commands that it runs.
+pub const VARIABLE: &str = "REDOUBTCTL_LEASE";
+/// The start of the connections' name. The verb, the user, the host and the process id follow.
+const PREFIX: &str = "redoubtctl-lease:";
+/// The time without a renewal after which a lease is over.
+const LIFETIME: Duration = Duration::from_secs(30);
+/// The time between two renewals, which is below the shortest `timeout` of a server.
+const RENEWAL: Duration = Duration::from_millis(500);
+/// The longest wait for a member. All members together may take a part of the lifetime only.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// The number of members that keep the lease. Two verbs exclude each other if they reach one of them in common.
+const KEEPERS: usize = 5;
+/// The attempts of a verb that has met another, which may have backed off too or just been killed.
+const ATTEMPTS: u32 = 5;
+
+/// A lease, which lasts until this is dropped.
+pub struct Lease {
+    /// The name of the lease's connections.
+    pub name: String,
+    /// The time of the last renewal, or `None` once one has come too late.
+    renewed_at: Arc<Mutex<Option<Instant>>>,
+    _ends_renewals: Sender<()>,
+}
+
+/// A member that keeps a lease.
+struct Keeper {
+    address: Address,
+    login: Login,
+    tls: Option<Certificates>,
+    link: Option<Link>,
+}
+
+impl Keeper {
+    /// Names the connection, which is made anew if the member has closed it.
+    fn renew(&mut self, name: &str) -> Result<&Link> {
+        let link = match self.link.take() {
+            Some(link) => link,
+            None => Link::open_if_allowed(&self.address, &[&self.login], self.tls.as_ref(), TIMEOUT)?,
+        };
+        link.call(format!("CLIENT SETNAME {name}"))?;
+        Ok(self.link.insert(link))
+    }
+
+    /// The name of another lease that this member keeps.
+    fn rival(&mut self, name: &str) -> Result<Option<String>> {
+        let is_alive =
+            |client: &_| field(client, "idle").parse().is_ok_and(|secs: u64| secs <= LIFETIME.as_secs());
+        let clients = self.renew(name)?.clients()?.into_iter().filter(is_alive);
+        let mut names = clients.map(|client| field(&client, "name").to_owned());
+        Ok(names.find(|other| other.starts_with(PREFIX) && other != name))
+    }
+}
+
+impl Admin {
+    /// Takes the lease of a deployment for `verb`. If no member can keep one, warns and returns `None`.
+    ///
+    /// # Errors
+    /// Another verb holds it.
+    pub fn lease(&self, deployment: &Deployment, verb: &str) -> Result<Option<Lease>> {
+        let name = std::env::var(VARIABLE)
+            .ok()
+            .filter(|name| name.starts_with(PREFIX))
+            .unwrap_or_else(|| own_name(verb));
+        let mut rival = String::new();
+        for attempt in 0..ATTEMPTS {
+            std::thread::sleep(Duration::from_millis(rand::random_range(50..150) * ((1 << attempt) - 1)));
+            let mut keepers = self.keepers(deployment);
+            let answers: Vec<_> = keepers.iter_mut().map(|keeper| keeper.rival(&name)).collect();
+            if let Some(other) = answers.iter().flatten().flatten().next() {
+                rival.clone_from(other);
+            } else if answers.iter().any(Result::is_ok) {
+                // A member that has refused once would refuse, and log, each renewal.
+                let mut answers = answers.iter();
+                keepers.retain(|_| {
+                    answers.next().is_some_and(|answer| !answer.as_ref().is_err_and(Error::is_denied))
+                });
+                return Lease::keep(name, keepers).map(Some);
+            } else {
+                let why =
+                    answers.into_iter().find_map(Result::err).map(|why| printable(&why)).unwrap_or_default();
+                self.out.say(format_args!(
+                    "[WARNING] Nothing keeps other verbs from running at the same time. {why}"
+                ));
+                return Ok(None);
+            }
+        }
+        let (verb, holder) = rival[PREFIX.len()..].split_once(':').unwrap_or_default();
+        let (verb, holder) = (verb.replace('+', " "), holder.replace(":pid", ", process "));
+        let text =
+            format!("`redoubtctl {verb}` is changing this deployment ({holder}). Wait for it, or end it.");
+        Err(Error::from(printable(&text)).before_changes())
+    }
+
+    /// The first members that answer. Sentinels come first, since they have few clients to list.
+    fn keepers(&self, deployment: &Deployment) -> Vec<Keeper> {
+        let sentinel_login = self.sentinel_login.as_ref().unwrap_or(&self.login);
+        let sentinels = deployment.sentinels.iter().map(|sentinel| (&sentinel.member, sentinel_login));
+        let members = sentinels.chain(deployment.nodes.iter().map(|node| (&node.member, &self.login)));
+        let answering = members.filter(|(member, _)| member.answers()).take(KEEPERS);
+        answering
+            .map(|(member, login)| Keeper {
+                address: member.address.clone(),
+                login: login.clone(),
+                tls: self.tls.clone(),
+                link: None,
+            })
+            .collect()
+    }
+}
+
+impl Lease {
+    fn keep(name: String, mut keepers: Vec<Keeper>) -> Result<Lease> {
+        let (sender, ended) = mpsc::channel();
+        let lease = Lease {
+            name: name.clone(),
+            renewed_at: Arc::new(Some(Instant::now()).into()),
+            _ends_renewals: sender,
+        };
+        let renewed_at = lease.renewed_at.clone();
+        let renew = move || {
+            while ended.recv_timeout(RENEWAL) == Err(RecvTimeoutError::Timeout) {
+                let start = Instant::now();
+                keepers.retain_mut(|keeper| !keeper.renew(&name).is_err_and(|error| error.is_denied()));
+                let mut last = renewed_at.lock().unwrap_or_else(PoisonError::into_inner);
+                *last = last.filter(|last| last.elapsed() < LIFETIME).map(|_| start);
+            }
+        };
+        let thread = std::thread::Builder::new().spawn(renew);
+        thread.map(|_| lease).map_err(|error| error!("Cannot start a thread: {error}. See `ulimit -u`."))
+    }
+
+    /// Fails if this program has stood still for so long that another verb may have begun meanwhile.
+    pub fn check(&self) -> Result {
+        match *self.renewed_at.lock().unwrap_or_else(PoisonError::into_inner) {
+            Some(last) if last.elapsed() < LIFETIME => Ok(()),
+            _ => Err(error!(
+                "This verb has stood still for {LIFETIME:?}, so another may have run meanwhile. Run it again."
+            )),
+        }
+    }
+}
+
+fn own_name(verb: &str) -> String {
+    let user = ["SUDO_USER", "USER", "LOGNAME"].into_iter().find_map(|name| std::env::var(name).ok());
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let holder =
+        format!("{}@{}:pid{}", user.as_deref().unwrap_or("someone"), host.trim(), std::process::id());
+    // A connection's name has no spaces or other special characters.
+    format!("{PREFIX}{verb}:{holder}")
+        .chars()
+        .map(|it| if it.is_ascii_graphic() { it } else { '+' })
+        .collect()
+}

@@ -1,0 +1,74 @@
+//! Findings as lines for people: the thing to do first, each cause once, and no line wider than a terminal.
+
+use redoubt_admin::deployment::findings::{Cause, Finding, Gravity, by_cause};
+use redoubt_admin::terminal::{joined, printable};
+
+const COLUMNS: usize = 100;
+const INDENT: &str = "   ";
+/// Of findings that have one name and one fix, only so many are spelled out.
+const SPELLED_OUT: usize = 3;
+
+/// The lines of all findings. Unless they are wanted `in_full`, those that follow from another are only named.
+pub fn advice(findings: &[Finding], in_full: bool) -> Vec<String> {
+    let mut causes = by_cause(findings);
+    let mut lines = Vec::new();
+    while let Some(first) = causes.first().map(|cause| cause.finding) {
+        let is_alike = |cause: &Cause<'_>| {
+            cause.finding.name == first.name && cause.finding.fix.to_string() == first.fix.to_string()
+        };
+        let alike: Vec<Cause<'_>> = causes.extract_if(.., |cause| is_alike(cause)).collect();
+        let shown = if in_full { alike.len() } else { SPELLED_OUT.min(alike.len()) };
+        lines.extend(alike[..shown].iter().map(|cause| statement(cause.finding)));
+        lines.extend(
+            (shown < alike.len()).then(|| wrapped(INDENT, &format!("And {} more.", alike.len() - shown))),
+        );
+        lines.push(wrapped(INDENT, &first.fix.to_string()));
+        let effects: Vec<&Finding> = alike.into_iter().flat_map(|cause| cause.effects).collect();
+        if in_full {
+            lines.extend(effects.iter().flat_map(|it| [statement(it), wrapped(INDENT, &it.fix.to_string())]));
+        } else if !effects.is_empty() {
+            let mut names: Vec<&str> = effects.iter().map(|effect| effect.name).collect();
+            names.sort_unstable();
+            names.dedup();
+            let names = joined(names.iter().map(|name| format!("({name})")), " ");
+            lines.push(wrapped(INDENT, &format!("What follows from this, as --verbose shows: {names}")));
+        }
+    }
+    lines
+}
+
+fn statement(Finding { name, gravity, text, .. }: &Finding) -> String {
+    let mark = match gravity {
+        Gravity::Outage => "[ERR] Outage",
+        Gravity::Degraded => "[WARNING] Degraded",
+        Gravity::Risk => "[WARNING] Risk",
+    };
+    wrapped(&format!("{mark} ({name}):"), text)
+}
+
+/// Puts `text` behind `start`, in lines that fit. A command in backticks stays on one line, so that it can be copied.
+pub fn wrapped(start: &str, text: &str) -> String {
+    let (text, mut is_quoted) = (printable(text), false);
+    let words = text.split(|letter| {
+        is_quoted ^= letter == '`';
+        letter == ' ' && !is_quoted
+    });
+    let (mut lines, mut line) = (String::new(), start.to_owned());
+    for word in words {
+        if line.chars().count() + 1 + word.chars().count() > COLUMNS && line != INDENT {
+            lines += &(std::mem::replace(&mut line, INDENT.into()) + "\n");
+        }
+        line = line + " " + word;
+    }
+    lines + &line
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_line_ends_before_a_command_that_does_not_fit() {
+        let text = format!("{} run `redoubtctl config set a b`. Then wait.", "x".repeat(80));
+        let expected = format!("*** {} run\n    `redoubtctl config set a b`. Then wait.", "x".repeat(80));
+        assert_eq!(super::wrapped("***", &text), expected);
+    }
+}

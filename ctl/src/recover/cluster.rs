@@ -1,0 +1,97 @@
+//! The recovery of a cluster: each shard goes on with its fullest copy, and the slots of one without any go to the others.
+
+use redoubt_admin::Result;
+use redoubt_admin::cluster::Verb;
+use redoubt_admin::deployment::{Deployment, Node, field};
+use redoubt_admin::link::is_error;
+use redoubt_admin::terminal::joined;
+
+use super::{insist, order, takes_writes};
+use crate::ctl::Ctl;
+
+/// The nodes that have to be forgotten: those of shards without a copy, and voters of a record that has lost most of them.
+/// Others stay known, so that they follow their shard's master if they return.
+fn gone<'a>(deployment: &'a Deployment, shards: &[usize]) -> Vec<&'a Node> {
+    let is_lost_voter = |node: &Node, shard: usize| {
+        let Some(view) = deployment.copies_of(shard).first().and_then(|best| best.cluster.as_ref()) else {
+            return false;
+        };
+        let ids = |name| field(&view.insync, name).split_whitespace();
+        let lacks_majority = |name| {
+            let in_reach = ids(name).filter(|id| ids("seats-in-reach").any(|other| other == *id)).count();
+            ids(name).count() > 0 && 2 * in_reach <= ids(name).count()
+        };
+        let is_voter =
+            node.id.is_some_and(|own| ids("seats").chain(ids("former-seats")).any(|id| id == own.as_str()));
+        is_voter && (lacks_majority("seats") || lacks_majority("former-seats"))
+    };
+    let is_gone = |node: &&Node| {
+        let has_no_copy = shards.contains(&node.shard) && deployment.copies_of(node.shard).is_empty();
+        !node.member.answers() && (has_no_copy || shards.iter().any(|shard| is_lost_voter(node, *shard)))
+    };
+    deployment.nodes.iter().filter(is_gone).collect()
+}
+
+pub fn plan(deployment: &Deployment, shards: &[usize]) -> Vec<String> {
+    let mut steps = Vec::new();
+    if let gone @ [_, ..] = &gone(deployment, shards)[..] {
+        steps.push(format!("Make all nodes forget {}.", joined(gone.iter().map(|node| &node.member), ", ")));
+    }
+    for &shard in shards {
+        let (master, slots) = (&deployment.master_of(shard).member, deployment.shards[shard].slots.len());
+        steps.push(match deployment.copies_of(shard).first() {
+            Some(best) => format!("Make {} the master of the shard of {master}.", best.member),
+            None => format!("Give the {slots} slots of {master} to other masters, WITHOUT their keys."),
+        });
+    }
+    steps
+}
+
+pub fn recover(ctl: &Ctl, deployment: &Deployment, shards: &[usize]) -> Result {
+    let gone = gone(deployment, shards);
+    // A replica cannot forget its own master, and need not.
+
+    let awaits_successor =
+        |node: &Node| deployment.serves(node) && !deployment.copies_of(node.shard).is_empty();
+    let successors: Vec<&Node> =
+        shards.iter().filter_map(|shard| deployment.copies_of(*shard).first().copied()).collect();
+    for best in &successors {
+        forget(ctl, best, gone.iter().filter(|node| node.shard != best.shard || !awaits_successor(node)))?;
+        promote(ctl, deployment, best)?;
+    }
+    let mut running = deployment.nodes.iter().filter(|node| node.member.answers());
+    running.clone().try_for_each(|node| forget(ctl, node, gone.iter()))?;
+    if let Some(entry) = running.next().filter(|_| successors.len() < shards.len()) {
+        ctl.cluster_verb(Verb::fix(&entry.member.address))?;
+        ctl.out.say(
+            "*** `redoubtctl restore BACKUP --merge` brings the keys of those slots back from a backup.",
+        );
+    }
+    Ok(())
+}
+
+fn forget<'a>(ctl: &Ctl, node: &Node, gone: impl Iterator<Item = &'a &'a Node>) -> Result {
+    let link = ctl.connect(&node.member.address)?;
+    for id in gone.filter_map(|other| other.id) {
+        // A replica refuses to forget its master, until it has heard of the successor.
+        ctl.wait(|| {
+            let reply = link.try_call(format!("CLUSTER FORGET {id}"))?;
+            Ok((!is_error(&reply, "Unknown node"))
+                .then(|| link.accept(reply).err())
+                .flatten()
+                .map(|error| error.to_string()))
+        })?;
+    }
+    Ok(())
+}
+
+fn promote(ctl: &Ctl, deployment: &Deployment, best: &Node) -> Result {
+    ctl.out.say(format_args!(">>> Making {} the master of its shard", best.member));
+    let how = if deployment.set_reports(best.shard).is_empty() { "TAKEOVER" } else { "ACCEPT-LOSS" };
+    // A replica of the set may take over by itself as soon as enough voters are left, and then loses nothing.
+    let is_done = |now: &Deployment| {
+        let shard = now.nodes.iter().find(|node| node.id == best.id).map(|node| node.shard);
+        shard.is_some_and(|shard| takes_writes(now.master_of(shard)) && !now.needs_recovery(shard))
+    };
+    insist(ctl, is_done, |_| order(&ctl.connect(&best.member.address)?, &["CLUSTER", "FAILOVER", how]))
+}

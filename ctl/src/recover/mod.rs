@@ -1,0 +1,213 @@
+//! `recover`: the one way out of every state that needs a person.
+//!
+//! Members wait for as long as waiting could save data: for an in-sync replica, or for most voters. This verb shows the
+//! copies that are left, and then tells the members to give up the others. It takes no lease, since the verb that holds one
+//! may itself be stuck in the outage.
+
+mod cluster;
+mod sentinels;
+
+use redoubt_admin::deployment::{Absence, Deployment, Mode, Node};
+use redoubt_admin::link::{Link, text};
+use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::{Error, Result};
+use serde_json::json;
+
+use crate::advice::wrapped;
+use crate::ctl::Ctl;
+use crate::membership;
+use crate::table::table;
+
+pub fn run(ctl: &Ctl) -> Result {
+    let deployment = ctl.survey()?;
+    let shards = shards_in_need(&deployment);
+    if shards.is_empty() {
+        return say_that_nothing_is_needed(ctl, &deployment);
+    }
+    demand_all_known(&deployment, &shards).map_err(|error| error.reword(printable).before_changes())?;
+    show_copies(ctl, &deployment, &shards);
+    if !ctl.agree_to(&plan(&deployment, &shards))? {
+        return Ok(());
+    }
+    ctl.out.ask_no_more();
+    // The question may have been open for long, and a member that has returned meanwhile may make the loss needless.
+    let now = ctl.survey()?;
+    if plan(&now, &shards_in_need(&now)) != plan(&deployment, &shards) {
+        return Err(Error::from("The deployment has changed since the plan was made. Run this again.")
+            .before_changes());
+    }
+    match now.mode {
+        Mode::Cluster => cluster::recover(ctl, &now, &shards),
+        _ => sentinels::recover(ctl, &now),
+    }
+    .map_err(|error| error.advise("The recovery is not complete. Run this again."))?;
+    let after = ctl.survey_until(|now| {
+        let mut findings = now.findings().into_iter();
+        let is_left = |name| {
+            ["master-down", "master-refuses", "cluster-down", "set-blocked", "no-quorum"].contains(&name)
+        };
+        findings.find(|finding| is_left(finding.name)).map(|finding| printable(&finding.text))
+    })?;
+    let masters: Vec<String> =
+        after.masters().filter(|it| after.serves(it)).map(|it| it.member.to_string()).collect();
+    ctl.out.say(wrapped("[OK]", &format!("Writes are taken again, by {}.", masters.join(", "))));
+    ctl.out.record("masters", masters);
+    membership::report(ctl, &after, after.sentinels.len() != deployment.sentinels.len());
+    Ok(())
+}
+
+fn shards_in_need(deployment: &Deployment) -> Vec<usize> {
+    (0..deployment.shards.len()).filter(|shard| deployment.needs_recovery(*shard)).collect()
+}
+
+fn say_that_nothing_is_needed(ctl: &Ctl, deployment: &Deployment) -> Result {
+    match deployment.trouble() {
+        Some(found) => Err(Error::no(printable(&format_args!(
+            "Nothing has to be given up, but: {} {}",
+            found.text, found.fix
+        )))),
+        None => {
+            ctl.out.say("[OK] The deployment works, so there is nothing to recover.");
+            Ok(())
+        }
+    }
+}
+
+/// Fails while a member that runs may hold more than is known, or while something else holds the failover up.
+fn demand_all_known(deployment: &Deployment, shards: &[usize]) -> Result {
+    for member in deployment.members() {
+        if let Some(Absence::Refused(why)) = &member.absence {
+            return Err(why
+                .clone()
+                .advise("That member runs, and may have the data. Log in so that it answers, or stop it."));
+        }
+    }
+    let mut copies = shards.iter().flat_map(|shard| deployment.copies_of(*shard));
+    if let Some(node) = copies.find(|node| node.member.info.get("loading") == "1") {
+        return Err(Error::no(format_args!(
+            "{} is loading its files, which may have every write. Wait for it.",
+            node.member
+        )));
+    }
+    if !deployment.paused().is_empty() {
+        return Err(Error::no("Automatic failover is paused. Run `redoubtctl resume` first."));
+    }
+    if deployment.mode == Mode::Sentinel && deployment.copies_of(0).is_empty() {
+        return Err(Error::no(
+            "No node runs. Start one, also if it is empty, and `redoubtctl restore` a backup afterwards.",
+        ));
+    }
+    Ok(())
+}
+
+fn show_copies(ctl: &Ctl, deployment: &Deployment, shards: &[usize]) {
+    let (mut rows, mut records) = (Vec::new(), Vec::new());
+    for &shard in shards {
+        let down = deployment.nodes.iter().filter(|node| node.shard == shard && !node.member.answers());
+        for (rank, node) in deployment.copies_of(shard).into_iter().chain(down).enumerate() {
+            let holding = deployment.holding_of(node);
+            let state = match (node.member.answers(), deployment.has_every_write(node), rank) {
+                (false, ..) => "down",
+                (_, true, _) => "every acknowledged write",
+                (_, false, 0) => "the fullest in reach",
+                (_, false, _) => "no fuller",
+            };
+            let keys = node.member.answers().then(|| node.keys());
+            let (epoch, offset) =
+                (holding.map(|it| it.data_epoch), node.member.info.number("master_repl_offset"));
+            let master = deployment.master_of(shard).member.to_string();
+            records.push(json!({
+                "master": master, "node": node.member.to_string(), "copy": state, "keys": keys, "epoch": epoch, "offset": offset,
+            }));
+            let figures =
+                [keys, epoch, offset].map(|figure| figure.map(|it| it.to_string()).unwrap_or_default());
+            rows.push([master, node.member.to_string(), state.into()].into_iter().chain(figures).collect());
+        }
+    }
+    ctl.out.say(table(&["SHARD OF", "NODE", "COPY", "KEYS", "EPOCH", "OFFSET"], rows));
+    ctl.out.record("copies", records);
+    shards.iter().for_each(|shard| ctl.out.say(wrapped("***", &outlook(deployment, *shard))));
+    let down = joined(deployment.down(), ", ");
+    if !down.is_empty() {
+        ctl.out.say(wrapped(
+            "[WARNING]",
+            &format!(
+                "Go on only if these are really stopped, and not just cut off from here: {down}. They must not start \
+                 again with their old files, or they may form a second deployment."
+            ),
+        ));
+    }
+}
+
+/// What a shard would lose, and whether waiting could save it.
+fn outlook(deployment: &Deployment, shard: usize) -> String {
+    let master = &deployment.master_of(shard).member;
+    let down = deployment.nodes.iter().filter(|node| node.shard == shard && !node.member.answers());
+    let down = joined(down.map(|node| &node.member), ", ");
+    let waiting = match down.is_empty() {
+        true => "All its nodes run, so waiting saves nothing.".into(),
+        false => format!("Waiting helps if one of these returns with its data: {down}."),
+    };
+    match deployment.copies_of(shard).first() {
+        None => format!("The shard of {master} LOSES ALL KEYS, since none of its nodes runs. {waiting}"),
+        // Only a majority of the voters is sure to know the newest record.
+        Some(best) if deployment.has_every_write(best) && (down.is_empty() || deployment.is_master(best)) => {
+            format!("The shard of {master} loses nothing, as far as the members in reach know.")
+        }
+        Some(best) if deployment.has_every_write(best) => format!(
+            "The shard of {master} loses nothing, unless the members that are down went on without {}.",
+            best.member
+        ),
+        Some(best) => format!(
+            "The shard of {master} MAY LOSE the latest writes, which {} lacks. {waiting}",
+            best.member
+        ),
+    }
+}
+
+fn plan(deployment: &Deployment, shards: &[usize]) -> Vec<String> {
+    let steps = match deployment.mode {
+        _ if shards.is_empty() => Vec::new(),
+        Mode::Cluster => cluster::plan(deployment, shards),
+        _ => sentinels::plan(deployment),
+    };
+    steps.iter().map(printable).collect()
+}
+
+/// Whether a node is a master that clients can use, as far as its shard decides that.
+fn takes_writes(node: &Node) -> bool {
+    node.acts_as_master() && !matches!(node.member.info.get("insync_state"), "waiting" | "stalled")
+}
+
+/// Sends an order. Returns the member's refusal, which may pass as it learns of the steps before.
+fn order(link: &Link, words: &[&str]) -> Result<Option<String>> {
+    let reply = link.try_words(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>())?;
+    match link.accept(reply.clone()) {
+        Ok(_) => Ok(None),
+        Err(error) if error.is_denied() || error.is_reply("subcommand") => Err(error),
+        Err(_) => Ok(Some(printable(&format_args!("{} replies: {}", link.address, text(&reply))))),
+    }
+}
+
+/// Calls `give` until `is_done`. A member retries an order that it has accepted for five seconds, and then drops it.
+fn insist(
+    ctl: &Ctl,
+    is_done: impl Fn(&Deployment) -> bool,
+    give: impl Fn(&Deployment) -> Result<Option<String>>,
+) -> Result {
+    const ORDER_LIFETIME: std::time::Duration = std::time::Duration::from_secs(6);
+    let mut accepted_at = None::<std::time::Instant>;
+    ctl.wait(|| {
+        let now = ctl.survey()?;
+        if is_done(&now) {
+            return Ok(None);
+        }
+        if accepted_at.is_none_or(|at| at.elapsed() > ORDER_LIFETIME) {
+            if let Some(refusal) = give(&now)? {
+                return Ok(Some(refusal));
+            }
+            accepted_at = Some(std::time::Instant::now());
+        }
+        Ok(Some("The order was accepted, and has had no effect. See the members' logs.".into()))
+    })
+}

@@ -1,0 +1,97 @@
+//! The recovery under Sentinels. They go on watching the nodes that are down, so one that returns is made a replica.
+
+use redoubt_admin::Result;
+use redoubt_admin::deployment::{Deployment, Sentinel, field, has_flag};
+use redoubt_admin::terminal::joined;
+
+use super::{insist, order, takes_writes};
+use crate::ctl::Ctl;
+use crate::membership;
+
+fn answering(deployment: &Deployment) -> impl Iterator<Item = &Sentinel> {
+    deployment.sentinels.iter().filter(|sentinel| sentinel.member.answers())
+}
+
+/// Whether the Sentinels that answer are too few for a failover, or for a change of the record.
+fn lacks_voters(deployment: &Deployment) -> bool {
+    let lacks_majority = |sentinel: &Sentinel| {
+        let count = |name| field(&sentinel.insync, name).parse::<u64>().ok();
+        count("sentinels-in-reach").zip(count("sentinels")).is_none_or(|(in_reach, all)| 2 * in_reach <= all)
+    };
+    deployment.missing_quorum().is_some() || answering(deployment).all(lacks_majority)
+}
+
+fn quorum(deployment: &Deployment) -> u64 {
+    answering(deployment).count() as u64 / 2 + 1
+}
+
+fn gone(deployment: &Deployment) -> Vec<&Sentinel> {
+    let down = deployment.sentinels.iter().filter(|sentinel| !sentinel.member.answers());
+    down.filter(|_| lacks_voters(deployment)).collect()
+}
+
+fn has_set(deployment: &Deployment) -> bool {
+    answering(deployment).any(|sentinel| !matches!(field(&sentinel.insync, "state"), "" | "off"))
+}
+
+pub fn plan(deployment: &Deployment) -> Vec<String> {
+    let mut steps = Vec::new();
+    if let gone @ [_, ..] = &gone(deployment)[..] {
+        steps.push(format!("Make the Sentinels forget {}.", joined(gone.iter().map(|it| &it.member), ", ")));
+    }
+    if !gone(deployment).is_empty() || deployment.missing_quorum().is_some() {
+        steps.push(format!("Set their quorum to {}.", quorum(deployment)));
+    }
+    steps.extend(deployment.copies_of(0).first().map(|best| match has_set(deployment) {
+        true => format!("Have them begin a new in-sync set with the fullest copy, on {}.", best.member),
+        false => "Wait until they have a master that works.".into(),
+    }));
+    steps
+}
+
+pub fn recover(ctl: &Ctl, deployment: &Deployment) -> Result {
+    let (name, gone) = (&deployment.name, gone(deployment));
+    for sentinel in answering(deployment).filter(|_| !gone.is_empty()) {
+        ctl.out.say(format_args!(">>> Making Sentinel {} forget those that are down", sentinel.member));
+        let link = ctl.connect_sentinel(&sentinel.member.address)?;
+        ctl.wait(|| {
+            let prune = order(&link, &["SENTINEL", "PRUNE", name]).map_err(|error| {
+                error.advise(
+                    "That takes a redoubt-sentinel of 0.3.0 or later. Start one with this Sentinel's file.",
+                )
+            })?;
+            let known = membership::view_of(ctl, &sentinel.member.address, name)?;
+            let left = gone.iter().find(|other| known.contains(&other.member.address));
+            Ok(prune.or(left.map(|other| {
+                format!("{} still reaches {}, so that is not gone.", sentinel.member, other.member)
+            })))
+        })?;
+    }
+    if !gone.is_empty() || deployment.missing_quorum().is_some() {
+        membership::set_quorum(ctl, deployment, answering(deployment), quorum(deployment))?;
+    }
+    if !has_set(deployment) {
+        return Ok(());
+    }
+    ctl.out.say(">>> Beginning a new in-sync set");
+    let is_done = |now: &Deployment| {
+        takes_writes(now.master_of(0))
+            && answering(now).all(|sentinel| field(&sentinel.insync, "state") != "blocked")
+    };
+    insist(ctl, is_done, |now| {
+        let leader = now.best_sentinel().ok_or("No Sentinel answers.")?;
+        // The Sentinel chooses by the same ranking, but only among the nodes that it reaches.
+        if let Some(best) = now.copies_of(0).first() {
+            let mut known = [&leader.master].into_iter().chain(&leader.replicas);
+            if !known.any(|node| {
+                redoubt_admin::deployment::describes(node, &best.member) && !has_flag(node, "disconnected")
+            }) {
+                return Ok(Some(format!(
+                    "Sentinel {} does not reach {}, which has the fullest copy.",
+                    leader.member, best.member
+                )));
+            }
+        }
+        order(&ctl.connect_sentinel(&leader.member.address)?, &["SENTINEL", "FAILOVER", name, "ACCEPT-LOSS"])
+    })
+}
