@@ -10,19 +10,28 @@ const EXAMPLES: &[(&str, &str, &str)] = &[
     ("", "Find out which of the two modes keeps you up", "compare"),
     ("", "Find out how long your client library takes to follow", "bench clients"),
     ("", "Read more about a command, with examples", "help bench failover"),
+    ("demo", "Kill the master of the deployment that `redoubtctl init` writes", "--init"),
     ("demo", "Hang a master of a cluster", "--mode cluster --fault sigstop"),
     ("demo", "See how Redis does it", "--node-bin redis-server --sentinel-bin redis-sentinel"),
+    ("up", "Start the deployment that `redoubtctl init` writes", "--init"),
     ("up", "Start a master, four replicas and five Sentinels", "--replicas 4 --sentinels 5"),
     ("up", "Start a cluster of fifteen nodes", "--mode cluster --masters 5 --replicas 2"),
     ("status", "Look once at the deployment with the id 4711", "4711 --once"),
     ("down", "End everything that `up` has started", "--all"),
     ("compare", "Measure the installed Redis as well", "--also redis=/usr/bin"),
     ("compare", "Cut a master off", "--scenario configs/lab/partition.yaml"),
+    (
+        "compare",
+        "Do that to the deployment of `redoubtctl init`",
+        "--init --scenario configs/lab/partition.yaml",
+    ),
     ("compare", "Read what all shipped scenarios would do", "--scenario configs/lab --dry-run"),
     ("report", "Join runs/kill and runs/hang into runs/comparison.md", "runs"),
     ("bench", "Measure the outage beside the installed Redis", "failover --peers"),
     ("bench failover", "Kill ten masters, keep the figures", "--fault sigkill --rounds 10 --json out.json"),
     ("bench failover", "Measure a planned handover in a cluster", "--mode cluster --coordinated"),
+    ("bench failover", "Measure the deployment of `redoubtctl init`", "--init --rounds 20"),
+    ("bench throughput", "Compare with the installed Redis and Valkey", "--peers"),
     ("bench clients", "Take a quick look at two libraries", "--library redis-py,ioredis --rounds 1"),
     ("bench loss", "Count what a partition of five seconds loses", "--experiment published --cut-ms 5000"),
     ("bench restarts", "Restart a cluster's master ten times", "--clients cluster --restarts 10"),
@@ -65,7 +74,11 @@ fn add_below(command: Command, verb: &str) -> Command {
         Vec::from_iter(own.map(|(_, purpose, words)| format!("{purpose}:\n  {}", line(verb, words))));
     parts.extend(command.get_after_help().map(ToString::to_string));
     parts.extend(verb.is_empty().then(|| EXIT_STATUS.into()));
-    let command = if parts.is_empty() { command } else { command.after_help(parts.join("\n\n")) };
+    let mut command = if parts.is_empty() { command } else { command.after_help(parts.join("\n\n")) };
+    if let Some(method) = super::methods::of(verb) {
+        parts.insert(0, format!("Method:\n{method}"));
+        command = command.after_long_help(parts.join("\n\n"));
+    }
     command.mut_subcommands(|below| {
         let path = format!("{verb} {}", below.get_name());
         add_below(below, path.trim_start())
