@@ -322,8 +322,13 @@ fn align(ctl: &Ctl, newcomer: &Newcomer, quorum: u64) -> Result {
     let (own, others): (Vec<_>, Vec<_>) = answering.partition(|sentinel| newcomer.is(&sentinel.member));
     let (Some(own), Some(model)) = (own.first(), others.first()) else { return Ok(()) };
     let link = ctl.connect_sentinel(address)?;
-    let settings =
-        [("down-after-milliseconds", ""), ("failover-timeout", ""), ("down-on-refused", "0"), ("vip", "")];
+    let settings = [
+        ("down-after-milliseconds", ""),
+        ("failover-timeout", ""),
+        ("down-on-refused", "0"),
+        ("recover-after-power-cut", "no"),
+        ("vip", ""),
+    ];
     for (name, when_off) in settings {
         let wanted = field(&model.master, name);
         let is_known = own.member.is_redoubt() || own.master.contains_key(name);

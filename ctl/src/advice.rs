@@ -1,11 +1,14 @@
 //! Findings as lines for people: the thing to do first, each cause once, and no line wider than a terminal.
 
+use std::collections::BTreeSet;
+
 use redoubt_admin::deployment::findings::{Cause, Finding, Gravity, by_cause};
 use redoubt_admin::terminal::{joined, printable};
 
-const COLUMNS: usize = 100;
+use crate::table::COLUMNS;
+
 const INDENT: &str = "   ";
-/// Of findings that have one name and one fix, only so many are spelled out.
+/// Of findings that have one fix, only so many are spelled out.
 const SPELLED_OUT: usize = 3;
 
 /// The lines of all findings. Unless they are wanted `in_full`, those that follow from another are only named.
@@ -13,28 +16,28 @@ pub fn advice(findings: &[Finding], in_full: bool) -> Vec<String> {
     let mut causes = by_cause(findings);
     let mut lines = Vec::new();
     while let Some(first) = causes.first().map(|cause| cause.finding) {
-        let is_alike = |cause: &Cause<'_>| {
-            cause.finding.name == first.name && cause.finding.fix.to_string() == first.fix.to_string()
-        };
+        let is_alike = |cause: &Cause<'_>| cause.finding.fix.to_string() == first.fix.to_string();
         let alike: Vec<Cause<'_>> = causes.extract_if(.., |cause| is_alike(cause)).collect();
         let shown = if in_full { alike.len() } else { SPELLED_OUT.min(alike.len()) };
         lines.extend(alike[..shown].iter().map(|cause| statement(cause.finding)));
-        lines.extend(
-            (shown < alike.len()).then(|| wrapped(INDENT, &format!("And {} more.", alike.len() - shown))),
-        );
+        if shown < alike.len() {
+            let names = names_of(alike[shown..].iter().map(|cause| cause.finding));
+            lines.push(wrapped(INDENT, &format!("And {} more: {names}", alike.len() - shown)));
+        }
         lines.push(wrapped(INDENT, &first.fix.to_string()));
         let effects: Vec<&Finding> = alike.into_iter().flat_map(|cause| cause.effects).collect();
         if in_full {
             lines.extend(effects.iter().flat_map(|it| [statement(it), wrapped(INDENT, &it.fix.to_string())]));
         } else if !effects.is_empty() {
-            let mut names: Vec<&str> = effects.iter().map(|effect| effect.name).collect();
-            names.sort_unstable();
-            names.dedup();
-            let names = joined(names.iter().map(|name| format!("({name})")), " ");
+            let names = names_of(effects.into_iter());
             lines.push(wrapped(INDENT, &format!("What follows from this, as --verbose shows: {names}")));
         }
     }
     lines
+}
+
+fn names_of<'a>(findings: impl Iterator<Item = &'a Finding>) -> String {
+    joined(findings.map(|finding| format!("({})", finding.name)).collect::<BTreeSet<_>>(), " ")
 }
 
 fn statement(Finding { name, gravity, text, .. }: &Finding) -> String {
@@ -55,7 +58,7 @@ pub fn wrapped(start: &str, text: &str) -> String {
     });
     let (mut lines, mut line) = (String::new(), start.to_owned());
     for word in words {
-        if line.chars().count() + 1 + word.chars().count() > COLUMNS && line != INDENT {
+        if line.chars().count() + 1 + word.chars().count() > COLUMNS.into() && line != INDENT {
             lines += &(std::mem::replace(&mut line, INDENT.into()) + "\n");
         }
         line = line + " " + word;

@@ -40,7 +40,19 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     let mut removal = Removal { deployment: &deployment, leaving: Vec::new() };
     for name in args.host.split(',') {
         // `status` shows a node without an address as its id with the port 0.
-        removal.leaving.extend(deployment.named(name.strip_suffix(":0").unwrap_or(name))?);
+        match deployment.named(name.strip_suffix(":0").unwrap_or(name)) {
+            Ok(members) => removal.leaving.extend(members),
+            // An earlier run may have got this far.
+            Err(why) => ctl.out.say(printable(&format_args!("[WARNING] {why}"))),
+        }
+    }
+    if removal.leaving.is_empty() {
+        ctl.out.record("removed", [""; 0]);
+        ctl.out.say(printable(&format_args!(
+            "[OK] No member knows {}. If something runs there, stop it.",
+            args.host
+        )));
+        return Ok(());
     }
     removal.demand_safety(&args.host)?;
     if !ctl.agree_to(&removal.plan())? {

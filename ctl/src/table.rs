@@ -1,15 +1,30 @@
 //! Tables and sizes for people.
 
-use comfy_table::Table;
+use comfy_table::{ContentArrangement, Table};
 use redoubt_admin::terminal::printable;
+
+/// The width of a terminal, as far as output counts on one.
+pub const COLUMNS: u16 = 100;
 
 /// Lays out rows under their headings, in columns without lines.
 pub fn table(headings: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+    laid_out(headings, rows).trim_fmt()
+}
+
+/// Like [`table`], but long cells go on in further lines, so that the table fits a terminal.
+pub fn narrow_table(headings: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+    laid_out(headings, rows)
+        .set_content_arrangement(ContentArrangement::Dynamic)
+        .set_width(COLUMNS)
+        .trim_fmt()
+}
+
+fn laid_out(headings: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> Table {
     let mut table = Table::new();
     table.load_preset(comfy_table::presets::NOTHING).set_header(headings);
     table.add_rows(rows.into_iter().map(|row| row.iter().map(printable).collect::<Vec<_>>()));
     table.column_iter_mut().for_each(|column| _ = column.set_padding((0, 2)));
-    table.trim_fmt()
+    table
 }
 
 /// A number of bytes, such as `1.50 MiB`.

@@ -124,6 +124,40 @@ async fn a_cluster_that_has_lost_two_of_three_hosts_keeps_what_is_left_and_serve
     }
 }
 
+/// Makes all servers crash at once, and starts them again. No node can then prove that it has every write.
+async fn restart_all(mut servers: Vec<&mut Server>) {
+    lose(servers.iter_mut().map(|server| &mut **server), |_| true);
+    for server in servers {
+        server.revive().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn with_our_sentinel_service_returns_with_the_data_after_all_hosts_have_crashed() {
+    let (hosts, adapt) = (Hosts::default(), |_, node| LINES.into_iter().fold(node, ServerSpec::line));
+    let mut deployment = hosts.under_sentinels(&[1, 2, 3], &[1, 2, 3], TIMEOUT_MS, adapt).await;
+    let entry = deployment.sentinels[0].addr().to_string();
+    obey(&entry, is_whole).await;
+    ask(&deployment.nodes, &["SET", "key", "kept"]).await;
+    restart_all(deployment.nodes.iter_mut().chain(&mut deployment.sentinels).collect()).await;
+    assert_eq!(obey(&entry, serves).await, ["recover"]);
+    assert_eq!(ask(&deployment.nodes, &["SET", "key", "new", "GET"]).await.unwrap(), "kept");
+}
+
+#[tokio::test]
+async fn a_cluster_returns_with_the_data_after_all_hosts_have_crashed() {
+    let shape = Shape { node_timeout_ms: TIMEOUT_MS, ..Shape::of(&node(), 1, 2) };
+    let hosts = Hosts::default();
+    let mut cluster = hosts.cluster(&LINES.into_iter().fold(shape, Shape::line), &[1, 2, 3]).await;
+    let entry = cluster.nodes[2].addr().to_string();
+    obey(&entry, is_whole).await;
+    ask(&cluster.nodes, &["SET", "key", "kept"]).await;
+    restart_all(cluster.nodes.iter_mut().collect()).await;
+    assert_eq!(obey(&entry, serves).await, ["recover"]);
+    assert_eq!(ask(&cluster.nodes, &["SET", "key", "new", "GET"]).await.unwrap(), "kept");
+    ctl(["status", &entry]).await.ends(0, &["by an operator's decision"]);
+}
+
 #[tokio::test]
 async fn the_fixes_of_settings_users_and_maintenance_can_be_run_as_they_stand() {
     let hosts = Hosts::default();

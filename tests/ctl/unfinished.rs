@@ -46,7 +46,7 @@ async fn a_restore_that_has_not_ended_is_a_finding_and_stops_backups() {
     );
     let later = format!("{backup}/../../later");
     for words in [&["backup", &address, &later][..], &["cluster", "backup", &address, &later]] {
-        ctl(words).await.ends(1, &["has not ended"]);
+        ctl(words).await.ends(1, &["has not ended", "DEL redoubtctl-restore:source"]);
     }
     ctl(restore).await.ends(0, &["Restored 2 keys"]);
     ctl(["backup", &address, &later, "--cluster-pause", "0"]).await.ends(0, &["(2 keys"]);

@@ -143,7 +143,7 @@ struct Renewal {
 
 impl Link {
     /// Connects to a server whose password is not known for certain, and logs in with the first of `logins` that it
-    /// accepts. A server that asks for no password is accepted too.
+    /// accepts. A server that asks for no password is accepted too. Of two logins, the second is that of the Sentinels.
     pub fn open_if_allowed(
         address: &Address,
         logins: &[&Login],
@@ -151,8 +151,15 @@ impl Link {
         timeout: Duration,
     ) -> Result<Link> {
         let link = Link::open(address, &Login::default(), tls, timeout)?;
+        let mut logins: Vec<&Login> =
+            logins.iter().copied().filter(|login| login.password.is_some()).collect();
+        logins.dedup_by(|one, other| one.words().eq(other.words()));
+        // A wrong password would go into the ACL LOG. Only a Sentinel knows this command, and neither kind logs its refusal.
+        if logins.len() > 1 && is_error(&link.try_call("SENTINEL MYID")?, "NOAUTH") {
+            logins.reverse();
+        }
         let mut refusal = None;
-        for login in logins.iter().filter(|login| login.password.is_some()) {
+        for login in logins {
             let reply = link.log_in(login)?;
             if reply.error_text().is_none() {
                 return Ok(link);

@@ -43,7 +43,8 @@ impl Packer {
         let answering = || target.nodes.iter().filter(|node| node.member.answers());
         let oldest = (0..target.shards.len()).map(|shard| form_for(target, shard).version).min();
         let is_redoubt = answering().all(|node| node.member.is_redoubt());
-        let is_newest = |node: &Node| release_of(node, "redis_version") >= Some((8, 8));
+        let is_newest =
+            |node: &Node| !node.member.is_redoubt() && release_of(node, "redis_version") >= Some((8, 8));
         let version = if is_redoubt { COMMON_VERSION } else { oldest.unwrap_or(DEFAULT_VERSION) };
         Packer { reads_newest_streams: answering().all(is_newest), ..Packer::for_version(version, defers) }
     }

@@ -17,13 +17,9 @@ fn gone<'a>(deployment: &'a Deployment, shards: &[usize]) -> Vec<&'a Node> {
             return false;
         };
         let ids = |name| field(&view.insync, name).split_whitespace();
-        let lacks_majority = |name| {
-            let in_reach = ids(name).filter(|id| ids("seats-in-reach").any(|other| other == *id)).count();
-            ids(name).count() > 0 && 2 * in_reach <= ids(name).count()
-        };
         let is_voter =
             node.id.is_some_and(|own| ids("seats").chain(ids("former-seats")).any(|id| id == own.as_str()));
-        is_voter && (lacks_majority("seats") || lacks_majority("former-seats"))
+        is_voter && deployment.has_lost_most_voters(&view.insync)
     };
     let is_gone = |node: &&Node| {
         let has_no_copy = shards.contains(&node.shard) && deployment.copies_of(node.shard).is_empty();

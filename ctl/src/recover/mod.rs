@@ -33,8 +33,9 @@ pub fn run(ctl: &Ctl) -> Result {
     // The question may have been open for long, and a member that has returned meanwhile may make the loss needless.
     let now = ctl.survey()?;
     if plan(&now, &shards_in_need(&now)) != plan(&deployment, &shards) {
-        return Err(Error::from("The deployment has changed since the plan was made. Run this again.")
-            .before_changes());
+        return Err(
+            Error::no("The deployment has changed since the plan was made. Run this again.").before_changes()
+        );
     }
     match now.mode {
         Mode::Cluster => cluster::recover(ctl, &now, &shards),

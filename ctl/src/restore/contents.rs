@@ -140,7 +140,7 @@ pub fn form_for(deployment: &Deployment, shard: usize) -> Form {
     let takes_producers =
         deployment.nodes.iter().filter(|node| node.shard == shard && node.member.answers()).all(|node| {
             !node.setting("stream-idmp-duration").is_empty()
-                || release_of(node, "redis_version") >= Some((8, 6))
+                || !node.member.is_redoubt() && release_of(node, "redis_version") >= Some((8, 6))
         });
     Form { version: version.unwrap_or(DEFAULT_VERSION), is_valkey, takes_producers }
 }

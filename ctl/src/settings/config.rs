@@ -18,12 +18,13 @@ use crate::ctl::Ctl;
 use crate::table::size;
 
 /// The options of SENTINEL SET. Each has the value that SENTINEL MASTER leaves out, or `None` if it never shows it.
-const OF_A_MASTER: [(&str, Option<&str>); 11] = [
+const OF_A_MASTER: [(&str, Option<&str>); 12] = [
     ("auth-pass", None),
     ("auth-user", None),
     ("client-reconfig-script", Some("")),
     ("down-after-milliseconds", Some("")),
     ("down-on-refused", Some("0")),
+    ("recover-after-power-cut", Some("no")),
     ("failover-timeout", Some("")),
     ("master-reboot-down-after-period", None),
     ("notification-script", Some("")),

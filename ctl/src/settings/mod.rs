@@ -22,7 +22,7 @@ use redoubt_wire::directives::decoded;
 use serde_json::json;
 
 use crate::ctl::Ctl;
-use crate::table::table;
+use crate::table::{narrow_table, table};
 
 const LONGEST_SECRET_BYTES: u64 = 4096;
 
@@ -93,6 +93,8 @@ fn show(ctl: &Ctl, deployment: &Deployment, field: &str, headings: [&str; 2], ro
         }
     }
     if !lines.is_empty() && !ctl.out.is_json() {
+        // A directive's value stays on its line, for scripts. A user's rules are a long list of words.
+        let table = if field == "users" { narrow_table } else { table };
         ctl.out.say(table(&[headings[0], headings[1], "ON"], lines));
     }
     ctl.out.record(field, objects);

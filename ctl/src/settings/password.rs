@@ -393,7 +393,7 @@ impl OwnFile {
         let key_of =
             |line: &Directive| self.lines.iter().any(|it| it.key == line.name).then(|| line.name.clone());
         let write = |path: &Path| {
-            let text = rewritten(path, &std::fs::read(path)?, &self.lines, &key_of)
+            let text = rewritten(path, &redoubt_wire::input::read(path)?, &self.lines, &key_of)
                 .map_err(std::io::Error::other)?;
             replace(path, &text).map(drop)
         };

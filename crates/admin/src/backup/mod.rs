@@ -272,7 +272,7 @@ fn unfinished(path: &Path, why: impl std::fmt::Display) -> crate::Error {
 }
 
 fn read_json<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
-    let text = fs::read(path)?;
+    let text = redoubt_wire::input::read(path)?;
     Ok(serde_json::from_slice(text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&text))?)
 }
 

@@ -3,7 +3,7 @@
 use redoubt_insync::{CopyId, Holding, Set, Status};
 
 use super::replica::Flaw;
-use super::{Deployment, Mode, Node, field};
+use super::{Absence, Deployment, Mode, Node, field};
 use crate::link::Fields;
 
 impl Deployment {
@@ -25,7 +25,9 @@ impl Deployment {
                 self.missing_quorum().is_some() || !reports.is_empty() && reports.iter().all(is_blocked)
             }
             Mode::Cluster if !self.serves(master) => false,
-            Mode::Cluster if !reports.is_empty() => reports.iter().any(is_blocked),
+            Mode::Cluster if !reports.is_empty() => {
+                reports.iter().any(|report| is_blocked(report) || self.has_lost_most_voters(report.1))
+            }
             Mode::Cluster => {
                 let voters = || self.masters().filter(|master| self.serves(master));
                 let has_majority =
@@ -33,6 +35,22 @@ impl Deployment {
                 !master.member.answers() && (!has_majority || self.copies_of(shard).is_empty())
             }
         }
+    }
+
+    /// Whether most voters of the record in a reply of CLUSTER INSYNC are down, or have lost their files.
+    pub fn has_lost_most_voters(&self, report: &Fields) -> bool {
+        let ids = |name| field(report, name).split_whitespace();
+        let is_down = |id: &str| {
+            let node = self.nodes.iter().find(|node| node.id.is_some_and(|own| own.as_str() == id));
+            node.is_none_or(|node| matches!(node.member.absence, Some(Absence::Down(_))))
+        };
+        // A node that is not blocked may merely not have heard from a voter yet.
+        let is_unheard =
+            |id: &str| field(report, "state") == "blocked" && ids("seats-in-reach").all(|heard| heard != id);
+        ["seats", "former-seats"].into_iter().any(|name| {
+            let lost = ids(name).filter(|id| is_down(id) || is_unheard(id)).count();
+            lost > 0 && 2 * lost >= ids(name).count()
+        })
     }
 
     /// Whether a report is about a cluster's shard that waits for its first record. One that has lost its record has no

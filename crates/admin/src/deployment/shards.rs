@@ -104,3 +104,31 @@ fn group(nodes: BTreeMap<NodeId, Node>, view: &View) -> Deployment {
     let (name, sentinels, virtual_ips, inspection) = Default::default();
     Deployment { mode: Mode::Cluster, name, nodes, sentinels, shards, virtual_ips, inspection }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::deployment::testing::{cluster, with_sets};
+    use crate::nodes::Seen;
+
+    #[test]
+    fn a_master_with_an_older_record_is_a_replaced_one_and_needs_no_recovery() {
+        let (mut nodes, mut view) = (BTreeMap::new(), View::new());
+        for (mut node, (epoch, state)) in
+            with_sets(cluster(&["a", "b"]), &[]).nodes.into_iter().zip([(3, "blocked"), (4, "on")])
+        {
+            let own = node.cluster.as_mut().unwrap();
+            let report = [("shard", "one".into()), ("epoch", epoch.to_string()), ("state", state.into())];
+            own.insync = report.map(|(name, value)| (name.to_owned(), value)).into();
+            own.me.slots = SlotSet::full();
+            let address = node.member.address.clone();
+            view.insert(own.me.id, Seen { address, master: None, ranges: Vec::new(), failed: false });
+            nodes.insert(own.me.id, node);
+        }
+        let deployment = group(nodes, &view);
+        assert_eq!((deployment.shards.len(), deployment.master_of(0).member.host.as_str()), (1, "b"));
+        let names: Vec<&str> = deployment.findings().iter().map(|finding| finding.name).collect();
+        assert!(names.contains(&"master-replaced") && !names.contains(&"set-blocked"), "{names:?}");
+        assert!(!deployment.needs_recovery(0));
+    }
+}

@@ -108,7 +108,7 @@ impl Core {
 
     pub(super) fn way_out(&self, m: usize) -> String {
         format!(
-            "SENTINEL FAILOVER {} ACCEPT-LOSS goes on with the best node in reach",
+            "`redoubtctl recover`, or SENTINEL FAILOVER {} ACCEPT-LOSS, goes on with the best node in reach",
             self.masters[m].name()
         )
     }

@@ -7,7 +7,7 @@ use redoubt_insync::Sickness;
 use super::Gravity::{Degraded, Outage, Risk};
 use super::{Act, Fix, Found, listed};
 use crate::deployment::maintenance::span;
-use crate::deployment::{Absence, Deployment, Member, Node};
+use crate::deployment::{Absence, Deployment, Member, Mode, Node};
 use crate::info::CLOCK_TOLERANCE_MS;
 use crate::terminal::joined;
 
@@ -21,19 +21,23 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
     for node in &deployment.nodes {
         let is_needed = deployment.serves(node);
         match &node.member.absence {
-            Some(Absence::Down(why)) if is_needed && deployment.needs_recovery(node.shard) => {
-                let text = format!("Master {} is down. {why}", node.member);
-                let fix = Fix::start_or_recover(deployment.down());
-                found.add(Outage, "master-down", [&node.member], text, fix);
+            Some(Absence::Down(why)) if deployment.needs_recovery(node.shard) => {
+                let (gravity, name, kind) = if is_needed {
+                    (Outage, "master-down", "Master")
+                } else {
+                    (Degraded, "member-down", "Node")
+                };
+                let text = format!("{kind} {} is down. {why}", node.member);
+                found.add(gravity, name, [&node.member], text, Fix::start_or_recover(deployment.down()));
             }
-            _ => judge_member(&node.member, if is_needed { "Master" } else { "Node" }, found),
+            _ => judge_member(deployment, &node.member, if is_needed { "Master" } else { "Node" }, found),
         }
         judge_disk(node, is_needed, found);
         judge_sickness(node, is_needed, found);
         judge_memory(node, is_needed, found);
     }
     for sentinel in &deployment.sentinels {
-        judge_member(&sentinel.member, "Sentinel", found);
+        judge_member(deployment, &sentinel.member, "Sentinel", found);
     }
     judge_versions(deployment, found);
     judge_clocks(deployment, found);
@@ -97,16 +101,23 @@ fn judge_sickness(node: &Node, is_master: bool, found: &mut Found) {
     }
 }
 
-fn judge_member(member: &Member, kind: &str, found: &mut Found) {
+fn judge_member(deployment: &Deployment, member: &Member, kind: &str, found: &mut Found) {
     let (info, is_master) = (&member.info, kind == "Master");
     match &member.absence {
         Some(Absence::Down(why)) => {
             let (gravity, name) = if is_master { (Outage, "master-down") } else { (Degraded, "member-down") };
             let first = if is_master { "Start it unless a failover follows" } else { "Start it" };
             let when = if is_master { " once a replica has taken over" } else { "" };
-            let remove = Act::run(["remove", &member.to_string()]);
-            let fix = format!("{first}, and see its log. If it is gone for good, run {remove}{when}.");
-            let fix = Fix::new(fix, [Act::start([member]), if is_master { Act::Wait } else { remove }]);
+            // Sentinels forget all members that are down at once.
+            let is_with_others =
+                !is_master && deployment.mode == Mode::Sentinel && deployment.down().count() > 1;
+            let gone: Vec<&Member> = if is_with_others { deployment.down().collect() } else { vec![member] };
+            let (who, remove) = (
+                if is_with_others { "all that are down are" } else { "it is" },
+                Act::run(["remove", &joined(&gone, ",")]),
+            );
+            let fix = format!("{first}, and see its log. If {who} gone for good, run {remove}{when}.");
+            let fix = Fix::new(fix, [Act::start(gone), if is_master { Act::Wait } else { remove }]);
             found.add(gravity, name, [member], format!("{kind} {member} is down. {why}"), fix);
         }
         Some(Absence::Refused(why)) => {

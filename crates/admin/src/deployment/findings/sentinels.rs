@@ -9,7 +9,14 @@ use crate::link::Fields;
 use crate::terminal::joined;
 
 /// The fields of SENTINEL MASTER on which all Sentinels should agree.
-const SHARED: [&str; 5] = ["quorum", "down-after-milliseconds", "failover-timeout", "down-on-refused", "vip"];
+const SHARED: [&str; 6] = [
+    "quorum",
+    "down-after-milliseconds",
+    "failover-timeout",
+    "down-on-refused",
+    "recover-after-power-cut",
+    "vip",
+];
 
 pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
     if deployment.mode == Mode::Standalone {
