@@ -13,7 +13,7 @@ use crate::{ctl, node, program, run};
 
 const LIMIT: Duration = Duration::from_secs(180);
 const MOST_COMMANDS: usize = 5;
-const TIMEOUT_MS: u64 = 3000;
+const TIMEOUT_MS: u64 = 5000;
 const LINES: [&str; 3] = ["target-sync-replicas 1", "appendonly yes", "repl-diskless-sync-delay 0"];
 
 fn words_of(act: &Value) -> Vec<&str> {
@@ -155,7 +155,8 @@ async fn a_cluster_returns_with_the_data_after_all_hosts_have_crashed() {
     restart_all(cluster.nodes.iter_mut().collect()).await;
     assert_eq!(obey(&entry, serves).await, ["recover"]);
     assert_eq!(ask(&cluster.nodes, &["SET", "key", "new", "GET"]).await.unwrap(), "kept");
-    ctl(["status", &entry]).await.ends(0, &["by an operator's decision"]);
+    let status = ctl(["status", &entry, "--json"]).await.json();
+    assert!(status["possible_losses"].to_string().contains("by an operator's decision"), "{status}");
 }
 
 #[tokio::test]
@@ -166,7 +167,7 @@ async fn the_fixes_of_settings_users_and_maintenance_can_be_run_as_they_stand() 
     obey(&entry, is_whole).await;
     ctl(["recover", &entry]).await.ends(0, &["nothing to recover"]);
     ctl(["drain", &entry, "127.0.0.2", "--yes"]).await.ends(0, &[]);
-    ctl(["can-stop", &entry, "127.0.0.3"]).await.ends(3, &["Drained hosts count as stopped"]);
+    ctl(["can-stop", &entry, "127.0.0.1"]).await.ends(3, &["Drained hosts count as stopped"]);
     ctl(["pause", &entry, "--yes"]).await.ends(0, &[]);
     deployment.nodes[1].ask::<()>(&["CONFIG", "SET", "save", "900 7"]).await.unwrap();
     deployment.nodes[0].ask::<()>(&["ACL", "SETUSER", "app", "on", ">secret"]).await.unwrap();

@@ -239,7 +239,8 @@ fn replace(
     let after = survey_again(ctl, deployment)?;
     count(ctl, deployment, &after, contents, args)?;
     if let Some((master, link)) = keeper {
-        link.call(format!("DEL {}", marks::RESTORE))?;
+        // The link is in the database of the last key.
+        ctl.connect(&link.address)?.call(format!("DEL {}", marks::RESTORE))?;
         let followers = deployment.replicas_of(master.shard);
         let mut followers = followers.filter(|node| equal.iter().any(|it| it.address == node.member.address));
         followers.try_for_each(|replica| catch_up(ctl, replica, link))?;

@@ -44,7 +44,10 @@ fn judge_inspection(deployment: &Deployment, found: &mut Found) {
     let inspection = &deployment.inspection;
     if let Some(source) = &inspection.unfinished.restore_from {
         let text = format!("The restore of {source} has not ended, so keys may be missing.");
-        let after = format!(". To keep the data as they are, run `DEL {}`.", marks::RESTORE);
+        let after = format!(
+            ", with the same --database if it had one. To keep the data as they are, run `DEL {}`.",
+            marks::RESTORE
+        );
         let fix = Fix::of("Wait for it if it runs. Otherwise run", Act::run(["restore", source]), &after);
         found.add(Degraded, "restore-unfinished", [], text, fix);
     }

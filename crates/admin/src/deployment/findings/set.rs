@@ -63,10 +63,16 @@ fn judge_set(deployment: &Deployment, master: &Node, reports: &[(&Member, &Field
             (true, Some(best)) if is_all_up => Fix::of(
                 "All members run, so if this lasts it needs your decision:",
                 Act::run(["recover"]),
-                &format!(
-                    " goes on with the fullest copy, on {}, which may lack the latest writes.",
-                    best.member
-                ),
+                &match deployment.mode {
+                    Mode::Cluster => format!(
+                        " goes on with the fullest copy, as `CLUSTER FAILOVER ACCEPT-LOSS` on {} does. It may lack the latest writes.",
+                        best.member
+                    ),
+                    _ => format!(
+                        " goes on with the fullest copy, on {}. It may lack the latest writes.",
+                        best.member
+                    ),
+                },
             ),
             (true, _) => Fix::start_or_recover(deployment.down()),
             (false, _) if !is_all_up => {
