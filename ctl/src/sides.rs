@@ -123,7 +123,12 @@ impl Side {
             Login { user, password } => ctl.out.login(user, password, false)?,
         };
         let silence = Duration::from_millis(ctl.options.probe_timeout_ms);
-        let entry = Entry { addresses: access.addresses, master_name: access.master_name, silence };
+        let entry = Entry {
+            addresses: access.addresses,
+            master_name: access.master_name,
+            silence,
+            skips_users: false,
+        };
         let (tls, known) = (access.tls.load()?, Mutex::new(Known { entry, mode: None }));
         Ok(Side { name, timeout: ctl.timeout, database: access.database, login, sentinel_login, tls, known })
     }

@@ -86,7 +86,10 @@ impl Admin {
 
     /// Surveys the deployment of the member at `address`.
     pub(crate) fn deployment_at(&self, address: &Address) -> Result<deployment::Deployment> {
-        deployment::survey::survey(self, &Entry { addresses: vec![address.clone()], ..self.entry.clone() })
+        deployment::survey::survey(
+            self,
+            &Entry { addresses: vec![address.clone()], skips_users: true, ..self.entry.clone() },
+        )
     }
 
     /// Connects to a Sentinel and logs in.

@@ -29,6 +29,7 @@ pub(super) struct Prober {
     sentinel_login: Login,
     tls: Option<Certificates>,
     timeout: Duration,
+    pub skips_users: bool,
 }
 
 /// The first member's account of the rest of its deployment.
@@ -47,7 +48,13 @@ pub(super) enum Introduction {
 impl Prober {
     pub fn new(admin: &Admin, timeout: Duration) -> Prober {
         let sentinel_login = admin.sentinel_login.as_ref().unwrap_or(&admin.login).clone();
-        Prober { login: admin.login.clone(), sentinel_login, tls: admin.tls.clone(), timeout }
+        Prober {
+            login: admin.login.clone(),
+            sentinel_login,
+            tls: admin.tls.clone(),
+            timeout,
+            skips_users: false,
+        }
     }
 
     fn open(&self, address: &Address, logins: &[&Login]) -> Result<Link> {
@@ -106,7 +113,7 @@ impl Prober {
 
     fn ask_node(&self, address: &Address, id: Option<NodeId>) -> Result<(Node, View)> {
         let link = self.open(address, &[&self.login])?;
-        let member = member(&link)?;
+        let member = member(&link, self.skips_users)?;
         let config = link.try_call("CONFIG GET *")?;
         let config = config.error_text().is_none().then(|| fields(&config));
         // While Redis loads its files it answers no question about its cluster.
@@ -120,7 +127,7 @@ impl Prober {
     pub fn sentinel(&self, address: &Address, name: &str) -> Sentinel {
         let ask = || -> Result<Sentinel> {
             let link = self.open(address, &[&self.sentinel_login])?;
-            let member = member(&link)?;
+            let member = member(&link, self.skips_users)?;
             let mut batch = Batch::default();
             for subcommand in ["MASTER", "REPLICAS", "SENTINELS", "INSYNC"] {
                 batch.push(&[b"SENTINEL", subcommand.as_bytes(), name.as_bytes()]);
@@ -198,9 +205,10 @@ fn absent(address: &Address, why: Error) -> Member {
     }
 }
 
-fn member(link: &Link) -> Result<Member> {
+fn member(link: &Link, skips_users: bool) -> Result<Member> {
     let asked_at = SystemTime::now();
-    let replies = link.try_all(&["INFO", "ACL LIST"].into_iter().collect())?;
+    let replies =
+        link.try_all(&["INFO"].into_iter().chain((!skips_users).then_some("ACL LIST")).collect())?;
     let info = Info(text(&link.accept(replies[0].clone())?));
     Ok(Member {
         address: link.address.clone(),
@@ -208,7 +216,7 @@ fn member(link: &Link) -> Result<Member> {
         absence: None,
         clock_ahead_ms: info.clock_ahead_ms(asked_at),
         info,
-        users: users(&replies[1]),
+        users: replies.get(1).and_then(users),
     })
 }
 

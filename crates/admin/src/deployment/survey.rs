@@ -31,6 +31,8 @@ pub struct Entry {
     pub master_name: Option<String>,
     /// A member counts as down if it has not answered this long after the last answer of any other.
     pub silence: Duration,
+    /// Do not ask for the users, which the verbs of a cluster need neither to know nor to have the right to.
+    pub skips_users: bool,
 }
 
 /// Surveys the deployment behind `entry`.
@@ -38,7 +40,8 @@ pub struct Entry {
 /// # Errors
 /// None of the entry's addresses answers.
 pub fn survey(admin: &Admin, entry: &Entry) -> Result<Deployment> {
-    let prober = Prober::new(admin, (entry.silence * 4).max(FIRST_ANSWER * 4));
+    let mut prober = Prober::new(admin, (entry.silence * 4).max(FIRST_ANSWER * 4));
+    prober.skips_users = entry.skips_users;
     let (address, introduction) = enter(&prober, entry)?;
     let mut deployment = match introduction {
         Introduction::Cluster(id, view) => shards::survey(&prober, entry, &address, id, view)?,
