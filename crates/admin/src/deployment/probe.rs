@@ -6,7 +6,7 @@ use redoubt_cluster::id::NodeId;
 use redoubt_net::tls::Certificates;
 use redoubt_wire::resp::value::Value;
 
-use super::{Absence, ClusterView, Member, Node, Sentinel, address_of};
+use super::{Absence, ClusterView, Member, Node, Sentinel, address_of, field};
 use crate::info::Info;
 use crate::link::{Address, Batch, Fields, Link, Login, fields, is_error, text, users};
 use crate::nodes::{View, look};
@@ -19,6 +19,9 @@ pub(super) const HELLO_WAIT: Duration = Duration::from_millis(2100);
 /// The interval at which a Sentinel that knows no other is asked again.
 const PEERS_PAUSE: Duration = Duration::from_millis(250);
 
+/// An agent counts as gone when it has not asked for this long.
+const AGENT_SILENCE_SECS: u64 = 5;
+
 /// The logins, certificates and timeout with which a survey's threads connect.
 #[derive(Clone)]
 pub(super) struct Prober {
@@ -26,6 +29,7 @@ pub(super) struct Prober {
     sentinel_login: Login,
     tls: Option<Certificates>,
     timeout: Duration,
+    pub skips_users: bool,
 }
 
 /// The first member's account of the rest of its deployment.
@@ -44,7 +48,13 @@ pub(super) enum Introduction {
 impl Prober {
     pub fn new(admin: &Admin, timeout: Duration) -> Prober {
         let sentinel_login = admin.sentinel_login.as_ref().unwrap_or(&admin.login).clone();
-        Prober { login: admin.login.clone(), sentinel_login, tls: admin.tls.clone(), timeout }
+        Prober {
+            login: admin.login.clone(),
+            sentinel_login,
+            tls: admin.tls.clone(),
+            timeout,
+            skips_users: false,
+        }
     }
 
     fn open(&self, address: &Address, logins: &[&Login]) -> Result<Link> {
@@ -103,7 +113,7 @@ impl Prober {
 
     fn ask_node(&self, address: &Address, id: Option<NodeId>) -> Result<(Node, View)> {
         let link = self.open(address, &[&self.login])?;
-        let member = member(&link)?;
+        let member = member(&link, self.skips_users)?;
         let config = link.try_call("CONFIG GET *")?;
         let config = config.error_text().is_none().then(|| fields(&config));
         // While Redis loads its files it answers no question about its cluster.
@@ -117,7 +127,7 @@ impl Prober {
     pub fn sentinel(&self, address: &Address, name: &str) -> Sentinel {
         let ask = || -> Result<Sentinel> {
             let link = self.open(address, &[&self.sentinel_login])?;
-            let member = member(&link)?;
+            let member = member(&link, self.skips_users)?;
             let mut batch = Batch::default();
             for subcommand in ["MASTER", "REPLICAS", "SENTINELS", "INSYNC"] {
                 batch.push(&[b"SENTINEL", subcommand.as_bytes(), name.as_bytes()]);
@@ -133,9 +143,11 @@ impl Prober {
                     .map(fields)
                     .collect())
             };
+            let master = fields(&link.accept(replies[0].clone())?);
             Ok(Sentinel {
                 member,
-                master: fields(&link.accept(replies[0].clone())?),
+                agents: master.contains_key("vip").then(|| agents(&link)).flatten(),
+                master,
                 replicas: list(1)?,
                 peers: list(2)?,
                 insync: fields(&replies[3]),
@@ -170,7 +182,15 @@ pub(super) fn absent_node(address: &Address, id: Option<NodeId>, why: Error) -> 
 pub(super) fn absent_sentinel(address: &Address, why: Error) -> Sentinel {
     let (master, insync) = (Fields::new(), Fields::new());
     let member = absent(address, why);
-    Sentinel { member, id: String::new(), master, replicas: Vec::new(), peers: Vec::new(), insync }
+    Sentinel {
+        member,
+        id: String::new(),
+        master,
+        replicas: Vec::new(),
+        peers: Vec::new(),
+        insync,
+        agents: None,
+    }
 }
 
 fn absent(address: &Address, why: Error) -> Member {
@@ -185,9 +205,10 @@ fn absent(address: &Address, why: Error) -> Member {
     }
 }
 
-fn member(link: &Link) -> Result<Member> {
+fn member(link: &Link, skips_users: bool) -> Result<Member> {
     let asked_at = SystemTime::now();
-    let replies = link.try_all(&["INFO", "ACL LIST"].into_iter().collect())?;
+    let replies =
+        link.try_all(&["INFO"].into_iter().chain((!skips_users).then_some("ACL LIST")).collect())?;
     let info = Info(text(&link.accept(replies[0].clone())?));
     Ok(Member {
         address: link.address.clone(),
@@ -195,7 +216,7 @@ fn member(link: &Link) -> Result<Member> {
         absence: None,
         clock_ahead_ms: info.clock_ahead_ms(asked_at),
         info,
-        users: users(&replies[1]),
+        users: replies.get(1).and_then(users),
     })
 }
 
@@ -220,6 +241,19 @@ fn cluster_view(link: &Link, id: NodeId, info: &Info) -> Result<(ClusterView, Vi
         me,
     };
     Ok((own, view))
+}
+
+/// The IP addresses of a Sentinel's clients that are agents. Each asks it twice a second: with VOUCH beside a master, and
+/// with MASTER beside a replica. Other clients that ask with MASTER are rare, or soon idle.
+fn agents(link: &Link) -> Option<Vec<String>> {
+    let clients = link.clients().ok()?;
+    let is_agent = |client: &&Fields| {
+        let command = field(client, "cmd");
+        ["sentinel|vouch", "sentinel|master", "sentinel|get-master-addr-by-name"].contains(&command)
+            && field(client, "idle").parse().is_ok_and(|secs: u64| secs <= AGENT_SILENCE_SECS)
+    };
+    let ip = |client: &Fields| Some(field(client, "addr").parse::<Address>().ok()?.host);
+    Some(clients.iter().filter(is_agent).filter_map(ip).collect())
 }
 
 fn choose_master(link: &Link, wanted: Option<&str>) -> Result<String> {
