@@ -1,4 +1,4 @@
-# The image for nodes and Sentinels of both modes; docs/containers.md describes it.
+# The image for nodes and Sentinels of both modes; docs/installing.md describes it.
 #
 #     docker build -t redoubt .
 #     docker build -t redoubt --build-context programs=target/dist .    # with the programs that `make` has built

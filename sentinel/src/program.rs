@@ -45,7 +45,7 @@ Options are directives that follow those of the file:
 
 Files of an installation:
   /etc/redoubt/sentinel.conf                       the configuration and state
-  /usr[/local]/share/doc/redoubt/docs/sentinel.md  the manual";
+  /usr[/local]/share/doc/redoubt/docs/differences.md  the manual";
 
 /// How long the start waits for host names to be resolved; slower lookups are not waited for.
 const FIRST_LOOKUP: Duration = Duration::from_secs(2);

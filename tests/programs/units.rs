@@ -104,7 +104,7 @@ fn with_make_everything_is_installed_and_configuration_is_never_overwritten() {
         "usr/lib/sysusers.d/redoubt.conf",
         "usr/lib/tmpfiles.d/redoubt.conf",
         "usr/share/doc/redoubt/README.md",
-        "usr/share/doc/redoubt/docs/operations.md",
+        "usr/share/doc/redoubt/docs/configuration.md",
         "usr/share/doc/redoubt/examples/node-6379.conf",
         "usr/share/doc/redoubt/examples/vip-hook.yaml",
         "usr/share/doc/redoubt/examples/keep-vip.network.conf",

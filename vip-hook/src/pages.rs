@@ -41,7 +41,7 @@ fn node() -> Command {
         .arg(check_config())
         .arg(directives("Directives that follow those of the file: --port 7000 --save 60 1000"))
         .subcommands([cluster(), check_rdb(), check_aof()])
-        .after_help(files("/etc/redoubt/node-6379.conf", "the configuration of the service redoubt-node@6379", "node"))
+        .after_help(files("/etc/redoubt/node-6379.conf", "the configuration of the service redoubt-node@6379", "differences"))
 }
 
 fn cluster() -> Command {
@@ -72,7 +72,7 @@ fn sentinel() -> Command {
         ))
         .arg(check_config())
         .arg(directives("Directives that follow those of the file: --port 5000 --loglevel verbose"))
-        .after_help(files("/etc/redoubt/sentinel.conf", "the configuration and state of the service", "sentinel"))
+        .after_help(files("/etc/redoubt/sentinel.conf", "the configuration and state of the service", "differences"))
 }
 
 fn program(name: &'static str, about: &'static str) -> Command {

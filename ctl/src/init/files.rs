@@ -176,11 +176,11 @@ impl Writer<'_> {
         bind.extend(virtual_ip.map(|ip| format!("-{}", ip.address)));
         text.add(&opening, [format!("bind {}", bind.join(" ")), format!("bind-source-addr {address}")]);
         if !self.blueprint.tls {
-            text.add("Nothing is encrypted (docs/tls.md).", [format!("port {port}")]);
+            text.add("Nothing is encrypted (docs/security.md).", [format!("port {port}")]);
         } else {
             let demand = if self.blueprint.passwords.is_some() { "optional" } else { "yes" };
             text.add(
-                "Every connection is encrypted, and only members have the peer name (docs/tls.md).",
+                "Every connection is encrypted, and only members have the peer name (docs/security.md).",
                 [
                     "port 0".into(),
                     format!("tls-port {port}"),
@@ -230,7 +230,7 @@ impl Writer<'_> {
                 AppendFsync::Always => ("no acknowledged write", "always"),
             };
             text.add(
-                &format!("A power cut costs this node {cost} (docs/persistence.md)."),
+                &format!("A power cut costs this node {cost} (docs/backups.md)."),
                 ["appendonly yes", &format!("appendfsync {fsync}")],
             );
         }
@@ -246,7 +246,7 @@ impl Writer<'_> {
             let backlog_mb = ((limit / 16) >> 20).clamp(1, 1024);
             let (hard_mb, soft_mb) = ((2 * backlog_mb).max(256), backlog_mb.max(64));
             text.add(
-                "A replica that has missed less than the backlog needs no full synchronisation (docs/replication.md).",
+                "A replica that has missed less than the backlog needs no full synchronisation (docs/differences.md).",
                 [
                     format!("repl-backlog-size {backlog_mb}mb"),
                     format!("client-output-buffer-limit replica {hard_mb}mb {soft_mb}mb 60"),
@@ -329,7 +329,7 @@ impl Writer<'_> {
             lines.push(format!("sentinel down-on-refused {name} {DOWN_ON_REFUSED_MS}"));
         }
         lines.extend(blueprint.virtual_ip().map(|ip| format!("sentinel vip {name} {}", ip.address)));
-        text.add("The master, and when it counts as down (docs/sentinel.md).", lines);
+        text.add("The master, and when it counts as down (docs/concepts.md).", lines);
         if blueprint.has_set() && blueprint.appendonly {
             text.add(RECOVERS, [format!("sentinel recover-after-power-cut {name} yes")]);
         }

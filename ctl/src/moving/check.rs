@@ -93,7 +93,7 @@ pub fn demand_rights_to_cut_over(side: &Side, source: &[Shard]) -> Outcome {
     let tried = masters.try_for_each(|shard| shard.link.call("CLIENT PAUSE 0 WRITE").map(drop));
     match tried.and_then(|()| side.survey()) {
         Err(error) if error.is_denied() => {
-            Err(Fault::stop(error.advise("The cut-over needs that right on the source (docs/moving.md).")))
+            Err(Fault::stop(error.advise("The cut-over needs that right on the source (docs/migrating.md).")))
         }
         _ => Ok(()),
     }

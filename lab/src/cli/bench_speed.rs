@@ -102,7 +102,7 @@ pub async fn run(args: SpeedArgs) -> Result<()> {
         } else {
             "Add --peers for ratios"
         };
-        println!("Less is better. {ratios}. docs/measuring.md explains the rows.");
+        println!("Less is better. {ratios}. docs/figures.md explains the rows.");
         return save(args.servers.json, &samples);
     }
     let samples = bench::speed::run(&options).await?;

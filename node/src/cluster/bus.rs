@@ -146,7 +146,7 @@ impl ClusterBus {
         if let Some(address) = addresses.iter().find(is_newly_open).filter(|_| takes != Takes::Tls) {
             warning!(
                 "The cluster bus on {address} takes connections without TLS. No password guards it: whoever reaches that port can \
-                 join the cluster, and take or destroy its data. Set 'tls-cluster yes' (docs/tls.md), or let only the nodes through a firewall."
+                 join the cluster, and take or destroy its data. Set 'tls-cluster yes' (docs/security.md), or let only the nodes through a firewall."
             );
         }
         Ok(())

@@ -44,7 +44,7 @@ const USAGE: &str = "usage: redoubt-node [FILE] [-] [--name value ...]
     Options are directives that follow those of the file: --port 7000 --save 60 1000
 
     --restore      these files are a backup that you have chosen: the replicas
-                   copy this master instead of taking over (docs/restore.md)
+                   copy this master instead of taking over (docs/backups.md)
     --check-config lists every problem of FILE and of the files that it names,
                    and starts nothing: redoubt-node --check-config FILE
     --sentinel     run as a Sentinel, as redoubt-sentinel FILE does; so does
@@ -59,7 +59,7 @@ const USAGE: &str = "usage: redoubt-node [FILE] [-] [--name value ...]
 
 Files of an installation:
     /etc/redoubt/node-6379.conf                 the configuration of the service
-    /usr[/local]/share/doc/redoubt/docs/node.md the manual";
+    /usr[/local]/share/doc/redoubt/docs/differences.md the manual";
 
 /// Runs the node that `args` (without the program's name) ask for.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {

@@ -76,7 +76,7 @@ fn count_masters(nodes: usize, replicas: usize) -> Result<usize> {
              *** Redis Cluster requires at least {MIN_MASTERS} master nodes.\n\
              *** This is not possible with {nodes} nodes and {replicas} replicas per node.\n\
              *** At least {} nodes are required.\n\
-             *** With `target-sync-replicas` on all nodes, {MIN_MASTERS} nodes with one master are enough (docs/in-sync-cluster.md).",
+             *** With `target-sync-replicas` on all nodes, {MIN_MASTERS} nodes with one master are enough (docs/in-sync.md).",
             MIN_MASTERS * (replicas + 1)
         ))),
         masters if masters > SLOT_COUNT.into() => {

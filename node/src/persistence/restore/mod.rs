@@ -195,7 +195,7 @@ impl Restore {
         let kept =
             if kept.is_empty() { String::new() } else { format!(" It is kept as {}.", kept.join(" and ")) };
         warning!(
-            "The backup is not restored, since this node is a replica and follows its master.{kept} To restore it, stop all replicas and then the master, put the backup into the master's folder, create the file {}.restore there, and start the master before its replicas. See docs/restore.md.",
+            "The backup is not restored, since this node is a replica and follows its master.{kept} To restore it, stop all replicas and then the master, put the backup into the master's folder, create the file {}.restore there, and start the master before its replicas. See docs/backups.md.",
             config.dbfilename
         );
     }

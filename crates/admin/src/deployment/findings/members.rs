@@ -173,7 +173,7 @@ fn judge_certificates(member: &Member, kind: &str, found: &mut Found) {
             let when =
                 if left > 0 { format!("expires in {} days", left / DAY_SECS) } else { "has expired".into() };
             let (text, fix) =
-                (format!("The {what} of {kind} {member} {when}."), "Replace the file: see docs/tls.md.");
+                (format!("The {what} of {kind} {member} {when}."), "Replace the file: see docs/security.md.");
             found.add(if left > 0 { Risk } else { Degraded }, "certificate-expires", [member], text, fix);
         }
     }
