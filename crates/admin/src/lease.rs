@@ -3,7 +3,7 @@
 //! The lease is a named connection to each of a few members, which CLIENT LIST shows to the next verb. So it lies outside of
 //! the data, works with Redis and Valkey too, and ends with its process. A verb first names its connections and then looks
 //! for others, so of two that begin together at least one sees the other. A verb that hangs, or whose machine is gone,
-//! stops using its connections, and they cease to count after [`LIFETIME`].
+//! stops using its connections, and they cease to count after 30 seconds.
 
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex, PoisonError};

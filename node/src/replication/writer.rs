@@ -13,7 +13,7 @@
 //! execute, and the first to continue afterwards writes for all.
 //!
 //! A spare of an in-sync set is the exception, since no reply waits for it. While writes come in quick succession, its
-//! own task sends it what has gathered after each [`GATHERING`]. That saves both nodes most of their wake-ups.
+//! own task sends it what has gathered every two milliseconds. That saves both nodes most of their wake-ups.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
