@@ -169,9 +169,10 @@ fn every_program_has_a_manual_page_and_completion() {
     assert!(shell.success());
 }
 
-/// The options that a help text lists, each at the beginning of its line.
+/// The options that a help text lists, each at the beginning of its line. Descriptions are indented further.
 fn options(help: &str) -> BTreeSet<String> {
-    let listed = help.lines().filter(|line| line.trim_start().starts_with('-'));
+    let begins = |line: &&str| line.trim_start().starts_with('-') && !line.starts_with("          ");
+    let listed = help.lines().filter(begins);
     let words = listed.flat_map(|line| line.split_whitespace().take(2));
     let options = words.map(|word| word.trim_end_matches(',')).filter(|word| word.starts_with("--"));
     options.map(str::to_owned).collect()
