@@ -15,7 +15,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 async fn node(scratch: &Scratch) -> Server {
     let program = Binaries::locate(None, None).unwrap().node;
-    let spec = ServerSpec::with_file("node", &program, &["appendonly yes", "save \"\"", "io-threads 1"]);
+    let spec = ServerSpec::with_file("node", &program, &["appendonly yes", "save \"\"", "io-threads 4"]);
     spec.at(played_disk::location(scratch)).start(scratch).await.unwrap()
 }
 
@@ -49,11 +49,16 @@ async fn a_node_without_a_set_stops_acknowledging_what_its_disk_does_not_take() 
     shows(&node, "aof_pending_bio_fsync", "1").await;
     played_disk::begin(&node, "writes-hang");
     let write = async || client::ask::<()>(node.addr(), Duration::from_millis(500), &["SET", "k", "w"]).await;
+    let before = node.log().len();
     let is_stuck = async || match write().await {
-        Err(_) if node.log().contains("This node cannot do its job: its disk hangs") => Ok(()),
+        Err(_) if node.log()[before..].contains("fsync is taking too long") => Ok(()),
         other => Err(format!("{other:?}")),
     };
-    wait::calmly_until("the node is sick and silent", LIMIT, is_stuck).await.unwrap();
+    wait::calmly_until("a write waits for the disk", LIMIT, is_stuck).await.unwrap();
+    for _ in 0..4 {
+        assert!(write().await.is_err(), "another worker has acknowledged a write");
+    }
+    logged(&node, "This node cannot do its job: its disk hangs").await;
 }
 
 #[tokio::test]

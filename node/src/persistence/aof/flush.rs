@@ -88,7 +88,10 @@ impl Aof {
         if now_ms.saturating_sub(since_ms) < SYNC_TIMEOUT_MS {
             return true;
         }
-        self.postponed_ms.store(now_ms, Ordering::Release);
+        // Without a set, every worker waits for the disk from now on, until a write has ended.
+        if self.has_set.load(Ordering::Relaxed) {
+            self.postponed_ms.store(now_ms, Ordering::Release);
+        }
         self.figures.delayed.fetch_add(1, Ordering::Relaxed);
         notice!(
             "Asynchronous AOF fsync is taking too long (disk is busy?). Writing the AOF buffer without waiting for fsync to complete, this may slow down Redis."
