@@ -124,6 +124,45 @@ async fn a_cluster_that_has_lost_two_of_three_hosts_keeps_what_is_left_and_serve
     }
 }
 
+#[tokio::test]
+async fn recover_gives_up_no_master_that_is_silent_only_towards_the_operator() {
+    let hosts = Hosts::default();
+    let cluster = hosts.cluster(&Shape::of(&node(), 3, 0), &[1, 2, 3]).await;
+    let (entry, hidden) = (cluster.nodes[0].addr().to_string(), cluster.nodes[2].addr().to_string());
+    cluster.nodes[2].ask::<()>(&["CLIENT", "PAUSE", "600000", "ALL"]).await.unwrap();
+    ctl(["recover", &entry, "--yes", "--timeout", "5s"]).await.ends(1, &["still reaches", &hidden]);
+    let members: String = cluster.nodes[0].ask(&["CLUSTER", "NODES"]).await.unwrap();
+    assert!(members.lines().any(|line| line.contains(&hidden) && line.contains("-16383")), "{members}");
+}
+
+#[tokio::test]
+async fn with_our_sentinel_recover_passes_over_no_fuller_copy_and_tells_of_a_master_that_refuses() {
+    let (hosts, adapt) = (Hosts::default(), |_, node| LINES.into_iter().fold(node, ServerSpec::line));
+    let mut deployment = hosts.under_sentinels(&[1, 2, 3], &[1, 2, 3], TIMEOUT_MS, adapt).await;
+    let entry = deployment.sentinels[1].addr().to_string();
+    obey(&entry, is_whole).await;
+    deployment.nodes[2].kill().unwrap();
+    ask(&deployment.nodes, &["SET", "key", "kept"]).await;
+    let has_key = async || deployment.nodes[1].ask::<String>(&["GET", "key"]).await;
+    wait::calmly_until("the replica has the key", LIMIT, has_key).await.unwrap();
+    let members = deployment.nodes[..1].iter_mut().chain(&mut deployment.sentinels);
+    lose(members, |server| server.addr().ip() != ip(2));
+    deployment.nodes[2].revive().await.unwrap();
+    let is_loaded = async || deployment.nodes[2].ask::<u64>(&["DBSIZE"]).await;
+    wait::calmly_until("the stale replica has loaded", LIMIT, is_loaded).await.unwrap();
+
+    let fullest = &deployment.nodes[1];
+    fullest.ask::<()>(&["CONFIG", "SET", "replica-priority", "0"]).await.unwrap();
+    let advice = "CONFIG SET replica-priority 100";
+    ctl(["recover", &entry, "--yes"]).await.ends(3, &[&fullest.addr().to_string(), advice]);
+    fullest.ask::<()>(&Vec::from_iter(advice.split(' '))).await.unwrap();
+    fullest.ask::<()>(&["CONFIG", "SET", "maxmemory", "1"]).await.unwrap();
+    let done = ctl(["recover", &entry, "--yes"]).await;
+    assert!(!done.ends(1, &["The recovery is complete", "maxmemory"]).out.contains("[OK]"), "{}", done.out);
+    fullest.ask::<()>(&["CONFIG", "SET", "maxmemory", "0"]).await.unwrap();
+    assert_eq!(ask(&deployment.nodes, &["SET", "key", "new", "GET"]).await.unwrap(), "kept");
+}
+
 /// Makes all servers crash at once, and starts them again. No node can then prove that it has every write.
 async fn restart_all(mut servers: Vec<&mut Server>) {
     lose(servers.iter_mut().map(|server| &mut **server), |_| true);

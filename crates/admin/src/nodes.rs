@@ -20,6 +20,8 @@ pub(crate) struct Seen {
     pub master: Option<NodeId>,
     pub ranges: Vec<(u16, u16)>,
     pub failed: bool,
+    /// The node hears from the member. Without most masters, a silent member is only suspected and never failed.
+    pub is_heard: bool,
 }
 
 /// Formats slots as in `[0-5460],[6000]`.
@@ -46,6 +48,7 @@ pub(crate) fn look(link: &Link) -> Result<(NodeLine, View)> {
         master: line.master,
         ranges: line.slots.ranges(),
         failed: line.flags.any(Flags::FAILED),
+        is_heard: !line.flags.any(Flags::FAILED | Flags::SUSPECTED | Flags::NO_ADDRESS),
     };
     let members = conf.nodes.iter().filter(|line| !line.flags.any(Flags::HANDSHAKE));
     Ok((me, members.map(|line| (line.id, seen(line))).collect()))

@@ -28,6 +28,22 @@ fn gone<'a>(deployment: &'a Deployment, shards: &[usize]) -> Vec<&'a Node> {
     deployment.nodes.iter().filter(is_gone).collect()
 }
 
+/// Names a node that the plan gives up although another node still hears from it. It is then only hidden from here, or
+/// has stopped a moment ago.
+pub fn still_heard(deployment: &Deployment, shards: &[usize]) -> Option<String> {
+    let masters = shards.iter().map(|shard| deployment.master_of(*shard));
+    let silent = masters.filter(|master| !master.member.answers());
+    gone(deployment, shards).into_iter().chain(silent).find_map(|node| {
+        let id = node.id?;
+        let hears = |other: &&Node| other.cluster.as_ref().is_some_and(|view| view.heard.contains(&id));
+        let witness = deployment.nodes.iter().find(hears)?;
+        Some(format!(
+            "{} still reaches {}, so that is not gone. Let it answer this host, or stop it.",
+            witness.member, node.member
+        ))
+    })
+}
+
 pub fn plan(deployment: &Deployment, shards: &[usize]) -> Vec<String> {
     let mut steps = Vec::new();
     if let gone @ [_, ..] = &gone(deployment, shards)[..] {
@@ -46,7 +62,6 @@ pub fn plan(deployment: &Deployment, shards: &[usize]) -> Vec<String> {
 pub fn recover(ctl: &Ctl, deployment: &Deployment, shards: &[usize]) -> Result {
     let gone = gone(deployment, shards);
     // A replica cannot forget its own master, and need not.
-
     let awaits_successor =
         |node: &Node| deployment.serves(node) && !deployment.copies_of(node.shard).is_empty();
     let successors: Vec<&Node> =

@@ -7,6 +7,7 @@
 mod cluster;
 mod sentinels;
 
+use redoubt_admin::deployment::findings::Gravity;
 use redoubt_admin::deployment::{Absence, Deployment, Mode, Node};
 use redoubt_admin::link::{Link, text};
 use redoubt_admin::terminal::{joined, printable};
@@ -24,14 +25,17 @@ pub fn run(ctl: &Ctl) -> Result {
     if shards.is_empty() {
         return say_that_nothing_is_needed(ctl, &deployment);
     }
-    demand_all_known(&deployment, &shards).map_err(|error| error.reword(printable).before_changes())?;
+    let before_changes = |error: Error| error.reword(printable).before_changes();
+    demand_all_known(&deployment, &shards).map_err(before_changes)?;
     show_copies(ctl, &deployment, &shards);
     if !ctl.agree_to(&plan(&deployment, &shards))? {
         return Ok(());
     }
     ctl.out.ask_no_more();
     // The question may have been open for long, and a member that has returned meanwhile may make the loss needless.
-    let now = ctl.survey()?;
+    let now =
+        ctl.survey_until(|now| cluster::still_heard(now, &shards_in_need(now))).map_err(before_changes)?;
+    demand_all_known(&now, &shards_in_need(&now)).map_err(before_changes)?;
     if plan(&now, &shards_in_need(&now)) != plan(&deployment, &shards) {
         return Err(
             Error::no("The deployment has changed since the plan was made. Run this again.").before_changes()
@@ -51,10 +55,18 @@ pub fn run(ctl: &Ctl) -> Result {
     })?;
     let masters: Vec<String> =
         after.masters().filter(|it| after.serves(it)).map(|it| it.member.to_string()).collect();
-    ctl.out.say(wrapped("[OK]", &format!("Writes are taken again, by {}.", masters.join(", "))));
+    let refusal = after.findings().into_iter().find(|finding| {
+        finding.gravity == Gravity::Outage
+            && ["memory-full", "disk-fails", "node-sick"].contains(&finding.name)
+    });
+    if refusal.is_none() {
+        ctl.out.say(wrapped("[OK]", &format!("Writes are taken again, by {}.", masters.join(", "))));
+    }
     ctl.out.record("masters", masters);
     membership::report(ctl, &after, after.sentinels.len() != deployment.sentinels.len());
-    Ok(())
+    refusal.map_or(Ok(()), |found| {
+        Err(printable(&format_args!("The recovery is complete, but: {} {}", found.text, found.fix)).into())
+    })
 }
 
 fn shards_in_need(deployment: &Deployment) -> Vec<usize> {
@@ -93,12 +105,13 @@ fn demand_all_known(deployment: &Deployment, shards: &[usize]) -> Result {
     if !deployment.paused().is_empty() {
         return Err(Error::no("Automatic failover is paused. Run `redoubtctl resume` first."));
     }
-    if deployment.mode == Mode::Sentinel && deployment.copies_of(0).is_empty() {
-        return Err(Error::no(
+    match deployment.mode {
+        Mode::Sentinel if deployment.copies_of(0).is_empty() => Err(Error::no(
             "No node runs. Start one, also if it is empty, and `redoubtctl restore` a backup afterwards.",
-        ));
+        )),
+        Mode::Sentinel => sentinels::demand_fullest_may_lead(deployment),
+        _ => Ok(()),
     }
-    Ok(())
 }
 
 fn show_copies(ctl: &Ctl, deployment: &Deployment, shards: &[usize]) {

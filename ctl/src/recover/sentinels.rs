@@ -1,8 +1,8 @@
 //! The recovery under Sentinels. They go on watching the nodes that are down, so one that returns is made a replica.
 
-use redoubt_admin::Result;
-use redoubt_admin::deployment::{Deployment, Sentinel, field, has_flag};
+use redoubt_admin::deployment::{Deployment, Node, Sentinel, field, has_flag};
 use redoubt_admin::terminal::joined;
+use redoubt_admin::{Error, Result};
 
 use super::{insist, order, takes_writes};
 use crate::ctl::Ctl;
@@ -34,6 +34,29 @@ fn has_set(deployment: &Deployment) -> bool {
     answering(deployment).any(|sentinel| !matches!(field(&sentinel.insync, "state"), "" | "off"))
 }
 
+/// The node with the fullest copy among those that the Sentinels may promote.
+fn successor(deployment: &Deployment) -> Option<&Node> {
+    deployment.copies_of(0).into_iter().find(|node| node.member.info.get("slave_priority") != "0")
+}
+
+/// Fails if the Sentinels would pass over the fullest copy, which the new master would then overwrite.
+pub fn demand_fullest_may_lead(deployment: &Deployment) -> Result {
+    let Some(best) = deployment.copies_of(0).first().copied().filter(|_| has_set(deployment)) else {
+        return Ok(());
+    };
+    let place = |node: &Node| {
+        (deployment.holding_of(node).map(|it| it.data_epoch), node.member.info.number("master_repl_offset"))
+    };
+    match successor(deployment) {
+        Some(next) if deployment.has_every_write(next) || place(next) == place(best) => Ok(()),
+        _ => Err(Error::no(format_args!(
+            "{} has the fullest copy, but its `replica-priority 0` keeps it from becoming the master. Send it \
+             `CONFIG SET replica-priority 100`, or stop it to go on without its data. Then run this again.",
+            best.member
+        ))),
+    }
+}
+
 pub fn plan(deployment: &Deployment) -> Vec<String> {
     let mut steps = Vec::new();
     if let gone @ [_, ..] = &gone(deployment)[..] {
@@ -42,7 +65,7 @@ pub fn plan(deployment: &Deployment) -> Vec<String> {
     if !gone(deployment).is_empty() || deployment.missing_quorum().is_some() {
         steps.push(format!("Set their quorum to {}.", quorum(deployment)));
     }
-    steps.extend(deployment.copies_of(0).first().map(|best| match has_set(deployment) {
+    steps.extend(successor(deployment).map(|best| match has_set(deployment) {
         true => format!("Have them begin a new in-sync set with the fullest copy, on {}.", best.member),
         false => "Wait until they have a master that works.".into(),
     }));
@@ -81,7 +104,7 @@ pub fn recover(ctl: &Ctl, deployment: &Deployment) -> Result {
     insist(ctl, is_done, |now| {
         let leader = now.best_sentinel().ok_or("No Sentinel answers.")?;
         // The Sentinel chooses by the same ranking, but only among the nodes that it reaches.
-        if let Some(best) = now.copies_of(0).first() {
+        if let Some(best) = successor(now) {
             let mut known = [&leader.master].into_iter().chain(&leader.replicas);
             if !known.any(|node| {
                 redoubt_admin::deployment::describes(node, &best.member) && !has_flag(node, "disconnected")

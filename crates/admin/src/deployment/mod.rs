@@ -113,6 +113,8 @@ pub struct ClusterView {
     pub owners: Vec<(NodeId, Vec<(u16, u16)>)>,
     /// The members that the node knows and has not marked as failed.
     pub alive: BTreeSet<NodeId>,
+    /// Those of them that it does not even suspect.
+    pub heard: BTreeSet<NodeId>,
     /// A sentence for each interrupted migration whose slots the node refuses.
     pub in_doubt: Vec<String>,
     /// The reply of CLUSTER INSYNC; empty unless the node has an in-sync set or asks for one.

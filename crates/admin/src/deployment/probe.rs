@@ -231,6 +231,7 @@ fn cluster_view(link: &Link, id: NodeId, info: &Info) -> Result<(ClusterView, Vi
     let own = ClusterView {
         is_up: !is_loading && Info(text(&link.accept(state)?)).get("cluster_state") == "ok",
         alive: view.iter().filter(|(_, seen)| !seen.failed).map(|(id, _)| *id).collect(),
+        heard: view.iter().filter(|(_, seen)| seen.is_heard).map(|(id, _)| *id).collect(),
         owners: view
             .iter()
             .map(|(id, seen)| (*id, seen.ranges.clone()))

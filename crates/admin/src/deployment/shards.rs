@@ -122,7 +122,10 @@ mod tests {
             own.insync = report.map(|(name, value)| (name.to_owned(), value)).into();
             own.me.slots = SlotSet::full();
             let address = node.member.address.clone();
-            view.insert(own.me.id, Seen { address, master: None, ranges: Vec::new(), failed: false });
+            view.insert(
+                own.me.id,
+                Seen { address, master: None, ranges: Vec::new(), failed: false, is_heard: true },
+            );
             nodes.insert(own.me.id, node);
         }
         let deployment = group(nodes, &view);

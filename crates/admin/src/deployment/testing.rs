@@ -49,9 +49,9 @@ pub fn with_sets(mut deployment: Deployment, seats: &[usize]) -> Deployment {
         let me = NodeLine::new(NodeId::parse(id(at).as_bytes()).unwrap());
         node.member.info.0 += "\ninsync_state:serving\ninsync_copy:x\ninsync_set:x";
         node.id = Some(me.id);
-        let (owners, alive, in_doubt) = Default::default();
+        let (owners, alive, heard, in_doubt) = Default::default();
         let insync = [("seats".into(), seats.clone())].into();
-        node.cluster = Some(ClusterView { me, is_up: true, owners, alive, in_doubt, insync });
+        node.cluster = Some(ClusterView { me, is_up: true, owners, alive, heard, in_doubt, insync });
     }
     deployment
 }
