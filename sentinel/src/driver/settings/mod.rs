@@ -396,7 +396,7 @@ mod tests {
             ("port", "wrong number of arguments"),
             ("frobnicate 1", "Bad directive or wrong number of arguments"),
             ("tls-auth-clients maybe", "argument(s) must be one of the following: no, yes, optional"),
-            ("tls-key-file-pass two words", "tls-key-file-pass ***"),
+            ("tls-key-file-pass two words", "'tls-key-file-pass ...'"),
             ("tls-prot 1", "Did you mean 'tls-port'?"),
             ("aclfile", "wrong number of arguments"),
             ("acllog-max-len x", "argument couldn't be parsed into an integer"),
@@ -422,7 +422,7 @@ mod tests {
     fn an_error_never_shows_the_trust_secret() {
         for line in ["sentinel trust-secret hush", "sentinel TRUST-SECRET hush hush"] {
             let error = load(line).unwrap_err();
-            assert!(error.contains("sentinel trust-secret ***") && !error.contains("hush"), "{error}");
+            assert!(error.contains("'sentinel trust-secret ...'") && !error.contains("hush"), "{error}");
         }
     }
 

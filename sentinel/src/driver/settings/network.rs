@@ -249,7 +249,7 @@ pub(super) fn blame(directive: &Directive, text: String) -> ConfigError {
         "sentinel" if directive.args.first().is_some_and(is_secret) => "sentinel trust-secret",
         _ => return directive.error(text),
     };
-    ConfigError::Line { origin: directive.origin.clone(), line_text: format!("{shown} ***"), message: text }
+    ConfigError::Line { origin: directive.origin.clone(), line_text: format!("{shown} ..."), message: text }
 }
 
 #[cfg(test)]
