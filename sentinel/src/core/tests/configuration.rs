@@ -4,6 +4,7 @@
 use redoubt_wire::resp::value::Value;
 
 use super::solo::{OWN_ID, Solo, master_info, node, peer, replica_info};
+use crate::core::configuration::WRITE_PATIENCE_MS;
 
 fn done() -> Value {
     Value::Array(vec![Value::Simple(b"OK".to_vec()); 4])
@@ -29,7 +30,7 @@ fn what_another_told_is_on_disk_before_our_clients_hear_of_it() {
     let mut solo = Solo::new(3, 2, &[]);
     solo.disk_works = false;
     solo.hello(0, 3, 1, 3);
-    solo.run(5_000);
+    solo.run(WRITE_PATIENCE_MS - 1);
     assert_eq!((told(&mut solo), solo.count("+switch-master")), (node(0), 0));
     assert!(last_hello(&solo).ends_with("10.0.0.0,6379,0"), "{}", last_hello(&solo));
     solo.disk_works = true;
@@ -50,6 +51,19 @@ fn a_disk_that_fails_does_not_keep_clients_from_their_master() {
 }
 
 #[test]
+fn a_disk_that_hangs_keeps_clients_from_their_master_for_a_second_at_most() {
+    let mut solo = Solo::new(3, 2, &[]);
+    solo.disk_works = false;
+    solo.hello(0, 3, 1, 3);
+    solo.run(1_000);
+    assert_eq!((told(&mut solo), solo.count("+switch-master")), (node(1), 1));
+    solo.disk_works = true;
+    solo.finish_writes();
+    assert!(solo.lines.contains(&"sentinel monitor m 10.0.0.1 6379 2".to_string()), "{:?}", solo.lines);
+    assert_eq!(solo.count("+switch-master"), 1);
+}
+
+#[test]
 fn our_own_promotion_is_on_disk_before_anybody_hears_of_it() {
     let mut solo = Solo::new(3, 2, &[]);
     solo.kill(&node(0));
@@ -59,7 +73,7 @@ fn our_own_promotion_is_on_disk_before_anybody_hears_of_it() {
     solo.infos.insert(node(1), master_info(1, 100));
     solo.execs.insert(node(1), done());
     solo.answer_all();
-    solo.run(3_000);
+    solo.run(WRITE_PATIENCE_MS - 1);
     assert_eq!((told(&mut solo), solo.count("+promoted-slave")), (node(0), 0));
     assert_eq!(solo.count("+try-failover"), 1, "nor is anything else done about the old one");
     solo.disk_works = true;
