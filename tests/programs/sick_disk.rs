@@ -44,6 +44,10 @@ async fn a_node_is_sick_for_as_long_as_its_disk_is_full() {
 async fn a_node_without_a_set_stops_acknowledging_what_its_disk_does_not_take() {
     let scratch = scratch();
     let node = node(&scratch).await;
+    let mut others = Vec::new();
+    for _ in 0..4 {
+        others.push(client::connect(node.addr(), LONG_TIMEOUT).await.unwrap());
+    }
     played_disk::begin(&node, "syncs-hang");
     let () = node.ask(&["SET", "k", "v"]).await.unwrap();
     shows(&node, "aof_pending_bio_fsync", "1").await;
@@ -55,8 +59,10 @@ async fn a_node_without_a_set_stops_acknowledging_what_its_disk_does_not_take() 
         other => Err(format!("{other:?}")),
     };
     wait::calmly_until("a write waits for the disk", LIMIT, is_stuck).await.unwrap();
-    for _ in 0..4 {
-        assert!(write().await.is_err(), "another worker has acknowledged a write");
+    for other in &mut others {
+        let set = client::cmd(&["SET", "k", "x"]);
+        let reply = tokio::time::timeout(Duration::from_millis(300), set.query_async::<()>(other)).await;
+        assert!(reply.is_err(), "another worker has answered: {reply:?}");
     }
     logged(&node, "This node cannot do its job: its disk hangs").await;
 }
