@@ -127,7 +127,8 @@ async fn a_cluster_that_has_lost_two_of_three_hosts_keeps_what_is_left_and_serve
 #[tokio::test]
 async fn recover_gives_up_no_master_that_is_silent_only_towards_the_operator() {
     let hosts = Hosts::default();
-    let cluster = hosts.cluster(&Shape::of(&node(), 3, 0), &[1, 2, 3]).await;
+    let shape = Shape { node_timeout_ms: 30_000, ..Shape::of(&node(), 3, 0) };
+    let cluster = hosts.cluster(&shape, &[1, 2, 3]).await;
     let (entry, hidden) = (cluster.nodes[0].addr().to_string(), cluster.nodes[2].addr().to_string());
     cluster.nodes[2].ask::<()>(&["CLIENT", "PAUSE", "600000", "ALL"]).await.unwrap();
     ctl(["recover", &entry, "--yes", "--timeout", "5s"]).await.ends(1, &["still reaches", &hidden]);
@@ -136,8 +137,30 @@ async fn recover_gives_up_no_master_that_is_silent_only_towards_the_operator() {
 }
 
 #[tokio::test]
+async fn recover_passes_over_no_replica_that_is_silent_only_towards_the_operator() {
+    let shape = Shape { node_timeout_ms: TIMEOUT_MS, ..Shape::of(&node(), 1, 2) };
+    let hosts = Hosts::default();
+    let mut cluster = hosts.cluster(&shape, &[1, 2, 3]).await;
+    let (entry, hidden) = (cluster.nodes[1].addr().to_string(), cluster.nodes[2].addr().to_string());
+    cluster.nodes[0].kill().unwrap();
+    let is_noticed = async || match cluster.nodes[1].ask::<String>(&["CLUSTER", "NODES"]).await {
+        Ok(members) if members.contains("master,fail") => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    wait::calmly_until("the master is suspected", LIMIT, is_noticed).await.unwrap();
+    cluster.nodes[2].ask::<()>(&["CLIENT", "PAUSE", "600000", "ALL"]).await.unwrap();
+    let refusal = format!("still reaches {hidden}");
+    ctl(["recover", &entry, "--yes", "--timeout", "5s"]).await.ends(1, &[&refusal]);
+}
+
+#[tokio::test]
 async fn with_our_sentinel_recover_passes_over_no_fuller_copy_and_tells_of_a_master_that_refuses() {
-    let (hosts, adapt) = (Hosts::default(), |_, node| LINES.into_iter().fold(node, ServerSpec::line));
+    let without_set = &LINES[1..];
+    tokio::join!(recover_with_priority_0(&LINES), recover_with_priority_0(without_set));
+}
+
+async fn recover_with_priority_0(lines: &[&str]) {
+    let (hosts, adapt) = (Hosts::default(), |_, node| lines.iter().copied().fold(node, ServerSpec::line));
     let mut deployment = hosts.under_sentinels(&[1, 2, 3], &[1, 2, 3], TIMEOUT_MS, adapt).await;
     let entry = deployment.sentinels[1].addr().to_string();
     obey(&entry, is_whole).await;

@@ -28,15 +28,17 @@ fn gone<'a>(deployment: &'a Deployment, shards: &[usize]) -> Vec<&'a Node> {
     deployment.nodes.iter().filter(is_gone).collect()
 }
 
-/// Names a node that the plan gives up although another node still hears from it. It is then only hidden from here, or
-/// has stopped a moment ago.
+/// Names a node that the plan gives up or passes over, although another node still hears from it. It is then only hidden
+/// from here, or has stopped a moment ago.
 pub fn still_heard(deployment: &Deployment, shards: &[usize]) -> Option<String> {
-    let masters = shards.iter().map(|shard| deployment.master_of(*shard));
-    let silent = masters.filter(|master| !master.member.answers());
+    let silent =
+        deployment.nodes.iter().filter(|node| shards.contains(&node.shard) && !node.member.answers());
+    // A node that loads has no bus yet, and so suspects nobody.
+    let witnesses = || deployment.nodes.iter().filter(|node| node.member.info.get("loading") != "1");
     gone(deployment, shards).into_iter().chain(silent).find_map(|node| {
         let id = node.id?;
         let hears = |other: &&Node| other.cluster.as_ref().is_some_and(|view| view.heard.contains(&id));
-        let witness = deployment.nodes.iter().find(hears)?;
+        let witness = witnesses().find(hears)?;
         Some(format!(
             "{} still reaches {}, so that is not gone. Let it answer this host, or stop it.",
             witness.member, node.member

@@ -41,7 +41,8 @@ fn successor(deployment: &Deployment) -> Option<&Node> {
 
 /// Fails if the Sentinels would pass over the fullest copy, which the new master would then overwrite.
 pub fn demand_fullest_may_lead(deployment: &Deployment) -> Result {
-    let Some(best) = deployment.copies_of(0).first().copied().filter(|_| has_set(deployment)) else {
+    let will_choose = has_set(deployment) || !deployment.master_of(0).member.answers();
+    let Some(best) = deployment.copies_of(0).first().copied().filter(|_| will_choose) else {
         return Ok(());
     };
     let place = |node: &Node| {
