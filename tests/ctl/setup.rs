@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use redoubt_lab::netns::{Net, isolated};
 use redoubt_lab::process::Process;
 use redoubt_lab::scratch::Scratch;
@@ -24,7 +25,8 @@ const LIMIT: Duration = Duration::from_secs(120);
 const DESK: usize = 4;
 
 struct Site {
-    programs: BTreeMap<usize, Vec<Process>>,
+    /// The programs of each host, by the names of their files.
+    programs: BTreeMap<usize, BTreeMap<String, Process>>,
     net: Net,
     scratch: Scratch,
     /// The host whose `redoubtctl.conf` the operator uses.
@@ -84,7 +86,19 @@ impl Site {
             }
             let (program, args) = place.enter(&program, &args).unwrap();
             let process = Process::spawn(&program, &args, None, &dir, &dir.join("log")).unwrap();
-            self.programs.entry(host).or_default().push(process);
+            self.programs.entry(host).or_default().insert(name, process);
+        }
+    }
+
+    /// Puts the `sentinels:` line that a verb has printed into the file of each running agent, and reloads it.
+    fn tell_agents(&self, printed: &str) {
+        let line = printed.lines().map(str::trim).find(|line| line.starts_with("sentinels:")).expect(printed);
+        for (host, programs) in &self.programs {
+            let file = self.folder(*host).join("vip-hook.yaml");
+            let text = fs::read_to_string(&file).unwrap();
+            let old = text.lines().find(|line| line.starts_with("sentinels:")).unwrap();
+            fs::write(&file, text.replace(old, line)).unwrap();
+            programs["vip-hook.yaml"].signal(Signal::SIGHUP).unwrap();
         }
     }
 
@@ -191,7 +205,9 @@ fn with_netns_sentinels_are_set_up_and_the_masters_dead_host_is_replaced() {
         site.init("10.0.0.4 --join").await.ends(0, &["redoubtctl add 10.0.0.4"]);
         site.ctl("add 10.0.0.4 --yes").await.ends(1, &["Nothing listens"]);
         site.start(3);
-        site.until("add 10.0.0.4 --yes", 0, "know 10.0.0.4:6379, 10.0.0.4:26379").await;
+        let added = site.until("add 10.0.0.4 --yes", 0, "know 10.0.0.4:6379, 10.0.0.4:26379").await;
+        site.until("status --strict", 3, "agent-missing").await;
+        site.tell_agents(&added.out);
         let status = site.healthy().await;
         assert!(status.contains("10.0.0.4:26379") && !status.contains("10.0.0.1:"), "{status}");
         assert_eq!(site.answer("10.0.0.4:6379", "GET kept").await, "yes");
