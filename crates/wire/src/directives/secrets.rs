@@ -25,13 +25,13 @@ pub(super) fn shown_error(line: &str, message: &str) -> (String, String) {
 
 /// Only the name of a directive that was not understood, since it may be a misspelt one that takes a password.
 fn without_unknown_values(line: &str, message: &str) -> String {
-    if !["Bad directive", "Unrecognized sentinel", "Unbalanced quotes"]
-        .iter()
-        .any(|why| message.contains(why))
-    {
+    let words: Vec<&str> = line.split([' ', '\t', '=']).filter(|word| !word.is_empty()).collect();
+    // A Sentinel also calls a statement unrecognized whose name is right, and then tells its form.
+    let is_known = words.get(1).is_some_and(|name| message.contains(&format!("Write 'sentinel {name} ")));
+    let whys = ["Bad directive", "Unrecognized sentinel", "Unbalanced quotes"];
+    if is_known || !whys.iter().any(|why| message.contains(why)) {
         return line.into();
     }
-    let words: Vec<&str> = line.split([' ', '\t', '=']).filter(|word| !word.is_empty()).collect();
     let kept = 1 + usize::from(words.first().is_some_and(|word| word.eq_ignore_ascii_case("sentinel")));
     if words.len() > kept { format!("{} ...", words[..kept].join(" ")) } else { line.into() }
 }
