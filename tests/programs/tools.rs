@@ -151,15 +151,16 @@ fn every_program_has_a_manual_page_and_completion() {
         }
     }
     assert!(Path::new(&scratch.path().join("man/man1/redoubt-vip-hook-check.1")).is_file());
-    // The cluster's verbs have their own options, and not those of redoubtctl's other verbs.
+    // A verb's page has the options that all verbs share, its own, and none of another verb.
     let page = |verb: &str| {
         fs::read_to_string(scratch.path().join(format!("man/man1/redoubtctl-{verb}.1")))
             .unwrap()
             .replace('\\', "")
     };
     assert!(page("status").contains("--master-name") && page("status").contains("--strict"));
+    let create = page("cluster-create");
     assert!(
-        page("cluster-create").contains("--cluster-yes") && !page("cluster-create").contains("--master-name")
+        create.contains("--yes") && create.contains("--cluster-replicas") && !create.contains("--strict")
     );
     let shell = Command::new("bash")
         .arg("-n")

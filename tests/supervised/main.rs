@@ -172,10 +172,9 @@ async fn a_node_is_alive_until_nobody_gets_at_its_database() {
     assert!(over > WATCHDOG, "it was heard every {over:?} at least");
 }
 
-/// A log that cannot be written to blocks the event loop, as happens when standard output is a pipe that nobody reads
-/// any more.
+/// A log blocks when standard output is a pipe that nobody reads any more.
 #[tokio::test]
-async fn a_sentinel_is_alive_until_its_loop_hangs() {
+async fn a_sentinel_is_alive_while_its_log_blocks_and_until_it_hangs() {
     let scratch = scratch();
     let manager = Manager::at_path(&scratch);
     let log = scratch.path().join("sentinel.log");
@@ -198,11 +197,11 @@ async fn a_sentinel_is_alive_until_its_loop_hangs() {
 
     std::fs::remove_file(&log).unwrap();
     mkfifo(&log, Mode::S_IRWXU).unwrap();
-    let addr = started.addr();
-    // SENTINEL MONITOR emits an event, whose log line blocks the event loop.
-    let monitor = tokio::spawn(async move {
-        client::ask::<()>(addr, LIMIT, &["SENTINEL", "MONITOR", "n", "127.0.0.1", &nobody, "1"]).await
-    });
+    // SENTINEL MONITOR emits an event, whose log line nobody reads.
+    let () = started.ask(&["SENTINEL", "MONITOR", "n", "127.0.0.1", &nobody, "1"]).await.unwrap();
+    manager.live(manager.count(), 3).await;
+
+    started.process.signal(Signal::SIGSTOP).unwrap();
     let silence = wait::until("the signs of life stay away for long enough", LIMIT, async || {
         let last = *manager.signs_of_life(0).last().unwrap();
         if last.elapsed() > 2 * WATCHDOG {
@@ -212,11 +211,10 @@ async fn a_sentinel_is_alive_until_its_loop_hangs() {
         }
     });
     let hung = silence.await.unwrap();
-    assert!(!monitor.is_finished(), "it hangs");
+    started.process.signal(Signal::SIGCONT).unwrap();
     // Read the log again. It is kept open for writing too, so that no later line blocks.
     let _reader = std::fs::File::options().read(true).write(true).open(&log).unwrap();
     manager.live(hung, 3).await;
-    monitor.await.unwrap().unwrap();
     let abstains = "STATUS=Ready to accept connections: watches 2 masters; in TILT mode; m: ";
     manager.hear(hung, "that it trusts its clock no more", |text| text.starts_with(abstains)).await;
     assert_eq!(started.terminate().await, Some(0));
