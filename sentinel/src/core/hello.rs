@@ -132,6 +132,10 @@ impl Core {
             return self.hear_own_id(hello.host, hello.port, now);
         }
         let Some(m) = self.index_by_name(hello.master) else { return };
+        // A replica that catches up delivers old hellos. A Sentinel that really returns sends us its hello itself.
+        if !direct && self.masters[m].pruned.iter().any(|id| id == hello.run_id) {
+            return;
+        }
         let id = self.masters[m].id;
         let mut news = self.masters[m].guard.is_some();
         let known = self.masters[m].peers.get(hello.run_id).map(|p| p.me.addr.clone());

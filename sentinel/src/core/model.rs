@@ -507,6 +507,8 @@ pub struct Master {
     pub peers: BTreeMap<String, Peer>,
     /// Sentinels that were forgotten because they were gone for long, with their last address.
     pub forgotten: BTreeMap<String, Addr>,
+    /// The ids of the Sentinels that an operator has given up with SENTINEL PRUNE.
+    pub pruned: Vec<String>,
     /// The time since which the master has been objectively down.
     pub o_down_since: Option<Ms>,
     /// The epoch in which the master's current address was agreed on.

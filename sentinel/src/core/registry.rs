@@ -47,6 +47,7 @@ impl Core {
             replicas: BTreeMap::new(),
             peers: BTreeMap::new(),
             forgotten: BTreeMap::new(),
+            pruned: Vec::new(),
             o_down_since: None,
             config_epoch: 0,
             coming: None,
@@ -121,6 +122,7 @@ impl Core {
         let mut me = Instance::new(addr, link, Role::Master, now);
         me.run_id = Some(run_id.to_string());
         self.masters[m].forgotten.remove(run_id);
+        self.masters[m].pruned.retain(|id| id != run_id);
         self.masters[m].peers.insert(run_id.to_string(), Peer::new(me, now));
         self.masters[m].due = now;
         target

@@ -16,6 +16,7 @@ impl Core {
         for id in down {
             self.event(Level::Warning, "-sentinel", m, &Target::Peer(id.clone()), "");
             self.remove_peer(m, &id);
+            self.masters[m].pruned.push(id);
         }
         self.masters[m].forgotten.clear();
         self.masters[m].due = call.now;

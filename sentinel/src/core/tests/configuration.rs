@@ -83,6 +83,20 @@ fn our_own_promotion_is_on_disk_before_anybody_hears_of_it() {
 }
 
 #[test]
+fn old_hellos_from_a_replica_that_catches_up_bring_no_pruned_sentinel_back() {
+    let mut solo = Solo::new(3, 2, &[]);
+    solo.kill(&peer(0));
+    solo.run_to("+sdown");
+    solo.ask(&["SENTINEL", "PRUNE", "m"]);
+    assert_eq!(solo.count("-sentinel"), 1);
+    let met = solo.count("+sentinel");
+    solo.relayed_hello(&node(1), 0, 0, 0, 0);
+    assert_eq!(solo.count("+sentinel"), met);
+    solo.late_hello(0, 0, 0, 0);
+    assert_eq!(solo.count("+sentinel"), met + 1);
+}
+
+#[test]
 fn of_two_configurations_that_are_being_written_the_newer_one_wins() {
     let mut solo = Solo::new(3, 2, &[]);
     solo.disk_works = false;
