@@ -40,9 +40,11 @@ impl Aof {
             self.write_due(self.writer.lock());
         } else if self.mark.is_in_use() {
             let may_block = is_syncing || self.is_late.load(Ordering::Acquire);
-            match (!may_block).then(|| self.writer.try_lock_for(PATIENCE)).flatten() {
-                Some(slot) => self.write_due(slot),
-                None => self.wake_relay(),
+            // Wait for another thread's write too. If that hangs, its worker reads no acknowledgements, and a node that
+            // went on would drop a healthy replica as being behind.
+            match may_block {
+                true => self.wake_relay(),
+                false => self.write_due(self.writer.lock()),
             }
         } else if !is_syncing || !self.may_postpone() {
             self.write_due(self.writer.lock());
