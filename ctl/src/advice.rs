@@ -8,7 +8,7 @@ use redoubt_admin::terminal::{joined, printable};
 use crate::table::COLUMNS;
 
 const INDENT: &str = "   ";
-/// Of findings that have one fix, only so many are spelled out.
+/// The most findings with the same fix that are printed in full.
 const SPELLED_OUT: usize = 3;
 
 /// The lines of all findings. Unless they are wanted `in_full`, those that follow from another are only named.

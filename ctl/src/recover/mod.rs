@@ -153,7 +153,7 @@ fn show_copies(ctl: &Ctl, deployment: &Deployment, shards: &[usize]) {
     }
 }
 
-/// What a shard would lose, and whether waiting could save it.
+/// A sentence on the data that a shard would lose, and on whether waiting could save them.
 fn outlook(deployment: &Deployment, shard: usize) -> String {
     let master = &deployment.master_of(shard).member;
     let down = deployment.nodes.iter().filter(|node| node.shard == shard && !node.member.answers());

@@ -1,4 +1,4 @@
-//! What can happen to a host's files: a disk that is full, hangs or is read-only, a lost volume, and a power cut.
+//! Faults of a host's storage: a disk that is full, hangs or is read-only, a lost volume, and a power cut.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};
@@ -70,7 +70,7 @@ impl Hosts {
             let kept = random.random_range(synced.min(about.len())..=about.len());
             let cut = File::options().write(true).open(path).and_then(|file| file.set_len(kept));
             cut.map_err(LabError::file("cut", path))?;
-            // What is left is on the disk, and survives the next power cut.
+            // The remaining bytes are on the disk, and survive the next power cut.
             overwrite(&record, &kept.to_ne_bytes())?;
             lost += about.len() - kept;
         }

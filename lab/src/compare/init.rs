@@ -47,7 +47,7 @@ pub(super) struct Installed {
     pub held: Held,
 }
 
-/// What has to last as long as the servers.
+/// The resources that have to last as long as the servers.
 pub(super) struct Held {
     _logins: Registered,
     _ports: Vec<PortLease>,

@@ -57,7 +57,7 @@ pub struct Deployment {
     pub shards: Vec<Shard>,
     /// The addresses that `sentinel vip` names.
     pub virtual_ips: Vec<VirtualIp>,
-    /// What only [`Admin::inspect`](crate::Admin::inspect) finds out.
+    /// The facts that only [`Admin::inspect`](crate::Admin::inspect) gathers.
     pub inspection: Inspection,
 }
 

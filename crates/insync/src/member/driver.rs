@@ -1,4 +1,4 @@
-//! What a [`Member`](super::Member) is told by its driver, and what it asks of it.
+//! The inputs that a [`Member`](super::Member) gets from its driver, and the outputs that it gives back.
 
 use crate::{Beat, Receipt, Settings};
 

@@ -1,4 +1,4 @@
-//! What a node knows about its data files after a power cut, when they may lack the last writes.
+//! A node's knowledge of its data files after a power cut, when they may lack the last writes.
 //!
 //! These are notes in `dump.rdb.insync`, which older versions skip as comments:
 //!

@@ -17,7 +17,7 @@ use super::past::Past;
 use crate::persistence::load::Dataset;
 use crate::shared::{Core, Shared};
 
-/// What a node's files have turned out to hold.
+/// The state that was found in a node's files.
 #[derive(Debug)]
 pub struct Recalled {
     memory: Memory,

@@ -1,3 +1,5 @@
+//! Tests of the mark, by which a killed node proves that its file has every acknowledged write.
+
 use super::*;
 
 const COPY: CopyId = CopyId(7);
