@@ -70,8 +70,8 @@ static int sync_by(long call, int file) {
     struct stat about;
     if (fstat(file, &about) != 0 || refuses_file(file) || syscall(call, file) != 0) return -1;
     if (synced_folder < 0 || !S_ISREG(about.st_mode)) return 0;
-    char name[24];
-    snprintf(name, sizeof name, "%ju", (uintmax_t)about.st_ino);
+    char name[48];
+    snprintf(name, sizeof name, "%ju-%ju", (uintmax_t)about.st_dev, (uintmax_t)about.st_ino);
     uint64_t length = about.st_size;
     int record = syscall(SYS_openat, synced_folder, name, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
     /* A sync that is not recorded has failed: the lab would drop what it wrote. */

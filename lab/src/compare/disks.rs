@@ -20,7 +20,7 @@ const FILLER_BYTES: u64 = 1 << 20;
 
 /// The states of a disk, in the order of `disk.c`.
 #[derive(Clone, Copy)]
-pub(super) enum Health {
+pub enum Health {
     Well,
     Hangs,
     ReadOnly,
@@ -56,15 +56,14 @@ impl Hosts {
         files.iter().try_for_each(|file| fs::remove_file(file).map_err(LabError::file("remove", file)))
     }
 
-    /// Cuts each append-only file of a dead node at a random place behind what was synced. Returns the bytes that are
+    /// Cuts each append-only file below `folder` at a random place behind what was synced. Returns the bytes that are
     /// gone.
-    pub fn lose_unsynced(&self, node: &Server, random: &mut impl Rng) -> Result<u64> {
+    pub fn lose_unsynced(&self, folder: &Path, random: &mut impl Rng) -> Result<u64> {
         let mut lost = 0;
-        for path in
-            files_under(node.dir())?.iter().filter(|path| path.to_string_lossy().ends_with(".incr.aof"))
-        {
+        for path in files_under(folder)?.iter().filter(|path| path.to_string_lossy().ends_with(".incr.aof")) {
             let about = path.metadata().map_err(LabError::file("examine", path))?;
-            let record = self.folder.join(SYNCED).join(about.ino().to_string());
+            // Each disk numbers its inodes by itself.
+            let record = self.folder.join(SYNCED).join(format!("{}-{}", about.dev(), about.ino()));
             let synced =
                 fs::read(&record).ok().and_then(|bytes| bytes.try_into().ok()).map_or(0, u64::from_ne_bytes);
             let kept = random.random_range(synced.min(about.len())..=about.len());
@@ -92,7 +91,7 @@ pub(super) fn empty_volume(node: &Server) -> Result<()> {
 }
 
 /// The files in a folder and in all its subfolders.
-pub(super) fn files_under(folder: &Path) -> Result<Vec<PathBuf>> {
+pub fn files_under(folder: &Path) -> Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for path in entries(folder)? {
         files.extend(if path.is_dir() { files_under(&path)? } else { vec![path] });

@@ -24,7 +24,7 @@ pub(super) const ROUND: &str = "/proc/self/cwd/..";
 /// The subfolder for a node's data in the lab's own deployment, if the node has a disk of its own.
 pub(super) const DISK: &str = "disk";
 
-pub(super) struct Hosts {
+pub struct Hosts {
     /// The number of hosts with servers. A network has two more: one for the clients that are cut off, and one that
     /// watches a virtual address from the other side.
     pub count: usize,
@@ -40,7 +40,7 @@ pub(super) struct Hosts {
 }
 
 impl Hosts {
-    pub fn new(order: &Order, folder: &Path) -> Result<Hosts> {
+    pub(super) fn new(order: &Order, folder: &Path) -> Result<Hosts> {
         let scenario = &order.scenario;
         let count = scenario.host_count(order.mode);
         let hosts = Hosts {
@@ -62,9 +62,7 @@ impl Hosts {
         }
         let (_, nodes, _) = scenario.size(order.mode);
         for host in (0..count.min(nodes)).filter(|_| hosts.have_disks) {
-            make_folder(&hosts.disk_of(host))?;
-            mount(&format!("-t tmpfs -o size={DISK_BYTES} tmpfs"), &hosts.disk_of(host))?;
-            hosts.set_health(host, Health::Well)?;
+            hosts.mount_disk(host)?;
         }
         if hosts.have_clocks {
             hosts.compile("clock.so", include_str!("clock.c"))?;
@@ -77,6 +75,31 @@ impl Hosts {
             make_folder(&folder.join(SYNCED))?;
         }
         Ok(hosts)
+    }
+
+    /// Hosts for the files of `init`, in a network and with disks that can fail, for a test that injects its own faults.
+    pub fn for_init(count: usize, folder: &Path) -> Result<Hosts> {
+        let hosts = Hosts {
+            count,
+            net: Some(Net::new(count + 2)?),
+            folder: folder.into(),
+            have_disks: true,
+            are_from_init: true,
+            have_names: false,
+            have_clocks: false,
+            have_watched_disks: true,
+            have_log_pipes: false,
+        };
+        hosts.net()?.join()?;
+        (0..count).try_for_each(|host| hosts.mount_disk(host))?;
+        hosts.compile("disk.so", include_str!("disk.c"))?;
+        make_folder(&folder.join(SYNCED)).map(|()| hosts)
+    }
+
+    fn mount_disk(&self, host: usize) -> Result<()> {
+        make_folder(&self.disk_of(host))?;
+        mount(&format!("-t tmpfs -o size={DISK_BYTES} tmpfs"), &self.disk_of(host))?;
+        self.set_health(host, Health::Well)
     }
 
     fn compile(&self, library: &str, source: &str) -> Result<()> {
@@ -174,7 +197,8 @@ pub(super) fn mount(options: &str, place: &Path) -> Result<()> {
     output_of(Command::new("mount").arg("--no-mtab").args(options.split(' ')).arg(place), "").map(drop)
 }
 
-pub(super) fn agent_dir(host: usize) -> String {
+/// The folder of a host's agent, within the round's.
+pub fn agent_dir(host: usize) -> String {
     format!("agent-{}", host + 1)
 }
 

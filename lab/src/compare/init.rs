@@ -32,10 +32,10 @@ use crate::vip::site::{NODE_PORT, SENTINEL_PORT, VIP};
 use crate::wait;
 
 /// The folder that `init` writes, within the round's.
-pub(crate) const OUTPUT: &str = "init";
+pub const OUTPUT: &str = "init";
 /// The folders of the systemd units, within a host's disk.
-const CONFIGURATION: &str = "etc/redoubt";
-const STATE: &str = "var/lib/redoubt";
+pub const CONFIGURATION: &str = "etc/redoubt";
+pub const STATE: &str = "var/lib/redoubt";
 /// The hosts share one machine, so `init` must not give each of them all its memory.
 const HOST_MEMORY: &str = "1gb";
 
@@ -80,7 +80,7 @@ pub(super) async fn install(
     let node_ports = (NODE_PORT..).take(nodes / hosts.count).map(&mut port).collect::<Result<Vec<_>>>()?;
     let sentinel_port = (sentinels > 0).then(|| port(SENTINEL_PORT)).transpose()?;
     installer.run_init(&node_ports, sentinel_port)?;
-    (0..hosts.count).try_for_each(|host| installer.copy_files(host))?;
+    (0..hosts.count).try_for_each(|host| copy_files(hosts, host))?;
 
     let on_all_hosts = |port: &u16| Vec::from_iter((0..hosts.count).map(|host| (host, *port)));
     let node_places = Vec::from_iter(node_ports.iter().flat_map(on_all_hosts));
@@ -133,21 +133,6 @@ impl Installer<'_> {
         let mut ctl = Command::new(&self.ctl);
         ctl.current_dir(&self.hosts.folder).env_clear().env("REDOUBTCTL_CONFIG", configuration);
         ctl
-    }
-
-    /// Copies a host's files to its disk, with the paths of this machine in them.
-    fn copy_files(&self, host: usize) -> Result<()> {
-        let from = self.hosts.folder.join(OUTPUT).join(self.hosts.address(host).to_string());
-        let (disk, run) = (self.hosts.disk_of(host), self.hosts.run_of(host));
-        for file in files_under(&from)? {
-            let copy = disk.join(CONFIGURATION).join(file.strip_prefix(&from).unwrap_or(&file));
-            make_folder(copy.parent().unwrap_or(&disk))?;
-            fs::copy(&file, &copy).map_err(LabError::file("copy", &file))?;
-            if copy.extension().is_some_and(|ending| ending == "conf") {
-                change_lines(&copy, |line| relocated(line, &disk, &run))?;
-            }
-        }
-        Ok(())
     }
 
     /// Starts the server whose file and folders are called `unit` on its host.
@@ -212,13 +197,28 @@ impl Installer<'_> {
     }
 }
 
+/// Copies a host's files to its disk, with the paths of this machine in them.
+pub fn copy_files(hosts: &Hosts, host: usize) -> Result<()> {
+    let from = hosts.folder.join(OUTPUT).join(hosts.address(host).to_string());
+    let (disk, run) = (hosts.disk_of(host), hosts.run_of(host));
+    for file in files_under(&from)? {
+        let copy = disk.join(CONFIGURATION).join(file.strip_prefix(&from).unwrap_or(&file));
+        make_folder(copy.parent().unwrap_or(&disk))?;
+        fs::copy(&file, &copy).map_err(LabError::file("copy", &file))?;
+        if copy.extension().is_some_and(|ending| ending == "conf") {
+            change_lines(&copy, |line| relocated(line, &disk, &run))?;
+        }
+    }
+    Ok(())
+}
+
 /// The file with which `redoubtctl` reaches the deployment.
 pub(super) fn ctl_file(hosts: &Hosts) -> PathBuf {
     hosts.disk_of(0).join(CONFIGURATION).join("redoubtctl.conf")
 }
 
 /// The configuration of a host's agent. Its socket and its state, for which `init` leaves the defaults, lie in its folder.
-pub(super) fn agent_config(hosts: &Hosts, host: usize) -> Result<String> {
+pub fn agent_config(hosts: &Hosts, host: usize) -> Result<String> {
     let file = hosts.disk_of(host).join(CONFIGURATION).join("vip-hook.yaml");
     let text = fs::read_to_string(&file).map_err(LabError::file("read", &file))?;
     let mut text = text

@@ -6,11 +6,11 @@
 mod aim;
 mod checks;
 mod cost;
-mod disks;
+pub mod disks;
 mod events;
 pub(crate) mod faults;
-mod hosts;
-pub(crate) mod init;
+pub mod hosts;
+pub mod init;
 mod network;
 pub mod passes;
 mod processes;

@@ -66,7 +66,8 @@ impl Injector<'_> {
             let nodes =
                 self.stage.seats_on(&[host]).into_iter().filter_map(|seat| self.stage.nodes().get(seat));
             let dead = nodes.filter(|node| is_among(node, &names));
-            let lost = dead.map(|node| self.stage.hosts.lose_unsynced(node, random)).sum::<Result<u64>>()?;
+            let lost =
+                dead.map(|node| self.stage.hosts.lose_unsynced(node.dir(), random)).sum::<Result<u64>>()?;
             self.note(format!("host {} loses its power, and {lost} bytes that were not synced", host + 1));
         }
         Ok(names)
