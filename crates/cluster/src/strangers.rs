@@ -37,7 +37,7 @@ impl Cluster {
             let (name, Node { ip, bus_port, .. }) = (self.name(key), &self.members[key]);
             let text = format!(
                 "Node {name} no longer answers at {ip}:{bus_port}: node {stranger} does. The first counts as down until it speaks \
-                 again. If its files are lost, add the new node to the cluster, and remove the old one with CLUSTER FORGET."
+                 again. If its files are lost, remove the old node with `redoubtctl remove` or CLUSTER FORGET, and `redoubtctl add` the new one."
             );
             self.log(Level::Warning, text);
         }

@@ -60,13 +60,13 @@ impl Cluster {
         }
         if takeover == Takeover::Alone {
             return Err("With an in-sync set no node takes over without votes. Use CLUSTER FAILOVER FORCE on a member of the \
-                set, or give up acknowledged writes with CLUSTER FAILOVER ACCEPT-LOSS"
+                set, or give up acknowledged writes with `redoubtctl recover` or CLUSTER FAILOVER ACCEPT-LOSS"
                 .into());
         }
         match self.record().filter(|_| self.insync.marks.is_member) {
             Some(record) => self.check_majority(record).map_err(|why| format!("The in-sync set cannot change: {why}")),
             None => Err("This replica is not in the in-sync set, and may lack acknowledged writes. Fail over to a member \
-                (CLUSTER INSYNC lists them). If none is left: CLUSTER FAILOVER ACCEPT-LOSS"
+                (CLUSTER INSYNC lists them). If none is left: `redoubtctl recover`, or CLUSTER FAILOVER ACCEPT-LOSS"
                 .into()),
         }
     }
@@ -106,7 +106,7 @@ impl Cluster {
         match self.members.voters().find(is_kept) {
             Some((key, _)) => Err(format!(
                 "The shard of {} has an in-sync set, and would still serve these slots when it returns. Start one of its \
-                 nodes. If all are gone for good: erase their files, and remove them with CLUSTER FORGET first",
+                 nodes. If all are gone for good: erase their files, and run `redoubtctl recover`, or remove them with CLUSTER FORGET first",
                 self.node_name(key)
             )),
             None => Ok(()),

@@ -123,7 +123,7 @@ impl Cluster {
         if self.slots_after_loss(Some(&base.slots), is_replaced) != *base.slots {
             return Some(Err(
                 "the set is back from a power cut, but slots of this shard were moving. Start the other \
-                shards, and run CLUSTER FAILOVER ACCEPT-LOSS on this node, which has the fullest copy"
+                shards, and run `redoubtctl recover`, or CLUSTER FAILOVER ACCEPT-LOSS on this node, which has the fullest copy"
                     .into(),
             ));
         }

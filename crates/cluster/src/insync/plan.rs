@@ -277,7 +277,7 @@ impl Cluster {
             let (node, name) = (&self.members[key], self.node_name(key));
             if !node.is_up() || node.reachable().is_none() {
                 return Err(format!(
-                    "a first record needs every node of the shard, and {name} is out of reach. Start it, or remove it with CLUSTER FORGET"
+                    "a first record needs every node of the shard, and {name} is out of reach. Start it. If it is gone for good, run `redoubtctl remove`, or remove it with CLUSTER FORGET"
                 ));
             } else if !node.insync.speaks && self.planted.is(Mistake::StartsBesideRedis) {
                 continue;
@@ -349,7 +349,7 @@ impl Cluster {
             } else if !self.is_in_reach(key) {
                 let name = self.node_name(key);
                 return Err(format!(
-                    "no majority of the seats is in reach, and {name} may still have one. Start it, or remove it with CLUSTER FORGET"
+                    "no majority of the seats is in reach, and {name} may still have one. Start it. If it is gone for good, run `redoubtctl recover`, or remove it with CLUSTER FORGET"
                 ));
             }
             required.insert(self.members[key].id);

@@ -88,7 +88,7 @@ impl Core {
         }
         if seats.len() < master.cfg.quorum as usize {
             return Err(format!(
-                "the quorum is {}, and only {} Sentinels have met. Start the others. If they are gone for good: SENTINEL SET {} quorum {}",
+                "the quorum is {}, and only {} Sentinels have met. Start the others. If they are gone for good: `redoubtctl recover`, or SENTINEL SET {} quorum {}",
                 master.cfg.quorum,
                 seats.len(),
                 master.name(),
