@@ -2,54 +2,34 @@
 //!
 //! The server has a thread of its own, and only passes questions on to the program. If the program does not answer in time, the
 //! server says 503 by itself. So a check gets its answer while the engine is busy, and no peer of this port can hold the engine.
-//!
-//! A connection serves one request. Its size and time are limited, and a connection beyond the most displaces the oldest, so
-//! that silent peers cannot keep a health check out.
 
 mod info;
+pub mod listener;
 mod metrics;
 mod names;
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
-use std::convert::Infallible;
-use std::io;
 use std::net::SocketAddr;
-use std::os::fd::AsRawFd;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use http_body_util::Full;
-use hyper::body::{Bytes, Incoming};
-use hyper::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper::{Method, Response, StatusCode, Uri};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper::header::{ALLOW, HeaderValue};
+use hyper::http::request::Parts;
+use hyper::{Method, StatusCode};
+pub use listener::MOST_CONNECTIONS;
+use listener::{Listener, Response, line, response};
 pub use metrics::{Labels, Metrics};
-use parking_lot::Mutex;
-use tokio::runtime::Builder;
 use tokio::sync::oneshot;
-use tokio::task::AbortHandle;
-use tokio::time::{timeout, timeout_at};
+use tokio::time::timeout_at;
 
-use crate::listen::{Accepted, Ports, Takes};
-use crate::open_files;
-use crate::tls::{Audience, Certificates};
+use crate::listen::Takes;
+use crate::tls::Certificates;
 
-/// The most connections at once.
-pub const MOST_CONNECTIONS: usize = 64;
-/// The most bytes of a request's line and headers.
-const MOST_HEAD_BYTES: usize = 8192;
-/// The time for sending a request.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time for which a health check waits for the program.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time for which a scrape waits for the program: half of what Prometheus waits by default.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The life of a connection, which also ends one whose peer does not read.
-const CONNECTION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The addresses and the port of the HTTP server.
 #[derive(Clone, Copy, Debug)]
@@ -120,14 +100,7 @@ impl Request {
 pub struct Server {
     certificates: Certificates,
     service: Arc<Service>,
-    running: Option<Running>,
-}
-
-/// The listeners, and the thread, which ends when this is dropped.
-#[derive(Debug)]
-struct Running {
-    ports: Ports,
-    _alive: oneshot::Sender<()>,
+    running: Option<Listener>,
 }
 
 impl Server {
@@ -148,10 +121,12 @@ impl Server {
         if bind.is_empty() {
             return Err("http-port has no address to listen on: set http-bind.".into());
         }
+        let service = self.service.clone();
+        let respond = move |head, is_local| service.clone().respond(head, is_local);
         let running = match &mut self.running {
             Some(running) => running,
             none => none.insert(
-                Running::start(self.certificates.clone(), self.service.clone())
+                Listener::start(self.certificates.clone(), respond)
                     .map_err(|error| format!("The thread for http-port cannot be started: {error}."))?,
             ),
         };
@@ -171,34 +146,6 @@ impl Server {
     }
 }
 
-impl Running {
-    fn start(certificates: Certificates, service: Arc<Service>) -> io::Result<Running> {
-        let runtime = Builder::new_current_thread()
-            .enable_all()
-            .thread_name("http")
-            .max_blocking_threads(MOST_CONNECTIONS)
-            .build()?;
-        let (handle, (alive, dropped)) = (runtime.handle().clone(), oneshot::channel::<()>());
-        std::thread::Builder::new().name("http".into()).spawn(move || runtime.block_on(dropped))?;
-        let ports = Ports::new(handle.clone(), certificates, Audience::Clients);
-        let connections = Mutex::new(VecDeque::<AbortHandle>::new());
-        ports.start(move |accepted| {
-            if open_files::is_among_last(accepted.tcp().as_raw_fd()) {
-                return;
-            }
-            let mut connections = connections.lock();
-            connections.retain(|task| !task.is_finished());
-            if connections.len() >= MOST_CONNECTIONS
-                && let Some(oldest) = connections.pop_front()
-            {
-                oldest.abort();
-            }
-            connections.push_back(handle.spawn(service.clone().serve(accepted)).abort_handle());
-        });
-        Ok(Running { ports, _alive: alive })
-    }
-}
-
 /// The state that all HTTP connections share.
 #[derive(Default)]
 struct Service {
@@ -214,26 +161,7 @@ impl std::fmt::Debug for Service {
 }
 
 impl Service {
-    async fn serve(self: Arc<Self>, accepted: Accepted) {
-        let is_local = accepted.peer.ip().to_canonical().is_loopback();
-        let Ok(stream) = accepted.register() else { return };
-        let respond = service_fn(move |request: hyper::Request<Incoming>| {
-            let (service, (head, _)) = (self.clone(), request.into_parts());
-            async move { Ok::<_, Infallible>(service.respond(head.method, head.uri, is_local).await) }
-        });
-        let connection = http1::Builder::new()
-            .keep_alive(false)
-            .half_close(true)
-            .max_buf_size(MOST_HEAD_BYTES)
-            .max_header_size(MOST_HEAD_BYTES)
-            .timer(TokioTimer::new())
-            .header_read_timeout(REQUEST_TIMEOUT)
-            .serve_connection(TokioIo::new(stream), respond);
-        // A peer's mistakes are not logged, or anybody could fill the log.
-        drop(timeout(CONNECTION_TIMEOUT, connection).await);
-    }
-
-    async fn respond(&self, method: Method, uri: Uri, is_local: bool) -> Response<Full<Bytes>> {
+    async fn respond(self: Arc<Self>, Parts { method, uri, .. }: Parts, is_local: bool) -> Response {
         // HAProxy checks with OPTIONS unless it is told otherwise.
         if ![Method::GET, Method::HEAD, Method::OPTIONS].contains(&method) {
             let mut response = line(StatusCode::METHOD_NOT_ALLOWED, "This port changes nothing: use GET.");
@@ -283,7 +211,7 @@ fn parse(path: &str, query: &str) -> Result<Question, (StatusCode, &'static str)
     }
 }
 
-fn response_to(answer: Answer) -> Response<Full<Bytes>> {
+fn response_to(answer: Answer) -> Response {
     match answer {
         Answer::Check(Ok(())) => line(StatusCode::OK, "OK"),
         Answer::Check(Err(why)) => line(StatusCode::SERVICE_UNAVAILABLE, &why),
@@ -296,17 +224,4 @@ fn response_to(answer: Answer) -> Response<Full<Bytes>> {
             response(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", metrics.to_string())
         }
     }
-}
-
-/// A response of one line of text.
-fn line(status: StatusCode, text: &str) -> Response<Full<Bytes>> {
-    response(status, "text/plain; charset=utf-8", format!("{text}\n"))
-}
-
-fn response(status: StatusCode, content_type: &'static str, body: String) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::from(body));
-    *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    response
 }

@@ -1,9 +1,12 @@
 //! The server's limits and answers over real sockets, and the metrics that INFO becomes.
 
 use std::collections::BTreeSet;
-use std::io::{Read, Write};
+use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 
+use parking_lot::Mutex;
+
+use super::listener::MOST_HEAD_BYTES;
 use super::*;
 
 /// A server on a free port of the loopback.
