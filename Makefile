@@ -4,6 +4,8 @@
 #     make deb                      # Debian packages, in target/debian
 #     make lab                      # the lab too; from then on `make`, `make install` and `make deb` include it
 #     make demo                     # a quick build without optimisation, and a failover to watch
+#     make up                       # the same build, and a deployment to play with; MODE=cluster for a cluster
+#     make screenshot               # docs/console.png; needs what tests/run installs
 #
 # Other packages are built with DESTDIR, the root under which the files are put, and PREFIX=/usr. Nothing is enabled or
 # started, and nothing outside of DESTDIR is touched: systemd-sysusers, systemd-tmpfiles --create and systemctl
@@ -29,6 +31,8 @@ BUILD ?= $(TARGET)/dist
 # Where the packages go, and dpkg-deb's options for compressing them. '-Zgzip -z1' is quick.
 PACKAGES ?= $(TARGET)/debian
 COMPRESSION ?= -Zxz
+# The mode of the deployment that `make up` starts: sentinel or cluster.
+MODE = sentinel
 
 HOST_PROGRAMS := redoubt-node redoubt-sentinel redoubt-vip-hook redoubtctl
 # No host needs the lab, and it takes long to build. So it is installed, and kept up to date, only once it has been built.
@@ -55,10 +59,25 @@ all: tools
 lab: tools
 	$(CARGO) build --profile dist --locked $(ALL_PROGRAMS:%=--bin %)
 
-.PHONY: demo
-demo: tools
+.PHONY: quick
+quick: tools
 	$(CARGO) build --locked $(DEMO_PROGRAMS:%=--bin %)
+
+.PHONY: demo
+demo: quick
 	"$(TARGET)/debug/redoubt-lab" demo --init
+
+.PHONY: up
+up: quick
+	@printf 'To use the programs below in another terminal:\n  export PATH="%s:$$PATH"\n' "$$(realpath "$(TARGET)/debug")"
+	@"$(TARGET)/debug/redoubt-lab" up --init --mode $(MODE) --console --restart-after-ms 15000
+
+.PHONY: screenshot
+screenshot: quick
+	@{ command -v chromium && command -v redis-cli && test -d "$(TARGET)/npm/node_modules/playwright-core"; } >/dev/null || \
+	    { echo "make screenshot: needs chromium, redis-cli and playwright-core: run 'tests/run console' first" >&2; exit 1; }
+	NODE_PATH="$(TARGET)/npm/node_modules" node docs/screenshot.js "$(TARGET)/debug/redoubt-lab" \
+	    "$$(command -v chromium)" docs/console.png
 
 # Programs that BUILD names are packed as they are. VERSION replaces the version that the script takes from git.
 .PHONY: deb
@@ -90,6 +109,7 @@ install:
 	for file in $(DOCUMENTATION); do \
 	    $(INSTALL) -d "$(DESTDIR)$(DOCDIR)/$$(dirname "$$file")" && \
 	    $(call put,644,$$file,$(DOCDIR)/$$file) || exit 1; done
+	$(INSTALL) -m 644 docs/console.png "$(DESTDIR)$(DOCDIR)/docs"
 	for file in $(EXAMPLES); do $(call put,644,$$file,$(DOCDIR)/examples/$${file##*/}) || exit 1; done
 	@# If it is there its owner and mode are right, and not these.
 	test -d "$(DESTDIR)$(SYSCONFDIR)/redoubt" || $(INSTALL) -d "$(DESTDIR)$(SYSCONFDIR)/redoubt"

@@ -70,6 +70,9 @@ pub enum Verb {
     /// Show what happened: failovers with their causes and losses, restarts, stalls and full synchronisations
     History(crate::history::Arguments),
 
+    /// Serve a live page with the findings, a map of the hosts, the history and graphs
+    Console(crate::console::Arguments),
+
     /// Say whether a host may be stopped now
     CanStop(crate::can_stop::Arguments),
 

@@ -8,6 +8,7 @@ mod advice;
 mod args;
 mod backup;
 mod can_stop;
+mod console;
 mod ctl;
 mod filter;
 mod history;
@@ -66,6 +67,8 @@ fn carry_out(ctl: &mut Ctl, verb: Verb) -> Result {
         Verb::Recover(target) => recover::run(ctl.at(&target)?),
 
         Verb::History(args) => history::run(ctl.at(&args.target)?, &args),
+
+        Verb::Console(args) => console::run(ctl.at(&args.target)?, &args),
 
         Verb::CanStop(args) => can_stop::run(ctl.at(&args.target)?, &args),
 

@@ -97,7 +97,7 @@ fn role(deployment: &Deployment, node: &Node) -> &'static str {
     if deployment.is_master(node) { "master" } else { "replica" }
 }
 
-fn reach(member: &Member) -> &'static str {
+pub fn reach(member: &Member) -> &'static str {
     match member.absence {
         Some(Absence::Down(_)) => "down",
         Some(Absence::Refused(_)) => "no login",
@@ -107,7 +107,7 @@ fn reach(member: &Member) -> &'static str {
 }
 
 /// The state of a node, and for a replica that of its link.
-fn state(deployment: &Deployment, node: &Node) -> &'static str {
+pub fn state(deployment: &Deployment, node: &Node) -> &'static str {
     match (reach(&node.member), deployment.flaw_of(node)) {
         (reach, _) if reach != "up" || deployment.is_master(node) => reach,
         _ if deployment.mode == Mode::Cluster && node.acts_as_master() => "replaced",

@@ -1,7 +1,11 @@
 //! `redoubt-lab up`: a deployment to use, and the commands that reach it.
 
+use std::collections::HashMap;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
+use crate::binaries::ctl_built;
+use crate::cluster::LIMIT;
 use crate::compare::System;
 use crate::compare::init::OUTPUT;
 use crate::compare::results::Mode;
@@ -11,13 +15,24 @@ use crate::compare::stage::Stage;
 use crate::deployment::MASTER_NAME;
 use crate::error::Result;
 use crate::logins::{Login, User};
+use crate::process::Process;
 use crate::scratch::Scratch;
 use crate::server::Server;
 use crate::standing::Standing;
+use crate::wait;
+
+/// The services that `up` adds to a deployment.
+#[derive(Clone, Copy, Debug)]
+pub struct Extras {
+    /// `redoubtctl console` runs too. It needs the files of `init`.
+    pub console: bool,
+    /// The time after which a server that has ended is started again, if ever.
+    pub restart_after: Option<Duration>,
+}
 
 /// Starts `scenario`'s deployment, says how to reach it, and keeps it running until `down`, or until the future is
 /// dropped.
-pub async fn up(scenario: Scenario, system: System, scratch: Scratch) -> Result<()> {
+pub async fn up(scenario: Scenario, system: System, scratch: Scratch, extras: Extras) -> Result<()> {
     println!("{}", starting(&scenario));
     let (mode, is_from_init) = (scenario.modes[0], scenario.init);
     let stage = Stage::start(&Order::here(scenario, system, mode), scratch.path()).await?;
@@ -42,7 +57,51 @@ pub async fn up(scenario: Scenario, system: System, scratch: Scratch) -> Result<
     if has_majority && stage.nodes().len() > stage.masters.len() {
         println!("Fail over by force:\n  kill -9 {}", stage.nodes()[stage.masters[0]].pid()?);
     }
-    Standing::announce(&scratch, stage.nodes(), stage.sentinels())?.hold(stage).await
+    if let Some(delay) = extras.restart_after {
+        println!("A server that you kill starts again after {delay:?}.");
+    }
+    let console = if extras.console { Some(start_console(&stage, scratch.path()).await?) } else { None };
+    let mut ended = HashMap::new();
+    let tend = async |(stage, _): &mut (Stage, Option<Process>)| {
+        if let Some(delay) = extras.restart_after {
+            restart_ended(stage, &mut ended, delay);
+        }
+    };
+    Standing::announce(&scratch, stage.nodes(), stage.sentinels())?.hold((stage, console), tend).await
+}
+
+/// Starts `redoubtctl console`, and prints its address.
+async fn start_console(stage: &Stage, folder: &Path) -> Result<Process> {
+    // The user's own address and passwords would override those in the deployment's file.
+    let unset = ["REDOUBTCTL_ADDRESS", "REDISCLI_AUTH", "REDOUBTCTL_SENTINEL_AUTH"];
+    let mut words = Vec::from_iter(unset.map(|name| format!("-u{name}")));
+    let [ctl, file] = [ctl_built(None)?, stage.ctl_file()].map(|path| path.display().to_string());
+    words.extend([ctl, "console".into(), "--config".into(), file]);
+    let log = folder.join("console.log");
+    let console = Process::spawn(Path::new("/usr/bin/env"), &words, None, folder, &log)?;
+    let url = wait::calmly_until("`redoubtctl console` prints its address", LIMIT, async || {
+        let said = std::fs::read_to_string(&log).unwrap_or_default();
+        let url = said.split_whitespace().find(|word| word.starts_with("http://")).map(String::from);
+        url.ok_or(said)
+    });
+    println!("See it in a browser:\n  {}", url.await?);
+    Ok(console)
+}
+
+/// Starts the servers that ended `delay` ago. `ended` has the time at which each was found so, by its name.
+fn restart_ended(stage: &mut Stage, ended: &mut HashMap<String, Instant>, delay: Duration) {
+    for (_, server) in stage.servers_mut() {
+        let name = server.name().to_owned();
+        if server.reap().is_some() {
+            ended.insert(name, Instant::now());
+        } else if ended.get(&name).is_some_and(|since| since.elapsed() >= delay) {
+            ended.remove(&name);
+            match server.spawn().and_then(|()| server.pid()) {
+                Ok(pid) => println!("{name} runs again, as process {pid}"),
+                Err(error) => println!("{name} stays down: {error}"),
+            }
+        }
+    }
 }
 
 /// The first line of `up` and of `demo`.

@@ -5,7 +5,7 @@
 
 mod moment;
 mod timeline;
-mod words;
+pub mod words;
 
 use std::time::Duration;
 
@@ -15,11 +15,11 @@ use redoubt_admin::deployment::{Absence, Deployment, Member, Mode, field};
 use redoubt_admin::link::{Address, Link, Login, fields, is_error};
 use redoubt_admin::options::Target;
 use redoubt_admin::terminal::printable;
-use redoubt_admin::{Error, Result, error};
+use redoubt_admin::{Admin, Error, Result, error};
 use redoubt_history::{Cause, Event, Record, clipped, unix_ms};
 use redoubt_net::tls::Certificates;
 use serde_json::{Value, json};
-use timeline::Entry;
+pub use timeline::Entry;
 
 use crate::ctl::Ctl;
 use crate::table::table;
@@ -43,6 +43,17 @@ pub struct Arguments {
     until: Option<u64>,
 }
 
+/// The records of all members as one timeline.
+#[derive(Debug, Default)]
+pub struct History {
+    /// The events, the oldest first.
+    pub entries: Vec<Entry>,
+    /// The reasons why records may be missing. Each text completes a sentence that begins with its member.
+    pub notes: Vec<(Address, String)>,
+    /// The number of members that have given their records.
+    pub answered: usize,
+}
+
 /// One member's records, with the reasons why they may be incomplete.
 #[derive(Debug, Default)]
 struct Answer {
@@ -58,21 +69,12 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         );
     }
     let deployment = ctl.survey()?;
-    let (mut records, mut notes, mut answered) = (Vec::new(), Vec::new(), 0);
-    for (member, answer) in deployment.members().zip(ask_all(ctl, deployment.members())) {
-        answered += usize::from(answer.is_ok());
-        let answer =
-            answer.unwrap_or_else(|why| Answer { notes: vec![why.to_string()], ..Answer::default() });
-        notes.extend(answer.notes.into_iter().map(|text| (member, text)));
-        let ours = answer.records.into_iter().filter(|record| concerns(&deployment, record));
-        records.extend(ours.map(|record| (member.address.clone(), record)));
-    }
+    let History { mut entries, notes, answered } = gather(ctl, &deployment);
     // The period is applied last, since a later record may tell what a failover has lost.
-    let mut entries = timeline::merge(records);
     entries.retain(|entry| period.contains(&entry.record.time_ms));
     ctl.out.record("events", entries.iter().map(as_json).collect::<Vec<_>>());
     let note_as_json =
-        |(member, text): &(&Member, String)| json!({"member": member.to_string(), "text": text});
+        |(member, text): &(Address, String)| json!({"member": member.to_string(), "text": text});
     ctl.out.record("notes", notes.iter().map(note_as_json).collect::<Vec<_>>());
     if !entries.is_empty() && !ctl.out.is_json() {
         ctl.out.say(table(&["TIME", "EVENT", "MEMBER", "DETAILS"], entries.iter().map(row)));
@@ -88,6 +90,20 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     }
 }
 
+/// Asks all members for their records.
+pub fn gather(admin: &Admin, deployment: &Deployment) -> History {
+    let (mut records, mut notes, mut answered) = (Vec::new(), Vec::new(), 0);
+    for (member, answer) in deployment.members().zip(ask_all(admin, deployment.members())) {
+        answered += usize::from(answer.is_ok());
+        let answer =
+            answer.unwrap_or_else(|why| Answer { notes: vec![why.to_string()], ..Answer::default() });
+        notes.extend(answer.notes.into_iter().map(|text| (member.address.clone(), text)));
+        let ours = answer.records.into_iter().filter(|record| concerns(deployment, record));
+        records.extend(ours.map(|record| (member.address.clone(), record)));
+    }
+    History { entries: timeline::merge(records), notes, answered }
+}
+
 /// A sentence for each recent failover that may have lost acknowledged writes of an in-sync set.
 pub fn possible_losses(ctl: &Ctl, deployment: &Deployment) -> Vec<String> {
     let masters =
@@ -100,19 +116,24 @@ pub fn possible_losses(ctl: &Ctl, deployment: &Deployment) -> Vec<String> {
         _ => Vec::new(),
     };
     let records = ask_all(ctl, leaders.into_iter()).into_iter().flatten().flat_map(|answer| answer.records);
-    let loss = |record: Record| {
-        let age_ms = unix_ms().saturating_sub(record.time_ms);
-        let Event::Failover(failover) = &record.event else { return None };
-        let how = match failover.cause? {
-            Cause::PowerCut => "after a power cut",
-            Cause::AcceptLoss => "by an operator's decision",
-            _ => return None,
-        };
-        let (age, master) = (span(age_ms / 1000), &failover.to);
-        (age_ms < RECENT_MS && concerns(deployment, &record))
-            .then(|| format!("{age} ago {master} went on {how}, and may lack the last writes before that. See `redoubtctl history`."))
+    records
+        .filter(|record| concerns(deployment, record))
+        .filter_map(|record| possible_loss(&record))
+        .collect()
+}
+
+/// The sentence of [`possible_losses`] for one record, if it is such a failover.
+pub fn possible_loss(record: &Record) -> Option<String> {
+    let age_ms = unix_ms().saturating_sub(record.time_ms);
+    let Event::Failover(failover) = &record.event else { return None };
+    let how = match failover.cause? {
+        Cause::PowerCut => "after a power cut",
+        Cause::AcceptLoss => "by an operator's decision",
+        _ => return None,
     };
-    records.filter_map(loss).collect()
+    let (age, master) = (span(age_ms / 1000), &failover.to);
+    (age_ms < RECENT_MS)
+        .then(|| format!("{age} ago {master} went on {how}, and may lack the last writes before that. See `redoubtctl history`."))
 }
 
 /// Whether a record is about this deployment: a Sentinel may watch other masters too.
@@ -126,11 +147,11 @@ fn concerns(deployment: &Deployment, record: &Record) -> bool {
 }
 
 /// The answer of each member, in their order. An error completes a sentence that begins with the member's address.
-fn ask_all<'a>(ctl: &Ctl, members: impl Iterator<Item = &'a Member>) -> Vec<Result<Answer>> {
-    let sentinel_login = ctl.sentinel_login.as_ref().unwrap_or(&ctl.login);
-    let login_on = |member: &Member| if member.is_sentinel() { sentinel_login } else { &ctl.login };
+fn ask_all<'a>(admin: &Admin, members: impl Iterator<Item = &'a Member>) -> Vec<Result<Answer>> {
+    let sentinel_login = admin.sentinel_login.as_ref().unwrap_or(&admin.login);
+    let login_on = |member: &Member| if member.is_sentinel() { sentinel_login } else { &admin.login };
     let members: Vec<(&Member, &Login)> = members.map(|member| (member, login_on(member))).collect();
-    let (tls, timeout) = (ctl.tls.as_ref(), ctl.timeout);
+    let (tls, timeout) = (admin.tls.as_ref(), admin.timeout);
     let ask_some = |some: &[(&Member, &Login)]| -> Vec<Result<Answer>> {
         std::thread::scope(|scope| {
             let threads: Vec<_> = some
@@ -194,14 +215,15 @@ fn clock_note(member_ms: u64, asked_ms: u64, answered_ms: u64) -> Option<String>
 }
 
 /// The member that an entry is about: for a failover the new master, else the one that recorded it.
-fn subject(entry: &Entry) -> String {
+pub fn subject(entry: &Entry) -> String {
     match &entry.record.event {
         Event::Failover(failover) => failover.to.clone(),
         _ => entry.seen_by.first().map(Address::to_string).unwrap_or_default(),
     }
 }
 
-fn local(time_ms: u64) -> DateTime<Local> {
+/// A Unix time in this machine's zone.
+pub fn local(time_ms: u64) -> DateTime<Local> {
     i64::try_from(time_ms).ok().and_then(DateTime::from_timestamp_millis).unwrap_or_default().into()
 }
 

@@ -48,8 +48,8 @@ pub fn details(event: &Event) -> String {
     }
 }
 
-fn of_failover(failover: &Failover) -> String {
-    let Failover { from, was_down, cause, phases, lacked, .. } = failover;
+/// The master that a failover has replaced, and why.
+pub fn cause(Failover { from, was_down, cause, .. }: &Failover) -> String {
     let why = match cause {
         Some(Cause::Down) => ", which was down",
         Some(Cause::Refused) => ", which was down and refused connections",
@@ -64,12 +64,21 @@ fn of_failover(failover: &Failover) -> String {
         None if *was_down => ", which a witness saw down (the leader's record is missing)",
         None => " for an unknown cause (the leader's record is missing)",
     };
-    let lacked = match lacked {
+    format!("replaced {from}{why}")
+}
+
+/// The part of the old master's stream that the new one lacked.
+pub fn lacked(failover: &Failover) -> String {
+    match failover.lacked {
         Lacked::Unknown => "unknown".into(),
         Lacked::Nothing => "nothing".into(),
         Lacked::AtLeast(bytes) => format!("at least {bytes} bytes"),
-    };
-    let mut text = format!("replaced {from}{why}; lacked: {lacked}");
+    }
+}
+
+fn of_failover(failover: &Failover) -> String {
+    let phases = &failover.phases;
+    let mut text = format!("{}; lacked: {}", cause(failover), lacked(failover));
     if !phases.is_empty() {
         let each = phases.iter().map(|phase| format!("{} {}", phase.name, duration(phase.duration_ms)));
         text += &format!("; {}", joined(each, ", "));

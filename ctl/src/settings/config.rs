@@ -53,17 +53,8 @@ const IDENTITY: [&str; 8] = [
     "replicaof",
 ];
 /// The further directives in which members differ as a rule.
-const LOCAL: [&str; 9] = [
-    "*-port",
-    "*-file",
-    "*-ca-cert-dir",
-    "aclfile",
-    "availability-zone",
-    "dir",
-    "logfile",
-    "pidfile",
-    "unixsocket",
-];
+const LOCAL: [&str; 9] =
+    ["*-port", "*-file", "*-dir", "aclfile", "availability-zone", "dir", "logfile", "pidfile", "unixsocket"];
 const IN_SYNC: [&str; 3] = ["target-sync-replicas", "min-sync-replicas", "max-unacknowledged-ms"];
 
 #[derive(Debug, clap::Args)]
@@ -129,7 +120,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
                 |name: &str| row.kind == Kind::Nodes && main_name(&name.to_ascii_lowercase()) == row.name;
             matches(&[pattern.as_str()], &row.name) || is_alias_of(pattern)
         }
-        None => row.differs() && !matches(&IDENTITY, &row.name) && !matches(&LOCAL, &row.name),
+        None => row.differs() && is_shared(&row.name),
     });
     show(ctl, &deployment, "settings", ["DIRECTIVE", "VALUE"], &rows);
     let left_out =
@@ -147,7 +138,12 @@ fn matches(patterns: &[&str], name: &str) -> bool {
     patterns.iter().any(|pattern| glob_match(pattern.as_bytes(), name.as_bytes(), true))
 }
 
-fn is_secret(name: &str) -> bool {
+/// Whether members usually agree in this directive.
+pub fn is_shared(name: &str) -> bool {
+    !matches(&IDENTITY, name) && !matches(&LOCAL, name)
+}
+
+pub fn is_secret(name: &str) -> bool {
     matches(&["*pass", "*password", "*auth", "*secret"], name)
 }
 

@@ -1,5 +1,7 @@
 //! The command lines of `redoubt-lab up`, `status` and `down`.
 
+use std::time::Duration;
+
 use clap::Args;
 use redoubt_lab::scratch::Scratch;
 use redoubt_lab::{LabError, Result, up};
@@ -23,6 +25,12 @@ pub struct UpArgs {
     /// A line for every node's configuration, e.g. 'target-sync-replicas 1'; repeat it
     #[arg(long, value_name = "DIRECTIVE")]
     node_config: Vec<String>,
+    /// Start `redoubtctl console` too, and print its address
+    #[arg(long, requires = "init")]
+    console: bool,
+    /// Start a server again this long after it was killed [default: never]
+    #[arg(long, value_name = "MS")]
+    restart_after_ms: Option<u64>,
     #[command(flatten)]
     init: InitArgs,
     #[command(flatten)]
@@ -48,7 +56,17 @@ pub struct DownArgs {
 }
 
 pub async fn run(args: UpArgs) -> Result<()> {
-    let UpArgs { mode, init, deployment, masters, replicas, sentinels, node_config } = args;
+    let UpArgs {
+        mode,
+        init,
+        deployment,
+        masters,
+        replicas,
+        sentinels,
+        node_config,
+        console,
+        restart_after_ms,
+    } = args;
     match mode {
         Mode::Sentinel => mode.refuses(&[("--masters", masters.is_some())])?,
         Mode::Cluster => mode.refuses(&[("--sentinels", sentinels.is_some())])?,
@@ -63,5 +81,6 @@ pub async fn run(args: UpArgs) -> Result<()> {
             "`init` gives each node a Sentinel: leave out --sentinels, and choose --replicas".into(),
         ));
     }
-    up::up(scenario, deployment.system(mode)?, Scratch::new(deployment.keep)?).await
+    let extras = up::Extras { console, restart_after: restart_after_ms.map(Duration::from_millis) };
+    up::up(scenario, deployment.system(mode)?, Scratch::new(deployment.keep)?, extras).await
 }

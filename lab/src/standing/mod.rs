@@ -64,13 +64,19 @@ impl Standing {
         Ok(Standing { record, dir: scratch.path().into(), file })
     }
 
-    /// Prints the last lines of `up`, and keeps the servers until `down` asks for their end.
-    pub async fn hold<Servers>(self, servers: Servers) -> Result<()> {
+    /// Prints the last lines of `up`, and keeps the servers until `down` asks for their end. `tend` is called
+    /// about ten times a second.
+    pub async fn hold<Servers>(
+        self,
+        mut servers: Servers,
+        mut tend: impl AsyncFnMut(&mut Servers),
+    ) -> Result<()> {
         let fate = if self.record.keep { "keeps" } else { "removes" };
         println!("Watch it from another terminal:\n  redoubt-lab status");
         println!("Files and logs: {}", self.dir.display());
         println!("Ctrl-C ends it and {fate} them. So does `redoubt-lab down {}`.", self.record.id);
         while self.dir.join(FILE).exists() {
+            tend(&mut servers).await;
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         // `down` takes the lock's release to mean that the servers are gone.

@@ -1,0 +1,136 @@
+//! Pages of deployments that are too large or too elaborate to start. `REDOUBT_CONSOLE_PAGES` names a folder that gets
+//! them as files, to look at beside a copy of `style.css`.
+
+use std::time::Duration;
+
+use redoubt_admin::deployment::{Absence, Deployment, Inspection, Member, Node, Sentinel, Shard, VirtualIp};
+use redoubt_admin::info::Info;
+use redoubt_admin::link::{Address, Fields};
+
+use super::*;
+use crate::console::board::Picture;
+
+fn member(host: usize, port: usize, info: String) -> Member {
+    let address = Address { host: format!("10.0.0.{}", host + 1), port: port as u16 };
+    let (host, users) =
+        (address.host.clone(), Some([("default".into(), "on nopass ~* &* +@all".into())].into()));
+    Member { address, host, absence: None, info: Info(info), users, clock_ahead_ms: None }
+}
+
+/// A cluster whose shards have their nodes on neighbouring hosts, in four zones.
+fn cluster(hosts: usize, shards: usize, copies: usize) -> Deployment {
+    let node = |at: usize| {
+        let (shard, copy) = (at / copies, at % copies);
+        let role = if copy == 0 { "master" } else { "slave\nmaster_link_status:up\nslave_repl_offset:900" };
+        let info = format!("run_id:{at}\nrole:{role}\nmaster_repl_offset:1000");
+        let host = (shard + copy) % hosts;
+        let config = Some([("availability-zone".into(), format!("zone-{}", host % 4))].into());
+        Node { member: member(host, 7000 + shard, info), shard, id: None, config, cluster: None }
+    };
+    let edge = |shard: usize| (shard * 16384 / shards) as u16;
+    Deployment {
+        mode: Mode::Cluster,
+        name: String::new(),
+        nodes: (0..shards * copies).map(node).collect(),
+        sentinels: Vec::new(),
+        shards: (0..shards)
+            .map(|at| Shard { master: at * copies, slots: (edge(at)..edge(at + 1)).collect() })
+            .collect(),
+        virtual_ips: Vec::new(),
+        inspection: Inspection::default(),
+    }
+}
+
+fn board(deployment: Deployment) -> Board {
+    Board::new(Picture::of(deployment, Inspection::default(), Duration::ZERO))
+}
+
+fn page(name: &str, board: &Board) -> String {
+    let page = draw(board, &View::default()).into_string();
+    if let Ok(folder) = std::env::var("REDOUBT_CONSOLE_PAGES") {
+        std::fs::write(format!("{folder}/{name}.html"), &page).unwrap();
+    }
+    page
+}
+
+#[test]
+fn one_node_of_two_hundred_that_is_down_is_named_and_marked() {
+    let mut deployment = cluster(20, 100, 2);
+    assert!(page("large", &board(deployment.clone())).contains("All is well"));
+    let master = &mut deployment.nodes[54].member;
+    (master.absence, master.info) = (Some(Absence::Down("It does not answer.".into())), Info::default());
+    let page = page("large-outage", &board(deployment));
+    assert!(page.contains("<b>Outage:</b> Master 10.0.0.8:7027 is down."));
+    assert_eq!(
+        ["data-member=", "\"row bad\"", "\"host card bad\""].map(|it| page.matches(it).count()),
+        [200, 1, 1]
+    );
+    assert!(page.len() < 200_000, "{}", page.len());
+}
+
+/// Three hosts with a virtual IP, the last of which lacks its agent.
+fn under_sentinels() -> Deployment {
+    let mut deployment = Deployment { mode: Mode::Sentinel, name: "orders".into(), ..cluster(3, 1, 3) };
+    for (copy, node) in deployment.nodes.iter_mut().enumerate() {
+        node.member.info.0 += &format!("\ninsync_state:serving\ninsync_copy:{copy}\ninsync_set:0,1");
+    }
+    let at = |host: usize, port: &str| {
+        Fields::from([("ip".into(), format!("10.0.0.{}", host + 1)), ("port".into(), port.into())])
+    };
+    deployment.sentinels.extend((0..3).map(|host| Sentinel {
+        member: member(host, 26379, "sentinel_masters:1".into()),
+        id: host.to_string(),
+        master: at(0, "7000").into_iter().chain([("quorum".into(), "2".into())]).collect(),
+        replicas: vec![at(1, "7000"), at(2, "7000")],
+        peers: vec![at((host + 1) % 3, "26379"), at((host + 2) % 3, "26379")],
+        insync: Fields::new(),
+        agents: Some(vec!["10.0.0.1".into(), "10.0.0.2".into()]),
+    }));
+    deployment
+        .virtual_ips
+        .push(VirtualIp { address: "10.0.0.100:7000".parse().unwrap(), run_id: Ok("0".into()) });
+    deployment
+}
+
+#[test]
+fn no_host_may_stop_while_the_set_is_blocked() {
+    let mut deployment = Deployment { virtual_ips: Vec::new(), ..under_sentinels() };
+    for sentinel in &mut deployment.sentinels {
+        (sentinel.insync, sentinel.agents) = ([("state".into(), "blocked".into())].into(), None);
+    }
+    assert!(
+        board(deployment)
+            .picture
+            .hosts
+            .iter()
+            .all(|host| host.obstacle.as_ref().is_some_and(|why| why.starts_with("The in-sync set")))
+    );
+}
+
+#[test]
+fn the_map_has_roles_zones_agents_and_the_virtual_ip() {
+    let page = page("virtual-ip", &board(under_sentinels()));
+    let cards = Vec::from_iter(page.split("data-host=").skip(1));
+    let expected = [
+        ["Master", "10.0.0.100", "zone-0"],
+        ["In-sync replica", "Agent", "lag 100 B"],
+        ["Spare", "missing", "Sentinel"],
+    ];
+    for (host, texts) in expected.iter().enumerate() {
+        assert!(texts.iter().all(|text| cards[host].contains(&format!(">{text}<"))), "{}", cards[host]);
+    }
+}
+
+#[test]
+fn a_survey_that_fails_takes_the_old_one_off_the_page() {
+    let mut board = board(cluster(3, 3, 2));
+    board.post(Err("10.0.0.1:7000 does not answer.".into()));
+    let page = page("no-answer", &board);
+    assert!(page.contains("does not answer") && !page.contains("All is well") && !page.contains("data-host"));
+}
+
+#[test]
+fn a_link_leads_to_its_view_whatever_the_members_name() {
+    let view = View { is_recent: true, ..View::of_member(&"[::1]:1&history#\"ü") };
+    assert_eq!(View::parse(&view.link()[1..]), view);
+}

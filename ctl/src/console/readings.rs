@@ -1,0 +1,96 @@
+//! The facts about a node that a survey lacks: its latency, its slow commands, and the slots that it is sending away.
+//!
+//! The nodes are asked one after the other, over links that stay open, so that no handshake counts as latency.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use redoubt_admin::deployment::{Node, field};
+use redoubt_admin::link::{Address, Fields, Link, fields, strings, text};
+use redoubt_admin::{Admin, Result};
+use redoubt_engine::commands::COMMANDS;
+use redoubt_wire::resp::value::Value;
+
+use super::board::Board;
+
+/// The most slow commands that are kept of a node.
+const MOST_SLOW: usize = 10;
+
+pub struct Reading {
+    /// The time from sending PING to its reply.
+    pub round_trip: Duration,
+    /// The latest slow commands, the newest first. `None` if the node refuses to show them.
+    pub slow: Option<Vec<Slow>>,
+    /// The entries of CLUSTER GETSLOTMIGRATIONS that run now, with this node as their source.
+    pub exports: Vec<Fields>,
+}
+
+/// An entry of the slow log, without its arguments.
+pub struct Slow {
+    pub time_ms: u64,
+    pub duration_us: u64,
+    /// The command's name from our own table. Any other name could be the secret of a `rename-command`.
+    pub command: Option<&'static str>,
+    /// The client's address.
+    pub client: String,
+}
+
+/// Keeps the board's readings current. A node that does not answer has none.
+pub fn follow(admin: &Admin, board: &Mutex<Board>) {
+    let mut links = BTreeMap::<Address, Link>::new();
+    loop {
+        let (picture, mut earlier) = (board.lock().picture.clone(), std::mem::take(&mut links));
+        for node in &picture.deployment.nodes {
+            let address = &node.member.address;
+            // The latest survey counts, or each node of a host that hangs would cost a timeout.
+            if !board.lock().picture.deployment.members().any(|it| it.address == *address && it.answers()) {
+                continue;
+            }
+            let open = || Link::open_if_allowed(address, &[&admin.login], admin.tls.as_ref(), admin.timeout);
+            if let Ok(link) = earlier.remove(address).map_or_else(open, Ok)
+                && let Ok(reading) = read(&link, node)
+            {
+                board.lock().readings.insert(address.clone(), reading);
+                links.insert(address.clone(), link);
+            }
+        }
+        board.lock().readings.retain(|address, _| links.contains_key(address));
+        // The next round follows a survey, whose own questions would otherwise count as latency.
+        let survey = board.lock().surveys;
+        while board.lock().surveys == survey {
+            std::thread::sleep(picture.interval() / 10);
+        }
+    }
+}
+
+fn read(link: &Link, node: &Node) -> Result<Reading> {
+    let asked_at = Instant::now();
+    link.try_call("PING")?;
+    let round_trip = asked_at.elapsed();
+    let log = link.try_call(format!("SLOWLOG GET {MOST_SLOW}"))?;
+    let slow = log.as_slice().map(|entries| entries.iter().take(MOST_SLOW).filter_map(slow).collect());
+    let mut exports = Vec::new();
+    if node.id.is_some() && node.acts_as_master() {
+        let runs = |job: &Fields| {
+            field(job, "operation") == "EXPORT"
+                && !matches!(field(job, "state"), "success" | "failed" | "cancelled")
+        };
+        let jobs = link.try_call("CLUSTER GETSLOTMIGRATIONS")?;
+        exports.extend(jobs.as_slice().unwrap_or_default().iter().map(fields).filter(runs));
+    }
+    Ok(Reading { round_trip, slow, exports })
+}
+
+fn slow(entry: &Value) -> Option<Slow> {
+    let [_, time_secs, duration_us, words, client, ..] = entry.as_slice()? else { return None };
+    let number = |value: &Value| u64::try_from(value.as_integer()?).ok();
+    let words = strings(words);
+    let named = |count: usize| COMMANDS.find(&words.get(..count)?.join(&b'|'));
+    Some(Slow {
+        time_ms: number(time_secs)?.saturating_mul(1000),
+        duration_us: number(duration_us)?,
+        command: named(2).or_else(|| named(1)).map(|command| command.full_name.as_str()),
+        client: text(client),
+    })
+}

@@ -1,0 +1,140 @@
+//! The loops that keep the board current. Each has a thread, so that slow questions never delay a survey.
+
+use std::sync::Arc;
+use std::thread::{JoinHandle, sleep};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use redoubt_admin::deployment::{Deployment, Member};
+use redoubt_admin::terminal::Terminal;
+use redoubt_admin::{Admin, Error, Result, error};
+use redoubt_history::Event;
+
+use super::board::{Board, Picture};
+use super::readings;
+use crate::ctl::Ctl;
+use crate::history::{Entry, gather};
+
+/// The rest after a survey that took its whole interval.
+const LEAST_PAUSE: Duration = Duration::from_millis(200);
+/// The wait for a reply outside of a survey, unless `--probe-timeout` is longer.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+/// While no member changes, the history is read once in this many surveys.
+const QUIET_SURVEYS: u64 = 10;
+/// After a change the history is read at this many surveys, since members record an event only at its end.
+const EAGER_SURVEYS: u64 = 3;
+/// The most failovers that are kept, and the most other events.
+const MOST_EVENTS: usize = 200;
+
+pub fn first_picture(ctl: &Ctl) -> Result<Picture> {
+    let mut deployment = ctl.survey()?;
+    ctl.inspect(&mut deployment)?;
+    let inspection = std::mem::take(&mut deployment.inspection);
+    Ok(Picture::of(deployment, inspection, silence(ctl)))
+}
+
+/// Surveys until the program is ended.
+pub fn forever(ctl: &Ctl, board: &Arc<Mutex<Board>>) -> Result {
+    let threads = [spawn(ctl, board, follow_history)?, spawn(ctl, board, readings::follow)?];
+    let mut began = Instant::now();
+    while !threads.iter().any(JoinHandle::is_finished) {
+        let interval = board.lock().picture.interval();
+        sleep(interval.saturating_sub(began.elapsed()).max(LEAST_PAUSE));
+        began = Instant::now();
+        let inspection = board.lock().inspection.clone();
+        let picture = ctl.survey().map(|deployment| Picture::of(deployment, inspection, silence(ctl)));
+        board.lock().post(picture);
+    }
+    Err("A thread of the console has failed. Start the console again, and report the message above as a bug."
+        .into())
+}
+
+/// The value of `--probe-timeout`.
+fn silence(admin: &Admin) -> Duration {
+    admin.entry.silence
+}
+
+pub fn no_thread(why: std::io::Error) -> Error {
+    error!("Cannot start the console's threads: {why}. See `ulimit -u` and `ulimit -n`.")
+}
+
+fn spawn(
+    admin: &Admin,
+    board: &Arc<Mutex<Board>>,
+    work: fn(&Admin, &Mutex<Board>),
+) -> Result<JoinHandle<()>> {
+    let own = Admin {
+        out: Terminal::new(admin.out.is_json(), false, false),
+        login: admin.login.clone(),
+        sentinel_login: admin.sentinel_login.clone(),
+        tls: admin.tls.clone(),
+        timeout: admin.entry.silence.max(REPLY_TIMEOUT),
+        entry: admin.entry.clone(),
+        ..*admin
+    };
+    let board = board.clone();
+    std::thread::Builder::new().spawn(move || work(&own, &board)).map_err(no_thread)
+}
+
+/// Reads the members' records, and asks the questions that `status` adds to a survey.
+fn follow_history(admin: &Admin, board: &Mutex<Board>) {
+    let (mut known, mut changed_at, mut read_at) = (Vec::new(), 0, 0);
+    loop {
+        let (picture, survey) = {
+            let board = board.lock();
+            (board.picture.clone(), board.surveys)
+        };
+        let outline = outline(&picture.deployment);
+        if outline != known {
+            (known, changed_at) = (outline, survey);
+        }
+        let gap = if read_at < changed_at + EAGER_SURVEYS { 1 } else { QUIET_SURVEYS };
+        if survey >= read_at + gap {
+            read_at = survey;
+            let mut history = gather(admin, &picture.deployment);
+            keep_latest(&mut history.entries);
+            board.lock().history = Some(history);
+            let mut deployment = picture.deployment.clone();
+            // An inspection fails only for lack of threads, which the survey reports too.
+            if admin.inspect(&mut deployment).is_ok() {
+                board.lock().inspection = deployment.inspection;
+            }
+        }
+        sleep(LEAST_PAUSE);
+    }
+}
+
+/// The processes that answer, and then the masters. A change in these promises a new record.
+fn outline(deployment: &Deployment) -> Vec<String> {
+    let members = deployment.members().chain(deployment.masters().map(|master| &master.member));
+    members.map(|member: &Member| member.info.get("run_id").to_owned()).collect()
+}
+
+/// Drops the oldest events. Failovers are counted apart, so that a wave of restarts does not displace them.
+fn keep_latest(entries: &mut Vec<Entry>) {
+    let (mut failovers, mut others) = (0, 0);
+    entries.reverse();
+    entries.retain(|entry| {
+        let count =
+            if matches!(entry.record.event, Event::Failover(_)) { &mut failovers } else { &mut others };
+        *count += 1;
+        *count <= MOST_EVENTS
+    });
+    entries.reverse();
+}
+
+#[cfg(test)]
+mod tests {
+    use redoubt_history::Record;
+
+    use super::*;
+
+    #[test]
+    fn a_wave_of_other_events_displaces_no_failover() {
+        let event = |ms| if ms == 0 { Event::Failover(Box::default()) } else { Event::Stop };
+        let mut entries =
+            (0..1000).map(|ms| Entry { record: Record::new(ms, event(ms)), seen_by: Vec::new() }).collect();
+        keep_latest(&mut entries);
+        assert!(entries.iter().map(|entry| entry.record.time_ms).eq([0].into_iter().chain(800..1000)));
+    }
+}
