@@ -1,11 +1,14 @@
 //! `redoubtctl` against real deployments, one module a verb.
 
+#[path = "../interpreters/mod.rs"]
+mod interpreters;
 #[path = "../repeats/mod.rs"]
 mod repeats;
 
 mod backup;
 mod bench_move;
 mod check_config;
+mod console;
 mod from_redis;
 mod hosts;
 mod monitoring;

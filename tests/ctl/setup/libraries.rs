@@ -10,10 +10,7 @@ use redoubt_lab::process::Process;
 use redoubt_lab::{binaries, wait};
 
 use super::{DESK, LIMIT, Site, on_a_site};
-
-#[allow(dead_code)] // No script lies beside this test.
-#[path = "../../interpreters/mod.rs"]
-mod interpreters;
+use crate::interpreters;
 
 /// The ending of the file's name chooses the interpreter. A name that begins with `jobs` is a job queue's.
 type Application = (&'static str, &'static str);
