@@ -10,6 +10,8 @@ ARG BUILDER=docker.io/library/rust:1-bookworm
 FROM $BUILDER AS build
 WORKDIR /src
 COPY . .
+# The context has no .git, so the commit is passed: --build-arg REDOUBT_COMMIT=$(git rev-parse HEAD)
+ARG REDOUBT_COMMIT
 RUN cargo build --profile dist --locked --bin redoubt-node --bin redoubt-sentinel --bin redoubtctl \
     && cd target/dist && strip --strip-debug redoubt-node redoubt-sentinel redoubtctl
 

@@ -21,7 +21,7 @@ The manual: /usr[/local]/share/doc/redoubt/docs/redoubtctl.md";
 
 /// Sets up, checks and changes a deployment of Redoubt, under Sentinels or as a cluster.
 #[derive(Debug, Parser)]
-#[command(name = "redoubtctl", version, after_help = AFTER_HELP, max_term_width = 120)]
+#[command(name = "redoubtctl", version = redoubt_wire::build::version(), after_help = AFTER_HELP, max_term_width = 120)]
 pub struct Cli {
     #[command(subcommand)]
     pub verb: Verb,
@@ -110,7 +110,7 @@ pub enum Verb {
     Restart(crate::maintenance::restart::Arguments),
 
     /// Make, check, fix and reshape a cluster, as redis-cli --cluster does
-    #[command(subcommand, version, after_help = cluster::AFTER_HELP)]
+    #[command(subcommand, version = redoubt_wire::build::version(), after_help = cluster::AFTER_HELP)]
     Cluster(cluster::Verb),
 }
 

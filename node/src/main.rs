@@ -6,6 +6,7 @@ use std::process::ExitCode;
 static ALLOCATOR: redoubt_values::memory::CountingAllocator = redoubt_values::memory::CountingAllocator;
 
 fn main() -> ExitCode {
+    redoubt_wire::build::set_commit(redoubt_commit::id!());
     let args = Vec::from_iter(std::env::args_os());
     // Where this fails, passwords stay in the list of processes, which is no reason not to serve.
     let _ = redoubt_wire::directives::hide_in_process_list();

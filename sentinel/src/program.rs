@@ -58,10 +58,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     match args.first().and_then(|a| a.to_str()) {
         Some("-h" | "--help") => return say(USAGE),
         Some("-v" | "-V" | "--version") => {
-            return say(&format!(
-                "redoubt-sentinel {VERSION} (speaks Redis {})",
-                redoubt_wire::REDIS_VERSION
-            ));
+            return say(&redoubt_wire::build::server_version("redoubt-sentinel"));
         }
         _ => {}
     }

@@ -11,6 +11,7 @@
 
 pub mod acl;
 pub mod bits;
+pub mod build;
 pub mod commands;
 pub mod directives;
 pub mod glob;

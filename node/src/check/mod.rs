@@ -86,11 +86,7 @@ pub fn run(args: impl Iterator<Item = OsString>) -> Option<ExitCode> {
 fn is_informed(terminal: &mut Terminal<'_>, args: &[OsString], usage: &str) -> bool {
     match args.first().and_then(|arg| arg.to_str()) {
         Some("-h" | "--help") => terminal.say(usage),
-        Some("-v" | "-V" | "--version") => terminal.say(format_args!(
-            "redoubt-node {} (speaks Redis {})",
-            env!("CARGO_PKG_VERSION"),
-            redoubt_wire::REDIS_VERSION
-        )),
+        Some("-v" | "-V" | "--version") => terminal.say(redoubt_wire::build::server_version("redoubt-node")),
         _ => return false,
     }
     true

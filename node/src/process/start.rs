@@ -73,11 +73,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
             return ExitCode::SUCCESS;
         }
         Some("-v" | "-V" | "--version") => {
-            say(&format!(
-                "redoubt-node {} (speaks Redis {})",
-                env!("CARGO_PKG_VERSION"),
-                redoubt_wire::REDIS_VERSION
-            ));
+            say(&redoubt_wire::build::server_version("redoubt-node"));
             return ExitCode::SUCCESS;
         }
         _ => {}

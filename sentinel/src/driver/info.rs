@@ -89,7 +89,7 @@ fn server(driver: &Driver) -> String {
         &[
             ("redis_version", &redoubt_wire::REDIS_VERSION),
             ("redoubt_version", &env!("CARGO_PKG_VERSION")),
-            ("redis_git_sha1", &"00000000"),
+            ("redis_git_sha1", &redoubt_wire::build::git_sha1()),
             ("redis_git_dirty", &0),
             ("redis_build_id", &"0"),
             ("redis_mode", &"sentinel"),

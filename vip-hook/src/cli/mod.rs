@@ -34,7 +34,7 @@ const MISUSE: u8 = 2;
 #[derive(Parser, Debug)]
 #[command(
     name = "redoubt-vip-hook",
-    version,
+    version = redoubt_wire::build::version(),
     arg_required_else_help = true,
     after_help = "Exit status: 0 done; 1 not done, try again (also: no agent answers; `check` found an error, `status \
                   --strict` a trouble); 2 wrong usage or configuration, trying again does not help.\n\

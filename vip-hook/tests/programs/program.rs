@@ -259,9 +259,11 @@ fn help_and_version_need_no_configuration() {
     {
         assert!(stdout(&output).contains(word), "{word} is not in: {}", stdout(&output));
     }
+    let commit: Option<&str> = redoubt_commit::id!();
+    let commit = commit.map(|id| format!(" (commit {id})")).unwrap_or_default();
     assert_eq!(
         stdout(&setup.run(&["--version"])),
-        concat!("redoubt-vip-hook ", env!("CARGO_PKG_VERSION"), "\n")
+        format!("redoubt-vip-hook {}{commit}\n", env!("CARGO_PKG_VERSION"))
     );
 }
 

@@ -67,7 +67,7 @@ pub fn flag_each_weight(given: &[OsString]) -> Vec<OsString> {
 
 /// Makes, checks, fixes and reshapes a cluster of Redoubt, Redis or Valkey nodes, as redis-cli --cluster does.
 #[derive(Debug, Parser)]
-#[command(version, after_help = AFTER_HELP)]
+#[command(version = redoubt_wire::build::version(), after_help = AFTER_HELP)]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub verb: Verb,

@@ -100,7 +100,7 @@ fn server(cx: &Cx<'_>, out: &mut Lines) {
     out.fields(&[
         ("redis_version", &config.reported_redis_version),
         ("redoubt_version", &REDOUBT_VERSION),
-        ("redis_git_sha1", &"00000000"),
+        ("redis_git_sha1", &redoubt_wire::build::git_sha1()),
         ("redis_git_dirty", &0),
         ("redis_build_id", &"0"),
         ("redis_mode", &cx.mode()),

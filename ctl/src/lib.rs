@@ -35,7 +35,8 @@ use ctl::Ctl;
 use redoubt_admin::access::Access;
 use redoubt_admin::{Result, cluster, options, span};
 
-fn main() -> ExitCode {
+/// Runs the verb that the command line names.
+pub fn run() -> ExitCode {
     let mut words: Vec<OsString> = std::env::args_os().collect();
     match words.get(1).is_some_and(|word| word == "cluster") {
         true => words = cluster::flag_each_weight(&words),
