@@ -90,6 +90,16 @@ groups:
           summary: "{{ $labels.instance }} has given up its data for another history"
           description: "The old data are in the file that aside_file in INFO names. Check whether you need them: the next such file replaces this one."
 
+      - alert: RedoubtBackupOld
+        expr: >-
+          min without (instance) (time() - redoubt_backup_last_timestamp_seconds)
+          > max without (instance) (redoubt_backup_max_age_seconds > 0)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last backup is {{ $value | humanizeDuration }} old"
+          description: "See journalctl -u redoubt-backup on the host that takes the backups."
+
       - alert: RedoubtMemoryNearlyFull
         expr: >-
           redis_memory_used_bytes / (redis_memory_max_bytes > 0) > 0.9

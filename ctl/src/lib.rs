@@ -88,8 +88,8 @@ fn carry_out(ctl: &mut Ctl, verb: Verb) -> Result {
         Verb::Switchover(args) => {
             maintenance::switchover::run(ctl.at(&args.target)?.alone("switchover")?, &args)
         }
-        Verb::Pause(args) => maintenance::pause::pause(ctl.at(&args.target)?, &args),
-        Verb::Resume(target) => maintenance::pause::resume(ctl.at(&target)?),
+        Verb::Pause(args) => maintenance::pause::pause(ctl.at(&args.target)?.alone("pause")?, &args),
+        Verb::Resume(target) => maintenance::pause::resume(ctl.at(&target)?.alone("resume")?),
         Verb::Drain(args) => maintenance::drain::drain(ctl.at(&args.target)?.alone("drain")?, &args),
         Verb::Undrain(args) => maintenance::drain::undrain(ctl.at(&args.target)?.alone("undrain")?, &args),
         Verb::Restart(args) => maintenance::restart::run(ctl.at(&args.target)?.alone("restart")?, &args),

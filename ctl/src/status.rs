@@ -5,6 +5,7 @@ use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
 use redoubt_admin::deployment::findings::{Finding, Gravity, by_cause};
+use redoubt_admin::deployment::maintenance::span;
 use redoubt_admin::deployment::replica::Flaw;
 use redoubt_admin::deployment::{Absence, Deployment, Member, Mode, Node};
 use redoubt_admin::options::Target;
@@ -140,6 +141,8 @@ fn as_text(deployment: &Deployment, findings: &[Finding], in_full: bool) -> Stri
     lines.extend(
         (!commits.is_empty()).then(|| wrapped("Built from", &format!("commit {}.", joined(commits, ", ")))),
     );
+    let age = deployment.last_backup().map(|backup| span(backup.age_secs));
+    lines.extend(age.map(|age| format!("The last backup is {age} old.")));
     lines.push(String::new());
     lines.extend(advice(findings, in_full));
     if findings.is_empty() {
@@ -180,7 +183,7 @@ fn node_row(deployment: &Deployment, node: &Node) -> Vec<String> {
     row
 }
 
-fn as_json(deployment: &Deployment, findings: &[Finding]) -> [(&'static str, Value); 8] {
+fn as_json(deployment: &Deployment, findings: &[Finding]) -> [(&'static str, Value); 9] {
     let node = |node: &Node| {
         let (member, is_master) = (&node.member, deployment.is_master(node));
         let owns_slots = deployment.mode == Mode::Cluster && is_master;
@@ -222,6 +225,7 @@ fn as_json(deployment: &Deployment, findings: &[Finding]) -> [(&'static str, Val
         ("nodes", in_order(deployment).map(node).collect()),
         ("sentinels", sentinels.collect()),
         ("virtual_ips", virtual_ips.collect()),
+        ("last_backup", json!(deployment.last_backup())),
         ("hosts", hosts.collect()),
         ("findings", json!(findings)),
         ("first", json!(by_cause(findings).first().map(|cause| cause.finding))),

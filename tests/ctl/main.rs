@@ -18,6 +18,8 @@ mod settings;
 mod setup;
 mod shards;
 mod status;
+mod truth;
+mod turns;
 mod unfinished;
 mod verify;
 

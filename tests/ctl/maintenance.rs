@@ -3,6 +3,8 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use redoubt_lab::binaries::Binaries;
 use redoubt_lab::cluster::{self, Cluster, key_in};
 use redoubt_lab::deployment::{Deployment, MASTER_NAME, Shape};
@@ -45,6 +47,20 @@ async fn until_finding(member: &Server, name: &str, is_there: bool) {
     })
     .await
     .unwrap();
+}
+
+/// The node that is not in the in-sync set of `master`.
+async fn spare_of<'a>(master: &Server, nodes: &'a [Server]) -> &'a Server {
+    let find = async || {
+        let set = master.info("replication").await.unwrap().remove("insync_set").unwrap();
+        for node in nodes {
+            if !set.contains(&node.info("replication").await.unwrap()["insync_copy"]) {
+                return Ok(node);
+            }
+        }
+        Err(set)
+    };
+    wait::until("there is a spare", LIMIT, find).await.unwrap()
 }
 
 /// A cluster with these shards, in which a stall of the machine is no failure.
@@ -92,9 +108,7 @@ async fn switchover_and_drain_move_the_master_and_undrain_gives_the_priority_bac
 async fn switchover_to_a_spare_takes_it_into_the_in_sync_set_and_leaves_the_sets_size() {
     let deployment = under_sentinels(&["target-sync-replicas 1"], &[]).await;
     let (sentinel, nodes) = (&deployment.sentinels[0], &deployment.nodes);
-    let set = nodes[0].info("replication").await.unwrap().remove("insync_set").unwrap();
-    let spare =
-        &nodes[if set.contains(&nodes[1].info("replication").await.unwrap()["insync_copy"]) { 2 } else { 1 }];
+    let spare = spare_of(&nodes[0], nodes).await;
     verb("switchover", sentinel, &["--to", &at(spare)])
         .await
         .ends(0, &[&format!("[OK] {} is the master", at(spare))]);
@@ -104,6 +118,37 @@ async fn switchover_to_a_spare_takes_it_into_the_in_sync_set_and_leaves_the_sets
     }
     verb("drain", sentinel, &[&at(spare)]).await.ends(0, &["has no master"]);
     assert_ne!(nodes[deployment.settled(LIMIT).await.unwrap()].port(), spare.port());
+}
+
+#[tokio::test]
+async fn a_switchover_that_is_interrupted_or_killed_leaves_no_set_raised() {
+    let deployment = under_sentinels(&["target-sync-replicas 1"], &[]).await;
+    let (sentinel, nodes) = (&deployment.sentinels[0], &deployment.nodes);
+    for signal in [Signal::SIGINT, Signal::SIGKILL] {
+        let master = deployment.settled(LIMIT).await.unwrap();
+        let to = at(spare_of(&nodes[master], nodes).await);
+        let mut child = crate::program()
+            .args(["switchover", &at(sentinel), "--to", &to, "--yes"])
+            .stdout(std::process::Stdio::null())
+            .spawn()
+            .unwrap();
+        let is_raised =
+            async || (setting(&nodes[master], "target-sync-replicas").await == "2").then_some(()).ok_or("no");
+        wait::until("the set is raised", LIMIT, is_raised).await.unwrap();
+        kill(Pid::from_raw(child.id().unwrap() as i32), signal).unwrap();
+        child.wait().await.unwrap();
+        if signal == Signal::SIGKILL {
+            until_finding(sentinel, "switchover-unfinished", true).await;
+            deployment.settled(LIMIT).await.unwrap();
+            verb("switchover", sentinel, &["--to", &to]).await.ends(0, &["back to 1"]);
+        }
+        until_finding(sentinel, "switchover-unfinished", false).await;
+        for node in nodes {
+            assert_eq!(setting(node, "target-sync-replicas").await, "1", "{signal}");
+            assert_eq!(setting(node, "replica-priority").await, "100");
+            assert!(file_of(node).contains("target-sync-replicas 1\n"), "{}", file_of(node));
+        }
+    }
 }
 
 #[tokio::test]

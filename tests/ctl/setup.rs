@@ -196,6 +196,9 @@ fn with_netns_sentinels_are_set_up_and_the_masters_dead_host_is_replaced() {
         );
         assert!(site.ask("10.0.0.1:6379", "CONFIG GET masterauth").unwrap_err().starts_with("NOPERM"));
         site.until("remove 10.0.0.1 --yes", 3, "is a master").await;
+        for host in ["10.0.0.2", "10.0.0.3"] {
+            site.until(&format!("switchover {host} --dry-run"), 0, &format!("to {host}:6379")).await;
+        }
         site.until("status --pass wrong", 1, "refuses the login").await;
 
         site.programs.remove(&0);

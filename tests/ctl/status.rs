@@ -205,7 +205,7 @@ async fn troubles_of_disks_and_certificates_are_named_with_fixes_that_work() {
     let aside = replica.dir().join("dump.rdb.aside");
     std::fs::copy(&snapshot, &aside).unwrap();
     replica.restart().await.unwrap();
-    finds(&entry, "data-set-aside", &["dump.rdb.aside"]).await;
+    finds(&entry, "data-set-aside", &["dump.rdb.aside", "restore FILE --merge"]).await;
     std::fs::remove_file(aside).unwrap();
     all_well(&entry).await;
 }

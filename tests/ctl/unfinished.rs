@@ -15,7 +15,7 @@ async fn tell(server: &Server, line: &str) {
 }
 
 /// A cluster of two masters with one key each, its address, and the folder of its backup.
-async fn backed_up_cluster() -> (Cluster, String, String) {
+pub async fn backed_up_cluster() -> (Cluster, String, String) {
     let shape = Shape { node_timeout_ms: 30_000, ..Shape::of(&node(), 2, 0) };
     let cluster = Cluster::start(&shape, scratch()).await.unwrap();
     for (node, slot) in cluster.nodes.iter().zip([0, 16383]) {

@@ -4,6 +4,9 @@
 //! the data, works with Redis and Valkey too, and ends with its process. A verb first names its connections and then looks
 //! for others, so of two that begin together at least one sees the other. A verb that hangs, or whose machine is gone,
 //! stops using its connections, and they cease to count after 30 seconds.
+//!
+//! A move is the one exception. It may follow its source for days, outlasts failovers and reshards, and hands over to its
+//! own next run. So it excludes only the other verbs that write keys.
 
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,7 +16,8 @@ use redoubt_net::tls::Certificates;
 
 use crate::deployment::{Deployment, field};
 use crate::link::{Address, Link, Login};
-use crate::terminal::printable;
+use crate::pauses::Pauses;
+use crate::terminal::{Terminal, printable};
 use crate::{Admin, Error, Result, error};
 
 /// The environment variable by which a verb passes its lease to the commands that it runs.
@@ -30,6 +34,11 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const KEEPERS: usize = 5;
 /// The attempts of a verb that has met another, which may have backed off too or just been killed.
 const ATTEMPTS: u32 = 5;
+
+/// The verb that shares the deployment with all verbs but [`WRITERS`].
+const MOVE: &str = "move";
+/// The verbs that write keys, as a lease's name spells them.
+const WRITERS: [&str; 3] = ["restore", "cluster+restore", "cluster+import"];
 
 /// A lease, which lasts until this is dropped.
 pub struct Lease {
@@ -59,13 +68,16 @@ impl Keeper {
         Ok(self.link.insert(link))
     }
 
-    /// The name of another lease that this member keeps.
+    /// The name of a lease that this member keeps, and that excludes ours.
     fn rival(&mut self, name: &str) -> Result<Option<String>> {
         let is_alive =
             |client: &_| field(client, "idle").parse().is_ok_and(|secs: u64| secs <= LIFETIME.as_secs());
         let clients = self.renew(name)?.clients()?.into_iter().filter(is_alive);
-        let mut names = clients.map(|client| field(&client, "name").to_owned());
-        Ok(names.find(|other| other.starts_with(PREFIX) && other != name))
+        let rivals =
+            clients.filter(|client| field(client, "name") != name && excludes(field(client, "name"), name));
+        // The oldest connection is the holder's. Later ones are of verbs that are about to back off.
+        let holder = rivals.min_by_key(|client| field(client, "id").parse::<u64>().ok());
+        Ok(holder.map(|client| field(&client, "name").to_owned()))
     }
 }
 
@@ -75,13 +87,26 @@ impl Admin {
     /// # Errors
     /// Another verb holds it.
     pub fn lease(&self, deployment: &Deployment, verb: &str) -> Result<Option<Lease>> {
+        self.lease_with(&self.out, deployment, verb)
+    }
+
+    /// Like [`Admin::lease`], with the warning on `out`.
+    pub(crate) fn lease_with(
+        &self,
+        out: &Terminal,
+        deployment: &Deployment,
+        verb: &str,
+    ) -> Result<Option<Lease>> {
         let name = std::env::var(VARIABLE)
             .ok()
             .filter(|name| name.starts_with(PREFIX))
             .unwrap_or_else(|| own_name(verb));
-        let mut rival = String::new();
+        // The pauses are random, so that one of two verbs that have met comes back first.
+        let (mut rival, mut pauses) = (String::new(), Pauses::doubling(rand::random_range(50..250), 2000));
         for attempt in 0..ATTEMPTS {
-            std::thread::sleep(Duration::from_millis(rand::random_range(50..150) * ((1 << attempt) - 1)));
+            if attempt > 0 {
+                pauses.sleep();
+            }
             let mut keepers = self.keepers(deployment);
             let answers: Vec<_> = keepers.iter_mut().map(|keeper| keeper.rival(&name)).collect();
             if let Some(other) = answers.iter().flatten().flatten().next() {
@@ -96,13 +121,13 @@ impl Admin {
             } else {
                 let why =
                     answers.into_iter().find_map(Result::err).map(|why| printable(&why)).unwrap_or_default();
-                self.out.say(format_args!(
+                out.say(format_args!(
                     "[WARNING] Nothing keeps other verbs from running at the same time. {why}"
                 ));
                 return Ok(None);
             }
         }
-        let (verb, holder) = rival[PREFIX.len()..].split_once(':').unwrap_or_default();
+        let (verb, holder) = verb_and_holder(&rival).unwrap_or_default();
         let (verb, holder) = (verb.replace('+', " "), holder.replace(":pid", ", process "));
         let text =
             format!("`redoubtctl {verb}` is changing this deployment ({holder}). Wait for it, or end it.");
@@ -155,6 +180,19 @@ impl Lease {
                 "This verb has stood still for {LIFETIME:?}, so another may have run meanwhile. Run it again."
             )),
         }
+    }
+}
+
+/// The parts of a connection's name, if it is that of a lease.
+fn verb_and_holder(name: &str) -> Option<(&str, &str)> {
+    name.strip_prefix(PREFIX)?.split_once(':')
+}
+
+/// Whether two connections' names are those of leases that cannot be held at once.
+fn excludes(one: &str, other: &str) -> bool {
+    match [one, other].map(|name| verb_and_holder(name).map(|(verb, _)| verb)) {
+        [Some(MOVE), Some(verb)] | [Some(verb), Some(MOVE)] => WRITERS.contains(&verb),
+        [one, other] => one.is_some() && other.is_some(),
     }
 }
 

@@ -15,6 +15,7 @@ pub mod link;
 pub mod marks;
 pub mod nodes;
 pub mod options;
+pub mod pauses;
 pub mod span;
 pub mod sync;
 pub mod terminal;
@@ -27,12 +28,12 @@ use deployment::survey::Entry;
 pub use error::{Error, Kind, Result};
 use link::{Address, Link, Login};
 use options::Options;
+use pauses::Pauses;
 use redoubt_net::tls::Certificates;
 use terminal::Terminal;
 
-/// The initial and the maximum delay between two polls while waiting for something.
-const FIRST_PAUSE: Duration = Duration::from_millis(2);
-const LONGEST_PAUSE: Duration = Duration::from_millis(100);
+/// The pauses between two polls while waiting for something.
+const POLLS: Pauses = Pauses::growing(2, 100, 25);
 /// The number of open files needed: a backup of the largest cluster has two connections and a file for each master.
 pub const OPEN_FILES: u64 = 1 << 16;
 
@@ -130,7 +131,7 @@ impl Admin {
         mut obstacle: impl FnMut() -> Result<Option<String>>,
     ) -> Result {
         let start = Instant::now();
-        let (mut last, mut since, mut pause) = (String::new(), start, FIRST_PAUSE);
+        let (mut last, mut since, mut pauses) = (String::new(), start, POLLS);
         while let Some(what) = obstacle()? {
             interrupt::check()?;
             if what != last {
@@ -139,8 +140,7 @@ impl Admin {
             if since.elapsed() > self.timeout || start.elapsed() > limit {
                 return Err(error!("Gave up after {:.0?} (--timeout): {last}", start.elapsed()));
             }
-            std::thread::sleep(pause);
-            pause = (pause * 5 / 4).min(LONGEST_PAUSE);
+            pauses.sleep();
         }
         Ok(())
     }

@@ -15,6 +15,7 @@ use crate::{Result, error};
 pub(crate) type View = BTreeMap<NodeId, Seen>;
 
 /// One node's view of a member. A thousand nodes have a million of these, so the slots are stored as ranges.
+#[derive(Clone)]
 pub(crate) struct Seen {
     pub address: Address,
     pub master: Option<NodeId>,

@@ -80,10 +80,20 @@ impl Journal {
 
     /// Records an event that has just ended.
     pub fn add(&self, event: Event) {
-        let (record, mut state) = (Record::new(unix_ms(), event), self.lock());
+        self.add_at(unix_ms(), event);
+    }
+
+    /// Like [`Journal::add`], for a caller that reads no clock.
+    pub fn add_at(&self, unix_ms: u64, event: Event) {
+        let (record, mut state) = (Record::new(unix_ms, event), self.lock());
         state.unwritten.push(record.clone());
         state.records.push(record);
         self.0.changed.notify_all();
+    }
+
+    /// The result of `pick` for the latest record for which it has one.
+    pub fn latest<T>(&self, pick: impl FnMut(&Record) -> Option<T>) -> Option<T> {
+        self.lock().records.as_slice().iter().rev().find_map(pick)
     }
 
     /// Records that the member ends cleanly, and waits until that is written or cannot be.

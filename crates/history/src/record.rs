@@ -61,6 +61,18 @@ pub enum Event {
         /// This node had followed the master since that one's promotion or start.
         had_followed: bool,
     },
+    /// A note of `redoubtctl`: it has written and checked a backup of this node's deployment.
+    Backup {
+        /// The age from which the backup is too old; 0 for none.
+        max_age_secs: u32,
+    },
+    /// A note of `redoubtctl`: it raises `target-sync-replicas` of this node's shard for a switchover.
+    SetRaised {
+        /// The operator's value.
+        from: u32,
+        /// The value during the switchover. It equals `from` in the note that ends the raise.
+        to: u32,
+    },
 }
 
 /// A change of master, as its leader or a witness saw it.
@@ -160,13 +172,25 @@ pub enum SyncReason {
     Backlog,
 }
 
+impl Event {
+    /// Reads the JSON of an event that a tool may note. All other events are the member's own to record.
+    pub fn parse_note(text: &[u8]) -> Option<Event> {
+        let event = (text.len() <= LINE_BYTES).then(|| serde_json::from_slice(text).ok())??;
+        matches!(event, Event::Backup { .. } | Event::SetRaised { .. }).then_some(event)
+    }
+}
+
 impl Record {
     /// A record whose texts are cut to a bounded length.
     pub fn new(time_ms: u64, mut event: Event) -> Record {
         let texts = match &mut event {
             Event::Failover(failover) => vec![&mut failover.master, &mut failover.from, &mut failover.to],
             Event::FullSync { replica: text, .. } | Event::Copied { master: text, .. } => vec![text],
-            Event::Start { .. } | Event::Stop | Event::Stall { .. } => Vec::new(),
+            Event::Start { .. }
+            | Event::Stop
+            | Event::Stall { .. }
+            | Event::Backup { .. }
+            | Event::SetRaised { .. } => Vec::new(),
         };
         for text in texts {
             *text = clipped(text).to_owned();

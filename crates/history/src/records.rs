@@ -6,8 +6,8 @@ use crate::{Event, Record};
 const FAILOVERS: usize = 256;
 /// The limit for starts and stops together, for stalls, and for full synchronisations.
 const OTHERS: usize = 64;
-/// The most records of all kinds.
-pub(crate) const MOST: usize = FAILOVERS + 3 * OTHERS;
+/// The most records of all kinds. Of each of the two kinds of notes, only the last is kept.
+pub(crate) const MOST: usize = FAILOVERS + 3 * OTHERS + 2;
 
 /// The last records of each kind, in the order in which they were added.
 #[derive(Clone, Debug, Default)]
@@ -19,6 +19,8 @@ enum Kind {
     Run,
     Stall,
     Sync,
+    Backup,
+    SetRaised,
 }
 
 fn kind(record: &Record) -> Kind {
@@ -27,6 +29,8 @@ fn kind(record: &Record) -> Kind {
         Event::Start { .. } | Event::Stop => Kind::Run,
         Event::Stall { .. } => Kind::Stall,
         Event::FullSync { .. } | Event::Copied { .. } => Kind::Sync,
+        Event::Backup { .. } => Kind::Backup,
+        Event::SetRaised { .. } => Kind::SetRaised,
     }
 }
 
@@ -37,7 +41,11 @@ impl Records {
             return;
         }
         let own = kind(&record);
-        let limit = if own == Kind::Failover { FAILOVERS } else { OTHERS };
+        let limit = match own {
+            Kind::Failover => FAILOVERS,
+            Kind::Run | Kind::Stall | Kind::Sync => OTHERS,
+            Kind::Backup | Kind::SetRaised => 1,
+        };
         if let Some(oldest) = self.0.iter().position(|other| kind(other) == own)
             && self.0.iter().filter(|other| kind(other) == own).count() >= limit
         {

@@ -31,6 +31,9 @@ pub struct Arguments {
     /// When the new backup is whole, delete all but the N newest that this verb has made of the deployment in FOLDER
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
+    /// Have `status` object once the last backup is older than this, such as 26h, or `none` [default: as last time]
+    #[arg(long = "max-age", value_name = "TIME", value_parser = max_age)]
+    max_age_secs: Option<u32>,
     /// The longest time for which a cluster's writes wait, so that all shards are of one moment; 0 for no wait
     #[arg(long = "cluster-pause", value_name = "MS", default_value_t = PAUSE_MS)]
     pause_ms: u32,
@@ -55,6 +58,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     }
     let series = Series::lock(folder)?;
     let (path, summary) = add(ctl, &deployment, &series, "", args.pause_ms)?;
+    ctl.note_backup(&deployment, args.max_age_secs);
     ctl.out.record("backup", &path);
     ctl.out.record("keys", summary.keys);
     let Some(keep) = args.keep else { return Ok(()) };
@@ -88,6 +92,13 @@ pub fn add(
     let bytes = size(summary.files.values().map(|seal| seal.bytes).sum());
     ctl.out.say(format_args!("[OK] The backup is written and checked: {} ({keys}{bytes})", path.display()));
     Ok((path, summary))
+}
+
+/// Reads the value of `--max-age` as seconds, with 0 for no limit.
+fn max_age(word: &str) -> Result<u32> {
+    let secs =
+        crate::span::with_unit(word).and_then(|ms| u32::try_from(ms / 1000).ok()).filter(|secs| *secs > 0);
+    secs.or((word == "none").then_some(0)).ok_or_else(|| "write a number with s, m, h or d, or `none`".into())
 }
 
 /// Fails unless the masters that answer have all of the deployment's data.

@@ -12,6 +12,8 @@ pub fn name(event: &Event) -> &'static str {
         Event::Stall { .. } => "stall",
         Event::FullSync { .. } => "full-sync",
         Event::Copied { .. } => "copied",
+        Event::Backup { .. } => "backup",
+        Event::SetRaised { .. } => "set-raised",
     }
 }
 
@@ -26,6 +28,13 @@ pub fn details(event: &Event) -> String {
                 LastRun::Unclean => "with no stop on record: a crash, a kill or a power cut",
             };
             format!("started version {version} {after}")
+        }
+        Event::Backup { .. } => "was told of the latest backup".into(),
+        Event::SetRaised { from, to } if from == to => {
+            format!("was told that target-sync-replicas stays at {from}")
+        }
+        Event::SetRaised { from, to } => {
+            format!("was told that a switchover raises target-sync-replicas from {from} to {to}")
         }
         Event::Stop => "stopped on request".into(),
         Event::Stall { duration_ms } => format!("stood still for at least {}", duration(*duration_ms)),

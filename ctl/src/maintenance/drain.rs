@@ -55,7 +55,12 @@ pub fn drain(ctl: &Ctl, args: &Arguments) -> Result {
         ctl.out.say(format_args!("[WARNING] {}", printable(&text)));
     }
     let handovers = successors.iter().map(|successor| handover::step(&deployment, successor));
-    let steps: Vec<String> = marks.iter().map(Mark::step).chain(handovers).collect();
+    let steps: Vec<String> = marks
+        .iter()
+        .map(Mark::step)
+        .chain(handovers)
+        .chain(handover::steps_to_lower_sets(&deployment))
+        .collect();
     if !steps.is_empty() && !ctl.agree_to(&steps)? {
         return Ok(());
     }
@@ -64,6 +69,7 @@ pub fn drain(ctl: &Ctl, args: &Arguments) -> Result {
     for successor in successors {
         handover::hand_over(ctl, &successor.member.address, Choice::Free)?;
     }
+    handover::lower_sets(ctl, &deployment)?;
     ctl.survey_until(|now| what_remains(now, host))?;
     ctl.out
         .say(format_args!("[OK] {host} has no master. `redoubtctl undrain {host}` lets it have some again."));

@@ -6,10 +6,12 @@
 use std::cell::OnceCell;
 use std::time::{Duration, Instant};
 
+use redoubt_admin::deployment::notes::SET_SIZE;
 use redoubt_admin::deployment::replica::Flaw;
 use redoubt_admin::deployment::{Deployment, Mode, Node, Sentinel, address_in, has_flag};
 use redoubt_admin::interrupt::Careful;
 use redoubt_admin::link::{Address, Link, is_error, text};
+use redoubt_admin::pauses::Pauses;
 use redoubt_admin::terminal::{joined, printable};
 use redoubt_admin::{Result, error};
 use redoubt_wire::resp::value::Value;
@@ -18,11 +20,10 @@ use super::{full_syncs_between, node_at, set_and_keep, troubles, until_whole};
 use crate::ctl::Ctl;
 
 const ATTEMPTS: u32 = 5;
-/// The pause before the second attempt. It doubles for each further one.
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
+/// The pauses between the attempts.
+const PAUSES: Pauses = Pauses::doubling(500, 4000);
 /// Sentinels and a cluster's nodes both give a handover up after five seconds.
 const ATTEMPT_TIME: Duration = Duration::from_secs(6);
-const SET_SIZE: &str = "target-sync-replicas";
 
 /// Whether the operator or this program has chosen the successor.
 #[derive(Clone, Copy, PartialEq)]
@@ -98,9 +99,8 @@ pub fn step(deployment: &Deployment, successor: &Node) -> String {
     let master = deployment.master_of(successor.shard);
     let mut step = format!("Hand the master role from {} to {}", master.member, successor.member);
     if !deployment.can_take_over(successor) {
-        let size = master.setting(SET_SIZE);
-        step +=
-            &format!(", with {SET_SIZE} raised meanwhile (if this is interrupted, set it back to {size})");
+        let size = usual_size(deployment, master);
+        step += &format!(", with {SET_SIZE} raised from {size} meanwhile");
     }
     printable(&step)
 }
@@ -121,14 +121,17 @@ pub fn hand_over(ctl: &Ctl, to: &Address, choice: Choice) -> Result<Address> {
         return move_master(ctl, from, to, choice);
     }
     // Only a member of the in-sync set takes over, and the master picks the members. So the set grows to hold all replicas.
-    let former_size = master.number(SET_SIZE);
+    let former_size = usual_size(&deployment, master);
     let all =
-        deployment.replicas_of(successor.shard).filter(|node| deployment.may_join_set(node)).count() as u64;
+        deployment.replicas_of(successor.shard).filter(|node| deployment.may_join_set(node)).count() as u32;
     let asked = if deployment.mode == Mode::Cluster { "CLUSTER" } else { "SENTINEL" };
     let _careful = Careful::begin();
-    ctl.out.say(format_args!(
-        "*** If this is interrupted, run `CONFIG SET {SET_SIZE} {former_size}` on the master."
-    ));
+    // The note comes first, so that the next run knows the former size even if this one is killed.
+    if !ctl.note_raise(&deployment, master.shard, former_size, all.max(former_size)) {
+        ctl.out.say(format_args!(
+            "*** If this is interrupted, run `CONFIG SET {SET_SIZE} {former_size}` on the master."
+        ));
+    }
     ctl.connect(from)?.call(format!("CONFIG SET {SET_SIZE} {}", all.max(former_size)))?;
     let has_joined = |now: &Deployment| node_at(now, to).is_ok_and(|node| now.is_in_set(node));
     let moved = ctl
@@ -145,8 +148,33 @@ pub fn hand_over(ctl: &Ctl, to: &Address, choice: Choice) -> Result<Address> {
     }
 }
 
+/// The size that the operator has given the in-sync set of a master.
+fn usual_size(deployment: &Deployment, master: &Node) -> u32 {
+    deployment.size_before_raise(master.shard).unwrap_or(master.number(SET_SIZE) as u32)
+}
+
+/// The masters whose in-sync sets a killed handover has left raised, each with the former size.
+fn raised_sets(deployment: &Deployment) -> impl Iterator<Item = (&Address, u32)> {
+    deployment
+        .masters()
+        .filter_map(|master| Some((&master.member.address, deployment.size_before_raise(master.shard)?)))
+}
+
+/// The lines of a plan for [`lower_sets`].
+pub fn steps_to_lower_sets(deployment: &Deployment) -> impl Iterator<Item = String> {
+    raised_sets(deployment).map(|(master, size)| {
+        printable(&format!("Set {SET_SIZE} of {master} back to {size}, as an interrupted run has not"))
+    })
+}
+
+/// Gives the sets that were raised in `planned` their former sizes.
+pub fn lower_sets(ctl: &Ctl, planned: &Deployment) -> Result {
+    raised_sets(planned).try_for_each(|(master, size)| resize_set(ctl, master, size))
+}
+
 /// Gives the in-sync set of the node at `of` its size back, also in the files, which may have been rewritten meanwhile.
-fn resize_set(ctl: &Ctl, of: &Address, size: u64) -> Result {
+fn resize_set(ctl: &Ctl, of: &Address, size: u32) -> Result {
+    ctl.out.say(format_args!(">>> Setting {SET_SIZE} back to {size}"));
     let before = ctl.survey()?;
     let shard = node_at(&before, of)?.shard;
     ctl.connect(&before.master_of(shard).member.address)?.call(format!("CONFIG SET {SET_SIZE} {size}"))?;
@@ -156,8 +184,9 @@ fn resize_set(ctl: &Ctl, of: &Address, size: u64) -> Result {
     };
     let deployment = ctl.survey_until(|now| {
         let is_linked = |node: &&Node| now.is_master(node) || now.flaw_of(node).is_none();
-        let is_late =
-            |node: &&Node| node.number(SET_SIZE) != size || !node.member.info.get("insync_wanted").is_empty();
+        let is_late = |node: &&Node| {
+            node.number(SET_SIZE) != u64::from(size) || !node.member.info.get("insync_wanted").is_empty()
+        };
         let late = now.nodes.iter().filter(knows_set).filter(is_linked).find(is_late)?;
         Some(printable(&format!("{} does not have `{SET_SIZE} {size}` again yet.", late.member)))
     })?;
@@ -166,14 +195,18 @@ fn resize_set(ctl: &Ctl, of: &Address, size: u64) -> Result {
         .iter()
         .filter(knows_set)
         .filter(|node| !node.member.info.get("config_file").is_empty());
-    with_file.try_for_each(|node| set_and_keep(ctl, node, SET_SIZE, &size.to_string()).map(drop))
+    with_file.try_for_each(|node| set_and_keep(ctl, node, SET_SIZE, &size.to_string()).map(drop))?;
+    ctl.note_raise(&deployment, node_at(&deployment, of)?.shard, size, size);
+    Ok(())
 }
 
 fn move_master(ctl: &Ctl, from: &Address, to: &Address, choice: Choice) -> Result<Address> {
     let has_moved = |now: &Deployment| node_at(now, from).is_ok_and(|node| !now.is_master(node));
-    let (mut why, mut before) = (String::new(), ctl.survey()?);
+    let (mut why, mut before, mut pauses) = (String::new(), ctl.survey()?, PAUSES);
     for attempt in 0..ATTEMPTS {
-        std::thread::sleep(if attempt == 0 { Duration::ZERO } else { FIRST_PAUSE * (1 << (attempt - 1)) });
+        if attempt > 0 {
+            pauses.sleep();
+        }
         let goal = OnceCell::new();
         let mut deployment = ctl.survey_until(|now| {
             why_busy(now).or_else(|| why_behind(now, to, &goal)).filter(|_| !has_moved(now))

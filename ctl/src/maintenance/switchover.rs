@@ -46,15 +46,19 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     handover::check_master(&deployment, successor).map_err(Error::no)?;
     ctl.out.record("former_master", former.to_string());
     let mut master = former.address.clone();
-    if !deployment.is_master(successor) {
-        if let Some(why) = handover::objection(&deployment, successor) {
-            return Err(Error::no(format_args!("That replica cannot take over: {why}")));
-        }
-        if !ctl.agree_to(&[handover::step(&deployment, successor)])? {
-            return Ok(());
-        }
+    let moves = !deployment.is_master(successor);
+    if moves && let Some(why) = handover::objection(&deployment, successor) {
+        return Err(Error::no(format_args!("That replica cannot take over: {why}")));
+    }
+    let mut steps = Vec::from_iter(moves.then(|| handover::step(&deployment, successor)));
+    steps.extend(handover::steps_to_lower_sets(&deployment));
+    if !steps.is_empty() && !ctl.agree_to(&steps)? {
+        return Ok(());
+    }
+    if moves {
         master = handover::hand_over(ctl, &successor.member.address, choice)?;
     }
+    handover::lower_sets(ctl, &deployment)?;
     ctl.out.record("master", master.to_string());
     ctl.out.say(printable(&format!("[OK] {master} is the master.")));
     Ok(())

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use redoubt_admin::deployment::Mode;
 use redoubt_admin::deployment::maintenance::span;
+use redoubt_admin::deployment::side::Side;
 use redoubt_admin::info::CLOCK_TOLERANCE_MS;
 use redoubt_admin::info::part;
 use redoubt_admin::link::{Link, fields, is_error, text};
@@ -20,7 +21,6 @@ use super::spool::{Command, Cursor};
 use super::target::Target;
 use super::writer::demand_database;
 use super::{Fault, Move, Outcome, merge, sweep};
-use crate::sides::Side;
 use crate::table::size;
 
 /// The commands with several keys that cannot be split, as INFO names them.

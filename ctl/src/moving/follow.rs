@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::{HumanCount, HumanDuration};
 use redoubt_admin::deployment::Mode;
+use redoubt_admin::deployment::side::Side;
 use redoubt_admin::interrupt;
 use redoubt_admin::link::Address;
 use redoubt_wire::slot_set::SlotSet;
@@ -20,7 +21,6 @@ use super::source::{Lane, Source};
 use super::spool::{Cursor, Spool};
 use super::writer::Writer;
 use super::{Fault, Move, Outcome, Ticker, about, check, layout, now_ms, sweep};
-use crate::sides::Side;
 use crate::table::size;
 
 /// The pause after a round that left nothing to do. It also lets the next round collect more than one write.

@@ -1,6 +1,7 @@
 //! The masters of either side at one moment, each with the slots that it calls its own and that are not on the move.
 
 use redoubt_admin::deployment::Mode;
+use redoubt_admin::deployment::side::Side;
 use redoubt_admin::info::Info;
 use redoubt_admin::link::{Link, is_error, text};
 use redoubt_admin::nodes::settled_slots;
@@ -8,7 +9,6 @@ use redoubt_wire::slot_set::SlotSet;
 
 use super::rules::{Catalog, Listed};
 use super::{Fault, Outcome};
-use crate::sides::Side;
 
 /// One master, with a connection to it.
 pub struct Shard {

@@ -36,7 +36,6 @@ mod target;
 mod writer;
 
 use std::fmt::Display;
-use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -45,6 +44,8 @@ use clap::Args;
 use packer::Packer;
 use passes::Passes;
 use redoubt_admin::deployment::Deployment;
+use redoubt_admin::deployment::side::Side;
+use redoubt_admin::pauses::Backoff;
 use redoubt_admin::terminal::{joined, printable};
 use redoubt_admin::{Error, Result, error};
 use redoubt_wire::slot_set::SlotSet;
@@ -55,12 +56,9 @@ use spool::{Spool, Stop};
 
 use crate::ctl::Ctl;
 use crate::filter::Filter;
-use crate::restore::replay;
-use crate::sides::{self, Side};
+use crate::restore::origin::Origin;
+use crate::sides;
 
-/// The first and the longest pause before something is tried again.
-const FIRST_PAUSE: Duration = Duration::from_millis(2);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 const REPORT_PERIOD: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
@@ -128,12 +126,8 @@ pub enum Fault {
 
 pub type Outcome<T = ()> = std::result::Result<T, Fault>;
 
-/// Growing pauses, up to a limit on their sum.
-struct Patience {
-    since: Option<Instant>,
-    pause: Duration,
-    limit: Duration,
-}
+/// The pauses between attempts. Their end is a final fault.
+struct Patience(Backoff);
 
 /// Says when the next line of progress is due.
 struct Ticker(Instant);
@@ -152,8 +146,8 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         return Err(error!("TO is a deployment, and not {}. `redoubtctl backup` writes files.", args.to));
     }
     let (from, to) = match is_file {
-        true => (None, Side::after_file(ctl, &args.to)?),
-        false => Side::both(ctl, &args.from, &args.to).map(|[from, to]| (Some(from), to))?,
+        true => (None, sides::after_file(ctl, &args.to)?),
+        false => sides::both(ctl, &args.from, &args.to).map(|[from, to]| (Some(from), to))?,
     };
     let urls = [from.as_ref().and_then(|from| from.database), to.database];
     // `--abandon` concerns all keys of the move, whichever were chosen.
@@ -161,6 +155,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         args.filter.with_urls(args.into_db, if args.abandon { [None; 2] } else { urls })?;
     // The first answer also names the Sentinels, which spares the survey the wait for their hello.
     let target = to.masters().and_then(|_| to.survey())?;
+    let _lease = if ctl.dry_run { None } else { to.lease(&ctl.out, &target, "move")? };
     let (scope, packer) = (Scope { filter, into_db }, Packer::new(&target, !is_file));
     let job = &Move { ctl, args, scope, to, target, packer };
     let mut passes = Passes::new(job);
@@ -183,25 +178,15 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
 
 /// Reads the file that is the source. Returns its path without symbolic links, and its keys.
 fn open_file(job: &Move<'_>) -> Outcome<(String, Arc<Snapshot>)> {
-    let unreadable = |error| Fault::Final(format!("Cannot read {}: {error}", job.args.from));
-    let mut path = Path::new(&job.args.from).canonicalize().map_err(unreadable)?;
-    if path.is_dir() {
-        let files = path.read_dir().map_err(unreadable)?.flatten().map(|entry| entry.path());
-        let [manifest] = &files.filter(|file| replay::is_manifest(file)).collect::<Vec<_>>()[..] else {
-            let fix = "Name a file in it, or bring a backup back with `redoubtctl restore`.";
-            return Err(Fault::Final(format!(
-                "{} is not the folder of one append-only file. {fix}",
-                path.display()
-            )));
-        };
-        path = manifest.clone();
-    }
-    replay::demand_whole(&path).map_err(Fault::stop)?;
-    let file = match path.extension().is_some_and(|ending| ending == "aof" || ending == "manifest") {
-        true => replay::into_snapshot(job.ctl, &path).map_err(Fault::stop)?,
-        false => File::open(&path).map_err(unreadable)?,
-    };
-    let (name, spool) = (path.display().to_string(), Spool::of_file(file).map_err(unreadable)?);
+    let origin = Origin::open(job.ctl, job.args.from.as_ref()).map_err(Fault::stop)?;
+    let is_part_of_backup = origin.path.is_dir() && !origin.source.missing_slots().is_empty();
+    let name = origin.manifest.unwrap_or(origin.path).display().to_string();
+    let file = origin.source.into_only_file().filter(|_| !is_part_of_backup).ok_or_else(|| {
+        Fault::Final(format!(
+            "{name} is no backup of one master. Name a file in it, or use `redoubtctl restore`."
+        ))
+    })?;
+    let spool = Spool::of_file(file).map_err(|error| Fault::Final(format!("Cannot read {name}: {error}")))?;
     Ok((name.clone(), Arc::new(Snapshot::inspect(name, spool, SlotSet::full(), &job.scope, &job.packer)?)))
 }
 
@@ -237,22 +222,15 @@ impl From<Stop> for Fault {
 
 impl Patience {
     fn new(limit: Duration) -> Patience {
-        Patience { since: None, pause: FIRST_PAUSE, limit }
+        Patience(Backoff::new(limit))
     }
 
     /// Pauses, or fails if `obstacle` or others like it have lasted too long.
     fn wait(&mut self, obstacle: &str) -> Outcome {
         redoubt_admin::interrupt::check().map_err(Fault::stop)?;
-        let waited = self.since.get_or_insert_with(Instant::now).elapsed();
-        // The pause shows the number of attempts, of which a single one may take longer than the limit.
-        if waited > self.limit && self.pause >= 8 * FIRST_PAUSE {
-            return Err(Fault::Final(format!(
-                "Gave up after {waited:.0?} (--timeout): {obstacle}\nWhen that is fixed, run this again to go on."
-            )));
-        }
-        std::thread::sleep(self.pause);
-        self.pause = (self.pause * 2).min(LONGEST_PAUSE);
-        Ok(())
+        self.0
+            .pause(&obstacle)
+            .map_err(|error| Fault::stop(error.advise("When that is fixed, run this again to go on.")))
     }
 }
 

@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 
+use redoubt_admin::backup::send::{form_for, release_of};
 use redoubt_admin::deployment::{Deployment, Node};
 use redoubt_keyspace::object::Value;
 use redoubt_persist::rdb::{
@@ -19,7 +20,6 @@ use redoubt_wire::resp::double::DoubleText;
 use super::outline::{FOOTER_BYTES, Key, Outline, PIECE_BYTES, is_stream, put_number};
 use super::spool::Extent;
 use super::{Fault, Outcome, expiry};
-use crate::restore::contents::{form_for, release_of};
 
 /// The most elements in one command.
 const ELEMENTS: usize = 4096;

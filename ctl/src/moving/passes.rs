@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use indicatif::HumanCount;
+use redoubt_admin::deployment::side::Side;
 use redoubt_admin::marks::first_name;
 use redoubt_admin::terminal::{joined, printable};
 use redoubt_wire::slot_set::SlotSet;
@@ -17,7 +18,6 @@ use super::target::Target;
 use super::writer::{Writer, has_marks};
 use super::{Fault, Move, Outcome, Patience, check, cut_over, layout, merge, refusal, sweep};
 use crate::restore::warn_of_clocks;
-use crate::sides::Side;
 use crate::table::size;
 
 /// This many passes that have written something and never caught up may each begin a new series of attempts.

@@ -5,12 +5,12 @@
 
 use redoubt_admin::Result;
 use redoubt_admin::deployment::field;
+use redoubt_admin::deployment::side::Side;
 use redoubt_admin::link::{Address, Link, fields};
 
 use super::about::{About, Watched};
 use super::writer::Writer;
 use super::{Move, Outcome};
-use crate::sides::Side;
 
 const REPLICAS: &str = "min-replicas-to-write";
 const LAG: &str = "min-replicas-max-lag";

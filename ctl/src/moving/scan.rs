@@ -12,6 +12,7 @@ use std::io::{self, ErrorKind};
 use std::time::{Duration, Instant};
 
 use redoubt_admin::Result;
+use redoubt_admin::deployment::side::Side;
 use redoubt_admin::link::{Address, Batch, Link, is_error, text};
 use redoubt_net::blocking::Connection;
 use redoubt_net::values::ReadError;
@@ -24,7 +25,6 @@ use super::rules::Scope;
 use super::spool::Spool;
 use super::tap::{Feed, Tap};
 use super::{Outcome, now_ms};
-use crate::sides::Side;
 
 /// Events collect for this long, so that a key that changes often is dumped once for many of them.
 const GATHER: Duration = Duration::from_millis(50);

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redoubt_admin::deployment::Mode;
+use redoubt_admin::deployment::side::Side;
 use redoubt_admin::link::Address;
 use redoubt_wire::slot_set::SlotSet;
 
@@ -20,7 +21,6 @@ use super::snapshot::Snapshot;
 use super::spool::Spool;
 use super::tap::{self, Tap};
 use super::{Fault, Move, Outcome, Ticker, check, joined_thread, now_ms, scan};
-use crate::sides::Side;
 use crate::table::size;
 
 /// A deployment that is being moved.

@@ -12,20 +12,20 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use redoubt_admin::Result;
+use redoubt_admin::deployment::side::Side;
 use redoubt_admin::link::{Address, Batch, Link};
+use redoubt_admin::pauses::Pauses;
 use redoubt_admin::sync::{Download, read_line};
 use redoubt_net::blocking::Connection;
 
 use super::position::{History, Lineage};
 use super::spool::Spool;
 use super::{Fault, Outcome};
-use crate::sides::Side;
 
 const CHUNK_BYTES: usize = 256 << 10;
 const ACK_PERIOD: Duration = Duration::from_secs(1);
-/// The first and the longest pause of the search for the master that continues a stream.
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+/// The pauses of the search for the master that continues a stream.
+const PAUSES: Pauses = Pauses::doubling(20, 500);
 
 /// A thread that appends a source shard's stream to a spool, until this is dropped.
 pub struct Tap(pub Arc<Feed>);
@@ -82,10 +82,9 @@ impl Tap {
         Tap::spawn(spool, history, link.address.clone(), move |feed| {
             loop {
                 feed.fail(link.with_stream(|stream| pump(stream, feed)).err());
-                let mut pause = FIRST_PAUSE;
+                let mut pauses = PAUSES;
                 link = loop {
-                    std::thread::sleep(pause);
-                    pause = (pause * 2).min(LONGEST_PAUSE);
+                    pauses.sleep();
                     if feed.state().is_stopped {
                         return;
                     }

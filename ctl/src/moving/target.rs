@@ -3,6 +3,7 @@
 use std::io::{self, BufWriter, Write};
 
 use redoubt_admin::deployment::Mode;
+use redoubt_admin::deployment::side::Side;
 use redoubt_admin::info::part;
 use redoubt_admin::link::{Address, Link, text};
 use redoubt_admin::{Result, error};
@@ -14,7 +15,6 @@ use redoubt_wire::slots::{SLOT_COUNT, key_slot};
 use super::rules::describe;
 use super::spool::Extent;
 use super::{Fault, Outcome, Patience};
-use crate::sides::Side;
 
 const CHUNK_BYTES: usize = 256 << 10;
 /// After these errors the same commands are sent again, since the cause passes by itself or is soon fixed.

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use redoubt_admin::Result;
-use redoubt_admin::backup::send::{Form, PRODUCERS_LEFT_OUT, Packer, has_expiring_fields};
+use redoubt_admin::backup::send::{PRODUCERS_LEFT_OUT, Packer, form_for, has_expiring_fields};
 use redoubt_admin::backup::source::Source;
-use redoubt_admin::deployment::{Deployment, Node};
+use redoubt_admin::deployment::Deployment;
 use redoubt_admin::terminal::printable;
 use redoubt_engine::scripts::library_name;
 use redoubt_keyspace::object::{Object, Value};
-use redoubt_persist::rdb::{COMMON_VERSION, Checksum, DEFAULT_VERSION, Item, MIN_WRITE_VERSION, RdbKey};
+use redoubt_persist::rdb::{Checksum, Item, RdbKey};
 use redoubt_wire::slots::key_slot;
 
 use crate::ctl::Ctl;
@@ -124,29 +124,4 @@ impl Share {
             self.samples.insert(kind, (payload, key));
         }
     }
-}
-
-/// The form of values that every node of a shard reads. A master passes a payload on to its replicas as it is.
-pub fn form_for(deployment: &Deployment, shard: usize) -> Form {
-    let newest = |node: &Node| match (node.member.is_redoubt(), release_of(node, "redis_version")) {
-        (true, _) => node.setting("rdb-version").parse().unwrap_or(DEFAULT_VERSION).min(COMMON_VERSION),
-        (false, None) => DEFAULT_VERSION,
-        (false, Some((..7, _))) => MIN_WRITE_VERSION,
-        (false, Some((7, ..2))) => DEFAULT_VERSION,
-        (false, Some(_)) => COMMON_VERSION,
-    };
-    let version = deployment.nodes.iter().filter(|node| node.shard == shard).map(newest).min();
-    let is_valkey = release_of(deployment.master_of(shard), "valkey_version").is_some();
-    let takes_producers =
-        deployment.nodes.iter().filter(|node| node.shard == shard && node.member.answers()).all(|node| {
-            !node.setting("stream-idmp-duration").is_empty()
-                || !node.member.is_redoubt() && release_of(node, "redis_version") >= Some((8, 6))
-        });
-    Form { version: version.unwrap_or(DEFAULT_VERSION), is_valkey, takes_producers }
-}
-
-/// The major and the minor number of a version in a node's INFO.
-pub fn release_of(node: &Node, field: &str) -> Option<(u32, u32)> {
-    let mut numbers = node.member.info.get(field).split('.').map(|number| number.parse().ok());
-    Some((numbers.next()??, numbers.next()??))
 }

@@ -1,6 +1,6 @@
 //! Checks whether a deployment can take a source, without changing anything.
 
-use redoubt_admin::backup::send::has_expiring_fields;
+use redoubt_admin::backup::send::{has_expiring_fields, release_of};
 use redoubt_admin::deployment::findings::Gravity;
 use redoubt_admin::deployment::{Deployment, Node};
 use redoubt_admin::link::{Link, is_error, text};
@@ -11,7 +11,7 @@ use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::key_slot;
 
 use super::Arguments;
-use super::contents::{Contents, Share, release_of};
+use super::contents::{Contents, Share};
 use crate::ctl::Ctl;
 use crate::table::size;
 

@@ -4,16 +4,16 @@
 //! get the keys as ordinary writes. So no node restarts, no role changes, and to the guard, an in-sync set and the
 //! Sentinels a restore looks like any other load.
 
-pub mod contents;
+mod contents;
 mod fit;
-mod origin;
-pub mod replay;
+pub mod origin;
+mod replay;
 
 use std::path::{Path, PathBuf};
 
-use contents::{Contents, form_for};
+use contents::Contents;
 use origin::Origin;
-use redoubt_admin::backup::send::{Receiver, send_keys, send_libraries};
+use redoubt_admin::backup::send::{connect_owners, send_keys, send_libraries};
 use redoubt_admin::deployment::maintenance::span;
 use redoubt_admin::deployment::replica::Flaw;
 use redoubt_admin::deployment::{Deployment, Mode, Node};
@@ -205,9 +205,7 @@ fn replace(
     contents: &Contents,
     args: &Arguments,
 ) -> Result {
-    let masters: Vec<(&Node, Link)> = serving(deployment)
-        .map(|master| Ok((master, ctl.connect(&master.member.address)?)))
-        .collect::<Result<_>>()?;
+    let masters = connect_owners(ctl, deployment)?;
     let keeper = deployment.owner_of(marks::RESTORE).filter(|_| !args.merge);
     let keeper = masters.iter().find(|(master, _)| keeper.is_some_and(|keeper| keeper.shard == master.shard));
     match args.merge {
@@ -217,10 +215,7 @@ fn replace(
         false => empty(ctl, &masters, keeper.map(|(_, link)| (link, origin.path.as_path())), contents)?,
     }
     ctl.out.say(format_args!(">>> Writing {} keys", contents.keys()));
-    let receivers = masters.iter().map(|(master, link)| {
-        Receiver::new(link, &deployment.shards[master.shard].slots, form_for(deployment, master.shard))
-    });
-    let kept = send_keys(ctl, &origin.source, receivers.collect(), !args.merge)?;
+    let kept = send_keys(ctl, &origin.source, deployment, &masters, !args.merge)?;
     let mut equal = Vec::new();
     for (master, link) in &masters {
         equal.push(&master.member);

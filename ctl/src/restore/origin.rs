@@ -1,4 +1,4 @@
-//! Finds out what the operator has named as the source of a restore, and opens it.
+//! Finds out what the operator has named as the source of a restore or a move, and opens it.
 
 use std::path::{Path, PathBuf};
 
@@ -13,11 +13,13 @@ use super::replay;
 use crate::backup::series;
 use crate::ctl::Ctl;
 
-/// The source of a restore.
+/// The files that a restore or a move reads.
 pub struct Origin {
     pub source: Source,
     /// The folder or file that is read, without symbolic links.
     pub path: PathBuf,
+    /// The manifest in `path`, if that is the folder of an append-only file.
+    pub manifest: Option<PathBuf>,
     /// The source in words, such as `the snapshot /backups/dump.rdb`.
     pub name: String,
 }
@@ -30,7 +32,7 @@ impl Origin {
         if !path.is_dir() {
             if !path.is_file() {
                 return Err(error!(
-                    "{} is no regular file, and a restore reads it twice. Copy it.",
+                    "{} is no regular file, and has to be read twice. Copy it.",
                     named.display()
                 ));
             }
@@ -39,7 +41,7 @@ impl Origin {
                 return Origin::of_append_only_file(ctl, path);
             }
             let name = format!("the snapshot {}", path.display());
-            return Ok(Origin { source: Source::of_named_snapshot(&path)?, path, name });
+            return Ok(Origin { source: Source::of_named_snapshot(&path)?, path, manifest: None, name });
         }
         if path.join(TABLE).exists() || path.join(SUMMARY).exists() {
             return Origin::of_backup(ctl, path);
@@ -55,14 +57,13 @@ impl Origin {
                 Origin::of_backup(ctl, newest.clone())
             }
             ([], None) => Err(error!(
-                "{} holds no finished backup (no {TABLE}), and no manifest of an append-only file. To restore a \
+                "{} holds no finished backup (no {TABLE}), and no manifest of an append-only file. To take a \
                  snapshot, name its file.",
                 path.display()
             )),
-            _ => Err(error!(
-                "{} holds the data of several deployments. Name the one to restore.",
-                path.display()
-            )),
+            _ => {
+                Err(error!("{} holds the data of several deployments. Name the one to take.", path.display()))
+            }
         }
     }
 
@@ -77,7 +78,7 @@ impl Origin {
         let time = Summary::read(&path)?.and_then(|summary| DateTime::from_timestamp(summary.time as i64, 0));
         let name =
             format!("the backup {}{}", path.display(), time.map_or(String::new(), |at| format!(" of {at}")));
-        Ok(Origin { source, path, name })
+        Ok(Origin { source, path, manifest: None, name })
     }
 
     fn of_append_only_file(ctl: &Ctl, file: PathBuf) -> Result<Origin> {
@@ -85,7 +86,8 @@ impl Origin {
         let source = Source::of_open_snapshot(&file, replay::into_snapshot(ctl, &file)?);
         let name = format!("the append-only file {}", file.display());
         let folder = file.parent().filter(|_| replay::is_manifest(&file)).map(Path::to_owned);
-        Ok(Origin { source, path: folder.unwrap_or(file), name })
+        let manifest = folder.is_some().then(|| file.clone());
+        Ok(Origin { source, path: folder.unwrap_or(file), manifest, name })
     }
 
     /// Fails if a node writes to the source. Emptying that node would destroy the source before it is restored.

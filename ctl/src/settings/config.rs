@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use redoubt_admin::deployment::notes::SET_SIZE;
 use redoubt_admin::deployment::{Deployment, Member, Node};
 use redoubt_admin::link::{Fields, fields};
 use redoubt_admin::options::Target;
@@ -293,6 +294,12 @@ fn set(ctl: &Ctl, deployment: &Deployment, args: &Set) -> Result {
         true => settle_set(ctl, deployment, &members, name, &value),
         false => connect_anew(ctl, deployment, kind),
     })?;
+    if let Some(size) = value.parse().ok().filter(|_| name == SET_SIZE) {
+        // The operator's new value must not be taken back by the rerun of a switchover.
+        for shard in (0..deployment.shards.len()).filter(|at| deployment.size_before_raise(*at).is_some()) {
+            ctl.note_raise(deployment, shard, size, size);
+        }
+    }
     report(ctl, &format!("`{name}` is {shown}"), &members);
     Ok(())
 }

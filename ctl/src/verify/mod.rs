@@ -25,6 +25,7 @@ use std::time::Duration;
 use clap::value_parser;
 use part::Retention;
 use reader::Pair;
+use redoubt_admin::deployment::side::Side;
 use redoubt_admin::terminal::printable;
 use redoubt_admin::{Result, error};
 use redoubt_wire::slot_set::SlotSet;
@@ -34,7 +35,7 @@ use sweep::Sweep;
 
 use crate::ctl::Ctl;
 use crate::filter::Filter;
-use crate::sides::{self, Side};
+use crate::sides;
 
 /// The least slack where only the time that is left can be read, since two sides are read a moment apart.
 const RELATIVE_SLACK_MS: u64 = 1000;
@@ -131,7 +132,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     let mut report = Report::default();
     let result = match (&args.first, &args.second) {
         (Some(first), Some(second)) => {
-            let [a, b] = Side::both(ctl, first, second)?;
+            let [a, b] = sides::both(ctl, first, second)?;
             let (filter, into_db) = args.filter.with_urls(args.into_db, [a.database, b.database])?;
             let mut sources = [Source::of_masters(&a)?, Source::of_masters(&b)?];
             sources[1].renumbered = filter.databases.first().copied().zip(into_db);
@@ -144,7 +145,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
             )
         }
         (only, _) => {
-            let side = Side::only(ctl, only.as_deref())?;
+            let side = sides::only(ctl, only.as_deref())?;
             let (filter, _) = args.filter.with_urls(None, [side.database, None])?;
             compare_replicas(ctl, &Arguments { filter, ..args.clone() }, &side, &mut report)
         }

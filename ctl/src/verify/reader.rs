@@ -8,13 +8,14 @@ use std::ops::Range;
 
 use redoubt_admin::Result;
 use redoubt_admin::link::{Address, Link, text};
+use redoubt_admin::pauses::Backoff;
 use redoubt_admin::terminal::printable;
 use redoubt_wire::resp::value::{Value, encode_command};
 use redoubt_wire::slots::key_slot;
 
 use super::Rules;
 use super::replies::{Keep, receive};
-use super::source::{Backoff, Source, is_passing, select_again};
+use super::source::{Source, is_passing, select_again};
 
 /// Commands about keys of one database, each with one reply.
 pub struct Questions {

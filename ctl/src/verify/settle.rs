@@ -9,9 +9,10 @@
 //! | one side changed, in a later window | differs: the other side does not follow |
 //! | both changed, in a later window | unchecked |
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use redoubt_admin::Result;
+use redoubt_admin::pauses::Pauses;
 use redoubt_wire::resp::value::Value;
 
 use super::feed::Mark;
@@ -24,7 +25,7 @@ use super::walk::{BATCH_BYTES, Outcome, PART_BYTES, examine, memory_of, refusal_
 const WINDOWS: usize = 3;
 /// A key that comes and goes could be seen on one side only by chance, but hardly this often in a row.
 const LEAST_LOOKS: usize = 10;
-const LONGEST_PAUSE: Duration = Duration::from_millis(200);
+const PAUSES: Pauses = Pauses::growing(1, 200, 50);
 /// A key is not walked again once its walks have taken this many round trips.
 const MOST_STEPS: usize = 20_000;
 /// The keys that are walked again in one call.
@@ -104,24 +105,18 @@ pub struct Window {
     mark: Mark,
     start: Instant,
     looks: usize,
-    pause: Duration,
+    pauses: Pauses,
 }
 
 impl Window {
     /// Begins a window. The first look has been taken.
     pub fn open(pair: &Pair<'_>) -> Window {
-        Window {
-            mark: Mark::now(pair.sources()),
-            start: Instant::now(),
-            looks: 1,
-            pause: Duration::from_millis(1),
-        }
+        Window { mark: Mark::now(pair.sources()), start: Instant::now(), looks: 1, pauses: PAUSES }
     }
 
     /// Waits until the next look is due, and says whether it is the last.
     pub fn next_is_last(&mut self, pair: &mut Pair<'_>) -> Result<bool> {
-        std::thread::sleep(self.pause);
-        self.pause = (self.pause * 3 / 2).min(LONGEST_PAUSE);
+        self.pauses.sleep();
         self.looks += 1;
         let is_due = self.looks >= LEAST_LOOKS && self.start.elapsed() >= pair.rules.settle;
         Ok(is_due && self.mark.is_passed(pair)?)

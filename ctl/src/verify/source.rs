@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
 
 use redoubt_admin::deployment::Mode;
+use redoubt_admin::deployment::masters::Masters;
+use redoubt_admin::deployment::side::Side;
 use redoubt_admin::info::{Info, part};
 use redoubt_admin::link::{Address, Link, is_error, text};
+use redoubt_admin::pauses::Backoff;
 use redoubt_admin::{Result, error};
 use redoubt_wire::resp::number::parse_integer;
 use redoubt_wire::resp::value::Value;
@@ -14,7 +16,6 @@ use redoubt_wire::resp::value::Value;
 use super::part::Retention;
 use super::replies::{bytes, named};
 use crate::filter::POSITION_PREFIX;
-use crate::sides::{Masters, Side};
 
 /// Without INFO, databases are tried one by one up to this number.
 const MOST_DATABASES: u32 = 1024;
@@ -243,28 +244,4 @@ pub fn select_again(link: &Link, db: u32) -> Result<bool> {
 pub fn is_passing(reply: &Value) -> bool {
     let code = reply.error_text().and_then(|text| text.split(|byte| *byte == b' ').next());
     matches!(code, Some(b"LOADING" | b"BUSY" | b"CLUSTERDOWN" | b"MASTERDOWN" | b"TRYAGAIN"))
-}
-
-/// Growing pauses between tries, which end after a time.
-pub struct Backoff {
-    limit: Duration,
-    first_failure: Option<Instant>,
-    pause: Duration,
-}
-
-impl Backoff {
-    pub fn new(limit: Duration) -> Backoff {
-        Backoff { limit, first_failure: None, pause: Duration::from_millis(5) }
-    }
-
-    /// Sleeps before the next try, or gives up with `error`.
-    pub fn pause(&mut self, error: &impl std::fmt::Display) -> Result {
-        let waited = self.first_failure.get_or_insert_with(Instant::now).elapsed();
-        if waited > self.limit {
-            return Err(error!("Gave up after {waited:.0?} (--timeout): {error}"));
-        }
-        std::thread::sleep(self.pause);
-        self.pause = (self.pause * 2).min(Duration::from_secs(1));
-        Ok(())
-    }
 }

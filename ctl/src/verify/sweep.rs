@@ -10,8 +10,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use redoubt_admin::deployment::Mode;
+use redoubt_admin::deployment::masters::Masters;
 use redoubt_admin::link::{Address, Batch, Link, is_error, text};
 use redoubt_admin::nodes::settled_slots;
+use redoubt_admin::pauses::Backoff;
 use redoubt_admin::{Kind, Result, error};
 use redoubt_wire::resp::value::Value;
 use redoubt_wire::slot_set::SlotSet;
@@ -24,10 +26,9 @@ use super::reader::{Pair, Questions};
 use super::replies::{Keep, bytes, items};
 use super::report::{Event, Events, Subject};
 use super::settle::{Suspect, settle};
-use super::source::{Backoff, Facts, Source, is_passing, lock, select};
+use super::source::{Facts, Source, is_passing, lock, select};
 use super::walk::examine;
 use crate::filter::{Filter, is_position};
-use crate::sides::Masters;
 
 /// The scans that run at the same time.
 const THREADS: usize = 4;

@@ -171,6 +171,8 @@ impl Site {
         let other = ServerSpec::with_file("other", &node(), &lines);
         let other = other.start(self.deployment.scratch()).await.unwrap();
         say(&self.spare, &format!("REPLICAOF 127.0.0.1 {}", other.port())).await;
+        say(&self.spare, r#"REPLCONF NOTE {"event":"backup","max_age_secs":1}"#).await;
+        self.prometheus.fires("RedoubtBackupOld", None).await;
         self.prometheus.fires("RedoubtCertificateNotReloaded", Some(&self.of_lone)).await;
         self.prometheus.fires("RedoubtDataSetAside", Some(&self.of_nodes[3])).await;
 

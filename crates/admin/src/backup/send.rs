@@ -3,13 +3,14 @@
 //! The keys are ordinary writes. So they reach replicas, append-only files and an in-sync set as all others do.
 
 use redoubt_persist::rdb::{
-    COMMON_VERSION, EncodeOptions, Encoder, Head, Item, RdbKey, VALKEY_VERSION, VERSION_OF_EXPIRING_FIELDS,
-    VERSION_OF_PRODUCERS, dump_payload, payload_version,
+    COMMON_VERSION, DEFAULT_VERSION, EncodeOptions, Encoder, Head, Item, MIN_WRITE_VERSION, RdbKey,
+    VALKEY_VERSION, VERSION_OF_EXPIRING_FIELDS, VERSION_OF_PRODUCERS, dump_payload, payload_version,
 };
 use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::key_slot;
 
 use super::source::Source;
+use crate::deployment::{Deployment, Node};
 use crate::link::{Batch, Link, is_error};
 use crate::{Admin, Result};
 
@@ -25,6 +26,32 @@ pub struct Form {
     pub is_valkey: bool,
     /// The master takes the idempotent producers of streams. Otherwise they are left out.
     pub takes_producers: bool,
+}
+
+/// The form of values that every node of a shard reads. A master passes a payload on to its replicas as it is.
+pub fn form_for(deployment: &Deployment, shard: usize) -> Form {
+    let newest = |node: &Node| match (node.member.is_redoubt(), release_of(node, "redis_version")) {
+        (true, _) => node.setting("rdb-version").parse().unwrap_or(DEFAULT_VERSION).min(COMMON_VERSION),
+        (false, None) => DEFAULT_VERSION,
+        (false, Some((..7, _))) => MIN_WRITE_VERSION,
+        (false, Some((7, ..2))) => DEFAULT_VERSION,
+        (false, Some(_)) => COMMON_VERSION,
+    };
+    let version = deployment.nodes.iter().filter(|node| node.shard == shard).map(newest).min();
+    let is_valkey = release_of(deployment.master_of(shard), "valkey_version").is_some();
+    let takes_producers =
+        deployment.nodes.iter().filter(|node| node.shard == shard && node.member.answers()).all(|node| {
+            !node.setting("stream-idmp-duration").is_empty()
+                || release_of(node, "redoubt_version") >= Some((0, 3))
+                || !node.member.is_redoubt() && release_of(node, "redis_version") >= Some((8, 6))
+        });
+    Form { version: version.unwrap_or(DEFAULT_VERSION), is_valkey, takes_producers }
+}
+
+/// The major and the minor number of a version in a node's INFO.
+pub fn release_of(node: &Node, field: &str) -> Option<(u32, u32)> {
+    let mut numbers = node.member.info.get(field).split('.').map(|number| number.parse().ok());
+    Some((numbers.next()??, numbers.next()??))
 }
 
 /// Makes the payloads of RESTORE.
@@ -66,7 +93,7 @@ pub const PRODUCERS_LEFT_OUT: &str = "Streams get their entries and groups, but 
                                       member lacks that feature. A message that a producer repeats is added again.";
 
 /// A master that gets keys.
-pub struct Receiver<'a> {
+struct Receiver<'a> {
     link: &'a Link,
     slots: &'a SlotSet,
     packer: Packer,
@@ -77,7 +104,7 @@ pub struct Receiver<'a> {
 
 impl<'a> Receiver<'a> {
     /// The master behind `link`, on which database 0 is selected.
-    pub fn new(link: &'a Link, slots: &'a SlotSet, form: Form) -> Receiver<'a> {
+    fn new(link: &'a Link, slots: &'a SlotSet, form: Form) -> Receiver<'a> {
         Receiver { link, slots, packer: Packer::new(form), batch: Batch::default(), db: 0 }
     }
 
@@ -92,14 +119,25 @@ impl<'a> Receiver<'a> {
     }
 }
 
-/// Sends the keys to their masters. Returns how many existed already and were left alone, which `replace` prevents.
+/// Connects to the masters that own slots.
+pub fn connect_owners<'a>(admin: &Admin, deployment: &'a Deployment) -> Result<Vec<(&'a Node, Link)>> {
+    let owners = deployment.masters().filter(|master| deployment.serves(master));
+    owners.map(|master| Ok((master, admin.connect(&master.member.address)?))).collect()
+}
+
+/// Sends the keys to the masters of [`connect_owners`]. Returns how many existed already and were left alone, which
+/// `replace` prevents.
 pub fn send_keys(
     admin: &Admin,
     source: &Source,
-    mut masters: Vec<Receiver<'_>>,
+    deployment: &Deployment,
+    owners: &[(&Node, Link)],
     replace: bool,
 ) -> Result<u64> {
-    let mut kept = 0;
+    let masters = owners.iter().map(|(master, link)| {
+        Receiver::new(link, &deployment.shards[master.shard].slots, form_for(deployment, master.shard))
+    });
+    let (mut masters, mut kept) = (Vec::from_iter(masters), 0);
     let send = |item: Item| {
         let Item::Key(key) = item else { return Ok(()) };
         let slot = key_slot(&key.key);

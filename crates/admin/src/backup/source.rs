@@ -147,6 +147,11 @@ impl Source {
         self.warnings.borrow().iter().for_each(|warning| admin.out.say(format_args!("[WARNING] {warning}")));
     }
 
+    /// The file of a source that has just one.
+    pub fn into_only_file(self) -> Option<File> {
+        <[Part; 1]>::try_from(self.parts).ok().map(|[part]| part.file)
+    }
+
     /// The slots for which the source has no snapshot.
     pub fn missing_slots(&self) -> SlotSet {
         self.parts.iter().fold(SlotSet::full(), |rest, part| rest.without(&part.slots))

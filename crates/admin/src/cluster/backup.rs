@@ -13,11 +13,12 @@ use crate::{Admin, Result, error};
 pub(super) fn run(admin: &Admin, args: &Backup) -> Result {
     let (out, directory) = (&admin.out, &args.directory);
     let mut survey = admin.survey(&args.entry)?;
-    let healthy = check::first_unmet(admin, &survey, Demand::Slots, false)?.is_none();
+    let healthy = check::first_unmet(admin, &mut survey, Demand::Slots, false)?.is_none();
     if let Some(node) = survey.absent_with_keys().next() {
         return Err(error!("The backup would lack the keys of {node}. Start that master, or fail it over."));
     }
-    admin.demand_finished(&admin.deployment_at(&args.entry)?)?;
+    let deployment = survey.deployment()?;
+    admin.demand_finished(&deployment)?;
     let table = table_of(&survey);
     if table_in(directory).is_ok_and(|earlier| !share_a_node(&earlier, &table)) {
         return Err(error!(
@@ -32,6 +33,7 @@ pub(super) fn run(admin: &Admin, args: &Backup) -> Result {
     let order =
         Order { table: &table, directory, pause: Duration::from_millis(args.pause_ms.into()), name: None };
     take(admin, order, || survey.refresh().map(|()| table_of(&survey)))?;
+    admin.note_backup(&deployment, None);
     out.say(format_args!("Saving cluster configuration to: {}", directory.join(TABLE).display()));
     if !healthy {
         out.say("*** Cluster seems to have some problems, please be aware of it if you're going to restore this backup.");

@@ -1,7 +1,8 @@
-//! `info` and `check`. The other verbs run the same check before they change anything.
+//! `info` and `check`, which prints the findings of `status` in redis-cli's lines.
+//!
+//! The other verbs run the same check before they change anything.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::SLOT_COUNT;
@@ -10,17 +11,26 @@ use serde_json::json;
 use super::args::Check;
 use super::atomic;
 use super::hosts::Layout;
-use super::replicas::{self, Finding};
 use super::survey::{Node, Survey};
-use crate::deployment::findings::Gravity;
+use super::verdict::{self, Verdict};
+use crate::deployment::findings::{Finding, Gravity};
 use crate::deployment::replica::Flaw;
-use crate::{Admin, Error, Result, deployment};
-
 use crate::nodes::ranges_text;
-use crate::terminal::{joined, printable};
+use crate::terminal::joined;
+use crate::{Admin, Error, Result};
 
-/// The time for which a master may refuse writes, as in a handover or a backup, before the check objects.
-const TIME_TO_SERVE: Duration = Duration::from_secs(3);
+/// The findings for which the check has lines of its own, and the one about rights that it does without.
+const WORDED_ELSEWHERE: [&str; 9] = [
+    "slots-uncovered",
+    "slots-open",
+    "slots-disputed",
+    "migration-in-doubt",
+    "master-down",
+    "member-down",
+    "host-stops-service",
+    "host-costs-data",
+    "not-checked",
+];
 
 /// The level of cluster health that a verb requires. Each level includes those before it.
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
@@ -35,9 +45,9 @@ pub(super) enum Demand {
 }
 
 pub(super) fn run(admin: &Admin, args: &Check) -> Result {
-    let survey = admin.survey(&args.entry.address(admin)?)?;
+    let mut survey = admin.survey(&args.entry.address(admin)?)?;
     info(admin, &survey)?;
-    match first_unmet(admin, &survey, Demand::Replicas, args.search_owners)? {
+    match first_unmet(admin, &mut survey, Demand::Replicas, args.search_owners)? {
         None => Ok(()),
         Some(Demand::Slots) => Err(please_fix("with `redoubtctl cluster fix`")),
         Some(_) => Err(please_fix("as the lines above say")),
@@ -63,7 +73,7 @@ pub(super) fn info(admin: &Admin, survey: &Survey) -> Result {
 }
 
 /// Checks the cluster, and fails if its slots have a problem. `when` is the end of the error message.
-pub(super) fn demand_health(admin: &Admin, survey: &Survey, when: &str) -> Result {
+pub(super) fn demand_health(admin: &Admin, survey: &mut Survey, when: &str) -> Result {
     first_unmet(admin, survey, Demand::Slots, false)?.map_or(Ok(()), |_| Err(please_fix(when)))
 }
 
@@ -75,74 +85,75 @@ pub(super) fn please_fix(when: &str) -> Error {
 /// the cluster cannot afford to lose is only a risk, not a failure: every trial on one machine has one.
 pub(super) fn first_unmet(
     admin: &Admin,
-    survey: &Survey,
+    survey: &mut Survey,
     demand: Demand,
     search_owners: bool,
 ) -> Result<Option<Demand>> {
     let out = &admin.out;
-    let findings = replicas::examine(admin, survey);
+    let verdict = Verdict::reach(admin, survey, demand >= Demand::Service)?;
     out.say(format_args!(">>> Performing Cluster Check (using node {})", survey.nodes[0]));
-    show_nodes(admin, survey, &findings);
-    let mut problems = check_slots(admin, survey, search_owners)?;
+    show_nodes(admin, survey, &verdict.losses());
+    record(admin, survey, risks(&verdict));
+    let mut problems = check_slots(admin, survey, &verdict, search_owners)?;
     let mut unmet = (!problems.is_empty()).then_some(Demand::Slots);
     let mut problem = |level: Demand, what: String| {
         out.say(format_args!("[ERR] {what}"));
         problems.push(what);
         unmet.get_or_insert(level);
     };
+    let (refusals, others): (Vec<_>, Vec<_>) =
+        verdict.findings.iter().partition(|finding| refuses_clients(finding, demand));
     if demand >= Demand::Service {
-        refusals(admin, survey, demand)?.into_iter().for_each(|what| problem(Demand::Service, what));
+        refusals.into_iter().for_each(|finding| problem(Demand::Service, verdict::line(finding)));
+        for node in survey.masters() {
+            atomic::interrupted(survey, node)?.into_iter().for_each(|what| problem(Demand::Service, what));
+        }
     }
-    for Finding { flaw, text, .. } in findings {
+    for (flaw, text) in verdict.replicas.values() {
         match flaw {
-            Flaw::Detached | Flaw::HoldsBack if demand == Demand::Replicas => problem(Demand::Replicas, text),
+            Flaw::Detached | Flaw::HoldsBack if demand == Demand::Replicas => {
+                problem(Demand::Replicas, text.clone())
+            }
             _ => out.say(format_args!("*** {text}")),
         }
+    }
+    if demand == Demand::Replicas {
+        let rest = others
+            .into_iter()
+            .filter(|it| !WORDED_ELSEWHERE.contains(&it.name) && !verdict::is_of_replica(it));
+        rest.for_each(|finding| out.say(format_args!("*** {}", verdict::line(finding))));
     }
     out.record("problems", &problems);
     Ok(unmet)
 }
 
-/// One message for each reason why nodes refuse clients' commands, regardless of the slot table. These are the outages that
-/// `status` finds.
-fn refusals(admin: &Admin, survey: &Survey, demand: Demand) -> Result<Vec<String>> {
-    let counts = |finding: &deployment::findings::Finding| match finding.name {
+/// Whether a finding says that nodes refuse clients' commands, regardless of the slot table.
+fn refuses_clients(finding: &Finding, demand: Demand) -> bool {
+    let counts = match finding.name {
         "cluster-down" | "master-refuses" => true,
         // No verb of a cluster can repair these.
         "disk-fails" | "memory-full" | "node-sick" | "loading" => demand == Demand::Replicas,
         _ => false,
     };
-    let mut refusals = Vec::new();
-    // After a timeout, the refusals of the last survey stand.
-    let _ = admin.wait_at_most(TIME_TO_SERVE, || {
-        let findings = match admin.deployment_at(&survey.nodes[0].link.address) {
-            Ok(deployment) => deployment.findings(),
-            Err(error) => {
-                refusals = vec![format!("Whether the masters take writes was not checked. {error}")];
-                return Ok(None);
-            }
-        };
-        let outages = findings.iter().filter(|it| it.gravity == Gravity::Outage && counts(it));
-        refusals = outages.clone().map(|it| printable(&format_args!("{} {}", it.text, it.fix))).collect();
-        Ok(outages.clone().any(|it| it.name == "master-refuses").then(String::new))
-    });
-    for node in survey.masters() {
-        refusals.extend(atomic::interrupted(survey, node)?);
-    }
-    Ok(refusals)
+    counts && finding.gravity == Gravity::Outage
 }
 
-/// Runs the same slot check as redis-cli. Returns the problems.
-fn check_slots(admin: &Admin, survey: &Survey, search_owners: bool) -> Result<Vec<String>> {
+/// Prints redis-cli's lines about the slots. Returns the problems.
+fn check_slots(
+    admin: &Admin,
+    survey: &Survey,
+    verdict: &Verdict,
+    search_owners: bool,
+) -> Result<Vec<String>> {
     let out = &admin.out;
     let mut problems = Vec::new();
     let mut problem = |level: &str, what: String| {
         out.say(format_args!("[{level}] {what}"));
         problems.push(what);
     };
-    match survey.agrees_on_slots() {
-        true => out.say("[OK] All nodes agree about slots configuration."),
-        false => problem("ERR", "Nodes don't agree about configuration!".into()),
+    match verdict.has("slots-disputed") {
+        false => out.say("[OK] All nodes agree about slots configuration."),
+        true => problem("ERR", "Nodes don't agree about configuration!".into()),
     }
     out.say(">>> Check for open slots...");
     for node in survey.masters() {
@@ -161,7 +172,7 @@ fn check_slots(admin: &Admin, survey: &Survey, search_owners: bool) -> Result<Ve
         problem("WARNING", format!("The following slots are open: {}.", joined(open.iter(), ",")));
     }
     out.say(">>> Check slots coverage...");
-    match survey.uncovered_slots().is_empty() {
+    match verdict.covers_slots() {
         true => out.say(format_args!("[OK] All {SLOT_COUNT} slots covered.")),
         false => problem("ERR", format!("Not all {SLOT_COUNT} slots are covered by nodes.")),
     }
@@ -193,11 +204,18 @@ pub(super) fn shared_slots(survey: &Survey) -> Result<BTreeMap<u16, Vec<&Node>>>
     Ok(holders)
 }
 
-/// Prints every node, and the hosts and masters whose loss the cluster would not survive.
-pub(super) fn show_nodes(admin: &Admin, survey: &Survey, findings: &[Finding]) {
+/// Prints the nodes of a cluster that is only planned, and the losses that it would not survive.
+pub(super) fn show_plan(admin: &Admin, survey: &Survey) {
+    let layout = layout(survey);
+    let losses =
+        verdict::losses(&layout.deployment(), |shard| survey.nodes[layout.shards[shard][0]].to_string());
+    show_nodes(admin, survey, &losses);
+    record(admin, survey, losses);
+}
+
+fn show_nodes(admin: &Admin, survey: &Survey, losses: &[String]) {
     survey.nodes.iter().for_each(|node| admin.out.say(describe(survey, node, "")));
-    let risks = record_with(admin, survey, findings);
-    risks.iter().for_each(|risk| admin.out.say(format_args!("*** {risk}")));
+    losses.iter().for_each(|loss| admin.out.say(format_args!("*** {loss}")));
     let mut layout = layout(survey);
     if !layout.risks(|_| String::new()).is_empty()
         && (layout.part_replicas().is_some() || layout.part_masters().is_some())
@@ -206,31 +224,23 @@ pub(super) fn show_nodes(admin: &Admin, survey: &Survey, findings: &[Finding]) {
     }
 }
 
-/// Puts nodes and risks into the result for `--json`.
-pub(super) fn record_nodes(admin: &Admin, survey: &Survey) {
-    record_with(admin, survey, &replicas::examine(admin, survey));
+/// Puts nodes and risks into the result for `--json`. The verb's work is done, so a failure here is only one more risk.
+pub(super) fn record_nodes(admin: &Admin, survey: &mut Survey) {
+    let verdict = Verdict::reach(admin, survey, false);
+    record(admin, survey, verdict.map_or_else(|why| vec![why.to_string()], |verdict| risks(&verdict)));
 }
 
-/// Like `record_nodes`, but with existing findings about the replicas. Returns the losses that the cluster would not
-/// survive.
-fn record_with(admin: &Admin, survey: &Survey, findings: &[Finding]) -> Vec<String> {
+fn risks(verdict: &Verdict) -> Vec<String> {
+    verdict.losses().into_iter().chain(verdict.replicas.values().map(|(_, text)| text.clone())).collect()
+}
+
+fn record(admin: &Admin, survey: &Survey, risks: Vec<String>) {
     let entry = |node: &Node| {
         let (id, master) = (node.me.id.as_str(), node.me.master.map(|id| id.to_string()));
         json!({"id": id, "address": node.to_string(), "master": master, "slots": node.me.slots.ranges()})
     };
     admin.out.record("nodes", survey.nodes.iter().map(entry).collect::<Vec<_>>());
-    let is_useless = |node: usize| {
-        let mut flaws = findings.iter().filter(|found| found.id == survey.nodes[node].me.id);
-        flaws.any(|found| matches!(found.flaw, Flaw::NeverStands | Flaw::Detached | Flaw::HoldsBack))
-    };
-    let mut layout = layout(survey);
-    layout.shards.iter_mut().for_each(|shard| shard.retain(|node| !is_useless(*node)));
-    let mut losses = layout.risks(|node| survey.nodes[node].to_string());
-    losses.extend(replicas::unprotected(survey, findings));
-    admin
-        .out
-        .record("risks", losses.iter().chain(findings.iter().map(|found| &found.text)).collect::<Vec<_>>());
-    losses
+    admin.out.record("risks", risks);
 }
 
 /// The layout of the shards that have slots: which host each of their nodes runs on.

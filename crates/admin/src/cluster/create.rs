@@ -66,7 +66,7 @@ pub(super) fn run(admin: &Admin, args: &Create) -> Result {
     }
     admin.out.confirm("Can I set the above configuration? (type 'yes' to accept): ")?;
     build(admin, &mut survey, &parts)?;
-    check::demand_health(admin, &survey, "before you use it")
+    check::demand_health(admin, &mut survey, "before you use it")
 }
 
 fn count_masters(nodes: usize, replicas: usize) -> Result<usize> {
@@ -117,7 +117,7 @@ fn show_plan(admin: &Admin, survey: &mut Survey, layout: &Layout, parts: &[Part]
         (node.me.slots, node.me.master) = (part.slots.clone(), part.master);
         node.me.flags |= Flags::when(Flags::REPLICA, part.master.is_some());
     }
-    check::show_nodes(admin, survey, &[]);
+    check::show_plan(admin, survey);
     survey.refresh()
 }
 

@@ -44,7 +44,7 @@ pub(super) fn run(admin: &Admin, args: &Fix) -> Result {
         wait_for_migrations(admin, &mut survey)?;
     }
     check::info(admin, &survey)?;
-    if check::first_unmet(admin, &survey, Demand::Service, args.check.search_owners)?.is_none() {
+    if check::first_unmet(admin, &mut survey, Demand::Service, args.check.search_owners)?.is_none() {
         return Ok(());
     }
     refuse_without_masters(&survey, args)?;
@@ -66,7 +66,7 @@ pub(super) fn run(admin: &Admin, args: &Fix) -> Result {
     correct_views(admin, &survey)?;
     admin.settle(&mut survey)?;
     admin.until_up(&survey)?;
-    let unmet = check::first_unmet(admin, &survey, Demand::Service, args.check.search_owners)?;
+    let unmet = check::first_unmet(admin, &mut survey, Demand::Service, args.check.search_owners)?;
     unmet.map_or(Ok(()), |_| Err(check::please_fix("by hand: these are left")))
 }
 

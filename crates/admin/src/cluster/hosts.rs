@@ -1,11 +1,13 @@
-//! Finds the hosts whose loss a cluster would not survive, and places nodes so that it survives the loss of any host.
-//! No I/O.
+//! Places nodes so that a cluster survives the loss of any host. No I/O.
 //!
 //! A cluster survives the loss of a host if two things hold. A majority of the masters is elsewhere, because only they
 //! vote. And every shard has a node elsewhere. The two are fixed separately: a failover changes only the first, and
 //! giving a replica another master changes only the second.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use super::verdict;
+use crate::deployment::Deployment;
 
 /// The placement of nodes on hosts. A node is identified by its index in `hosts`.
 #[derive(Debug)]
@@ -32,23 +34,14 @@ impl Layout {
 
     /// One message for each way in which the loss of a single host would harm the cluster.
     pub fn risks(&self, name: impl Fn(usize) -> String) -> Vec<String> {
-        let all = self.shards.len();
-        let mut risks = Vec::new();
-        let has_seats = self.has_sets && BTreeSet::from_iter(&self.hosts).len() >= 3;
-        for (host, held) in
-            self.masters_by_host().into_iter().filter(|(_, held)| held * 2 >= all && !has_seats)
-        {
-            risks.push(format!("Host {host} holds {held} of {all} masters: its loss stops the cluster."));
-        }
-        if self.hosts.iter().any(|host| *host != self.hosts[0]) {
-            for shard in self.shards.iter().filter(|shard| self.is_on_one_host(shard)) {
-                let (host, master) = (&self.hosts[shard[0]], name(shard[0]));
-                risks.push(format!(
-                    "Host {host} holds every copy of the slots of {master}: its loss takes them down."
-                ));
-            }
-        }
-        risks
+        verdict::host_risks(&self.deployment(), |shard| name(self.shards[shard][0]))
+    }
+
+    /// The cluster that has this layout, once all its replicas are attached.
+    pub fn deployment(&self) -> Deployment {
+        let hosts_of = |shard: &Vec<usize>| shard.iter().map(|node| self.hosts[*node].as_str()).collect();
+        let has_voters = self.has_sets && BTreeSet::from_iter(&self.hosts).len() >= 3;
+        Deployment::planned(&Vec::from_iter(self.shards.iter().map(hosts_of)), has_voters)
     }
 
     /// Makes the next step choose a replica that `is_preferred`, among those of a shard that would do.

@@ -15,8 +15,8 @@ use crate::{Admin, Result};
 pub(super) fn run(admin: &Admin, args: &Import) -> Result {
     let (out, entry) = (&admin.out, args.entry.address(admin)?);
     out.say(format_args!(">>> Importing data from {} to cluster {entry}", args.from));
-    let survey = admin.survey(&entry)?;
-    check::demand_health(admin, &survey, "before importing")?;
+    let mut survey = admin.survey(&entry)?;
+    check::demand_health(admin, &mut survey, "before importing")?;
     let login = out.login(args.from_user.clone(), args.from_pass.clone(), args.from_askpass)?;
     let tls = admin.tls.as_ref().filter(|_| !args.from_plain);
     let source = &Link::open(&args.from, &login, tls, admin.timeout)?;

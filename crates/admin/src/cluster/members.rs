@@ -21,7 +21,7 @@ pub(super) fn add(admin: &Admin, args: &AddNode) -> Result {
     }
     // An earlier run may already have added the new node to the cluster.
     survey.nodes.retain(|node| *node != new);
-    check::demand_health(admin, &survey, "before adding a node")?;
+    check::demand_health(admin, &mut survey, "before adding a node")?;
     let master =
         args.replica.then(|| choose_master(admin, &survey, &new, args.master.as_deref())).transpose()?;
     let knows_strangers =
@@ -53,7 +53,7 @@ pub(super) fn add(admin: &Admin, args: &AddNode) -> Result {
         // Slots can move to a master that asks for an in-sync set only once it has that.
         create::until_set_is_whole(admin, &survey.nodes[place], 0)?;
     }
-    check::record_nodes(admin, &survey);
+    check::record_nodes(admin, &mut survey);
     out.say("[OK] New node added correctly.");
     Ok(())
 }

@@ -23,7 +23,6 @@ mod import;
 mod members;
 mod note;
 mod rebalance;
-mod replicas;
 mod reshard;
 mod restore;
 mod shares;
@@ -31,6 +30,7 @@ mod simulate;
 mod strays;
 mod survey;
 mod transfer;
+mod verdict;
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -85,12 +85,14 @@ fn lease_for(admin: &Admin, verb: &Verb) -> Result<Option<Lease>> {
         Verb::Import(args) => ("cluster import", args.entry.address(admin)?),
         Verb::Restore(args) => ("cluster restore", args.entry.clone()),
         Verb::SetTimeout(args) => ("cluster set-timeout", args.entry.clone()),
-        Verb::Create(_)
-        | Verb::Check(_)
-        | Verb::Info(_)
-        | Verb::Call(_)
-        | Verb::Backup(_)
-        | Verb::Simulate(_) => return Ok(None),
+        // The nodes know no other yet, so the lease is on the one that any order of them leads to.
+        Verb::Create(args) => match args.nodes.iter().min() {
+            Some(first) => ("cluster create", first.clone()),
+            None => return Ok(None),
+        },
+        Verb::Check(_) | Verb::Info(_) | Verb::Call(_) | Verb::Backup(_) | Verb::Simulate(_) => {
+            return Ok(None);
+        }
     };
     admin.deployment_at(&entry).map_or(Ok(None), |deployment| admin.lease(&deployment, name))
 }

@@ -4,13 +4,12 @@
 
 use std::collections::BTreeSet;
 
-use redoubt_persist::rdb::{DEFAULT_VERSION, Item};
+use redoubt_persist::rdb::Item;
 
 use super::args::Restore;
 use super::check;
-use crate::backup::send::{Form, PRODUCERS_LEFT_OUT, Receiver, send_keys, send_libraries};
+use crate::backup::send::{PRODUCERS_LEFT_OUT, connect_owners, form_for, send_keys, send_libraries};
 use crate::backup::source::Source;
-use crate::link::strings;
 use crate::nodes::ranges_text;
 use crate::{Admin, Result};
 
@@ -20,8 +19,8 @@ pub(super) fn run(admin: &Admin, args: &Restore) -> Result {
     if args.merge_strays {
         source.parts.append(&mut strays.parts);
     }
-    let survey = admin.survey(&args.entry)?;
-    check::demand_health(admin, &survey, "before restoring")?;
+    let mut survey = admin.survey(&args.entry)?;
+    check::demand_health(admin, &mut survey, "before restoring")?;
     out.say(format_args!(">>> Reading the backup in {}", args.directory.display()));
     let missing = source.missing_slots();
     if !missing.is_empty() {
@@ -49,12 +48,10 @@ pub(super) fn run(admin: &Admin, args: &Restore) -> Result {
         Ok(())
     })?;
     source.warn_of_marks(admin);
-    let mut takes_producers = holds_producers;
-    for node in &survey.nodes {
-        node.demand_database(highest_db, args.directory.display())?;
-        takes_producers = takes_producers
-            && !strings(&node.link.try_call("COMMAND LIST FILTERBY PATTERN xcfgset")?).is_empty();
-    }
+    survey.nodes.iter().try_for_each(|node| node.demand_database(highest_db, args.directory.display()))?;
+    let deployment = survey.deployment()?;
+    let takes_producers =
+        (0..deployment.shards.len()).all(|shard| form_for(&deployment, shard).takes_producers);
     if holds_producers && !takes_producers {
         out.say(format_args!("[WARNING] {PRODUCERS_LEFT_OUT}"));
     }
@@ -70,14 +67,8 @@ pub(super) fn run(admin: &Admin, args: &Restore) -> Result {
         out.confirm("Restore into this cluster? (type 'yes' to accept): ")?;
     }
     admin.until_up(&survey)?;
-    let mut masters = Vec::new();
-    for node in survey.masters() {
-        send_libraries(&node.link, libraries.iter(), args.replace)?;
-        let is_valkey = !node.link.info("INFO server")?.get("valkey_version").is_empty();
-        let form = Form { version: DEFAULT_VERSION, is_valkey, takes_producers };
-        masters.push(Receiver::new(&node.link, &node.me.slots, form));
-    }
-    let kept = send_keys(admin, &source, masters, args.replace)?;
+    survey.masters().try_for_each(|node| send_libraries(&node.link, libraries.iter(), args.replace))?;
+    let kept = send_keys(admin, &source, &deployment, &connect_owners(admin, &deployment)?, args.replace)?;
     out.record("kept", kept);
     if kept > 0 {
         out.say(format_args!(

@@ -1,7 +1,7 @@
-//! A survey of a cluster: what its nodes report about themselves and each other.
+//! The open connections over which a verb changes a cluster, each with its node's CLUSTER NODES.
 //!
 //! One node lists the others. Each node is then believed about its own role and slots only. Its view of the others
-//! shows whether changes have propagated.
+//! shows whether changes have propagated. Nothing is judged here: [`Survey::deployment`] makes the plain data for that.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -11,6 +11,7 @@ use redoubt_cluster::message::Flags;
 use redoubt_cluster::nodes_conf::NodeLine;
 use redoubt_wire::slot_set::SlotSet;
 
+use crate::deployment::{Deployment, probe, shards};
 use crate::link::{Address, Batch, Link, text};
 use crate::nodes::{Seen, look};
 use crate::{Admin, Result, error};
@@ -130,10 +131,6 @@ impl Node {
              database 0.\nIf its data and its slots may go, FLUSHALL and CLUSTER RESET empty it."
         )
     }
-
-    fn slot_table(&self) -> impl Iterator<Item = (&NodeId, &Vec<(u16, u16)>)> {
-        self.view.iter().map(|(id, seen)| (id, &seen.ranges)).filter(|(_, ranges)| !ranges.is_empty())
-    }
 }
 
 impl std::fmt::Display for Node {
@@ -152,6 +149,7 @@ impl PartialEq for Node {
 pub(super) struct Absent {
     pub id: NodeId,
     pub address: Address,
+    why: crate::Error,
     pub is_master: bool,
     /// The absent member owns slots that no other master claims.
     pub has_slots: bool,
@@ -199,6 +197,7 @@ impl Admin {
                     absent.push(Absent {
                         id,
                         address,
+                        why,
                         is_master: seen.master.is_none(),
                         has_slots: false,
                         successor: None,
@@ -257,6 +256,29 @@ impl Admin {
 impl Survey {
     pub fn refresh(&mut self) -> Result {
         self.nodes.iter_mut().try_for_each(Node::refresh)
+    }
+
+    /// These nodes as a deployment, with the roles and slots of the last refresh. So a verb judges the very state from
+    /// which it plans.
+    pub fn deployment(&self) -> Result<Deployment> {
+        let (mut nodes, mut view) = (BTreeMap::new(), BTreeMap::new());
+        for node in &self.nodes {
+            let id = node.me.id;
+            let Some(seen) = node.view.get(&id) else { continue };
+            let mut found = match probe::linked_node(&node.link, &node.me, &node.view) {
+                Err(why) if !node.is_master() => probe::absent_node(&node.link.address, Some(id), why),
+                found => found?,
+            };
+            found.member.host = node.host();
+            nodes.insert(id, found);
+            view.insert(id, seen.clone());
+        }
+        for Absent { id, address, why, .. } in &self.absent {
+            let Some(seen) = self.nodes[0].view.get(id) else { continue };
+            nodes.insert(*id, probe::absent_node(address, Some(*id), why.clone()));
+            view.insert(*id, seen.clone());
+        }
+        Ok(shards::group(nodes, &view))
     }
 
     pub fn masters(&self) -> impl Iterator<Item = &Node> {
@@ -344,10 +366,6 @@ impl Survey {
             .filter(|node| node.has_slots || self.is_target(node.id) && node.successor.is_none())
     }
 
-    pub fn agrees_on_slots(&self) -> bool {
-        self.nodes.iter().all(|node| node.slot_table().eq(self.nodes[0].slot_table()))
-    }
-
     pub fn uncovered_slots(&self) -> SlotSet {
         self.masters().fold(SlotSet::full(), |rest, node| rest.without(&node.me.slots))
     }
@@ -385,7 +403,8 @@ mod tests {
         let id = NodeId::parse("a".repeat(40).as_bytes()).unwrap();
         let absent = |host: &str, port| {
             let address = Address { host: host.into(), port };
-            Absent { id, address, is_master: true, has_slots: true, successor: None }.to_string()
+            Absent { id, address, why: "".into(), is_master: true, has_slots: true, successor: None }
+                .to_string()
         };
         assert_eq!(absent("", 0), format!("{id} (no address)"));
         assert_eq!(absent("10.0.0.1", 7000), "10.0.0.1:7000");

@@ -31,7 +31,7 @@ pub(super) fn prepare(admin: &Admin, entry: &Entry, how: &Moving, when: &str) ->
             admin.settle(&mut survey)?;
         }
     }
-    check::demand_health(admin, &survey, when)?;
+    check::demand_health(admin, &mut survey, when)?;
     Ok((survey, note))
 }
 

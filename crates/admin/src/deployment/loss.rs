@@ -18,9 +18,20 @@ pub struct Loss {
     pub stops: Vec<String>,
     /// The reasons why data would be lost.
     pub loses: Vec<String>,
+    /// One reason to stop is that too few voters would be left for a failover.
+    #[serde(skip)]
+    pub lacks_votes: bool,
+    /// The shards whose data would be lost.
+    #[serde(skip)]
+    pub lost_shards: Vec<usize>,
 }
 
 impl Loss {
+    fn stop_for_votes(&mut self, reason: Option<String>) {
+        self.lacks_votes |= reason.is_some();
+        self.stops.extend(reason);
+    }
+
     /// Whether the deployment would go on with its data, after a failover at most.
     pub fn is_harmless(&self) -> bool {
         self.stops.is_empty() && self.loses.is_empty()
@@ -91,6 +102,13 @@ impl Deployment {
 }
 
 impl Losses<'_> {
+    /// Whether a replica could take over from the master of a shard that has slots.
+    pub fn has_successor(&self, shard: usize) -> bool {
+        let mut replicas =
+            self.shards.iter().filter(|(master, _)| master.shard == shard).flat_map(|(_, all)| all);
+        replicas.any(|replica| replica.is_successor)
+    }
+
     /// The consequences of losing a host.
     pub fn of_host(&self, host: &str) -> Loss {
         self.of(|member| member.host == host)
@@ -113,11 +131,11 @@ impl Losses<'_> {
         let mut loss = Loss::default();
         for (master, replicas) in &self.shards {
             judge_shard(master, replicas, &remains, spare, &mut loss);
-            loss.stops.extend(self.lacks_seats(master, replicas, &remains));
+            loss.stop_for_votes(self.lacks_seats(master, replicas, &remains));
         }
         let all = self.shards.len();
         let left = self.shards.iter().filter(|(master, _)| remains(&master.member)).count();
-        loss.stops.extend(match self.deployment.mode {
+        loss.stop_for_votes(match self.deployment.mode {
             Mode::Sentinel => self.deployment.lacks_sentinels(&remains),
             // A shard with an in-sync set needs its seats instead of the masters' votes.
             Mode::Cluster => (left * 2 <= all
@@ -200,6 +218,7 @@ fn judge_shard(
         None => Some(format!("no replica could take over from {name}")),
     });
     if linked.clone().all(|replica| replica.differs) {
+        loss.lost_shards.push(master.shard);
         loss.loses.push(format!("no other node has all the data of {name}"));
     }
 }

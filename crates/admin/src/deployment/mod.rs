@@ -10,11 +10,15 @@ pub mod findings;
 mod inspection;
 pub mod loss;
 pub mod maintenance;
+pub mod masters;
+pub mod notes;
 mod parallel;
-mod probe;
+mod planned;
+pub(crate) mod probe;
 pub mod recovery;
 pub mod replica;
-mod shards;
+pub(crate) mod shards;
+pub mod side;
 pub mod survey;
 #[cfg(test)]
 mod testing;

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use redoubt_cluster::id::NodeId;
+use redoubt_cluster::nodes_conf::NodeLine;
 use redoubt_net::tls::Certificates;
 use redoubt_wire::resp::value::Value;
 
@@ -114,8 +115,7 @@ impl Prober {
     fn ask_node(&self, address: &Address, id: Option<NodeId>) -> Result<(Node, View)> {
         let link = self.open(address, &[&self.login])?;
         let member = member(&link, self.skips_users)?;
-        let config = link.try_call("CONFIG GET *")?;
-        let config = config.error_text().is_none().then(|| fields(&config));
+        let config = config(&link)?;
         // While Redis loads its files it answers no question about its cluster.
         let id_to_check = id.filter(|_| member.is_redoubt() || member.info.get("loading") != "1");
         let (cluster, view) =
@@ -175,7 +175,19 @@ impl Prober {
     }
 }
 
-pub(super) fn absent_node(address: &Address, id: Option<NodeId>, why: Error) -> Node {
+/// Surveys the node of a cluster over a link that is open, on which it has just given `me` and `view`.
+pub(crate) fn linked_node(link: &Link, me: &NodeLine, view: &View) -> Result<Node> {
+    let member = member(link, true)?;
+    let cluster = Some(own_view(link, me.clone(), view, &member.info)?);
+    Ok(Node { member, shard: 0, id: Some(me.id), config: config(link)?, cluster })
+}
+
+fn config(link: &Link) -> Result<Option<Fields>> {
+    let reply = link.try_call("CONFIG GET *")?;
+    Ok(reply.error_text().is_none().then(|| fields(&reply)))
+}
+
+pub(crate) fn absent_node(address: &Address, id: Option<NodeId>, why: Error) -> Node {
     Node { member: absent(address, why), shard: 0, id, config: None, cluster: None }
 }
 
@@ -225,10 +237,14 @@ fn cluster_view(link: &Link, id: NodeId, info: &Info) -> Result<(ClusterView, Vi
     if me.id != id {
         return Err(error!("Another node answers at {}: {} and not {id}.", link.address, me.id));
     }
+    Ok((own_view(link, me, &view, info)?, view))
+}
+
+fn own_view(link: &Link, me: NodeLine, view: &View, info: &Info) -> Result<ClusterView> {
     let state = link.try_call("CLUSTER INFO")?;
     // A node that loads its files answers only some commands.
     let is_loading = is_error(&state, "LOADING");
-    let own = ClusterView {
+    Ok(ClusterView {
         is_up: !is_loading && Info(text(&link.accept(state)?)).get("cluster_state") == "ok",
         alive: view.iter().filter(|(_, seen)| !seen.failed).map(|(id, _)| *id).collect(),
         heard: view.iter().filter(|(_, seen)| seen.is_heard).map(|(id, _)| *id).collect(),
@@ -240,8 +256,7 @@ fn cluster_view(link: &Link, id: NodeId, info: &Info) -> Result<(ClusterView, Vi
         in_doubt: if is_loading { Vec::new() } else { cluster::atomic::in_doubt(link)? },
         insync: if info.wants_set() { fields(&link.try_call("CLUSTER INSYNC")?) } else { Fields::new() },
         me,
-    };
-    Ok((own, view))
+    })
 }
 
 /// The IP addresses of a Sentinel's clients that are agents. Each asks it twice a second: with VOUCH beside a master, and
@@ -257,7 +272,8 @@ fn agents(link: &Link) -> Option<Vec<String>> {
     Some(clients.iter().filter(is_agent).filter_map(ip).collect())
 }
 
-fn choose_master(link: &Link, wanted: Option<&str>) -> Result<String> {
+/// The name of the Sentinel's only master, or `wanted` if it watches that.
+pub(super) fn choose_master(link: &Link, wanted: Option<&str>) -> Result<String> {
     let masters = link.call("SENTINEL MASTERS")?;
     let masters = masters.as_slice().unwrap_or_default().iter();
     let names: Vec<String> = masters.filter_map(|master| fields(master).remove("name")).collect();
@@ -265,7 +281,9 @@ fn choose_master(link: &Link, wanted: Option<&str>) -> Result<String> {
     match (wanted, &names[..]) {
         (_, []) => Err(error!("Sentinel {address} watches no master. See `sentinel monitor` in its file.")),
         (None, [only]) => Ok(only.clone()),
-        (None, _) => Err(error!("Sentinel {address} watches several masters: {all}. Pass --master-name.")),
+        (None, _) => Err(error!(
+            "Sentinel {address} watches several masters: {all}. Pass --master-name, or write `master-name` into the file."
+        )),
         (Some(name), _) if names.iter().any(|known| known == name) => Ok(name.to_owned()),
         (Some(name), _) => Err(error!("Sentinel {address} has no master named {name}. It watches {all}.")),
     }

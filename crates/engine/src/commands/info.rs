@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::fmt::{Display, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use redoubt_history::Event;
 use redoubt_replication::info::{ReplicationInfo, write_field};
 use redoubt_replication::role::ReplicaSettings;
 use redoubt_wire::resp::reply::Reply;
@@ -229,8 +230,26 @@ fn persistence(cx: &Cx<'_>, out: &mut Lines) {
         ("aside_time", &kept.time_s),
         ("aside_size", &kept.bytes),
     ]);
+    notes(cx, out);
     if let Some(loading) = &p.loading {
         load_progress(loading, cx.now_ms(), out);
+    }
+}
+
+/// The last notes of `redoubtctl`.
+fn notes(cx: &Cx<'_>, out: &mut Lines) {
+    let backup = cx.history().latest(|record| match record.event {
+        Event::Backup { max_age_secs } => Some((record.time_ms / 1000, max_age_secs)),
+        _ => None,
+    });
+    let (time_secs, max_age_secs) = backup.unwrap_or_default();
+    out.fields(&[("backup_last_time", &time_secs), ("backup_max_age", &max_age_secs)]);
+    let raise = cx.history().latest(|record| match record.event {
+        Event::SetRaised { from, to } => Some(format!("from={from},to={to},time_ms={}", record.time_ms)),
+        _ => None,
+    });
+    if let Some(raise) = raise {
+        out.fields(&[("set_raised", &raise)]);
     }
 }
 

@@ -180,6 +180,17 @@ fn role(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
 
 /// REPLCONF option value …. A replica's acknowledgements are not answered.
 fn replconf(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    // The notes of `redoubtctl` come by this command, since a user who takes backups has the right to it.
+    if let [_, option, text] = args
+        && is(option, "note")
+    {
+        let note = redoubt_history::Event::parse_note(text);
+        let note =
+            note.ok_or_else(|| CommandError::new("ERR REPLCONF NOTE takes only the notes of redoubtctl"))?;
+        cx.history().add_at(cx.now_ms() as u64, note);
+        reply.ok();
+        return Ok(());
+    }
     let values = |name| {
         let pairs = args[1..].chunks_exact(2).filter(move |pair| is(pair[0], name));
         pairs.filter_map(|pair| std::str::from_utf8(pair[1]).ok())

@@ -34,6 +34,8 @@ pub fn title(entry: &Entry) -> &'static str {
         Event::Start { last_run: LastRun::Unclean, .. } => "Restart after a crash",
         Event::Stop => "Stop",
         Event::Stall { .. } => "Stall",
+        Event::Backup { .. } => "Backup",
+        Event::SetRaised { .. } => "Size of the in-sync set",
         Event::FullSync { .. } | Event::Copied { .. } => "Full synchronisation",
     }
 }

@@ -9,6 +9,7 @@ mod cluster;
 mod fix;
 mod maintenance;
 mod members;
+mod notes;
 mod places;
 mod replication;
 mod sentinels;
@@ -66,6 +67,7 @@ impl Deployment {
         cluster::judge(self, &mut found);
         settings::judge(self, &mut found);
         maintenance::judge(self, &mut found);
+        notes::judge(self, &mut found);
         agents::judge(self, &mut found);
         places::judge(self, &mut found);
         let shards: BTreeMap<String, usize> =

@@ -1,0 +1,105 @@
+//! The notes that verbs leave for later ones: the last backup, and an in-sync set that a switchover has made larger.
+//!
+//! A note lies outside of the data, in the history of each node that was told, and shows in its INFO. So it outlasts
+//! restarts and failovers, and gets into no backup. A node that was down has an older note, so the newest one counts.
+//! Redis, Valkey and releases before 0.3 keep none.
+
+use redoubt_history::Event;
+
+use super::{Deployment, Node};
+use crate::Admin;
+use crate::info::part;
+use crate::terminal::printable;
+
+/// The directive for the number of replicas in an in-sync set.
+pub const SET_SIZE: &str = "target-sync-replicas";
+/// The field of INFO with the time of the last backup. Every node that keeps notes has it.
+const BACKUP_TIME: &str = "backup_last_time";
+
+/// The newest backup that any node knows of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+pub struct LastBackup {
+    /// The time since the backup was complete.
+    pub age_secs: u64,
+    /// The age from which the backup is too old, if the operator has set one.
+    pub max_age_secs: Option<u32>,
+}
+
+impl Deployment {
+    /// The last backup. Each node measures its age by its own clock.
+    pub fn last_backup(&self) -> Option<LastBackup> {
+        let noted = |Node { member, .. }: &Node| {
+            let time_secs = member.info.number(BACKUP_TIME).filter(|time| *time > 0)?;
+            let max_age_secs = member.info.get("backup_max_age").parse().ok().filter(|secs| *secs > 0);
+            Some(LastBackup { age_secs: member.clock_secs().saturating_sub(time_secs), max_age_secs })
+        };
+        self.nodes.iter().filter_map(noted).min_by_key(|backup| backup.age_secs)
+    }
+
+    /// The operator's value of [`SET_SIZE`], if a switchover has raised it in this shard and has not ended. A master with a
+    /// value that the note does not name has got it from the operator since.
+    pub fn size_before_raise(&self, shard: usize) -> Option<u32> {
+        let notes = self
+            .nodes
+            .iter()
+            .filter(|node| node.shard == shard)
+            .map(|node| node.member.info.get("set_raised"));
+        let newest = notes.max_by_key(|note| part(note, "time_ms").parse::<u64>().ok())?;
+        let (from, to) = (part(newest, "from"), part(newest, "to"));
+        let is_open = from != to && [from, to].contains(&self.master_of(shard).setting(SET_SIZE));
+        from.parse().ok().filter(|_| is_open)
+    }
+}
+
+impl Admin {
+    /// Tells the nodes of a complete backup. Without `max_age_secs` the limit of the last one stays, and 0 ends it.
+    pub fn note_backup(&self, deployment: &Deployment, max_age_secs: Option<u32>) {
+        let limit = max_age_secs.or_else(|| deployment.last_backup()?.max_age_secs).unwrap_or(0);
+        if !self.note(deployment.nodes.iter(), &Event::Backup { max_age_secs: limit }) && limit > 0 {
+            self.out.say("[WARNING] No node has noted the backup, so `status` cannot watch its age. That takes Redoubt 0.3.");
+        }
+    }
+
+    /// Tells a shard's nodes that [`SET_SIZE`] is raised, or with equal sizes that it no longer is. Returns whether any
+    /// node has noted it.
+    pub fn note_raise(&self, deployment: &Deployment, shard: usize, from: u32, to: u32) -> bool {
+        self.note(deployment.nodes.iter().filter(|node| node.shard == shard), &Event::SetRaised { from, to })
+    }
+
+    /// A verb's work is good without its note, so a node that refuses one draws only a warning.
+    fn note<'a>(&self, nodes: impl Iterator<Item = &'a Node>, event: &Event) -> bool {
+        let (text, mut is_noted) = (serde_json::json!(event).to_string(), false);
+        for member in
+            nodes.map(|node| &node.member).filter(|member| member.info.number(BACKUP_TIME).is_some())
+        {
+            match self
+                .connect(&member.address)
+                .and_then(|link| link.call_words(&[b"REPLCONF", b"NOTE", text.as_bytes()]))
+            {
+                Ok(_) => is_noted = true,
+                Err(why) => self.out.say(printable(&format_args!(
+                    "[WARNING] {member} has not noted this for `status`. {why}"
+                ))),
+            }
+        }
+        is_noted
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::SET_SIZE;
+    use crate::deployment::testing::under_sentinels;
+
+    #[test]
+    fn the_note_of_a_node_that_was_down_lowers_no_set() {
+        let mut deployment = under_sentinels("abc", "abc");
+        deployment.nodes[1].member.info.0 += "\nset_raised:from=1,to=2,time_ms=9";
+        for (size, expected) in [("3", None), ("1", Some(1)), ("2", Some(1))] {
+            deployment.nodes[0].config = Some([(SET_SIZE.into(), size.into())].into());
+            assert_eq!(deployment.size_before_raise(0), expected);
+        }
+        deployment.nodes[0].member.info.0 += "\nset_raised:from=1,to=1,time_ms=10";
+        assert_eq!(deployment.size_before_raise(0), None);
+    }
+}

@@ -1,0 +1,212 @@
+//! One of the deployments between which data are moved or compared, and the way to its present masters.
+//!
+//! A [`Side`] may be shared by threads. [`Side::masters`] is much lighter than a survey, and needs only the rights of an
+//! application: HELLO, and CLUSTER SLOTS or SENTINEL MASTERS.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use redoubt_net::tls::Certificates;
+
+use super::masters::Masters;
+use super::probe::choose_master;
+use super::survey::{Entry, survey};
+use super::{Deployment, Mode, address_in, field};
+use crate::access::Access;
+use crate::lease::Lease;
+use crate::link::{Address, Link, Login, fields, is_error, text};
+use crate::terminal::{Terminal, printable};
+use crate::{Admin, Error, Result, error};
+
+/// The longest wait for a member that is asked for the masters. Another member can say the same.
+const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+/// The number of members that are remembered as ways into a deployment.
+const MOST_ENTRIES: usize = 32;
+
+/// One deployment, with its logins and certificates.
+pub struct Side {
+    /// The first address that the operator gave, for messages. It holds no password.
+    pub name: String,
+    /// The longest wait for a reply, and for anything else that makes no progress.
+    pub timeout: Duration,
+    /// The database that the URL names.
+    pub database: Option<u32>,
+    login: Login,
+    sentinel_login: Login,
+    tls: Option<Certificates>,
+    known: Mutex<Known>,
+}
+
+/// What has been learnt about the ways into a deployment.
+struct Known {
+    entry: Entry,
+    /// The mode of the first answer. A member that was reset since then does not change it.
+    mode: Option<Mode>,
+}
+
+impl Side {
+    /// The deployment behind `access`, with the timeouts of `admin`. With `ask`, the user types the password.
+    pub fn new(admin: &Admin, access: Access, ask: bool) -> Result<Side> {
+        let name = access.addresses[0].to_string();
+        if ask {
+            admin.out.say(format_args!("Logging in to {name}."));
+        }
+        let login = admin.out.login(access.login.user, access.login.password, ask)?;
+        let sentinel_login = match access.sentinel_login {
+            Login { user: None, password: None } => login.clone(),
+            Login { user, password } => admin.out.login(user, password, false)?,
+        };
+        let entry =
+            Entry { addresses: access.addresses, master_name: access.master_name, ..admin.entry.clone() };
+        let (tls, known) = (access.tls.load()?, Mutex::new(Known { entry, mode: None }));
+        Ok(Side {
+            name,
+            timeout: admin.timeout,
+            database: access.database,
+            login,
+            sentinel_login,
+            tls,
+            known,
+        })
+    }
+
+    /// Connects to a node and logs in. A node that asks for no password is accepted too.
+    pub fn connect(&self, address: &Address) -> Result<Link> {
+        Link::open_if_allowed(address, &[&self.login], self.tls.as_ref(), self.timeout)
+    }
+
+    /// Surveys all members. That needs the right to INFO, and takes up to two seconds if no Sentinel is known yet.
+    pub fn survey(&self) -> Result<Deployment> {
+        let admin = self.admin();
+        survey(&admin, &admin.entry)
+    }
+
+    /// Takes the lease of this side's `deployment`, as [`Admin::lease`] does.
+    pub fn lease(&self, out: &Terminal, deployment: &Deployment, verb: &str) -> Result<Option<Lease>> {
+        self.admin().lease_with(out, deployment, verb)
+    }
+
+    fn admin(&self) -> Admin {
+        Admin {
+            out: Terminal::new(false, false, false),
+            login: self.login.clone(),
+            sentinel_login: Some(self.sentinel_login.clone()),
+            tls: self.tls.clone(),
+            timeout: self.timeout,
+            dry_run: false,
+            entry: self.known().entry.clone(),
+        }
+    }
+
+    /// Asks one member where the masters are now. Each call begins with another member, so a caller that finds the
+    /// answer outdated pauses and calls again.
+    ///
+    /// A server outside of a cluster stands for itself, even if it is a replica, since it may be following the other
+    /// side. Only if it is the master that Sentinels watch are these asked from then on.
+    ///
+    /// # Errors
+    /// No member that is known answers.
+    pub fn masters(&self) -> Result<Masters> {
+        let addresses = self.known().entry.addresses.clone();
+        let mut errors = Vec::new();
+        for (at, address) in addresses.iter().enumerate() {
+            match self.ask(address) {
+                Ok((masters, members)) => {
+                    let mut next = members;
+                    if masters.mode != Mode::Standalone {
+                        next.splice(..0, addresses[at + 1..].iter().cloned());
+                        // Members that were silent come last, and the one that answered just before them.
+                        next.retain(|member| !addresses[..=at].contains(member));
+                    }
+                    let mut seen = std::collections::BTreeSet::new();
+                    next.extend(addresses[..=at].iter().rev().cloned());
+                    next.retain(|member| seen.insert(member.clone()));
+                    next.truncate(if masters.mode == Mode::Standalone { 1 } else { MOST_ENTRIES });
+                    let mut known = self.known();
+                    (known.entry.addresses, known.mode) = (next, Some(masters.mode));
+                    return Ok(masters);
+                }
+                Err(error) => errors.push(error.reword(printable)),
+            }
+        }
+        Err(Error::all(errors.into_iter().take(5)))
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The masters as the member at `address` sees them, and further members that can be asked.
+    fn ask(&self, address: &Address) -> Result<(Masters, Vec<Address>)> {
+        let earlier = self.known().mode;
+        let logins: &[&Login] = match earlier {
+            None => &[&self.login, &self.sentinel_login],
+            Some(Mode::Sentinel) => &[&self.sentinel_login],
+            Some(_) => &[&self.login],
+        };
+        let link = Link::open_if_allowed(address, logins, self.tls.as_ref(), self.timeout.min(ASK_TIMEOUT))?;
+        let (mode, is_master) = introduce(&link)?;
+        match (earlier, mode) {
+            (None | Some(Mode::Cluster), Mode::Cluster) => {
+                let masters = Masters::of_cluster(&link.call("CLUSTER SLOTS")?, address)?;
+                let shards = masters.all.iter();
+                let members = shards.flat_map(|it| [&it.address].into_iter().chain(&it.replicas));
+                let members = members.cloned().collect();
+                Ok((masters, members))
+            }
+            (None | Some(Mode::Sentinel), Mode::Sentinel) => self.ask_sentinel(&link),
+            (None, Mode::Standalone) if is_master => {
+                Ok(self.find_sentinels(&link).unwrap_or_else(|| (Masters::one(mode, address), Vec::new())))
+            }
+            (None | Some(Mode::Standalone), Mode::Standalone) => {
+                Ok((Masters::one(mode, address), Vec::new()))
+            }
+            _ => Err(error!("{address} is not the kind of member that names the masters of {}.", self.name)),
+        }
+    }
+
+    fn ask_sentinel(&self, link: &Link) -> Result<(Masters, Vec<Address>)> {
+        let (wanted, sentinel) = (self.known().entry.master_name.clone(), &link.address);
+        let name = choose_master(link, wanted.as_deref())?;
+        // During a failover this reply names the promoted replica, while the list still has the old master.
+        let reply = link.call_words(&[b"SENTINEL", b"GET-MASTER-ADDR-BY-NAME", name.as_bytes()])?;
+        let address = text(&reply).replace('\n', ":").parse();
+        let address = address.map_err(|_| format!("Sentinel {sentinel} knows no address of {name}."))?;
+        let peers = link.try_words(&[b"SENTINEL", b"SENTINELS", name.as_bytes()])?;
+        let peers = peers.as_slice().unwrap_or_default().iter().filter_map(|peer| address_in(&fields(peer)));
+        self.known().entry.master_name = Some(name);
+        Ok((Masters::one(Mode::Sentinel, &address), peers.collect()))
+    }
+
+    /// The master at the other end of `link` with the Sentinels that watch it, if the logins suffice to find them.
+    fn find_sentinels(&self, link: &Link) -> Option<(Masters, Vec<Address>)> {
+        let run_id = link.info("INFO server").ok()?.get("run_id").to_owned();
+        let deployment = self.survey().ok().filter(|it| it.mode == Mode::Sentinel)?;
+        let master = Some(&deployment.master_of(0).member).filter(|it| it.info.get("run_id") == run_id)?;
+        self.known().entry.master_name = Some(deployment.name.clone());
+        let sentinels = deployment.sentinels.iter().map(|sentinel| sentinel.member.address.clone());
+        Some((Masters::one(Mode::Sentinel, &master.address), sentinels.collect()))
+    }
+}
+
+/// The kind of member at the other end of `link`, and whether it is a master.
+fn introduce(link: &Link) -> Result<(Mode, bool)> {
+    let hello = link.try_call("HELLO 2")?;
+    if is_error(&hello, "NOAUTH") {
+        return Err(error!("{} asks for a password. Pass it: see --help.", link.address));
+    }
+    let (mode, role) = if hello.error_text().is_none() {
+        let hello = fields(&hello);
+        (field(&hello, "mode").to_owned(), field(&hello, "role").to_owned())
+    } else {
+        // Redis 5 and some proxies have no HELLO.
+        let info = link.info("INFO")?;
+        (info.get("redis_mode").to_owned(), info.get("role").to_owned())
+    };
+    let mode = match mode.as_str() {
+        "sentinel" => Mode::Sentinel,
+        "cluster" => Mode::Cluster,
+        _ => Mode::Standalone,
+    };
+    Ok((mode, role == "master"))
+}

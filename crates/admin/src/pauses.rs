@@ -1,0 +1,65 @@
+//! The growing pauses between the attempts of a verb.
+
+use std::fmt::Display;
+use std::time::{Duration, Instant};
+
+use crate::{Result, error};
+
+/// One attempt may take longer than a timeout, so a timeout ends a series only after this many pauses.
+const LEAST_PAUSES: u32 = 3;
+
+/// A series of pauses that grow up to a limit.
+#[derive(Clone, Debug)]
+pub struct Pauses {
+    next: Duration,
+    longest: Duration,
+    growth_percent: u32,
+}
+
+impl Pauses {
+    /// Pauses of which each is twice as long as the last.
+    pub const fn doubling(first_ms: u64, longest_ms: u64) -> Pauses {
+        Pauses::growing(first_ms, longest_ms, 100)
+    }
+
+    /// Pauses that grow by a share of their length. A wait overshoots its end by that share at most.
+    pub const fn growing(first_ms: u64, longest_ms: u64, growth_percent: u32) -> Pauses {
+        Pauses {
+            next: Duration::from_millis(first_ms),
+            longest: Duration::from_millis(longest_ms),
+            growth_percent,
+        }
+    }
+
+    /// Sleeps for the next pause.
+    pub fn sleep(&mut self) {
+        std::thread::sleep(self.next);
+        self.next = (self.next * (100 + self.growth_percent) / 100).min(self.longest);
+    }
+}
+
+/// The pauses between attempts that fail, up to a timeout.
+pub struct Backoff {
+    timeout: Duration,
+    first_failure: Option<Instant>,
+    pauses: Pauses,
+    count: u32,
+}
+
+impl Backoff {
+    /// A series that ends `timeout` after its first failure.
+    pub fn new(timeout: Duration) -> Backoff {
+        Backoff { timeout, first_failure: None, pauses: Pauses::doubling(2, 500), count: 0 }
+    }
+
+    /// Sleeps before the next attempt, or gives up and names `obstacle`.
+    pub fn pause(&mut self, obstacle: &impl Display) -> Result {
+        let waited = self.first_failure.get_or_insert_with(Instant::now).elapsed();
+        if waited > self.timeout && self.count >= LEAST_PAUSES {
+            return Err(error!("Gave up after {waited:.0?} (--timeout): {obstacle}"));
+        }
+        self.pauses.sleep();
+        self.count += 1;
+        Ok(())
+    }
+}

@@ -1,0 +1,112 @@
+//! One verb at a time: each verb that changes a deployment against the others, and the end of a lease whose verb is gone.
+
+use std::process::Stdio;
+
+use futures_util::future::join_all;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use redoubt_lab::cluster::LIMIT;
+use redoubt_lab::wait;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::process::Child;
+
+use crate::unfinished::backed_up_cluster;
+use crate::{ctl, program};
+
+/// The verbs that take turns, with their arguments. `@` stands for a node.
+const CHANGING: [(&str, &str); 22] = [
+    ("restore", "@ BACKUP"),
+    ("cluster restore", "@ BACKUP"),
+    ("cluster import", "@ --cluster-from @"),
+    ("move", "FILE @ --merge --match none"),
+    ("add", "@ 127.0.0.1"),
+    ("remove", "@ @"),
+    ("config", "@ set hz 20"),
+    ("user", "@ set ann on"),
+    ("password", "@ add"),
+    ("switchover", "@"),
+    ("pause", "@"),
+    ("resume", "@"),
+    ("drain", "@ @"),
+    ("undrain", "@ @"),
+    ("restart", "@ --command true-{host}-{port}"),
+    ("cluster create", "@"),
+    ("cluster fix", "@"),
+    ("cluster add-node", "@ @"),
+    ("cluster del-node", "@ @"),
+    ("cluster reshard", "@"),
+    ("cluster rebalance", "@"),
+    ("cluster set-timeout", "@ 30000"),
+];
+/// The verbs that only read, that send the operator's own command, or that have to work while another is stuck.
+const FREE: &str = "init,status,history,can-stop,backup,verify,console,recover,help,cluster,cluster check,cluster info,\
+                    cluster call,cluster backup,cluster simulate,cluster help";
+
+/// Starts a verb that will wait for the answer to its question. It prints nothing before it has its lease.
+async fn hold(line: &str) -> Child {
+    let mut command = program();
+    command.args(line.split(' ')).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().unwrap();
+    child.stdout.as_mut().unwrap().read_u8().await.expect(line);
+    child
+}
+
+#[tokio::test]
+async fn every_verb_takes_turns_or_is_known_to_need_none() {
+    for prefix in ["", "cluster "] {
+        let help = ctl(format!("{prefix}--help").split(' ')).await.out;
+        let list = help.split_once("Commands:\n").unwrap().1.lines().take_while(|line| !line.is_empty());
+        for word in list.filter_map(|line| line[2..].split(' ').next()).filter(|word| !word.is_empty()) {
+            let mut known = CHANGING.iter().map(|(verb, _)| *verb).chain(FREE.split(','));
+            assert!(known.any(|verb| verb == format!("{prefix}{word}")), "{prefix}{word}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn of_two_changing_verbs_the_second_names_the_first_until_that_is_killed() {
+    let (_cluster, address, backup) = backed_up_cluster().await;
+    let mut files =
+        std::fs::read_dir(&backup).unwrap().map(|entry| entry.unwrap().path().display().to_string());
+    let file = files.find(|file| file.ends_with(".rdb")).unwrap();
+    let line = |verb: &str| {
+        let (_, words) = CHANGING.iter().find(|row| row.0 == verb).unwrap();
+        format!("{verb} {words}").replace('@', &address).replace("BACKUP", &backup).replace("FILE", &file)
+    };
+    let all = CHANGING.map(|(verb, _)| verb);
+    let (writers, all_but_move) = (&all[..3], [&all[..3], &all[4..]].concat());
+    for (first, others) in [
+        ("restore", &all[..]),
+        ("config", &all_but_move),
+        ("cluster reshard", &all_but_move),
+        ("move", writers),
+    ] {
+        let mut holder = hold(&line(first)).await;
+        let names =
+            [format!("`redoubtctl {first}` is changing"), format!("process {}", holder.id().unwrap())];
+        for run in join_all(others.iter().map(async |verb| ctl(line(verb).split(' ')).await)).await {
+            run.ends(1, &[&names[0], &names[1], "Nothing was changed"]);
+        }
+        if first == "move" {
+            ctl(line("config").split(' ').chain(["--yes"])).await.ends(0, &[]);
+        }
+        holder.kill().await.unwrap();
+    }
+    ctl(line("restore").split(' ').chain(["--yes", "--no-backup"])).await.ends(0, &["Restored 2 keys"]);
+}
+
+#[tokio::test]
+async fn the_lease_of_a_verb_that_stands_still_ends_and_that_verb_then_changes_nothing() {
+    let (cluster, address, _) = backed_up_cluster().await;
+    let mut first = hold(&format!("config {address} set hz 20")).await;
+    let pid = Pid::from_raw(first.id().unwrap() as i32);
+    kill(pid, Signal::SIGSTOP).unwrap();
+    let second = async || ctl(["config", &address, "set", "hz", "30", "--yes"]).await;
+    second().await.ends(1, &["`redoubtctl config` is changing"]);
+    let has_turn = async || (second().await.code == 0).then_some(()).ok_or("it is refused");
+    wait::calmly_until("the second verb has its turn", 2 * LIMIT, has_turn).await.unwrap();
+    kill(pid, Signal::SIGCONT).unwrap();
+    first.stdin.take().unwrap().write_all(b"yes\n").await.unwrap();
+    assert_eq!(first.wait_with_output().await.unwrap().status.code(), Some(1));
+    assert_eq!(cluster.nodes[0].ask::<Vec<String>>(&["CONFIG", "GET", "hz"]).await.unwrap(), ["hz", "30"]);
+}
