@@ -22,6 +22,9 @@ const STEP_MS: Ms = 1000;
 const STRAGGLERS_MS: Ms = 50;
 /// How long an operator's failover is retried.
 const ORDER_MS: Ms = 5000;
+/// The epochs that ACCEPT-LOSS skips without a majority. The Sentinels that it gives up may have made records of their own
+/// meanwhile. If they return, the highest epoch wins, and that has to be the one which clients have written to since.
+const EPOCHS_WITHOUT_MAJORITY: u64 = 1000;
 
 /// A change of the in-sync record that is due, while we wait for our time to run for election.
 #[derive(Debug)]
@@ -268,7 +271,11 @@ impl Core {
         let master = &self.masters[m];
         let of_nodes = self.node_links(m).filter_map(|(_, link)| Some(link.seen.as_ref()?.status.promised));
         let others = of_nodes.chain([self.epoch, master.insync.promised_elsewhere, self.highest_named(m)]);
-        let epoch = others.filter(|epoch| *epoch < HIGHEST_EPOCH).fold(master.leader_epoch, u64::max) + 1;
+        let lacks_majority = |record: &Record| !record.is_majority(&self.seats_in_reach(m));
+        let goes_alone = purpose == Purpose::Replace(Cause::AcceptLoss)
+            && master.insync.in_force().is_some_and(lacks_majority);
+        let step = if goes_alone { EPOCHS_WITHOUT_MAJORITY } else { 1 };
+        let epoch = others.filter(|epoch| *epoch < HIGHEST_EPOCH).fold(master.leader_epoch, u64::max) + step;
         self.promise(m, epoch);
         self.masters[m].candidacy.course.stood(now);
         if let Some(change) = &mut self.masters[m].insync.change {
