@@ -4,10 +4,11 @@
 //! ever removed, so the data always stay with a member that works.
 
 use redoubt_admin::cluster::Verb;
-use redoubt_admin::deployment::findings::Gravity;
+use redoubt_admin::deployment::findings::Finding;
 use redoubt_admin::deployment::replica::Flaw;
 use redoubt_admin::deployment::{Absence, Deployment, Member, Mode, Node, Sentinel, field};
 use redoubt_admin::info::part;
+use redoubt_admin::link::{Address, Link};
 use redoubt_admin::options::{Target, no_url};
 use redoubt_admin::terminal::{joined, printable};
 use redoubt_admin::{Error, Result};
@@ -117,11 +118,7 @@ impl<'a> Removal<'a> {
         if let Some(why) = self.nodes(true).find_map(|node| self.need_of(node)) {
             return Some(why);
         }
-        // Dead Sentinels may be the reason why no agent holds the virtual IP, so that finding must not keep them in.
-        let mut findings = deployment.findings().into_iter();
-        if let Some(outage) =
-            findings.find(|it| it.gravity == Gravity::Outage && it.name != "virtual-ip-astray")
-        {
+        if let Some(outage) = deployment.findings().into_iter().find(Finding::keeps_members_in) {
             return Some(format!("Service has to work first. {} {}", outage.text, outage.fix));
         }
         if self.leaving.iter().any(|member| !matches!(member.absence, Some(Absence::Down(_))))
@@ -247,6 +244,19 @@ impl<'a> Removal<'a> {
         Ok(())
     }
 
+    /// Closes the master's links to hosts that leave with all their nodes. If that is refused, the links time out.
+    fn close_dead_links(&self, master: &Link) {
+        for client in
+            master.clients().unwrap_or_default().iter().filter(|it| field(it, "flags").contains('S'))
+        {
+            let Ok(from) = field(client, "addr").parse::<Address>() else { continue };
+            let has_node = |leaving| self.nodes(leaving).any(|node| node.member.host == from.host);
+            if has_node(true) && !has_node(false) {
+                drop(master.try_call(format!("CLIENT KILL ID {}", field(client, "id"))));
+            }
+        }
+    }
+
     fn leave_sentinels(&self, ctl: &Ctl) -> Result {
         let deployment = self.deployment;
         self.nodes(true).try_for_each(|node| shut_down(ctl, &node.member))?;
@@ -259,6 +269,7 @@ impl<'a> Removal<'a> {
         }
         // A Sentinel learns the replicas from the master, which lists one on a dead host until `repl-timeout`.
         let master = ctl.connect(&deployment.master_of(0).member.address)?;
+        self.close_dead_links(&master);
         ctl.wait(|| {
             let info = master.info("INFO replication")?;
             Ok(info.replicas().find_map(|line| {

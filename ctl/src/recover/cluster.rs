@@ -1,9 +1,9 @@
 //! The recovery of a cluster: each shard goes on with its fullest copy, and the slots of one without any go to the others.
 
-use redoubt_admin::Result;
 use redoubt_admin::cluster::Verb;
 use redoubt_admin::deployment::{Deployment, Node, field};
-use redoubt_admin::link::is_error;
+use redoubt_admin::{Error, Result};
+
 use redoubt_admin::terminal::joined;
 
 use super::{insist, order, takes_writes};
@@ -46,6 +46,11 @@ pub fn still_heard(deployment: &Deployment, shards: &[usize]) -> Option<String> 
     })
 }
 
+/// Whether slots have no owner, as after a run that ended when it had forgotten their master.
+fn has_uncovered(deployment: &Deployment) -> bool {
+    deployment.findings().iter().any(|finding| finding.name == "slots-uncovered")
+}
+
 pub fn plan(deployment: &Deployment, shards: &[usize]) -> Vec<String> {
     let mut steps = Vec::new();
     if let gone @ [_, ..] = &gone(deployment, shards)[..] {
@@ -58,7 +63,25 @@ pub fn plan(deployment: &Deployment, shards: &[usize]) -> Vec<String> {
             None => format!("Give the {slots} slots of {master} to other masters, WITHOUT their keys."),
         });
     }
+    steps.extend(
+        has_uncovered(deployment).then(|| "Give the slots without an owner to other masters.".into()),
+    );
     steps
+}
+
+/// Fails if a node that is to take over cannot write its files. While no client writes, no finding shows that.
+pub fn demand_disks(ctl: &Ctl, deployment: &Deployment, shards: &[usize]) -> Result {
+    for best in shards.iter().filter_map(|shard| deployment.copies_of(*shard).first().copied()) {
+        match ctl.connect(&best.member.address)?.call("CLUSTER SAVECONFIG") {
+            Err(why) if !why.is_denied() => return Err(blame_disk(why, best)),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+fn blame_disk(why: Error, node: &Node) -> Error {
+    why.reword(|why| format!("{why}\nFree or repair the disk of {} first.", node.member.host))
 }
 
 pub fn recover(ctl: &Ctl, deployment: &Deployment, shards: &[usize]) -> Result {
@@ -74,7 +97,9 @@ pub fn recover(ctl: &Ctl, deployment: &Deployment, shards: &[usize]) -> Result {
     }
     let mut running = deployment.nodes.iter().filter(|node| node.member.answers());
     running.clone().try_for_each(|node| forget(ctl, node, gone.iter()))?;
-    if let Some(entry) = running.next().filter(|_| successors.len() < shards.len()) {
+    if let Some(entry) =
+        running.next().filter(|_| successors.len() < shards.len() || has_uncovered(deployment))
+    {
         ctl.cluster_verb(Verb::fix(&entry.member.address))?;
         ctl.out.say(
             "*** `redoubtctl restore BACKUP --merge` brings the keys of those slots back from a backup.",
@@ -89,10 +114,11 @@ fn forget<'a>(ctl: &Ctl, node: &Node, gone: impl Iterator<Item = &'a &'a Node>) 
         // A replica refuses to forget its master, until it has heard of the successor.
         ctl.wait(|| {
             let reply = link.try_call(format!("CLUSTER FORGET {id}"))?;
-            Ok((!is_error(&reply, "Unknown node"))
-                .then(|| link.accept(reply).err())
-                .flatten()
-                .map(|error| error.to_string()))
+            match link.accept(reply) {
+                Err(why) if why.is_reply("error saving") => Err(blame_disk(why, node)),
+                Err(why) if !why.is_reply("Unknown node") => Ok(Some(why.to_string())),
+                _ => Ok(None),
+            }
         })?;
     }
     Ok(())

@@ -41,6 +41,10 @@ pub fn run(ctl: &Ctl) -> Result {
             Error::no("The deployment has changed since the plan was made. Run this again.").before_changes()
         );
     }
+    let shards = shards_in_need(&now);
+    if now.mode == Mode::Cluster {
+        cluster::demand_disks(ctl, &now, &shards).map_err(Error::before_changes)?;
+    }
     match now.mode {
         Mode::Cluster => cluster::recover(ctl, &now, &shards),
         _ => sentinels::recover(ctl, &now),
@@ -115,7 +119,7 @@ fn demand_all_known(deployment: &Deployment, shards: &[usize]) -> Result {
 }
 
 fn show_copies(ctl: &Ctl, deployment: &Deployment, shards: &[usize]) {
-    let (mut rows, mut records) = (Vec::new(), Vec::new());
+    let (mut rows, mut records, mut undated) = (Vec::new(), Vec::new(), Vec::new());
     for &shard in shards {
         let down = deployment.nodes.iter().filter(|node| node.shard == shard && !node.member.answers());
         for (rank, node) in deployment.copies_of(shard).into_iter().chain(down).enumerate() {
@@ -124,6 +128,10 @@ fn show_copies(ctl: &Ctl, deployment: &Deployment, shards: &[usize]) {
                 (false, ..) => "down",
                 (_, true, _) => "every acknowledged write",
                 (_, false, 0) => "the fullest in reach",
+                (_, false, _) if deployment.is_of_unknown_age(node) => {
+                    undated.push(&node.member);
+                    "of unknown age"
+                }
                 (_, false, _) => "no fuller",
             };
             let keys = node.member.answers().then(|| node.keys());
@@ -141,6 +149,12 @@ fn show_copies(ctl: &Ctl, deployment: &Deployment, shards: &[usize]) {
     ctl.out.say(table(&["SHARD OF", "NODE", "COPY", "KEYS", "EPOCH", "OFFSET"], rows));
     ctl.out.record("copies", records);
     shards.iter().for_each(|shard| ctl.out.say(wrapped("***", &outlook(deployment, *shard))));
+    for member in undated {
+        let text = format!(
+            "The files of {member} do not tell how new its keys are. To go on with them, stop the other nodes of its shard first."
+        );
+        ctl.out.say(wrapped("[WARNING]", &text));
+    }
     let down = joined(deployment.down(), ", ");
     if !down.is_empty() {
         ctl.out.say(wrapped(
@@ -212,7 +226,10 @@ fn insist(
     const ORDER_LIFETIME: std::time::Duration = std::time::Duration::from_secs(6);
     let mut accepted_at = None::<std::time::Instant>;
     ctl.wait(|| {
-        let now = ctl.survey()?;
+        let now = match ctl.survey() {
+            Ok(now) => now,
+            Err(why) => return Ok(Some(printable(&why))),
+        };
         if is_done(&now) {
             return Ok(None);
         }

@@ -18,26 +18,29 @@ pub struct Inspection {
     pub unread_marks: Option<Error>,
     /// The addresses that the operator has named for this deployment, and at which a member of another one answers.
     pub outsiders: Vec<Address>,
+    /// Those addresses at which an empty cluster node answers that knows no other, as after the loss of its files.
+    pub strays: Vec<Address>,
 }
 
 impl Admin {
     /// Fills in [`Deployment::inspection`].
     pub fn inspect(&self, deployment: &mut Deployment) -> Result {
-        let outsiders = self.outsiders(deployment)?;
+        let (outsiders, strays) = self.outsiders(deployment)?;
         deployment.inspection = match self.unfinished(deployment) {
-            Ok(unfinished) => Inspection { unfinished, unread_marks: None, outsiders },
+            Ok(unfinished) => Inspection { unfinished, unread_marks: None, outsiders, strays },
             // Any other error is that of a master in trouble, which has findings of its own.
             Err(why) => Inspection {
                 unread_marks: Some(why).filter(Error::is_denied),
                 outsiders,
+                strays,
                 ..Inspection::default()
             },
         };
         Ok(())
     }
 
-    /// Hosts that were given up may return with their old files, and go on among themselves.
-    fn outsiders(&self, deployment: &Deployment) -> Result<Vec<Address>> {
+    /// Hosts that were given up may return with their old files, and go on among themselves. Returns those, and the strays.
+    fn outsiders(&self, deployment: &Deployment) -> Result<(Vec<Address>, Vec<Address>)> {
         let is_member = |address: &&Address| {
             deployment.members().any(|member| member.is_at(&address.host, &address.port.to_string()))
         };
@@ -47,8 +50,8 @@ impl Admin {
             jobs.start(move || {
                 let introduction = prober.introduce(&address, Some(&name)).ok()?;
                 let id = match &introduction {
-                    Introduction::Sentinel(_) => prober.sentinel(&address, &name).id,
-                    Introduction::Cluster(id, _) if !is_stray(&introduction) => id.to_string(),
+                    Introduction::Sentinel(_) => Some(prober.sentinel(&address, &name).id),
+                    Introduction::Cluster(id, _) => (!is_stray(&introduction)).then(|| id.to_string()),
                     _ => return None,
                 };
                 Some((address, id))
@@ -60,7 +63,14 @@ impl Admin {
             }
             _ => id.is_empty() || deployment.sentinels.iter().any(|sentinel| sentinel.id == id),
         };
-        let answers = std::iter::from_fn(|| jobs.next()).flatten();
-        Ok(answers.filter(|(_, id)| !is_known(id)).map(|(address, _)| address).collect())
+        let (mut outsiders, mut strays) = (Vec::new(), Vec::new());
+        for (address, id) in std::iter::from_fn(|| jobs.next()).flatten() {
+            match id {
+                Some(id) if is_known(&id) => {}
+                Some(_) => outsiders.push(address),
+                None => strays.push(address),
+            }
+        }
+        Ok((outsiders, strays))
     }
 }

@@ -246,6 +246,11 @@ impl Deployment {
             let is_paused = unpaused().all(|one| one.number("quorum") > unpaused().count() as u64);
             return is_paused.then(|| "automatic failover is paused".into());
         }
+        if !self.virtual_ips.is_empty() && count * 2 <= all {
+            return Some(format!(
+                "only {count} of {all} Sentinels would be left, too few to confirm the virtual IP"
+            ));
+        }
         let loses_member = self.replicas_of(0).any(|node| self.is_in_set(node) && !remains(&node.member));
         let voters = left.iter().find_map(|one| field(&one.insync, "sentinels").parse().ok()).unwrap_or(all);
         (loses_member && count * 2 <= voters).then(|| {

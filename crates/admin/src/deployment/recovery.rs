@@ -88,6 +88,11 @@ impl Deployment {
         both.is_some_and(|((epoch, set), holding)| epoch >= newest && set.contains(holding.copy))
     }
 
+    /// Whether a node has keys whose files did not tell their epoch, so that it ranks low although it may be the fullest.
+    pub fn is_of_unknown_age(&self, node: &Node) -> bool {
+        node.keys() > 0 && self.holding_of(node).is_some_and(|it| it.data_epoch == 0 && it.known_epoch > 0)
+    }
+
     /// What a node holds, if it is Redoubt.
     pub fn holding_of(&self, node: &Node) -> Option<Holding> {
         let info = &node.member.info;
@@ -126,5 +131,18 @@ mod tests {
         }
         let hosts: Vec<&str> = deployment.copies_of(0).iter().map(|node| node.member.host.as_str()).collect();
         assert_eq!(hosts, ["b", "c", "a"]);
+    }
+
+    #[test]
+    fn keys_without_an_epoch_are_not_known_to_be_old() {
+        let mut deployment = under_sentinels("abc", "abc");
+        for (at, (epoch, keys, expected)) in
+            [(4, 12, false), (0, 19, true), (0, 0, false)].into_iter().enumerate()
+        {
+            deployment.nodes[at].member.info.0 += &format!(
+                "\ndb0:keys={keys}\ninsync_state:waiting\ninsync_copy:{at:016x}\ninsync_epoch:6\ninsync_data_epoch:{epoch}"
+            );
+            assert_eq!(deployment.is_of_unknown_age(&deployment.nodes[at]), expected);
+        }
     }
 }

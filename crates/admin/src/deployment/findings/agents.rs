@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::Found;
 use super::Gravity::Risk;
+use super::{Act, Fix, Found};
 use crate::deployment::replica::Flaw;
 use crate::deployment::{Deployment, Node, Sentinel};
 use crate::terminal::joined;
@@ -18,14 +18,18 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
             let text = format!(
                 "No agent on {host} asks the Sentinels {deaf}, so that host may not get the virtual IP."
             );
-            let fix = format!(
-                "Start `redoubt-vip-agent` on {host}. If it runs, its `sentinels` in vip-hook.yaml have to be {}: see \
-                 `redoubt-vip-hook status` there.",
-                joined(deployment.sentinels.iter().map(|sentinel| &sentinel.member), ", ")
-            );
-            found.add(Risk, "agent-missing", [&node.member], text, fix);
+            found.add(Risk, "agent-missing", [&node.member], text, fix(deployment, host));
         }
     }
+}
+
+/// The fix for an agent that does not do its part. One with an old list waits for Sentinels that are gone.
+pub(super) fn fix(deployment: &Deployment, host: &str) -> Fix {
+    Fix::of(
+        &format!("Start `redoubt-vip-agent` on {host}. If it runs, `sentinels` in vip-hook.yaml has to be"),
+        Act::Agents { sentinels: deployment.sentinels.iter().map(|one| one.member.to_string()).collect() },
+        " on every host, and a change needs a reload. `redoubt-vip-hook status` says why a host does not hold the address.",
+    )
 }
 
 impl Deployment {

@@ -5,15 +5,22 @@ use super::Finding;
 /// The findings that come down to members that are away, or to a set that waits for a person.
 const LOSSES: &[&str] = &["no-quorum", "set-blocked", "master-down", "member-down"];
 
+/// The findings that keep members from voting or from following. No failover, `recover` or `remove` can be relied on while
+/// one of them lasts, and its end may make them needless.
+const HINDRANCES: &[&str] = &["disk-fails", "node-sick", "members-apart", "second-deployment"];
+
 /// The findings that can cause one of this name, the deepest cause first.
 fn causes_of(name: &str) -> &'static [&'static str] {
     match name {
         "set-blocked" => &["no-quorum", "failover-paused", "loading"],
         "master-down" | "member-down" => &["no-quorum", "set-blocked"],
         "node-sick" => &["disk-fails"],
-        "master-refuses" | "virtual-ip-astray" | "set-incomplete" | "set-changes" | "replica-holds-back" => {
-            LOSSES
-        }
+        // A recovery that was interrupted leaves these, and `cluster fix` needs masters that serve.
+        "slots-uncovered" => &["set-blocked"],
+        // The removal of a dead member brings no address back, and takes a while.
+        "virtual-ip-astray" => &["no-quorum", "set-blocked", "master-refuses"],
+        "second-master" | "replica-detached" => &["no-quorum", "set-blocked", "master-down"],
+        "master-refuses" | "set-incomplete" | "set-changes" | "replica-holds-back" => LOSSES,
         "cluster-down" => {
             &["set-blocked", "master-down", "slots-uncovered", "master-replaced", "node-cut-off"]
         }
@@ -31,7 +38,7 @@ pub struct Cause<'a> {
     pub effects: Vec<&'a Finding>,
 }
 
-/// Groups findings by their causes. The cause with the gravest effect comes first.
+/// Groups findings by their causes. The cause with the gravest effect comes first, after what hinders its fix.
 pub fn by_cause(findings: &[Finding]) -> Vec<Cause<'_>> {
     let cause_of = |at: &usize| {
         let effect = &findings[*at];
@@ -48,8 +55,13 @@ pub fn by_cause(findings: &[Finding]) -> Vec<Cause<'_>> {
         Cause { finding: &findings[root], effects: effects.map(|at| &findings[at]).collect() }
     };
     let mut causes: Vec<Cause<'_>> = (0..findings.len()).filter(|at| roots[*at] == *at).map(cause).collect();
-    causes
-        .sort_by_key(|cause| cause.effects.iter().map(|it| it.gravity).fold(cause.finding.gravity, Ord::min));
+    let gravity =
+        |cause: &Cause<'_>| cause.effects.iter().map(|it| it.gravity).fold(cause.finding.gravity, Ord::min);
+    let has_loss = findings.iter().any(|finding| LOSSES.contains(&finding.name));
+    causes.sort_by_key(|cause| {
+        let hinders = HINDRANCES.contains(&cause.finding.name);
+        (!(hinders && has_loss), gravity(cause), !hinders)
+    });
     causes
 }
 

@@ -3,7 +3,7 @@
 use redoubt_wire::slot_set::SlotSet;
 
 use super::Gravity::{Degraded, Outage};
-use super::{Fix, Found, listed};
+use super::{Act, Fix, Found, listed};
 use crate::deployment::{ClusterView, Deployment, Member};
 use crate::nodes::ranges_text;
 
@@ -56,7 +56,15 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
         if let others @ [_, ..] = &those(&|other| !other.alive.contains(&view.me.id))[..] {
             let text =
                 format!("Node {member} answers, but is unknown or counts as failed on {}.", listed(others));
-            found.add(Degraded, "node-cut-off", [*member], text, firewall);
+            let connect = Act::connect(others.iter().copied().chain([*member]));
+            found.add(Degraded, "node-cut-off", [*member], text, Fix::new(firewall, [connect]));
         }
+        // A node counts as failed only if most masters miss it. A cut between two hosts shows just as a suspicion.
+        let suspected = views.iter().filter(|(other, its)| {
+            other.info.get("loading") != "1"
+                && view.alive.contains(&its.me.id)
+                && !view.heard.contains(&its.me.id)
+        });
+        found.add_apart(member, &suspected.map(|(other, _)| *other).collect::<Vec<_>>(), firewall);
     }
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::deployment::Member;
+use crate::deployment::{Deployment, Member};
 
 /// What to do about a finding.
 #[derive(Clone, Debug, Serialize)]
@@ -27,6 +27,35 @@ pub enum Act {
     Start {
         /// The members' addresses.
         members: Vec<String>,
+    },
+    /// Free or repair the disk of a host.
+    Repair {
+        /// The host's address.
+        host: String,
+    },
+    /// Let members that run reach each other again.
+    Connect {
+        /// The members' addresses.
+        members: Vec<String>,
+    },
+    /// Stop the services of a host that was given up, and move their files away.
+    Retire {
+        /// The host's address.
+        host: String,
+    },
+    /// Set up a further host with `redoubtctl init --join`, and run the commands that this prints.
+    Provide,
+    /// Start the agents of the virtual IP, or reload them, with this list in their files.
+    Agents {
+        /// The addresses of all Sentinels.
+        sentinels: Vec<String>,
+    },
+    /// Move a file out of a node's folder.
+    Archive {
+        /// The node's host.
+        host: String,
+        /// The file's path there.
+        file: String,
     },
     /// Run `redoubtctl`.
     Run {
@@ -56,6 +85,22 @@ impl Fix {
         Fix::new(format!("{before} {act}{after}"), [act])
     }
 
+    /// Adding a host. One whose nodes run without a role, as after the loss of their files, is taken before a new one.
+    pub(super) fn add_host(deployment: &Deployment, after: &str) -> Fix {
+        match deployment.unused_host() {
+            Some(host) => Fix::of(
+                &format!("A node on {host} is empty and has no role. Run"),
+                Act::run(["add", host]),
+                after,
+            ),
+            None => Fix::of(
+                "Set up another host with",
+                Act::Provide,
+                &format!(", and `redoubtctl add` it{after}"),
+            ),
+        }
+    }
+
     /// Starting the members that are down, or else `recover`.
     pub(super) fn start_or_recover<'a>(down: impl IntoIterator<Item = &'a Member>) -> Fix {
         let recover = Act::run(["recover"]);
@@ -67,6 +112,14 @@ impl Fix {
 impl Act {
     pub(super) fn start<'a>(members: impl IntoIterator<Item = &'a Member>) -> Act {
         Act::Start { members: members.into_iter().map(Member::to_string).collect() }
+    }
+
+    pub(super) fn connect<'a>(members: impl IntoIterator<Item = &'a Member>) -> Act {
+        Act::Connect { members: members.into_iter().map(Member::to_string).collect() }
+    }
+
+    pub(super) fn repair(member: &Member) -> Act {
+        Act::Repair { host: member.host.clone() }
     }
 
     pub(super) fn run<'a>(words: impl IntoIterator<Item = &'a str>) -> Act {
@@ -103,7 +156,12 @@ impl fmt::Display for Act {
         };
         match self {
             Act::Wait => f.write_str("nothing"),
-            Act::Start { members } => f.write_str(&members.join(", ")),
+            Act::Start { members } | Act::Connect { members } | Act::Agents { sentinels: members } => {
+                f.write_str(&members.join(", "))
+            }
+            Act::Repair { host } | Act::Retire { host } => f.write_str(host),
+            Act::Provide => f.write_str("`redoubtctl init --join`"),
+            Act::Archive { host, file } => write!(f, "{file} on {host}"),
             Act::Run { words } => {
                 write!(f, "`redoubtctl {}`", crate::terminal::joined(words.iter().map(quoted), " "))
             }

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use redoubt_insync::Sickness;
 
 use super::Gravity::{Degraded, Outage, Risk};
-use super::{Act, Fix, Found, listed};
+use super::{Act, Finding, Fix, Found, listed};
 use crate::deployment::maintenance::span;
-use crate::deployment::{Absence, Deployment, Member, Mode, Node};
+use crate::deployment::{Absence, Deployment, Member, Node};
 use crate::info::CLOCK_TOLERANCE_MS;
 use crate::terminal::joined;
 
@@ -49,6 +49,18 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
     if !hiding.is_empty() {
         let text = format!("Settings or users were not checked: {} refused to show them.", listed(&hiding));
         found.add(Risk, "not-checked", hiding, text, "Log in as a user who may run CONFIG GET and ACL LIST.");
+    }
+}
+
+/// Takes `remove` out of the fixes while service has stopped. It would refuse, since a member that is down may be needed.
+pub(super) fn put_off_removals(deployment: &Deployment, found: &mut Found) {
+    if !found.0.iter().any(Finding::keeps_members_in) {
+        return;
+    }
+    let removes = |act: &Act| matches!(act, Act::Run { words } if words[0] == "remove");
+    for finding in found.0.iter_mut().filter(|finding| finding.fix.acts.iter().any(removes)) {
+        let text = "Start it, and see its log. If it is gone for good, `redoubtctl remove` it once service has returned.";
+        finding.fix = Fix::new(text, [Act::start(deployment.down()), Act::Wait]);
     }
 }
 
@@ -97,6 +109,7 @@ fn judge_sickness(node: &Node, is_master: bool, found: &mut Found) {
     if !word.is_empty() {
         let text = format!("Node {member} cannot do its job: {}.", Sickness::parse(word));
         let fix = format!("See its log, and check the disk and the load of {}.", member.host);
+        let fix = Fix::new(fix, [Act::repair(member)]);
         found.add(if is_master { Outage } else { Degraded }, "node-sick", [member], text, fix);
     }
 }
@@ -108,9 +121,8 @@ fn judge_member(deployment: &Deployment, member: &Member, kind: &str, found: &mu
             let (gravity, name) = if is_master { (Outage, "master-down") } else { (Degraded, "member-down") };
             let first = if is_master { "Start it unless a failover follows" } else { "Start it" };
             let when = if is_master { " once a replica has taken over" } else { "" };
-            // Sentinels forget all members that are down at once.
-            let is_with_others =
-                !is_master && deployment.mode == Mode::Sentinel && deployment.down().count() > 1;
+            // Sentinels forget all members that are down at once, and a host of a cluster has several nodes.
+            let is_with_others = !is_master && deployment.down().count() > 1;
             let gone: Vec<&Member> = if is_with_others { deployment.down().collect() } else { vec![member] };
             let (who, remove) = (
                 if is_with_others { "all that are down are" } else { "it is" },
@@ -190,34 +202,35 @@ fn judge_disk(node: &Node, is_master: bool, found: &mut Found) {
     let stops_for_snapshot =
         node.setting("stop-writes-on-bgsave-error") == "yes" && !node.setting("save").is_empty();
     let has_file = info.get("aof_enabled") == "1";
+    // After a failed sync only a rewrite makes the file sound again, and a node does not repeat one that has failed.
+    let rewrite = has_failed("aof_last_bgrewrite_status").then_some("BGREWRITEAOF");
     let failures = [
-        (has_file && has_failed("aof_last_write_status"), true, "write its append-only file", ""),
-        (
-            has_failed("rdb_last_bgsave_status"),
-            stops_for_snapshot,
-            "save a snapshot",
-            " Then run BGSAVE on it.",
-        ),
+        (has_file && has_failed("aof_last_write_status"), true, "write its append-only file", rewrite),
+        (has_failed("rdb_last_bgsave_status"), stops_for_snapshot, "save a snapshot", Some("BGSAVE")),
         (
             has_file && has_failed("aof_last_bgrewrite_status"),
             false,
             "rewrite its append-only file",
-            " Then run BGREWRITEAOF on it.",
+            Some("BGREWRITEAOF"),
         ),
     ];
-    if let Some((_, stops_writes, what, then)) = failures.into_iter().find(|failure| failure.0) {
+    if let Some((_, stops_writes, what, retry)) = failures.into_iter().find(|failure| failure.0) {
         let (gravity, effect) =
             if is_master && stops_writes { (Outage, ", and refuses writes") } else { (Degraded, "") };
+        let then = retry.map(|command| format!(" Then run {command} on it.")).unwrap_or_default();
         let fix = format!(
             "Free space in its `dir`, or repair the disk or the rights: its log has the error.{then}"
         );
+        let retry = retry.map(|command| Act::send(member, command));
+        let fix = Fix::new(fix, [Act::repair(member)].into_iter().chain(retry));
         found.add(gravity, "disk-fails", [member], format!("Node {member} cannot {what}{effect}."), fix);
     }
     if let file @ [_, ..] = info.get("aside_file").as_bytes() {
         let text = format!("Node {member} gave up data, and set them aside as {}.", file.escape_ascii());
         let fix = "`redoubtctl restore FILE --merge` adds those of its keys that are missing, also ones that were deleted on purpose. \
  Then delete the file, or move it away.";
-        found.add(Risk, "data-set-aside", [member], text, fix);
+        let archive = Act::Archive { host: member.host.clone(), file: info.get("aside_file").into() };
+        found.add(Risk, "data-set-aside", [member], text, Fix::new(fix, [archive]));
     }
 }
 

@@ -15,6 +15,8 @@ mod replication;
 mod sentinels;
 mod set;
 pub mod settings;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,6 +58,14 @@ pub struct Finding {
     shard: Option<usize>,
 }
 
+impl Finding {
+    /// Whether no member may be removed while this lasts. Dead Sentinels may be the reason why no agent holds the virtual
+    /// IP, so that outage does not count.
+    pub fn keeps_members_in(&self) -> bool {
+        self.gravity == Gravity::Outage && self.name != "virtual-ip-astray"
+    }
+}
+
 impl Deployment {
     /// All findings, the gravest first.
     pub fn findings(&self) -> Vec<Finding> {
@@ -70,6 +80,7 @@ impl Deployment {
         notes::judge(self, &mut found);
         agents::judge(self, &mut found);
         places::judge(self, &mut found);
+        members::put_off_removals(self, &mut found);
         let shards: BTreeMap<String, usize> =
             self.nodes.iter().map(|node| (node.member.to_string(), node.shard)).collect();
         // A cluster that is down is so for all shards, whichever nodes say it.
@@ -99,6 +110,18 @@ impl Deployment {
 struct Found(Vec<Finding>);
 
 impl Found {
+    /// Reports that a member does not hear from others of its kind, with which it has to vote.
+    fn add_apart(&mut self, member: &Member, unheard: &[&Member], fix: &str) {
+        if !unheard.is_empty() {
+            let text = format!(
+                "{member} cannot vote with {}: they run, and it does not hear from them.",
+                listed(unheard)
+            );
+            let all = || [member].into_iter().chain(unheard.iter().copied());
+            self.add(Gravity::Degraded, "members-apart", all(), text, Fix::new(fix, [Act::connect(all())]));
+        }
+    }
+
     fn add<'a>(
         &mut self,
         gravity: Gravity,
@@ -124,6 +147,14 @@ impl Deployment {
     fn cluster_verb(&self, verb: &str, flags: &[&str]) -> Act {
         let entry = self.nodes.iter().find(|node| node.member.answers()).map(|node| node.member.to_string());
         Act::run(["cluster", verb].into_iter().chain(entry.as_deref()).chain(flags.iter().copied()))
+    }
+
+    /// The host of a cluster node that runs and holds nothing: a stray one, or a master without slots.
+    fn unused_host(&self) -> Option<&str> {
+        let idle =
+            self.masters().filter(|node| node.member.answers() && !self.serves(node) && node.keys() == 0);
+        let strays = self.inspection.strays.iter().map(|address| address.host.as_str());
+        strays.chain(idle.map(|node| node.member.host.as_str())).next()
     }
 
     /// The members that are down.

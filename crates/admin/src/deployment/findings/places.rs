@@ -37,6 +37,8 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
 fn fix_for_host(deployment: &Deployment, has_trouble: bool) -> Fix {
     let lacks_sets = deployment.needs_sets_to_fail_over()
         && !deployment.masters().any(|master| deployment.has_set(master));
+    let lacks_nodes = deployment.hosts().len() < 3
+        || deployment.masters().any(|master| deployment.replicas_of(master.shard).next().is_none());
     if has_trouble {
         "Fix the findings above first: a member that is out of order may be the cause.".into()
     } else if !deployment.paused().is_empty() {
@@ -47,16 +49,18 @@ fn fix_for_host(deployment: &Deployment, has_trouble: bool) -> Fix {
             Act::run(["config", "set", "target-sync-replicas", "1"]),
             ", or add shards with `redoubtctl add --shard`.",
         )
-    } else if deployment.mode == Mode::Cluster {
-        Fix::of(
-            "Run",
-            deployment.cluster_verb("rebalance", &["--spread"]),
-            ". With fewer than three hosts, or a master without a replica, first add nodes with `redoubtctl add`.",
+    } else if deployment.mode != Mode::Cluster {
+        Fix::add_host(
+            deployment,
+            ": Sentinels have to run on three hosts, and replicas on other hosts than their master.",
+        )
+    } else if lacks_nodes {
+        Fix::add_host(
+            deployment,
+            ": a cluster needs three hosts, and a replica for each master. `redoubtctl cluster rebalance --spread` then spreads the nodes.",
         )
     } else {
-        "Run Sentinels on three hosts and replicas on other hosts than their master: `redoubtctl add`, then \
-         `redoubtctl remove`."
-            .into()
+        Fix::of("Run", deployment.cluster_verb("rebalance", &["--spread"]), ".")
     }
 }
 

@@ -77,25 +77,28 @@ fn judge_replica(deployment: &Deployment, replica: &Node, found: &mut Found) {
     let master = &deployment.master_of(replica.shard).member;
     let is_cluster = deployment.mode == Mode::Cluster;
     let follow = Act::send(member, &format!("REPLICAOF {} {}", master.address.host, master.address.port));
+    // A node that the Sentinels have just promoted looks like a second master, and must not be told to follow the old one.
+    let correct = || match deployment.mode {
+        Mode::Sentinel => Fix::new(
+            format!("Wait for the Sentinels. If this lasts and its data may go, run {follow}."),
+            [Act::Wait, follow.clone()],
+        ),
+        _ => Fix::of("If its data may go, run", follow.clone(), "."),
+    };
     if replica.acts_as_master() && is_cluster {
         let text = format!(
             "Node {member} was replaced as master by {master}, and has not heard of it. It acknowledges no write."
         );
-        let fix = Fix::wait(
+        let fix = Fix::new(
             "Let it reach the bus ports of the other nodes again. It then follows its successor by itself.",
+            [Act::connect([member, master])],
         );
         return found.add(Degraded, "master-replaced", [member], text, fix);
     }
     if replica.acts_as_master() {
         let text =
             format!("Node {member} acts as a second master beside {master}, and its writes will be lost.");
-        return found.add(
-            Degraded,
-            "second-master",
-            [member],
-            text,
-            Fix::of("If its data may go, run", follow, "."),
-        );
+        return found.add(Degraded, "second-master", [member], text, correct());
     }
     let Some(flaw) = deployment.flaw_of(replica) else { return };
     let is_set_blocked = master.info.get("insync_state") == "waiting"
@@ -108,18 +111,19 @@ fn judge_replica(deployment: &Deployment, replica: &Node, found: &mut Found) {
                 info.get("master_host"),
                 info.get("master_port")
             );
-            let fix = if is_cluster {
-                Fix::wait("Wait for the failover to settle.")
-            } else {
-                Fix::of("If its data may go, run", follow, ".")
-            };
+            let fix = if is_cluster { Fix::wait("Wait for the failover to settle.") } else { correct() };
             (Degraded, "replica-detached", fix)
         }
         // The finding about the master says it all.
         Flaw::Detached if !master.answers() || is_set_blocked => return,
-        Flaw::Detached => {
-            (Degraded, "replica-detached", "Its log says why. Check `masterauth`, TLS and firewalls.".into())
-        }
+        Flaw::Detached => (
+            Degraded,
+            "replica-detached",
+            Fix::new(
+                "Its log says why. Check `masterauth`, TLS and firewalls.",
+                [Act::connect([member, master])],
+            ),
+        ),
         Flaw::Lags => (Degraded, "replica-lags", "Check its load, and the network to its master.".into()),
         Flaw::Copying => (
             Degraded,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Gravity::{Degraded, Outage, Risk};
-use super::{Fix, Found, listed};
+use super::{Act, Fix, Found, listed};
 use crate::deployment::{Deployment, Member, Mode, Node, Sentinel, describes, field, has_flag};
 use crate::link::Fields;
 use crate::terminal::joined;
@@ -43,7 +43,13 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
         let values: BTreeSet<_> = answering.iter().map(|sentinel| field(&sentinel.master, name)).collect();
         if values.len() > 1 {
             let values = joined(values.iter().map(|value| format!("\"{value}\"")), ", ");
-            let fix = format!("Run `SENTINEL SET {} {name} VALUE` on each Sentinel.", deployment.name);
+            let majority = (deployment.sentinels.len() / 2 + 1).to_string();
+            let fix = match name {
+                "quorum" => {
+                    Fix::of("To make it the majority, run", Act::run(["config", "set", name, &majority]), ".")
+                }
+                _ => format!("Run `SENTINEL SET {} {name} VALUE` on each Sentinel.", deployment.name).into(),
+            };
             found.add(
                 Risk,
                 "sentinel-settings-differ",
@@ -82,7 +88,7 @@ fn judge_state(sentinel: &Sentinel, master: &Member, found: &mut Found) {
         add(
             "disk-fails",
             "cannot write its file, and so does not vote",
-            "Its log has the error. Free space, or repair the rights.".into(),
+            Fix::new("Its log has the error. Free space, or repair the rights.", [Act::repair(member)]),
         );
     }
 }
@@ -117,6 +123,9 @@ fn judge_reach(deployment: &Deployment, sentinel: &Sentinel, found: &mut Found) 
             "Check its passwords (`SENTINEL SET {} auth-pass …`, `sentinel-pass`), TLS and firewalls.",
             deployment.name
         );
+        let peers: Vec<&Member> = unreached.iter().copied().filter(|other| other.is_sentinel()).collect();
+        found.add_apart(member, &peers, &fix);
+        let fix = Fix::new(fix, [Act::connect(unreached.iter().copied().chain([member]))]);
         found.add(Degraded, "sentinel-cut-off", [member].into_iter().chain(unreached), text, fix);
     }
     if !unknown.is_empty() {
@@ -140,10 +149,7 @@ fn judge_virtual_ips(deployment: &Deployment, found: &mut Found) {
             (Ok(_), None) => format!("The virtual IP {address} leads to a server that is no member."),
             (Err(why), None) => format!("The virtual IP {address} leads nowhere. {why}"),
         };
-        let fix = format!(
-            "Run `redoubt-vip-hook status` on {}: it says why that host does not hold the address.",
-            master.host
-        );
+        let fix = super::agents::fix(deployment, &master.host);
         found.add(Outage, "virtual-ip-astray", [master], text, fix);
     }
 }

@@ -96,10 +96,14 @@ fn judge_set(deployment: &Deployment, master: &Node, reports: &[(&Member, &Field
         let why = reports.iter().find_map(|(_, fields)| fields.get("why"));
         let why = why.map(|why| format!(": {why}")).unwrap_or_default();
         let text = format!("{set} has {count} of {wanted} replicas{why}.");
-        let fix = "Start or add replicas, or lower `target-sync-replicas` on the master.";
+
         // Waiting does not fill a set that has too few replicas to choose from.
         let mut replicas = deployment.replicas_of(master.shard);
         let can_grow = replicas.any(|node| deployment.may_join_set(node) && !deployment.is_in_set(node));
+        let fix = match deployment.replicas_of(master.shard).count() as u64 >= wanted {
+            true => Fix::wait("Start or add replicas, or lower `target-sync-replicas` on the master."),
+            false => Fix::add_host(deployment, ". Or lower `target-sync-replicas` on the master."),
+        };
         found.add(if can_grow { Degraded } else { Risk }, "set-incomplete", [&master.member], text, fix);
     }
 }

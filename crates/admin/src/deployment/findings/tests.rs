@@ -1,0 +1,114 @@
+//! The first thing that `status` asks for has to be one that helps, also when faults come together.
+
+use super::{Act, by_cause};
+use crate::deployment::testing::{cluster, under_sentinels, with_sets};
+use crate::deployment::{Absence, Deployment, Member, VirtualIp};
+
+fn stop(member: &mut Member) {
+    member.absence = Some(Absence::Down("It is silent.".into()));
+}
+
+fn first_acts(deployment: &Deployment) -> Vec<Act> {
+    by_cause(&deployment.findings())[0].finding.fix.acts.clone()
+}
+
+fn acts_of(deployment: &Deployment, name: &str) -> Vec<Act> {
+    deployment.findings().into_iter().find(|finding| finding.name == name).unwrap().fix.acts
+}
+
+/// One shard with an in-sync set, whose nodes all hear each other.
+fn one_shard(hosts: &str) -> Deployment {
+    let mut deployment = with_sets(cluster(&[hosts]), &Vec::from_iter(0..hosts.len()));
+    let ids = Vec::from_iter(deployment.nodes.iter().filter_map(|node| node.id));
+    for node in &mut deployment.nodes {
+        node.member.users = Some([("default".into(), "on nopass".into())].into());
+        let view = node.cluster.as_mut().unwrap();
+        view.alive.extend(&ids);
+        view.heard.extend(&ids);
+    }
+    deployment
+}
+
+fn with_virtual_ip(mut deployment: Deployment) -> Deployment {
+    deployment
+        .virtual_ips
+        .push(VirtualIp { address: "v:7000".parse().unwrap(), run_id: Err("It is silent.".into()) });
+    deployment
+}
+
+#[test]
+fn a_sick_disk_comes_before_the_recovery_that_needs_it() {
+    let mut deployment = under_sentinels("abc", "abc");
+    deployment.sentinels[..2].iter_mut().for_each(|sentinel| stop(&mut sentinel.member));
+    stop(&mut deployment.nodes[0].member);
+    deployment.nodes[2].member.info.0 += "\nsickness:disk-full";
+    assert_eq!(first_acts(&deployment), [Act::Repair { host: "c".into() }]);
+}
+
+#[test]
+fn all_dead_nodes_are_removed_at_once_and_only_while_service_works() {
+    let mut deployment = cluster(&["abc"]);
+    deployment.nodes[1..].iter_mut().for_each(|node| stop(&mut node.member));
+    assert_eq!(first_acts(&deployment)[1], Act::run(["remove", "b:7001,c:7002"]));
+    deployment.nodes[0].member.info.0 += "\ninsync_state:stalled";
+    assert_eq!(first_acts(&deployment)[1], Act::Wait);
+}
+
+#[test]
+fn a_cut_between_two_nodes_is_found_although_neither_counts_as_failed() {
+    let mut deployment = one_shard("abc");
+    assert!(deployment.findings().is_empty());
+    let unheard = deployment.nodes[2].id.unwrap();
+    deployment.nodes[1].cluster.as_mut().unwrap().heard.remove(&unheard);
+    assert_eq!(first_acts(&deployment), [Act::Connect { members: vec!["b:7001".into(), "c:7002".into()] }]);
+}
+
+#[test]
+fn a_cluster_on_two_hosts_needs_a_third_and_takes_one_that_has_lost_its_files() {
+    let mut deployment = one_shard("ab");
+    assert_eq!(first_acts(&deployment), [Act::Provide]);
+    deployment.inspection.strays.push("c:7002".parse().unwrap());
+    assert_eq!(first_acts(&deployment), [Act::run(["add", "c"])]);
+}
+
+#[test]
+fn after_a_recovery_the_agents_come_before_the_removal_of_dead_nodes() {
+    let mut deployment = with_virtual_ip(under_sentinels("ab", "ac"));
+    stop(&mut deployment.nodes[1].member);
+    assert_eq!(
+        first_acts(&deployment),
+        [Act::Agents { sentinels: vec!["a:26379".into(), "c:26380".into()] }]
+    );
+}
+
+#[test]
+fn the_virtual_ip_needs_most_sentinels_also_if_the_master_stays() {
+    let deployment = under_sentinels("ab", "acc");
+    assert!(deployment.losses().of_host("c").is_harmless());
+    assert!(!with_virtual_ip(deployment).losses().of_host("c").is_harmless());
+}
+
+#[test]
+fn a_second_master_is_first_left_to_the_sentinels() {
+    let mut deployment = under_sentinels("ab", "abc");
+    deployment.nodes[1].member.info.0 = "role:master".into();
+    assert_eq!(acts_of(&deployment, "second-master")[0], Act::Wait);
+}
+
+#[test]
+fn a_repaired_disk_is_followed_by_the_rewrite_that_failed_on_it() {
+    let mut deployment = cluster(&["ab"]);
+    deployment.nodes[1].member.info.0 +=
+        "\naof_enabled:1\naof_last_write_status:err\naof_last_bgrewrite_status:err";
+    assert_eq!(first_acts(&deployment)[1], Act::send(&deployment.nodes[1].member, "BGREWRITEAOF"));
+}
+
+#[test]
+fn an_interrupted_recovery_is_finished_before_slots_are_covered() {
+    let mut deployment = one_shard("abc");
+    deployment.shards[0].slots = (0..100).collect();
+    let master = &mut deployment.nodes[0];
+    master.member.info.0 = "role:master\ninsync_state:stalled\ninsync_epoch:4".into();
+    master.cluster.as_mut().unwrap().insync.insert("state".into(), "blocked".into());
+    assert_eq!(first_acts(&deployment), [Act::run(["recover"])]);
+}
