@@ -1,15 +1,24 @@
 //! An operator who does literally what `status` says first. Service has to return within a few commands, with every
-//! acknowledged write that a node in reach still has.
+//! acknowledged write that a node in reach still has. This file has fixed scenarios, and `rounds` the random ones.
 
+mod faults;
+mod ledger;
+mod operator;
+mod rounds;
+mod site;
+
+use std::process::Stdio;
 use std::time::Duration;
 
 use redoubt_lab::cluster::{Shape, key_in};
+use redoubt_lab::deployment::MASTER_NAME;
 use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::wait;
+use redoubt_lab::{client, wait};
 use serde_json::Value;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
 use crate::hosts::{Hosts, ip};
-use crate::{ctl, node, program, run};
+use crate::{Run, ctl, node, program, run};
 
 const LIMIT: Duration = Duration::from_secs(180);
 const MOST_COMMANDS: usize = 5;
@@ -184,6 +193,122 @@ async fn recover_with_priority_0(lines: &[&str]) {
     assert!(!done.ends(1, &["The recovery is complete", "maxmemory"]).out.contains("[OK]"), "{}", done.out);
     fullest.ask::<()>(&["CONFIG", "SET", "maxmemory", "0"]).await.unwrap();
     assert_eq!(ask(&deployment.nodes, &["SET", "key", "new", "GET"]).await.unwrap(), "kept");
+}
+
+#[tokio::test]
+async fn recover_changes_nothing_if_a_member_has_returned_while_its_question_was_open() {
+    let hosts = Hosts::default();
+    let shape = Shape { node_timeout_ms: TIMEOUT_MS, ..Shape::of(&node(), 3, 0) };
+    let mut cluster =
+        hosts.cluster(&shape.line("appendonly yes").line("appendfsync always"), &[1, 2, 3]).await;
+    let (entry, key) = (cluster.nodes[0].addr().to_string(), key_in(16383));
+    ask(&cluster.nodes, &["SET", &key, "kept"]).await;
+    cluster.nodes[2].kill().unwrap();
+    let mut recover = program();
+    recover.args(["recover", &entry]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut recover = recover.spawn().unwrap();
+    let mut lines = BufReader::new(recover.stdout.as_mut().unwrap()).lines();
+    while !lines.next_line().await.unwrap().unwrap().contains("WITHOUT their keys") {}
+
+    cluster.nodes[2].revive().await.unwrap();
+    ask(&cluster.nodes, &["GET", &key]).await;
+    recover.stdin.take().unwrap().write_all(b"yes\n").await.unwrap();
+    Run::from(recover.wait_with_output().await.unwrap()).ends(3, &["has changed since the plan"]);
+    assert_eq!(ask(&cluster.nodes, &["GET", &key]).await.unwrap(), "kept");
+}
+
+#[tokio::test]
+async fn recover_does_not_take_a_node_that_loads_for_a_witness_that_a_master_lives() {
+    let hosts = Hosts::default();
+    let shape = Shape { node_timeout_ms: TIMEOUT_MS, ..Shape::of(&node(), 3, 1) };
+    let slow = ["key-load-delay 100000", "loading-process-events-interval-bytes 1024", "rdbcompression no"];
+    let mut cluster = hosts.cluster(&slow.into_iter().fold(shape, Shape::line), &[1, 2, 3, 2, 1, 3]).await;
+    let (entry, witness) = (cluster.nodes[0].addr().to_string(), 3);
+    let fill = "for n = 1, 3000 do redis.call('SET', '{b}' .. n, string.rep('x', 1024)) end";
+    ask(&cluster.nodes[..1], &["EVAL", fill, "1", "{b}"]).await;
+    let has_all = async || match cluster.nodes[witness].ask::<u64>(&["DBSIZE"]).await {
+        Ok(3000) => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    wait::calmly_until("the witness has the keys", LIMIT, has_all).await.unwrap();
+    cluster.nodes[witness].ask::<()>(&["SAVE"]).await.unwrap();
+    cluster.nodes[witness].kill().unwrap();
+    lose(cluster.nodes.iter_mut(), |server| server.addr().ip() == ip(3));
+    let addr = cluster.nodes[witness].addr();
+    let loads = async || match client::ask::<String>(addr, LIMIT, &["INFO", "persistence"]).await {
+        Ok(info) if info.contains("\nloading:1") => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    tokio::select! {
+        started = cluster.nodes[witness].revive() => panic!("the witness was never seen loading: {started:?}"),
+        seen = wait::calmly_until("the witness loads", LIMIT, &loads) => seen.unwrap(),
+    }
+    let is_forgotten = async || match cluster.nodes[0].ask::<String>(&["CLUSTER", "NODES"]).await {
+        Ok(members) if !members.contains(&format!("{}:", ip(3))) => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    let end_loading = async {
+        wait::calmly_until("the lost host is given up", LIMIT, is_forgotten).await.unwrap();
+        loads().await.unwrap();
+        cluster.nodes[witness].ask::<()>(&["CONFIG", "SET", "key-load-delay", "0"]).await.unwrap();
+    };
+    tokio::join!(ctl(["recover", &entry, "--yes"]), end_loading).0.ends(0, &["Writes are taken again"]);
+    ask(&cluster.nodes, &["SET", &key_in(16383), "new"]).await;
+}
+
+#[tokio::test]
+async fn with_our_sentinel_hosts_that_went_on_and_were_given_up_do_not_undo_the_recovery() {
+    let (hosts, adapt) = (Hosts::default(), |_, node| {
+        LINES.into_iter().fold(node, ServerSpec::line).line("appendfsync always")
+    });
+    let mut deployment = hosts.under_sentinels(&[1, 2, 3], &[1, 2, 3], TIMEOUT_MS, adapt).await;
+    let entry = deployment.sentinels[2].addr().to_string();
+    obey(&entry, is_whole).await;
+    let (nodes, sentinels) = (&mut deployment.nodes, &mut deployment.sentinels);
+    lose(nodes[2..].iter_mut().chain(&mut sentinels[2..]), |_| true);
+    // Each change of the settings takes an epoch, which the third host misses.
+    for target in ["2", "3", "4", "5", "6", "1"] {
+        nodes[0].ask::<()>(&["CONFIG", "SET", "target-sync-replicas", target]).await.unwrap();
+        let is_recorded =
+            async || match sentinels[0].ask::<Vec<String>>(&["SENTINEL", "INSYNC", MASTER_NAME]).await {
+                Ok(fields)
+                    if fields[1] == "on"
+                        && fields.chunks(2).any(|pair| pair == ["target-sync-replicas", target]) =>
+                {
+                    Ok(())
+                }
+                other => Err(format!("{other:?}")),
+            };
+        wait::calmly_until("the record has the setting", LIMIT, is_recorded).await.unwrap();
+    }
+    ask(nodes, &["SET", "key", "given up"]).await;
+    lose(nodes[..2].iter_mut().chain(&mut sentinels[..2]), |_| true);
+    nodes[2].revive().await.unwrap();
+    sentinels[2].revive().await.unwrap();
+    assert_eq!(obey(&entry, serves).await, ["recover"]);
+    ask(nodes, &["SET", "key", "newest"]).await;
+
+    for server in sentinels[..2].iter_mut().chain(&mut nodes[..2]) {
+        server.revive().await.unwrap();
+    }
+    obey(&entry, |findings| findings.iter().all(|finding| finding["gravity"] == "risk")).await;
+    assert_eq!(ask(nodes, &["SET", "key", "new", "GET"]).await.unwrap(), "newest");
+}
+
+#[tokio::test]
+async fn recover_forgets_nobody_while_the_successor_cannot_write_its_files() {
+    let shape = Shape { node_timeout_ms: TIMEOUT_MS, ..Shape::of(&node(), 1, 2) };
+    let hosts = Hosts::default();
+    let mut cluster = hosts.cluster(&LINES.into_iter().fold(shape, Shape::line), &[1, 2, 3]).await;
+    let (entry, file) = (cluster.nodes[0].addr().to_string(), cluster.nodes[0].dir().join("nodes.conf"));
+    obey(&entry, is_whole).await;
+    let block = async || std::fs::remove_file(&file).and_then(|()| std::fs::create_dir(&file));
+    wait::until("a folder is in the file's way", LIMIT, block).await.unwrap();
+    lose(cluster.nodes[1..].iter_mut(), |_| true);
+    ctl(["recover", &entry, "--yes"]).await.ends(1, &["repair the disk of 127.0.0.1"]);
+    assert_eq!(cluster.nodes[0].ask::<String>(&["CLUSTER", "NODES"]).await.unwrap().lines().count(), 3);
+    std::fs::remove_dir(&file).unwrap();
+    assert_eq!(obey(&entry, serves).await, ["recover"]);
 }
 
 /// Makes all servers crash at once, and starts them again. No node can then prove that it has every write.

@@ -1,0 +1,179 @@
+//! The faults of a round. They pile up: none is mended before the operator has been told to.
+
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::Signal;
+use rand::Rng;
+use rand::seq::{IndexedRandom, SliceRandom};
+use redoubt_lab::compare::disks::Health;
+use redoubt_lab::tool::output_of;
+
+use super::rounds::{PAUSE, Round, until};
+use super::site::{Layout, Return};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    KilledVerb,
+    LostHosts,
+    /// Hosts go on running, out of the reach of the others and of the operator.
+    Partition,
+    /// Hosts do not reach each other, and the operator reaches all.
+    CutLinks,
+    LostVolumes,
+    PowerCut,
+    OldFiles,
+    SickDisks,
+}
+
+const FAULTS: [Fault; 8] = [
+    Fault::KilledVerb,
+    Fault::LostHosts,
+    Fault::Partition,
+    Fault::CutLinks,
+    Fault::LostVolumes,
+    Fault::PowerCut,
+    Fault::OldFiles,
+    Fault::SickDisks,
+];
+
+impl Round {
+    /// Injects one to three faults, while an application writes.
+    pub fn break_things(&mut self) {
+        let count = self.random.random_range(1..=3);
+        let mut faults = Vec::from_iter((0..count).map(|_| *FAULTS.choose(&mut self.random).unwrap()));
+        // Most verbs refuse to begin in a deployment that is broken already.
+        faults.sort_by_key(|fault| *fault != Fault::KilledVerb);
+        self.write_for(Duration::from_secs(1));
+        (0..3).for_each(|host| self.keep_old_files(host));
+        self.write_for(Duration::from_secs(1));
+        for fault in faults {
+            self.inject(fault);
+            self.broken_at = Instant::now();
+            // The next event comes at once, during a failover, or after it.
+            let span_ms = *[0, 2000, 5000].choose(&mut self.random).unwrap();
+            self.write_for(Duration::from_millis(span_ms));
+        }
+    }
+
+    fn write_for(&mut self, span: Duration) {
+        let start = Instant::now();
+        let is_beyond = |host: &usize| self.site.machines[*host].away.is_some() && self.site.has_power(*host);
+        let beyond = Vec::from_iter((0..3).filter(is_beyond));
+        while start.elapsed() < span {
+            std::thread::sleep(PAUSE);
+            self.site.supervise();
+            if !beyond.is_empty() {
+                self.ledger.write_beyond(&self.site, &beyond);
+            }
+            self.ledger.write(&self.site);
+        }
+    }
+
+    /// Copies a host's disk as a snapshot of its machine would.
+    fn keep_old_files(&self, host: usize) {
+        self.site.signal(host, Signal::SIGSTOP);
+        output_of(
+            Command::new("cp").arg("-aT").arg(self.site.hosts.disk_of(host)).arg(format!("old-{host}")),
+            "",
+        )
+        .unwrap();
+        self.site.signal(host, Signal::SIGCONT);
+    }
+
+    fn inject(&mut self, fault: Fault) {
+        let Round { site, random, ledger, .. } = self;
+        let spares_home = matches!(fault, Fault::LostHosts | Fault::Partition | Fault::LostVolumes);
+        let mut hosts = site.in_reach();
+        hosts.retain(|host| *host < 3 && !(spares_home && *host == site.home));
+        hosts.shuffle(random);
+        hosts.truncate(random.random_range(1..=hosts.len().max(1)));
+        let names = Vec::from_iter(hosts.iter().map(|host| site.name(*host)));
+        site.note(format_args!("FAULT {fault:?} on {names:?}"));
+        match fault {
+            Fault::KilledVerb => return self.kill_verb(hosts[0]),
+            Fault::CutLinks => {
+                let others = (1..=random.random_range(1..=2)).map(|step| (hosts[0], (hosts[0] + step) % 3));
+                return site.set_cuts(others.collect());
+            }
+            Fault::SickDisks => {
+                for host in hosts {
+                    let (name, done) = match random.random_range(0..3) {
+                        0 => ("is full", site.hosts.fill_disk(host)),
+                        1 => ("hangs", site.hosts.set_health(host, Health::Hangs)),
+                        _ => ("is read-only", site.hosts.set_health(host, Health::ReadOnly)),
+                    };
+                    done.unwrap();
+                    site.note(format_args!("the disk of {} {name}", site.name(host)));
+                    site.machines[host].has_sick_disk = true;
+                }
+                return;
+            }
+            Fault::LostHosts | Fault::Partition => {
+                let last = if fault == Fault::LostHosts { Return::Never } else { Return::OnRequest };
+                let back =
+                    *[Return::AfterService, Return::AfterReplacement, last, last].choose(random).unwrap();
+                site.note(format_args!("they return: {back:?}"));
+                site.set_away(&hosts, Some(back));
+                if fault == Fault::LostHosts {
+                    site.cut_power(&hosts);
+                }
+                return ledger.take_stock(site);
+            }
+            Fault::PowerCut | Fault::LostVolumes | Fault::OldFiles => site.cut_power(&hosts),
+        }
+        for &host in hosts.iter().filter(|_| fault != Fault::PowerCut) {
+            site.repair(host);
+            fs::remove_dir_all(site.volume(host)).unwrap();
+            if fault == Fault::OldFiles {
+                output_of(
+                    Command::new("cp").arg("-aT").arg(format!("old-{host}")).arg(site.hosts.disk_of(host)),
+                    "",
+                )
+                .unwrap();
+            }
+        }
+        ledger.take_stock(site);
+        for host in hosts {
+            site.boot(host);
+        }
+    }
+
+    /// Runs a verb that changes the deployment, and kills it a few lines and milliseconds after it has shown its plan.
+    fn kill_verb(&mut self, host: usize) {
+        let mut status = serde_json::Value::Null;
+        until("status lists a replica", || {
+            status = self.site.run(["status", "--json"]).json();
+            status["nodes"].as_array().is_some_and(|nodes| nodes.iter().any(|node| node["role"] == "replica"))
+        });
+        let first = |role: &str| {
+            status["nodes"].as_array().unwrap().iter().find(|node| node["role"] == role).unwrap()
+        };
+        let [master, replica] = ["master", "replica"].map(|role| first(role)["address"].as_str().unwrap());
+        let line = match (self.random.random_range(0..7), first("master")["id"].as_str()) {
+            (0, _) => format!("drain {}", self.site.name(host)),
+            (1, _) => "config set maxmemory 200mb".into(),
+            (2, _) => "user set reader on nopass".into(),
+            (3, _) => format!("remove {replica}"),
+            (4, _) => {
+                self.site.provide();
+                format!("add {}", self.site.name(self.site.machines.len() - 1))
+            }
+            (5, Some(id)) if self.site.layout == Layout::ThreeShards => {
+                format!("cluster reshard {master} --from all --to {id} --slots 4000")
+            }
+            _ => format!("switchover --to {replica}"),
+        };
+        self.site.note(format_args!("redoubtctl {line}"));
+        let mut verb = self.site.ctl(line.split(' ')).spawn().unwrap();
+        let mut lines = BufReader::new(verb.stdout.take().unwrap()).lines().map_while(Result::ok);
+        let steps =
+            lines.by_ref().skip_while(|line| !line.contains("plan")).filter(|line| !line.starts_with("   "));
+        steps.take(self.random.random_range(1..=5)).for_each(|line| self.site.note(line));
+        std::thread::sleep(Duration::from_millis(1 << self.random.random_range(0..8)));
+        verb.kill().unwrap();
+        self.site.note(format_args!("the verb has ended with {}", verb.wait().unwrap()));
+    }
+}
