@@ -64,13 +64,37 @@ impl Text {
             // Bytes that are not sent to replicas must not count towards the replication offset.
             self.tell(into, piece.place.filter(|_| piece.is_fed).map(at));
         }
-        into.extend_from_slice(piece.bytes);
         self.db = piece.to.or(self.db);
-        self.is_doubtful |= piece.selects_again && self.told.is_some();
+        let loses_place = piece.selects_again && self.told.is_some();
+        self.is_doubtful |= loses_place;
+        let mut rest = piece.bytes;
+        // Tell the position right behind the SELECT. A file that a power cut ends within the unit would have none, and
+        // so rank below every other copy.
+        if loses_place
+            && !piece.continues
+            && let Some((select, unit)) = split_select(rest)
+        {
+            self.count(into, select);
+            self.tell(into, self.told);
+            rest = unit;
+        }
+        self.count(into, rest);
+    }
+
+    /// Appends commands, over which a reader's position advances.
+    fn count(&mut self, into: &mut Vec<u8>, commands: &[u8]) {
+        into.extend_from_slice(commands);
         if let Some((_, offset)) = &mut self.told {
-            *offset += piece.bytes.len() as u64;
+            *offset += commands.len() as u64;
         }
     }
+}
+
+/// The SELECT with which `commands` begin, if they do, and the rest.
+fn split_select(commands: &[u8]) -> Option<(&[u8], &[u8])> {
+    const START: &[u8] = b"*2\r\n$6\r\nSELECT\r\n";
+    let end = memchr::memchr_iter(b'\n', commands.strip_prefix(START)?).nth(1)?;
+    Some(commands.split_at(START.len() + end + 1))
 }
 
 fn at((name, offset): (Name, u64)) -> At {
@@ -359,6 +383,25 @@ mod tests {
             stage.text("1"),
             "#REPL:? *2 $6 SELECT $1 0 #REPL:A 100 *2 $6 SELECT $1 0 #REPL:A 123 *1 $1 x *1 $1 y "
         );
+    }
+
+    #[test]
+    fn a_file_that_ends_within_a_new_masters_first_write_still_tells_its_place() {
+        use crate::aof::scan::{Scanner, Step};
+
+        let mut stage = Stage::new(Some(100));
+        stage.writer.begin(Beginning { db: Some(0), place: Some((replid(), 100)) });
+        let unit = "*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n*1\r\n$1\r\nx\r\n";
+        let again = Part { selects_again: true, ..Part::new(Audience::All, None, Some(0)) };
+        stage.stream.append(unit.as_bytes(), &[Stretch { part: again, end: unit.len() }]);
+        stage.write(None);
+        let bytes = std::fs::read(stage.dir.path().join("1")).expect("it is there");
+        for (missing, offset) in [(0, 134), (1, 123), (11, 123)] {
+            let mut scanner = Scanner::new(0, 0);
+            scanner.feed(&bytes[..bytes.len() - missing]);
+            while !matches!(scanner.next().expect("it is not damaged"), Step::More) {}
+            assert_eq!(scanner.place().map(|place| place.offset), Some(offset));
+        }
     }
 
     #[test]
