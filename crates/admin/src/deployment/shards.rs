@@ -1,6 +1,6 @@
 //! The survey of a cluster: asks every node that any other one names, and groups the nodes into shards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use redoubt_cluster::id::NodeId;
 use redoubt_wire::slot_set::SlotSet;
@@ -8,7 +8,7 @@ use redoubt_wire::slot_set::SlotSet;
 use super::parallel::Jobs;
 use super::probe::{Prober, absent_node};
 use super::survey::{Entry, MOST_MEMBERS, is_silent};
-use super::{Deployment, Mode, Node, Shard, field};
+use super::{Absence, Deployment, Mode, Node, Shard, field};
 use crate::link::Address;
 use crate::nodes::View;
 use crate::{Result, error};
@@ -26,7 +26,9 @@ pub(super) fn survey(
         me.address = address.clone();
     }
     let (mut jobs, mut nodes, mut view) = (Jobs::new(entry.silence), BTreeMap::new(), View::new());
+    let mut displaced = BTreeSet::new();
     loop {
+        displaced.extend(news.iter().filter(|(_, seen)| seen.address.host.is_empty()).map(|(id, _)| *id));
         news.retain(|id, _| !view.contains_key(id));
         if view.len() + news.len() > MOST_MEMBERS {
             return Err(error!("The members name more than {MOST_MEMBERS} nodes, which is the limit."));
@@ -34,20 +36,34 @@ pub(super) fn survey(
         for (id, seen) in news {
             let (prober, address) = (prober.clone(), seen.address.clone());
             if address.host.is_empty() {
-                let nowhere = Address { host: id.to_string(), port: 0 };
-                nodes.insert(
-                    id,
-                    absent_node(&nowhere, Some(id), "The cluster knows no address of it.".into()),
-                );
+                nodes.insert(id, without_address(id));
             } else {
                 nodes.insert(id, absent_node(&address, Some(id), is_silent(&address)));
                 jobs.start(move || (id, prober.cluster_node(&address, id)))?;
             }
             view.insert(id, seen);
         }
-        let Some((id, (node, its_view))) = jobs.next() else { return Ok(group(nodes, &view)) };
+        let Some((id, (node, its_view))) = jobs.next() else {
+            name_by_id(&mut nodes, &displaced);
+            return Ok(group(nodes, &view));
+        };
         nodes.insert(id, node);
         news = its_view;
+    }
+}
+
+fn without_address(id: NodeId) -> Node {
+    let nowhere = Address { host: id.to_string(), port: 0 };
+    absent_node(&nowhere, Some(id), "The cluster knows no address of it.".into())
+}
+
+/// Names a node that is down by its id if any other has dropped its address. Otherwise its name would depend on where a
+/// survey begins, and `remove` might not find the member that `status` has named.
+fn name_by_id(nodes: &mut BTreeMap<NodeId, Node>, displaced: &BTreeSet<NodeId>) {
+    for (id, node) in nodes {
+        if displaced.contains(id) && matches!(node.member.absence, Some(Absence::Down(_))) {
+            *node = without_address(*id);
+        }
     }
 }
 
@@ -133,5 +149,18 @@ mod tests {
         let names: Vec<&str> = deployment.findings().iter().map(|finding| finding.name).collect();
         assert!(names.contains(&"master-replaced") && !names.contains(&"set-blocked"), "{names:?}");
         assert!(!deployment.needs_recovery(0));
+    }
+
+    #[test]
+    fn a_displaced_node_has_one_name_wherever_the_survey_began() {
+        let mut all = with_sets(cluster(&["abc"]), &[]).nodes;
+        all[1..]
+            .iter_mut()
+            .for_each(|node| node.member.absence = Some(Absence::Down("It is silent.".into())));
+        let mut nodes: BTreeMap<_, _> = all.into_iter().map(|node| (node.id.unwrap(), node)).collect();
+        let displaced = nodes.keys().copied().take(2).collect();
+        name_by_id(&mut nodes, &displaced);
+        let names: Vec<String> = nodes.values().map(|node| node.member.to_string()).collect();
+        assert_eq!(names, ["a:7000", &format!("{:040}:0", 1), "c:7002"]);
     }
 }
