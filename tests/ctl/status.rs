@@ -192,7 +192,9 @@ async fn troubles_of_disks_and_certificates_are_named_with_fixes_that_work() {
     tell(master, &format!("CONFIG SET {files}")).await;
     all_well(&entry).await;
 
-    let replica = &mut deployment.nodes[1];
+    // The master may have handed over while it could not save.
+    let info: String = deployment.nodes[1].ask(&["INFO", "replication"]).await.unwrap();
+    let replica = &mut deployment.nodes[if info.contains("role:master") { 2 } else { 1 }];
     for line in ["CONFIG SET replica-read-only no", "SET own value", "CONFIG SET replica-read-only yes"] {
         tell(replica, line).await;
     }
