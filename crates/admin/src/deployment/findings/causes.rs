@@ -21,10 +21,15 @@ fn causes_of(name: &str) -> &'static [&'static str] {
         "virtual-ip-astray" => &["no-quorum", "set-blocked", "master-refuses"],
         "second-master" | "replica-detached" => &["no-quorum", "set-blocked", "master-down"],
         "master-refuses" | "set-incomplete" | "set-changes" | "replica-holds-back" => LOSSES,
-        "cluster-down" => {
-            &["set-blocked", "master-down", "slots-uncovered", "master-replaced", "node-cut-off"]
-        }
-        "node-cut-off" | "slots-disputed" => &["set-blocked", "master-replaced"],
+        "cluster-down" => &[
+            "set-blocked",
+            "master-down",
+            "slots-uncovered",
+            "master-replaced",
+            "node-cut-off",
+            "members-apart",
+        ],
+        "node-cut-off" | "slots-disputed" => &["set-blocked", "master-replaced", "members-apart"],
         "host-stops-service" | "host-costs-data" | "zone-stops-service" | "zone-costs-data" => LOSSES,
         _ => &[],
     }

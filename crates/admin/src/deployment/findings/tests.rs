@@ -112,3 +112,13 @@ fn an_interrupted_recovery_is_finished_before_slots_are_covered() {
     master.cluster.as_mut().unwrap().insync.insert("state".into(), "blocked".into());
     assert_eq!(first_acts(&deployment), [Act::run(["recover"])]);
 }
+
+#[test]
+fn a_cluster_that_is_down_for_a_node_behind_a_cut_needs_that_cut_mended() {
+    let mut deployment = one_shard("abc");
+    let unheard = deployment.nodes[0].id.unwrap();
+    let view = deployment.nodes[2].cluster.as_mut().unwrap();
+    view.heard.remove(&unheard);
+    view.is_up = false;
+    assert!(matches!(first_acts(&deployment)[..], [Act::Connect { .. }]));
+}
