@@ -39,17 +39,21 @@ struct Newcomer {
 }
 
 pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
+    host(ctl, &args.host, args.shard)
+}
+
+pub fn host(ctl: &Ctl, name: &str, as_shard: bool) -> Result {
     let deployment = ctl.survey()?;
     let is_cluster = deployment.mode == Mode::Cluster;
-    if args.shard && !is_cluster {
+    if as_shard && !is_cluster {
         return Err("--shard concerns a cluster, and this deployment is none. Leave it out.".into());
     }
-    let newcomers = find(ctl, &deployment, &args.host)?;
+    let newcomers = find(ctl, &deployment, name)?;
     for newcomer in &newcomers {
         newcomer.check(ctl, &deployment)?;
     }
     let is_done = match is_cluster {
-        true => join_cluster(ctl, &deployment, &newcomers, args.shard)?,
+        true => join_cluster(ctl, &deployment, &newcomers, as_shard)?,
         false => join_sentinels(ctl, &deployment, &newcomers)?,
     };
     if is_done {
@@ -83,9 +87,8 @@ fn find(ctl: &Ctl, deployment: &Deployment, name: &str) -> Result<Vec<Newcomer>>
             Err(error) if *error.kind() == Kind::NotListening => closed.push(address),
             Err(error) => {
                 return Err(error!(
-                    "{error}\nIt needs the deployment's passwords and authority. `redoubtctl init --join` writes them from \
-                     `deployment.json`, where `nodes` and `sentinels` are the administrators' passwords: enter those that \
-                     you have changed."
+                    "{error}\nIt needs the deployment's passwords and authority. `redoubtctl init --join` takes them from \
+                     its folder, which has to have the passwords that you have changed."
                 ));
             }
         }
@@ -161,7 +164,7 @@ impl Newcomer {
             false => self.points_at(&deployment.master_of(0).member),
         };
         if !is_brought_in {
-            demand_empty(&link)?;
+            demand_empty(&link, deployment)?;
         }
         let Some(master) = model(deployment) else { return Ok(()) };
         let is_loopback = |host: &str| host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
@@ -224,7 +227,8 @@ fn model(deployment: &Deployment) -> Option<&Member> {
 fn begin(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer], steps: Vec<String>) -> Result<bool> {
     let master = model(deployment).ok_or("No master answers. See `redoubtctl status`.")?;
     let (mut plan, mut links) = (Vec::new(), Vec::new());
-    for node in newcomers.iter().filter(|node| !node.is_sentinel() && !node.has_role(deployment)) {
+    // A node that has its role from the Sentinels may still lack users.
+    for node in newcomers.iter().filter(|node| !node.is_sentinel()) {
         let link = ctl.connect(&node.address)?;
         let names = joined(newcomer::lacking(&link, master)?.iter().map(|(name, _)| name), ", ");
         if !names.is_empty() {
@@ -240,8 +244,12 @@ fn begin(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer], steps: Vec<
 }
 
 /// Refuses a node that has data, or that belongs to other nodes.
-fn demand_empty(link: &Link) -> Result {
+fn demand_empty(link: &Link, deployment: &Deployment) -> Result {
     let (info, address) = (link.info("INFO")?, &link.address);
+    // Sentinels that list the node may have given it its role a moment ago.
+    if deployment.masters().any(|it| it.member.is_at(info.get("master_host"), info.get("master_port"))) {
+        return Ok(());
+    }
     let has_keys = info.databases().next().is_some();
     if info.get("loading") == "1" {
         return Err(error!(
@@ -289,7 +297,7 @@ fn join_sentinels(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer]) ->
         let link = ctl.connect(&node.address)?;
         if !node.has_role(deployment) && !node.points_at(&master.member) {
             // The question above may have been open for long.
-            demand_empty(&link)?;
+            demand_empty(&link, deployment)?;
             let Address { host, port } = &master.member.address;
             link.call_words(&[b"REPLICAOF", host.as_bytes(), port.to_string().as_bytes()])?;
         }

@@ -56,6 +56,12 @@ impl Cli {
 pub enum Verb {
     /// Write the files of each host of a new deployment, or of a further host
     Init(Box<crate::init::Arguments>),
+    /// Make the hosts match the folder of `init`, over ssh: install, copy, start, reload, restart, add and remove
+    Deploy(crate::deploy::Arguments),
+    /// Renew the certificates in that folder
+    Cert(crate::cert::Arguments),
+    /// Write that folder anew from the files on the hosts
+    Rebuild(crate::deploy::rebuild::Arguments),
     /// Make the empty nodes and the Sentinel of a host members
     Add(crate::add::Arguments),
     /// Take a host or a member out of the deployment, alive or dead
@@ -112,6 +118,10 @@ pub enum Verb {
     /// Make, check, fix and reshape a cluster, as redis-cli --cluster does
     #[command(subcommand, version = redoubt_wire::build::version(), after_help = cluster::AFTER_HELP)]
     Cluster(cluster::Verb),
+
+    /// The companion and the hooks of the Helm chart, which run in its pods
+    #[command(subcommand)]
+    Kubernetes(crate::kubernetes::Verb),
 }
 
 #[cfg(test)]

@@ -30,6 +30,8 @@ pub struct Ctl {
     has_address: bool,
     /// The lease of a verb that changes the deployment.
     pub lease: Option<Lease>,
+    /// The operator has agreed to a plan of `deploy`, whose steps are other verbs.
+    pub is_step: bool,
 }
 
 impl Deref for Ctl {
@@ -49,6 +51,7 @@ impl Ctl {
             file: None,
             has_address: false,
             lease: None,
+            is_step: false,
         }
     }
 
@@ -60,6 +63,26 @@ impl Ctl {
         self.admin.enter(access, self.options.askpass)?;
         self.entry.replace(self.admin.entry.clone());
         Ok(self)
+    }
+
+    /// Like [`Ctl::at`], with nothing from the command line or the environment.
+    pub fn enter_with(&mut self, access: Access) -> Result {
+        self.options.config.clone_from(&access.file);
+        self.admin.enter(access, false)?;
+        self.entry.replace(self.admin.entry.clone());
+        Ok(())
+    }
+
+    /// The folder of `init`, if this run's file is that of a host in it.
+    pub fn folder(&self) -> Option<PathBuf> {
+        let folder = self.file.as_ref()?.canonicalize().ok()?.parent()?.parent()?.to_owned();
+        folder.join(crate::init::files::BLUEPRINT).exists().then_some(folder)
+    }
+
+    /// From now on, verbs ask nothing, and leave the advice at the end to their caller.
+    pub fn begin_steps(&mut self) {
+        self.is_step = true;
+        self.out.ask_no_more();
     }
 
     /// Makes sure that no other verb changes the deployment until this one, which is called `verb`, has ended.
@@ -146,6 +169,10 @@ impl Ctl {
 
     /// Prints a plan, and asks whether to carry it out. Returns `false` in a dry run.
     pub fn agree_to(&self, steps: &[String]) -> Result<bool> {
+        if self.is_step {
+            steps.iter().for_each(|step| self.out.say(format_args!("    {step}")));
+            return lease::check().map(|()| true);
+        }
         self.out.say(">>> The plan:");
         steps.iter().enumerate().for_each(|(at, step)| self.out.say(format_args!("{:3}. {step}", at + 1)));
         self.out.record("plan", steps);

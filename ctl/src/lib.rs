@@ -8,11 +8,14 @@ mod advice;
 mod args;
 mod backup;
 mod can_stop;
+mod cert;
 mod console;
 mod ctl;
+mod deploy;
 mod filter;
 mod history;
 mod init;
+mod kubernetes;
 mod maintenance;
 mod membership;
 mod moving;
@@ -62,6 +65,9 @@ pub fn run() -> ExitCode {
 fn carry_out(ctl: &mut Ctl, verb: Verb) -> Result {
     match verb {
         Verb::Init(args) => Ok(init::run(ctl, &args)?),
+        Verb::Deploy(args) => deploy::run(ctl, &args),
+        Verb::Cert(args) => cert::run(ctl, &args),
+        Verb::Rebuild(args) => deploy::rebuild::run(ctl, &args),
         Verb::Add(args) => add::run(ctl.at(&args.target)?.alone("add")?, &args),
         Verb::Remove(args) => remove::run(ctl.at(&args.target)?.alone("remove")?, &args),
 
@@ -95,6 +101,8 @@ fn carry_out(ctl: &mut Ctl, verb: Verb) -> Result {
         Verb::Drain(args) => maintenance::drain::drain(ctl.at(&args.target)?.alone("drain")?, &args),
         Verb::Undrain(args) => maintenance::drain::undrain(ctl.at(&args.target)?.alone("undrain")?, &args),
         Verb::Restart(args) => maintenance::restart::run(ctl.at(&args.target)?.alone("restart")?, &args),
+
+        Verb::Kubernetes(verb) => kubernetes::run(&ctl.options, &verb),
 
         Verb::Cluster(_) => unreachable!("the verbs of a cluster print their errors as redis-cli does"),
     }

@@ -119,6 +119,9 @@ pub fn unsettled(deployment: &Deployment) -> Option<String> {
 
 /// Prints what is left to the operator.
 pub fn report(ctl: &Ctl, deployment: &Deployment, have_sentinels_changed: bool) {
+    if ctl.is_step {
+        return;
+    }
     let findings = ctl.findings(deployment);
     crate::advice::advice(&findings, ctl.options.verbose)
         .iter()

@@ -38,9 +38,26 @@ struct Removal<'a> {
 }
 
 pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
+    remove(ctl, &args.host)
+}
+
+/// Waits until nothing speaks against it, and removes these members, if there are any.
+pub fn when_safe(ctl: &Ctl, members: &str) -> Result {
+    if members.is_empty() {
+        return Ok(());
+    }
+    ctl.survey_until(|deployment| {
+        let leaving =
+            deployment.members().filter(|it| members.split(',').any(|name| name == it.to_string())).collect();
+        Removal { deployment, leaving }.obstacle().map(|why| printable(&why))
+    })?;
+    remove(ctl, members)
+}
+
+fn remove(ctl: &Ctl, hosts: &str) -> Result {
     let deployment = ctl.with_logins(ctl.survey()?)?;
     let mut removal = Removal { deployment: &deployment, leaving: Vec::new() };
-    for name in args.host.split(',') {
+    for name in hosts.split(',') {
         // `status` shows a node without an address as its id with the port 0.
         match deployment.named(name.strip_suffix(":0").unwrap_or(name)) {
             Ok(members) => removal.leaving.extend(members),
@@ -52,11 +69,11 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         ctl.out.record("removed", [""; 0]);
         ctl.out.say(printable(&format_args!(
             "[OK] No member knows {}. If something runs there, stop it.",
-            args.host
+            hosts
         )));
         return Ok(());
     }
-    removal.demand_safety(&args.host)?;
+    removal.demand_safety(hosts)?;
     if !ctl.agree_to(&removal.plan())? {
         return Ok(());
     }
@@ -68,7 +85,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         leaving: deployment.members().filter(|it| removal.leaves(it)).collect(),
         deployment: &deployment,
     };
-    removal.demand_safety(&args.host)?;
+    removal.demand_safety(hosts)?;
     // Nodes that joined after another has died never hear of it, and this survey may have begun at one of them.
     for id in ids.iter().filter(|id| deployment.nodes.iter().all(|node| node.id != Some(**id))) {
         removal.forget(ctl, id.as_str())?;
@@ -84,9 +101,11 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     ctl.out
         .say(format_args!("[OK] The members that answer have forgotten {}.", printable(&names.join(", "))));
     ctl.out.record("removed", names);
-    ctl.out.say(
-        "Disable their services (`systemctl disable --now …`), or they may join again at the next boot.",
-    );
+    if !ctl.is_step {
+        ctl.out.say(
+            "Disable their services (`systemctl disable --now …`), or they may join again at the next boot.",
+        );
+    }
     membership::report(ctl, &after, removal.sentinels(true).next().is_some());
     Ok(())
 }

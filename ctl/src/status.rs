@@ -37,6 +37,22 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     if args.watch {
         return watch(ctl, deployment);
     }
+    report(ctl, deployment, args.strict)
+}
+
+/// `status --strict`, after findings have had some time to pass.
+pub fn demand_no_findings(ctl: &Ctl, patience: Duration) -> Result {
+    let start = std::time::Instant::now();
+    loop {
+        let deployment = inspect(ctl)?;
+        if deployment.findings().is_empty() || start.elapsed() > patience.min(ctl.timeout) {
+            return report(ctl, deployment, true);
+        }
+        std::thread::sleep((start.elapsed() / 2).min(WATCH_PAUSE));
+    }
+}
+
+fn report(ctl: &Ctl, deployment: Deployment, is_strict: bool) -> Result {
     let findings = ctl.findings(&deployment);
     if ctl.out.is_json() {
         as_json(&deployment, &findings).into_iter().for_each(|(name, value)| ctl.out.record(name, value));
@@ -48,7 +64,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     ctl.out.record("possible_losses", losses);
     match findings.first() {
         Some(worst) if worst.gravity == Gravity::Outage => Err(Error::no("Clients are refused.")),
-        Some(_) if args.strict => Err(Error::no("There are findings (--strict).")),
+        Some(_) if is_strict => Err(Error::no("There are findings (--strict).")),
         _ if deployment
             .masters()
             .any(|master| matches!(master.member.absence, Some(Absence::Refused(_)))) =>

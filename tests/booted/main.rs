@@ -5,8 +5,11 @@
 
 mod agent;
 mod containers;
+mod deploy;
+mod load;
 mod machine;
 mod packages;
 mod recipe;
 mod services;
+mod site;
 mod terminal;

@@ -2,16 +2,14 @@
 //! in the order in which it appears there, on machines that boot for it.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 
-use futures_util::future::{join_all, try_join_all};
-use redoubt_lab::netns::{Host, Net};
-use redoubt_lab::scratch::Scratch;
+use futures_util::future::join_all;
+use redoubt_lab::netns::Host;
 use redoubt_lab::wait;
 
-use super::machine::{Booted, LIMIT, as_root, programs, sources};
-use super::packages::make_deb;
-use super::terminal::{On, Terminal, blocks, commands, section};
+use super::machine::{LIMIT, as_root, sources};
+use super::site::Site;
+use super::terminal::{On, blocks, commands, section};
 
 const START: &str = "docs/getting-started.md";
 const INSTALL: &str = "Install the packages";
@@ -20,61 +18,12 @@ const CLUSTER: &str = "Three hosts as a cluster";
 const HOSTS: usize = 3;
 /// The operator's machine, which follows the hosts.
 const YOURS: usize = HOSTS;
-/// The most commands that a reader types on one machine, from the packages to a deployment without findings.
-const MOST_COMMANDS: usize = 5;
 const STATUS: &str = "sudo redoubtctl status --strict";
 
-/// Stand-ins for programs that not every machine has. `scp` leaves the files in a folder that all machines share.
-const STAND_INS: [(&str, &str); 2] = [
-    ("sudo", "#!/bin/sh\nexec \"$@\"\n"),
-    (
-        "scp",
-        "#!/bin/bash -e\nto=${!#} to=${to#*@} to=/usr/local/src/sent/${to/:/}\n\
-         mkdir -p \"$to\"\ncp \"${@:1:$#-1}\" \"$to\"\n",
-    ),
-];
-
-/// The three hosts and the operator's machine, with a terminal each.
-struct Site {
-    terminals: Vec<Terminal>,
-    machines: Vec<Booted>,
-    net: Net,
-    scratch: Scratch,
-}
-
 impl Site {
-    async fn boot() -> Site {
-        let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
-        let net = Net::new(HOSTS + 1).unwrap();
-        let [root, packages, sent] = ["root", "packages", "sent"].map(|name| scratch.subdir(name).unwrap());
-        for folder in ["etc", "usr/local/bin"] {
-            fs::create_dir_all(root.join(folder)).unwrap();
-        }
-        for (name, script) in STAND_INS {
-            let path = root.join("usr/local/bin").join(name);
-            fs::write(&path, script).unwrap();
-            fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
-        }
-        let programs = programs();
-        let shared = [
-            (sources(), "src/redoubt"),
-            (&programs, "src/programs"),
-            (&packages, "src/packages"),
-            (&sent, "src/sent"),
-        ];
-        let log = |name: &str, what: &str| scratch.path().join(format!("{name}-{what}.log"));
-        let boot = async |host: &Host| Booted::boot(host, &root, &shared, &log(&host.name, "boot")).await;
-        let machines = try_join_all(net.hosts().iter().map(boot)).await.expect("a systemd boots");
-        let open = |(machine, host): (_, &Host)| Terminal::open(machine, &log(&host.name, "terminal"));
-        let terminals = machines.iter().zip(net.hosts()).map(open).collect();
-        Site { terminals, machines, net, scratch }
-    }
-
     /// Boots, and installs the packages as the manual does after `make deb`.
     async fn with_packages() -> Site {
-        let mut site = Site::boot().await;
-        make_deb(&site.scratch.path().join("packages"), "-Znone");
-        site.terminals[YOURS].run("mkdir target; ln -s /usr/local/src/packages target/debian").await;
+        let mut site = Site::after_make_deb(HOSTS).await;
         site.follow(START, INSTALL).await;
         site
     }
@@ -96,15 +45,10 @@ impl Site {
         let looks = block.lines().all(|line| line.contains(" status") || line.ends_with(" check"));
         let shown = join_all(terminals.iter_mut().map(async |terminal| match looks {
             true => terminal.repeat(&block.trim_end().replace('\n', " && ")).await,
-            false => terminal.run(block).await,
+            // The reader agrees to each plan.
+            false => terminal.run(&block.replace("redoubtctl deploy", "echo yes | redoubtctl deploy")).await,
         }));
         println!("{on:?}:\n{block}{}", shown.await.join("---\n"));
-        for (machine, host) in self.machines.iter().zip(self.net.hosts()) {
-            let sent = format!("/usr/local/src/sent/{}", host.address);
-            if machine.path(&sent).exists() {
-                machine.run(&["sh", "-ec", "cp -r \"$0\"/* /; rm -r \"$0\"", &sent]);
-            }
-        }
     }
 
     /// The host that holds the virtual IP, once the deployment has no finding.
@@ -140,15 +84,10 @@ impl Site {
 }
 
 #[test]
-fn the_manual_needs_five_commands_on_a_machine_and_the_readme_has_the_same() {
+fn the_manual_needs_only_init_and_deploy_and_the_readme_has_the_same() {
     for mode in [SENTINELS, CLUSTER] {
-        let all = [blocks(START, INSTALL), blocks(START, mode)].concat();
-        assert_eq!(all.last().unwrap().1.trim_end(), STATUS);
-        for places in [&[On::EachHost, On::FirstHost][..], &[On::YourMachine]] {
-            let typed = all.iter().filter(|(on, _)| places.contains(on)).flat_map(|(_, block)| block.lines());
-            let count: usize = typed.map(|line| line.split("&&").count()).sum();
-            assert!(count <= MOST_COMMANDS, "{mode}: {count} commands on {places:?}");
-        }
+        let [(On::YourMachine, block)] = &blocks(START, mode)[..] else { panic!("{mode} has more to type") };
+        assert!(block.lines().map(|line| line.split(' ').nth(1).unwrap()).eq(["init", "deploy"]), "{block}");
     }
     let manual = fs::read_to_string(sources().join(START)).unwrap();
     let readme = section("README.md", "Run it on three hosts");
@@ -158,9 +97,9 @@ fn the_manual_needs_five_commands_on_a_machine_and_the_readme_has_the_same() {
 }
 
 #[test]
-fn with_booted_systemd_and_with_dpkg_sentinels_are_set_up_and_fail_over_as_typed() {
+fn with_booted_systemd_and_with_dpkg_and_with_sshd_sentinels_are_set_up_and_fail_over_as_typed() {
     as_root(
-        "recipe::with_booted_systemd_and_with_dpkg_sentinels_are_set_up_and_fail_over_as_typed",
+        "recipe::with_booted_systemd_and_with_dpkg_and_with_sshd_sentinels_are_set_up_and_fail_over_as_typed",
         sentinels,
     );
 }
@@ -168,6 +107,10 @@ fn with_booted_systemd_and_with_dpkg_sentinels_are_set_up_and_fail_over_as_typed
 async fn sentinels() {
     let mut site = Site::with_packages().await;
     site.follow(START, SENTINELS).await;
+    site.desk("echo 'lease-ms: [' >>redoubt-hosts/10.0.0.1/vip-hook.yaml").await;
+    site.refuses("redoubtctl deploy --yes", "keeps its old files").await;
+    site.desk("sed -i '$d' redoubt-hosts/10.0.0.1/vip-hook.yaml").await;
+    site.matches().await;
     site.follow(START, "Connect an application").await;
     let nightly = section("docs/backups.md", "Every night");
     let nightly = Vec::from_iter(commands(&nightly).take_while(|line| *line != "[Service]")).join("\n");
@@ -212,9 +155,10 @@ async fn sentinels() {
 }
 
 #[test]
-fn with_booted_systemd_and_with_dpkg_a_cluster_is_set_up_as_typed_and_outlives_upgrade_and_purge() {
+fn with_booted_systemd_and_with_dpkg_and_with_sshd_a_cluster_is_set_up_as_typed_and_outlives_upgrade_and_purge()
+ {
     as_root(
-        "recipe::with_booted_systemd_and_with_dpkg_a_cluster_is_set_up_as_typed_and_outlives_upgrade_and_purge",
+        "recipe::with_booted_systemd_and_with_dpkg_and_with_sshd_a_cluster_is_set_up_as_typed_and_outlives_upgrade_and_purge",
         cluster,
     );
 }
@@ -222,9 +166,10 @@ fn with_booted_systemd_and_with_dpkg_a_cluster_is_set_up_as_typed_and_outlives_u
 async fn cluster() {
     let mut site = Site::with_packages().await;
     site.follow(START, CLUSTER).await;
+    super::deploy::guards(&mut site).await;
     let host = &mut site.terminals[0];
     let nodes = "redoubt-node@6379 redoubt-node@6380";
-    let install = "apt install -y --reinstall /usr/local/src/redoubt*.deb";
+    let install = "apt install -y --reinstall /usr/local/src/packages/redoubt{,ctl}_*.deb";
     host.run("redoubtctl cluster call 10.0.0.1:6379 CONFIG REWRITE").await;
 
     // dpkg takes the steps of an upgrade for the same version too.
@@ -250,17 +195,22 @@ async fn cluster() {
 
 #[test]
 #[ignore = "takes minutes"]
-fn with_booted_systemd_sentinels_are_set_up_from_the_sources_as_typed() {
-    as_root("recipe::with_booted_systemd_sentinels_are_set_up_from_the_sources_as_typed", async || {
-        let mut site = Site::boot().await;
-        let steps =
-            Vec::from_iter(commands(&section("docs/installing.md", "From the sources")).map(String::from));
-        // Replace cargo with `true`, since the programs are built already.
-        let install = format!(
-            "export CARGO=true BUILD=/usr/local/src/programs\ncd /usr/local/src/redoubt\n{}\ncd /tmp",
-            steps.join("\n")
-        );
-        join_all(site.terminals.iter_mut().map(|terminal| terminal.run(&install))).await;
-        site.follow(START, SENTINELS).await;
-    });
+fn with_booted_systemd_and_with_sshd_sentinels_are_set_up_from_the_sources_as_typed() {
+    as_root(
+        "recipe::with_booted_systemd_and_with_sshd_sentinels_are_set_up_from_the_sources_as_typed",
+        async || {
+            let mut site = Site::boot(HOSTS).await;
+            let steps = Vec::from_iter(
+                commands(&section("docs/installing.md", "From the sources")).map(String::from),
+            );
+            // Replace cargo with `true`, since the programs are built already.
+            let install = format!(
+                "export CARGO=true BUILD=/usr/local/src/programs\ncd /usr/local/src/redoubt\n{}\ncd /tmp",
+                steps.join("\n")
+            );
+            join_all(site.terminals.iter_mut().map(|terminal| terminal.run(&install))).await;
+            let (on, block) = blocks(START, SENTINELS).remove(0);
+            site.run(on, &block.replace(" --packages target/debian", "")).await;
+        },
+    );
 }

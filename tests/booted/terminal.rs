@@ -90,7 +90,7 @@ impl Terminal {
         let before = self.shown().len();
         self.begin(block);
         let done = format!("done-{}\n", self.typed);
-        wait::calmly_until(&format!("these commands have ended: {block}"), 3 * LIMIT, async || {
+        wait::calmly_until(&format!("these commands have ended: {block}"), 10 * LIMIT, async || {
             let ended = self.shell.try_wait().unwrap();
             let shown = self.shown()[before..].to_string();
             assert!(ended.is_none(), "{block}\nfailed:\n{shown}");

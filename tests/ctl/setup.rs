@@ -78,9 +78,13 @@ impl Site {
             let text = fs::read_to_string(&file).unwrap().replace("/etc/redoubt", folder.to_str().unwrap());
             let text = text.replace("/run/redoubt", "run");
             if name == "vip-hook.yaml" {
-                // The path of a socket has to be short.
-                let own = format!("socket: /proc/self/cwd/agent.sock\nstate-dir: {}\n", dir.display());
-                fs::write(&file, text + &own).unwrap();
+                // The path of a socket has to be short. A host that joins has this line from the others already.
+                let socket = "socket: /proc/self/cwd/agent.sock\n";
+                fs::write(
+                    &file,
+                    format!("{}{socket}state-dir: {}\n", text.replace(socket, ""), dir.display()),
+                )
+                .unwrap();
             } else {
                 fs::write(&file, text).unwrap();
                 let checked = place.command(&program).args(["--check-config", &file]).output().unwrap();
@@ -299,6 +303,8 @@ fn with_netns_a_cluster_is_set_up_gets_a_dead_host_replaced_and_grows() {
         wait::calmly_until("the keys are copied", LIMIT, copied).await.unwrap();
 
         site.until("user set reports on >secret ~* +@read --yes", 0, "[OK]").await;
+        // The verb has written the user into the folder, which the members run on here.
+        site.programs.values().flat_map(BTreeMap::values).for_each(|it| it.signal(Signal::SIGHUP).unwrap());
         site.programs.remove(&0);
         site.until("remove 10.0.0.1 --yes", 0, "have forgotten 10.0.0.1:6379, 10.0.0.1:6380").await;
         site.init("10.0.0.4 --replaces 10.0.0.1 --join").await;

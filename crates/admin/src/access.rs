@@ -15,13 +15,15 @@ const SYSTEM_FILE: &str = "/etc/redoubt/redoubtctl.conf";
 const DEFAULT_PORT: u16 = 6379;
 pub(crate) const NO_ADDRESS: &str = "No member is named. Pass ADDRESS, such as 10.0.0.1:6379, or write `address HOST:PORT` \
                                      into /etc/redoubt/redoubtctl.conf.";
-const DIRECTIVES: [&str; 13] = [
+const DIRECTIVES: [&str; 15] = [
     "address",
     "master-name",
     "user",
     "password",
+    "password-file",
     "sentinel-user",
     "sentinel-password",
+    "sentinel-password-file",
     "tls",
     "cacert",
     "cacertdir",
@@ -110,6 +112,8 @@ impl Access {
             "password" => self.login.password = Some(one()?),
             "sentinel-user" => self.sentinel_login.user = Some(one()?),
             "sentinel-password" => self.sentinel_login.password = Some(one()?),
+            "password-file" => self.login.password = Some(password_in(&path()?)?),
+            "sentinel-password-file" => self.sentinel_login.password = Some(password_in(&path()?)?),
             "tls" => match one()?.to_ascii_lowercase().as_str() {
                 word @ ("yes" | "no") => self.tls.tls = word == "yes",
                 _ => return Err("`tls` takes yes or no.".into()),
@@ -175,6 +179,15 @@ impl Access {
     }
 }
 
+fn password_in(file: &Path) -> Result<String> {
+    let text = redoubt_wire::input::read_text(file)
+        .map_err(|why| error!("Cannot read {}: {why}", file.display()))?;
+    match Vec::from_iter(text.trim_start_matches('\u{feff}').lines())[..] {
+        [password] if !password.is_empty() => Ok(password.into()),
+        _ => Err(error!("{} has to hold one line, with the password.", file.display())),
+    }
+}
+
 fn host_and_port(word: &str) -> Result<Address> {
     let lacks_port = !word.contains(':') || word.ends_with(']');
     if lacks_port { format!("{word}:{DEFAULT_PORT}").parse() } else { word.parse() }
@@ -183,6 +196,23 @@ fn host_and_port(word: &str) -> Result<Address> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_password_may_stand_in_a_file_of_one_line_beside_the_configuration() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("ctl.conf");
+        std::fs::write(&file, "password-file secret\nsentinel-password-file secret").unwrap();
+        assert!(Access::load(Some(&file)).is_err());
+        for (text, is_valid) in
+            [("a b", true), ("\u{feff}a b\r\n", true), ("", false), ("\n", false), ("a\nb", false)]
+        {
+            std::fs::write(folder.path().join("secret"), text).unwrap();
+            let read = Access::load(Some(&file))
+                .ok()
+                .and_then(|it| it.login.password.zip(it.sentinel_login.password));
+            assert_eq!(read, is_valid.then(|| ("a b".into(), "a b".into())), "{text:?}");
+        }
+    }
 
     fn aimed(text: &str) -> Access {
         let mut access = Access::default();

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use redoubt_cluster::id::NodeId;
 use redoubt_cluster::message::Flags;
-use redoubt_cluster::nodes_conf::{NodeLine, NodesConf};
+pub use redoubt_cluster::nodes_conf::NodeLine;
+use redoubt_cluster::nodes_conf::NodesConf;
 use redoubt_wire::slot_set::SlotSet;
 
 use crate::link::{Address, Link, is_error, text};
@@ -32,8 +33,8 @@ pub fn ranges_text(slots: &SlotSet) -> String {
     joined(slots.ranges().into_iter().map(range), ",")
 }
 
-/// A node's own line of CLUSTER NODES, and its view of all members.
-pub(crate) fn look(link: &Link) -> Result<(NodeLine, View)> {
+/// A node's own line of CLUSTER NODES, and the lines of all members that it knows, including itself.
+pub fn lines(link: &Link) -> Result<(NodeLine, Vec<NodeLine>)> {
     let address = &link.address;
     let reply = link.try_call("CLUSTER NODES")?;
     if is_error(&reply, "cluster support disabled") || is_error(&reply, "unknown command") {
@@ -44,6 +45,12 @@ pub(crate) fn look(link: &Link) -> Result<(NodeLine, View)> {
     let invalid = |what: &str| format!("Node {address} gave an invalid CLUSTER NODES reply: {what}");
     let conf = NodesConf::parse(&text(&link.accept(reply)?), false).map_err(|error| invalid(&error.what))?;
     let me = conf.myself().ok_or_else(|| invalid("it leaves itself out"))?.clone();
+    Ok((me, conf.nodes.into_iter().filter(|line| !line.flags.any(Flags::HANDSHAKE)).collect()))
+}
+
+/// A node's own line of CLUSTER NODES, and its view of all members.
+pub(crate) fn look(link: &Link) -> Result<(NodeLine, View)> {
+    let (me, members) = lines(link)?;
     let seen = |line: &NodeLine| Seen {
         address: Address { host: line.ip.to_string(), port: line.tcp_port },
         master: line.master,
@@ -51,8 +58,7 @@ pub(crate) fn look(link: &Link) -> Result<(NodeLine, View)> {
         failed: line.flags.any(Flags::FAILED),
         is_heard: !line.flags.any(Flags::FAILED | Flags::SUSPECTED | Flags::NO_ADDRESS),
     };
-    let members = conf.nodes.iter().filter(|line| !line.flags.any(Flags::HANDSHAKE));
-    Ok((me, members.map(|line| (line.id, seen(line))).collect()))
+    Ok((me, members.iter().map(|line| (line.id, seen(line))).collect()))
 }
 
 /// The slots that a node calls its own, and is not handing over key by key.

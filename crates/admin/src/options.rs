@@ -9,7 +9,7 @@ use crate::terminal::without_passwords;
 use crate::tls::TlsFlags;
 
 // The first argument of every verb that works on a deployment.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct Target {
     /// Any node or Sentinel of the deployment
     #[arg(value_name = "ADDRESS", env = "REDOUBTCTL_ADDRESS", hide_env_values = true)]
@@ -38,7 +38,7 @@ impl Target {
 }
 
 // This struct has no doc comment, because that would become the help text of the program.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Options of all verbs")]
 pub struct Options {
     /// The file with addresses, passwords and certificates [default: ~/.config/redoubtctl.conf, or

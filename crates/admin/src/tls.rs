@@ -25,6 +25,9 @@ const FLAGS: [(&str, &str); 6] = [
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "TLS")]
 pub struct TlsFlags {
+    /// The files are not watched for changes.
+    #[arg(skip)]
+    pub reads_once: bool,
     /// Connect with TLS
     #[arg(long, global = true)]
     pub tls: bool,
@@ -105,9 +108,13 @@ impl TlsFlags {
             };
         }
         let key_file_pass = std::env::var_os(PASSPHRASE).map(|passphrase| Secret(passphrase.into_vec()));
-        Certificates::load(&Settings { key_file_pass, ..settings }, Purpose::Client)
-            .map(Some)
-            .map_err(in_flags)
+        let auto_reload_interval_secs = if self.reads_once { 0 } else { settings.auto_reload_interval_secs };
+        Certificates::load(
+            &Settings { key_file_pass, auto_reload_interval_secs, ..settings },
+            Purpose::Client,
+        )
+        .map(Some)
+        .map_err(in_flags)
     }
 }
 

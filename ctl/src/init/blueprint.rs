@@ -154,6 +154,26 @@ impl Blueprint {
         self.cluster.is_some_and(|cluster| cluster.one_shard)
     }
 
+    /// The ports at which `redoubtctl` asks for the members. Every node of a cluster is named, so that `status` notices one
+    /// that returns after it was given up.
+    pub fn entry_ports(&self) -> Vec<u16> {
+        self.sentinels.as_ref().map_or(self.ports.clone(), |sentinels| vec![sentinels.port])
+    }
+
+    /// The ports on which the hosts talk to each other.
+    pub fn member_ports(&self) -> Vec<u16> {
+        let buses = self.ports.iter().filter_map(|port| port.checked_add(BUS_OFFSET)).collect();
+        [self.ports.clone(), self.sentinels.as_ref().map_or(buses, |sentinels| vec![sentinels.port])].concat()
+    }
+
+    /// The nodes for `cluster create`, and the replicas of each master.
+    pub fn first_cluster(&self) -> (Vec<String>, usize) {
+        let nodes =
+            Vec::from_iter(self.hosts.iter().flat_map(|host| self.ports.iter().map(|port| host.at(*port))));
+        let copies = if self.is_one_shard() { nodes.len() } else { self.ports.len() };
+        (nodes, copies - 1)
+    }
+
     /// The number of programs on each host.
     fn programs(&self) -> usize {
         self.ports.len() + usize::from(self.sentinels.is_some()) + usize::from(self.virtual_ip().is_some())
@@ -169,7 +189,7 @@ impl Blueprint {
         // A run that was interrupted has made the change already.
         let is_repeated = new.iter().all(|host| self.hosts.contains(host));
         for name in gone {
-            match self.hosts.iter().position(|host| host.name == *name || name.parse() == Ok(host.address)) {
+            match self.hosts.iter().position(|host| host.is_called(name)) {
                 Some(at) => drop(self.hosts.remove(at)),
                 None if is_repeated => {}
                 None => {
@@ -228,7 +248,24 @@ impl Blueprint {
         self.virtual_ip().map_or(Ok(()), |virtual_ip| virtual_ip.check(&self.hosts))
     }
 
+    /// Refuses hosts whose names cannot be those of their folders.
+    pub fn check_names(&self) -> Result {
+        let is_unfit = |name: &str| {
+            super::files::SHARED_NAMES.contains(&name)
+                || name.is_empty()
+                || name.starts_with('.')
+                || name.contains('/')
+        };
+        self.hosts.iter().find(|host| is_unfit(&host.name)).map_or(Ok(()), |host| {
+            Err(format!(
+                "A host's folder cannot have the name {:?}. Name that host by its address.",
+                host.name
+            ))
+        })
+    }
+
     fn check_hosts(&self) -> Result {
+        self.check_names()?;
         let (mut names, mut addresses) = (BTreeSet::new(), BTreeSet::new());
         for host in &self.hosts {
             let (first, address) = (&self.hosts[0], host.address);
@@ -239,12 +276,6 @@ impl Blueprint {
             if !names.insert(&host.name) || !addresses.insert(address) {
                 return Err(format!(
                     "{host} is there twice. Name each host once; --replaces drops an earlier one."
-                ));
-            }
-            if super::files::SHARED_NAMES.contains(&host.name.as_str()) {
-                return Err(format!(
-                    "The folder needs the name {} for itself. Name that host by its address.",
-                    host.name
                 ));
             }
             if address.is_loopback() != first.address.is_loopback()
@@ -266,6 +297,10 @@ impl Blueprint {
 }
 
 impl Host {
+    pub fn is_called(&self, name: &str) -> bool {
+        self.name == name || name.parse() == Ok(self.address)
+    }
+
     /// The host's address with a port, as `10.0.0.1:6379` or `[fd00::1]:6379`.
     pub fn at(&self, port: u16) -> String {
         SocketAddr::new(self.address, port).to_string()

@@ -1,87 +1,113 @@
-//! The text of each file that `init` writes. No I/O.
+//! The names of the files that `init` writes, what can be read from them, and the certificates among them. No I/O.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
 use super::Result;
-use redoubt_admin::terminal::joined;
 use redoubt_net::tls::authority::Authority;
-use redoubt_wire::directives::memory_text;
-use redoubt_wire::quoting::quote;
-use serde_json::json;
 
-use super::blueprint::{AppendFsync, Blueprint, Host, Sentinels, VirtualIp};
+use super::blueprint::{Blueprint, Host};
+use super::lines;
 
 pub const BLUEPRINT: &str = "deployment.json";
 pub const CA_CERTIFICATE: &str = "ca.crt";
 pub const CA_KEY: &str = "ca.key";
 /// The folder with what applications need.
 pub const APPLICATION: &str = "application";
+/// The folder with files that were replaced, and with those of removed hosts.
+pub const EARLIER: &str = ".earlier";
 /// The names beside the hosts' folders.
 pub const SHARED_NAMES: [&str; 4] = [BLUEPRINT, CA_CERTIFICATE, CA_KEY, APPLICATION];
+pub const SENTINEL: &str = "sentinel.conf";
+pub const AGENT: &str = "vip-hook.yaml";
+pub const CTL: &str = "redoubtctl.conf";
+/// The number of changes of secrets, by which `deploy` knows an old copy of the folder. The first change makes the file.
+pub const REVISION: &str = "revision";
+/// The authorities that a host trusts.
+pub const TRUSTED: &str = "tls/ca.crt";
 
 /// The name that only members have in their certificates, so that an application's certificate cannot pass for one.
-const PEER_NAME: &str = "member.redoubt.internal";
-/// Nothing renews the certificates, and their expiry would stop the deployment. So they last as long as the authority.
+pub const PEER_NAME: &str = "member.redoubt.internal";
+/// Nothing renews the certificates by itself, and their expiry would stop the deployment. So they last as long as the authority.
 const CERTIFICATE_LIFE: Duration = Duration::from_secs(3650 * 86_400);
-const TLS_FOLDER: &str = "/etc/redoubt/tls";
-/// The time after which a master's host that refuses connections counts as down. systemd restarts a node much later.
-const DOWN_ON_REFUSED_MS: u64 = 50;
-/// From version 8 on, libraries expect the modules for search and JSON, which Redoubt does not have.
-const REPORTED_VERSION: &str = "7.4.0";
-const RECOVERS: &str =
-    "After a power cut of all hosts, service returns by itself with the fullest copy (docs/in-sync.md).";
 
-/// The least rights of each user, as in `docs/security.md`.
-pub const RIGHTS: [(&str, &str); 7] = [
-    ("replica", "resetchannels -@all +psync +replconf +ping"),
-    ("member", "resetchannels -@all +psync +replconf +ping +cluster|handover"),
-    (
-        "sentinel",
-        "allchannels -@all +multi +exec +slaveof +ping +info +role +publish +subscribe +config|rewrite +client|setname \
-         +client|kill +client|pause +client|unpause",
-    ),
-    ("agent", "resetchannels -@all +role +info"),
-    (
-        "peer",
-        "resetchannels &__sentinel__:hello -@all +ping +publish +client|setname +sentinel|myid \
-         +sentinel|is-master-down-by-addr +sentinel|epochs +sentinel|insync",
-    ),
-    (
-        "application",
-        "allchannels -@all +ping +role +subscribe +psubscribe +unsubscribe +punsubscribe +client|setname \
-         +client|setinfo +client|tracking +sentinel|get-master-addr-by-name +sentinel|masters +sentinel|master +sentinel|replicas +sentinel|slaves +sentinel|sentinels",
-    ),
-    (
-        "vip",
-        "resetchannels &+odown &-odown &+try-failover &+promoted-slave &+switch-master &+reset-master -@all +ping \
-         +subscribe +client|setname +sentinel|vouch +sentinel|get-master-addr-by-name +sentinel|master +sentinel|masters \
-         +sentinel|replicas +sentinel|myid +info +client|list",
-    ),
-];
+/// The texts of files, by their paths within a folder.
+pub type Files = BTreeMap<String, String>;
 
-/// A file, by its path within the folder.
-pub struct File {
-    pub path: String,
-    pub text: String,
+pub fn node(port: u16) -> String {
+    format!("node-{port}.conf")
 }
 
-/// The files that belong to no host.
-pub fn shared(blueprint: &Blueprint, authority: Option<&Authority>) -> Result<Vec<File>> {
-    let mut files = vec![(BLUEPRINT.into(), stored(blueprint)?)];
-    files
-        .extend(super::clients::files(blueprint).map(|(name, text)| (format!("{APPLICATION}/{name}"), text)));
-    if let Some(passwords) = &blueprint.passwords {
-        files.push((format!("{APPLICATION}/password"), format!("{}\n", passwords.application)));
-    }
-    if let Some(authority) = authority {
-        files.push((CA_KEY.into(), authority.key()));
-        files.push((CA_CERTIFICATE.into(), authority.certificate()));
-        files.push((format!("{APPLICATION}/{CA_CERTIFICATE}"), authority.certificate()));
-        if blueprint.passwords.is_none() {
-            files.extend(identity(authority, &format!("{APPLICATION}/application"), "application", &[])?);
+pub fn port_of(name: &str) -> Option<u16> {
+    name.strip_prefix("node-")?.strip_suffix(".conf")?.parse().ok()
+}
+
+/// Whether this is the file of a node or a Sentinel.
+pub fn is_server(name: &str) -> bool {
+    name == SENTINEL || port_of(name).is_some()
+}
+
+/// Whether a path stays within its folder, and is not that of a hidden file, an editor's copy, or a program's side file.
+pub fn is_managed(path: &str) -> bool {
+    path.split('/').all(|part| !part.is_empty() && !part.starts_with('.'))
+        && !path.ends_with('~')
+        && path.split_once(".conf.").is_none_or(|(_, ending)| ending == "d" || ending.starts_with("d/"))
+}
+
+/// Whether a host has files of members, and these only read them.
+pub fn are_declared(files: &Files) -> bool {
+    files.iter().filter(|(name, _)| is_server(name)).map(|(_, text)| lines::is_declared(text)).min()
+        == Some(true)
+}
+
+pub fn revision(files: &Files) -> u64 {
+    files.get(REVISION).and_then(|text| text.trim().parse().ok()).unwrap_or(0)
+}
+
+/// The address of the host that has these files.
+pub fn address_in(files: &Files) -> Option<IpAddr> {
+    files.values().find_map(|text| lines::value(text, "bind-source-addr")?.parse().ok())
+}
+
+/// The passwords and secrets that stand in a host's files.
+pub fn secrets(files: &Files) -> Vec<String> {
+    let mut all = Vec::new();
+    for line in files.values().flat_map(|text| text.lines()) {
+        let (key, mut words) = (lines::key_of(line).unwrap_or_default(), lines::words(line));
+        if key.starts_with("user ") {
+            all.extend(words.iter().filter_map(|rule| rule.strip_prefix('>')).map(String::from));
+        } else if key.split([' ', ':']).take(2).any(crate::settings::config::is_secret) {
+            all.extend(words.pop());
         }
     }
-    Ok(files.into_iter().map(|(path, text)| File { path, text }).collect())
+    all.retain(|secret| !secret.is_empty());
+    all
+}
+
+/// The blocks of a PEM text.
+pub fn certificates_in(text: &str) -> impl Iterator<Item = String> {
+    let blocks = text.split_inclusive("-----END CERTIFICATE-----");
+    blocks.filter_map(|block| Some(block[block.find("-----BEGIN")?..].replace('\r', "") + "\n"))
+}
+
+/// Each certificate of these PEM texts once.
+pub fn bundle<'a>(texts: impl IntoIterator<Item = &'a String>) -> String {
+    let all = std::collections::BTreeSet::from_iter(texts.into_iter().flat_map(|text| certificates_in(text)));
+    all.into_iter().collect()
+}
+
+/// The authority's own files, and those that applications get from it.
+pub fn of_authority(blueprint: &Blueprint, authority: &Authority) -> Result<Files> {
+    let mut files = Files::from([
+        (CA_KEY.into(), authority.key()),
+        (CA_CERTIFICATE.into(), authority.certificate()),
+        (format!("{APPLICATION}/{CA_CERTIFICATE}"), authority.certificate()),
+    ]);
+    if blueprint.passwords.is_none() {
+        files.extend(identity(authority, &format!("{APPLICATION}/application"), "application", &[])?);
+    }
+    Ok(files)
 }
 
 /// The text of `deployment.json`.
@@ -89,32 +115,16 @@ pub fn stored(blueprint: &Blueprint) -> Result<String> {
     serde_json::to_string_pretty(blueprint).map(|text| text + "\n").map_err(|error| error.to_string())
 }
 
-/// The files of a host. One that `joins` a running deployment has no role in them: `add` gives it one.
-pub fn of_host(
-    blueprint: &Blueprint,
-    host: &Host,
-    authority: Option<&Authority>,
-    joins: bool,
-) -> Result<Vec<File>> {
-    let writer = Writer { blueprint, host, joins };
-    let ports = blueprint.ports.iter().enumerate();
-    let nodes = ports.map(|(at, port)| (format!("node-{port}.conf"), writer.node(*port, at)));
-    let mut files: Vec<(String, String)> = nodes.collect();
-    if let Some(sentinels) = &blueprint.sentinels {
-        files.push(("sentinel.conf".into(), writer.sentinel(sentinels)));
-        files.extend(blueprint.virtual_ip().map(|ip| ("vip-hook.yaml".into(), writer.agent(sentinels, ip))));
-    }
-    files.push(("redoubtctl.conf".into(), writer.ctl()));
-    if let Some(authority) = authority {
-        let mut names = vec![host.address.to_string(), host.name.clone()];
-        names.extend(blueprint.virtual_ip().map(|ip| ip.address.to_string()));
-        names.extend(["127.0.0.1", "localhost", PEER_NAME].map(String::from));
-        names.dedup();
-        let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        files.push((format!("tls/{CA_CERTIFICATE}"), authority.certificate()));
-        files.extend(identity(authority, "tls/host", &host.address.to_string(), &names)?);
-    }
-    Ok(files.into_iter().map(|(path, text)| File { path: format!("{}/{path}", host.name), text }).collect())
+/// A host's files under `tls/`, with a new key.
+pub fn certificates(blueprint: &Blueprint, host: &Host, authority: &Authority) -> Result<Files> {
+    let mut names = vec![host.address.to_string()];
+    names.extend(super::blueprint::is_plain_name(&host.name).then(|| host.name.clone()));
+    names.extend(blueprint.virtual_ip().map(|ip| ip.address.to_string()));
+    names.extend(["127.0.0.1", "localhost", PEER_NAME].map(String::from));
+    names.dedup();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let own = identity(authority, "tls/host", &host.address.to_string(), &names)?;
+    Ok(own.into_iter().chain([(TRUSTED.into(), authority.certificate())]).collect())
 }
 
 /// A certificate and its key, as `STEM.crt` and `STEM.key`.
@@ -122,314 +132,4 @@ fn identity(authority: &Authority, stem: &str, name: &str, hosts: &[&str]) -> Re
     let issued = authority.issue_until(name, hosts, SystemTime::now() + CERTIFICATE_LIFE);
     let issued = issued.map_err(|error| format!("Cannot make a certificate for {name}: {error}"))?;
     Ok([(format!("{stem}.crt"), issued.certificate), (format!("{stem}.key"), issued.key)])
-}
-
-/// A text of paragraphs, each with a comment above its lines.
-#[derive(Default)]
-struct Text(Vec<String>);
-
-impl Text {
-    fn add(&mut self, comment: &str, lines: impl IntoIterator<Item = impl std::fmt::Display>) {
-        let comment = comment.lines().map(|line| format!("# {line}\n"));
-        self.0.push(comment.chain(lines.into_iter().map(|line| format!("{line}\n"))).collect());
-    }
-
-    fn finish(self) -> String {
-        self.0.join("\n")
-    }
-}
-
-/// A directive whose last word is free text, since an operator may have changed it in `deployment.json`.
-fn line(start: &str, word: &str) -> String {
-    format!("{start} {}", quote(word.as_bytes()))
-}
-
-fn user_with(name: &str, password: &str, rights: &str) -> String {
-    format!("{} {rights}", line(&format!("user {name} on"), &format!(">{password}")))
-}
-
-fn user(name: &str, password: &str) -> String {
-    let (_, rights) = RIGHTS.iter().find(|(known, _)| *known == name).expect("each user has its rights");
-    user_with(name, password, rights)
-}
-
-struct Writer<'a> {
-    blueprint: &'a Blueprint,
-    host: &'a Host,
-    joins: bool,
-}
-
-impl Writer<'_> {
-    fn others(&self) -> impl Iterator<Item = &Host> {
-        self.blueprint.hosts.iter().filter(|other| *other != self.host)
-    }
-
-    /// The start of a node's or a Sentinel's file: where it listens, and how. `at` is its place among the host's programs.
-    fn server(&self, title: &str, port: u16, at: usize, virtual_ip: Option<&VirtualIp>) -> Text {
-        let (mut text, address) = (Text::default(), self.host.address);
-        let opening = format!(
-            "{title} of {}, from `redoubtctl init`.\nThe program keeps its state in this file, so never copy the first version over it again.",
-            self.host
-        );
-        let mut bind = vec![address.to_string()];
-        bind.extend((!address.is_loopback()).then(|| "127.0.0.1".into()));
-        bind.extend(virtual_ip.map(|ip| format!("-{}", ip.address)));
-        text.add(&opening, [format!("bind {}", bind.join(" ")), format!("bind-source-addr {address}")]);
-        if !self.blueprint.tls {
-            text.add("Nothing is encrypted (docs/security.md).", [format!("port {port}")]);
-        } else {
-            let demand = if self.blueprint.passwords.is_some() { "optional" } else { "yes" };
-            text.add(
-                "Every connection is encrypted, and only members have the peer name (docs/security.md).",
-                [
-                    "port 0".into(),
-                    format!("tls-port {port}"),
-                    format!("tls-cert-file {TLS_FOLDER}/host.crt"),
-                    format!("tls-key-file {TLS_FOLDER}/host.key"),
-                    format!("tls-ca-cert-file {TLS_FOLDER}/{CA_CERTIFICATE}"),
-                    format!("tls-auth-clients {demand}"),
-                    format!("tls-expected-peer-name {PEER_NAME}"),
-                    "tls-replication yes".into(),
-                ],
-            );
-        }
-        if let Some(port) = self.blueprint.http_ports().nth(at) {
-            text.add(
-                "Metrics and health checks, without a password (docs/monitoring.md).",
-                [format!("http-port {port}")],
-            );
-        }
-        if self.blueprint.passwords.is_none() {
-            text.add("Other hosts may connect without a password (docs/security.md).", ["protected-mode no"]);
-        }
-        text
-    }
-
-    fn node(&self, port: u16, at: usize) -> String {
-        let blueprint = self.blueprint;
-        let mut text = self.server(&format!("The node on port {port}"), port, at, blueprint.virtual_ip());
-        if let Some(passwords) = &blueprint.passwords {
-            let follower = if blueprint.sentinels.is_some() { "replica" } else { "member" };
-            let mut lines = vec![
-                line("requirepass", &passwords.nodes),
-                user_with("application", &passwords.application, "~* allchannels +@all -@admin +role"),
-                // A replica asks its master for ROLE to answer the health check `/replica?lag=`.
-                user(follower, &passwords.replica) + " +role",
-            ];
-            lines.extend(blueprint.sentinels.as_ref().map(|_| user("sentinel", &passwords.sentinel)));
-            lines.extend(blueprint.virtual_ip().map(|_| user("agent", &passwords.agent)));
-            lines.extend([format!("masteruser {follower}"), line("masterauth", &passwords.replica)]);
-            text.add(
-                "`requirepass` is for administrators, and everybody else has a user (docs/security.md).",
-                lines,
-            );
-        }
-        if blueprint.appendonly {
-            let (cost, fsync) = match blueprint.appendfsync {
-                AppendFsync::Everysec => ("a second or two of writes; with `always`, none", "everysec"),
-                AppendFsync::Always => ("no acknowledged write", "always"),
-            };
-            text.add(
-                &format!("A power cut costs this node {cost} (docs/backups.md)."),
-                ["appendonly yes", &format!("appendfsync {fsync}")],
-            );
-        }
-        if let Some(limit) = blueprint.maxmemory {
-            text.add(
-                "Beyond this limit writes are refused. For a cache, choose the policy allkeys-lru.",
-                [format!("maxmemory {}", memory_text(limit)), "maxmemory-policy noeviction".into()],
-            );
-            text.add(
-                "Scripts have this memory besides, and fail beyond it (docs/configuration.md).",
-                [format!("lua-memory-limit {}mb", ((limit / 16) >> 20).clamp(16, 1024))],
-            );
-            let backlog_mb = ((limit / 16) >> 20).clamp(1, 1024);
-            let (hard_mb, soft_mb) = ((2 * backlog_mb).max(256), backlog_mb.max(64));
-            text.add(
-                "A replica that has missed less than the backlog needs no full synchronisation (docs/differences.md).",
-                [
-                    format!("repl-backlog-size {backlog_mb}mb"),
-                    format!("client-output-buffer-limit replica {hard_mb}mb {soft_mb}mb 60"),
-                ],
-            );
-        }
-        text.add(
-            "Libraries choose their commands by this version. Below 7.4 some leave out the expiry of a hash's field.",
-            [format!("reported-redis-version {REPORTED_VERSION}")],
-        );
-        text.add(
-            "A full synchronisation does not wait for further replicas.",
-            ["repl-diskless-sync-delay 0"],
-        );
-        if blueprint.has_set() {
-            let keepers = if blueprint.sentinels.is_some() {
-                "most Sentinels run"
-            } else {
-                "the cluster has three nodes"
-            };
-            text.add(
-                &format!(
-                    "Replies wait for a replica, so no failover loses an acknowledged write (docs/in-sync.md).\n\
-                     A new master serves clients once {keepers}."
-                ),
-                ["target-sync-replicas 1"],
-            );
-        }
-        if blueprint.has_set() && blueprint.appendonly {
-            text.add(
-                "A killed node proves from this folder that its append-only file lacks nothing (docs/in-sync.md).",
-                [format!("runtime-dir /run/redoubt/node-{port}")],
-            );
-            if blueprint.sentinels.is_none() {
-                text.add(RECOVERS, ["recover-after-power-cut yes"]);
-            }
-        }
-        if blueprint.sentinels.is_none() {
-            let timeout = format!("cluster-node-timeout {}", blueprint.down_after_ms);
-            let refused = format!("cluster-down-on-refused {DOWN_ON_REFUSED_MS}");
-            let lines = ["cluster-enabled yes", &timeout]
-                .into_iter()
-                .chain(blueprint.cluster.unwrap_or_default().down_on_refused.then_some(&*refused))
-                .chain(blueprint.tls.then_some("tls-cluster yes"));
-            text.add(
-                "A master that is silent for so many milliseconds is replaced (docs/cluster.md).",
-                lines,
-            );
-            return text.finish();
-        }
-        if blueprint.tls {
-            text.add("Without a cluster, this encrypts MIGRATE.", ["tls-cluster yes"]);
-        }
-        let first = &blueprint.hosts[0];
-        if !self.joins && first != self.host {
-            text.add(
-                "The Sentinels change this at each failover.",
-                [format!("replicaof {} {port}", first.address)],
-            );
-        }
-        text.finish()
-    }
-
-    fn sentinel(&self, sentinels: &Sentinels) -> String {
-        let (blueprint, name) = (self.blueprint, &sentinels.master_name);
-        let mut text = self.server("The Sentinel", sentinels.port, blueprint.ports.len(), None);
-        let (port, quorum) = (blueprint.ports[0], blueprint.hosts.len() / 2 + 1);
-        let mut lines =
-            vec![format!("sentinel monitor {name} {} {port} {quorum}", blueprint.hosts[0].address)];
-        // By the time that a Sentinel reads this, the first host may be down or a replica, and then names no other node.
-        let replicas = blueprint.hosts.iter().skip(1).filter(|host| !(self.joins && *host == self.host));
-        lines.extend(replicas.map(|host| format!("sentinel known-replica {name} {} {port}", host.address)));
-        lines.push(format!("sentinel down-after-milliseconds {name} {}", blueprint.down_after_ms));
-        lines.push(format!("sentinel failover-timeout {name} {}", (blueprint.down_after_ms * 3).max(30_000)));
-        if sentinels.down_on_refused {
-            lines.push(format!("sentinel down-on-refused {name} {DOWN_ON_REFUSED_MS}"));
-        }
-        lines.extend(blueprint.virtual_ip().map(|ip| format!("sentinel vip {name} {}", ip.address)));
-        text.add("The master, and when it counts as down (docs/concepts.md).", lines);
-        if blueprint.has_set() && blueprint.appendonly {
-            text.add(RECOVERS, [format!("sentinel recover-after-power-cut {name} yes")]);
-        }
-        if let Some(passwords) = &blueprint.passwords {
-            let mut lines = vec![
-                line("requirepass", &passwords.sentinels),
-                user("application", &passwords.application),
-                user("peer", &passwords.peer),
-            ];
-            lines.extend(blueprint.virtual_ip().map(|_| user("vip", &passwords.vip)));
-            text.add(
-                "`requirepass` is for administrators, and everybody else has a user (docs/security.md).",
-                lines,
-            );
-            text.add(
-                "The logins on the nodes, and on the other Sentinels.",
-                [
-                    format!("sentinel auth-user {name} sentinel"),
-                    line(&format!("sentinel auth-pass {name}"), &passwords.sentinel),
-                    "sentinel sentinel-user peer".into(),
-                    line("sentinel sentinel-pass", &passwords.peer),
-                ],
-            );
-        }
-        if let Some(secret) = &sentinels.trust_secret {
-            text.add(
-                "Only Sentinels that prove themselves are counted.",
-                [line("sentinel trust-secret", secret), "sentinel strict-trust yes".into()],
-            );
-        }
-        text.finish()
-    }
-
-    /// `vip-hook.yaml`. Its strings are written as JSON, which is YAML too.
-    fn agent(&self, sentinels: &Sentinels, virtual_ip: &VirtualIp) -> String {
-        let (blueprint, mut text) = (self.blueprint, Text::default());
-        let all = joined(blueprint.hosts.iter().map(|host| json!(host.at(sentinels.port))), ", ");
-        let mut lines = vec![format!("sentinels: [{all}]")];
-        if let Some(port) = blueprint.http_ports().last() {
-            lines
-                .extend([format!("http-port: {port}"), format!("http-bind: [{}]", json!(self.host.address))]);
-        }
-        let mut login = Vec::new();
-        if let Some(passwords) = &blueprint.passwords {
-            lines.extend([
-                "sentinel-user: vip".into(),
-                format!("sentinel-password: {}", json!(passwords.vip)),
-            ]);
-            login = vec!["    user: agent".into(), format!("    password: {}", json!(passwords.agent))];
-        }
-        if blueprint.tls {
-            lines.extend([
-                "tls:".into(),
-                format!("  ca-cert-file: {TLS_FOLDER}/{CA_CERTIFICATE}"),
-                format!("  cert-file: {TLS_FOLDER}/host.crt"),
-                format!("  key-file: {TLS_FOLDER}/host.key"),
-                format!("  expected-peer-name: {PEER_NAME}"),
-            ]);
-        }
-        lines.extend([
-            "masters:".into(),
-            format!("  - name: {}", json!(sentinels.master_name)),
-            format!("    node: {}", json!(self.host.at(blueprint.ports[0]))),
-        ]);
-        lines.extend(login);
-        lines.extend([
-            "    addresses:".into(),
-            format!("      - address: {}", json!(virtual_ip.address)),
-            format!("        interface: {}", json!(virtual_ip.interface)),
-        ]);
-        let opening = format!(
-            "The agent of {}, from `redoubtctl init` (docs/virtual-ip.md).\nAll hosts need the same list of Sentinels.",
-            self.host
-        );
-        text.add(&opening, lines);
-        text.finish()
-    }
-
-    fn ctl(&self) -> String {
-        let (blueprint, mut text) = (self.blueprint, Text::default());
-        // Every node of a cluster is named, so that `status` notices one that returns after it was given up.
-        let ports =
-            blueprint.sentinels.as_ref().map_or(blueprint.ports.clone(), |sentinels| vec![sentinels.port]);
-        // A host that joins is no member until `add` has run, so it asks the others first.
-        let mut hosts: Vec<&Host> = self.others().collect();
-        hosts.insert(if self.joins { hosts.len() } else { 0 }, self.host);
-        let members = ports.iter().flat_map(|port| hosts.iter().map(|host| host.at(*port)));
-        let mut lines = vec![format!("address {}", joined(members, " "))];
-        lines.extend(
-            blueprint.sentinels.as_ref().map(|sentinels| format!("master-name {}", sentinels.master_name)),
-        );
-        if let Some(passwords) = &blueprint.passwords {
-            lines.push(line("password", &passwords.nodes));
-            lines.extend(
-                blueprint.sentinels.as_ref().map(|_| line("sentinel-password", &passwords.sentinels)),
-            );
-        }
-        if blueprint.tls {
-            lines.extend(
-                ["tls yes", "cacert tls/ca.crt", "cert tls/host.crt", "key tls/host.key"].map(String::from),
-            );
-            lines.push(format!("expected-peer-name {PEER_NAME}"));
-        }
-        text.add("How redoubtctl reaches the deployment, with all rights (docs/redoubtctl.md).", lines);
-        text.finish()
-    }
 }

@@ -1,17 +1,188 @@
-//! The folder of `init` on disk. Its secrets may be the last copy, so no file in it is ever overwritten, except that
-//! `deployment.json` gains hosts.
+//! The folder of `init` on disk. Its secrets may be the last copy, so each file is replaced in one step, and none is deleted.
 
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::Result;
 use redoubt_net::tls::authority::Authority;
 use redoubt_wire::directives::decoded;
 
-use super::blueprint::Blueprint;
-use super::files::{self, BLUEPRINT, CA_CERTIFICATE, CA_KEY, File};
+use super::blueprint::{Blueprint, Host};
+use super::files::{self, BLUEPRINT, CA_CERTIFICATE, CA_KEY, EARLIER, Files};
+
+/// A folder in memory.
+pub struct Folder {
+    pub path: PathBuf,
+    pub blueprint: Blueprint,
+    /// The files of the blueprint's hosts, by their names.
+    pub hosts: BTreeMap<String, Files>,
+    /// The files beside the hosts' folders that are to be written.
+    pub shared: Files,
+    /// All hosts that had a folder when this one was read.
+    on_disk: Vec<Host>,
+    /// Those, and the hosts that have left before.
+    pub ever: Vec<Host>,
+}
+
+impl Folder {
+    pub fn new(path: &Path, blueprint: Blueprint) -> Folder {
+        Folder {
+            path: path.into(),
+            blueprint,
+            hosts: BTreeMap::new(),
+            shared: Files::new(),
+            on_disk: Vec::new(),
+            ever: Vec::new(),
+        }
+    }
+
+    pub fn read(path: &Path) -> Result<Folder> {
+        let fix =
+            "Name the folder that `redoubtctl init --mode …` wrote. If it is lost, run `redoubtctl rebuild`";
+        let damaged =
+            |why: &dyn std::fmt::Display| format!("{} is damaged: {why}", path.join(BLUEPRINT).display());
+        let blueprint: Blueprint =
+            serde_json::from_str(&read(path, BLUEPRINT, fix)?).map_err(|why| damaged(&why))?;
+        if blueprint.ports.is_empty() || blueprint.hosts.is_empty() {
+            return Err(damaged(&"it names no port or no host."));
+        }
+        blueprint.check_names()?;
+        let earlier = path.join(EARLIER).read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
+        let hosts =
+            blueprint.hosts.iter().map(|host| Ok((host.name.clone(), read_all(&path.join(&host.name))?)));
+        Ok(Folder {
+            hosts: hosts.collect::<Result<_>>()?,
+            on_disk: hosts_in(path),
+            ever: earlier.chain([path.into()]).flat_map(|path| hosts_in(&path)).collect(),
+            ..Folder::new(path, blueprint.clone())
+        })
+    }
+
+    /// The files that differ from those on disk.
+    pub fn changes(&self) -> Result<Files> {
+        let mut all = self.shared.clone();
+        all.insert(BLUEPRINT.into(), files::stored(&self.blueprint)?);
+        for (host, own) in &self.hosts {
+            all.extend(own.iter().map(|(name, text)| (format!("{host}/{name}"), text.clone())));
+        }
+        all.retain(|name, text| !fs::read(self.path.join(name)).is_ok_and(|old| old == text.as_bytes()));
+        Ok(all)
+    }
+
+    pub fn save(&self) -> Result {
+        // An authority has to be on disk before the certificates that it has issued.
+        let (shared, rest) =
+            self.changes()?.into_iter().partition(|(name, _)| self.shared.contains_key(name));
+        write(&self.path, &shared).and_then(|()| write(&self.path, &rest))
+    }
+
+    pub fn revision(&self) -> u64 {
+        self.hosts.values().map(files::revision).max().unwrap_or(0)
+    }
+
+    /// Notes a change that an earlier copy of the folder must not undo.
+    pub fn raise_revision(&mut self) {
+        let text = format!("{}\n", self.revision().saturating_add(1));
+        self.hosts
+            .values_mut()
+            .filter(|own| !own.is_empty())
+            .for_each(|own| drop(own.insert(files::REVISION.into(), text.clone())));
+    }
+
+    /// Copies those of these files that exist, before they are replaced.
+    pub fn keep_copies(&self, names: impl IntoIterator<Item = String>) -> Result {
+        let present = names
+            .into_iter()
+            .filter_map(|name| Some((name.clone(), fs::read_to_string(self.path.join(name)).ok()?)));
+        write(&self.place_for_earlier(), &present.collect())
+    }
+
+    fn place_for_earlier(&self) -> PathBuf {
+        self.path.join(EARLIER).join(redoubt_history::unix_ms().to_string())
+    }
+
+    /// Takes hosts out of the blueprint and of all lists. A host that an earlier run has taken out is no mistake.
+    pub fn drop_hosts(&mut self, names: &[String]) -> Result {
+        let known = [self.ever.clone(), self.blueprint.hosts.clone()].concat();
+        for name in names {
+            if !known.iter().any(|host| host.is_called(name)) {
+                let hosts = redoubt_admin::terminal::joined(&self.blueprint.hosts, ", ");
+                return Err(format!("--remove {name}: the hosts are {hosts}."));
+            }
+            self.blueprint.hosts.retain(|host| !host.is_called(name));
+            self.blueprint.check()?;
+            self.list_members(&[], false)?;
+        }
+        Ok(())
+    }
+
+    /// The hosts that still have their folders, and are not in the blueprint.
+    pub fn former_hosts(&self) -> Vec<Host> {
+        let mut hosts = self.on_disk.clone();
+        hosts.retain(|host| {
+            self.blueprint.hosts.iter().all(|own| own.address != host.address && own.name != host.name)
+        });
+        hosts
+    }
+
+    /// Moves the folder of a host that has left out of the way.
+    pub fn retire(&self, host: &Host) -> Result {
+        let (from, to) = (self.path.join(&host.name), self.place_for_earlier());
+        let moved = DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&to)
+            .and_then(|()| fs::rename(&from, to.join(&host.name)));
+        moved.map_err(|error| format!("Cannot move {} away: {error}.", from.display()))
+    }
+
+    pub fn deploy_command(&self) -> String {
+        let path = self.path.to_string_lossy();
+        format!(
+            "redoubtctl deploy {}{}",
+            if path.starts_with('-') { "./" } else { "" },
+            super::shell_word(&path)
+        )
+    }
+}
+
+fn hosts_in(folder: &Path) -> Vec<Host> {
+    let host = |entry: fs::DirEntry| {
+        let name = entry.file_name().into_string().ok().filter(|name| files::is_managed(name))?;
+        let own = entry.path().join(files::CTL).exists().then(|| read_all(&entry.path()))?.ok()?;
+        Some(Host { name, address: files::address_in(&own)? })
+    };
+    folder.read_dir().into_iter().flatten().flatten().filter_map(host).collect()
+}
+
+/// The files of a host, which has none if its folder is missing.
+fn read_all(folder: &Path) -> Result<Files> {
+    let failed = |error: io::Error| format!("Cannot read {}: {error}.", folder.display());
+    let (mut all, fix) = (Files::new(), "A host's folder may hold only text files");
+    let entries = match folder.read_dir() {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(all),
+        entries => entries.map_err(failed)?,
+    };
+    for entry in entries {
+        let name = entry.map_err(failed)?.file_name().to_string_lossy().into_owned();
+        if !files::is_managed(&name) {
+            continue;
+        }
+        if folder.join(&name).is_dir() {
+            all.extend(
+                read_all(&folder.join(&name))?
+                    .into_iter()
+                    .map(|(inner, text)| (format!("{name}/{inner}"), text)),
+            );
+        } else {
+            all.insert(name.clone(), read(folder, &name, fix)?);
+        }
+    }
+    Ok(all)
+}
 
 /// Fails unless the folder is missing or empty.
 pub fn demand_unused(folder: &Path) -> Result {
@@ -31,20 +202,23 @@ pub fn demand_unused(folder: &Path) -> Result {
     }
 }
 
-/// Writes new files, which only their owner can read unless they are certificates.
-pub fn write(folder: &Path, files: &[File]) -> Result {
-    for file in files {
-        let path = folder.join(&file.path);
-        let create = || -> io::Result<()> {
+/// Writes files. Only their owner can read new ones, unless they are certificates.
+pub fn write(folder: &Path, files: &Files) -> Result {
+    for (name, text) in files {
+        let path = folder.join(name);
+        let put = || -> io::Result<()> {
+            if let Ok(present) = path.canonicalize() {
+                return redoubt_wire::replace::replace(&present, text.as_bytes()).map(drop);
+            }
             DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(folder))?;
-            let mode = if file.path.ends_with(".crt") { 0o644 } else { 0o600 };
+            let mode = if name.ends_with(".crt") { 0o644 } else { 0o600 };
             let mut new = fs::File::options().write(true).create_new(true).mode(mode).open(&path)?;
-            new.write_all(file.text.as_bytes())?;
+            new.write_all(text.as_bytes())?;
             new.sync_all()
         };
-        create().map_err(|error| {
+        put().map_err(|error| {
             format!(
-                "Cannot write {}: {error}. Use none of the files of this run, and move them away.",
+                "Cannot write {}: {error}. The folder is incomplete until this command has run to its end.",
                 path.display()
             )
         })?;
@@ -52,20 +226,8 @@ pub fn write(folder: &Path, files: &[File]) -> Result {
     Ok(())
 }
 
-pub fn read_blueprint(folder: &Path) -> Result<Blueprint> {
-    let text = read(folder, BLUEPRINT, "--join takes the folder that `redoubtctl init --mode …` wrote")?;
-    serde_json::from_str(&text)
-        .map_err(|error| format!("{} is damaged: {error}", folder.join(BLUEPRINT).display()))
-}
-
-pub fn replace_blueprint(folder: &Path, blueprint: &Blueprint) -> Result {
-    let path = folder.join(BLUEPRINT);
-    let replaced = redoubt_wire::replace::replace(&path, files::stored(blueprint)?.as_bytes());
-    replaced.map(drop).map_err(|error| format!("Cannot write {}: {error}", path.display()))
-}
-
 pub fn read_authority(folder: &Path) -> Result<Authority> {
-    let fix = "A new host needs a certificate of the deployment's authority, so put the file back";
+    let fix = "Certificates need the deployment's authority. Put the file back, or run `redoubtctl cert renew --new-authority`";
     let (certificate, key) = (read(folder, CA_CERTIFICATE, fix)?, read(folder, CA_KEY, fix)?);
     Authority::open(&certificate, &key)
         .map_err(|error| format!("Cannot use {CA_CERTIFICATE} and {CA_KEY} in {}: {error}", folder.display()))
@@ -75,5 +237,6 @@ fn read(folder: &Path, name: &str, fix: &str) -> Result<String> {
     let path = folder.join(name);
     let bytes = redoubt_wire::input::read(&path)
         .map_err(|error| format!("Cannot read {}: {error}. {fix}.", path.display()))?;
-    Ok(String::from_utf8_lossy(&decoded(&bytes)).into_owned())
+    let text = String::from_utf8(decoded(&bytes).into_owned()).ok().filter(|text| !text.contains('\0'));
+    text.ok_or_else(|| format!("{} is no text in UTF-8. {fix}.", path.display()))
 }

@@ -1,20 +1,25 @@
 //! `init`: the files of each host of a new deployment, or of one more host. It contacts nobody.
 //!
-//! The command line becomes a [`Blueprint`], from which `files` derives every host's files. The blueprint stays in the
+//! The command line becomes a [`Blueprint`], from which `texts` derives every host's files. The blueprint stays in the
 //! folder, so that `--join` can give a later host the same settings and secrets.
 
-mod blueprint;
+pub mod adopt;
+pub mod blueprint;
 mod clients;
-mod files;
-mod folder;
+pub mod files;
+pub mod folder;
+pub mod lines;
+mod members;
 #[cfg(test)]
-mod tests;
+pub mod tests;
+pub mod texts;
 
 use std::net::{IpAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
 use blueprint::{AppendFsync, Blueprint, Host, Mode, Passwords, Sentinels, VirtualIp};
 use clap::value_parser;
+use folder::Folder;
 use redoubt_admin::terminal::joined;
 use redoubt_net::tls::authority::Authority;
 use redoubt_wire::directives::{memory, memory_text};
@@ -22,6 +27,7 @@ use serde_json::json;
 
 use crate::ctl::Ctl;
 
+pub const USUAL_FOLDER: &str = "redoubt-hosts";
 const NODE_PORT: u16 = 6379;
 const SENTINEL_PORT: u16 = 26379;
 /// The share of a host's memory, in percent, for the data. The rest is for buffers, the allocator and the system.
@@ -39,7 +45,7 @@ pub struct Arguments {
     /// Write the files of further hosts for the deployment that was made in this folder
     #[arg(long, value_name = "FOLDER", conflicts_with = "Choices")]
     join: Option<PathBuf>,
-    /// With --join: a host that is gone, and that the new files shall not name
+    /// With --join: a host that is gone or shall go, which the next `deploy` removes
     #[arg(long, value_name = "HOST", requires = "join", conflicts_with = "Choices")]
     replaces: Vec<String>,
     #[command(flatten)]
@@ -53,7 +59,7 @@ struct Choices {
     #[arg(long, required_unless_present = "join")]
     mode: Option<Mode>,
     /// The folder to write, which must be new or empty
-    #[arg(long, value_name = "FOLDER", default_value = "redoubt-hosts")]
+    #[arg(long, value_name = "FOLDER", default_value = USUAL_FOLDER)]
     out: PathBuf,
     /// An unused address of the hosts' network, which then follows the master
     #[arg(long, value_name = "ADDRESS/PREFIX")]
@@ -122,36 +128,52 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     let hosts = args.hosts.iter().map(|name| resolve(name)).collect::<Result<Vec<Host>>>()?;
     let is_new = args.join.is_none();
     let out = args.join.as_ref().unwrap_or(&args.choices.out);
-    let blueprint = match is_new {
-        true => args.choices.blueprint(hosts.clone())?,
-        false => folder::read_blueprint(out)?.with_hosts(&hosts, &args.replaces)?,
+    let mut folder = match is_new {
+        true => Folder::new(out, args.choices.blueprint(hosts.clone())?),
+        false => Folder::read(out)?,
     };
+    if !is_new {
+        folder.blueprint = folder.blueprint.with_hosts(&hosts, &args.replaces)?;
+    }
+    let blueprint = folder.blueprint.clone();
     blueprint.check()?;
     let authority = blueprint.tls.then(|| if is_new { new_authority() } else { folder::read_authority(out) });
     let authority = authority.transpose()?;
-    let mut all = Vec::new();
     if is_new {
         folder::demand_unused(out)?;
-        all = files::shared(&blueprint, authority.as_ref())?;
+        if let Some(authority) = &authority {
+            folder.shared = files::of_authority(&blueprint, authority)?;
+        }
+        if let Some(passwords) = &blueprint.passwords {
+            folder
+                .shared
+                .insert(format!("{}/password", files::APPLICATION), format!("{}\n", passwords.application));
+        }
     }
+    let mut added = Vec::new();
     for host in &hosts {
         folder::demand_unused(&out.join(&host.name))?;
-        all.extend(files::of_host(&blueprint, host, authority.as_ref(), !is_new)?);
+        let mut own = texts::of_host(&blueprint, host, !is_new);
+        if let Some(authority) = &authority {
+            own.extend(files::certificates(&blueprint, host, authority)?);
+        }
+        folder.pass_settings_on(&mut own);
+        added.push((host.name.clone(), own));
     }
+    folder.hosts.extend(added);
+    folder.list_members(if is_new { &[] } else { &hosts }, false)?;
+    let all = folder.changes()?;
     describe(ctl, &blueprint, &hosts);
     ctl.out.record("folder", out.to_string_lossy());
-    ctl.out.record("files", all.iter().map(|file| &file.path).collect::<Vec<_>>());
+    ctl.out.record("files", Vec::from_iter(all.keys()));
     ctl.out.record("dry_run", ctl.dry_run);
     if ctl.dry_run {
-        all.iter().for_each(|file| ctl.out.say(format_args!("  {}", out.join(&file.path).display())));
+        all.keys().for_each(|name| ctl.out.say(format_args!("  {}", out.join(name).display())));
     }
     if ctl.stops_here() {
         return Ok(());
     }
-    if !is_new {
-        folder::replace_blueprint(out, &blueprint)?;
-    }
-    folder::write(out, &all)?;
+    folder.save()?;
     let shown = out.display();
     ctl.out.say(format_args!(
         "[OK] The files are in {shown}. Keep it, and keep it secret: later hosts are made from it."
@@ -162,6 +184,10 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
             out.join(files::APPLICATION).display()
         ));
     }
+    ctl.out.say(format_args!(
+        "\nThis sets the hosts up over ssh:\n\n    {} --packages target/debian",
+        folder.deploy_command()
+    ));
     print_commands(ctl, &blueprint, &hosts, out, is_new);
     Ok(())
 }
@@ -234,7 +260,7 @@ impl Choices {
     }
 }
 
-fn new_authority() -> Result<Authority> {
+pub fn new_authority() -> Result<Authority> {
     // The name tells the authorities of two deployments apart in an application that trusts both.
     Authority::new(&format!("Redoubt CA {:08x}", rand::random::<u32>()))
         .map_err(|error| format!("Cannot make a certificate authority: {error}"))
@@ -333,9 +359,8 @@ fn print_commands(ctl: &Ctl, blueprint: &Blueprint, hosts: &[Host], out: &Path, 
     if !is_new {
         last.extend(hosts.iter().map(|host| format!("sudo redoubtctl add {}", host.address)));
     } else if blueprint.sentinels.is_none() {
-        let nodes =
-            hosts.iter().flat_map(|host| blueprint.ports.iter().map(|port| shell_word(&host.at(*port))));
-        let replicas = blueprint.ports.len() * if blueprint.is_one_shard() { hosts.len() } else { 1 } - 1;
+        let (nodes, replicas) = blueprint.first_cluster();
+        let nodes = nodes.iter().map(|node| shell_word(node));
         last.push(format!(
             "sudo redoubtctl cluster create {} --replicas {replicas} --yes",
             joined(nodes, " ")
@@ -345,7 +370,7 @@ fn print_commands(ctl: &Ctl, blueprint: &Blueprint, hosts: &[Host], out: &Path, 
     ctl.out.record("commands", json!({"here": copies, "on_each_host": starts, "at_last": last}));
     let at_last = if is_new { "Then on any one host" } else { "Then on a host that is a member already" };
     for (heading, commands) in [
-        ("On this machine, once Redoubt is installed on the hosts", copies),
+        ("Or do it by hand. On this machine, once Redoubt is installed on the hosts", copies),
         ("On each of these hosts", starts),
         (at_last, last),
     ] {
@@ -359,8 +384,10 @@ fn print_commands(ctl: &Ctl, blueprint: &Blueprint, hosts: &[Host], out: &Path, 
 }
 
 /// The text as one word of a shell's command.
-fn shell_word(text: &str) -> String {
-    match text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/.-_:@".contains(&byte)) {
+pub fn shell_word(text: &str) -> String {
+    match !text.is_empty()
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/.-_:@".contains(&byte))
+    {
         true => text.into(),
         false => format!("'{}'", text.replace('\'', r"'\''")),
     }

@@ -14,7 +14,7 @@ use crate::ctl::Ctl;
 const HOSTS: &str = "10.0.0.1 10.0.0.2 10.0.0.3";
 
 /// Runs `init` with these words, in which `@` stands for the folder.
-fn init(folder: &Path, words: &str) -> Result {
+pub fn init(folder: &Path, words: &str) -> Result {
     let words = words.split(' ').map(|word| if word == "@" { folder.to_str().unwrap() } else { word });
     let cli = Cli::try_parse_from(["redoubtctl", "init"].into_iter().chain(words));
     let Cli { verb: Verb::Init(args), options } = cli.map_err(|error| error.to_string())? else {
@@ -34,7 +34,7 @@ fn contents(folder: &Path) -> BTreeMap<PathBuf, String> {
 
 #[test]
 fn the_users_have_the_least_rights_of_the_manual() {
-    for (name, rights) in super::files::RIGHTS {
+    for (name, rights) in super::texts::RIGHTS {
         let line = format!("    user {name} on >secret {rights}");
         assert!(include_str!("../../../docs/security.md").lines().any(|known| known == line), "{line}");
     }
@@ -189,11 +189,42 @@ fn no_folder_is_overwritten_and_a_dry_run_writes_none() {
 
 #[test]
 fn a_sentinel_on_its_first_file_knows_all_nodes_also_if_the_first_host_is_gone() {
+    for (flag, option) in [("", "node"), (" --no-in-sync", "known-replica")] {
+        let folder = tempfile::tempdir().unwrap();
+        init(folder.path(), &format!("--mode sentinel{flag} --out @ {HOSTS}")).unwrap();
+        let read = |name: &str| fs::read_to_string(folder.path().join("10.0.0.2").join(name)).unwrap();
+        for host in ["10.0.0.2", "10.0.0.3"] {
+            assert!(
+                read("sentinel.conf").contains(&format!("\nsentinel {option} mymaster {host} 6379\n")),
+                "{flag}"
+            );
+        }
+        assert_eq!(read("node-6379.conf").contains("\nreplicaof"), !flag.is_empty());
+    }
+}
+
+#[test]
+fn a_further_host_gets_the_edits_that_all_others_have_and_is_in_their_lists() {
     let folder = tempfile::tempdir().unwrap();
-    init(folder.path(), "--mode sentinel --out @ 10.0.0.1 10.0.0.2 10.0.0.3").unwrap();
-    let sentinel = fs::read_to_string(folder.path().join("10.0.0.2/sentinel.conf")).unwrap();
-    for host in ["10.0.0.2", "10.0.0.3"] {
-        assert!(sentinel.contains(&format!("\nsentinel known-replica mymaster {host} 6379\n")), "{sentinel}");
+    init(folder.path(), &format!("--mode sentinel --vip 10.0.0.100 --out @ {HOSTS}")).unwrap();
+    let read = |name: &str| fs::read_to_string(folder.path().join(name)).unwrap();
+    for host in HOSTS.split(' ') {
+        let name = format!("{host}/node-6379.conf");
+        let text = read(&name).replace("noeviction", "allkeys-lru") + &format!("availability-zone {host}\n");
+        fs::write(folder.path().join(name), text).unwrap();
+    }
+    init(folder.path(), "--join @ --replaces 10.0.0.1 10.0.0.4").unwrap();
+    let new = read("10.0.0.4/node-6379.conf");
+    assert!(new.contains("\nmaxmemory-policy allkeys-lru") && !new.contains("availability-zone"), "{new}");
+    for host in ["10.0.0.2", "10.0.0.4"] {
+        for text in
+            ["sentinel.conf", "vip-hook.yaml", "redoubtctl.conf"].map(|name| read(&format!("{host}/{name}")))
+        {
+            assert!(
+                text.contains("10.0.0.4") && !text.contains("10.0.0.1 ") && !text.contains("10.0.0.1:"),
+                "{text}"
+            );
+        }
     }
 }
 
@@ -209,11 +240,9 @@ fn a_stored_blueprint_gives_a_further_host_its_secrets_and_no_role() {
     let read = |name: &str| fs::read_to_string(folder.join("10.0.0.4").join(name)).unwrap();
     let (node, sentinel) = (read("node-6379.conf"), read("sentinel.conf"));
     assert!(node.contains("\nrequirepass \"of the nodes\"\n") && !node.contains("\nreplicaof"), "{node}");
-    assert!(
-        sentinel.contains(
-            "monitor shop 10.0.0.2 6379 2\nsentinel known-replica shop 10.0.0.3 6379\nsentinel down"
-        )
-    );
+    assert!(sentinel.contains(
+        "monitor shop 10.0.0.2 6379 2\nsentinel node shop 10.0.0.2 6379\nsentinel node shop 10.0.0.3 6379\n"
+    ));
     assert!(
         read("vip-hook.yaml")
             .contains(r#"sentinels: ["10.0.0.2:26379", "10.0.0.3:26379", "10.0.0.4:26379"]"#)

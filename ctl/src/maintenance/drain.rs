@@ -39,7 +39,11 @@ struct Mark<'a> {
 }
 
 pub fn drain(ctl: &Ctl, args: &Arguments) -> Result {
-    let (deployment, host) = (ctl.with_logins(ctl.survey()?)?, &args.host);
+    drain_host(ctl, &args.host)
+}
+
+pub fn drain_host(ctl: &Ctl, host: &str) -> Result {
+    let deployment = ctl.with_logins(ctl.survey()?)?;
     let nodes = deployment.nodes_named(host)?;
     let marks = marks(&nodes, true)?;
     let mut successors = Vec::new();

@@ -4,7 +4,7 @@
 
 mod command;
 pub mod drain;
-mod handover;
+pub mod handover;
 pub mod pause;
 pub mod restart;
 pub mod switchover;
@@ -29,7 +29,7 @@ fn troubles(deployment: &Deployment) -> impl Iterator<Item = Finding> {
 }
 
 /// Surveys until the deployment is whole, apart from findings with the `tolerated` names, and `obstacle` returns `None`.
-fn until_whole(
+pub fn until_whole(
     ctl: &Ctl,
     tolerated: &[&str],
     obstacle: impl Fn(&Deployment) -> Option<String>,

@@ -45,9 +45,12 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     }
     let surveyed_at = unix_secs();
     let deployment = ctl.with_logins(until_whole(ctl, &[], |_| None)?)?;
-    let mut steps = in_order(&deployment, &args.command)?;
+    let mut steps = with_commands(&deployment, &args.command)?;
     steps.retain(|step| args.since.is_none_or(|since| !has_started_since(step.member, since, surveyed_at)));
-    let lines = steps.iter().map(|step| check(&deployment, step)).collect::<Result<Vec<_>>>()?;
+    let line = |step: &Step<'_>| {
+        Ok(format!("{}: {}", check(&deployment, step.member)?, command::shown(&step.words)))
+    };
+    let lines = steps.iter().map(line).collect::<Result<Vec<_>>>()?;
     if !steps.is_empty() && !ctl.agree_to(&lines)? {
         return Ok(());
     }
@@ -63,7 +66,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
             restarted.len() + 1,
             steps.len()
         )));
-        full_syncs += take(ctl, step)
+        full_syncs += take(ctl, member, || command::run(ctl, &step.words))
             .map_err(|why| format!("Stopped at {}. {why}\n{go_on}", printable(&member.to_string())))?;
         restarted.push(member.to_string());
         Ok::<_, String>(())
@@ -72,6 +75,22 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     ctl.out.record("full_syncs", full_syncs);
     outcome?;
     ctl.out.say(format_args!("[OK] Members restarted: {}. The deployment is whole.", restarted.len()));
+    Ok(())
+}
+
+/// Restarts the members that are due with `restart`, in the same order and with the same care.
+pub fn some(ctl: &Ctl, is_due: impl Fn(&Member) -> bool, restart: impl Fn(&Member) -> Result) -> Result {
+    if !ctl.survey()?.members().any(&is_due) {
+        return Ok(());
+    }
+    let deployment = ctl.with_logins(until_whole(ctl, &[], |_| None)?)?;
+    let due = Vec::from_iter(in_order(&deployment).filter(|member| is_due(member)));
+    let lines = due.iter().map(|member| check(&deployment, member)).collect::<Result<Vec<_>>>()?;
+    for (member, line) in due.into_iter().zip(lines) {
+        ctl.out.say(format_args!("    {line}."));
+        take(ctl, member, || restart(member))
+            .map_err(|why| format!("Stopped at {}. {why}", printable(member)))?;
+    }
     Ok(())
 }
 
@@ -85,12 +104,16 @@ fn has_started_since(member: &Member, since: u64, surveyed_at: u64) -> bool {
 }
 
 /// All members in the order of their restarts.
-fn in_order<'a>(deployment: &'a Deployment, template: &Template) -> Result<Vec<Step<'a>>> {
+fn in_order(deployment: &Deployment) -> impl Iterator<Item = &Member> {
     let (masters, replicas): (Vec<&Node>, Vec<&Node>) =
         deployment.nodes.iter().partition(|node| deployment.serves(node));
     let sentinels = deployment.sentinels.iter().map(|sentinel| &sentinel.member);
+    sentinels.chain(replicas.into_iter().chain(masters).map(|node| &node.member))
+}
+
+fn with_commands<'a>(deployment: &'a Deployment, template: &Template) -> Result<Vec<Step<'a>>> {
     let (mut steps, mut seen) = (Vec::new(), BTreeMap::new());
-    for member in sentinels.chain(replicas.into_iter().chain(masters).map(|node| &node.member)) {
+    for member in in_order(deployment) {
         let words = template.words_for(member)?;
         if let Some(other) = seen.insert(words.clone(), member) {
             let line = command::shown(&words);
@@ -105,8 +128,8 @@ fn in_order<'a>(deployment: &'a Deployment, template: &Template) -> Result<Vec<S
 }
 
 /// Fails if a step could not be taken even in a whole deployment. Returns its line of the plan.
-fn check(deployment: &Deployment, step: &Step<'_>) -> Result<String> {
-    let (member, node) = (step.member, node_at(deployment, &step.member.address).ok());
+fn check(deployment: &Deployment, member: &Member) -> Result<String> {
+    let node = node_at(deployment, &member.address).ok();
     let refuse = |why: String| {
         Error::no(printable(&format!("Nothing was restarted, since {member} must not stop. {why}")))
     };
@@ -127,12 +150,12 @@ fn check(deployment: &Deployment, step: &Step<'_>) -> Result<String> {
     } else {
         ""
     };
-    Ok(printable(&format!("Restart {what}{note}: {}", command::shown(&step.words))))
+    Ok(printable(&format!("Restart {what}{note}")))
 }
 
 /// Restarts one member. Returns the number of full synchronisations that this took.
-fn take(ctl: &Ctl, step: &Step<'_>) -> Result<u64> {
-    let address = &step.member.address;
+fn take(ctl: &Ctl, member: &Member, restart: impl FnOnce() -> Result) -> Result<u64> {
+    let address = &member.address;
     let first = until_whole(ctl, &[], |_| None)?;
     let master = node_at(&first, address).ok().filter(|node| first.serves(node));
     if let Some(master) = master {
@@ -149,7 +172,7 @@ fn take(ctl: &Ctl, step: &Step<'_>) -> Result<u64> {
         }
         Some(member) => can_stop::obstacle(now, &[member]),
     })?;
-    command::run(ctl, &step.words)?;
+    restart()?;
     let is_new = |member: &Member| {
         member_at(&before, &member.address).is_some_and(|old| run_id(old) != run_id(member))
     };

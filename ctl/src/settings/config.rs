@@ -14,7 +14,7 @@ use redoubt_wire::glob::glob_match;
 
 use super::change::{Gaps, Reached, Saves, Step, carry_out, reach, report, words};
 use super::logins::{self, Purpose, or_default};
-use super::{Kind, Row, name_unknown, read_secret, rules, show, verdict, warn};
+use super::{Kind, Row, declare, name_unknown, read_secret, rules, show, verdict, warn};
 use crate::ctl::Ctl;
 use crate::table::size;
 
@@ -301,7 +301,15 @@ fn set(ctl: &Ctl, deployment: &Deployment, args: &Set) -> Result {
         }
     }
     report(ctl, &format!("`{name}` is {shown}"), &members);
-    Ok(())
+    let key = match kind {
+        Kind::Sentinels if is_of_a_master(name) => format!("sentinel {name} {}", deployment.name),
+        Kind::Sentinels if OF_A_SENTINEL.contains(&name) => format!("sentinel {name}"),
+        _ => name.into(),
+    };
+    declare::keep(ctl, deployment, |folder| {
+        declare::directive(folder, kind, &key, &value);
+        Ok(())
+    })
 }
 
 /// Fails if a member takes no new connection. The open ones outlive a wrong port or certificate, and can take it back.

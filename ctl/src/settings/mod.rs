@@ -5,6 +5,7 @@
 
 mod change;
 pub mod config;
+mod declare;
 mod logins;
 pub mod newcomer;
 pub mod password;

@@ -30,7 +30,7 @@ pub fn lacking<'a>(link: &Link, master: &'a Member) -> Result<Vec<(&'a str, &'a 
     if !stale.is_empty() {
         return Err(error!(
             "These users of node {} have other passwords on {master}, or are off or missing on one of the two: {}. Make the \
-             node's `user` lines agree with the master's ACL LIST, and restart it. Enter new passwords in `deployment.json` too.",
+             node's `user` lines agree with the master's ACL LIST, and restart it. The folder of `init` needs the new passwords too.",
             link.address,
             printable(&stale)
         ));

@@ -22,8 +22,9 @@ use redoubt_wire::replace::replace;
 
 use super::change::{Gaps, Reached, Saves, carry_out, reach, report, words};
 use super::logins::{self, DEFAULT_USER, Login, Purpose};
-use super::{Kind, config, read_secret, rules, user, warn, why_absent};
+use super::{Kind, config, declare, read_secret, rules, user, warn, why_absent};
 use crate::ctl::Ctl;
+use crate::deploy;
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
@@ -54,6 +55,11 @@ struct Change {
     /// Also change members that have no file, and lose the change at their next start
     #[arg(long)]
     unsaved: bool,
+    /// Run `deploy` afterwards, so that all hosts' files have the change. --config has to lie in the folder of `init`
+    #[arg(long)]
+    deploy: bool,
+    #[command(flatten)]
+    ssh: deploy::SshFlag,
 }
 
 /// A change of one user's password.
@@ -70,8 +76,10 @@ struct Rotation<'a> {
     logins: Vec<Login<'a>>,
 }
 
-pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
+pub fn run(ctl: &mut Ctl, args: &Arguments) -> Result {
     let (Action::Add(change) | Action::DropOld(change)) = &args.action;
+    let no_folder = "--deploy needs the folder of `init`. Pass --config FOLDER/HOST/redoubtctl.conf.";
+    let folder = change.deploy.then(|| ctl.folder().ok_or(no_folder)).transpose()?;
     let password = read_secret(ctl, change.password_file.as_deref(), "the new password")?;
     let deployment = ctl.survey()?;
     let rotation = Rotation::prepare(ctl, &deployment, change, password)
@@ -80,6 +88,15 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     match args.action {
         Action::Add(_) => rotation.add(file),
         Action::DropOld(_) => rotation.drop_old(file),
+    }?;
+    drop(rotation);
+    match folder.filter(|_| !ctl.dry_run) {
+        Some(folder) => {
+            // The lease's connections have the old password.
+            ctl.lease = None;
+            deploy::run(ctl, &deploy::Arguments::of_folder(folder, change.ssh.clone()))
+        }
+        None => Ok(()),
     }
 }
 
@@ -189,6 +206,7 @@ impl<'a> Rotation<'a> {
             carry_out(ctl, &after_logins, None, || self.try_password())?;
         }
         report(ctl, &format!("The user {user} has the new password"), self.holders().map(|(one, _)| one));
+        self.declare()?;
         self.name_the_rest()?;
         if self.holders().any(|(_, rules)| rules::hashes(rules).any(|own| own != hash)) {
             let flag = if self.kinds == [Kind::Sentinels] { " --sentinels" } else { "" };
@@ -233,7 +251,18 @@ impl<'a> Rotation<'a> {
             self.holders().map(|(one, _)| one),
         );
         ctl.out.say("*** Open connections stay. A client that still has the old password fails when it connects again.");
-        Ok(())
+        self.declare()
+    }
+
+    fn declare(&self) -> Result {
+        declare::keep(self.ctl, self.deployment, |folder| {
+            for one in self.kinds.iter().filter_map(|kind| self.members.iter().find(|one| one.kind == *kind))
+            {
+                declare::user(folder, one, self.user, Some(&self.password))?;
+                declare::logins(folder, &self.deployment.name, one.kind, self.user, &self.password);
+            }
+            Ok(())
+        })
     }
 
     /// Logs in with the new password, wherever the user is on.
@@ -373,6 +402,10 @@ impl<'a> Rotation<'a> {
         };
         out.say("*** These are out of reach. Give them the new password if they log in as this user:");
         out.say(printable(&format!("  - applications and monitoring ({connected})")));
+        out.record("client_hosts", hosts);
+        if self.ctl.folder().is_some() && declare::is_needed(self.deployment) {
+            return Ok(());
+        }
         if !self.deployment.sentinels.is_empty() {
             out.say("  - the agents of virtual IPs: vip-hook.yaml on each host, then `systemctl reload redoubt-vip-agent`");
         }
@@ -381,9 +414,10 @@ impl<'a> Rotation<'a> {
         if self.holders().any(|(one, _)| watches_more(one.member)) {
             out.say("  - Sentinels that watch only other masters with these ones");
         }
-        out.say("  - the folder that `redoubtctl init` wrote: deployment.json, and application/password");
+        if !declare::is_needed(self.deployment) {
+            out.say("  - the folder that `redoubtctl init` wrote: deployment.json, and application/password");
+        }
         out.say("  - redoubtctl.conf on other hosts or for other masters, REDISCLI_AUTH in scripts, and passwords on members' command lines");
-        out.record("client_hosts", hosts);
         Ok(())
     }
 }

@@ -263,7 +263,9 @@ fn change(
     }
     carry_out(ctl, &steps, None, || Ok(()))?;
     report(ctl, &format!("The user {name} is {}", if rules.is_some() { "set" } else { "deleted" }), &members);
-    Ok(())
+    super::declare::keep(ctl, deployment, |folder| {
+        members.iter().take(1).try_for_each(|one| super::declare::user(folder, one, name, None))
+    })
 }
 
 /// Warns if the agents of virtual IPs may log in to `members` as this user. Nothing tells them from other clients.

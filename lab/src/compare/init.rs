@@ -82,6 +82,10 @@ pub(super) async fn install(
     installer.run_init(&node_ports, sentinel_port)?;
     (0..hosts.count).try_for_each(|host| copy_files(hosts, host))?;
 
+    if sentinels > 0 && !(is_ours(&binaries.node) && is_ours(&binaries.sentinel)) {
+        give_roles(hosts, node_ports[0])?;
+    }
+
     let on_all_hosts = |port: &u16| Vec::from_iter((0..hosts.count).map(|host| (host, *port)));
     let node_places = Vec::from_iter(node_ports.iter().flat_map(on_all_hosts));
     let sentinel_places = Vec::from_iter(sentinel_port.iter().flat_map(on_all_hosts));
@@ -210,6 +214,16 @@ pub fn copy_files(hosts: &Hosts, host: usize) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Makes the first host's node the master, since other systems do not choose a first one.
+fn give_roles(hosts: &Hosts, port: u16) -> Result<()> {
+    (1..hosts.count).try_for_each(|host| {
+        let file = hosts.disk_of(host).join(CONFIGURATION).join(format!("node-{port}.conf"));
+        let text = fs::read_to_string(&file).map_err(LabError::file("read", &file))?;
+        fs::write(&file, format!("{text}replicaof {} {port}\n", hosts.address(0)))
+            .map_err(LabError::file("write", &file))
+    })
 }
 
 /// The file with which `redoubtctl` reaches the deployment.

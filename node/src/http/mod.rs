@@ -11,7 +11,8 @@ use std::time::Instant;
 use master_link::MasterLink;
 use redoubt_engine::Engine;
 use redoubt_engine::config::Config;
-use redoubt_engine::error::Handled;
+use redoubt_engine::error::{CommandError, Handled};
+use redoubt_engine::facts::FileMode;
 use redoubt_engine::slowlog::Measure;
 use redoubt_net::http::{Address, Answer, Metrics, Question, Request};
 
@@ -51,7 +52,7 @@ fn answer(shared: &Shared, link: &MasterLink, request: &Request) -> Option<Answe
     }
     let check = match request.question {
         Question::Metrics => return Some(figures(engine, now_ms)),
-        Question::Ready => engine.check_ready(now_ms),
+        Question::Ready => engine.check_ready(now_ms).and_then(|()| check_base(engine)),
         Question::Master => engine.check_master(now_ms),
         Question::Replica { .. } => engine.check_replica(now_ms),
     };
@@ -69,6 +70,15 @@ fn answer(shared: &Shared, link: &MasterLink, request: &Request) -> Option<Answe
         },
         _ => in_words(check),
     }))
+}
+
+/// Fails on a replica that cannot join its in-sync set yet. A drain that went on would leave the master without a successor.
+fn check_base(engine: &Engine) -> Handled {
+    let lacks_base = engine.figures.facts.persistence.file.mode == FileMode::Starting;
+    match lacks_base && !engine.is_master() && engine.settings.config.insync().is_on() {
+        true => Err(CommandError::new("This replica is still writing its append-only file anew.")),
+        false => Ok(()),
+    }
 }
 
 fn in_words(check: Handled) -> Result<(), String> {
@@ -105,6 +115,20 @@ fn figures(engine: &mut Engine, now_ms: i64) -> Answer {
 mod tests {
     use super::*;
     use crate::testing::Stage;
+
+    #[tokio::test]
+    async fn a_replica_of_an_in_sync_set_is_not_ready_before_its_file_has_a_base() {
+        let stage = Stage::new(Config::default());
+        stage.run("REPLICAOF 127.0.0.1 1");
+        let engine = &mut stage.shared.lock().engine;
+        for (wanted, mode, is_ready) in
+            [(0, FileMode::Starting, true), (1, FileMode::Starting, false), (1, FileMode::On, true)]
+        {
+            engine.settings.config.target_sync_replicas = wanted;
+            engine.figures.facts.persistence.file.mode = mode;
+            assert_eq!(check_base(engine).is_ok(), is_ready);
+        }
+    }
 
     #[tokio::test]
     async fn a_scrape_shows_every_field_of_info_and_is_no_client() {

@@ -42,6 +42,8 @@ impl Site {
     /// Runs `init`, and moves the paths in its files.
     async fn prepare(&self, line: &str) -> Run {
         let made = self.init(line).await;
+        // These folders stand for the hosts' own, which no verb keeps true.
+        fs::remove_file(self.out().join("deployment.json")).unwrap();
         self.edit_all(|host, _, text| {
             text.replace("/etc/redoubt", self.folder(host).to_str().unwrap()).replace("/run/redoubt", "run")
         });
@@ -136,6 +138,15 @@ fn with_netns_a_deployment_is_taken_over_outlives_its_first_files_and_goes_back(
         "setup::declared::with_netns_a_deployment_is_taken_over_outlives_its_first_files_and_goes_back",
         async |site| {
             site.prepare(SENTINELS).await;
+            // These are the classic files of release 0.2.
+            site.edit_all(|host, name, text| {
+                let kept = text
+                    .split_inclusive('\n')
+                    .filter(|line| *line != READ_ONLY && !line.starts_with("sentinel node "));
+                String::from_iter(
+                    kept.chain((name == NODE && host > 0).then_some("replicaof 10.0.0.1 6379\n")),
+                )
+            });
             let first = [0, 1, 2]
                 .map(|host| BTreeMap::from([NODE, SENTINEL].map(|name| (name, site.text(host, name)))));
             (0..3).for_each(|host| site.boot(host));
@@ -197,7 +208,7 @@ fn with_netns_status_follows_a_new_declaration_until_it_is_in_force() {
                     fs::write(site.folder(host).join(format!("{name}.{at}")), password).unwrap();
                     format!("{start}-file{master} {name}.{at}\n")
                 });
-                moved.collect::<String>() + READ_ONLY
+                moved.collect()
             });
             (0..3).for_each(|host| site.boot(host));
             site.switch_to(1).await;
@@ -241,7 +252,6 @@ fn with_netns_a_cluster_runs_on_files_that_it_only_reads() {
     on_a_site("setup::declared::with_netns_a_cluster_runs_on_files_that_it_only_reads", async |site| {
         let made =
             site.prepare("--mode cluster --one-shard --down-after 5s 10.0.0.1 10.0.0.2 10.0.0.3 --out").await;
-        site.edit_all(|_, _, text| text + READ_ONLY);
         (0..3).for_each(|host| site.boot(host));
         let (_, create) = made.out.split_once("sudo redoubtctl cluster").unwrap();
         let words = Vec::from_iter(create.split_whitespace().take_while(|word| *word != "--yes"));
@@ -258,26 +268,12 @@ fn with_netns_a_cluster_runs_on_files_that_it_only_reads() {
     });
 }
 
-impl Site {
-    /// Writes files that name no role.
-    async fn prepare_without_roles(&self) {
-        self.prepare(SENTINELS).await;
-        let nodes: String =
-            (1..=3).map(|host| format!("sentinel node mymaster 10.0.0.{host} 6379\n")).collect();
-        self.edit_all(|_, name, text| {
-            text.replace("replicaof 10.0.0.1 6379\n", "")
-                + READ_ONLY
-                + if name == SENTINEL { &nodes } else { "" }
-        });
-    }
-}
-
 #[test]
 fn with_netns_members_without_roles_found_a_deployment_and_return_on_empty_volumes() {
     on_a_site(
         "setup::declared::with_netns_members_without_roles_found_a_deployment_and_return_on_empty_volumes",
         async |site| {
-            site.prepare_without_roles().await;
+            site.prepare(SENTINELS).await;
             [0, 2].into_iter().for_each(|host| site.boot(host));
             site.until("status", 3, "10.0.0.2:6379 may have data").await;
             site.ready_says("10.0.0.1:9122", "does not know the master").await;
@@ -293,8 +289,8 @@ fn with_netns_members_without_roles_found_a_deployment_and_return_on_empty_volum
             }
             assert_eq!(site.switch_to(2).await, "4");
             site.until("remove 10.0.0.2 --yes", 0, "").await;
-            let status = site.until("status --strict", 3, "`sentinel node mymaster`").await.out;
-            assert!(!status.contains("10.0.0.2"), "{status}");
+            let status = site.until("status", 0, "").await.out;
+            assert!(!status.contains("10.0.0.2") && !status.contains("config-differs"), "{status}");
         },
     );
 }
@@ -304,7 +300,7 @@ fn with_netns_data_on_a_new_volume_found_a_deployment_only_as_a_restore() {
     on_a_site(
         "setup::declared::with_netns_data_on_a_new_volume_found_a_deployment_only_as_a_restore",
         async |site| {
-            site.prepare_without_roles().await;
+            site.prepare(SENTINELS).await;
             (0..3).for_each(|host| site.boot(host));
             assert_eq!(site.switch_to(1).await, "1");
             let snapshot = site.volume(1).join(NODE).join("dump.rdb");

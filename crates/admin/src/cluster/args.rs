@@ -117,6 +117,11 @@ impl Verb {
         Verb::AddNode(AddNode { new, entry, replica: master.is_some(), master })
     }
 
+    /// `create`.
+    pub fn create(nodes: Vec<Address>, replicas: u16) -> Verb {
+        Verb::Create(Create { nodes, replicas })
+    }
+
     /// `fix`.
     pub fn fix(entry: &Address) -> Verb {
         let check = Check { entry: Entry::at(entry), search_owners: false };
@@ -132,6 +137,12 @@ impl Verb {
     /// `rebalance --cluster-use-empty-masters`.
     pub fn share_slots(entry: &Address) -> Verb {
         Verb::Rebalance(Rebalance { use_empty: true, ..Rebalance::at(entry) })
+    }
+
+    /// `rebalance`, with the weight 0 for the masters that have these ids.
+    pub fn vacate(entry: &Address, ids: Vec<String>) -> Verb {
+        let weights = ids.into_iter().map(|id| (id, 0.0)).collect();
+        Verb::Rebalance(Rebalance { weights, ..Rebalance::at(entry) })
     }
 
     /// `rebalance --cluster-spread-only`.

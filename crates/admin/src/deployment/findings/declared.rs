@@ -57,12 +57,27 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
     }
 }
 
-/// The settings in a field of INFO, without those of a pause or a drain, which have findings of their own.
+/// The settings in a field of INFO, without those that have findings of their own: a pause, a drain, and the members
+/// with their majority, which `add`, `remove` and `recover` change.
 fn keys(deployment: &Deployment, member: &Member, field: &str) -> String {
     let is_drained =
         || deployment.nodes.iter().any(|node| node.member.address == member.address && node.is_drained());
     let is_maintenance = |key: &str| key == CLUSTER_PAUSE || (OF_DRAIN.contains(&key) && is_drained());
-    let keys = member.info.get(field).split_terminator(',').filter(|key| !is_maintenance(key));
+    let majority = deployment.sentinels.len() as u64 / 2 + 1;
+    let has_majority = || {
+        deployment
+            .sentinels
+            .iter()
+            .any(|it| it.member.address == member.address && it.number("quorum") == majority)
+    };
+    let is_membership = |key: &str| {
+        key.starts_with("sentinel node ") || (key.starts_with("sentinel quorum ") && has_majority())
+    };
+    let keys = member
+        .info
+        .get(field)
+        .split_terminator(',')
+        .filter(|key| !is_maintenance(key) && !is_membership(key));
     joined(keys.map(|key| format!("`{key}`")), ", ")
 }
 

@@ -1,0 +1,70 @@
+---
+# Copies the files of `redoubtctl init` to hosts that have Redoubt's packages, and starts or reloads the services.
+# docs/hosts.md, "With Ansible", has the command, and says what is left to `redoubtctl`.
+- name: Make the hosts match the folder of redoubtctl init
+  hosts: all
+  become: true
+  gather_facts: false
+  any_errors_fatal: true
+  force_handlers: true
+  vars:
+    own: "{{ folder }}/{{ inventory_hostname }}"
+    deployment: "{{ lookup('file', folder ~ '/deployment.json') | from_json }}"
+    nodes: "{{ deployment.ports | map('regex_replace', '^', 'node-') | list }}"
+    members: "{{ nodes + (['sentinel'] if deployment.sentinels else []) }}"
+    has_agent: "{{ (own ~ '/vip-hook.yaml') is file }}"
+    units: "{{ members | map('replace', '-', '@') | list + (['vip-agent'] if has_agent else []) }}"
+  tasks:
+    - name: Refuse to overwrite files that hold roles and votes, which `redoubtctl deploy` takes over
+      ansible.builtin.command:
+        cmd: grep -q '^config-read-only yes' /etc/redoubt/{{ item }}.conf
+        removes: /etc/redoubt/{{ item }}.conf
+      loop: "{{ members }}"
+      changed_when: false
+
+    - name: Refuse a host with another authority, which belongs to another deployment or needs `redoubtctl deploy`
+      ansible.builtin.command:
+        cmd: cmp - /etc/redoubt/tls/ca.crt
+        stdin: "{{ lookup('file', own ~ '/tls/ca.crt') }}"
+        removes: /etc/redoubt/tls/ca.crt
+      when: deployment.tls
+      changed_when: false
+
+    - name: Copy the certificates, and the files of redoubtctl and the agent
+      ansible.builtin.copy:
+        src: "{{ own }}/{{ item }}"
+        dest: /etc/redoubt/{{ item }}
+        owner: root
+        group: redoubt
+        mode: "0640"
+      loop: [tls/ca.crt, tls/host.key, tls/host.crt, redoubtctl.conf, vip-hook.yaml, revision]
+      when: (own ~ '/' ~ item) is file
+      diff: false
+      notify: Reload the services
+
+    - name: Copy the files of the nodes and the Sentinel
+      ansible.builtin.copy:
+        src: "{{ own }}/{{ item }}.conf"
+        dest: /etc/redoubt/{{ item }}.conf
+        owner: redoubt
+        group: redoubt
+        mode: "0600"
+        backup: true
+        validate: redoubt-{{ item.split('-')[0] }} --check-config %s
+      loop: "{{ members }}"
+      diff: false
+      notify: Reload the services
+
+    - name: Start the services, now and at every boot
+      ansible.builtin.systemd:
+        name: redoubt-{{ item }}
+        enabled: true
+        state: started
+      loop: "{{ units }}"
+
+  handlers:
+    - name: Reload the services
+      ansible.builtin.systemd:
+        name: redoubt-{{ item }}
+        state: reloaded
+      loop: "{{ units }}"

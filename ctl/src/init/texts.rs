@@ -1,0 +1,376 @@
+//! The text of each configuration file of a host. No I/O.
+
+use redoubt_admin::terminal::joined;
+use redoubt_wire::directives::memory_text;
+use serde_json::json;
+
+use super::blueprint::{AppendFsync, Blueprint, Host, Sentinels, VirtualIp};
+use super::files::{AGENT, CA_CERTIFICATE, CTL, Files, PEER_NAME, SENTINEL, node};
+use super::lines::line;
+
+const TLS_FOLDER: &str = "/etc/redoubt/tls";
+/// The time after which a master's host that refuses connections counts as down. systemd restarts a node much later.
+const DOWN_ON_REFUSED_MS: u64 = 50;
+/// From version 8 on, libraries expect the modules for search and JSON, which Redoubt does not have.
+const REPORTED_VERSION: &str = "7.4.0";
+const RECOVERS: &str =
+    "After a power cut of all hosts, service returns by itself with the fullest copy (docs/in-sync.md).";
+
+/// The least rights of each user, as in `docs/security.md`.
+pub const RIGHTS: [(&str, &str); 7] = [
+    ("replica", "resetchannels -@all +psync +replconf +ping"),
+    ("member", "resetchannels -@all +psync +replconf +ping +cluster|handover"),
+    (
+        "sentinel",
+        "allchannels -@all +multi +exec +slaveof +ping +info +role +publish +subscribe +config|rewrite +client|setname \
+         +client|kill +client|pause +client|unpause",
+    ),
+    ("agent", "resetchannels -@all +role +info"),
+    (
+        "peer",
+        "resetchannels &__sentinel__:hello -@all +ping +publish +client|setname +sentinel|myid \
+         +sentinel|is-master-down-by-addr +sentinel|epochs +sentinel|insync",
+    ),
+    (
+        "application",
+        "allchannels -@all +ping +role +subscribe +psubscribe +unsubscribe +punsubscribe +client|setname \
+         +client|setinfo +client|tracking +sentinel|get-master-addr-by-name +sentinel|masters +sentinel|master +sentinel|replicas +sentinel|slaves +sentinel|sentinels",
+    ),
+    (
+        "vip",
+        "resetchannels &+odown &-odown &+try-failover &+promoted-slave &+switch-master &+reset-master -@all +ping \
+         +subscribe +client|setname +sentinel|vouch +sentinel|get-master-addr-by-name +sentinel|master +sentinel|masters \
+         +sentinel|replicas +sentinel|myid +info +client|list",
+    ),
+];
+
+/// The configuration of a host, which either begins a deployment or `joins` a running one.
+pub fn of_host(blueprint: &Blueprint, host: &Host, joins: bool) -> Files {
+    let writer = Writer { blueprint, host, joins };
+    let ports = blueprint.ports.iter().enumerate();
+    let mut files = Files::from_iter(ports.map(|(at, port)| (node(*port), writer.node(*port, at))));
+    if let Some(sentinels) = &blueprint.sentinels {
+        files.insert(SENTINEL.into(), writer.sentinel(sentinels));
+        files.extend(blueprint.virtual_ip().map(|ip| (AGENT.into(), writer.agent(sentinels, ip))));
+    }
+    files.insert(CTL.into(), writer.ctl());
+    files
+}
+
+/// A text of paragraphs, each with a comment above its lines.
+#[derive(Default)]
+struct Text(Vec<String>);
+
+impl Text {
+    fn add(&mut self, comment: &str, lines: impl IntoIterator<Item = impl std::fmt::Display>) {
+        let comment = comment.lines().map(|line| format!("# {line}\n"));
+        self.0.push(comment.chain(lines.into_iter().map(|line| format!("{line}\n"))).collect());
+    }
+
+    fn finish(self) -> String {
+        self.0.join("\n")
+    }
+}
+
+fn user_with(name: &str, password: &str, rights: &str) -> String {
+    format!("{} {rights}", line(&format!("user {name} on"), &format!(">{password}")))
+}
+
+fn user(name: &str, password: &str) -> String {
+    let (_, rights) = RIGHTS.iter().find(|(known, _)| *known == name).expect("each user has its rights");
+    user_with(name, password, rights)
+}
+
+struct Writer<'a> {
+    blueprint: &'a Blueprint,
+    host: &'a Host,
+    joins: bool,
+}
+
+impl Writer<'_> {
+    fn others(&self) -> impl Iterator<Item = &Host> {
+        self.blueprint.hosts.iter().filter(|other| *other != self.host)
+    }
+
+    /// The start of a node's or a Sentinel's file: where it listens, and how. `at` is its place among the host's programs.
+    fn server(&self, title: &str, port: u16, at: usize, virtual_ip: Option<&VirtualIp>) -> Text {
+        let (mut text, address) = (Text::default(), self.host.address);
+        let opening = format!(
+            "{title} of {}, from `redoubtctl init`.\nThe program only reads this file. Change it in the folder of `init`, and run `redoubtctl deploy`.",
+            self.host
+        );
+        let mut bind = vec![address.to_string()];
+        bind.extend((!address.is_loopback()).then(|| "127.0.0.1".into()));
+        bind.extend(virtual_ip.map(|ip| format!("-{}", ip.address)));
+        text.add(
+            &opening,
+            [
+                "config-read-only yes".into(),
+                format!("bind {}", bind.join(" ")),
+                format!("bind-source-addr {address}"),
+            ],
+        );
+        if !self.blueprint.tls {
+            text.add("Nothing is encrypted (docs/security.md).", [format!("port {port}")]);
+        } else {
+            let demand = if self.blueprint.passwords.is_some() { "optional" } else { "yes" };
+            text.add(
+                "Every connection is encrypted, and only members have the peer name (docs/security.md).",
+                [
+                    "port 0".into(),
+                    format!("tls-port {port}"),
+                    format!("tls-cert-file {TLS_FOLDER}/host.crt"),
+                    format!("tls-key-file {TLS_FOLDER}/host.key"),
+                    format!("tls-ca-cert-file {TLS_FOLDER}/{CA_CERTIFICATE}"),
+                    format!("tls-auth-clients {demand}"),
+                    format!("tls-expected-peer-name {PEER_NAME}"),
+                    "tls-replication yes".into(),
+                ],
+            );
+        }
+        if let Some(port) = self.blueprint.http_ports().nth(at) {
+            text.add(
+                "Metrics and health checks, without a password (docs/monitoring.md).",
+                [format!("http-port {port}")],
+            );
+        }
+        if self.blueprint.passwords.is_none() {
+            text.add("Other hosts may connect without a password (docs/security.md).", ["protected-mode no"]);
+        }
+        text
+    }
+
+    fn node(&self, port: u16, at: usize) -> String {
+        let blueprint = self.blueprint;
+        let mut text = self.server(&format!("The node on port {port}"), port, at, blueprint.virtual_ip());
+        if let Some(passwords) = &blueprint.passwords {
+            let follower = if blueprint.sentinels.is_some() { "replica" } else { "member" };
+            let mut lines = vec![
+                line("requirepass", &passwords.nodes),
+                user_with("application", &passwords.application, "~* allchannels +@all -@admin +role"),
+                // A replica asks its master for ROLE to answer the health check `/replica?lag=`.
+                user(follower, &passwords.replica) + " +role",
+            ];
+            lines.extend(blueprint.sentinels.as_ref().map(|_| user("sentinel", &passwords.sentinel)));
+            lines.extend(blueprint.virtual_ip().map(|_| user("agent", &passwords.agent)));
+            lines.extend([format!("masteruser {follower}"), line("masterauth", &passwords.replica)]);
+            text.add(
+                "`requirepass` is for administrators, and everybody else has a user (docs/security.md).",
+                lines,
+            );
+        }
+        if blueprint.appendonly {
+            let (cost, fsync) = match blueprint.appendfsync {
+                AppendFsync::Everysec => ("a second or two of writes; with `always`, none", "everysec"),
+                AppendFsync::Always => ("no acknowledged write", "always"),
+            };
+            text.add(
+                &format!("A power cut costs this node {cost} (docs/backups.md)."),
+                ["appendonly yes", &format!("appendfsync {fsync}")],
+            );
+        }
+        if let Some(limit) = blueprint.maxmemory {
+            text.add(
+                "Beyond this limit writes are refused. For a cache, choose the policy allkeys-lru.",
+                [format!("maxmemory {}", memory_text(limit)), "maxmemory-policy noeviction".into()],
+            );
+            text.add(
+                "Scripts have this memory besides, and fail beyond it (docs/configuration.md).",
+                [format!("lua-memory-limit {}mb", ((limit / 16) >> 20).clamp(16, 1024))],
+            );
+            let backlog_mb = ((limit / 16) >> 20).clamp(1, 1024);
+            let (hard_mb, soft_mb) = ((2 * backlog_mb).max(256), backlog_mb.max(64));
+            text.add(
+                "A replica that has missed less than the backlog needs no full synchronisation (docs/differences.md).",
+                [
+                    format!("repl-backlog-size {backlog_mb}mb"),
+                    format!("client-output-buffer-limit replica {hard_mb}mb {soft_mb}mb 60"),
+                ],
+            );
+        }
+        text.add(
+            "Libraries choose their commands by this version. Below 7.4 some leave out the expiry of a hash's field.",
+            [format!("reported-redis-version {REPORTED_VERSION}")],
+        );
+        text.add(
+            "A full synchronisation does not wait for further replicas.",
+            ["repl-diskless-sync-delay 0"],
+        );
+        if blueprint.has_set() {
+            let keepers = if blueprint.sentinels.is_some() {
+                "most Sentinels run"
+            } else {
+                "the cluster has three nodes"
+            };
+            text.add(
+                &format!(
+                    "Replies wait for a replica, so no failover loses an acknowledged write (docs/in-sync.md).\n\
+                     A new master serves clients once {keepers}."
+                ),
+                ["target-sync-replicas 1"],
+            );
+        }
+        if blueprint.has_set() && blueprint.appendonly {
+            text.add(
+                "A killed node proves from this folder that its append-only file lacks nothing (docs/in-sync.md).",
+                [format!("runtime-dir /run/redoubt/node-{port}")],
+            );
+            if blueprint.sentinels.is_none() {
+                text.add(RECOVERS, ["recover-after-power-cut yes"]);
+            }
+        }
+        if blueprint.sentinels.is_none() {
+            let timeout = format!("cluster-node-timeout {}", blueprint.down_after_ms);
+            let refused = format!("cluster-down-on-refused {DOWN_ON_REFUSED_MS}");
+            let lines = ["cluster-enabled yes", &timeout]
+                .into_iter()
+                .chain(blueprint.cluster.unwrap_or_default().down_on_refused.then_some(&*refused))
+                .chain(blueprint.tls.then_some("tls-cluster yes"));
+            text.add(
+                "A master that is silent for so many milliseconds is replaced (docs/cluster.md).",
+                lines,
+            );
+            return text.finish();
+        }
+        if blueprint.tls {
+            text.add("Without a cluster, this encrypts MIGRATE.", ["tls-cluster yes"]);
+        }
+        let first = &blueprint.hosts[0];
+        if !blueprint.has_set() && !self.joins && first != self.host {
+            text.add(
+                "Without an in-sync set a node needs a first role. This line counts only at the first start.",
+                [format!("replicaof {} {port}", first.address)],
+            );
+        }
+        text.finish()
+    }
+
+    fn sentinel(&self, sentinels: &Sentinels) -> String {
+        let (blueprint, name) = (self.blueprint, &sentinels.master_name);
+        let mut text = self.server("The Sentinel", sentinels.port, blueprint.ports.len(), None);
+        let (port, quorum) = (blueprint.ports[0], blueprint.hosts.len() / 2 + 1);
+        let mut lines =
+            vec![format!("sentinel monitor {name} {} {port} {quorum}", blueprint.hosts[0].address)];
+        if blueprint.has_set() {
+            lines.extend(
+                blueprint.hosts.iter().map(|host| format!("sentinel node {name} {} {port}", host.address)),
+            );
+        } else {
+            // By the time that a Sentinel reads this, the first host may be down or a replica, and then names no other node.
+            let replicas = blueprint.hosts.iter().skip(1).filter(|host| !(self.joins && *host == self.host));
+            lines.extend(
+                replicas.map(|host| format!("sentinel known-replica {name} {} {port}", host.address)),
+            );
+        }
+        lines.push(format!("sentinel down-after-milliseconds {name} {}", blueprint.down_after_ms));
+        lines.push(format!("sentinel failover-timeout {name} {}", (blueprint.down_after_ms * 3).max(30_000)));
+        if sentinels.down_on_refused {
+            lines.push(format!("sentinel down-on-refused {name} {DOWN_ON_REFUSED_MS}"));
+        }
+        lines.extend(blueprint.virtual_ip().map(|ip| format!("sentinel vip {name} {}", ip.address)));
+        text.add("The nodes, and when their master counts as down (docs/concepts.md).", lines);
+        if blueprint.has_set() && blueprint.appendonly {
+            text.add(RECOVERS, [format!("sentinel recover-after-power-cut {name} yes")]);
+        }
+        if let Some(passwords) = &blueprint.passwords {
+            let mut lines = vec![
+                line("requirepass", &passwords.sentinels),
+                user("application", &passwords.application),
+                user("peer", &passwords.peer),
+            ];
+            lines.extend(blueprint.virtual_ip().map(|_| user("vip", &passwords.vip)));
+            text.add(
+                "`requirepass` is for administrators, and everybody else has a user (docs/security.md).",
+                lines,
+            );
+            text.add(
+                "The logins on the nodes, and on the other Sentinels.",
+                [
+                    format!("sentinel auth-user {name} sentinel"),
+                    line(&format!("sentinel auth-pass {name}"), &passwords.sentinel),
+                    "sentinel sentinel-user peer".into(),
+                    line("sentinel sentinel-pass", &passwords.peer),
+                ],
+            );
+        }
+        if let Some(secret) = &sentinels.trust_secret {
+            text.add(
+                "Only Sentinels that prove themselves are counted.",
+                [line("sentinel trust-secret", secret), "sentinel strict-trust yes".into()],
+            );
+        }
+        text.finish()
+    }
+
+    /// `vip-hook.yaml`. Its strings are written as JSON, which is YAML too.
+    fn agent(&self, sentinels: &Sentinels, virtual_ip: &VirtualIp) -> String {
+        let (blueprint, mut text) = (self.blueprint, Text::default());
+        let all = joined(blueprint.hosts.iter().map(|host| json!(host.at(sentinels.port))), ", ");
+        let mut lines = vec![format!("sentinels: [{all}]")];
+        if let Some(port) = blueprint.http_ports().last() {
+            lines
+                .extend([format!("http-port: {port}"), format!("http-bind: [{}]", json!(self.host.address))]);
+        }
+        let mut login = Vec::new();
+        if let Some(passwords) = &blueprint.passwords {
+            lines.extend([
+                "sentinel-user: vip".into(),
+                format!("sentinel-password: {}", json!(passwords.vip)),
+            ]);
+            login = vec!["    user: agent".into(), format!("    password: {}", json!(passwords.agent))];
+        }
+        if blueprint.tls {
+            lines.extend([
+                "tls:".into(),
+                format!("  ca-cert-file: {TLS_FOLDER}/{CA_CERTIFICATE}"),
+                format!("  cert-file: {TLS_FOLDER}/host.crt"),
+                format!("  key-file: {TLS_FOLDER}/host.key"),
+                format!("  expected-peer-name: {PEER_NAME}"),
+            ]);
+        }
+        lines.extend([
+            "masters:".into(),
+            format!("  - name: {}", json!(sentinels.master_name)),
+            format!("    node: {}", json!(self.host.at(blueprint.ports[0]))),
+        ]);
+        lines.extend(login);
+        lines.extend([
+            "    addresses:".into(),
+            format!("      - address: {}", json!(virtual_ip.address)),
+            format!("        interface: {}", json!(virtual_ip.interface)),
+        ]);
+        let opening = format!(
+            "The agent of {}, from `redoubtctl init` (docs/virtual-ip.md).\nAll hosts need the same list of Sentinels.",
+            self.host
+        );
+        text.add(&opening, lines);
+        text.finish()
+    }
+
+    fn ctl(&self) -> String {
+        let (blueprint, mut text) = (self.blueprint, Text::default());
+        let ports = blueprint.entry_ports();
+        // A host that joins is no member until `add` has run, so it asks the others first.
+        let mut hosts: Vec<&Host> = self.others().collect();
+        hosts.insert(if self.joins { hosts.len() } else { 0 }, self.host);
+        let members = ports.iter().flat_map(|port| hosts.iter().map(|host| host.at(*port)));
+        let mut lines = vec![format!("address {}", joined(members, " "))];
+        lines.extend(
+            blueprint.sentinels.as_ref().map(|sentinels| format!("master-name {}", sentinels.master_name)),
+        );
+        if let Some(passwords) = &blueprint.passwords {
+            lines.push(line("password", &passwords.nodes));
+            lines.extend(
+                blueprint.sentinels.as_ref().map(|_| line("sentinel-password", &passwords.sentinels)),
+            );
+        }
+        if blueprint.tls {
+            lines.extend(
+                ["tls yes", "cacert tls/ca.crt", "cert tls/host.crt", "key tls/host.key"].map(String::from),
+            );
+            lines.push(format!("expected-peer-name {PEER_NAME}"));
+        }
+        text.add("How redoubtctl reaches the deployment, with all rights (docs/redoubtctl.md).", lines);
+        text.finish()
+    }
+}

@@ -1,0 +1,219 @@
+//! `kubernetes prepare` and `settle`: the work of an upgrade that spans pods.
+//!
+//! Each makes passes until one finds nothing left to do. A pass begins with what Kubernetes and the members say, so a
+//! hook that was interrupted is continued by the next upgrade or rollback.
+
+use std::ffi::OsString;
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::{Signal, raise};
+use redoubt_admin::cluster::Verb;
+use redoubt_admin::deployment::findings::Gravity;
+use redoubt_admin::deployment::{Deployment, Node};
+use redoubt_admin::options::Options;
+use redoubt_admin::pauses::Pauses;
+use redoubt_admin::terminal::joined;
+use redoubt_admin::{Result, error};
+use serde_json::{Value, json};
+
+use super::api::Api;
+use super::layout::{Layout, set_of};
+use super::rollout::{self, Pod, State};
+use super::{Log, enter, files, shards};
+use crate::args::Cli;
+use crate::ctl::Ctl;
+use crate::membership;
+
+const PAUSES: Pauses = Pauses::growing(500, 3000, 10);
+const ACCOUNT_INTERVAL: Duration = Duration::from_secs(3);
+/// The longest run of a hook. Usually Helm's `--timeout` ends it, by deleting its account.
+const LIMIT: Duration = Duration::from_secs(24 * 3600);
+/// The findings that must not hold up an upgrade, which may be their cure.
+const CURABLE: [&str; 2] = ["memory-full", "clients-near-limit"];
+/// The risks which show that the members do not run as the release declares.
+const NOT_IN_FORCE: [&str; 2] = ["config-refused", "config-awaits-master"];
+
+pub fn prepare(options: &Options, layout: &Layout, fixed: &str) -> Result {
+    let api = begin(layout)?;
+    let sets = until_done(|| api.sets());
+    // The chart checks this too, but cannot under `helm template`.
+    let mut installed =
+        sets.iter().filter_map(|set| set["metadata"]["annotations"]["redoubt/fixed"].as_str());
+    if let Some(values) = installed.find(|values| *values != fixed) {
+        return Err(error!("These values cannot change: {values}. Keep them, or install a second release."));
+    }
+    if surplus(&sets, layout).is_empty() {
+        return Ok(());
+    }
+    // Surplus pods end together, and the others have to outvote their Sentinels.
+    let (wanted, voters) = (layout.pods(), until_done(|| enter(options)?.survey()).sentinels.len());
+    if wanted.len() * 2 <= voters {
+        return Err(error!(
+            "Most of the {voters} Sentinels have to stay. Lower `replicas` to {} first.",
+            voters / 2 + 1
+        ));
+    }
+    until_done(|| {
+        let deployment = enter(options)?.survey()?;
+        let mut sentinels = deployment.sentinels.iter().map(|sentinel| &sentinel.member);
+        if let Some(down) = sentinels.find(|it| !it.answers() && !layout.drops(&it.address.host)) {
+            return Err(error!("Sentinel {down} has to answer before others go. See its pod."));
+        }
+        for master in deployment.masters().filter(|master| layout.drops(&host_of(master))) {
+            let stays = |node: &&Node| node.member.answers() && !layout.drops(&host_of(node));
+            let successor =
+                deployment.replicas_of(master.shard).filter(stays).max_by_key(|it| deployment.is_in_set(it));
+            let host = host_of(master);
+            let shard_stays =
+                wanted.iter().any(|pod| Some(set_of(pod)) == layout.release.pod_at(&host).map(set_of));
+            match successor {
+                Some(node) => run_verb(options, &["switchover", "--to", &node.member.to_string()])?,
+                None if shard_stays => return Err(error!("No pod that stays can take over from {host}.")),
+                None => {}
+            }
+        }
+        match layout.shards {
+            Some(_) => shards::shrink(enter(options)?.alone("kubernetes prepare")?, layout),
+            None => Ok(()),
+        }
+    });
+    Ok(())
+}
+
+/// The StatefulSets that have pods which the layout lacks.
+fn surplus<'a>(sets: &'a [Value], layout: &Layout) -> Vec<&'a str> {
+    let name_if_surplus = |set: &'a Value| {
+        let (name, last) =
+            (set["metadata"]["name"].as_str()?, set["spec"]["replicas"].as_u64()?.checked_sub(1)?);
+        (!layout.pods().contains(&format!("{name}-{last}"))).then_some(name)
+    };
+    sets.iter().filter_map(name_if_surplus).collect()
+}
+
+pub fn settle(options: &Options, layout: &Layout) -> Result {
+    let api = begin(layout)?;
+    // A changed pod gets its files at once, and any other within a minute or two.
+    let stamp = json!({"annotations": {"redoubt/upgraded": chrono::Utc::now().to_rfc3339()}});
+    until_done(|| layout.pods().iter().try_for_each(|pod| api.mark(pod, &stamp)));
+    until_done(|| pass(options, layout, &api));
+    Ok(())
+}
+
+/// Takes the next steps of `settle`. The error says what is awaited.
+fn pass(options: &Options, layout: &Layout, api: &Api) -> Result {
+    let pods = pods(api, layout)?;
+    let replace =
+        |pod: &Pod| api.delete(&pod.name, &pod.uid).and(Err(error!("Replacing the pod {}.", pod.name)));
+    let wait_for = |states: &[State], what: &str| match pods.iter().find(|pod| states.contains(&pod.state)) {
+        Some(Pod { name, .. }) => {
+            Err(error!("The pod {name} {what}. If that lasts, see its events and its log."))
+        }
+        None => Ok(()),
+    };
+    rollout::broken(&pods).map_or(Ok(()), replace)?;
+    wait_for(&[State::Gone, State::Stopped], "does not run yet")?;
+    let mut ctl = enter(options)?;
+    if layout.shards.is_some() {
+        shards::join(&mut ctl, layout)?;
+    }
+    wait_for(&[State::Unready], "is not ready yet")?;
+    // An outdated pod may have other Secrets.
+    for pod in pods.iter().filter(|pod| !pod.is_outdated) {
+        files::demand_in_force(&ctl.connect(&layout.release.node(&pod.name))?)?;
+    }
+    let deployment = ctl.with_logins(ctl.survey()?)?;
+    let dropped = Vec::from_iter(deployment.members().filter(|member| layout.drops(&member.address.host)));
+    if !dropped.is_empty() {
+        if dropped.iter().all(|member| !member.answers()) {
+            run_verb(options, &["remove", &joined(dropped, ",")])?;
+        }
+        return Err("The surplus pods are leaving.".into());
+    }
+    demand_health(&deployment, &pods, layout)?;
+    ctl.alone_if(ctl.lease.is_none(), "kubernetes settle")?;
+    let is_master = |pod: &str| deployment.masters().any(|it| host_of(it) == layout.release.node(pod).host);
+    rollout::next(&pods, is_master).map_or(Ok(()), replace)?;
+    if let Some(it) = deployment.findings().iter().find(|it| NOT_IN_FORCE.contains(&it.name)) {
+        return Err(error!("{} {}", it.text, it.fix));
+    }
+    if layout.shards.is_some() {
+        ctl.cluster_verb(Verb::share_slots(&deployment.master_of(0).member.address))?;
+    }
+    for set in surplus(&api.sets()?, layout) {
+        ctl.out.say(format_args!(
+            "[WARNING] The StatefulSet {set} is surplus, and its pods block drains. Delete it."
+        ));
+    }
+    membership::report(&ctl, &deployment, false);
+    ctl.out.say("[OK] All pods run as the release declares.");
+    Ok(())
+}
+
+fn pods(api: &Api, layout: &Layout) -> Result<Vec<Pod>> {
+    let mut sets = api.sets()?;
+    sets.retain(|set| set["status"]["observedGeneration"] == set["metadata"]["generation"]);
+    let read = |name: String| match sets.iter().find(|set| set["metadata"]["name"] == set_of(&name)) {
+        Some(set) => api.pod(&name).map(|pod| Pod::new(name, &pod, set)),
+        None => Err(error!("Kubernetes has not taken up the StatefulSet {} yet.", set_of(&name))),
+    };
+    layout.pods().into_iter().map(read).collect()
+}
+
+/// Fails unless all pods are members that do their part, so that the others could do without any one.
+fn demand_health(deployment: &Deployment, pods: &[Pod], layout: &Layout) -> Result {
+    let trouble = deployment
+        .findings()
+        .into_iter()
+        .find(|it| it.gravity < Gravity::Risk && !CURABLE.contains(&it.name));
+    if let Some(it) = trouble.or_else(|| deployment.login_trouble()) {
+        return Err(error!("{} {}", it.text, it.fix));
+    }
+    for host in pods.iter().map(|pod| layout.release.node(&pod.name).host) {
+        let has_voter =
+            layout.shards.is_some() || deployment.sentinels.iter().any(|it| it.member.address.host == host);
+        if !has_voter || deployment.nodes.iter().all(|node| host_of(node) != host) {
+            return Err(error!("The members do not know {host} yet."));
+        }
+    }
+    membership::unsettled(deployment).map_or(Ok(()), |why| Err(why.into()))
+}
+
+/// The name that a node announces.
+fn host_of(node: &Node) -> String {
+    node.cluster.as_ref().map_or_else(|| node.member.address.host.clone(), |own| own.me.hostname.to_string())
+}
+
+/// Runs another verb with this one's options.
+fn run_verb(options: &Options, words: &[&str]) -> Result {
+    let words = Vec::from_iter(["redoubtctl"].iter().chain(words).map(OsString::from));
+    let verb = Cli::read(&words).map_err(|error| error.to_string())?.verb;
+    crate::carry_out(&mut Ctl::new(options.clone()), verb)
+}
+
+/// Makes sure that the hook ends with its account, also in the middle of a step, so that it never works against the next.
+fn begin(layout: &Layout) -> Result<Api> {
+    let (api, start) = (Api::of_this_pod(&layout.release)?, Instant::now());
+    std::thread::spawn(move || {
+        while !api.is_logged_out() && start.elapsed() < LIMIT {
+            std::thread::sleep(ACCOUNT_INTERVAL);
+        }
+        Log::default()
+            .say("The time is up. Run `helm upgrade` again with a longer --timeout, or `helm rollback`.");
+        // The signal lets a step lift what it holds.
+        let _ = raise(Signal::SIGTERM);
+    });
+    Api::of_this_pod(&layout.release)
+}
+
+/// Repeats a pass until it succeeds, or the thread of [`begin`] ends the hook.
+fn until_done<T>(mut pass: impl FnMut() -> Result<T>) -> T {
+    let (mut log, mut pauses) = (Log::default(), PAUSES);
+    loop {
+        match pass().map_err(|why| log.say(why)) {
+            Ok(done) => return done,
+            Err(true) => pauses = PAUSES,
+            Err(false) => {}
+        }
+        pauses.sleep();
+    }
+}

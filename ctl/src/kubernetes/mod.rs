@@ -1,0 +1,70 @@
+//! `kubernetes`: the programs of the Helm chart in `packaging/helm/redoubt`.
+//!
+//! No failover depends on them. The companion in each pod only follows what the members have decided, and the two hooks
+//! run during `helm install`, `upgrade` and `rollback`.
+
+mod api;
+mod companion;
+mod files;
+mod hooks;
+mod layout;
+mod roles;
+mod rollout;
+mod shards;
+
+use redoubt_admin::Result;
+use redoubt_admin::options::{Options, Target};
+use redoubt_admin::terminal::printable;
+
+use crate::ctl::Ctl;
+
+#[derive(Debug, clap::Subcommand)]
+pub enum Verb {
+    /// Reload a pod's members when their files change, label the master's pod, and bring an emptied node back
+    Companion(companion::Arguments),
+    /// Before an upgrade, take masters and slots off the pods that will go
+    Prepare {
+        #[command(flatten)]
+        layout: layout::Layout,
+        /// The values that cannot change, as the StatefulSets have them in an annotation
+        #[arg(long, value_name = "VALUES")]
+        fixed: String,
+    },
+    /// After an installation or upgrade, join new pods, replace outdated ones, and share the slots
+    Settle(layout::Layout),
+}
+
+pub fn run(options: &Options, verb: &Verb) -> Result {
+    if options.dry_run {
+        return Err("This verb has no plan to show. Use `helm upgrade --dry-run`.".into());
+    }
+    match verb {
+        Verb::Companion(args) => companion::run(options, args),
+        Verb::Prepare { layout, fixed } => hooks::prepare(options, layout, fixed),
+        Verb::Settle(layout) => hooks::settle(options, layout),
+    }
+}
+
+/// Reads `redoubtctl.conf` anew, since members, passwords and certificates change while these verbs run.
+fn enter(options: &Options) -> Result<Ctl> {
+    let mut ctl = Ctl::new(options.clone());
+    ctl.at(&Target::default())?;
+    Ok(ctl)
+}
+
+/// The log of a loop, which does not repeat its last line.
+#[derive(Default)]
+struct Log(String);
+
+impl Log {
+    /// Returns whether the line is new.
+    fn say(&mut self, line: impl std::fmt::Display) -> bool {
+        let line = printable(&line.to_string().replace('\n', " "));
+        let is_new = line != self.0;
+        if is_new {
+            eprintln!("{} {line}", chrono::Utc::now().format("%F %T%.3f"));
+            self.0 = line;
+        }
+        is_new
+    }
+}

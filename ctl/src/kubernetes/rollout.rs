@@ -1,0 +1,95 @@
+//! Decides which outdated pod is replaced next. No I/O.
+//!
+//! Kubernetes would restart a pod of each shard at once, and with them most voters. It would also move a master up to
+//! three times, since it knows no roles.
+
+use serde_json::Value;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum State {
+    /// The pod is ending, or does not exist.
+    Gone,
+    /// The node's container does not run.
+    Stopped,
+    Unready,
+    Ready,
+}
+
+#[derive(Debug)]
+pub struct Pod {
+    pub name: String,
+    pub uid: String,
+    pub state: State,
+    pub is_outdated: bool,
+}
+
+impl Pod {
+    /// Reads the API's objects of a pod and of its StatefulSet.
+    pub fn new(name: String, pod: &Value, set: &Value) -> Pod {
+        let (metadata, status) = (&pod["metadata"], &pod["status"]);
+        let list = |name: &str| status[name].as_array().into_iter().flatten();
+        let state = if pod.is_null() || !metadata["deletionTimestamp"].is_null() {
+            State::Gone
+        } else if list("conditions").any(|it| it["type"] == "Ready" && it["status"] == "True") {
+            State::Ready
+        } else if list("containerStatuses")
+            .any(|it| it["name"] == "node" && it["state"]["running"].is_object())
+        {
+            State::Unready
+        } else {
+            State::Stopped
+        };
+        let is_outdated = metadata["labels"]["controller-revision-hash"] != set["status"]["updateRevision"];
+        Pod { name, uid: metadata["uid"].as_str().unwrap_or_default().into(), state, is_outdated }
+    }
+}
+
+/// An outdated pod that need not wait for a healthy deployment, since the new template may be its cure.
+pub fn broken(pods: &[Pod]) -> Option<&Pod> {
+    let is_only_one = pods.iter().filter(|pod| pod.state != State::Ready).count() == 1;
+    pods.iter().filter(|pod| pod.is_outdated).find(|pod| match pod.state {
+        State::Stopped => true,
+        State::Unready => is_only_one,
+        State::Gone | State::Ready => false,
+    })
+}
+
+/// The next pod of a healthy deployment.
+pub fn next(pods: &[Pod], is_master: impl Fn(&str) -> bool) -> Option<&Pod> {
+    pods.iter().filter(|pod| pod.is_outdated).min_by_key(|pod| is_master(&pod.name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::State::*;
+    use super::*;
+
+    fn pods(all: [(State, bool); 3]) -> Vec<Pod> {
+        let pod = |(name, (state, is_outdated)): (&str, _)| Pod {
+            name: name.into(),
+            uid: name.into(),
+            state,
+            is_outdated,
+        };
+        ["a", "b", "c"].into_iter().zip(all).map(pod).collect()
+    }
+
+    #[test]
+    fn a_bad_template_reaches_no_second_running_node_and_a_rollback_replaces_the_first() {
+        for state in [Gone, Stopped, Unready] {
+            assert!(broken(&pods([(state, false), (Unready, true), (Ready, true)])).is_none());
+            assert_eq!(
+                broken(&pods([(state, true), (Ready, false), (Ready, false)])).is_some(),
+                state != Gone
+            );
+        }
+    }
+
+    #[test]
+    fn the_master_goes_last() {
+        let chosen = |all| next(&pods(all), |name| name == "a").map(|pod| pod.name.clone());
+        assert_eq!(chosen([(Ready, true), (Ready, false), (Ready, true)]).unwrap(), "c");
+        assert_eq!(chosen([(Ready, true), (Ready, false), (Ready, false)]).unwrap(), "a");
+        assert_eq!(chosen([(Ready, false); 3]), None);
+    }
+}

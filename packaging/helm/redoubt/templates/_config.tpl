@@ -1,0 +1,72 @@
+{{/*
+The settings of nodes and Sentinels: those of `redoubtctl init`, as tests/kubernetes/chart.rs checks.
+They are part of the pod's template, so a mistake in new settings reaches only the first pod of a rollout.
+*/}}
+
+{{- define "redoubt.server" -}}
+config-read-only yes
+dir /data
+bind * -::*
+{{- if .tls.enabled }}
+port 0
+tls-port {{ .port }}
+tls-cert-file /etc/redoubt/tls.crt
+tls-key-file /etc/redoubt/tls.key
+tls-ca-cert-file /etc/redoubt/ca.crt
+tls-auth-clients optional
+tls-expected-peer-name {{ .tls.peerName }}
+tls-replication yes
+{{- else }}
+port {{ .port }}
+{{- end }}
+{{- end }}
+
+{{- define "redoubt.node.conf" -}}
+{{- $share := div .Values.maxmemoryMb 16 | min 1024 -}}
+{{ include "redoubt.server" (dict "tls" .Values.tls "port" 6379) }}
+{{- if .Values.tls.enabled }}
+tls-cluster yes
+{{- end }}
+http-port 9121
+pidfile /run/redoubt/node.pid
+runtime-dir /run/redoubt
+shutdown-on-sigterm failover
+include /etc/redoubt/node-members.conf
+appendonly yes
+appendfsync everysec
+maxmemory {{ int .Values.maxmemoryMb }}mb
+maxmemory-policy noeviction
+lua-memory-limit {{ max $share 16 }}mb
+repl-backlog-size {{ $share }}mb
+client-output-buffer-limit replica {{ mul $share 2 | max 256 }}mb {{ max $share 64 }}mb 60
+reported-redis-version 7.4.0
+repl-diskless-sync-delay 0
+target-sync-replicas 1
+{{- if eq .Values.mode "cluster" }}
+recover-after-power-cut yes
+cluster-enabled yes
+cluster-node-timeout {{ int .Values.downAfterMs }}
+cluster-down-on-refused 50
+cluster-preferred-endpoint-type hostname
+cluster-allow-replica-migration no
+{{- end }}
+{{ .Values.nodeConfig }}
+{{- end }}
+
+{{- define "redoubt.sentinel.conf" -}}
+{{- $master := .Values.masterName -}}
+{{ include "redoubt.server" (dict "tls" .Values.tls "port" 26379) }}
+http-port 9122
+pidfile /run/redoubt/sentinel.pid
+sentinel resolve-hostnames yes
+sentinel announce-hostnames yes
+{{- /* A rollout begins only when new pods are ready, so the quorum never counts on one that has not come. */}}
+sentinel monitor {{ $master }} {{ include "redoubt.name" . }}-0.{{ include "redoubt.domain" . }} 6379 {{ div (include "redoubt.replicas" .) 2 | add1 }}
+include /etc/redoubt/sentinel-members.conf
+sentinel down-after-milliseconds {{ $master }} {{ int .Values.downAfterMs }}
+sentinel failover-timeout {{ $master }} {{ mul .Values.downAfterMs 3 | max 30000 }}
+sentinel down-on-refused {{ $master }} 50
+sentinel recover-after-power-cut {{ $master }} yes
+sentinel strict-trust yes
+{{ .Values.sentinelConfig }}
+{{- end }}

@@ -1,0 +1,75 @@
+{{/* The names of a release's parts. ctl/src/kubernetes/layout.rs derives the same ones. */}}
+
+{{- define "redoubt.name" -}}
+{{ contains "redoubt" .Release.Name | ternary .Release.Name (print .Release.Name "-redoubt") }}
+{{- end }}
+
+{{- define "redoubt.domain" -}}
+{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{- define "redoubt.shards" -}}
+{{ eq .Values.mode "cluster" | ternary (.Values.shards | default 3) 1 }}
+{{- end }}
+
+{{- define "redoubt.replicas" -}}
+{{ .Values.replicas | default (eq (include "redoubt.shards" .) "1" | ternary 3 2) }}
+{{- end }}
+
+{{/* The StatefulSets, one for each shard, with spaces between them. */}}
+{{- define "redoubt.sets" -}}
+{{- $sets := list }}
+{{- range until (include "redoubt.shards" . | int) }}
+{{- $sets = append $sets (printf "%s-shard%d" (include "redoubt.name" $) .) }}
+{{- end }}
+{{- eq .Values.mode "cluster" | ternary (join " " $sets) (include "redoubt.name" .) }}
+{{- end }}
+
+{{/* All pods, with spaces between them. */}}
+{{- define "redoubt.pods" -}}
+{{- $pods := list }}
+{{- range $set := include "redoubt.sets" . | splitList " " }}
+{{- range until (include "redoubt.replicas" $ | int) }}
+{{- $pods = append $pods (printf "%s-%d" $set .) }}
+{{- end }}
+{{- end }}
+{{- join " " $pods }}
+{{- end }}
+
+{{- define "redoubt.authSecret" -}}
+{{ .Values.auth.existingSecret | default (print (include "redoubt.name" .) "-auth") }}
+{{- end }}
+
+{{/* The keys that the members need in that Secret, with spaces between them. */}}
+{{- define "redoubt.passwordKeys" -}}
+{{- $keys := concat .Values.auth.applicationKeys (list "admin-password" "replica-password") }}
+{{- if eq .Values.mode "sentinel" }}
+{{- $keys = concat $keys (list "sentinel-admin-password" "sentinel-password" "peer-password" "trust-secret") }}
+{{- end }}
+{{- join " " $keys }}
+{{- end }}
+
+{{- define "redoubt.tlsSecret" -}}
+{{ .Values.tls.existingSecret | default (print (include "redoubt.name" .) "-tls") }}
+{{- end }}
+
+{{/* The labels of all pods of the release, also those of jobs. */}}
+{{- define "redoubt.release" -}}
+app.kubernetes.io/name: redoubt
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{/* The labels of the pods that have a node. */}}
+{{- define "redoubt.members" -}}
+{{ include "redoubt.release" . }}
+redoubt/member-of: {{ include "redoubt.name" . }}
+{{- end }}
+
+{{/* What all objects have in their metadata. It ends within the labels. */}}
+{{- define "redoubt.metadata" -}}
+namespace: {{ .Release.Namespace | quote }}
+labels:
+  {{- include "redoubt.release" . | nindent 2 }}
+  app.kubernetes.io/managed-by: {{ .Release.Service }}
+  helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version | replace "+" "_" }}
+{{- end }}

@@ -1,0 +1,32 @@
+{{- if .Values.backup.claim }}
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: {{ include "redoubt.name" . }}-backup
+  {{- include "redoubt.metadata" . | nindent 2 }}
+spec:
+  schedule: {{ quote .Values.backup.schedule }}
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 3
+      activeDeadlineSeconds: {{ int .Values.backup.deadlineSeconds }}
+      template:
+        metadata:
+          {{- include "redoubt.jobMetadata" . | nindent 10 }}
+        spec:
+          {{- include "redoubt.pod" . | nindent 10 }}
+          restartPolicy: Never
+          containers:
+            - name: backup
+              {{- include "redoubt.container" . | nindent 14 }}
+              command: [redoubtctl]
+              args: [backup, /backups/{{ include "redoubt.name" . }}, --keep={{ .Values.backup.keep }}, --max-age={{ .Values.backup.maxAge }}]
+              resources: {{ toJson .Values.resources.jobs }}
+              volumeMounts:
+                - {name: files, mountPath: /etc/redoubt}
+                - {name: backups, mountPath: /backups}
+          volumes:
+            {{- include "redoubt.files" . | nindent 12 }}
+            - {name: backups, persistentVolumeClaim: {claimName: {{ quote .Values.backup.claim }}}}
+{{- end }}

@@ -1,0 +1,51 @@
+{{- /* Refuses the values that the schema cannot judge one by one. */}}
+{{- $name := include "redoubt.name" . }}
+{{- if not (regexMatch "^[a-z][a-z0-9-]{0,43}$" $name) }}
+{{- fail (printf "%s cannot begin the names of Services and pods. Choose a release name of up to 36 letters, digits and dashes that begins with a letter." $name) }}
+{{- end }}
+{{- if and (eq .Values.mode "sentinel") .Values.shards }}
+{{- fail "Only a cluster has `shards`. Set `mode: cluster`, or leave `shards` out." }}
+{{- end }}
+{{- if and (eq .Values.mode "cluster") (or .Values.sentinelConfig (ne .Values.masterName "mymaster")) }}
+{{- fail "A cluster has no Sentinels. Leave `sentinelConfig` and `masterName` out." }}
+{{- end }}
+{{- if lt (include "redoubt.pods" . | splitList " " | len) 3 }}
+{{- fail "A failover needs three pods. Raise `replicas`." }}
+{{- end }}
+{{- if and .Values.auth.existingSecret .Values.auth.passwords }}
+{{- fail "The chart does not write to `auth.existingSecret`. Put `auth.passwords` into that Secret." }}
+{{- end }}
+{{- if and .Values.tls.existingSecret (not .Values.tls.enabled) }}
+{{- fail "`tls.existingSecret` needs `tls.enabled: true`." }}
+{{- end }}
+{{- if and (ne (int .Values.tls.generation) 1) (or .Values.tls.existingSecret (not .Values.tls.enabled)) }}
+{{- fail "`tls.generation` concerns only a generated certificate. Leave it out." }}
+{{- end }}
+{{- $limit := dig "node" "limits" "memory" "" .Values.resources | toString }}
+{{- with get (dict "Mi" 1 "Gi" 1024 "M" 0.95 "G" 953) (regexFind "[A-Za-z]+$" $limit) }}
+{{- if gt (float64 $.Values.maxmemoryMb) (mulf (regexFind "^[0-9.]+" $limit) . 0.8) }}
+{{- fail (printf "`maxmemoryMb` is over 80%% of the nodes' limit of %s, so all would be killed when they fill up. Raise `resources.node`." $limit) }}
+{{- end }}
+{{- end }}
+
+{{- /* The ConfigMap outlives the release, and says what its volumes belong to. */}}
+{{- $former := lookup "v1" "ConfigMap" .Release.Namespace $name | dig "metadata" "annotations" dict }}
+{{- $anew := printf "To begin without the data, uninstall, and delete the claims and the ConfigMap %s." $name }}
+{{- $size := get $former "redoubt/size" }}
+{{- if and .Release.IsInstall $size (ne $size (include "redoubt.size" .)) }}
+{{- fail (printf "The volumes of a former installation have %s. Install with that, and upgrade afterwards. %s" $size $anew) }}
+{{- end }}
+{{- $installed := get $former "redoubt/fixed" }}
+{{- if and $installed (ne $installed (include "redoubt.fixed" .)) }}
+{{- fail (printf "These values cannot change: %s. Keep them, or install a second release and use `redoubtctl move`. %s" $installed $anew) }}
+{{- end }}
+
+{{- define "redoubt.size" -}}
+{{ if eq .Values.mode "cluster" }}shards={{ include "redoubt.shards" . }},{{ end }}replicas={{ include "redoubt.replicas" . }}
+{{- end }}
+
+{{- define "redoubt.fixed" }}
+{{- with .Values -}}
+mode={{ .mode }},masterName={{ .masterName }},clusterDomain={{ .clusterDomain }},tls.enabled={{ .tls.enabled }},tls.peerName={{ .tls.peerName }},storage.size={{ .storage.size }},storage.className={{ .storage.className }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,94 @@
+{{- /*
+`prepare` frees the pods that are about to go, and `settle` does all that follows a change. Their account is made anew for
+each hook, which ends a job that an earlier upgrade has left behind.
+*/}}
+{{- $account := print (include "redoubt.name" .) "-hooks" }}
+{{- $hooks := dict "prepare" "pre-upgrade,pre-rollback" "settle" "post-install,post-upgrade,post-rollback" }}
+{{- $policy := "before-hook-creation,hook-succeeded" }}
+{{- $always := dict "helm.sh/hook" (print $hooks.prepare "," $hooks.settle) "helm.sh/hook-weight" "-1" "helm.sh/hook-delete-policy" $policy }}
+{{- /* Argo CD would run `settle` only once all pods are ready, which they may not get without it. */}}
+{{- $phases := dict "prepare" "PreSync" "settle" "Sync" }}
+{{- $_ := set $always "argocd.argoproj.io/hook" "PreSync,Sync" -}}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ $account }}
+  {{- include "redoubt.metadata" . | nindent 2 }}
+  annotations: {{ toJson $always }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ $account }}
+  {{- include "redoubt.metadata" . | nindent 2 }}
+  annotations: {{ toJson $always }}
+rules:
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    verbs: [list]
+  - apiGroups: [""]
+    resources: [pods]
+    resourceNames: {{ include "redoubt.pods" . | splitList " " | toJson }}
+    verbs: [get, patch, delete]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ $account }}
+  {{- include "redoubt.metadata" . | nindent 2 }}
+  annotations: {{ toJson $always }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $account }}}
+subjects: [{kind: ServiceAccount, name: {{ $account }}, namespace: {{ quote .Release.Namespace }}}]
+{{- range $verb, $events := $hooks }}
+{{- with $ }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ include "redoubt.name" . }}-{{ $verb }}
+  {{- include "redoubt.metadata" . | nindent 2 }}
+  annotations:
+    helm.sh/hook: {{ $events }}
+    argocd.argoproj.io/hook: {{ get $phases $verb }}
+    helm.sh/hook-delete-policy: {{ $policy }}
+spec:
+  # The verb retries by itself, so only a pod that was evicted or killed is replaced. 143 is the end of its time.
+  podFailurePolicy:
+    rules:
+      - {action: Ignore, onPodConditions: [{type: DisruptionTarget, status: "True"}]}
+      - {action: FailJob, onExitCodes: {operator: In, values: [1, 2, 3, 143]}}
+  ttlSecondsAfterFinished: 86400
+  template:
+    metadata:
+      {{- include "redoubt.jobMetadata" . | nindent 6 }}
+    spec:
+      {{- include "redoubt.pod" . | nindent 6 }}
+      serviceAccountName: {{ $account }}
+      restartPolicy: Never
+      # As process 1, the verb would ignore SIGTERM.
+      shareProcessNamespace: true
+      containers:
+        - name: {{ $verb }}
+          {{- include "redoubt.container" . | nindent 10 }}
+          command: [redoubtctl, kubernetes, {{ $verb }}, --yes]
+          args:
+            {{- include "redoubt.arguments" . | nindent 12 }}
+            {{- if eq $verb "prepare" }}
+            - {{ print "--fixed=" (include "redoubt.fixed" .) | quote }}
+            {{- end }}
+            - --replicas={{ include "redoubt.replicas" . }}
+            {{- if eq .Values.mode "cluster" }}
+            - --shards={{ include "redoubt.shards" . }}
+            {{- end }}
+          env: [{name: XDG_STATE_HOME, value: /run/redoubt}]
+          resources: {{ toJson .Values.resources.jobs }}
+          volumeMounts:
+            - {name: files, mountPath: /etc/redoubt}
+            - {name: account, mountPath: /run/kubernetes}
+            - {name: run, mountPath: /run/redoubt}
+      volumes:
+        {{- include "redoubt.files" (dict "Values" .Values "Release" .Release "mayLackFiles" (eq $verb "prepare")) | nindent 8 }}
+        {{- include "redoubt.account" . | nindent 8 }}
+        - {name: run, emptyDir: {}}
+{{- end }}
+{{- end }}

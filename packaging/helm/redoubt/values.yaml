@@ -1,0 +1,110 @@
+# docs/kubernetes.md explains these values. `mode`, `masterName`, `clusterDomain`, `tls.enabled`, `tls.peerName` and
+# `storage` are fixed by the installation, and `helm upgrade` changes all others.
+
+# `sentinel` for one master under Sentinels, or `cluster`.
+mode: sentinel
+# The number of a cluster's shards. The default is 3.
+shards: null
+# The pods of each shard, including its master. The default is 3, and 2 in a cluster of several shards.
+replicas: null
+# The name by which clients ask the Sentinels.
+masterName: mymaster
+# A master that is silent for so long is replaced.
+downAfterMs: 3000
+# The memory for each node's data. Keep it at about half of `resources.node.limits.memory`.
+maxmemoryMb: 512
+# Further lines for the nodes and for the Sentinels, which override the chart's. Whoever may read pods can read them.
+nodeConfig: ""
+sentinelConfig: ""
+
+image:
+  repository: redoubt
+  # The default is the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+auth:
+  # A Secret with all passwords. Without one, the chart generates them once.
+  existingSecret: ""
+  # Passwords in the place of generated ones, by their keys in the Secret.
+  passwords: {}
+  # The keys of the Secret whose passwords the user `application` accepts. List two while applications change over.
+  applicationKeys: [password]
+
+tls:
+  enabled: true
+  # A Secret with tls.crt, tls.key and ca.crt, as cert-manager writes it. Without one, the chart generates them once.
+  existingSecret: ""
+  # A name that only the members' certificate has.
+  peerName: member.redoubt.internal
+  # Change this number to replace the generated certificate and its key. The authority stays.
+  generation: 1
+
+storage:
+  size: 8Gi
+  # The default is the default StorageClass.
+  className: ""
+
+resources:
+  node:
+    requests: {cpu: 200m, memory: 1Gi}
+    limits: {memory: 1Gi}
+  sentinel:
+    requests: {cpu: 100m, memory: 32Mi}
+    limits: {memory: 128Mi}
+  companion:
+    requests: {cpu: 50m, memory: 16Mi}
+    limits: {memory: 128Mi}
+  # Hooks, backups and the test.
+  jobs:
+    requests: {cpu: 200m, memory: 64Mi}
+    limits: {memory: 1Gi}
+
+# How strictly the pods of a shard are spread: DoNotSchedule or ScheduleAnyway. Tainted machines count too, so choose
+# ScheduleAnyway if a shard has more pods than there are machines to run them.
+spread:
+  machines: DoNotSchedule
+  zones: ScheduleAnyway
+# The pod's field that becomes `availability-zone`. Masters choose in-sync replicas and voters that differ in it.
+zoneField: spec.nodeName
+nodeSelector: {}
+tolerations: []
+affinity: {}
+priorityClassName: ""
+# These two also go on the pods of jobs.
+podLabels: {}
+podAnnotations: {}
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 999
+  runAsGroup: 999
+  fsGroup: 999
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+# The time for a handover and the last snapshot.
+terminationGracePeriodSeconds: 120
+clusterDomain: cluster.local
+
+networkPolicy:
+  enabled: false
+  # Who may reach the nodes and Sentinels, and who the metrics, as `from` of a NetworkPolicy. An empty list admits nobody.
+  clients: [{podSelector: {}}]
+  monitors: []
+
+# These need the Prometheus Operator.
+monitoring:
+  podMonitor: false
+  alerts: false
+  # The labels by which your Prometheus selects the two.
+  labels: {}
+
+backup:
+  # A PersistentVolumeClaim of yours. Naming one turns backups on.
+  claim: ""
+  schedule: "17 3 * * *"
+  keep: 7
+  # A backup that takes longer is ended, so that it does not hold up the next.
+  deadlineSeconds: 21600
+  # `redoubtctl status` objects once the last backup is older.
+  maxAge: 2d

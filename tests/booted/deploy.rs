@@ -1,0 +1,352 @@
+//! The life of a deployment under `redoubtctl deploy`, with an application that writes. Each change prints the longest
+//! pause that it has caused. `recipe.rs` has the first set-up.
+
+use std::process::Command;
+use std::time::Instant;
+
+use super::load::Load;
+use super::machine::{as_root, programs, sources};
+use super::site::Site;
+use super::terminal::{commands, section};
+
+const SENTINELS: &str = "sentinel --vip 10.0.0.100/24";
+const CLUSTER: &str = "cluster";
+const DEPLOY: &str = "redoubtctl deploy --yes --packages target/debian";
+const INSTALL: &str = "dpkg -i target/debian/redoubtctl_*.deb; export REDOUBTCTL_CONFIG=redoubt-hosts/10.0.0.2/redoubtctl.conf REDOUBTCTL_PROBE_TIMEOUT=3s";
+
+/// Long tests of one body, under Sentinels and in a cluster.
+macro_rules! in_both_modes {
+    ($name:ident, $body:ident) => {
+        mod $name {
+            use super::*;
+
+            #[test]
+            #[ignore = "takes minutes"]
+            fn sentinels() {
+                as_root(concat!("deploy::", stringify!($name), "::sentinels"), async || {
+                    $body(SENTINELS).await
+                });
+            }
+
+            #[test]
+            #[ignore = "takes minutes"]
+            fn cluster() {
+                as_root(concat!("deploy::", stringify!($name), "::cluster"), async || $body(CLUSTER).await);
+            }
+        }
+    };
+}
+
+in_both_modes!(with_booted_systemd_and_with_dpkg_and_with_sshd_settings_and_secrets_change, changes);
+in_both_modes!(with_booted_systemd_and_with_dpkg_and_with_sshd_hosts_come_and_go, hosts);
+in_both_modes!(with_booted_systemd_and_with_dpkg_and_with_sshd_a_killed_run_is_completed, kills);
+in_both_modes!(
+    with_booted_systemd_and_with_dpkg_and_with_sshd_and_with_released_there_is_a_way_back,
+    upgrade
+);
+in_both_modes!(
+    with_booted_systemd_and_with_dpkg_and_with_sshd_and_with_ansible_a_second_run_is_idle,
+    playbook
+);
+
+struct Life {
+    site: Site,
+    mode: &'static str,
+    written: [usize; 3],
+}
+
+fn init(mode: &str) -> String {
+    format!("redoubtctl init --mode {mode} --memory 1gb 10.0.0.1 10.0.0.2 10.0.0.3")
+}
+
+fn append(line: &str) -> String {
+    format!("sed -i '$a {line}' redoubt-hosts/*/node-*.conf")
+}
+
+impl Life {
+    async fn before(mode: &'static str, hosts: usize) -> Life {
+        let mut site = Site::after_make_deb(hosts).await;
+        site.desk(INSTALL).await;
+        Life { site, mode, written: [0; 3] }
+    }
+
+    async fn deployed(mode: &'static str, hosts: usize) -> Life {
+        let mut life = Life::before(mode, hosts).await;
+        life.site.desk(&format!("{}; {DEPLOY}", init(mode))).await;
+        life
+    }
+
+    /// Types commands under load, and returns their output.
+    async fn change(&mut self, what: &str, block: &str) -> String {
+        let addresses =
+            if self.mode == CLUSTER { &["10.0.0.2:6379", "10.0.0.2:6380"][..] } else { &["10.0.0.100:6379"] };
+        let (load, start) = (Load::start(&self.site, addresses, self.written), Instant::now());
+        let said = self.site.desk(block).await;
+        let (written, longest) = load.stop();
+        let writes = written.iter().sum::<usize>() - self.written.iter().sum::<usize>();
+        println!("{what}: {:.0?}, {writes} writes, none lost, longest pause {longest:.0?}", start.elapsed());
+        self.written = written;
+        said
+    }
+
+    async fn all_nodes_have(&mut self, name: &str, value: &str) {
+        self.site.desk(&format!("redoubtctl config get {name} | grep -E ' {value} +all nodes'")).await;
+    }
+
+    /// Cuts a host off, and waits for the failover.
+    async fn lose(&mut self, host: usize) {
+        self.site.machines[host].run(&["ip", "link", "set", "eth0", "down"]);
+        self.site.terminals.last_mut().unwrap().repeat("redoubtctl status").await;
+        self.change("after the loss of a host", "sleep 1").await;
+    }
+
+    /// The commands that `init` has printed, for each host and for the last step.
+    async fn printed(&mut self, at: &str) -> String {
+        let made: serde_json::Value = serde_json::from_str(&self.site.desk("cat made.json").await).unwrap();
+        let lines = made["commands"][at].as_array().unwrap().iter().map(|line| line.as_str().unwrap());
+        lines.filter(|line| !line.contains(" status")).fold("true".into(), |all, line| all + "\n" + line)
+    }
+
+    async fn join_by_hand(&mut self) {
+        let last = self.printed("at_last").await;
+        self.site.terminals[0].run(&last).await;
+        self.site.terminals[0].repeat("redoubtctl status --strict").await;
+    }
+}
+
+async fn changes(mode: &'static str) {
+    let mut life = Life::deployed(mode, 3).await;
+    life.site.desk("export REDOUBTCTL_SSH='ssh -l admin'; cp -r redoubt-hosts first").await;
+    let said = life.change("a directive", &format!("{}; {DEPLOY}", append("maxmemory-samples 7"))).await;
+    assert!(!said.contains("is back"), "{said}");
+    life.all_nodes_have("maxmemory-samples", "7").await;
+    life.change("one that needs a restart", &format!("{}; {DEPLOY}", append("tcp-backlog 100"))).await;
+    life.all_nodes_have("tcp-backlog", "100").await;
+
+    // The first files come back, on a folder that cannot be written, and all services start anew at once.
+    life.site.desk("for host in 10.0.0.{1,2,3}; do scp -r first/$host/* $host:/etc/redoubt/; done").await;
+    for step in [
+        "systemctl stop 'redoubt-*'; rm -rf /run/redoubt/*; systemd-tmpfiles --create redoubt.conf
+         mount --bind -o ro /etc/redoubt /etc/redoubt",
+        "cd /etc/systemd/system/multi-user.target.wants; systemctl start redoubt-*",
+    ] {
+        futures_util::future::join_all(life.site.terminals[..3].iter_mut().map(|it| it.run(step))).await;
+    }
+    life.site.terminals[0].repeat("redoubtctl status").await;
+    life.site
+        .desk(
+            "for host in 10.0.0.{1,2,3}; do ssh $host umount /etc/redoubt; done; cp -r first/* redoubt-hosts",
+        )
+        .await;
+    life.change("after the first files and a restart of all", DEPLOY).await;
+
+    let timeout = if mode == CLUSTER { "cluster-node-timeout" } else { "down-after-milliseconds" };
+    let sets = format!(
+        "redoubtctl -y config set {timeout} 4000; redoubtctl -y config set save 900 1 600 50
+         redoubtctl -y user set reports on '>of reports' '~r:*' +@read '(~w:* +set)'; {DEPLOY}"
+    );
+    life.change("config set and user set", &sets).await;
+    let serial = "openssl s_client -connect 10.0.0.3:6379 2>/dev/null | openssl x509 | cmp - redoubt-hosts/10.0.0.3/tls/host.crt";
+    life.change("new certificates", &format!("redoubtctl cert renew; {DEPLOY}; {serial}")).await;
+    life.site.refuses("cmp {first,redoubt-hosts}/10.0.0.3/tls/host.crt", "differ").await;
+    life.change("a new authority", &format!("redoubtctl cert renew --new-authority; {DEPLOY}; {serial}"))
+        .await;
+    life.site.desk("redoubtctl cert drop-old; cmp redoubt-hosts/{,application/}ca.crt; ssh 10.0.0.1 cat /etc/redoubt/tls/ca.crt | cmp - redoubt-hosts/ca.crt").await;
+    let users = if mode == CLUSTER {
+        "default,application,member"
+    } else {
+        "default,default --sentinels,application,sentinel,peer,vip,agent"
+    };
+    for user in users.split(',') {
+        let step = |verb| {
+            format!("echo 'a \"later\" secret of {user}' | redoubtctl -y password {verb} {user} --deploy")
+        };
+        life.change(&format!("a new password of {user}"), &format!("{}; {}", step("add"), step("drop-old")))
+            .await;
+    }
+    life.site.terminals[0].repeat("redoubtctl status --strict").await;
+    life.site.desk("if grep -rFf first/application/password redoubt-hosts; then exit 1; fi").await;
+    assert!(!life.site.terminals[3].shown().contains("secret of"));
+    life.site.refuses("redoubtctl deploy --yes first", "Use the newest copy").await;
+
+    life.site.desk("mv redoubt-hosts lost; redoubtctl rebuild 10.0.0.{1,2,3}; diff -r -x ca.key -x .earlier -x deployment.json lost redoubt-hosts").await;
+    life.site.matches().await;
+}
+
+async fn hosts(mode: &'static str) {
+    let mut life = Life::deployed(mode, 5).await;
+    life.change("a fourth host", &format!("redoubtctl init --join redoubt-hosts 10.0.0.4; {DEPLOY}")).await;
+    life.change("a master's host removed", &format!("{DEPLOY} --remove 10.0.0.1")).await;
+    assert_eq!(life.site.machines[0].show("redoubt-node@6379", "UnitFileState"), "disabled");
+    life.site.terminals[3]
+        .run("systemctl stop 'redoubt-*'; rm -r /var/lib/redoubt /etc/redoubt/*.conf")
+        .await;
+    life.change("an emptied host", DEPLOY).await;
+    life.lose(2).await;
+    life.site.refuses(DEPLOY, "10.0.0.3 is out of reach").await;
+    life.change(
+        "a dead host replaced",
+        &format!("redoubtctl init --join redoubt-hosts --replaces 10.0.0.3 10.0.0.5; {DEPLOY}"),
+    )
+    .await;
+    life.site.matches().await;
+    if mode == SENTINELS {
+        life.site.desk("redoubtctl -y switchover --to 10.0.0.4").await;
+        life.site.terminals[1].repeat("redoubtctl status --strict").await;
+    }
+    life.lose(3).await;
+}
+
+async fn kills(mode: &'static str) {
+    let mut life = Life::before(mode, 4).await;
+    // Each run is killed with its ssh, at a random moment after one of the first lines about its steps.
+    let killed = format!(
+        "killed() {{
+            : >run.log; setsid {DEPLOY} \"$@\" >run.log 2>&1 &
+            local lines=$((RANDOM % 8 + 1))
+            while kill -0 $! 2>/dev/null && (($(sed -n '/Step 1 /,$p' run.log | wc -l) < lines)); do sleep 0.1; done
+            sleep 0.$((RANDOM % 10))$((RANDOM % 10)); kill -KILL -- -$! || true
+            wait $! && status=0 || status=$?
+            cat run.log; echo \"ended with $status\"; ((status == 0 || status == 137))
+        }}"
+    );
+    life.site.desk(&format!("{killed}; {}; killed; killed; killed; killed; {DEPLOY}", init(mode))).await;
+    let count = |life: &Life| life.site.terminals[4].shown().matches("ended with 137").count();
+    for round in 0..30 {
+        let (edit, flag) = match round {
+            2 => ("redoubtctl init --join redoubt-hosts 10.0.0.4".into(), ""),
+            3 => ("true".into(), "--remove 10.0.0.1"),
+            4.. if count(&life) >= 30 => break,
+            _ if round % 3 == 1 => ("redoubtctl cert renew --new-authority".into(), ""),
+            _ => (append(&format!("tcp-backlog {}", 100 + round)), ""),
+        };
+        let block = format!(
+            "{edit}; for run in 1 2 3 4 5 6; do killed {flag}; ((status)) || break; done; {DEPLOY} {flag}"
+        );
+        life.change(&format!("kills after `{edit}` {flag}"), &block).await;
+    }
+    assert!(count(&life) >= 30);
+    println!("{} kills", count(&life));
+    life.site.matches().await;
+}
+
+async fn upgrade(mode: &'static str) {
+    let mut life = Life::before(mode, 3).await;
+    // That release packs nothing without a lab, so it gets ours. No host installs it.
+    let pack = r#"git -C "$0" archive "$(cat "$1/../released/commit")" | tar -x
+        mkdir released; ln -s "$1"/../released/redoubt* "$1/redoubt-lab" released
+        make deb BUILD=released PACKAGES=../packages/old COMPRESSION=-Znone"#;
+    let mut make = Command::new("sh");
+    make.args(["-ec", pack]).arg(sources()).arg(programs());
+    let made = make.current_dir(life.site.scratch.subdir("old").unwrap()).output().unwrap();
+    assert!(made.status.success(), "{made:?}");
+    for terminal in &mut life.site.terminals {
+        terminal.run("dpkg -i /usr/local/src/packages/old/redoubt{,ctl}_*.deb").await;
+    }
+    life.site.desk(&format!("{} --json >made.json; {INSTALL}", init(mode))).await;
+    let (copies, starts) = (life.printed("here").await, life.printed("on_each_host").await);
+    life.site.desk(&copies).await;
+    for terminal in &mut life.site.terminals[..3] {
+        terminal.run(&starts).await;
+    }
+    life.join_by_hand().await;
+    let changes =
+        "redoubtctl -y config set maxmemory-samples 7; redoubtctl -y user set reports on '>of-reports'
+        for verb in add drop-old; do echo later-secret | redoubtctl -y password $verb; done";
+    life.site.terminals[0].run(changes).await;
+    life.site.refuses("redoubtctl deploy --yes", "Pass --packages").await;
+    let version = env!("CARGO_PKG_VERSION");
+    for (what, packages, version) in
+        [("the upgrade", "", version), ("the way back", "/old", "0.1.0"), ("the upgrade again", "", version)]
+    {
+        let said = life.change(what, &format!("{DEPLOY}{packages}")).await;
+        assert!(said.matches(&format!("is back, and runs Redoubt {version}")).count() >= 6, "{said}");
+        life.all_nodes_have("maxmemory-samples", "7").await;
+        life.site.terminals[2].run("redoubtctl user list | grep reports").await;
+        life.site.desk(&format!("{DEPLOY}{packages} | grep 'hosts match'")).await;
+    }
+}
+
+async fn playbook(mode: &'static str) {
+    let mut life = Life::before(mode, 3).await;
+    for terminal in &mut life.site.terminals[..3] {
+        terminal.run("dpkg -i /usr/local/src/packages/redoubt{,ctl}_*.deb").await;
+    }
+    let text = section("docs/hosts.md", "With Ansible");
+    let play = commands(&text).next().unwrap();
+    life.site.desk(&format!("export LC_ALL=C.UTF-8; {} --json >made.json; {play}", init(mode))).await;
+    life.join_by_hand().await;
+    let said = life.site.desk(play).await;
+    assert_eq!(said.matches("changed=0").count(), 3, "{said}");
+    life.change("a directive by Ansible", &format!("{}; {play}", append("maxmemory-samples 7"))).await;
+    life.all_nodes_have("maxmemory-samples", "7").await;
+    life.site
+        .refuses(
+            &format!("{} --out other && {}", init(mode), play.replace("redoubt-hosts", "other")),
+            "another authority",
+        )
+        .await;
+    life.site.matches().await;
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn with_booted_systemd_and_with_dpkg_and_with_sshd_other_layouts_are_set_up_and_grow() {
+    as_root(
+        "deploy::with_booted_systemd_and_with_dpkg_and_with_sshd_other_layouts_are_set_up_and_grow",
+        async || {
+            let mut site = Life::before(CLUSTER, 4).await.site;
+            for mode in [
+                "sentinel --no-in-sync --no-tls --no-passwords --no-strict-trust",
+                "cluster --one-shard --no-passwords",
+            ] {
+                site.desk(&format!("rm -rf redoubt-hosts; {}; {DEPLOY}", init(mode))).await;
+                let said = site
+                    .desk(&format!(
+                        "redoubtctl init --join redoubt-hosts --replaces 10.0.0.1 10.0.0.4; {DEPLOY}"
+                    ))
+                    .await;
+                let (_, status) = said.rsplit_once("MEMBER").unwrap();
+                assert!(status.contains("10.0.0.4:6379") && !status.contains("10.0.0.1:"), "{said}");
+                site.matches().await;
+                for terminal in &mut site.terminals[..4] {
+                    terminal.run("systemctl stop 'redoubt-*'; rm -r /var/lib/redoubt /etc/redoubt/*").await;
+                }
+            }
+        },
+    );
+}
+
+/// What `deploy` refuses, and what it keeps to itself, on a deployment that runs.
+pub async fn guards(site: &mut Site) {
+    site.refuses(&format!("{} --out other && {DEPLOY} other", init(CLUSTER)), "of another deployment").await;
+    // The mistake is in an included file, and comes after a good change.
+    site.desk("cd redoubt-hosts/10.0.0.1; echo 'hz 11' >>node-6379.conf; echo 'include /etc/redoubt/more' >>node-6380.conf
+         echo 'maxmemory much' >more; cd ../..").await;
+    site.refuses(DEPLOY, "maxmemory much").await;
+    site.desk("sed -i '$d' redoubt-hosts/10.0.0.1/node-*.conf; rm redoubt-hosts/*/more").await;
+    site.matches().await;
+
+    // ssh itself takes no such name for a host, so a script in front of it looks the address up.
+    let odd = r#"odd="-o it's \$(an) odd name"
+        cp -r redoubt-hosts "./$odd"; mv "./$odd/10.0.0.3" "./$odd/$odd"; echo text >"./$odd/$odd/$odd"
+        sed -i "s/\"name\": \"10.0.0.3\"/\"name\": \"$odd\"/" "./$odd/deployment.json"
+        echo 'echo "$@" >>typed; exec ssh -l admin "${@/#"$odd"/10.0.0.3}"' >by-name; export odd
+        redoubtctl deploy --ssh 'bash by-name' --dry-run -- "$odd" | grep -F -- "write $odd"
+        ssh 10.0.0.3 '! ls /etc/redoubt/-*'
+        redoubtctl deploy --ssh 'bash by-name' --yes -- "$odd"; cat typed"#;
+    site.desk(odd).await;
+    assert_eq!(site.machines[2].run(&["cat", "/etc/redoubt/-o it's $(an) odd name"]), "text\n");
+    let seen = site.terminals[3].shown() + &site.machines[2].run(&["journalctl"]);
+    let secrets =
+        site.machines[3].run(&["grep", "-oE", "[0-9a-f]{64}", "/tmp/redoubt-hosts/deployment.json"]);
+    assert!(secrets.lines().all(|secret| !seen.contains(secret)) && !seen.contains("PRIVATE KEY"), "{seen}");
+
+    site.desk(
+        "sleep 600 | redoubtctl --config redoubt-hosts/10.0.0.1/redoubtctl.conf pause >asks 2>&1 &
+         until grep -s 'The plan' asks; do kill -0 $!; sleep 0.1; done",
+    )
+    .await;
+    site.refuses(DEPLOY, "is changing this deployment").await;
+    site.desk("kill $!").await;
+}

@@ -1,0 +1,102 @@
+//! Hosts with Debian's sshd, and the operator's machine, which can log in to them as root, or as `admin` with sudo.
+
+use std::fs;
+use std::process::Command;
+
+use futures_util::future::try_join_all;
+use redoubt_lab::netns::{Host, Net};
+use redoubt_lab::scratch::Scratch;
+
+use super::machine::{Booted, programs, sources};
+use super::packages::make_deb;
+use super::terminal::Terminal;
+
+/// One key, which the test makes, is that of all hosts and users.
+const FILES: [(&str, &str); 3] = [
+    (
+        "ssh/sshd_config",
+        "HostKey /etc/ssh/test\nAuthorizedKeysFile /etc/ssh/test.pub\nPasswordAuthentication no\nSubsystem sftp internal-sftp\n",
+    ),
+    ("ssh/ssh_config", "IdentityFile /etc/ssh/test\nHostKeyAlias test\nKexAlgorithms curve25519-sha256\n"),
+    ("sudoers", "Defaults !fqdn\nroot,admin ALL=(ALL) NOPASSWD: ALL\n"),
+];
+/// The home folder of the real machine's root stays out of sight.
+const PREPARE: &str = "mount -t tmpfs -o mode=700 tmpfs /root; hostname localhost
+    usermod -p '*' root; id admin || useradd -N -d /tmp -p '*' admin
+    echo \"test $(cat /etc/ssh/test.pub)\" >/etc/ssh/ssh_known_hosts; systemctl start ssh";
+
+pub struct Site {
+    /// A terminal on each host, and at last the operator's.
+    pub terminals: Vec<Terminal>,
+    pub machines: Vec<Booted>,
+    pub net: Net,
+    pub scratch: Scratch,
+}
+
+impl Site {
+    pub async fn boot(hosts: usize) -> Site {
+        let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let net = Net::new(hosts + 1).unwrap();
+        let [root, packages] = ["root", "packages"].map(|name| scratch.subdir(name).unwrap());
+        for folder in ["etc/ssh", "usr/local"] {
+            fs::create_dir_all(root.join(folder)).unwrap();
+        }
+        FILES.iter().for_each(|(name, text)| fs::write(root.join("etc").join(name), text).unwrap());
+        let key = root.join("etc/ssh/test");
+        assert!(
+            Command::new("ssh-keygen")
+                .args(["-q", "-t", "ed25519", "-N", "", "-f"])
+                .arg(key)
+                .status()
+                .unwrap()
+                .success()
+        );
+        let programs = programs();
+        let shared = [(sources(), "src/redoubt"), (&programs, "src/programs"), (&packages, "src/packages")];
+        let log = |name: &str, what: &str| scratch.path().join(format!("{name}-{what}.log"));
+        let boot = async |host: &Host| Booted::boot(host, &root, &shared, &log(&host.name, "boot")).await;
+        let machines = try_join_all(net.hosts().iter().map(boot)).await.expect("a systemd boots");
+        machines.iter().for_each(|machine| drop(machine.run(&["sh", "-ec", PREPARE])));
+        let open = |(machine, host): (_, &Host)| Terminal::open(machine, &log(&host.name, "terminal"));
+        let terminals = machines.iter().zip(net.hosts()).map(open).collect();
+        Site { terminals, machines, net, scratch }
+    }
+
+    /// Boots, and leaves the operator's machine as after `make deb`.
+    pub async fn after_make_deb(hosts: usize) -> Site {
+        let mut site = Site::boot(hosts).await;
+        make_deb(&site.scratch.path().join("packages"), "-Znone");
+        site.desk("mkdir target; ln -s /usr/local/src/packages target/debian; ln -s /usr/local/src/redoubt/configs .").await;
+        site
+    }
+
+    /// Types commands on the operator's machine.
+    pub async fn desk(&mut self, block: &str) -> String {
+        self.terminals.last_mut().unwrap().run(block).await
+    }
+
+    /// Types a command that has to fail with this text.
+    pub async fn refuses(&mut self, command: &str, why: &str) {
+        let said = self.desk(&format!("if {command}; then exit 1; fi")).await;
+        assert!(said.contains(why), "{said}");
+    }
+
+    /// Requires that `deploy` has nothing to do.
+    pub async fn matches(&mut self) {
+        let state = "systemctl show -p MainPID,ExecReload 'redoubt-*.service' | sort; ls -liR --full-time /etc/redoubt";
+        let before = self.terminals[1].run(state).await;
+        let said = self.desk("redoubtctl deploy --packages target/debian").await;
+        assert!(said.contains("The hosts match the folder") && said.contains("No findings"), "{said}");
+        assert_eq!(self.terminals[1].run(state).await, before);
+    }
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        for (machine, host) in self.machines.iter().zip(self.net.hosts()).filter(|_| std::thread::panicking())
+        {
+            let journal = machine.try_run(&["journalctl", "--no-pager"]).unwrap_or_default();
+            drop(fs::write(self.scratch.path().join(format!("{}-journal.log", host.name)), journal));
+        }
+    }
+}

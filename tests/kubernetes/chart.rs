@@ -1,0 +1,125 @@
+//! What the chart renders, without a Kubernetes.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::process::Command;
+
+use redoubt_lab::binaries;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::{CHART, must, output, root, scratch, script};
+
+const ALL_PARTS: &str =
+    "networkPolicy.enabled=true,backup.claim=b,monitoring.podMonitor=true,monitoring.alerts=true";
+
+fn render(values: &str) -> Result<String, String> {
+    script(&format!("tool helm template redoubt {CHART} --set {values}"))
+}
+
+fn object(rendered: &str, kind: &str) -> Value {
+    let mut objects =
+        serde_yaml::Deserializer::from_str(rendered).map(|text| Value::deserialize(text).unwrap());
+    objects.find(|object| object["kind"] == kind).unwrap()
+}
+
+/// The lines of a configuration without its addresses, paths and passwords.
+fn essence(text: &str) -> BTreeSet<String> {
+    let of_places =
+        ["#", "bind", "address", "replicaof", "sentinel known-replica", "sentinel node", "sentinel founders"];
+    let of_passwords = [
+        "requirepass",
+        "masterauth",
+        "password",
+        "sentinel-password",
+        "sentinel auth-pass",
+        "sentinel sentinel-pass",
+        "sentinel trust-secret",
+    ];
+    let lines = text
+        .lines()
+        .filter(|line| !line.is_empty() && !of_places.iter().any(|start| line.starts_with(start)));
+    let masked = |line: &str| match of_passwords.iter().find(|start| line.starts_with(*start)) {
+        Some(start) => start.to_string(),
+        None => {
+            let varies = |word: &str| {
+                word.contains(['/', '>', '='])
+                    || [".crt", ".key", ".local", "10.0.0.1"].iter().any(|end| word.ends_with(end))
+            };
+            Vec::from_iter(line.split(' ').map(|word| if varies(word) { "_" } else { word })).join(" ")
+        }
+    };
+    lines.map(masked).collect()
+}
+
+#[test]
+fn with_helm_the_members_have_every_setting_that_init_writes() {
+    for (mode, memory, megabytes) in [("sentinel", "1gb", 614), ("cluster", "32gb", 9830)] {
+        let scratch = scratch();
+        let line =
+            format!("init --mode {mode} --memory {memory} --http-port 9121 10.0.0.1 10.0.0.2 10.0.0.3 --out");
+        let folder = scratch.path().join("hosts");
+        must(output(Command::new(binaries::built("redoubtctl").unwrap()).args(line.split(' ')).arg(&folder)));
+        let rendered =
+            must(render(&format!("mode={mode},maxmemoryMb={megabytes},resources.node.limits.memory=16Gi")));
+        let (set, shared) = (object(&rendered, "StatefulSet"), &object(&rendered, "ConfigMap")["data"]);
+        let own = &set["spec"]["template"]["metadata"]["annotations"];
+        let files = [("node-6379", "node"), ("redoubtctl", "redoubtctl"), ("sentinel", "sentinel")];
+        for (file, name) in &files[..if mode == "cluster" { 2 } else { 3 }] {
+            let parts = [
+                &own[format!("redoubt/{name}.conf")],
+                &shared[format!("{name}-members.conf")],
+                &shared[format!("{name}.conf")],
+            ];
+            let chart = essence(&parts.map(|part| part.as_str().unwrap_or_default()).join("\n"));
+            let init = essence(&fs::read_to_string(folder.join(format!("10.0.0.1/{file}.conf"))).unwrap());
+            assert!(
+                init.len() > 5 && init.is_subset(&chart),
+                "{mode}, {name}: the chart lacks {:?}",
+                &init - &chart
+            );
+        }
+    }
+}
+
+#[test]
+fn with_helm_the_chart_passes_lint_and_renders_the_same_with_named_secrets() {
+    for mode in ["sentinel", "cluster"] {
+        must(script(&format!("tool helm lint --strict {CHART} --set mode={mode},{ALL_PARTS}")));
+        let values = format!("mode={mode},{ALL_PARTS},auth.existingSecret=a,tls.existingSecret=t");
+        assert_eq!(must(render(&values)), must(render(&values)));
+    }
+}
+
+#[test]
+fn with_helm_wrong_values_are_refused_by_name() {
+    for (values, why) in [
+        ("mode=single", "mode"),
+        ("replica=3", "replica"),
+        ("maxmemoryMb=4096", "limit of 1Gi"),
+        ("podLabels.redoubt/role=master", "redoubt/role"),
+        ("mode=cluster,masterName=a", "no Sentinels"),
+        ("tls.generation=2,tls.existingSecret=t", "only a generated"),
+        ("shards=3", "Only a cluster"),
+        ("replicas=2", "three pods"),
+        ("mode=cluster,shards=0", "shards"),
+        ("auth.passwords.admin=x", "Nothing uses"),
+        ("auth.passwords.trust-secret=short", "trust-secret"),
+        ("auth.passwords.password=x,auth.existingSecret=a", "does not write"),
+    ] {
+        let error = render(values).unwrap_err();
+        assert!(error.split_once('\n').unwrap().1.contains(why), "{error}");
+    }
+}
+
+#[test]
+fn with_helm_the_version_and_the_alerts_are_the_projects() {
+    let read =
+        |path: &str| -> Value { serde_yaml::from_slice(&fs::read(root().join(path)).unwrap()).unwrap() };
+    assert_eq!(read(&format!("{CHART}/Chart.yaml"))["appVersion"], env!("CARGO_PKG_VERSION"));
+    let rule = object(&must(render(ALL_PARTS)), "PrometheusRule");
+    assert!(
+        rule["spec"] == read("configs/monitoring/alerts.yml"),
+        "copy configs/monitoring/alerts.yml into {CHART}"
+    );
+}

@@ -1,0 +1,111 @@
+//! Installations, and what comes with them.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use serde_json::json;
+
+use crate::release::{MEMBERS, Release};
+use crate::writer::{Login, Writers, call};
+use crate::{CHART, Mode, must, on_kubernetes, rounds, until};
+
+in_both_modes!(
+    each_one_needs_no_other_command,
+    backups_work_and_the_data_outlive_the_release,
+    tls_can_be_left_out
+);
+
+#[test]
+fn with_kubernetes_the_server_accepts_both_modes_and_the_defaults_serve() {
+    on_kubernetes(|| {
+        let release = Release::new(Mode::Sentinel);
+        for mode in ["sentinel", "cluster"] {
+            let values = format!("--set mode={mode},networkPolicy.enabled=true,backup.claim=backups");
+            // Helm's own dry run sends no object to the server.
+            let file =
+                release.file("all.yaml", &must(release.helm(&format!("template redoubt {CHART} {values}"))));
+            release.kubectl(&format!("create --dry-run=server --warnings-as-errors -f {}", file.display()));
+        }
+        release.install("");
+        until(|| release.ctl("status --strict"));
+        let writers = Writers::start(&release);
+        let is_close = |why: &String| !why.contains("timed out");
+        let mut idle = until(|| writers.login.connect(&release.host("redoubt"), 6379));
+        must(release.ctl("switchover --yes"));
+        writers.check("a switchover");
+        until(|| {
+            call(&mut idle, "PING")
+                .err()
+                .filter(is_close)
+                .ok_or("a client of the master stays on a replica".into())
+        });
+
+        let mut astray = until(|| writers.login.connect(&release.host("redoubt-replicas"), 6379));
+        until(|| {
+            call(&mut astray, "SET k v").err().filter(is_close).ok_or("a writer stays on a replica".into())
+        });
+        for values in ["--set mode=cluster", "--set tls.peerName=other"] {
+            assert!(release.try_upgrade(values).unwrap_err().contains("cannot change"));
+        }
+    });
+}
+
+fn each_one_needs_no_other_command(mode: Mode) {
+    for round in 1..=rounds() {
+        let start = Instant::now();
+        let release = Release::installed(mode);
+        must(release.ctl("status --strict"));
+        println!("installation {round}: {:.0?}", start.elapsed());
+        Writers::start(&release);
+    }
+}
+
+fn backups_work_and_the_data_outlive_the_release(mode: Mode) {
+    let release = Release::new(mode);
+    release.apply(&json!({
+        "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "backups"},
+        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}},
+    }));
+    release.install("--wait --set backup.claim=backups");
+    let writers = Writers::start(&release);
+    release.kubectl("create job now --from cronjob/redoubt-backup");
+    release.kubectl("wait job/now --for condition=Complete --timeout 5m");
+    assert!(must(release.ctl("history")).contains("backup"));
+    must(release.helm("test redoubt"));
+
+    must(release.helm("uninstall redoubt"));
+    release.kubectl(&format!("wait pod {MEMBERS} --for delete --timeout 5m"));
+    assert!(
+        release
+            .helm(&format!("install redoubt {CHART} --set replicas=4"))
+            .unwrap_err()
+            .contains("former installation")
+    );
+    release.install("--set backup.claim=backups");
+    writers.check("a second installation");
+
+    let login = writers.login.clone();
+    drop(writers);
+    let masters = login.masters(&release);
+    let ask_all =
+        |line| Vec::from_iter(masters.iter().map(|pod| until(|| login.ask(&release.host(pod), line))));
+    let job = release.kubectl("create job restore --from cronjob/redoubt-backup --dry-run=client -o json");
+    let mut job: serde_json::Value = serde_json::from_str(&job).unwrap();
+    job["spec"]["template"]["spec"]["containers"][0]["args"] =
+        json!(["restore", "/backups/redoubt", "--yes"]);
+    ask_all("FLUSHALL");
+    release.apply(&job);
+    release.kubectl("wait job/restore --for condition=Complete --timeout 5m");
+    assert!(ask_all("RANDOMKEY").iter().all(|key| !key.is_empty()));
+}
+
+fn tls_can_be_left_out(mode: Mode) {
+    let release = Release::new(mode);
+    release.install(if mode == Mode::Cluster {
+        "--set tls.enabled=false,shards=1"
+    } else {
+        "--set tls.enabled=false"
+    });
+    let login = Login { password: Arc::new(release.secret("redoubt-auth", "password").into()), tls: None };
+    until(|| login.ask(&release.host(&login.masters(&release)[0]), "SET k v"));
+}

@@ -1,0 +1,153 @@
+//! A release named `redoubt`, in a namespace of its own that enforces the restricted Pod Security level.
+
+use std::fs;
+use std::path::PathBuf;
+
+use redoubt_lab::scratch::Scratch;
+use serde_json::Value;
+
+use crate::{CHART, Mode, must, scratch, script, until};
+
+pub const MEMBERS: &str = "-l redoubt/member-of";
+
+pub struct Release {
+    pub mode: Mode,
+    pub namespace: String,
+    scratch: Scratch,
+}
+
+impl Release {
+    pub fn new(mode: Mode) -> Release {
+        let namespace = format!("{mode:?}-{:06x}", rand::random::<u32>() >> 8).to_lowercase();
+        let release = Release { mode, namespace: namespace.clone(), scratch: scratch() };
+        release.kubectl(&format!("create namespace {namespace}"));
+        release
+            .kubectl(&format!("label namespace {namespace} pod-security.kubernetes.io/enforce=restricted"));
+        release
+    }
+
+    pub fn installed(mode: Mode) -> Release {
+        let release = Release::new(mode);
+        release.install("");
+        release
+    }
+
+    pub fn install(&self, options: &str) {
+        let mode = if self.mode == Mode::Cluster { "--set mode=cluster" } else { "" };
+        must(self.helm(&format!("install redoubt {CHART} {mode} {options}")));
+    }
+
+    pub fn try_upgrade(&self, options: &str) -> Result<String, String> {
+        self.helm(&format!("upgrade redoubt {CHART} --reuse-values {options}"))
+    }
+
+    pub fn upgrade(&self, options: &str) {
+        must(self.try_upgrade(&format!("--timeout 10m {options}")));
+    }
+
+    pub fn helm(&self, line: &str) -> Result<String, String> {
+        script(&format!("tool helm -n {} {line}", self.namespace))
+    }
+
+    pub fn try_kubectl(&self, line: &str) -> Result<String, String> {
+        script(&format!("tool kubectl -n {} {line}", self.namespace))
+    }
+
+    #[track_caller]
+    pub fn kubectl(&self, line: &str) -> String {
+        must(self.try_kubectl(line))
+    }
+
+    pub fn first_pod(&self) -> &str {
+        if self.mode == Mode::Cluster { "redoubt-shard0-0" } else { "redoubt-0" }
+    }
+
+    pub fn ctl(&self, line: &str) -> Result<String, String> {
+        self.try_kubectl(&format!("exec {} -- redoubtctl {line}", self.first_pod()))
+    }
+
+    /// Waits until all pods are ready, and `status` has no finding. A former master may have set aside a write that it
+    /// never acknowledged, which is only for the record.
+    pub fn heals(&self) {
+        until(|| {
+            self.try_kubectl(&format!("wait pod {MEMBERS} --for condition=Ready --timeout 20s"))?;
+            let status: Value = serde_json::from_str(&self.ctl("status --json")?).unwrap();
+            let trouble =
+                status["findings"].as_array().unwrap().iter().find(|it| it["name"] != "data-set-aside");
+            trouble.map_or(Ok(()), |finding| Err(finding.to_string()))
+        });
+    }
+
+    /// The number of a pod's machine.
+    pub fn machine_of(&self, pod: &str) -> String {
+        self.get(&format!("pod {pod}"), ".spec.nodeName")[0].replace("node", "")
+    }
+
+    /// Kills a pod's node, and waits until it is started again.
+    pub fn kill(&self, pod: &str) {
+        let container = self.get(&format!("pod {pod}"), ".status.containerStatuses[0].containerID").remove(0);
+        must(script(&format!("kill {} {}", self.machine_of(pod), container.replace("containerd://", ""))));
+        self.kubectl(&format!(
+            "wait pod {pod} --for jsonpath={{.status.containerStatuses[0].restartCount}}=1 --timeout 5m"
+        ));
+    }
+
+    pub fn host(&self, service: &str) -> String {
+        format!("{service}.{}.svc.cluster.local", self.namespace)
+    }
+
+    /// The words at a JSONPath of some objects.
+    pub fn get(&self, objects: &str, path: &str) -> Vec<String> {
+        self.kubectl(&format!("get {objects} -o jsonpath={{{path}}}"))
+            .split_whitespace()
+            .map(String::from)
+            .collect()
+    }
+
+    /// A field of each member's pod.
+    pub fn of_pods(&self, path: &str) -> Vec<String> {
+        self.get(&format!("pod {MEMBERS}"), &format!(".items[*].{path}"))
+    }
+
+    pub fn secret(&self, name: &str, key: &str) -> String {
+        let template = self.file("template", &format!("{{{{index .data {key:?} | base64decode}}}}"));
+        self.kubectl(&format!("get secret {name} -o go-template-file={}", template.display()))
+    }
+
+    pub fn apply(&self, object: &Value) {
+        self.kubectl(&format!("apply -f {}", self.file("object.json", &object.to_string()).display()));
+    }
+
+    /// The option of Helm that passes these values.
+    pub fn values(&self, values: &Value) -> String {
+        format!("-f {}", self.file("values.json", &values.to_string()).display())
+    }
+
+    pub fn file(&self, name: &str, text: &str) -> PathBuf {
+        let path = self.scratch.path().join(name);
+        fs::write(&path, text).unwrap();
+        path
+    }
+}
+
+impl Drop for Release {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let logs = "logs -l app.kubernetes.io/name --all-containers --prefix --ignore-errors --tail 400";
+            for (name, line) in
+                [("pods", "get pod -o wide --show-labels"), ("events", "events"), ("logs", logs)]
+            {
+                self.file(
+                    name,
+                    &self.try_kubectl(&format!("{line} --request-timeout 20s")).unwrap_or_else(|why| why),
+                );
+            }
+        }
+        drop(
+            self.try_kubectl(&format!(
+                "delete namespace {} --wait=false --request-timeout 20s",
+                self.namespace
+            )),
+        );
+    }
+}

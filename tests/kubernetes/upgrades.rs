@@ -1,0 +1,169 @@
+//! What `helm upgrade` and `helm rollback` do by themselves.
+
+use std::process::Command;
+
+use redoubt_net::tls::authority::Authority;
+use serde_json::{Value, json};
+
+use crate::release::Release;
+use crate::writer::{Login, Writers};
+use crate::{Mode, must, on_kubernetes, output, rounds, until};
+
+in_both_modes!(rollouts_replace_every_pod, it_grows_and_shrinks, secrets_change, a_failed_one_is_rolled_back);
+
+/// The passwords that applications do not know. A cluster has the first two.
+const INNER_KEYS: [&str; 6] = [
+    "admin-password",
+    "replica-password",
+    "sentinel-admin-password",
+    "sentinel-password",
+    "peer-password",
+    "trust-secret",
+];
+
+fn passwords(mode: Mode, edition: &str) -> Value {
+    let keys = &INNER_KEYS[..if mode == Mode::Cluster { 2 } else { 6 }];
+    keys.iter().map(|key| (*key, format!("{edition}-{key:-<32}"))).collect()
+}
+
+/// The certificate that each pod shows. OpenSSL checks the pod's name in it, as most libraries do.
+fn certificates(release: &Release) -> Vec<String> {
+    let authority = release.file("ca.crt", &release.secret("redoubt-tls", "ca.crt"));
+    let shown = |host: String| {
+        let line = format!(
+            "s_client -connect {host}:6379 -verify_hostname {host} -verify_return_error -x509_strict -CAfile"
+        );
+        must(output(Command::new("openssl").args(line.split(' ')).arg(&authority)))
+    };
+    release.of_pods("metadata.name").iter().map(|pod| shown(release.host(pod))).collect()
+}
+
+fn rollouts_replace_every_pod(mode: Mode) {
+    let release = Release::installed(mode);
+    let writers = Writers::start(&release);
+    for round in 1..=rounds() {
+        let before = release.of_pods("metadata.uid");
+        release.upgrade(&format!("--set maxmemoryMb={},image.tag={}", 100 + round, ["", "next"][round % 2]));
+        assert!(release.of_pods("metadata.uid").iter().all(|uid| !before.contains(uid)));
+        let memory = until(|| writers.login.ask(&release.host("redoubt"), "INFO memory"));
+        assert!(memory.contains(&format!("maxmemory:{}", (100 + round) << 20)));
+        writers.check(&format!("rollout {round}"));
+    }
+    release.heals();
+}
+
+fn it_grows_and_shrinks(mode: Mode) {
+    let release = Release::installed(mode);
+    let writers = Writers::start(&release);
+    // The third step finds the volumes that the second has left.
+    let steps: &[_] = match mode {
+        Mode::Sentinel => &[("replicas=5", 5, 1), ("replicas=3", 3, 1), ("replicas=5", 5, 1)],
+        Mode::Cluster => &[
+            ("shards=5", 10, 5),
+            ("shards=3", 6, 3),
+            ("shards=4", 8, 4),
+            ("shards=2,replicas=3", 6, 2),
+            ("replicas=2", 4, 2),
+        ],
+    };
+    for (values, pods, shards) in steps {
+        // The last pod is the first to go.
+        let last = release.of_pods("status.podIP").pop().filter(|_| mode == Mode::Cluster);
+        let last = last.unwrap_or_else(|| release.host(&release.of_pods("metadata.name").pop().unwrap()));
+        until(|| release.ctl(&format!("switchover --to {last} --yes")));
+        release.upgrade(&format!("--set {values}"));
+        until(|| {
+            (release.of_pods("metadata.name").len() == *pods).then_some(()).ok_or("surplus pods".into())
+        });
+        release.heals();
+        writers.check(values);
+        let masters = writers.login.masters(&release);
+        assert_eq!(masters.len(), *shards);
+        for pod in masters {
+            assert_ne!(until(|| writers.login.ask(&release.host(&pod), "RANDOMKEY")), "", "{pod} has no key");
+        }
+    }
+}
+
+fn secrets_change(mode: Mode) {
+    let release = Release::installed(mode);
+    let (writers, former) = (Writers::start(&release), Login::of(&release));
+    let (pods, old_certificate) = (release.of_pods("metadata.uid"), release.secret("redoubt-tls", "tls.crt"));
+    release.upgrade("--set auth.applicationKeys={password,second}");
+    assert_eq!(release.secret("redoubt-tls", "tls.crt"), old_certificate);
+    until(|| former.ask(&release.host("redoubt"), "PING"));
+    *writers.login.password.lock() = release.secret("redoubt-auth", "second");
+
+    let auth = json!({"applicationKeys": ["second"], "passwords": passwords(mode, "new")});
+    release.upgrade(&release.values(&json!({"auth": auth, "tls": {"generation": 2}})));
+    let certificate = release.secret("redoubt-tls", "tls.crt");
+    assert!(
+        certificate != old_certificate
+            && certificates(&release).iter().all(|shown| shown.contains(&certificate))
+    );
+    for pod in release.of_pods("metadata.name") {
+        assert!(former.ask(&release.host(&pod), "PING").unwrap_err().contains("WRONGPASS"));
+    }
+    assert_eq!(release.of_pods("metadata.uid"), pods);
+    writers.check("new passwords and a new certificate");
+    release.kubectl(&format!("delete pod {}", writers.login.masters(&release)[0]));
+    release.heals();
+    writers.check("a handover with them");
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn with_kubernetes_existing_secrets_change_during_a_rollout() {
+    on_kubernetes(|| {
+        let (release, authority) = (Release::new(Mode::Sentinel), Authority::new("issuer").unwrap());
+        let write = |edition| {
+            let issued = authority.issue(edition, &["member.redoubt.internal", &release.host("*")]).unwrap();
+            let tls = json!({"tls.crt": issued.certificate, "tls.key": issued.key, "ca.crt": authority.certificate()});
+            let mut auth = passwords(Mode::Sentinel, edition);
+            auth["password"] = "constant".into();
+            for (name, data) in [("redoubt-auth", auth), ("redoubt-tls", tls)] {
+                release.apply(&json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": data}));
+            }
+            issued.certificate
+        };
+        write("first");
+        release.install("--set auth.existingSecret=redoubt-auth,tls.existingSecret=redoubt-tls");
+        let writers = Writers::start(&release);
+        let certificate = write("second");
+        release.upgrade("--set image.tag=next");
+        assert!(certificates(&release).iter().all(|shown| shown.contains(&certificate)));
+        release.heals();
+        writers.check("changed Secrets and a rollout");
+    });
+}
+
+fn a_failed_one_is_rolled_back(mode: Mode) {
+    let release = Release::installed(mode);
+    let writers = Writers::start(&release);
+    let missing_image = json!({"image": {"tag": "missing", "pullPolicy": "Never"}});
+    for (values, timeout, harmed) in [(missing_image, "10s", 0), (json!({"nodeConfig": "hz many"}), "40s", 1)]
+    {
+        let before = release.of_pods("metadata.uid");
+        release.try_upgrade(&format!("{} --timeout {timeout}", release.values(&values))).unwrap_err();
+        assert_eq!(
+            release.of_pods("metadata.uid").iter().filter(|uid| !before.contains(uid)).count(),
+            harmed
+        );
+        writers.check("a failed upgrade");
+        must(release.helm("rollback redoubt 1"));
+        release.heals();
+        writers.check("its rollback");
+    }
+
+    // The new pods fit on no machine.
+    let size = if mode == Mode::Cluster { "shards=4" } else { "replicas=7" };
+    let pods = release.of_pods("metadata.name");
+    release.try_upgrade(&format!("--set {size},resources.node.requests.cpu=999 --timeout 30s")).unwrap_err();
+    assert_ne!(release.of_pods("metadata.name"), pods);
+    release.kill(&writers.login.masters_among(&release, pods.clone())[0]);
+    writers.check("a crash during a growth that hangs");
+    must(release.helm("rollback redoubt 1"));
+    release.heals();
+    assert_eq!(release.of_pods("metadata.name"), pods);
+    writers.check("its rollback");
+}
