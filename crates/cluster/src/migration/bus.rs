@@ -15,7 +15,8 @@ impl Migrations {
     /// with its master meanwhile. A replica calls this when its records have changed.
     pub fn defend(&self, bus: &mut Cluster) {
         let mut taken = SlotSet::default();
-        self.jobs.iter().filter(|job| job.phase.has_taken()).for_each(|job| taken.extend(&job.slots));
+        let jobs = self.jobs.iter().filter(|job| job.phase.has_taken() && !bus.is_replaced_in(job));
+        jobs.for_each(|job| taken.extend(&job.slots));
         if bus.members[bus.me].is_replica() {
             let records = self.records.iter().filter(|record| record.stage == Stage::Taken);
             records.for_each(|record| taken.extend(&record.slots));
@@ -25,6 +26,15 @@ impl Migrations {
 }
 
 impl Cluster {
+    /// Whether another master of our shard has settled `job` in our place. It may have passed the slots on since, so a
+    /// newer claim on them need not be an error of the source. While there is an in-sync set, its record says all that.
+    fn is_replaced_in(&self, job: &Job) -> bool {
+        let me = &self.members[self.me];
+        let is_successor = |node: &Node| node.shard == me.shard && node.config_epoch > me.config_epoch;
+        (job.shards.is_some() && self.has_another_ended_set())
+            || (!self.has_set() && self.members.voters().any(|(_, node)| is_successor(node)))
+    }
+
     /// Whether we keep a slot against a newer claim. The source of a migration claims the slot until it learns of our
     /// claim, and may get a new epoch just before.
     pub(crate) fn defends(&self, slot: u16, against: Key) -> bool {

@@ -22,7 +22,8 @@
 //!    has said that it did not take the slots and never will. No timeout replaces that answer.
 //! 3. **An answer counts when the replicas of its sender have acknowledged a later write.** A replaced master cannot answer.
 //! 4. **The bus follows the records.** The target outbids claims of the source's shard. Each side keeps its record until its
-//!    `nodes.conf` and its replicas know the new owner, and the source keeps the keys for as long.
+//!    `nodes.conf` and its replicas know the new owner, and the source keeps the keys for as long. A target that was
+//!    replaced defends nothing.
 //! 5. **The keys are on the target's disk before the source offers them.** A target that restarts from that state finds
 //!    the record "receiving". It keeps the keys if its `nodes.conf` claims the slots; otherwise no node has received a
 //!    claim, and the source has them.

@@ -436,6 +436,38 @@ fn a_replaced_target_that_hears_of_the_end_of_its_set_finishes_no_handover() {
 }
 
 #[test]
+fn a_replaced_target_that_restarts_takes_no_slot_back_that_its_successor_has_passed_on() {
+    for had_sets in [false, true] {
+        let settings = Settings { target: had_sets.into(), ..Settings::default() };
+        let sets = plan(3, 1).sets.map(|sets| Sets { toggles: true, durable: 1.0, settings, ..sets });
+        let mut world = World::with_whole_sets(19, Plan { sets, ..plan(3, 1) });
+        let slot = world.first_slot(1);
+        let serves = |host: usize| move |world: &World| world.shards.stores[host].is_routed_here(slot);
+        world.run_until(world.now + 3000, |_| false);
+        world.move_key(1, 0, 1);
+        // The target dies with the slots in its `nodes.conf`, and the migration's record still in its data.
+        assert!(
+            world.run_until(world.now + 3000, |world| {
+                world.bus(1).unwrap().disk.told().slots.contains(slot)
+            })
+        );
+        world.kill(1, true);
+        assert!(world.run_until(world.now + 10_000, serves(4)));
+        world.run_until(world.now + 3000, |_| false);
+        world.move_key(1, 4, 2);
+        assert!(world.run_until(world.now + 3000, serves(2)));
+        world.run_until(world.now + 500, |_| false);
+        world.configure_set(4, 0);
+        assert!(world.run_until(world.now + 3000, |world| !world.bus(4).unwrap().has_set()));
+        world.start(1);
+        world.run_until(world.now + 6000, |_| false);
+        assert_eq!(world.master_of(1), Some(4), "sets: {had_sets}");
+        world.become_whole();
+        assert!(serves(2)(&world), "sets: {had_sets}");
+    }
+}
+
+#[test]
 fn no_loss_is_accepted_while_a_replica_of_the_set_loads_its_files() {
     let mut world = World::with_whole_sets(18, plan(1, 2));
     let member = world.member_of_first_shard();
