@@ -157,6 +157,10 @@ impl SickHosts {
                 dark.push(host);
             }
         }
+        if world.needs_rescue() {
+            // A member has replaced its file by a full sync just before the cut, so the Sentinels must not decide.
+            return;
+        }
         expect_service(world, &(0..sentinels).collect::<Vec<_>>(), world.now, world.checks.failovers);
     }
 

@@ -232,11 +232,15 @@ impl World {
         self.members().iter().any(is_elsewhere) || !(0..self.nodes.len()).any(|other| is_elsewhere(&other))
     }
 
-    /// Makes an operator accept the loss of writes if, and only if, no copy of the in-sync set is left, and the
-    /// Sentinels cannot go on by themselves.
-    pub(in crate::sim) fn rescue(&mut self) {
+    /// Whether no copy of the in-sync set is left, and the Sentinels may not go on by themselves.
+    pub(in crate::sim) fn needs_rescue(&self) -> bool {
         let is_stuck = |record: &Record| !(self.plan.recovers && self.files_of(record).is_some());
-        if self.promise.newest().is_some_and(is_stuck) && self.members().is_empty() {
+        self.promise.newest().is_some_and(is_stuck) && self.members().is_empty()
+    }
+
+    /// Makes an operator accept the loss of writes if, and only if, nothing else helps.
+    pub(in crate::sim) fn rescue(&mut self) {
+        if self.needs_rescue() {
             self.trace(|_| "an operator accepts the loss".into());
             self.promise.is_waived = true;
             self.command(0, &["SENTINEL", "FAILOVER", "m0", "ACCEPT-LOSS"]);

@@ -158,7 +158,10 @@ impl World {
     fn leave(&mut self, host: usize, command: Command) -> bool {
         self.shards.stores[host].may_leave = true;
         let has_left = self.order(host, command);
-        self.shards.stores[host].may_leave = false;
+        // An engine that is busy hears of the new shard only later.
+        let shard = self.bus(host).map(|bus| crate::insync::shard_number(bus.shard()));
+        let store = &mut self.shards.stores[host];
+        store.may_leave = shard != Some(store.map.shard);
         has_left
     }
 
@@ -307,6 +310,7 @@ impl World {
                 None => knows_set && bus.has_set(),
             };
             let is_held_up = says("holds more than this master");
+            let is_advised = says("on this node, which has the fullest copy");
             if says("cannot take part") || says("restarted in a migration") {
                 self.configure_set(host, 0);
             } else if says("give it CLUSTER REPLICATE") && bus.members[bus.me].slot_count == 0 {
@@ -321,7 +325,7 @@ impl World {
                 self.ask(host, |bus, now| bus.command(now, Command::Resign(false)));
             }
             let best = members.first().copied().or(self.host_with_fullest_copy(&hosts));
-            if (is_stuck && best == Some(host)) || is_held_up {
+            if (is_stuck && (best == Some(host) || is_advised)) || is_held_up {
                 self.accept_loss_on(host);
             }
         }

@@ -353,6 +353,7 @@ impl World {
         }
         let store = &mut self.shards.stores[host];
         store.member.enter_shard(store.map.shard, copy);
+        store.may_leave = false;
     }
 
     fn obey(&mut self, host: usize, order: &Order) {
