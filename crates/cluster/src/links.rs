@@ -328,7 +328,7 @@ impl Cluster {
         }
         let sender = self.members.find(&header.sender);
         if sender == Some(self.me) {
-            return self.heard_myself(conn);
+            return self.heard_myself(conn, body);
         }
         if let Some(sender) = sender {
             if self.is_twin(conn, sender, header) {

@@ -11,7 +11,7 @@ use redoubt_wire::slot_set::SlotSet;
 
 use super::id::NodeId;
 use super::members::{Health, Key, Node, Role};
-use super::message::{Extension, Flags, Gossip, Header, Heartbeat, Text};
+use super::message::{Body, Extension, Flags, Gossip, Header, Heartbeat, Text};
 use super::nodes_conf::{NodeLine, NodesConf};
 use super::{Cluster, ConnId, Level, Ms, Output};
 
@@ -159,11 +159,17 @@ impl Cluster {
         self.note_epochs(key, header);
     }
 
-    /// Handles a message with our own id: we met ourselves, or a copy of our `nodes.conf` is in use elsewhere.
-    pub(super) fn heard_myself(&mut self, conn: ConnId) {
+    /// Handles a message with our own id: we met ourselves, we have a member's former address, or a copy of our
+    /// `nodes.conf` is in use elsewhere.
+    pub(super) fn heard_myself(&mut self, conn: ConnId, body: &Body) {
         let wanted = self.conns.get(&conn).and_then(|c| c.node);
-        match wanted {
-            Some(wanted) if self.members[wanted].handshake => self.drop_node(wanted),
+        match (conn, wanted, body) {
+            (_, Some(wanted), _) if self.members[wanted].handshake => self.drop_node(wanted),
+            (ConnId::Out(_), Some(wanted), _) => self.lose_address(conn, wanted, self.id()),
+            // Only the other end of the connection knows which member it was meant for.
+            (ConnId::In(_), _, Body::Heartbeat { kind: Heartbeat::Ping, .. }) => {
+                self.heartbeat_with(conn, None, Heartbeat::Pong, false);
+            }
             _ => self.log(Level::Debug, "Ignoring a message with my own node id".into()),
         }
     }

@@ -31,7 +31,7 @@ pub(super) struct State {
     pub due: Ms,
     /// A dataset is being loaded. A promotion would cancel the load, and leave the shard empty.
     pub loading: bool,
-    started_at: Ms,
+    pub started_at: Ms,
     /// This node has won an election since it started, so its role does not date from before the start.
     pub was_elected: bool,
     /// Whether a majority of the masters is unreachable.

@@ -218,6 +218,8 @@ impl Cluster {
             self.check_own_port();
             self.watch_for_return();
             self.change_record();
+            // A change that has failed may have left this node as the record's master.
+            self.check_own_port();
             self.follow_record();
             self.yield_if_due();
             self.update_marks();

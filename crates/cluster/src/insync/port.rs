@@ -7,6 +7,8 @@
 //! - If one of them gets through, or none tries, the fault is the replica's, and the replica is dropped.
 //! - If all that try fail, the master keeps its set and asks to be replaced (`succession`). So does a sick master.
 //! - If no replica has taken over after a while, they are dropped after all: some clients may still reach the master.
+//!
+//! A master that has restarted asks the same first, since its new record drops every replica that it does not hear.
 
 use redoubt_insync::Set;
 
@@ -70,10 +72,22 @@ impl Cluster {
             && !self.planted.is(Mistake::DropsSuccessor)
     }
 
+    /// Whether this master's next record may lack a replica that could take over.
+    fn may_drop_successor(&self) -> bool {
+        let Some((me, record)) = self.summary().zip(self.record()) else { return false };
+        if self.serves_set() {
+            return me
+                .wish
+                .as_ref()
+                .is_some_and(|wish| wish.settings.is_on() && self.drops_successor(&wish.set));
+        }
+        let awaits_appointment = record.master.copy == me.copy && !self.is_changing_record();
+        awaits_appointment && !self.state.loading && self.drops_successor(&Set::default())
+    }
+
     /// Begins, decides or ends the check of this master's port.
     pub(super) fn check_own_port(&mut self) {
-        let wish = self.summary().filter(|_| self.serves_set()).and_then(|me| me.wish.as_ref());
-        let is_needed = wish.is_some_and(|wish| wish.settings.is_on() && self.drops_successor(&wish.set));
+        let is_needed = self.may_drop_successor();
         let before = self.insync.own.port_check;
         let has_late_witness = |check: &PortCheck| {
             check.verdict == Some(Verdict::Untried) && !self.probes_since(check.since).is_empty()

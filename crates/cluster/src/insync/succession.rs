@@ -5,8 +5,8 @@
 //!
 //! - It has been silent for the node timeout, or has failed (FAIL).
 //! - It has been sick for some seconds. Usually it has stepped down by then (`step_down`).
-//! - It has given up, because its port is blocked (`port`), because it has restarted without its copy, or because it can
-//!   neither reach a replica nor drop it.
+//! - It has given up, because its port is blocked (`port`), because it has restarted without its copy, or because it
+//!   needs a new record and reaches too few seats.
 
 use redoubt_history::Cause;
 use redoubt_insync::State;
@@ -108,8 +108,13 @@ impl Cluster {
 
     /// Whether this master cannot serve, and could not change that by a record of its own.
     fn gives_up(&self, record: &ShardRecord) -> bool {
-        let is_stalled = self.summary().is_some_and(|me| me.state == State::Stalled);
-        let is_stranded = is_stalled && !self.has_majority_of(record, |key| !self.is_sick(key));
+        let needs_record = self.summary().is_some_and(|me| match me.state {
+            State::Stalled => true,
+            // Right after its start, a node has no connections yet.
+            State::Waiting => self.now.ms >= self.state.started_at + self.config.node_timeout_ms,
+            _ => false,
+        });
+        let is_stranded = needs_record && !self.has_majority_of(record, |key| !self.is_sick(key));
         let has_lost_its_copy = !self.state.loading
             && self.summary().is_some_and(|me| me.copy != record.master.copy && !me.awaits_restore);
         self.is_port_blocked()

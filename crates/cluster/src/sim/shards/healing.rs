@@ -305,3 +305,49 @@ fn a_master_that_restarts_without_its_copy_is_replaced_although_only_a_spare_hea
     assert!(world.outage(10_000).is_some(), "{}", world.says(member, "why"));
     assert_eq!(world.master_of(member), Some(member));
 }
+
+#[test]
+fn a_master_that_restarts_but_cannot_serve_keeps_the_replica_that_can() {
+    let troubles: [fn(&mut World); 2] =
+        [|world| world.fall_ill(0, Kind::FileFails, FOR_EVER), |world| world.block_port(0, FOR_EVER)];
+    for (seed, trouble) in (19..).zip(troubles) {
+        let mut world = World::in_service(seed, with_files(2, 1, true));
+        world.net.routes.cut(0, 2);
+        world.net.routes.cut(2, 0);
+        world.kill(0, true);
+        world.start(0);
+        trouble(&mut world);
+        assert!(world.outage(10_000).is_some(), "seed {seed}: {}", world.says(2, "why"));
+        assert_eq!(world.master_of(2), Some(2));
+    }
+}
+
+#[test]
+fn a_master_that_restarts_within_reach_of_too_few_voters_asks_them_to_replace_it() {
+    let mut world = World::in_service(21, with_files(4, 1, true));
+    let seats = world.says(0, "seats");
+    let voters = Vec::from_iter((0..8).filter(|host| seats.contains(world.id(*host).as_str())));
+    // Two voters and two masters still hear it, so neither the others of the five nor the bus can call it gone.
+    let hearers = Vec::from_iter(voters.iter().copied().filter(|host| *host < 4).take(2));
+    let lost = voters.into_iter().find(|host| *host > 4).unwrap();
+    for other in (1..8).filter(|other| !hearers.contains(other)) {
+        world.net.routes.cut(0, other);
+        world.net.routes.cut(other, 0);
+    }
+    [0, lost].into_iter().for_each(|host| world.kill(host, true));
+    world.start(0);
+    assert!(world.outage(10_000).is_some(), "{}", world.says(0, "why"));
+}
+
+#[test]
+fn replicas_that_have_swapped_addresses_find_each_other_in_time_for_a_failover() {
+    for seed in 22..28 {
+        let mut world = World::in_service(seed, with_files(1, 2, true));
+        (1..3).for_each(|host| world.kill(host, true));
+        world.plan.swaps.push((1, 2));
+        (1..3).for_each(|host| world.start(host));
+        world.wait(300);
+        world.kill(0, true);
+        assert!(world.outage(5000).is_some(), "seed {seed}: {}", world.says(1, "why"));
+    }
+}
