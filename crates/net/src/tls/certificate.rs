@@ -119,6 +119,12 @@ pub(super) fn weakness(parsed: &X509Certificate<'_>) -> Option<String> {
     if !is_usable {
         return Some(format!("has a kind of key that is not supported. {USE}"));
     }
+    // Nobody relies on the signature of a self-signed certificate.
+    weak_signature(parsed).filter(|_| !is_self_issued(parsed))
+}
+
+/// Why a certificate's signature proves nothing, if so.
+pub(super) fn weak_signature(parsed: &X509Certificate<'_>) -> Option<String> {
     let signature = &parsed.signature_algorithm.algorithm;
     let verifiable = [
         oid::OID_PKCS1_SHA256WITHRSA,
@@ -129,8 +135,7 @@ pub(super) fn weakness(parsed: &X509Certificate<'_>) -> Option<String> {
         oid::OID_SIG_ECDSA_WITH_SHA384,
         oid::OID_SIG_ED25519,
     ];
-    // Nobody relies on the signature of a self-signed certificate.
-    (!verifiable.contains(signature) && !is_self_issued(parsed)).then(|| {
+    (!verifiable.contains(signature)).then(|| {
         "is signed in a way that is not supported, such as SHA-1 or ECDSA with SHA-512. Issue it again with SHA-256".into()
     })
 }

@@ -224,16 +224,40 @@ fn with_openssl_a_chain_holds_while_an_authority_is_renewed() {
     files.issue_for("next", "middle", "middle", EC, "basicConstraints=CA:true");
     files.issue_for("new", "ca", "ca", EC, "basicConstraints=CA:true");
     files.openssl("x509 -req -in new.csr -key new.key -extfile extensions -out new-root.crt");
-    for (issuer, sent) in
-        [("next", ["next", "middle"]), ("middle", ["expired", "middle"]), ("new", ["new-root", "new"])]
-    {
+    files.openssl("x509 -req -in middle.csr -CA next.crt -CAkey next.key -extfile extensions -out back.crt");
+    for (issuer, sent) in [
+        ("next", &["next", "middle"][..]),
+        ("next", &["next", "back", "middle"]),
+        ("middle", &["expired", "middle"]),
+        ("new", &["new-root", "new"]),
+    ] {
         for form in ["basicConstraints=CA:false", "certificatePolicies=critical,1.2.3.4"] {
             files.issue("leaf", issuer, EC, form);
-            let chain = ["leaf"].iter().chain(&sent).map(|name| files.read(&format!("{name}.crt")));
+            let chain = ["leaf"].iter().chain(sent).map(|name| files.read(&format!("{name}.crt")));
             files.write("leaf.crt", String::from_iter(chain));
             let met = meet(&files.settings("server", &[]), Audience::Members, &files.settings("leaf", &[]));
             assert!(met.is_ok(), "{sent:?}, {form}: {met:?}");
         }
+    }
+}
+
+#[test]
+fn with_openssl_an_authoritys_next_key_needs_a_strong_signature_and_readable_uses() {
+    let files = Files::new();
+    files.issue("server", "ca", EC, "");
+    files.issue_for("next", "ca", "ca", EC, "basicConstraints=CA:true");
+    files.issue("leaf", "next", EC, "basicConstraints=CA:false");
+    let leaf = files.read("leaf.crt");
+    for (digest, uses, holds) in
+        [("sha256", "", true), ("sha1", "", false), ("sha256", "2.5.29.37=DER:0500", false)]
+    {
+        files.write("extensions", format!("basicConstraints=CA:true\n{uses}"));
+        files.openssl(&format!(
+            "x509 -req -{digest} -in next.csr -CA ca.crt -CAkey ca.key -extfile extensions -out next.crt"
+        ));
+        files.write("leaf.crt", leaf.clone() + &files.read("next.crt"));
+        let met = meet(&files.settings("server", &[]), Audience::Members, &files.settings("leaf", &[]));
+        assert_eq!(met.is_ok(), holds, "{digest} {uses}: {met:?}");
     }
 }
 

@@ -276,8 +276,13 @@ impl Verifier {
         now: UnixTime,
     ) -> Result<(), CertificateError> {
         let (mut path, mut verdict) = (Vec::new(), Err(CertificateError::UnknownIssuer));
-        while path.len() <= sent.len() {
+        let mut unused = Vec::from_iter(
+            sent.iter()
+                .filter(|issuer| issuer.is_ca() && may_be_used_by(issuer, side) && !is_self_signed(issuer)),
+        );
+        loop {
             let signed: &X509Certificate<'_> = path.last().copied().unwrap_or(leaf);
+            certificate::weak_signature(signed).map_or(Ok(()), |text| Err(refusal(text)))?;
             let has_signed = |issuer: &X509Certificate<'_>| {
                 issuer.subject().as_raw() == signed.issuer().as_raw()
                     && signed.verify_signature(Some(issuer.public_key())).is_ok()
@@ -291,16 +296,14 @@ impl Verifier {
                     return verdict;
                 }
             }
-            let usable = |issuer: &&X509Certificate<'_>| {
-                issuer.is_ca() && may_be_used_by(issuer, side) && !is_self_signed(issuer)
+            // A peer may send an expired authority beside its renewal, and two keys of one that have signed each other.
+            let rank = |at: &usize| (check_alone(unused[*at], now).is_err(), is_self_issued(unused[*at]));
+            let Some(best) = (0..unused.len()).filter(|at| has_signed(unused[*at])).min_by_key(rank) else {
+                return verdict;
             };
-            // A peer may send an expired authority beside its renewal.
-            let issuers = sent.iter().filter(usable).filter(|issuer| has_signed(issuer));
-            let Some(issuer) = issuers.min_by_key(|issuer| check_alone(issuer, now).is_err()) else { break };
-            check_alone(issuer, now)?;
-            path.push(issuer);
+            check_alone(unused[best], now)?;
+            path.push(unused.remove(best));
         }
-        verdict
     }
 
     fn verify_tls12(
@@ -375,6 +378,9 @@ fn check_alone(parsed: &X509Certificate<'_>, now: UnixTime) -> Result<(), Certif
 
 /// Whether the certificate's stated uses include this side of a connection. Redis's test certificates state theirs in Netscape's way.
 fn may_be_used_by(parsed: &X509Certificate<'_>, side: Side) -> bool {
+    if parsed.extended_key_usage().is_err() {
+        return false;
+    }
     parsed.extensions().iter().all(|extension| match (extension.parsed_extension(), side) {
         (ParsedExtension::ExtendedKeyUsage(usage), Side::Server) => usage.server_auth,
         (ParsedExtension::ExtendedKeyUsage(usage), Side::Client) => usage.client_auth,
