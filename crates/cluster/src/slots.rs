@@ -186,7 +186,11 @@ impl Cluster {
     /// Handles another node's report that `node` owns more slots, or has a newer epoch, than we seem to know.
     pub(super) fn updated(&mut self, node: &NodeId, config_epoch: u64, slots: &SlotSet) {
         let Some(key) = self.members.find(node) else { return };
-        if key == self.me || self.members[key].config_epoch >= config_epoch {
+        // We may know the epoch already, and have refused the claim while we defended our slots.
+        let (known, me) = (&self.members[key], &self.members[self.me]);
+        let was_refused =
+            known.config_epoch == config_epoch && known.is_master() && !me.slots.common(slots).is_empty();
+        if key == self.me || (known.config_epoch >= config_epoch && !was_refused) {
             return;
         }
         let former_master = self.members[key].master();

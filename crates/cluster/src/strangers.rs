@@ -33,7 +33,14 @@ impl Cluster {
     pub(super) fn lose_address(&mut self, conn: ConnId, key: Key, stranger: NodeId) {
         self.close(conn);
         // Warn only once about each stranger: gossip may bring the member's old address back for a while.
-        if self.members[key].displaced_by.replace(stranger) != Some(stranger) {
+        let is_news = self.members[key].displaced_by.replace(stranger) != Some(stranger);
+        if is_news && stranger == self.id() {
+            let text = format!(
+                "The address of node {} leads to this node. If it has not moved, check its cluster-announce-ip.",
+                self.name(key)
+            );
+            self.log(Level::Notice, text);
+        } else if is_news {
             let (name, Node { ip, bus_port, .. }) = (self.name(key), &self.members[key]);
             let text = format!(
                 "Node {name} no longer answers at {ip}:{bus_port}: node {stranger} does. The first counts as down until it speaks \

@@ -157,8 +157,8 @@ impl SickHosts {
                 dark.push(host);
             }
         }
-        if world.needs_rescue() {
-            // A member has replaced its file by a full sync just before the cut, so the Sentinels must not decide.
+        if world.lacks_a_dropped_file() {
+            // The Sentinels must not decide. Service is required after the round, when the operator has.
             return;
         }
         expect_service(world, &(0..sentinels).collect::<Vec<_>>(), world.now, world.checks.failovers);

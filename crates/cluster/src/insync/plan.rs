@@ -133,8 +133,7 @@ impl Cluster {
                 true => {
                     Ok(Some(Plan { set: base.set(), ..Plan::new(Purpose::Reappoint, me, base.settings) }))
                 }
-                false if self.keeps_successor(&Set::default()) => Ok(None),
-                false => Ok(Some(with_present(Purpose::Reappoint))),
+                false => self.if_fit(with_present(Purpose::Reappoint)),
             };
         }
         if me.awaits_restore && base.master.addr == Some(self.id()) {

@@ -14,6 +14,7 @@ use redoubt_insync::Set;
 
 use super::keeper::Peer;
 use super::note::{Note, Probe};
+use super::plan::Plan;
 use super::succession::SICK_MASTER_MS;
 use crate::id::NodeId;
 use crate::members::Key;
@@ -58,6 +59,22 @@ impl Cluster {
         };
         let is_fit = verdict != Verdict::Blocked && !self.is_sick(self.me);
         !is_fit && self.now.ms < self.keeps_successor_until(since)
+    }
+
+    /// The `plan` by which the record's master is appointed again, unless a replica should take over instead.
+    pub(super) fn if_fit(&self, mut plan: Plan) -> Result<Option<Plan>, String> {
+        let judged = self.insync.own.port_check.filter(|check| check.verdict.is_some());
+        if self.keeps_successor(&Set::default()) {
+            let why =
+                "this master is sick, or its port is blocked, so it waits a while for a replica to take over";
+            return if judged.is_some() { Err(why.into()) } else { Ok(None) };
+        }
+        // A node that has just started does not know yet whether its disk works. Its own vote shows that.
+        let is_early = judged.is_some_and(|check| self.now.ms < self.keeps_successor_until(check.since));
+        if is_early && self.drops_successor(&plan.set) {
+            plan.required.insert(self.id());
+        }
+        Ok(Some(plan))
     }
 
     fn keeps_successor_until(&self, since: Ms) -> Ms {

@@ -111,7 +111,9 @@ impl Cluster {
         let needs_record = self.summary().is_some_and(|me| match me.state {
             State::Stalled => true,
             // Right after its start, a node has no connections yet.
-            State::Waiting => self.now.ms >= self.state.started_at + self.config.node_timeout_ms,
+            State::Waiting if !me.awaits_restore => {
+                self.now.ms >= self.state.started_at + self.config.node_timeout_ms
+            }
             _ => false,
         });
         let is_stranded = needs_record && !self.has_majority_of(record, |key| !self.is_sick(key));

@@ -28,7 +28,7 @@ impl Migrations {
 impl Cluster {
     /// Whether another master of our shard has settled `job` in our place. It may have passed the slots on since, so a
     /// newer claim on them need not be an error of the source. While there is an in-sync set, its record says all that.
-    fn is_replaced_in(&self, job: &Job) -> bool {
+    pub(super) fn is_replaced_in(&self, job: &Job) -> bool {
         let me = &self.members[self.me];
         let is_successor = |node: &Node| node.shard == me.shard && node.config_epoch > me.config_epoch;
         (job.shards.is_some() && self.has_another_ended_set())

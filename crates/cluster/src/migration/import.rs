@@ -220,8 +220,14 @@ pub(super) fn answered(job: &mut Job, host: &Host<'_>, answer: Answer) {
         (Phase::Inherited, _) if job.shards.is_some() && host.bus.has_set() => {}
         (Phase::Inherited, Answer::Open | Answer::Taken) => job.enter(Phase::Taking(None), now),
         // The source no longer knows of the migration, so the slots' owner on the cluster bus decides the outcome.
-        (Phase::Inherited, Answer::NotTaken | Answer::Foreign) => {
-            if host.is_with_shard_of(host.bus.id(), &job.slots) {
+        (Phase::Inherited, answer @ (Answer::NotTaken | Answer::Foreign)) => {
+            let is_replaced = host.bus.is_replaced_in(job);
+            // A Redis node that has replaced the source claims the slots in good faith, and has to be outbid.
+            let has_rival = answer == Answer::Foreign && host.successor(job).is_some() && !is_replaced;
+            if host.owns_any(&job.slots) && !has_rival {
+                // Our claim keeps its epoch: a successor that we know nothing of may have passed the slots on.
+                job.end(now, Outcome::Success, "");
+            } else if host.is_with_shard_of(host.bus.id(), &job.slots) && !is_replaced {
                 job.enter(Phase::Taking(None), now);
             } else {
                 job.end(

@@ -182,6 +182,7 @@ impl World {
 
     /// Drops a replica's data as it begins a full sync.
     pub fn drop_data(&mut self, n: usize) {
+        self.promise.dropped.push(self.stores[n].copy());
         self.stores[n].member.replace_copy(self.promise.fresh_copy());
         self.stores[n].member.set_data_epoch(0);
         self.stores[n].recalled = None;

@@ -25,6 +25,8 @@ pub struct Promise {
     pub is_waived: bool,
     /// The nodes whose clients do not write.
     pub only_reads: Vec<usize>,
+    /// The copies that were dropped for a full sync.
+    pub dropped: Vec<CopyId>,
     /// The time of the last acknowledged write.
     pub written_at: Us,
     /// The node that has acknowledged the last write.
@@ -232,8 +234,14 @@ impl World {
         self.members().iter().any(is_elsewhere) || !(0..self.nodes.len()).any(|other| is_elsewhere(&other))
     }
 
+    /// Whether a person has to decide, because a member has replaced its file by a full sync.
+    pub(in crate::sim) fn lacks_a_dropped_file(&self) -> bool {
+        let names_one = |record: &Record| self.promise.dropped.iter().any(|copy| record.has(*copy));
+        self.needs_rescue() && self.promise.newest().is_some_and(names_one)
+    }
+
     /// Whether no copy of the in-sync set is left, and the Sentinels may not go on by themselves.
-    pub(in crate::sim) fn needs_rescue(&self) -> bool {
+    fn needs_rescue(&self) -> bool {
         let is_stuck = |record: &Record| !(self.plan.recovers && self.files_of(record).is_some());
         self.promise.newest().is_some_and(is_stuck) && self.members().is_empty()
     }

@@ -308,8 +308,15 @@ fn a_master_that_restarts_without_its_copy_is_replaced_although_only_a_spare_hea
 
 #[test]
 fn a_master_that_restarts_but_cannot_serve_keeps_the_replica_that_can() {
-    let troubles: [fn(&mut World); 2] =
-        [|world| world.fall_ill(0, Kind::FileFails, FOR_EVER), |world| world.block_port(0, FOR_EVER)];
+    let troubles: [fn(&mut World); 3] = [
+        |world| world.fall_ill(0, Kind::DiskFull, FOR_EVER),
+        |world| {
+            // No vote shows this fault, so the node has to know of it.
+            world.fall_ill(0, Kind::FileFails, FOR_EVER);
+            world.notice_illnesses();
+        },
+        |world| world.block_port(0, FOR_EVER),
+    ];
     for (seed, trouble) in (19..).zip(troubles) {
         let mut world = World::in_service(seed, with_files(2, 1, true));
         world.net.routes.cut(0, 2);

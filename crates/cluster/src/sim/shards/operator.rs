@@ -156,12 +156,12 @@ impl World {
     }
 
     fn leave(&mut self, host: usize, command: Command) -> bool {
-        self.shards.stores[host].may_leave = true;
+        let is_leaving = std::mem::replace(&mut self.shards.stores[host].may_leave, true);
         let has_left = self.order(host, command);
         // An engine that is busy hears of the new shard only later.
         let shard = self.bus(host).map(|bus| crate::insync::shard_number(bus.shard()));
         let store = &mut self.shards.stores[host];
-        store.may_leave = shard != Some(store.map.shard);
+        store.may_leave = (is_leaving || has_left) && shard.is_some_and(|shard| shard != store.map.shard);
         has_left
     }
 

@@ -437,7 +437,7 @@ fn a_replaced_target_that_hears_of_the_end_of_its_set_finishes_no_handover() {
 
 #[test]
 fn a_replaced_target_that_restarts_takes_no_slot_back_that_its_successor_has_passed_on() {
-    for had_sets in [false, true] {
+    for (had_sets, is_drained, is_cut) in (0..8).map(|bits| (bits & 1 > 0, bits & 2 > 0, bits & 4 > 0)) {
         let settings = Settings { target: had_sets.into(), ..Settings::default() };
         let sets = plan(3, 1).sets.map(|sets| Sets { toggles: true, durable: 1.0, settings, ..sets });
         let mut world = World::with_whole_sets(19, Plan { sets, ..plan(3, 1) });
@@ -457,13 +457,22 @@ fn a_replaced_target_that_restarts_takes_no_slot_back_that_its_successor_has_pas
         world.move_key(1, 4, 2);
         assert!(world.run_until(world.now + 3000, serves(2)));
         world.run_until(world.now + 500, |_| false);
+        for key in (2..4).filter(|_| is_drained) {
+            world.move_key(key, 4, 0);
+            world.run_until(world.now + 1000, |_| false);
+        }
         world.configure_set(4, 0);
         assert!(world.run_until(world.now + 3000, |world| !world.bus(4).unwrap().has_set()));
+        if is_cut {
+            world.net.routes.cut(1, 2);
+            world.net.routes.cut(2, 1);
+        }
         world.start(1);
         world.run_until(world.now + 6000, |_| false);
-        assert_eq!(world.master_of(1), Some(4), "sets: {had_sets}");
+        let case = format!("sets: {had_sets}, drained: {is_drained}, cut: {is_cut}");
+        assert!(!serves(1)(&world), "{case}: {:?}", world.checks.broken);
         world.become_whole();
-        assert!(serves(2)(&world), "sets: {had_sets}");
+        assert!(serves(2)(&world), "{case}");
     }
 }
 
