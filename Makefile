@@ -6,6 +6,7 @@
 #     make demo                     # a quick build without optimisation, and a failover to watch
 #     make up                       # the same build, and a deployment to play with; MODE=cluster for a cluster
 #     make screenshot               # docs/console.png; needs what tests/run installs
+#     make figures                  # measures, and writes docs/figures.md; see docs/lab.md
 #
 # Other packages are built with DESTDIR, the root under which the files are put, and PREFIX=/usr. Nothing is enabled or
 # started, and nothing outside of DESTDIR is touched: systemd-sysusers, systemd-tmpfiles --create and systemctl
@@ -33,6 +34,9 @@ PACKAGES ?= $(TARGET)/debian
 COMPRESSION ?= -Zxz
 # The mode of the deployment that `make up` starts: sentinel or cluster.
 MODE = sentinel
+# The parts that `make figures` measures, by default all, and the number of scenarios that it runs at once.
+PARTS =
+JOBS = 3
 
 HOST_PROGRAMS := redoubt-node redoubt-sentinel redoubt-vip-hook redoubtctl
 # No host needs the lab, and it takes long to build. So it is installed, and kept up to date, only once it has been built.
@@ -79,6 +83,13 @@ screenshot: quick
 	NODE_PATH="$(TARGET)/npm/node_modules" node docs/screenshot.js "$(TARGET)/debug/redoubt-lab" \
 	    "$$(command -v chromium)" docs/console.png
 
+# Programs that BUILD names are measured as they are.
+.PHONY: figures
+figures: $(if $(filter file,$(origin BUILD)),lab)
+	@command -v node >/dev/null || { echo "make figures: needs Node.js 20 or later" >&2; exit 1; }
+	@test -x "$(TARGET)/peers/redis-8.8" -a -x "$(TARGET)/peers/valkey-9.1" || tests/peers
+	@exec node docs/figures/main.js "$(BUILD)" "$(TARGET)" "$(JOBS)" $(PARTS)
+
 # Programs that BUILD names are packed as they are. VERSION replaces the version that the script takes from git.
 .PHONY: deb
 deb: $(if $(filter file,$(origin BUILD)),all)
@@ -109,7 +120,7 @@ install:
 	for file in $(DOCUMENTATION); do \
 	    $(INSTALL) -d "$(DESTDIR)$(DOCDIR)/$$(dirname "$$file")" && \
 	    $(call put,644,$$file,$(DOCDIR)/$$file) || exit 1; done
-	$(INSTALL) -m 644 docs/console.png "$(DESTDIR)$(DOCDIR)/docs"
+	$(INSTALL) -m 644 $(wildcard docs/*.png docs/*.svg) "$(DESTDIR)$(DOCDIR)/docs"
 	for file in $(EXAMPLES); do $(call put,644,$$file,$(DOCDIR)/examples/$${file##*/}) || exit 1; done
 	@# If it is there its owner and mode are right, and not these.
 	test -d "$(DESTDIR)$(SYSCONFDIR)/redoubt" || $(INSTALL) -d "$(DESTDIR)$(SYSCONFDIR)/redoubt"
