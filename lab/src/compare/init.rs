@@ -1,13 +1,15 @@
 //! The deployment that `redoubtctl init` writes, on the hosts of a round.
 //!
 //! The lab runs the real `init`, copies each host's files as an operator would, and starts the programs as the systemd
-//! units do. It knows none of the directives: it moves each absolute path into the host's folders, and keeps all else.
+//! units do. It moves each absolute path into the host's folders, and keeps all else. In a round with namespaces, files
+//! that claim to be only read are mounted read-only.
 //!
 //! Another system gets the same files, with TLS and passwords. The lab comments out the lines that it refuses, and gives
 //! its users all rights, since theirs name commands that only Redoubt has.
 
-use std::fs;
+use std::fs::{self, File};
 use std::net::SocketAddr;
+use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -15,7 +17,7 @@ use futures_util::future::try_join_all;
 use redoubt_wire::quoting::{quote, split};
 
 use super::disks::files_under;
-use super::hosts::{Hosts, ROUND, agent_dir, make_folder, name_of, run_dir};
+use super::hosts::{Hosts, ROUND, agent_dir, make_folder, mount, name_of, run_dir};
 use super::results::Mode;
 use super::round::Order;
 use crate::binaries::{Binaries, is_ours};
@@ -58,6 +60,8 @@ struct Installer<'a> {
     hosts: &'a Hosts,
     scratch: &'a Scratch,
     ctl: PathBuf,
+    /// Each host's configuration folder. It is opened before it is mounted read-only, so that the lab can still write.
+    folders: Vec<File>,
 }
 
 /// Writes the files, starts the servers, and creates the cluster if they are one.
@@ -67,7 +71,7 @@ pub(super) async fn install(
     binaries: &Binaries,
     scratch: &Scratch,
 ) -> Result<Installed> {
-    let installer = Installer { order, hosts, scratch, ctl: order.system.ctl()? };
+    let mut installer = Installer { order, hosts, scratch, ctl: order.system.ctl()?, folders: Vec::new() };
     let (shards, nodes, sentinels) = order.scenario.size(order.mode);
     let mut leases = Vec::new();
     let mut port = |usual: u16| {
@@ -82,8 +86,15 @@ pub(super) async fn install(
     installer.run_init(&node_ports, sentinel_port)?;
     (0..hosts.count).try_for_each(|host| copy_files(hosts, host))?;
 
-    if sentinels > 0 && !(is_ours(&binaries.node) && is_ours(&binaries.sentinel)) {
+    let are_ours = is_ours(&binaries.node) && (sentinels == 0 || is_ours(&binaries.sentinel));
+    if sentinels > 0 && !are_ours {
         give_roles(hosts, node_ports[0])?;
+    }
+    for folder in (0..hosts.count).map(|host| hosts.disk_of(host).join(CONFIGURATION)) {
+        installer.folders.push(File::open(&folder).map_err(LabError::file("open", &folder))?);
+        if are_ours && hosts.net.is_some() {
+            protect(&folder, node_ports[0])?;
+        }
     }
 
     let on_all_hosts = |port: &u16| Vec::from_iter((0..hosts.count).map(|host| (host, *port)));
@@ -172,9 +183,10 @@ impl Installer<'_> {
         if !is_ours(program) {
             lines.iter_mut().filter(|line| line.starts_with("user ")).for_each(give_all_rights);
         }
+        let writable = format!("/proc/self/fd/{}/{unit}.conf", self.folders[host].as_raw_fd());
         loop {
             let text: String = lines.iter().chain(&added).map(|line| format!("{line}\n")).collect();
-            fs::write(&file, text).map_err(LabError::file("write", &file))?;
+            fs::write(&writable, text).map_err(LabError::file("write", &file))?;
             match ServerSpec::installed(&name, program, &file, &dir)
                 .at(place.clone())
                 .start(self.scratch)
@@ -214,6 +226,16 @@ pub fn copy_files(hosts: &Hosts, host: usize) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Mounts a host's configuration read-only, unless it is from a release whose members keep their state there.
+fn protect(folder: &Path, port: u16) -> Result<()> {
+    let file = folder.join(format!("node-{port}.conf"));
+    if !fs::read_to_string(&file).map_err(LabError::file("read", &file))?.contains("\nconfig-read-only yes") {
+        return Ok(());
+    }
+    output_of(Command::new("mount").args(["--no-mtab", "--bind"]).args([folder, folder]), "")?;
+    mount("-o remount,bind,ro", folder)
 }
 
 /// Makes the first host's node the master, since other systems do not choose a first one.
