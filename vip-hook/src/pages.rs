@@ -47,20 +47,20 @@ fn node() -> Command {
 
 fn cluster() -> Command {
     program("cluster", "Make, check, fix and reshape a cluster, as redis-cli --cluster does").arg(
-        Arg::new("verb").value_name("VERB").help("What to do; redoubt-node cluster --help lists the verbs"),
+        Arg::new("verb").value_name("COMMAND").help("A subcommand; redoubt-node cluster --help lists them"),
     )
 }
 
 fn check_rdb() -> Command {
-    program("check-rdb", "Say whether a snapshot is whole, as redis-check-rdb does")
+    program("check-rdb", "Say whether a snapshot is intact, as redis-check-rdb does")
         .arg(file("The snapshot, which is not changed"))
 }
 
 fn check_aof() -> Command {
     let fix = Arg::new("fix").long("fix").action(ArgAction::SetTrue);
     let time = Arg::new("time").long("truncate-to-timestamp").value_name("SECONDS");
-    program("check-aof", "Say whether an append-only file is whole, and fix it, as redis-check-aof does")
-        .arg(fix.help("Cut the last file back to where it is whole, after a question"))
+    program("check-aof", "Say whether an append-only file is intact, and fix it, as redis-check-aof does")
+        .arg(fix.help("Cut the last file back to where it is intact, after a question"))
         .arg(time.help("Cut the last file back to this Unix time"))
         .arg(file("The manifest (appendonlydir/appendonly.aof.manifest), or one file alone"))
 }

@@ -161,7 +161,7 @@ impl MasterState {
         match (std::mem::replace(&mut self.is_stalled, stalls), stalls) {
             (false, true) => {
                 self.void(outputs);
-                let keeper = if self.terms.shard == 0 { "Sentinel" } else { "seat" };
+                let keeper = if self.terms.shard == 0 { "Sentinel" } else { "voter" };
                 outputs.push_back(Output::Warning(format!(
                     "A replica of the in-sync set has not acknowledged for {limit_ms} ms, and no {keeper} has changed the set. Commands about keys are refused until that replica or a majority of the {keeper}s is in reach."
                 )));

@@ -31,7 +31,7 @@ impl Refusal {
                 "MASTERDOWN This master waits for the record of its in-sync set (target-sync-replicas). If that lasts, ask it why: CLUSTER INSYNC."
             }
             Refusal::ShardStalled => {
-                "MASTERDOWN This master reaches neither its in-sync set nor a majority of its seats, and may have been replaced. Ask another node for the slot's owner."
+                "MASTERDOWN This master reaches neither its in-sync set nor a majority of its voters, and may have been replaced. Ask another node for the slot's owner."
             }
             Refusal::TooFewReplicas => {
                 "NOREPLICAS The in-sync set has fewer replicas than min-sync-replicas. Start a replica, or lower that directive."

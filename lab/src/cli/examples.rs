@@ -29,7 +29,7 @@ const EXAMPLES: &[(&str, &str, &str)] = &[
     ("report", "Join runs/kill and runs/hang into runs/comparison.md", "runs"),
     ("bench", "Measure the outage beside the installed Redis", "failover --peers"),
     ("bench failover", "Kill ten masters, keep the figures", "--fault sigkill --rounds 10 --json out.json"),
-    ("bench failover", "Measure a planned handover in a cluster", "--mode cluster --coordinated"),
+    ("bench failover", "Measure a switchover in a cluster", "--mode cluster --coordinated"),
     ("bench failover", "Measure the deployment of `redoubtctl init`", "--init --rounds 20"),
     ("bench throughput", "Compare with the installed Redis and Valkey", "--peers"),
     ("bench clients", "Take a quick look at two libraries", "--library redis-py,ioredis --rounds 1"),

@@ -132,7 +132,7 @@ impl Injector<'_> {
             && self.stage.masters.contains(&seat)
             && let Err(error) = self.stage.fail_over(seat, false).await
         {
-            self.logs.note(self.traffic, format!("no handover: {error}"));
+            self.logs.note(self.traffic, format!("no switchover: {error}"));
         }
     }
 

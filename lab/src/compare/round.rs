@@ -119,7 +119,7 @@ pub(crate) async fn conduct(
     let Done { regions, passes, mut troubles, late_us, resumed_us } =
         Injector::new(order, stage, traffic, &mut logs, say).run().await?;
 
-    say(Step::Note("waiting until the deployment is whole"));
+    say(Step::Note("waiting until the deployment is healthy"));
     let (limit, groups) = (Duration::from_millis(scenario.recovery_ms), order.groups());
     if awaits_service {
         // Such a pass has no time of its own for the return of its victims, so the load goes on meanwhile.

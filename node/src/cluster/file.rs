@@ -68,7 +68,7 @@ impl NodesFile {
         };
         read.map_err(|why| {
             format!(
-                "Can't read {}: {why}. It has this node's votes on in-sync sets. Remove it on this one node, and its seats are given out anew.",
+                "Can't read {}: {why}. It has this node's votes on in-sync sets. Remove it on this one node, and the voters are chosen anew.",
                 path.display()
             )
         })

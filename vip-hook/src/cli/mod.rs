@@ -28,7 +28,7 @@ const MISUSE: u8 = 2;
 
 /// Moves virtual IP addresses to the host of the master, and never lets two hosts have one.
 ///
-/// An agent runs on every host of a Sentinel deployment, holds the privileges, and owns the addresses; the other verbs
+/// An agent runs on every host of a Sentinel deployment, holds the privileges, and owns the addresses; the other commands
 /// speak to it. `notify` is what a Sentinel calls (`sentinel client-reconfig-script`); called with its seven arguments
 /// alone, this program does the same, since that directive takes nothing but a path.
 #[derive(Parser, Debug)]

@@ -138,7 +138,7 @@ impl Cluster {
             Ok(()) => grants.into_iter().for_each(|grant| self.send_grant(grant)),
             Err(error) => {
                 let text =
-                    format!("Could not save the in-sync records, so this node's seats do not count: {error}");
+                    format!("Could not save the in-sync records, so this node's votes do not count: {error}");
                 self.log(Level::Warning, text);
                 (self.insync.disk.dirty, self.insync.disk.retry_at) = (true, self.now.ms + RETRY_MS);
             }

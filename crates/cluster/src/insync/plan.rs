@@ -89,7 +89,7 @@ impl Cluster {
         }
         if self.has_set() && kept.told > kept.epoch() {
             return Err(format!(
-                "the record of epoch {} was in force, but no node in reach has it. Start its seats. If their files are lost: {WAY_OUT}",
+                "the record of epoch {} was in force, but no node in reach has it. Start its voters. If their files are lost: {WAY_OUT}",
                 kept.told
             ));
         }
@@ -260,7 +260,7 @@ impl Cluster {
             seats.iter().partition(|id| self.members.find(id).is_some_and(can_vote));
         match away.first().and_then(|id| self.members.find(id)) {
             Some(key) if away.len() >= required.len() => Err(format!(
-                "the seats cannot move while {} is out of reach or sick. Bring it back, or add a node to the cluster",
+                "the voters cannot change while {} is out of reach or sick. Bring it back, or add a node to the cluster",
                 self.node_name(key)
             )),
             _ => Ok(Some(Plan { required, seats: Some(seats), ..tidy })),
@@ -305,7 +305,7 @@ impl Cluster {
         let seats = self.choose_seats(&BTreeSet::new());
         if seats.len() < FEWEST_SEATS {
             return Err(format!(
-                "the record needs seats on {FEWEST_SEATS} nodes of Redoubt, and only {} are in reach. Add nodes to the cluster",
+                "the record needs {FEWEST_SEATS} nodes of Redoubt as voters, and only {} are in reach. Add nodes to the cluster",
                 seats.len()
             ));
         }
@@ -354,13 +354,13 @@ impl Cluster {
             } else if !self.is_in_reach(key) {
                 let name = self.node_name(key);
                 return Err(format!(
-                    "no majority of the seats is in reach, and {name} may still have one. Start it. If it is gone for good, run `redoubtctl recover`, or remove it with CLUSTER FORGET"
+                    "no majority of the voters is in reach, and {name} may still be one. Start it. If it is gone for good, run `redoubtctl recover`, or remove it with CLUSTER FORGET"
                 ));
             }
             required.insert(self.members[key].id);
         }
         if seats.is_empty() {
-            return Err("no node in reach takes a seat".into());
+            return Err("no node in reach can become a voter".into());
         }
         Ok(Plan { seats: Some(seats), required, needs_majority: false, ..plan })
     }
@@ -372,7 +372,7 @@ impl Cluster {
             return Ok(());
         }
         Err(format!(
-            "only {} of the {} seats that keep the record are in reach with their files. Start the others. If they are gone for good: {WAY_OUT}",
+            "only {} of the {} voters that keep the record are in reach with their files. Start the others. If they are gone for good: {WAY_OUT}",
             in_reach.len(),
             (&record.seats | &record.former_seats).len()
         ))

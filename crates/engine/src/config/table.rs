@@ -181,7 +181,7 @@ directives! {
     "daemonize" [IMMUTABLE] daemonize: bool = false, YesNo;
     /// File that holds the process id while the node runs; empty for none.
     "pidfile" [IMMUTABLE] pidfile: Option<PathBuf> = None, Text;
-    /// Folder that outlives the process but not the boot, such as one under /run. With it, a killed node with an append-only file stays the same copy in its in-sync set. Redoubt's own.
+    /// Folder that outlives the process but not the boot, such as one under /run. With it, a killed node with an append-only file keeps its place in the in-sync set. Redoubt's own.
     "runtime-dir" [IMMUTABLE] runtime_dir: Option<PathBuf> = None, Text;
     /// The configuration is only read, and SIGHUP reads it again. The role and changes at run time go into a file in `dir`. Redoubt's own.
     "config-read-only" [IMMUTABLE] config_read_only: bool = false, YesNo;
@@ -247,7 +247,7 @@ directives! {
     "rdb-save-incremental-fsync" rdb_save_incremental_fsync: bool = true, YesNo;
     /// Deletes snapshots made for replication alone, where nothing else persists.
     "rdb-del-sync-files" rdb_del_sync_files: bool = false, YesNo;
-    /// Saves a dataset before an unrelated or shorter history replaces it, and keeps files that the node did not load. Redoubt's own.
+    /// Saves a dataset before unrelated or older data replace it, and keeps files that the node did not load. Redoubt's own.
     "set-aside-replaced-data" set_aside_replaced_data: bool = true, YesNo;
     /// Refuses writes while the last snapshot has failed.
     "stop-writes-on-bgsave-error" stop_writes_on_bgsave_error: bool = true, YesNo;
@@ -303,7 +303,7 @@ directives! {
     "min-sync-replicas" min_sync_replicas: u32 = 0, int(0, redoubt_insync::MOST_REPLICAS as _);
     /// If set, replies do not wait for the in-sync set, but writes are refused while it lags by more milliseconds than this. Redoubt's own.
     "max-unacknowledged-ms" max_unacknowledged_ms: u32 = 0, int(0, redoubt_insync::LONGEST_UNACKNOWLEDGED_MS as _);
-    /// In a cluster, lets a shard go on with the fullest copy once its in-sync set is back from a power cut. Redoubt's own.
+    /// In a cluster, lets a shard go on with the node that has the most data once its in-sync set is back from a power cut. Redoubt's own.
     "recover-after-power-cut" recover_after_power_cut: bool = false, YesNo;
     /// Order in which Sentinel promotes replicas, lowest first; 0 never.
     "replica-priority" | "slave-priority" replica_priority: u32 = 100, int(0, INT_MAX);
@@ -333,7 +333,7 @@ directives! {
     "propagation-error-behavior" propagation_error_behavior: PropagationErrors = PropagationErrors::Ignore, OneOf;
     /// Seconds between the pings that a master puts into its stream.
     "repl-ping-replica-period" | "repl-ping-slave-period" repl_ping_replica_period_secs: u32 = 10, int(1, INT_MAX);
-    /// Seconds for which a supervised replica keeps its data from a master that was restarted with less; with 0 it copies that master at once. Redoubt's own.
+    /// Seconds for which a replica under Sentinels or in a cluster refuses to copy a master that restarted with data loss; with 0 it copies that master at once. Redoubt's own.
     "repl-hold-timeout" repl_hold_timeout_secs: u32 = 60, int(0, INT_MAX);
     /// Seconds of silence after which a replication link counts as lost.
     "repl-timeout" repl_timeout_secs: u32 = 60, int(1, INT_MAX);

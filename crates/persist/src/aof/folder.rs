@@ -49,7 +49,7 @@ pub enum FolderError {
     },
     /// There are files with data that no manifest names.
     #[error(
-        "The manifest {0} is missing, or does not name these files beside it: {1}. The dataset may not be whole without them. Rebuild the manifest with redoubt-node check-aof --fix {0}, or move them away if they are not wanted",
+        "The manifest {0} is missing, or does not name these files beside it: {1}. The dataset may be incomplete without them. Rebuild the manifest with redoubt-node check-aof --fix {0}, or move them away if they are not wanted",
         path.display(), files.join(", ")
     )]
     Missed {

@@ -46,7 +46,7 @@ pub enum AofError {
     },
     /// A file that the manifest names is not there.
     #[error(
-        "Unable to obtain the AOF file {} length. stat: {source}. Exiting. The manifest names this file, and the dataset is not whole without it: restore it from a backup.",
+        "Unable to obtain the AOF file {} length. stat: {source}. Exiting. The manifest names this file, and the dataset is incomplete without it: restore it from a backup.",
         path.display()
     )]
     Missing {
@@ -91,7 +91,7 @@ pub enum AofError {
     },
     /// A file that is not the last one ends in the middle of a unit.
     #[error(
-        "Fatal error: the truncated file is not the last file: {} is whole up to offset {whole} only, and the manifest names files that were written after it. Restore it from a backup.",
+        "Fatal error: the truncated file is not the last file: {} is intact up to offset {whole} only, and the manifest names files that were written after it. Restore it from a backup.",
         path.display()
     )]
     CutOffBeforeLast {

@@ -46,7 +46,7 @@ impl Attempt<'_> {
             warning!("Shutting down as the master, without a failover: {why}");
             if self.shared.lock().engine.clients.pauses.get(Reason::Leaving).is_some() {
                 warning!(
-                    "A handover had begun, and a replica may be the master by now. This node takes no more writes."
+                    "A switchover had begun, and a replica may be the master by now. This node takes no more writes."
                 );
             }
             return Ok(());

@@ -115,7 +115,7 @@ impl Core {
         }
         if feed.insync.is_waiting() {
             let keepers =
-                if self.engine.cluster.is_some() { "the seats of its shard" } else { "the Sentinels" };
+                if self.engine.cluster.is_some() { "the voters of its shard" } else { "the Sentinels" };
             notice!(
                 "This master refuses commands about keys until {keepers} tell it its in-sync set. It knows of one from its directives, or from the file {}.insync.",
                 config.dbfilename

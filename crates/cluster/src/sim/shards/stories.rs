@@ -132,7 +132,7 @@ fn a_member_goes_on_after_its_master_and_most_seats_have_lost_their_volumes() {
         world.shards.stores[host].files = super::store::Store::new(2, Settings::default(), false).files;
     }
     assert_eq!(world.outage(5000), None);
-    assert!(world.says(member, "why").contains("only 1 of the 3 seats"));
+    assert!(world.says(member, "why").contains("only 1 of the 3 voters"));
     world.command(member, Command::Forget(crate::sim::plan::id(3 - member))).unwrap();
     world.accept_loss_on(member);
     assert!(world.outage(2000).is_some());
@@ -218,7 +218,7 @@ fn no_seat_moves_while_the_new_seats_would_have_no_majority() {
     world.run_until(world.now + 2000, |_| false);
     assert!(world.order(member, Command::Resign(true)));
     world.run_until(world.now + 2000, |_| false);
-    assert!(world.says(0, "why").contains("the seats cannot move while"), "{}", world.says(0, "why"));
+    assert!(world.says(0, "why").contains("the voters cannot change while"), "{}", world.says(0, "why"));
     world.kill(0, true);
     world.start(0);
     assert!(world.outage(5000).is_some());

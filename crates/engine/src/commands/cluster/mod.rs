@@ -122,7 +122,7 @@ const HELP: &[&str] = &[
     "RESET [HARD|SOFT]",
     "    Has this node leave its cluster; HARD also gives it a new id.",
     "RESIGN [ABORT]",
-    "    Has this node's seats for in-sync records moved to other nodes.",
+    "    Moves this node's votes on in-sync sets to other nodes.",
     "SAVECONFIG",
     "    Writes nodes.conf.",
     "SET-CONFIG-EPOCH <epoch>",

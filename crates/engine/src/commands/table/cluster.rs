@@ -328,7 +328,7 @@ pub static CLUSTER_RESIGN: CommandSpec = sub(
     -2,
     "7.2.0",
     "O(N) in the shards",
-    "Has this node's seats moved to other nodes. Redoubt's own.",
+    "Moves this node's votes on in-sync sets to other nodes. Redoubt's own.",
 )
 .flags(CHANGES)
 .args(&[flag("abort", "ABORT").optional()]);
