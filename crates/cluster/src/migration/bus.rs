@@ -161,12 +161,18 @@ impl Host<'_> {
         Some(head.id).filter(|id| *id != self.bus.id())
     }
 
-    /// Whether `rival` still claims some of the slots, under an epoch that ours does not beat.
+    /// Whether the shard of `rival` still claims some of the slots, under an epoch that ours does not beat. A master that
+    /// was just replaced may yet announce any epoch below its successor's.
     pub(super) fn is_contested(&self, slots: &SlotSet, rival: NodeId) -> bool {
-        self.node(rival).is_some_and(|rival| {
-            let claims = rival.claimed.as_ref().is_some_and(|claimed| !claimed.common(slots).is_empty());
-            claims && rival.config_epoch >= self.me().config_epoch
-        })
+        let shard = self.node(rival).map(|rival| rival.shard);
+        let nodes = self.bus.members.iter().filter(|(key, _)| *key != self.bus.me).map(|(_, node)| node);
+        let masters = Vec::from_iter(nodes.filter(|node| node.is_master() && Some(node.shard) == shard));
+        let newest = masters.iter().map(|node| node.config_epoch).max().unwrap_or(0);
+        let may_claim = |node: &&Node| match &node.claimed {
+            Some(claimed) => !claimed.common(slots).is_empty(),
+            None => node.config_epoch < newest,
+        };
+        newest >= self.me().config_epoch && masters.iter().any(may_claim)
     }
 
     /// Makes the slots ours, under an epoch above all that we know.

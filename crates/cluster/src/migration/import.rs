@@ -147,7 +147,8 @@ impl Migrations {
     pub(super) fn close(&mut self, host: &Host<'_>, request: &Request) -> Answer {
         match self.job(request.name) {
             Some(job) if request.verb == Verb::Cancel => _ = job.cancel(host.now),
-            Some(job) => job.released = true,
+            // Without a set, the master that we take for the source may still claim the slots. We go on asking that one.
+            Some(job) => job.released |= job.shards.is_some() || request.from == job.peer,
             None => {}
         }
         Answer::Ok
@@ -195,7 +196,10 @@ pub(super) fn step(job: &mut Job, records: &mut Vec<Record>, host: &mut Host<'_>
             job.enter(Phase::Serving, now);
         }
         Phase::Serving
-            if successor.is_some() && !host.bus.has_set() && host.is_contested(&job.slots, job.peer) =>
+            if successor.is_some()
+                && !host.bus.has_set()
+                && !host.bus.is_replaced_in(job)
+                && host.is_contested(&job.slots, job.peer) =>
         {
             host.claim(&job.slots);
             return Some(Next::Wait);

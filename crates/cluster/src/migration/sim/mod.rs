@@ -123,6 +123,20 @@ fn no_fault_loses_a_write_or_leaves_two_owners() {
 }
 
 #[test]
+fn a_replaced_source_whose_slow_disk_holds_a_high_epoch_gets_no_slot_back() {
+    let blows = [
+        (Phase::Copying, 1, SOURCE, Fault::Delay(Channel::Disk, 200)),
+        (TAKING, 2, SOURCE, Fault::Failover),
+        (TAKING, 3, SOURCE, Fault::Bump),
+    ];
+    for seed in 0..12 {
+        let mut world =
+            World::new(Xoshiro256PlusPlus::seed_from_u64(seed), 1, &blows, None).with_new_target();
+        assert_eq!(world.run().err(), None, "seed {seed}");
+    }
+}
+
+#[test]
 fn each_rule_is_needed() {
     use Fault::{Break, Bump, Cancel, Crash, Delay};
     use Phase::{Copying, Given, Holding, Serving};
