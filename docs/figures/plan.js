@@ -30,7 +30,7 @@ function plan(root) {
   const files = fs.readdirSync(`${root}/configs/lab`).filter((file) => file.endsWith(".yaml"));
   const scenarios = files.map((file) => file.replace(/\.yaml$/, "")).sort();
   return [
-    ...scenarios.map((name) => [`scenarios/${name}`, compare(`configs/lab/${name}`, "--rounds 1 --jobs 2")]),
+    ...scenarios.map((name) => [`scenarios/${name}`, compare(`configs/lab/${name}`, "--netns --rounds 1 --jobs 2")]),
     ["crashes/sentinel", "bench failover --init --rounds 20 --writers 2 --pace-ms 2"],
     ["crashes/cluster", "bench failover --init --rounds 20 --mode cluster --replicas 2"],
     ["crashes/vip", "bench vip --init --rounds 20"],
