@@ -5,6 +5,7 @@
   hosts: all
   become: true
   gather_facts: false
+  serial: 1
   any_errors_fatal: true
   force_handlers: true
   vars:
@@ -22,7 +23,14 @@
       loop: "{{ members }}"
       changed_when: false
 
-    - name: Refuse a host with another authority, which belongs to another deployment or needs `redoubtctl deploy`
+    - name: Refuse a host of another deployment, or with newer secrets than this copy of the folder
+      ansible.builtin.shell:
+        cmd: "! grep -qvxFf - /etc/redoubt/revision"
+        stdin: "{{ lookup('file', own ~ '/revision').split() | join('\n') }}"
+        removes: /etc/redoubt/revision
+      changed_when: false
+
+    - name: Refuse a host with another authority, which needs `redoubtctl deploy`
       ansible.builtin.command:
         cmd: cmp - /etc/redoubt/tls/ca.crt
         stdin: "{{ lookup('file', own ~ '/tls/ca.crt') }}"
@@ -30,15 +38,18 @@
       when: deployment.tls
       changed_when: false
 
-    - name: Copy the certificates, and the files of redoubtctl and the agent
+    - name: Copy the certificates, and all other files but those of the members
       ansible.builtin.copy:
         src: "{{ own }}/{{ item }}"
         dest: /etc/redoubt/{{ item }}
-        owner: root
+        owner: "{{ 'root' if is_for_group else 'redoubt' }}"
         group: redoubt
-        mode: "0640"
-      loop: [tls/ca.crt, tls/host.key, tls/host.crt, redoubtctl.conf, vip-hook.yaml, revision]
-      when: (own ~ '/' ~ item) is file
+        mode: "{{ '0640' if is_for_group else '0600' }}"
+        backup: true
+      vars:
+        is_for_group: "{{ item is match('tls/|vip-|redoubtctl.conf') }}"
+        found: "{{ query('fileglob', own ~ '/*', own ~ '/tls/*') | map('relpath', own) | list }}"
+      loop: "{{ found | reject('search', '^(node-[0-9]+|sentinel)[.]conf|[.]conf[.]|~$') | list }}"
       diff: false
       notify: Reload the services
 
@@ -50,10 +61,23 @@
         group: redoubt
         mode: "0600"
         backup: true
-        validate: redoubt-{{ item.split('-')[0] }} --check-config %s
+        validate: env CREDENTIALS_DIRECTORY=/etc/redoubt redoubt-{{ item.split('-')[0] }} --check-config %s
       loop: "{{ members }}"
       diff: false
       notify: Reload the services
+
+    - name: Check the certificates and the included files, before the next host gets them
+      ansible.builtin.command: redoubt-{{ item.split('-')[0] }} --check-config /etc/redoubt/{{ item }}.conf
+      loop: "{{ members }}"
+      changed_when: false
+
+    - name: Check the file of the agent
+      ansible.builtin.command: runuser -u redoubt-vip redoubt-vip-hook check
+      when: has_agent
+      register: checked
+      # 1 may only mean that the Sentinels do not run yet.
+      failed_when: checked.rc not in [0, 1]
+      changed_when: false
 
     - name: Start the services, now and at every boot
       ansible.builtin.systemd:

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use redoubt_admin::{Result, error};
 
 use crate::ctl::Ctl;
-use crate::init::files::{self, APPLICATION, CA_CERTIFICATE, CA_KEY, TRUSTED};
+use crate::init::files::{self, APPLICATION, CA_CERTIFICATE, CA_KEY, CERTIFICATE, TRUSTED};
 use crate::init::folder::{self, Folder};
 use crate::init::{USUAL_FOLDER, new_authority};
 
@@ -50,9 +50,13 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     let is_new = matches!(args.action, Action::Renew { new_authority: true, .. });
     let authority = if is_new { new_authority()? } else { folder::read_authority(path)? };
     let (own, of_applications) = (authority.certificate(), format!("{APPLICATION}/{CA_CERTIFICATE}"));
-    let trusts_own =
-        |files: &files::Files| files::bundle(files.get(TRUSTED)).contains(&files::bundle([&own]));
-    if let Some((host, _)) = folder.hosts.iter().find(|(_, files)| !is_new && !trusts_own(files)) {
+    let name = files::in_certificate(&own, |it| it.subject().to_string());
+    let uses_own = |files: &files::Files| {
+        let issuer =
+            files.get(CERTIFICATE).and_then(|text| files::in_certificate(text, |it| it.issuer().to_string()));
+        issuer.is_none() || issuer == name
+    };
+    if let Some((host, _)) = folder.hosts.iter().find(|(_, files)| !is_new && !uses_own(files)) {
         return Err(error!(
             "{host} uses another authority than the folder's. Put its new certificate into its tls/ yourself, or run `cert renew --new-authority`."
         ));
@@ -93,7 +97,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     let of_hosts = folder
         .hosts
         .keys()
-        .flat_map(|host| [TRUSTED, "tls/host.crt", "tls/host.key"].map(|name| format!("{host}/{name}")));
+        .flat_map(|host| [TRUSTED, CERTIFICATE, "tls/host.key"].map(|name| format!("{host}/{name}")));
     folder.keep_copies(
         of_hosts.chain([CA_KEY, CA_CERTIFICATE].map(String::from).into_iter().filter(|_| is_new)),
     )?;

@@ -12,7 +12,21 @@ use super::terminal::{commands, section};
 const SENTINELS: &str = "sentinel --vip 10.0.0.100/24";
 const CLUSTER: &str = "cluster";
 const DEPLOY: &str = "redoubtctl deploy --yes --packages target/debian";
-const INSTALL: &str = "dpkg -i target/debian/redoubtctl_*.deb; export REDOUBTCTL_CONFIG=redoubt-hosts/10.0.0.2/redoubtctl.conf REDOUBTCTL_PROBE_TIMEOUT=3s";
+const INSTALL: &str = "dpkg -i target/debian/redoubtctl_*.deb; export REDOUBTCTL_CONFIG=redoubt-hosts REDOUBTCTL_PROBE_TIMEOUT=3s";
+
+/// `killed N COMMAND` kills up to N runs with their ssh, each at a random moment after one of the first lines about its
+/// steps. Then it lets one complete.
+const KILLED: &str = r#"killed() {
+    for run in $(seq $1); do
+        : >run.log; setsid "${@:2}" >run.log 2>&1 &
+        local lines=$((RANDOM % 8 + 1))
+        while kill -0 $! 2>/dev/null && (($(sed -n '/Step 1 /,$p' run.log | wc -l) < lines)); do sleep 0.1; done
+        sleep 0.$((RANDOM % 10))$((RANDOM % 10)); kill -KILL -- -$! || true
+        wait $! && status=0 || status=$?
+        cat run.log; echo "ended with $status"; ((status == 0 || status == 137)); ((status)) || break
+    done
+    "${@:2}"
+}"#;
 
 /// Long tests of one body, under Sentinels and in a cluster.
 macro_rules! in_both_modes {
@@ -48,6 +62,14 @@ in_both_modes!(
     with_booted_systemd_and_with_dpkg_and_with_sshd_and_with_ansible_a_second_run_is_idle,
     playbook
 );
+in_both_modes!(
+    with_booted_systemd_and_with_dpkg_and_with_sshd_and_with_released_a_killed_upgrade_is_completed,
+    killed_upgrade
+);
+in_both_modes!(
+    with_booted_systemd_and_with_dpkg_and_with_sshd_mistakes_and_two_lost_hosts_are_overcome,
+    mishaps
+);
 
 struct Life {
     site: Site,
@@ -66,7 +88,7 @@ fn append(line: &str) -> String {
 impl Life {
     async fn before(mode: &'static str, hosts: usize) -> Life {
         let mut site = Site::after_make_deb(hosts).await;
-        site.desk(INSTALL).await;
+        site.desk(&format!("{INSTALL}; {KILLED}")).await;
         Life { site, mode, written: [0; 3] }
     }
 
@@ -89,8 +111,24 @@ impl Life {
         said
     }
 
+    fn kills(&self) -> usize {
+        self.site.terminals.last().unwrap().shown().matches("ended with 137").count()
+    }
+
     async fn all_nodes_have(&mut self, name: &str, value: &str) {
         self.site.desk(&format!("redoubtctl config get {name} | grep -E ' {value} +all nodes'")).await;
+    }
+
+    /// Stops a node, whose next start takes `masterauth` from a credential of systemd.
+    async fn stop_with_credential(&mut self) {
+        let stop = r#"awk '$1 == "masterauth" { print $2 }' /etc/redoubt/node-6379.conf | tr -d '"' >/etc/secret
+            cd /etc/systemd/system; mkdir redoubt-node@6379.service.d; systemctl stop redoubt-node@6379
+            printf '[Service]\nLoadCredential=secret:/etc/secret\n' >redoubt-node@6379.service.d/secret.conf
+            systemctl daemon-reload"#;
+        self.site.terminals[2].run(stop).await;
+        self.site
+            .desk("sed -i 's/^masterauth .*/masterauth-file secret/' redoubt-hosts/10.0.0.3/node-6379.conf")
+            .await;
     }
 
     /// Cuts a host off, and waits for the failover.
@@ -123,16 +161,16 @@ async fn changes(mode: &'static str) {
     life.change("one that needs a restart", &format!("{}; {DEPLOY}", append("tcp-backlog 100"))).await;
     life.all_nodes_have("tcp-backlog", "100").await;
 
-    // The first files come back, on a folder that cannot be written, and all services start anew at once.
-    life.site.desk("for host in 10.0.0.{1,2,3}; do scp -r first/$host/* $host:/etc/redoubt/; done").await;
-    for step in [
-        "systemctl stop 'redoubt-*'; rm -rf /run/redoubt/*; systemd-tmpfiles --create redoubt.conf
-         mount --bind -o ro /etc/redoubt /etc/redoubt",
-        "cd /etc/systemd/system/multi-user.target.wants; systemctl start redoubt-*",
-    ] {
-        futures_util::future::join_all(life.site.terminals[..3].iter_mut().map(|it| it.run(step))).await;
+    // The first files come back, and all hosts boot with them read-only: after a crash, and after an orderly stop.
+    let first = "for host in 10.0.0.{1,2,3}; do scp -r first/$host/* $host:/etc/redoubt/
+        ssh $host 'echo /etc/redoubt /etc/redoubt none bind,ro >/etc/fstab'; done";
+    life.change("the first files again", first).await;
+    for before in ["true", "systemctl stop 'redoubt-*'"] {
+        futures_util::future::join_all(life.site.terminals[..3].iter_mut().map(|it| it.run(before))).await;
+        life.site.reboot().await;
+        life.site.terminals[0].repeat("[ ! -w /etc/redoubt ] && redoubtctl status").await;
+        life.change("after a reboot of all hosts", "sleep 1").await;
     }
-    life.site.terminals[0].repeat("redoubtctl status").await;
     life.site
         .desk(
             "for host in 10.0.0.{1,2,3}; do ssh $host umount /etc/redoubt; done; cp -r first/* redoubt-hosts",
@@ -197,40 +235,82 @@ async fn hosts(mode: &'static str) {
     life.lose(3).await;
 }
 
-async fn kills(mode: &'static str) {
+async fn mishaps(mode: &'static str) {
     let mut life = Life::before(mode, 4).await;
-    // Each run is killed with its ssh, at a random moment after one of the first lines about its steps.
-    let killed = format!(
-        "killed() {{
-            : >run.log; setsid {DEPLOY} \"$@\" >run.log 2>&1 &
-            local lines=$((RANDOM % 8 + 1))
-            while kill -0 $! 2>/dev/null && (($(sed -n '/Step 1 /,$p' run.log | wc -l) < lines)); do sleep 0.1; done
-            sleep 0.$((RANDOM % 10))$((RANDOM % 10)); kill -KILL -- -$! || true
-            wait $! && status=0 || status=$?
-            cat run.log; echo \"ended with $status\"; ((status == 0 || status == 137))
-        }}"
-    );
-    life.site.desk(&format!("{killed}; {}; killed; killed; killed; killed; {DEPLOY}", init(mode))).await;
-    let count = |life: &Life| life.site.terminals[4].shown().matches("ended with 137").count();
+    let taken = format!("{} --out taken && {DEPLOY} taken", init("sentinel --vip 10.0.0.4/24"));
+    life.site.refuses(&taken, "answers at the virtual IP").await;
+    let corrected = "redoubtctl init --join redoubt-hosts --replaces 10.0.0.33 10.0.0.3";
+    let never = "sed -i '$a tls-auto-reload-interval 0' redoubt-hosts/*/[ns]*.conf";
+    life.site
+        .desk(&format!(
+            "{}3; {corrected}; {never}; {DEPLOY}; redoubtctl cert renew --new-authority",
+            init(mode)
+        ))
+        .await;
+    let mut mistakes = vec![
+        ("cp {taken,redoubt-hosts}/10.0.0.3/tls/host.key", "10.0.0.3/tls of the folder"),
+        (": >redoubt-hosts/10.0.0.2/tls/ca.crt", "10.0.0.2/tls of the folder"),
+        ("sed -i '$a user default reset on >other ~* +@all' redoubt-hosts/*/node-*.conf", "Undo that edit"),
+    ];
+    if mode == SENTINELS {
+        let edit = "(cd redoubt-hosts/10.0.0.1; echo x >secret; sed -i 's| password: .*| password-file: /etc/redoubt/secret|' vip-hook.yaml)";
+        mistakes.push((edit, "The agent may read only"));
+    }
+    for (edit, why) in mistakes {
+        let block = format!(
+            "cp -r redoubt-hosts good; {edit}; if {DEPLOY}; then exit 1; fi; rm -r redoubt-hosts; mv good redoubt-hosts"
+        );
+        let said = life.change("a mistake", &block).await;
+        assert!(said.contains(why), "{said}");
+    }
+    life.change("all mistakes undone", DEPLOY).await;
+    life.site.desk("redoubtctl backup backups; ssh 10.0.0.1 ln -s /etc/hosts /etc/redoubt/more").await;
+    life.site.refuses("redoubtctl rebuild --out again 10.0.0.{1,2,3}", "symbolic link").await;
+
+    // One host is gone, and another comes back empty.
+    life.site.machines[2].run(&["ip", "link", "set", "eth0", "down"]);
+    let wipe = "systemctl kill -s KILL 'redoubt-*.service' || true; systemctl stop 'redoubt-*'; rm -r /var/lib/redoubt* /etc/redoubt/*.conf";
+    life.site.terminals[0].run(wipe).await;
+    life.site.terminals[1].run("redoubtctl -y recover").await;
+    life.site
+        .desk(&format!("redoubtctl init --join redoubt-hosts --replaces 10.0.0.3 10.0.0.4; {DEPLOY}"))
+        .await;
+    if mode == CLUSTER {
+        life.site.desk("redoubtctl -y restore backups --merge").await;
+    }
+    life.change("after the loss of two hosts", "sleep 1").await;
+    life.site.matches().await;
+}
+
+async fn kills(mode: &'static str) {
+    let mut life = Life::before(mode, 5).await;
+    life.site.desk(&format!("{}; killed 4 {DEPLOY}", init(mode))).await;
     for round in 0..30 {
         let (edit, flag) = match round {
             2 => ("redoubtctl init --join redoubt-hosts 10.0.0.4".into(), ""),
             3 => ("true".into(), "--remove 10.0.0.1"),
-            4.. if count(&life) >= 30 => break,
+            4.. if life.kills() >= 30 => break,
             _ if round % 3 == 1 => ("redoubtctl cert renew --new-authority".into(), ""),
             _ => (append(&format!("tcp-backlog {}", 100 + round)), ""),
         };
-        let block = format!(
-            "{edit}; for run in 1 2 3 4 5 6; do killed {flag}; ((status)) || break; done; {DEPLOY} {flag}"
-        );
+        let block = format!("{edit}; killed 6 {DEPLOY} {flag}");
         life.change(&format!("kills after `{edit}` {flag}"), &block).await;
     }
-    assert!(count(&life) >= 30);
-    println!("{} kills", count(&life));
+    assert!(life.kills() >= 30);
+    let password = "echo later-secret >secret
+        for verb in add drop-old; do killed 3 redoubtctl -y password $verb --password-file secret --deploy; done";
+    life.change("kills after a new password", password).await;
+    life.site.terminals[1].run("grep -q later-secret /etc/redoubt/redoubtctl.conf; redoubtctl status").await;
+    life.lose(2).await;
+    let replace =
+        format!("redoubtctl init --join redoubt-hosts --replaces 10.0.0.3 10.0.0.5; killed 6 {DEPLOY}");
+    life.change("kills while a dead host is replaced", &replace).await;
+    println!("{} kills", life.kills());
     life.site.matches().await;
 }
 
-async fn upgrade(mode: &'static str) {
+/// A deployment that release 0.2 has set up, and that commands have changed since.
+async fn released(mode: &'static str) -> Life {
     let mut life = Life::before(mode, 3).await;
     // That release packs nothing without a lab, so it gets ours. No host installs it.
     let pack = r#"git -C "$0" archive "$(cat "$1/../released/commit")" | tar -x
@@ -254,6 +334,27 @@ async fn upgrade(mode: &'static str) {
         "redoubtctl -y config set maxmemory-samples 7; redoubtctl -y user set reports on '>of-reports'
         for verb in add drop-old; do echo later-secret | redoubtctl -y password $verb; done";
     life.site.terminals[0].run(changes).await;
+    life
+}
+
+async fn killed_upgrade(mode: &'static str) {
+    let mut life = released(mode).await;
+    for (what, packages) in [("kills in the upgrade", ""), ("kills on the way back", "/old")] {
+        let before = life.kills();
+        life.change(what, &format!("killed 10 {DEPLOY}{packages}")).await;
+        assert!(life.kills() > before);
+        life.all_nodes_have("maxmemory-samples", "7").await;
+        life.site.desk(&format!("{DEPLOY}{packages} | grep 'hosts match'")).await;
+        if packages.is_empty() {
+            life.stop_with_credential().await;
+            life.change("a start with a credential", DEPLOY).await;
+        }
+    }
+    println!("{} kills", life.kills());
+}
+
+async fn upgrade(mode: &'static str) {
+    let mut life = released(mode).await;
     life.site.refuses("redoubtctl deploy --yes", "Pass --packages").await;
     let version = env!("CARGO_PKG_VERSION");
     for (what, packages, version) in
@@ -268,6 +369,8 @@ async fn upgrade(mode: &'static str) {
 }
 
 async fn playbook(mode: &'static str) {
+    /// Ansible shows a task's command only if it fails.
+    const REFUSED: &str = "/etc/redoubt/revision";
     let mut life = Life::before(mode, 3).await;
     for terminal in &mut life.site.terminals[..3] {
         terminal.run("dpkg -i /usr/local/src/packages/redoubt{,ctl}_*.deb").await;
@@ -278,12 +381,19 @@ async fn playbook(mode: &'static str) {
     life.join_by_hand().await;
     let said = life.site.desk(play).await;
     assert_eq!(said.matches("changed=0").count(), 3, "{said}");
-    life.change("a directive by Ansible", &format!("{}; {play}", append("maxmemory-samples 7"))).await;
+    let more = "cp -r redoubt-hosts first; redoubtctl cert renew
+        for host in redoubt-hosts/10*; do echo maxmemory-samples 7 >$host/more; done";
+    life.change(
+        "a directive by Ansible",
+        &format!("{more}; {}; {play}", append("include /etc/redoubt/more")),
+    )
+    .await;
+    life.site.refuses(&play.replace("redoubt-hosts", "first"), REFUSED).await;
     life.all_nodes_have("maxmemory-samples", "7").await;
     life.site
         .refuses(
             &format!("{} --out other && {}", init(mode), play.replace("redoubt-hosts", "other")),
-            "another authority",
+            REFUSED,
         )
         .await;
     life.site.matches().await;

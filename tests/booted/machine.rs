@@ -142,6 +142,11 @@ impl Booted {
     pub async fn ask<T: FromRedisValue>(&self, socket: &str, words: &[&str]) -> T {
         self.try_ask(socket, words).await.unwrap()
     }
+
+    /// Ends all processes at once. Returns the folder with the files that they have written.
+    pub fn switch_off(self) -> fs::File {
+        fs::File::open(self.path("/run/beside")).unwrap()
+    }
 }
 
 impl Drop for Booted {

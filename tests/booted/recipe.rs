@@ -112,6 +112,7 @@ async fn sentinels() {
     site.desk("sed -i '$d' redoubt-hosts/10.0.0.1/vip-hook.yaml").await;
     site.matches().await;
     site.follow(START, "Connect an application").await;
+    site.follow(START, "Before you rely on it").await;
     let nightly = section("docs/backups.md", "Every night");
     let nightly = Vec::from_iter(commands(&nightly).take_while(|line| *line != "[Service]")).join("\n");
     site.terminals[1].run(&nightly).await;

@@ -70,6 +70,31 @@ impl Site {
         site
     }
 
+    /// Switches all hosts off, and boots them on their files.
+    pub async fn reboot(&mut self) {
+        let count = self.machines.len() - 1;
+        self.terminals.drain(..count);
+        let disks = Vec::from_iter(self.machines.drain(..count).map(Booted::switch_off));
+        let log = |host: &Host, what: &str| self.scratch.path().join(format!("{}-{what}.log", host.name));
+        let boot = async |(host, disk): (&Host, fs::File)| {
+            let root = self.scratch.subdir(&host.name).unwrap();
+            // The network outlives the machine, and a real one would lose its virtual IP.
+            let keep = r#"mkdir "$0/beside"; cp -a /dev/stdin/{etc,var,usr} "$0/beside"; ip address flush dev eth0 secondary"#;
+            assert!(
+                host.command("bash").args(["-ec", keep]).arg(&root).stdin(disk).status().unwrap().success()
+            );
+            let machine = Booted::boot(host, &root, &[], &log(host, "boot")).await?;
+            fs::remove_dir_all(root).unwrap();
+            machine.try_run(&["sh", "-ec", PREPARE])?;
+            Ok::<_, String>((Terminal::open(&machine, &log(host, "terminal")), machine))
+        };
+        let booted = try_join_all(self.net.hosts().iter().zip(disks).map(boot)).await.unwrap();
+        for (at, (terminal, machine)) in booted.into_iter().enumerate() {
+            self.terminals.insert(at, terminal);
+            self.machines.insert(at, machine);
+        }
+    }
+
     /// Types commands on the operator's machine.
     pub async fn desk(&mut self, block: &str) -> String {
         self.terminals.last_mut().unwrap().run(block).await

@@ -13,8 +13,8 @@ use crate::options::Options;
 
 const SYSTEM_FILE: &str = "/etc/redoubt/redoubtctl.conf";
 const DEFAULT_PORT: u16 = 6379;
-pub(crate) const NO_ADDRESS: &str = "No member is named. Pass ADDRESS, such as 10.0.0.1:6379, or write `address HOST:PORT` \
-                                     into /etc/redoubt/redoubtctl.conf.";
+pub(crate) const NO_ADDRESS: &str = "No member is named. Pass ADDRESS, such as 10.0.0.1:6379, or --config with the folder \
+                                     of `init`, or write `address HOST:PORT` into /etc/redoubt/redoubtctl.conf.";
 const DIRECTIVES: [&str; 15] = [
     "address",
     "master-name",
@@ -83,6 +83,7 @@ impl Access {
         let Some(file) = named.map(Path::to_owned).or_else(|| existing.next()) else {
             return Ok(Access::default());
         };
+        let file = if file.is_dir() { file_in(&file)? } else { file };
         let mut access = Access::default();
         for directive in directives::load(&file).map_err(|error| error.to_string())? {
             // The error does not quote the line, which may hold a password.
@@ -177,6 +178,18 @@ impl Access {
         self.addresses.push(host_and_port(place)?);
         Ok(())
     }
+}
+
+/// The file of the first host in a folder of `init`. Hosts come and go, while the folder's name stays.
+fn file_in(folder: &Path) -> Result<PathBuf> {
+    let first_host = || {
+        let bytes = redoubt_wire::input::read(&folder.join("deployment.json")).ok()?;
+        let blueprint: serde_json::Value = serde_json::from_slice(&directives::decoded(&bytes)).ok()?;
+        Some(folder.join(blueprint["hosts"][0]["name"].as_str()?).join("redoubtctl.conf"))
+    };
+    first_host().ok_or_else(|| {
+        error!("{} has no readable deployment.json. Name the folder of `init`, or a file.", folder.display())
+    })
 }
 
 fn password_in(file: &Path) -> Result<String> {

@@ -41,8 +41,8 @@ impl Target {
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Options of all verbs")]
 pub struct Options {
-    /// The file with addresses, passwords and certificates [default: ~/.config/redoubtctl.conf, or
-    /// /etc/redoubt/redoubtctl.conf]
+    /// The file with addresses, passwords and certificates, or the folder of `init` [default: ~/.config/redoubtctl.conf,
+    /// or /etc/redoubt/redoubtctl.conf]
     #[arg(long, global = true, value_name = "FILE", env = "REDOUBTCTL_CONFIG")]
     pub config: Option<PathBuf>,
     /// The master's name, if the Sentinels watch several

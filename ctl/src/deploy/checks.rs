@@ -8,7 +8,7 @@ use redoubt_wire::directives::memory;
 
 use super::facts::Facts;
 use super::packages::is_classic;
-use super::plan::{Machine, Site, Unit};
+use super::plan::{Leaver, Machine, Site, Unit};
 use crate::init::files::{self, CTL, Files, TRUSTED};
 use crate::init::folder::Folder;
 use crate::init::lines;
@@ -21,15 +21,16 @@ const LEAST_DISK_BYTES: u64 = 256 << 20;
 const PLACES: [&str; 6] =
     ["dir", "dbfilename", "appenddirname", "appendfilename", "cluster-config-file", "cluster-enabled"];
 
-/// Whether a host's files are of the folder's deployment. They have to share a secret or an authority with it, if there
-/// are any. Two deployments may have the same company's authority, so the files also have to name another of its hosts.
+/// Whether a host's files are of the folder's deployment. They have to share its first revision, or else a secret or an
+/// authority if there are any. Two deployments may have the same company's authority, so the files also have to name
+/// another of its hosts.
 pub fn is_ours(folder: &Folder, facts: &Facts) -> bool {
     let marks = |files: &Files| {
         let authorities = files.get(TRUSTED).into_iter().flat_map(|text| files::certificates_in(text));
         BTreeSet::from_iter(files::secrets(files).into_iter().chain(authorities))
     };
     let (ours, theirs) = (BTreeSet::from_iter(folder.hosts.values().flat_map(marks)), marks(&facts.files));
-    if ours != theirs && ours.is_disjoint(&theirs) {
+    if !has_same_origin(folder, facts).unwrap_or(ours == theirs || !ours.is_disjoint(&theirs)) {
         return false;
     }
     let blueprint = &folder.blueprint;
@@ -45,17 +46,30 @@ pub fn is_ours(folder: &Folder, facts: &Facts) -> bool {
         && lines::value(facts.text(CTL), "master-name") == name
 }
 
+/// Whether folder and host began with the same revision. Files of release 0.2 have none.
+fn has_same_origin(folder: &Folder, facts: &Facts) -> Option<bool> {
+    Some(folder.revision().first()? == files::revision(&facts.files).first()?)
+}
+
+pub fn has_link(link: &str) -> String {
+    format!("has a symbolic link at /etc/redoubt/{link}. Put a copy of its target there.")
+}
+
 /// Why a host must not get the folder's files at all.
 pub fn stranger(folder: &Folder, Machine { host, facts }: &Machine) -> Option<String> {
-    let fix = "If they may go, stop its services, and move /etc/redoubt/* and /var/lib/redoubt away.";
+    let fix = "If the data may go, stop its services, and move /etc/redoubt/* and /var/lib/redoubt away.";
     if facts.is_removed {
         Some(format!("{host} was removed from a deployment, and still has its data. {fix}"))
-    } else if files::revision(&facts.files) > folder.revision() {
+    } else if has_same_origin(folder, facts) != Some(false)
+        && !folder.revision().starts_with(&files::revision(&facts.files))
+    {
         Some(format!(
             "{host} has newer passwords or certificates than this copy of the folder. Use the newest copy, or `redoubtctl rebuild`."
         ))
     } else if (facts.is_configured() || !facts.is_blank()) && !is_ours(folder, facts) {
-        Some(format!("{host} has files or data of another deployment. {fix}"))
+        Some(format!(
+            "{host} has files or data of another deployment. Use that one's folder, or `redoubtctl rebuild`. {fix}"
+        ))
     } else if !host.address.is_loopback()
         && !facts.addresses.is_empty()
         && !facts.addresses.contains(&host.address)
@@ -87,7 +101,10 @@ fn lockout(wanted: &Files, Unit { file, port, .. }: &Unit) -> Option<String> {
 impl Site {
     /// All that is wrong with the hosts.
     pub fn objections(&self) -> Vec<String> {
-        let mut all = Vec::new();
+        let mut all = self.folder.unread.clone();
+        if self.is_new() {
+            all.extend(self.obstacles_to_founding());
+        }
         for machine in &self.machines {
             let mut own = Vec::from_iter(self.lack_of_programs(&machine.facts));
             own.extend(self.misfits_of_files(machine));
@@ -113,6 +130,17 @@ impl Site {
                 leaver.host
             ));
         }
+        all
+    }
+
+    fn obstacles_to_founding(&self) -> Vec<String> {
+        let mut all = Vec::from_iter(self.leaving.iter().filter(|it| it.may_have_data).map(|Leaver { host, .. }| {
+            format!("{host} is to leave, and all other hosts are empty. Take a backup from it, shut it down, deploy, and restore the backup.")
+        }));
+        let is_taken = self.machines.iter().any(|machine| machine.facts.hears_virtual_ip);
+        all.extend(self.folder.blueprint.virtual_ip().filter(|_| is_taken).map(|ip| {
+            format!("A machine answers at the virtual IP {} already. Free that address, or run `init` with an unused one.", ip.address)
+        }));
         all
     }
 
@@ -144,12 +172,13 @@ impl Site {
                 all.push(format!("has no {name} in the folder. Put it back, or run `redoubtctl rebuild`."));
             }
         }
+        if !wanted.is_empty() && files::revision(wanted) != self.folder.revision() {
+            all.push("has an older `revision` in the folder than other hosts, since a `cert`, `user` or `password` has not run to its end. Run that command again.".into());
+        }
         all.extend(units.iter().filter_map(|unit| lockout(wanted, unit)));
         for (name, text) in wanted {
             if let Some(link) = facts.links.iter().find(|link| std::path::Path::new(name).starts_with(link)) {
-                all.push(format!(
-                    "has a symbolic link at /etc/redoubt/{link}. Put a copy of its target there."
-                ));
+                all.push(has_link(link));
             }
             let present = (!facts.is_blank()).then(|| facts.text(name));
             let changes = |key: &&&str| {

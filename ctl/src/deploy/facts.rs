@@ -25,6 +25,8 @@ pub struct Facts {
     pub listening: BTreeSet<u16>,
     /// The ports of other hosts that neither take nor refuse a connection from this one.
     pub silent: Vec<String>,
+    /// Some machine has the virtual IP. This is asked only before the first start.
+    pub hears_virtual_ip: bool,
     pub has_data: bool,
     /// `deploy` has taken the host out of a deployment, and its data are still there.
     pub is_removed: bool,

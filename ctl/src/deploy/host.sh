@@ -125,11 +125,16 @@ take_back() {
 
 check() {
     look_up "$1"
-    if [[ $name = vip-agent ]]; then
+    local -x CREDENTIALS_DIRECTORY=/run/credentials/$1.service
+    if ! systemctl -q is-active "$1" && systemctl cat "$1" | grep -qE '^\s*(Load|Set|Import)Credential'; then
+        # Credentials exist only while their unit runs, so its start has to be the check.
+        return
+    elif [[ $name = vip-agent ]]; then
         # Only 2 means a wrong file. The Sentinels may not run yet.
-        redoubt-vip-hook check >"$work/said" 2>&1 || [[ $? != 2 ]] || { cat "$work/said"; return 1; }
+        setpriv --reuid redoubt-vip --regid redoubt-vip --init-groups redoubt-vip-hook check >"$work/said" 2>&1 ||
+            [[ $? != 2 ]] || { cat "$work/said"; echo "The agent may read only the files vip-* and tls/*."; return 1; }
     else
-        CREDENTIALS_DIRECTORY=/run/credentials/$1.service "$program" --check-config "$etc/$name.conf"
+        "$program" --check-config "$etc/$name.conf"
     fi
 }
 
@@ -162,6 +167,13 @@ take_over() {
 go_back() {
     look_up "$1"
     sed -i -E "/^\s*($2)\s/Id" $etc/redoubtctl.conf
+    if [[ -d /run/credentials/$1.service ]]; then
+        # The export needs the unit's credentials, which go when it stops.
+        export CREDENTIALS_DIRECTORY=$work/credentials
+        cp -r "/run/credentials/$1.service" "$CREDENTIALS_DIRECTORY"
+        chown -R redoubt "$CREDENTIALS_DIRECTORY"
+        chmod o+x "$work"
+    fi
     while_stopped "$1" make_classic "$2"
 }
 

@@ -24,7 +24,7 @@ use facts::Facts;
 use packages::Packages;
 use plan::{Leaver, Machine, Site, Step};
 use redoubt_admin::access::Access;
-use redoubt_admin::deployment::{Absence, Deployment};
+use redoubt_admin::deployment::Deployment;
 use redoubt_admin::link::Address;
 use redoubt_admin::terminal::{joined, printable};
 use redoubt_admin::{Error, Result, error, lease};
@@ -79,7 +79,7 @@ pub fn run(ctl: &mut Ctl, args: &Arguments) -> Result {
     let site = look(ctl, &ssh, args).map_err(Error::before_changes)?;
     let all_files =
         site.folder.hosts.values().chain(site.machines.iter().map(|machine| &machine.facts.files));
-    ssh.secrets = all_files.flat_map(files::secrets).collect();
+    ssh.secrets = all_files.flat_map(|own| [files::secrets(own), files::stray_words(own)].concat()).collect();
     let mut run = Run { ctl, site: &site, ssh: &ssh };
     let deployment = run.survey().map_err(Error::before_changes)?;
     let steps = site.plan(deployment.as_ref());
@@ -135,8 +135,13 @@ fn look(ctl: &Ctl, ssh: &Ssh, args: &Arguments) -> Result<Site> {
              If a host is gone for good, name it after `init --join FOLDER --replaces`, or after --remove.";
         return Err(Error::all(answers.into_iter().filter_map(Result::err).chain([advice.into()])));
     }
-    let machines = Vec::from_iter(answers.into_iter().flatten());
+    let mut machines = Vec::from_iter(answers.into_iter().flatten());
     refuse(machines.iter().filter_map(|machine| checks::stranger(&folder, machine)))?;
+    let is_new = machines.iter().all(|machine| machine.facts.is_blank());
+    if let Some(ip) = folder.blueprint.virtual_ip().filter(|_| is_new) {
+        let tried = Facts::of(ssh, &hosts[0].name, &[format!("{}/{}", ip.address, ports[0])])?;
+        machines[0].facts.hears_virtual_ip = tried.silent.is_empty();
+    }
     let leaving = for_each(&folder.former_hosts(), |host| {
         let is_it = |facts: &Facts| {
             checks::is_ours(&folder, facts) && files::address_in(&facts.files) == Some(host.address)
@@ -144,16 +149,22 @@ fn look(ctl: &Ctl, ssh: &Ssh, args: &Arguments) -> Result<Site> {
         let facts = Facts::of(ssh, &host.name, &[]).ok().filter(is_it);
         let trusted =
             facts.as_ref().filter(|it| !it.running.is_empty()).and_then(|it| it.files.get(TRUSTED).cloned());
-        Leaver { host: host.clone(), is_in_reach: facts.is_some(), trusted }
+        let may_have_data =
+            facts.as_ref().map_or_else(|| is_new && knock(host, ports[0]).is_ok(), |it| !it.is_blank());
+        Leaver { host: host.clone(), is_in_reach: facts.is_some(), may_have_data, trusted }
     });
     let mut site = Site { folder, packages, machines, leaving, adopted: Vec::new() };
     site.adopt()?;
     refuse(site.objections()).map(|()| site)
 }
 
+fn knock(host: &Host, port: u16) -> std::io::Result<TcpStream> {
+    TcpStream::connect_timeout(&SocketAddr::new(host.address, port), TIME_TO_CONNECT)
+}
+
 /// The members are asked directly, and not through ssh.
 fn demand_reach(host: &Host, port: u16) -> Result {
-    match TcpStream::connect_timeout(&SocketAddr::new(host.address, port), TIME_TO_CONNECT) {
+    match knock(host, port) {
         Err(why) if why.kind() != ErrorKind::ConnectionRefused => Err(error!(
             "This machine does not reach {}: {why}. Open the members' ports to it, or run this in their network.",
             host.at(port)
@@ -179,9 +190,24 @@ impl Site {
                 found.insert(machine.host.name.clone(), files);
             }
         }
-        self.folder.adopt(&found)?;
+        if found.is_empty() {
+            return Ok(());
+        }
         if !self.goes_back() {
-            self.adopted = found.into_keys().collect();
+            self.adopted = found.keys().cloned().collect();
+        }
+        let blank =
+            Vec::from_iter(self.machines.iter().filter(|it| it.facts.is_blank()).map(|it| &it.host.name));
+        let (unused, used) = found.into_iter().partition(|(name, _)| blank.contains(&name));
+        self.folder.adopt(&unused)?;
+        self.folder.adopt(&used)?;
+        // The files of a new or emptied host lack the users and passwords that commands have changed since `init`.
+        let mut new =
+            Vec::from_iter(blank.into_iter().filter_map(|name| self.folder.hosts.remove_entry(name)));
+        new.iter_mut().for_each(|(_, files)| self.folder.pass_settings_on(files));
+        self.folder.hosts.extend(new);
+        if self.folder.hosts.values().any(|own| files::revision(own).is_empty()) {
+            self.folder.raise_revision();
         }
         Ok(())
     }
@@ -199,14 +225,14 @@ impl Run<'_> {
         )?;
         let may_be_cured =
             || site.plan(None).iter().any(|step| matches!(step, Step::Certificates | Step::Start(..)));
-        let fix = "The folder needs the passwords that are in force, which `redoubtctl password` changes.";
+        let fix = "The folder needs the passwords that are in force, which `redoubtctl password` changes. If you have edited them, undo that.";
         let deployment = match self.ctl.survey() {
             Ok(deployment) => deployment,
             Err(why) if !why.is_denied() && may_be_cured() => return Ok(None),
             Err(why) => return Err(why.advise(fix)),
         };
-        let refusing =
-            deployment.members().find(|member| matches!(member.absence, Some(Absence::Refused(_))));
+        let refusing = deployment.members().find(|member| plan::refuses_login(member));
+        let refusing = refusing.filter(|_| site.locked_machine(&deployment).is_none());
         refuse(refusing.map(|member| format!("{member} refuses the login. {fix}")))?;
         refuse(site.signs_of_age(&deployment))?;
         self.hold_lease().map(|()| Some(deployment))

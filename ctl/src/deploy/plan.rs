@@ -3,7 +3,7 @@
 //! No run leaves a note of how far it came. Each step follows from a difference that the hosts or the members show, and
 //! ends that difference.
 
-use redoubt_admin::deployment::{Deployment, Member, Mode};
+use redoubt_admin::deployment::{Absence, Deployment, Member, Mode, Sentinel};
 use redoubt_admin::terminal::joined;
 
 use super::facts::Facts;
@@ -36,6 +36,7 @@ pub struct Leaver {
     pub host: Host,
     /// ssh reaches it, and it has this deployment's files.
     pub is_in_reach: bool,
+    pub may_have_data: bool,
     /// The authorities that it trusts, if its members run.
     pub trusted: Option<String>,
 }
@@ -64,6 +65,8 @@ pub enum Step<'a> {
     /// Copies these files, and reloads.
     Reload(&'a Machine, Vec<&'a str>),
     RestartAwaiting,
+    /// `recover` and the removal of a dead host lower the quorum, and a reload applies only lines that have changed.
+    RaiseQuorum,
     /// Ends what an interrupted switchover has left, and spreads a cluster's masters.
     Settle,
 }
@@ -78,6 +81,36 @@ impl Machine {
 impl Site {
     pub fn wanted(&self, machine: &Machine) -> &Files {
         &self.folder.hosts[&machine.host.name]
+    }
+
+    /// Whether no host has data, so that a deployment is founded.
+    pub fn is_new(&self) -> bool {
+        self.machines.iter().all(|machine| machine.facts.is_blank())
+    }
+
+    /// The one host on which an edit has shut this tool out, if the folder has other files for it by now.
+    pub fn locked_machine(&self, deployment: &Deployment) -> Option<&Machine> {
+        let refusing = Vec::from_iter(deployment.members().filter(|member| refuses_login(member)));
+        let (machine, unit) = self.place_of(refusing.first()?)?;
+        let is_alone = refusing.iter().all(|member| member.host == refusing[0].host);
+        (is_alone
+            && !self.goes_back()
+            && !machine.is_classic(&unit.file)
+            && !self.differing(machine).is_empty())
+        .then_some(machine)
+    }
+
+    /// The Sentinels whose quorum is below that of their file, each with the latter.
+    pub fn low_quorums<'a>(&self, deployment: &'a Deployment) -> Vec<(&'a Sentinel, u64)> {
+        let with_wanted =
+            deployment.sentinels.iter().filter(|it| it.member.answers()).filter_map(|sentinel| {
+                let text = self.wanted(self.place_of(&sentinel.member)?.0).get(SENTINEL)?;
+                Some((
+                    sentinel,
+                    lines::value(text, &format!("sentinel monitor {}", deployment.name))?.parse().ok()?,
+                ))
+            });
+        with_wanted.filter(|(sentinel, wanted)| sentinel.number("quorum") < *wanted).collect()
     }
 
     pub fn goes_back(&self) -> bool {
@@ -225,7 +258,10 @@ impl Site {
                     names.extract_if(.., |name| !machine.is_classic(name) && !is_read(name)).collect(),
                 ));
             }
-            if !names.is_empty() || on(&machine.host).iter().any(|member| refusal(member).is_some()) {
+            if deployment.and_then(|now| self.locked_machine(now)).is_some_and(|it| it.host == machine.host) {
+                // All other steps need the login.
+                steps.insert(0, Step::Reload(machine, names));
+            } else if !names.is_empty() || on(&machine.host).iter().any(|member| refusal(member).is_some()) {
                 reloads.push(Step::Reload(machine, names));
             }
         }
@@ -245,6 +281,10 @@ impl Site {
         steps.push(self.upgrade());
         steps.extend(reloads);
         steps.extend(working.into_iter().map(Step::Remove));
+        let has_low_quorum = |now: &Deployment| {
+            now.mode == Mode::Sentinel && !self.leaving.is_empty() || !self.low_quorums(now).is_empty()
+        };
+        steps.extend(deployment.is_some_and(has_low_quorum).then_some(Step::RaiseQuorum));
         let changes_settings = steps.iter().any(|step| match step {
             Step::Reload(machine, names) | Step::Start(machine, names) => {
                 !machine.facts.is_blank()
@@ -290,6 +330,10 @@ impl Site {
                 format!("Remove {host}. It is out of reach, so keep its services off yourself.")
             }
             Step::Drain(host) => format!("Move the master off {host}, if it is there."),
+            Step::RaiseQuorum => "Raise the Sentinels' quorum if it is below that of their files.".into(),
+            Step::Join if self.is_new() => {
+                "Join the members into a new deployment, which has no keys.".into()
+            }
             Step::Join => "Join the members, and wait until the replicas have their data.".into(),
             Step::Upgrade(members) => {
                 format!("Restart {}, one at a time, and each master after a switchover.", listed(members))
@@ -311,16 +355,23 @@ impl Site {
             let (present, wanted) = (machine.facts.text(name), &self.wanted(machine)[name]);
             // Any other file may be a bare secret.
             let has_keys = lines::is_declared(present) || [CTL, AGENT].contains(&name) && !present.is_empty();
-            match joined(
-                lines::differences(present, wanted).iter().map(|key| key.trim_end_matches(':')),
-                ", ",
-            ) {
+            let keys = lines::differences(present, wanted);
+            let shown =
+                keys.iter().map(|key| match lines::is_known(key) || !lines::get(present, key).is_empty() {
+                    true => key.trim_end_matches(':'),
+                    false => "a new line",
+                });
+            match joined(shown, ", ") {
                 keys if has_keys && !keys.is_empty() => format!("{name} ({keys})"),
                 _ => name.into(),
             }
         });
         if names.is_empty() { String::new() } else { format!("write {}, and ", joined(with_keys, ", ")) }
     }
+}
+
+pub fn refuses_login(member: &Member) -> bool {
+    matches!(member.absence, Some(Absence::Refused(_)))
 }
 
 pub fn awaits_restart(member: &Member) -> bool {

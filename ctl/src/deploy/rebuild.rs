@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use redoubt_admin::terminal::printable;
 use redoubt_admin::{Result, error};
 
-use super::checks::is_ours;
+use super::checks::{has_link, is_ours};
 use super::facts::Facts;
 use super::ssh::{Ssh, SshFlag, for_each};
 use crate::ctl::Ctl;
@@ -37,6 +37,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         let address = files::address_in(&facts.files).filter(|_| facts.is_configured());
         let address = address
             .ok_or_else(|| error!("{} has no files of `redoubtctl init`. Leave it out.", printable(name)))?;
+        super::refuse(facts.links.iter().map(|link| format!("{name} {}", has_link(link))))?;
         hosts.push(Host { name: name.clone(), address });
         found.insert(name.clone(), facts.files.clone());
     }

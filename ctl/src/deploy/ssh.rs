@@ -60,6 +60,9 @@ impl Ssh {
         let said = joined(self.hide(&err).lines().map(printable), "\n");
         match code {
             Some(0) => Ok(out),
+            Some(NO_CONNECTION) if said.contains("Host key verification failed") => {
+                Err(error!("{name} is out of reach: {said}\nLog in there with ssh once, and check its key."))
+            }
             Some(NO_CONNECTION) => Err(error!(
                 "{name} is out of reach: {said}\nssh has to log in there without a question. --ssh gives it a user or a key."
             )),

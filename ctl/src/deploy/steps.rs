@@ -13,7 +13,7 @@ use crate::init::adopt::SINCE_0_3;
 use crate::init::blueprint::Host;
 use crate::init::files::{self, AGENT, CTL, SENTINEL};
 use crate::maintenance::{drain, handover, restart, until_whole};
-use crate::{add, remove};
+use crate::{add, membership, remove};
 
 impl Run<'_> {
     pub fn take(&mut self, step: &Step<'_>) -> Result {
@@ -59,6 +59,12 @@ impl Run<'_> {
             Step::Reload(machine, names) => self.reload(machine, names),
             Step::RestartAwaiting => self
                 .restart(plan::awaits_restart, |machine, unit| self.act(machine, &["restart", &unit.name])),
+            Step::RaiseQuorum => {
+                let now = self.ctl.survey()?;
+                site.low_quorums(&now).into_iter().try_for_each(|(sentinel, quorum)| {
+                    membership::set_quorum(self.ctl, &now, [sentinel].into_iter(), quorum)
+                })
+            }
             Step::Settle => {
                 let now = until_whole(self.ctl, &[], |_| None)?;
                 handover::lower_sets(self.ctl, &now)?;
@@ -129,13 +135,21 @@ impl Run<'_> {
         let count = |member: &Member| member.info.number("config_reloads");
         let after = self.ctl.survey_until(|now| {
             let is_done = |old: &Member| {
-                now.members()
-                    .any(|new| new.address == old.address && new.answers() && count(new) != count(old))
+                now.members().filter(|new| new.address == old.address).any(|new| {
+                    new.answers() && count(new) != count(old) || old.answers() && plan::refuses_login(new)
+                })
             };
             let late = before.members().find(|old| self.is_among(old, &readers) && !is_done(old))?;
             Some(printable(&format!("{late} has not confirmed the reload. See its log.")))
         })?;
         let mut reloaded = after.members().filter(|member| self.is_among(member, &readers));
+        if let Some(member) =
+            after.members().find(|it| self.is_among(it, &readers) && plan::refuses_login(it))
+        {
+            return Err(printable(&format!(
+                "{member} refuses redoubtctl with its new files. Undo that edit in the folder, and use `redoubtctl password`."
+            )).into());
+        }
         match reloaded.find_map(|member| Some((member, plan::refusal(member)?))) {
             Some((member, why)) => Err(printable(&format!("{member} refuses its new file: {why}")).into()),
             None => Ok(()),
@@ -161,17 +175,25 @@ impl Run<'_> {
     }
 
     fn remove(&self, Leaver { host, is_in_reach, .. }: &Leaver) -> Result {
-        let (ctl, address, now) = (&*self.ctl, host.address.to_string(), self.drain(host)?);
-        // The Sentinels can forget dead members only all at once.
-        let leaves =
-            |member: &Member| self.site.leaving.iter().any(|it| member.host.parse() == Ok(it.host.address));
-        let going =
-            now.members().filter(|member| member.host == address || leaves(member) && !member.answers());
-        remove::when_safe(ctl, &joined(going, ","))?;
+        if !self.site.is_new() {
+            self.forget(host)?;
+        }
         if *is_in_reach {
             self.act_on_units(&host.name, "retire")?;
         }
         Ok(self.site.folder.retire(host)?)
+    }
+
+    fn forget(&self, host: &Host) -> Result {
+        let (ctl, address, now) = (&*self.ctl, host.address.to_string(), self.drain(host)?);
+        // The Sentinels can forget dead members only all at once. Those of an emptied host are dead too, and join anew.
+        let leaves = |member: &Member| {
+            self.site.leaving.iter().any(|it| member.host.parse() == Ok(it.host.address))
+                || self.site.place_of(member).is_some_and(|(machine, _)| machine.facts.is_blank())
+        };
+        let going =
+            now.members().filter(|member| member.host == address || leaves(member) && !member.answers());
+        remove::when_safe(ctl, &joined(going, ","))
     }
 
     fn join(&mut self) -> Result {

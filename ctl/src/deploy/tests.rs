@@ -41,10 +41,12 @@ fn a_host_of_another_deployment_and_data_without_files_are_refused() {
         (open, "sentinel"),
         (open, &renamed),
     ] {
-        let (mut ours, theirs) = (site(ours), site(theirs));
+        let (mut ours, mut theirs) = (site(ours), site(theirs));
+        // Release 0.2 wrote no such file.
+        theirs.machines[1].facts.files.remove(files::REVISION);
         assert_eq!(checks::stranger(&ours.folder, &ours.machines[0]), None);
         ours.machines[0].facts.files.clear();
-        for machine in [&theirs.machines[0], &ours.machines[0]] {
+        for machine in [&theirs.machines[0], &theirs.machines[1], &ours.machines[0]] {
             assert!(checks::stranger(&ours.folder, machine).unwrap().contains("another deployment"));
         }
     }
@@ -101,10 +103,13 @@ fn an_edit_that_would_shut_the_tool_out_is_refused() {
 #[test]
 fn an_old_copy_of_the_folder_brings_no_secret_back() {
     let mut site = site("cluster");
-    site.machines[0].facts.files.insert(files::REVISION.into(), "1\n".into());
-    assert!(checks::stranger(&site.folder, &site.machines[0]).unwrap().contains("newest copy"));
-    site.folder.raise_revision();
-    assert_eq!(checks::stranger(&site.folder, &site.machines[0]), None);
+    *site.machines[0].facts.files.get_mut(files::REVISION).unwrap() += "later\n";
+    // Changes of its own do not make it new.
+    for _ in 0..3 {
+        assert!(checks::stranger(&site.folder, &site.machines[0]).unwrap().contains("newest copy"));
+        assert_eq!(checks::stranger(&site.folder, &site.machines[1]), None);
+        site.folder.raise_revision();
+    }
 }
 
 #[test]
@@ -112,7 +117,7 @@ fn no_link_is_replaced_and_no_working_host_is_cut_off_by_a_new_authority() {
     let mut site = site("cluster");
     site.machines[0].facts.links.push("tls".into());
     let (host, trusted) = (site.machines.remove(2).host, crate::init::new_authority().unwrap().certificate());
-    site.leaving.push(Leaver { host, is_in_reach: true, trusted: Some(trusted) });
+    site.leaving.push(Leaver { host, is_in_reach: true, may_have_data: true, trusted: Some(trusted) });
     let said = site.objections().concat();
     assert!(said.contains("10.0.0.1 has a symbolic link") && said.contains("10.0.0.3 is to leave"), "{said}");
 }
@@ -142,7 +147,10 @@ fn a_takeover_keeps_what_commands_have_changed_and_replaces_a_file_only_after_th
         lines::update(machine.facts.files.get_mut(NODE).unwrap(), "requirepass", "changed");
     }
     site.machines[0].facts.running.clear();
+    site.machines[2].facts = Facts::default();
     site.adopt().unwrap();
+    let of_emptied = &site.wanted(&site.machines[2])[NODE];
+    assert!(of_emptied.contains("user reports on") && of_emptied.contains("requirepass changed"));
     let wanted = site.wanted(&site.machines[0]);
     assert!(
         files::are_declared(wanted)
@@ -169,7 +177,7 @@ fn the_files_of_a_host_show_all_choices_of_init() {
         rebuilt.adopt(&hosts).unwrap();
         assert_eq!(rebuilt.hosts, hosts, "{flags}");
         let mut own = hosts.remove("10.0.0.1").unwrap();
-        own.retain(|name, _| !name.starts_with("tls/"));
+        own.retain(|name, _| !name.starts_with("tls/") && name != files::REVISION);
         assert_eq!(
             crate::init::texts::of_host(&rebuilt.blueprint, &blueprint.hosts[0], false),
             own,
@@ -187,4 +195,75 @@ fn the_way_back_takes_out_all_directives_that_the_manual_names() {
     for name in row.split('`').skip(1).step_by(2).filter(|name| *name != "config-read-only") {
         assert!(crate::init::adopt::SINCE_0_3.contains(&name), "{name}");
     }
+}
+
+/// A folder of `init` that stays on disk.
+fn on_disk() -> TempDir {
+    let scratch = tempfile::tempdir().unwrap();
+    init(scratch.path(), "--mode cluster --no-passwords --out @ 10.0.0.1 10.0.0.2 10.0.0.3").unwrap();
+    scratch
+}
+
+#[test]
+fn a_folder_that_a_killed_command_has_left_is_refused() {
+    let (scratch, mut site) = (on_disk(), site("cluster --no-passwords"));
+    let (mut folder, authority) =
+        (Folder::read(scratch.path()).unwrap(), crate::init::new_authority().unwrap());
+    let facts = Facts { files: folder.hosts["10.0.0.1"].clone(), ..Facts::default() };
+    folder.shared = files::of_authority(&folder.blueprint, &authority).unwrap();
+    for (host, own) in folder.blueprint.hosts.iter().zip(folder.hosts.values_mut()) {
+        own.extend(files::certificates(&folder.blueprint, host, &authority).unwrap());
+    }
+    folder.raise_revision();
+    for (left, file) in folder.writes().unwrap().into_iter().rev().enumerate().rev() {
+        folder::write(scratch.path(), &[file].into()).unwrap();
+        site.folder = Folder::read(scratch.path()).unwrap();
+        assert_eq!(site.objections().concat().contains("Run that command again"), left > 0);
+    }
+    assert!(checks::is_ours(&site.folder, &facts), "a host stays ours without a common secret");
+}
+
+#[test]
+fn a_renewal_replaces_no_certificate_of_another_authority() {
+    let (scratch, other) = (on_disk(), crate::init::new_authority().unwrap().issue("db", &[]).unwrap());
+    let renew = || {
+        let cli: crate::args::Cli =
+            clap::Parser::parse_from(["", "cert", "renew", scratch.path().to_str().unwrap()]);
+        let crate::args::Verb::Cert(args) = cli.verb else { unreachable!() };
+        crate::cert::run(&Ctl::new(cli.options), &args)
+    };
+    renew().unwrap();
+    std::fs::write(scratch.path().join("10.0.0.2/tls/host.crt"), other.certificate).unwrap();
+    assert!(renew().unwrap_err().to_string().starts_with("10.0.0.2 uses another authority"));
+}
+
+#[test]
+fn the_folder_stands_for_a_present_host_and_a_binary_file_stops_only_deploy() {
+    let scratch = on_disk();
+    std::fs::write(scratch.path().join("10.0.0.2/tls/host.p12"), b"\x30\x82\xff\x00\x01").unwrap();
+    init(scratch.path(), "--join @ --replaces 10.0.0.1 10.0.0.4").unwrap();
+    assert!(Access::load(Some(scratch.path())).unwrap().file.unwrap().ends_with("10.0.0.2/redoubtctl.conf"));
+    let mut site = site("cluster");
+    site.folder.unread = Folder::read(scratch.path()).unwrap().unread;
+    assert!(site.objections()[0].contains("host.p12 is no text"));
+}
+
+#[test]
+fn a_mistyped_line_shows_no_secret() {
+    for line in ["masterauth=hunter2", "hunter2", "sentinel sentinel-pass=hunter2"] {
+        let mut site = site("sentinel");
+        *site.folder.hosts.get_mut("10.0.0.2").unwrap().get_mut(NODE).unwrap() += line;
+        assert!(plan(&site).contains("node-6379.conf (a new line)"));
+        assert_eq!(files::stray_words(&site.folder.hosts["10.0.0.2"])[0], "hunter2");
+    }
+}
+
+#[test]
+fn no_empty_deployment_is_founded_beside_a_host_with_data() {
+    let mut site = site("cluster");
+    let host = site.machines.remove(2).host;
+    site.leaving.push(Leaver { host, is_in_reach: true, may_have_data: true, trusted: None });
+    assert!(site.objections().is_empty());
+    site.machines.iter_mut().for_each(|machine| machine.facts = Facts::default());
+    assert!(site.objections()[0].contains("all other hosts are empty"));
 }

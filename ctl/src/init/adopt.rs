@@ -63,8 +63,8 @@ impl Folder {
             );
             // After the way back, the folder may have newer certificates, and has the directives that had to go.
             let was_declared = files::are_declared(own);
-            for (name, text) in running.iter().filter(|(name, _)| !(was_declared && name.starts_with("tls/")))
-            {
+            let is_kept = |name: &str| name.starts_with("tls/") || name == files::REVISION;
+            for (name, text) in running.iter().filter(|(name, _)| !(was_declared && is_kept(name))) {
                 let base = if was_declared { own.get(name) } else { fresh.get(name) };
                 let adopted = match base {
                     Some(base) if files::is_server(name) && has_state(text) => {

@@ -193,7 +193,10 @@ impl Blueprint {
                 Some(at) => drop(self.hosts.remove(at)),
                 None if is_repeated => {}
                 None => {
-                    return Err(format!("--replaces {name}: the hosts are {}.", joined(&self.hosts, ", ")));
+                    return Err(format!(
+                        "--replaces {name}: the hosts are {}. To correct a mistyped host, replace that one.",
+                        joined(&self.hosts, ", ")
+                    ));
                 }
             }
         }

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use super::Result;
 use redoubt_net::tls::authority::Authority;
+use x509_parser::certificate::X509Certificate;
 
 use super::blueprint::{Blueprint, Host};
 use super::lines;
@@ -22,10 +23,11 @@ pub const SHARED_NAMES: [&str; 4] = [BLUEPRINT, CA_CERTIFICATE, CA_KEY, APPLICAT
 pub const SENTINEL: &str = "sentinel.conf";
 pub const AGENT: &str = "vip-hook.yaml";
 pub const CTL: &str = "redoubtctl.conf";
-/// The number of changes of secrets, by which `deploy` knows an old copy of the folder. The first change makes the file.
+/// A random line from `init`, and one for each later change of secrets. By these `deploy` knows an old copy of the folder.
 pub const REVISION: &str = "revision";
 /// The authorities that a host trusts.
 pub const TRUSTED: &str = "tls/ca.crt";
+pub const CERTIFICATE: &str = "tls/host.crt";
 
 /// The name that only members have in their certificates, so that an application's certificate cannot pass for one.
 pub const PEER_NAME: &str = "member.redoubt.internal";
@@ -48,6 +50,11 @@ pub fn is_server(name: &str) -> bool {
     name == SENTINEL || port_of(name).is_some()
 }
 
+/// Whether this is the file of any of the programs.
+pub fn has_settings(name: &str) -> bool {
+    is_server(name) || name == AGENT || name == CTL
+}
+
 /// Whether a path stays within its folder, and is not that of a hidden file, an editor's copy, or a program's side file.
 pub fn is_managed(path: &str) -> bool {
     path.split('/').all(|part| !part.is_empty() && !part.starts_with('.'))
@@ -61,8 +68,8 @@ pub fn are_declared(files: &Files) -> bool {
         == Some(true)
 }
 
-pub fn revision(files: &Files) -> u64 {
-    files.get(REVISION).and_then(|text| text.trim().parse().ok()).unwrap_or(0)
+pub fn revision(files: &Files) -> Vec<&str> {
+    files.get(REVISION).into_iter().flat_map(|text| text.split_whitespace()).collect()
 }
 
 /// The address of the host that has these files.
@@ -85,10 +92,30 @@ pub fn secrets(files: &Files) -> Vec<String> {
     all
 }
 
+/// The words in the members' files that may be secrets which a typing mistake has parted from their directives.
+pub fn stray_words(files: &Files) -> Vec<String> {
+    let all = files.iter().filter(|(name, _)| is_server(name)).flat_map(|(_, text)| text.lines());
+    let stray =
+        all.filter(|line| lines::key_of(line).is_some_and(|key| !lines::is_known(&key))).filter_map(|line| {
+            match line.split_once('=') {
+                Some((_, value)) => Some(value.trim()),
+                None => (lines::words(line).len() == 1).then(|| line.trim()),
+            }
+        });
+    // A short word would be found in other text.
+    stray.filter(|word| word.len() > 5).flat_map(|word| [word.into(), word.to_lowercase()]).collect()
+}
+
 /// The blocks of a PEM text.
 pub fn certificates_in(text: &str) -> impl Iterator<Item = String> {
     let blocks = text.split_inclusive("-----END CERTIFICATE-----");
     blocks.filter_map(|block| Some(block[block.find("-----BEGIN")?..].replace('\r', "") + "\n"))
+}
+
+/// Reads a field of the first certificate in a PEM text.
+pub fn in_certificate<T>(text: &str, field: impl Fn(&X509Certificate<'_>) -> T) -> Option<T> {
+    let (_, block) = x509_parser::pem::parse_x509_pem(text.as_bytes()).ok()?;
+    block.parse_x509().ok().map(|certificate| field(&certificate))
 }
 
 /// Each certificate of these PEM texts once.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use super::Result;
@@ -25,6 +25,8 @@ pub struct Folder {
     on_disk: Vec<Host>,
     /// Those, and the hosts that have left before.
     pub ever: Vec<Host>,
+    /// Why some of the operator's own files were not read. Only `deploy` needs them.
+    pub unread: Vec<String>,
 }
 
 impl Folder {
@@ -36,6 +38,7 @@ impl Folder {
             shared: Files::new(),
             on_disk: Vec::new(),
             ever: Vec::new(),
+            unread: Vec::new(),
         }
     }
 
@@ -51,10 +54,14 @@ impl Folder {
         }
         blueprint.check_names()?;
         let earlier = path.join(EARLIER).read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
-        let hosts =
-            blueprint.hosts.iter().map(|host| Ok((host.name.clone(), read_all(&path.join(&host.name))?)));
+        let mut unread = Vec::new();
+        let hosts = blueprint
+            .hosts
+            .iter()
+            .map(|host| Ok((host.name.clone(), read_all(&path.join(&host.name), &mut unread)?)));
         Ok(Folder {
             hosts: hosts.collect::<Result<_>>()?,
+            unread,
             on_disk: hosts_in(path),
             ever: earlier.chain([path.into()]).flat_map(|path| hosts_in(&path)).collect(),
             ..Folder::new(path, blueprint.clone())
@@ -73,19 +80,32 @@ impl Folder {
     }
 
     pub fn save(&self) -> Result {
-        // An authority has to be on disk before the certificates that it has issued.
-        let (shared, rest) =
-            self.changes()?.into_iter().partition(|(name, _)| self.shared.contains_key(name));
-        write(&self.path, &shared).and_then(|()| write(&self.path, &rest))
+        self.writes()?.into_iter().try_for_each(|file| write(&self.path, &[file].into()))
     }
 
-    pub fn revision(&self) -> u64 {
-        self.hosts.values().map(files::revision).max().unwrap_or(0)
+    /// The changes in an order in which the hosts' revisions differ until all are written. The blueprint comes before a new
+    /// host's files, which would pass for those of a former host, and an authority before its certificates.
+    pub fn writes(&self) -> Result<Vec<(String, String)>> {
+        let mut all = Vec::from_iter(self.changes()?);
+        let is_revision = |name: &str| name.split_once('/').is_some_and(|(_, name)| name == files::REVISION);
+        let first = all.iter().map(|(name, _)| name.clone()).find(|name| is_revision(name));
+        all.sort_by_key(|(name, _)| match name {
+            _ if name == BLUEPRINT => 0,
+            _ if Some(name) == first.as_ref() => 1,
+            _ if self.shared.contains_key(name) => 2,
+            _ => 3 + u8::from(is_revision(name)),
+        });
+        Ok(all)
+    }
+
+    pub fn revision(&self) -> Vec<&str> {
+        self.hosts.values().map(files::revision).max_by_key(Vec::len).unwrap_or_default()
     }
 
     /// Notes a change that an earlier copy of the folder must not undo.
     pub fn raise_revision(&mut self) {
-        let text = format!("{}\n", self.revision().saturating_add(1));
+        let earlier = String::from_iter(self.revision().iter().flat_map(|id| [id, "\n"]));
+        let text = format!("{earlier}{:016x}\n", rand::random::<u64>());
         self.hosts
             .values_mut()
             .filter(|own| !own.is_empty())
@@ -152,14 +172,15 @@ impl Folder {
 fn hosts_in(folder: &Path) -> Vec<Host> {
     let host = |entry: fs::DirEntry| {
         let name = entry.file_name().into_string().ok().filter(|name| files::is_managed(name))?;
-        let own = entry.path().join(files::CTL).exists().then(|| read_all(&entry.path()))?.ok()?;
+        let own =
+            entry.path().join(files::CTL).exists().then(|| read_all(&entry.path(), &mut Vec::new()))?.ok()?;
         Some(Host { name, address: files::address_in(&own)? })
     };
     folder.read_dir().into_iter().flatten().flatten().filter_map(host).collect()
 }
 
 /// The files of a host, which has none if its folder is missing.
-fn read_all(folder: &Path) -> Result<Files> {
+fn read_all(folder: &Path, unread: &mut Vec<String>) -> Result<Files> {
     let failed = |error: io::Error| format!("Cannot read {}: {error}.", folder.display());
     let (mut all, fix) = (Files::new(), "A host's folder may hold only text files");
     let entries = match folder.read_dir() {
@@ -173,12 +194,15 @@ fn read_all(folder: &Path) -> Result<Files> {
         }
         if folder.join(&name).is_dir() {
             all.extend(
-                read_all(&folder.join(&name))?
+                read_all(&folder.join(&name), unread)?
                     .into_iter()
                     .map(|(inner, text)| (format!("{name}/{inner}"), text)),
             );
         } else {
-            all.insert(name.clone(), read(folder, &name, fix)?);
+            match read(folder, &name, fix) {
+                Err(why) if !files::has_settings(&name) => unread.push(why),
+                text => drop(all.insert(name, text?)),
+            }
         }
     }
     Ok(all)
@@ -210,11 +234,14 @@ pub fn write(folder: &Path, files: &Files) -> Result {
             if let Ok(present) = path.canonicalize() {
                 return redoubt_wire::replace::replace(&present, text.as_bytes()).map(drop);
             }
-            DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(folder))?;
+            let parent = path.parent().unwrap_or(folder);
+            DirBuilder::new().recursive(true).mode(0o700).create(parent)?;
             let mode = if name.ends_with(".crt") { 0o644 } else { 0o600 };
-            let mut new = fs::File::options().write(true).create_new(true).mode(mode).open(&path)?;
+            let mut new =
+                tempfile::Builder::new().permissions(fs::Permissions::from_mode(mode)).tempfile_in(parent)?;
             new.write_all(text.as_bytes())?;
-            new.sync_all()
+            new.as_file().sync_all()?;
+            Ok(new.persist_noclobber(&path).map(drop)?)
         };
         put().map_err(|error| {
             format!(

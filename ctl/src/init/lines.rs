@@ -35,6 +35,16 @@ pub fn key_of(line: &str) -> Option<String> {
     })
 }
 
+/// Whether a key is surely the name of a member's setting, and so no part of a secret.
+pub fn is_known(key: &str) -> bool {
+    match Vec::from_iter(key.split(' '))[..] {
+        ["user" | "include", ..] => true,
+        ["sentinel", option, ..] => option.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-'),
+        [name, ..] => redoubt_engine::config::row(name.as_bytes()).is_some(),
+        [] => false,
+    }
+}
+
 pub fn get<'a>(text: &'a str, key: &str) -> Vec<&'a str> {
     text.lines().filter(|line| key_of(line).as_deref() == Some(key)).collect()
 }

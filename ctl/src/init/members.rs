@@ -17,12 +17,12 @@ fn is_of_members(key: &str) -> bool {
 
 impl Folder {
     /// Gives the files of a new host the operator's changes to all other hosts.
-    pub(super) fn pass_settings_on(&self, new: &mut Files) {
+    pub fn pass_settings_on(&self, new: &mut Files) {
         let models = Vec::from_iter(self.hosts.values().filter(|files| files::are_declared(files)));
         let Some(first) = models.first() else { return };
         for (name, model) in first.iter().filter(|(name, _)| !name.starts_with("tls/host.")) {
             let others = || models.iter().map(|files| files.get(name).map_or("", String::as_str));
-            match new.get_mut(name).filter(|_| files::is_server(name) || name == AGENT || name == CTL) {
+            match new.get_mut(name).filter(|_| files::has_settings(name)) {
                 Some(text) => {
                     for key in lines::differences(text, model) {
                         let wanted = lines::get(model, &key);

@@ -161,6 +161,9 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         added.push((host.name.clone(), own));
     }
     folder.hosts.extend(added);
+    if is_new {
+        folder.raise_revision();
+    }
     folder.list_members(if is_new { &[] } else { &hosts }, false)?;
     let all = folder.changes()?;
     describe(ctl, &blueprint, &hosts);

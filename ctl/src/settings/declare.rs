@@ -13,7 +13,7 @@ use super::change::Reached;
 use super::logins::DEFAULT_USER;
 use super::{Kind, rules};
 use crate::ctl::Ctl;
-use crate::init::files::{self, AGENT, APPLICATION, CTL, SENTINEL};
+use crate::init::files::{self, APPLICATION, SENTINEL};
 use crate::init::folder::Folder;
 use crate::init::lines::{self, line};
 
@@ -40,7 +40,7 @@ pub(super) fn keep(ctl: &Ctl, deployment: &Deployment, edit: impl FnOnce(&mut Fo
     let Some(mut folder) = folder.filter(is_ours) else {
         ctl.out.say(
             "*** The members keep this change, but their files lack it. If `init` has written them, run this command again \
-             with --config FOLDER/HOST/redoubtctl.conf, and then `redoubtctl deploy`.",
+             with its folder as --config, and then `redoubtctl deploy`.",
         );
         return Ok(());
     };
@@ -57,7 +57,21 @@ fn texts(folder: &mut Folder, is_meant: impl Fn(&str) -> bool) -> impl Iterator<
 }
 
 fn of_kind(folder: &mut Folder, kind: Kind) -> impl Iterator<Item = &mut String> {
-    texts(folder, move |name| files::is_server(name) && (name == SENTINEL) == (kind == Kind::Sentinels))
+    texts(folder, move |name| is_of(name, kind))
+}
+
+fn is_of(name: &str, kind: Kind) -> bool {
+    files::is_server(name) && (name == SENTINEL) == (kind == Kind::Sentinels)
+}
+
+/// Fails if `names_one` holds for the name and the text of some file.
+fn demand_no_password_file(folder: &Folder, names_one: impl Fn(&str, &str) -> bool) -> Result {
+    match folder.hosts.values().flatten().find(|(name, text)| names_one(name, text)) {
+        Some((name, _)) => Err(error!(
+            "{name} takes this user's password from another file. Make the change in all files yourself, and deploy."
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Declares a setting. `key` is the start of its line.
@@ -86,16 +100,11 @@ pub(super) fn directive(folder: &mut Folder, kind: Kind, key: &str, value: &str)
 
 /// Declares a user as the member `model` has it now. Passwords that the folder knows, and the `new` one, stay readable.
 pub(super) fn user(folder: &mut Folder, model: &Reached<'_>, name: &str, new: Option<&str>) -> Result {
-    let names_file = |line: &str| {
-        !line.starts_with('#')
-            && ["pass-file ", "masterauth-file ", "password-file"].iter().any(|it| line.contains(it))
-    };
-    let is_concerned = |line: &str| new.is_some() || lines::key_of(line) == Some(format!("user {name}"));
-    if texts(folder, |_| true).any(|text| text.lines().any(|line| names_file(line) && is_concerned(line))) {
-        return Err(
-            "Its files take passwords from other files. Make the change there yourself, and deploy.".into()
-        );
-    }
+    demand_no_password_file(folder, |file, text| {
+        is_of(file, model.kind)
+            && (lines::get(text, &format!("user {name}")).concat().contains("password-file=")
+                || name == DEFAULT_USER && lines::value(text, "requirepass-file").is_some())
+    })?;
     folder.raise_revision();
     let all = users(&model.link.call("ACL LIST")?).unwrap_or_default();
     let known = Vec::from_iter(folder.hosts.values().flat_map(files::secrets).chain(new.map(String::from)));
@@ -132,7 +141,7 @@ pub(super) fn user(folder: &mut Folder, model: &Reached<'_>, name: &str, new: Op
 }
 
 /// Moves all logins as `user` on this kind of member to a password.
-pub(super) fn logins(folder: &mut Folder, master: &str, on: Kind, user: &str, password: &str) {
+pub(super) fn logins(folder: &mut Folder, master: &str, on: Kind, user: &str, password: &str) -> Result {
     let (auth_user, auth_pass) =
         (format!("sentinel auth-user {master}"), format!("sentinel auth-pass {master}"));
     let keys = match on {
@@ -148,11 +157,18 @@ pub(super) fn logins(folder: &mut Folder, master: &str, on: Kind, user: &str, pa
             ("sentinel-user:", "sentinel-password:"),
         ],
     };
-    for text in texts(folder, |name| files::is_server(name) || name == CTL || name == AGENT) {
+    let is_user = |text: &str, key: &str| {
+        lines::value(text, key).filter(|name| !name.is_empty()).as_deref().unwrap_or(DEFAULT_USER) == user
+    };
+    demand_no_password_file(folder, |_, text| {
+        let from_files = text.lines().filter_map(lines::key_of).filter(|key| key.contains("-file"));
+        let from_files = Vec::from_iter(from_files.map(|key| key.replacen("-file", "", 1)));
+        keys.iter().any(|(user_key, key)| from_files.iter().any(|it| it == key) && is_user(text, user_key))
+    })?;
+    for text in texts(folder, files::has_settings) {
         for (user_key, key) in &keys {
-            let named = lines::value(text, user_key).filter(|name| !name.is_empty());
             let [old] = lines::get(text, key)[..] else { continue };
-            if named.as_deref().unwrap_or(DEFAULT_USER) == user {
+            if is_user(text, user_key) {
                 let indent = &old[..old.len() - old.trim_start().len()];
                 let new = if key.ends_with(':') {
                     format!("{indent}{key} {}", json!(password))
@@ -163,7 +179,7 @@ pub(super) fn logins(folder: &mut Folder, master: &str, on: Kind, user: &str, pa
             }
         }
     }
-    let Some(all) = &mut folder.blueprint.passwords else { return };
+    let Some(all) = &mut folder.blueprint.passwords else { return Ok(()) };
     let stored = match (on, user) {
         (Kind::Nodes, DEFAULT_USER) => &mut all.nodes,
         (Kind::Nodes, "application") => {
@@ -176,8 +192,27 @@ pub(super) fn logins(folder: &mut Folder, master: &str, on: Kind, user: &str, pa
         (Kind::Sentinels, DEFAULT_USER) => &mut all.sentinels,
         (Kind::Sentinels, "peer") => &mut all.peer,
         (Kind::Sentinels, "vip") => &mut all.vip,
-        _ => return,
+        _ => return Ok(()),
     };
     *stored = password.into();
     folder.write_clients();
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_file_concerns_only_its_own_user() {
+        let scratch = tempfile::tempdir().unwrap();
+        crate::init::tests::init(scratch.path(), "--mode sentinel --out @ 10.0.0.1 10.0.0.2 10.0.0.3")
+            .unwrap();
+        let mut folder = Folder::read(scratch.path()).unwrap();
+        of_kind(&mut folder, Kind::Nodes)
+            .for_each(|text| lines::set(text, "masterauth", &["masterauth-file x"]));
+        logins(&mut folder, "mymaster", Kind::Nodes, "application", "new").unwrap();
+        let why = logins(&mut folder, "mymaster", Kind::Nodes, "replica", "new").unwrap_err();
+        assert!(why.to_string().starts_with("node-6379.conf takes"));
+    }
 }

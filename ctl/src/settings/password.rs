@@ -55,7 +55,7 @@ struct Change {
     /// Also change members that have no file, and lose the change at their next start
     #[arg(long)]
     unsaved: bool,
-    /// Run `deploy` afterwards, so that all hosts' files have the change. --config has to lie in the folder of `init`
+    /// Run `deploy` afterwards, so that all hosts' files have the change. --config has to name the folder of `init`
     #[arg(long)]
     deploy: bool,
     #[command(flatten)]
@@ -78,7 +78,7 @@ struct Rotation<'a> {
 
 pub fn run(ctl: &mut Ctl, args: &Arguments) -> Result {
     let (Action::Add(change) | Action::DropOld(change)) = &args.action;
-    let no_folder = "--deploy needs the folder of `init`. Pass --config FOLDER/HOST/redoubtctl.conf.";
+    let no_folder = "--deploy needs the folder of `init`. Pass it as --config.";
     let folder = change.deploy.then(|| ctl.folder().ok_or(no_folder)).transpose()?;
     let password = read_secret(ctl, change.password_file.as_deref(), "the new password")?;
     let deployment = ctl.survey()?;
@@ -259,7 +259,7 @@ impl<'a> Rotation<'a> {
             for one in self.kinds.iter().filter_map(|kind| self.members.iter().find(|one| one.kind == *kind))
             {
                 declare::user(folder, one, self.user, Some(&self.password))?;
-                declare::logins(folder, &self.deployment.name, one.kind, self.user, &self.password);
+                declare::logins(folder, &self.deployment.name, one.kind, self.user, &self.password)?;
             }
             Ok(())
         })
