@@ -9,6 +9,7 @@
   any_errors_fatal: true
   force_handlers: true
   vars:
+    ansible_pipelining: true
     own: "{{ folder }}/{{ inventory_hostname }}"
     deployment: "{{ lookup('file', folder ~ '/deployment.json') | from_json }}"
     nodes: "{{ deployment.ports | map('regex_replace', '^', 'node-') | list }}"
