@@ -163,7 +163,7 @@ async fn changes(mode: &'static str) {
 
     // The first files come back, and all hosts boot with them read-only: after a crash, and after an orderly stop.
     let first = "for host in 10.0.0.{1,2,3}; do scp -r first/$host/* $host:/etc/redoubt/
-        ssh $host 'echo /etc/redoubt /etc/redoubt none bind,ro >/etc/fstab'; done";
+        ssh $host 'systemd-tmpfiles --create redoubt.conf; echo /etc/redoubt /etc/redoubt none bind,ro >/etc/fstab'; done";
     life.change("the first files again", first).await;
     for before in ["true", "systemctl stop 'redoubt-*'"] {
         futures_util::future::join_all(life.site.terminals[..3].iter_mut().map(|it| it.run(before))).await;
