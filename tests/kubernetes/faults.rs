@@ -2,7 +2,7 @@
 
 use crate::release::{MEMBERS, Release};
 use crate::writer::{Kind, Writers};
-use crate::{Mode, must, script, until};
+use crate::{Mode, must, on_kubernetes, script};
 
 in_both_modes!(pods_and_volumes_are_lost, each_machine_is_drained, machines_and_the_api_server_fail);
 
@@ -33,44 +33,27 @@ fn pods_and_volumes_are_lost(mode: Mode) {
     assert_ne!(volume(), lost);
 }
 
+/// The volumes could follow their pods, which must not end up on two machines.
 fn each_machine_is_drained(mode: Mode) {
-    let release = Release::installed(mode);
+    drain_in_turn(mode, "--set storage.className=network");
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn with_kubernetes_shards_of_two_pods_on_local_volumes_are_drained() {
+    on_kubernetes(|| drain_in_turn(Mode::Cluster, "--set replicas=2"));
+}
+
+fn drain_in_turn(mode: Mode, options: &str) {
+    let release = Release::new(mode);
+    release.install(options);
     let writers = Writers::start(&release);
     for machine in ["node1", "node2", "node3"] {
-        // Only the disruption budget makes a drain wait for the pods of the one before.
-        std::thread::scope(|scope| {
-            let drain = scope
-                .spawn(|| release.kubectl(&format!("drain {machine} --delete-emptydir-data --timeout 5m")));
-            until(|| {
-                // A cluster has further pods there, which wait for the first. That can move only without its local volume.
-                let stranded = release.get(
-                    &format!("pod {MEMBERS} --field-selector spec.nodeName="),
-                    ".items[*].metadata.name",
-                );
-                for pod in stranded.iter().filter(|_| mode == Mode::Cluster) {
-                    let volume =
-                        release.get(&format!("pvc data-{pod} --ignore-not-found"), ".spec.volumeName");
-                    if volume.iter().any(|name| name.starts_with(machine)) {
-                        release.kubectl(&format!("delete pvc/data-{pod} pod/{pod}"));
-                    }
-                }
-                drain.is_finished().then_some(()).ok_or("the drain goes on".into())
-            });
-        });
-        writers.go_on(|_| true);
+        // Only the disruption budgets make a drain wait for the pods of the one before.
+        release.kubectl(&format!("drain {machine} --delete-emptydir-data --timeout 5m"));
+        assert!(release.of_pods("spec.nodeName").iter().all(|name| name != machine));
+        writers.check(&format!("the drain of {machine}"));
         release.kubectl(&format!("uncordon {machine}"));
-    }
-    writers.check("three drains");
-    if mode == Mode::Cluster {
-        // Kubernetes moves no pod back to the last machine. The manual says to delete one.
-        until(|| {
-            let status = release.ctl("status")?;
-            (status.contains("zone-stops-service") && !status.contains("Degraded"))
-                .then_some(())
-                .ok_or(status)
-        });
-        release.kubectl(&format!("wait pod {MEMBERS} --for condition=Ready --timeout 5m"));
-        release.kubectl("delete pvc/data-redoubt-shard0-0 pod/redoubt-shard0-0");
     }
     release.heals();
     writers.check("the last machine's return");

@@ -5,8 +5,8 @@
 mode: sentinel
 # The number of a cluster's shards. The default is 3.
 shards: null
-# The pods of each shard, including its master. The default is 3, and 2 in a cluster of several shards.
-replicas: null
+# The pods of each shard, including its master. A cluster of several shards also works with 2.
+replicas: 3
 # The name by which clients ask the Sentinels.
 masterName: mymaster
 # A master that is silent for so long is replaced.

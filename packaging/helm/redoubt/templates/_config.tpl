@@ -61,7 +61,7 @@ pidfile /run/redoubt/sentinel.pid
 sentinel resolve-hostnames yes
 sentinel announce-hostnames yes
 {{- /* A rollout begins only when new pods are ready, so the quorum never counts on one that has not come. */}}
-sentinel monitor {{ $master }} {{ include "redoubt.name" . }}-0.{{ include "redoubt.domain" . }} 6379 {{ div (include "redoubt.replicas" .) 2 | add1 }}
+sentinel monitor {{ $master }} {{ include "redoubt.name" . }}-0.{{ include "redoubt.domain" . }} 6379 {{ div .Values.replicas 2 | add1 }}
 include /etc/redoubt/sentinel-members.conf
 sentinel down-after-milliseconds {{ $master }} {{ int .Values.downAfterMs }}
 sentinel failover-timeout {{ $master }} {{ mul .Values.downAfterMs 3 | max 30000 }}

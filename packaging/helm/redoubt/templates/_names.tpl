@@ -12,10 +12,6 @@
 {{ eq .Values.mode "cluster" | ternary (.Values.shards | default 3) 1 }}
 {{- end }}
 
-{{- define "redoubt.replicas" -}}
-{{ .Values.replicas | default (eq (include "redoubt.shards" .) "1" | ternary 3 2) }}
-{{- end }}
-
 {{/* The StatefulSets, one for each shard, with spaces between them. */}}
 {{- define "redoubt.sets" -}}
 {{- $sets := list }}
@@ -29,7 +25,7 @@
 {{- define "redoubt.pods" -}}
 {{- $pods := list }}
 {{- range $set := include "redoubt.sets" . | splitList " " }}
-{{- range until (include "redoubt.replicas" $ | int) }}
+{{- range until (int $.Values.replicas) }}
 {{- $pods = append $pods (printf "%s-%d" $set .) }}
 {{- end }}
 {{- end }}

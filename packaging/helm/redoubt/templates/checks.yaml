@@ -41,7 +41,7 @@
 {{- end }}
 
 {{- define "redoubt.size" -}}
-{{ if eq .Values.mode "cluster" }}shards={{ include "redoubt.shards" . }},{{ end }}replicas={{ include "redoubt.replicas" . }}
+{{ if eq .Values.mode "cluster" }}shards={{ include "redoubt.shards" . }},{{ end }}replicas={{ .Values.replicas }}
 {{- end }}
 
 {{- define "redoubt.fixed" }}

@@ -76,7 +76,7 @@ spec:
             {{- if eq $verb "prepare" }}
             - {{ print "--fixed=" (include "redoubt.fixed" .) | quote }}
             {{- end }}
-            - --replicas={{ include "redoubt.replicas" . }}
+            - --replicas={{ .Values.replicas }}
             {{- if eq .Values.mode "cluster" }}
             - --shards={{ include "redoubt.shards" . }}
             {{- end }}

@@ -13,7 +13,7 @@ metadata:
   annotations: {redoubt/fixed: {{ include "redoubt.fixed" . | quote }}}
 spec:
   serviceName: {{ $name }}
-  replicas: {{ include "redoubt.replicas" . }}
+  replicas: {{ .Values.replicas }}
   # No pod gets ready without the others.
   podManagementPolicy: Parallel
   # The hook `settle` replaces the pods: one at a time over all shards, and masters last.
@@ -148,17 +148,17 @@ spec:
               - {path: sentinel.conf, fieldRef: {fieldPath: "metadata.annotations['redoubt/sentinel.conf']"}}
         {{- include "redoubt.account" . | nindent 8 }}
         {{- end }}
-{{- end }}
-{{- end }}
 ---
-# One budget for all shards, since each has voters in the others.
+# Each shard has its own budget. With one for all, a drain would wait for ever at a machine's second pod, since the first
+# waits for that machine.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ $name }}
+  name: {{ $set }}
   {{- include "redoubt.metadata" . | nindent 2 }}
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels:
-      {{- include "redoubt.members" . | nindent 6 }}
+    matchLabels: {redoubt/shard: {{ $set }}}
+{{- end }}
+{{- end }}
