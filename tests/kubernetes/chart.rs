@@ -92,11 +92,28 @@ fn with_helm_the_chart_passes_lint_and_renders_the_same_with_named_secrets() {
 }
 
 #[test]
+fn with_helm_jobs_get_the_pods_metadata_a_deadline_and_the_phases_of_argo_cd() {
+    let rendered = must(render("backup.claim=b,podLabels.a=b,podAnnotations.c=d"));
+    let backup = &object(&rendered, "CronJob")["spec"]["jobTemplate"]["spec"];
+    for pod in [&backup["template"], &object(&rendered, "Job")["spec"]["template"], &object(&rendered, "Pod")]
+    {
+        assert!(pod["metadata"]["labels"]["a"] == "b" && pod["metadata"]["annotations"]["c"] == "d", "{pod}");
+    }
+    assert_eq!(backup["activeDeadlineSeconds"], 21600);
+    assert!(
+        ["PreSync", "Sync"].iter().all(|phase| rendered.contains(&format!("argoproj.io/hook: {phase}\n")))
+    );
+}
+
+#[test]
 fn with_helm_wrong_values_are_refused_by_name() {
     for (values, why) in [
         ("mode=single", "mode"),
         ("replica=3", "replica"),
         ("maxmemoryMb=4096", "limit of 1Gi"),
+        ("resources.node.limits.memory=500000000", "over 80%"),
+        ("auth.applicationKeys={admin-password}", "reserved"),
+        ("auth.applicationKeys={ca.crt}", "reserved"),
         ("podLabels.redoubt/role=master", "redoubt/role"),
         ("mode=cluster,masterName=a", "no Sentinels"),
         ("tls.generation=2,tls.existingSecret=t", "only a generated"),

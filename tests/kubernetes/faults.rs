@@ -2,7 +2,7 @@
 
 use crate::release::{MEMBERS, Release};
 use crate::writer::{Kind, Writers};
-use crate::{Mode, must, on_kubernetes, script};
+use crate::{Mode, containing, must, on_kubernetes, script, until};
 
 in_both_modes!(pods_and_volumes_are_lost, each_machine_is_drained, machines_and_the_api_server_fail);
 
@@ -31,6 +31,9 @@ fn pods_and_volumes_are_lost(mode: Mode) {
     release.kubectl(&format!("delete pvc/data-{pod} pod/{pod}"));
     check("a lost volume");
     assert_ne!(volume(), lost);
+
+    release.as_in_the_manual("dump.rdb.aside");
+    until(|| release.helm("test redoubt"));
 }
 
 /// The volumes could follow their pods, which must not end up on two machines.
@@ -42,6 +45,31 @@ fn each_machine_is_drained(mode: Mode) {
 #[ignore = "takes minutes"]
 fn with_kubernetes_shards_of_two_pods_on_local_volumes_are_drained() {
     on_kubernetes(|| drain_in_turn(Mode::Cluster, "--set replicas=2"));
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn with_kubernetes_a_cluster_serves_while_its_budgets_are_spent_on_three_machines() {
+    on_kubernetes(|| {
+        let release = Release::installed(Mode::Cluster);
+        let writers = Writers::start(&release);
+        let places =
+            Vec::from_iter(release.of_pods("spec.nodeName").into_iter().zip(release.of_pods("status.podIP")));
+        let mut masters = Vec::new();
+        for (shard, pods) in places.chunks(3).enumerate() {
+            let at = pods.iter().position(|(machine, _)| *machine == format!("node{}", shard + 1)).unwrap();
+            until(|| release.ctl(&format!("switchover --to {} --yes", pods[at].1)));
+            masters.push(format!("redoubt-shard{shard}-{at}"));
+        }
+        release.heals();
+        release.kubectl("cordon node1 node2 node3");
+        release.kubectl(&format!("delete pod {}", masters.join(" ")));
+        writers.check("the end of three masters on three machines");
+        until(|| containing(release.get("pdb", ".items[*].status.disruptionsAllowed").concat(), "000"));
+        release.kubectl("uncordon node1 node2 node3");
+        release.heals();
+        writers.check("their return");
+    });
 }
 
 fn drain_in_turn(mode: Mode, options: &str) {

@@ -1,13 +1,12 @@
 //! Installations, and what comes with them.
 
-use std::sync::Arc;
 use std::time::Instant;
 
 use serde_json::json;
 
 use crate::release::{MEMBERS, Release};
-use crate::writer::{Login, Writers, call};
-use crate::{CHART, Mode, must, on_kubernetes, rounds, until};
+use crate::writer::{Writers, call};
+use crate::{CHART, Mode, block, containing, must, on_kubernetes, rounds, until};
 
 in_both_modes!(
     each_one_needs_no_other_command,
@@ -26,12 +25,13 @@ fn with_kubernetes_the_server_accepts_both_modes_and_the_defaults_serve() {
                 release.file("all.yaml", &must(release.helm(&format!("template redoubt {CHART} {values}"))));
             release.kubectl(&format!("create --dry-run=server --warnings-as-errors -f {}", file.display()));
         }
-        release.install("");
+        let notes = release.install("");
         until(|| release.ctl("status --strict"));
+        follow(&release, &notes);
         let writers = Writers::start(&release);
         let is_close = |why: &String| !why.contains("timed out");
         let mut idle = until(|| writers.login.connect(&release.host("redoubt"), 6379));
-        must(release.ctl("switchover --yes"));
+        until(|| release.ctl("switchover --yes"));
         writers.check("a switchover");
         until(|| {
             call(&mut idle, "PING")
@@ -48,6 +48,11 @@ fn with_kubernetes_the_server_accepts_both_modes_and_the_defaults_serve() {
             assert!(release.try_upgrade(values).unwrap_err().contains("cannot change"));
         }
     });
+}
+
+/// Writes a key in the way that the notes show.
+fn follow(release: &Release, notes: &str) {
+    until(|| containing(release.shell(&format!("echo SET k v | {}", block(notes, "redis-cli")))?, "OK"));
 }
 
 fn each_one_needs_no_other_command(mode: Mode) {
@@ -68,8 +73,9 @@ fn backups_work_and_the_data_outlive_the_release(mode: Mode) {
     }));
     release.install("--wait --set backup.claim=backups");
     let writers = Writers::start(&release);
-    release.kubectl("create job now --from cronjob/redoubt-backup");
-    release.kubectl("wait job/now --for condition=Complete --timeout 5m");
+    let saved = writers.counts();
+    release.as_in_the_manual("create job backup");
+    release.kubectl("wait job/backup --for condition=Complete --timeout 5m");
     assert!(must(release.ctl("history")).contains("backup"));
     must(release.helm("test redoubt"));
 
@@ -86,26 +92,29 @@ fn backups_work_and_the_data_outlive_the_release(mode: Mode) {
 
     let login = writers.login.clone();
     drop(writers);
-    let masters = login.masters(&release);
-    let ask_all =
-        |line| Vec::from_iter(masters.iter().map(|pod| until(|| login.ask(&release.host(pod), line))));
-    let job = release.kubectl("create job restore --from cronjob/redoubt-backup --dry-run=client -o json");
-    let mut job: serde_json::Value = serde_json::from_str(&job).unwrap();
-    job["spec"]["template"]["spec"]["containers"][0]["args"] =
-        json!(["restore", "/backups/redoubt", "--yes"]);
-    ask_all("FLUSHALL");
-    release.apply(&job);
+    for pod in login.masters(&release) {
+        until(|| login.ask(&release.host(&pod), "FLUSHALL"));
+    }
+    release.as_in_the_manual("create job restore");
     release.kubectl("wait job/restore --for condition=Complete --timeout 5m");
-    assert!(ask_all("RANDOMKEY").iter().all(|key| !key.is_empty()));
+    for (kind, count) in saved {
+        assert_eq!(login.lost(&release, kind, count), [].into());
+    }
+
+    must(release.helm("uninstall redoubt"));
+    release.as_in_the_manual("delete pvc,");
+    assert_eq!(
+        release.get("pvc,secret,configmap", ".items[*].metadata.name"),
+        ["backups", "kube-root-ca.crt"]
+    );
 }
 
 fn tls_can_be_left_out(mode: Mode) {
     let release = Release::new(mode);
-    release.install(if mode == Mode::Cluster {
+    let notes = release.install(if mode == Mode::Cluster {
         "--set tls.enabled=false,shards=1"
     } else {
         "--set tls.enabled=false"
     });
-    let login = Login { password: Arc::new(release.secret("redoubt-auth", "password").into()), tls: None };
-    until(|| login.ask(&release.host(&login.masters(&release)[0]), "SET k v"));
+    follow(&release, &notes);
 }

@@ -72,6 +72,15 @@ fn script(line: &str) -> Result<String, String> {
     output(Command::new(root().join(SCRIPT)).args(line.split_whitespace()))
 }
 
+fn containing(text: String, part: &str) -> Result<(), String> {
+    text.contains(part).then_some(()).ok_or_else(|| format!("{part:?} is not in: {text}"))
+}
+
+/// The indented block of a text that has these words.
+fn block<'a>(text: &'a str, words: &str) -> &'a str {
+    text.split("\n\n").find(|block| block.starts_with("    ") && block.contains(words)).expect(words)
+}
+
 #[track_caller]
 fn must<T>(result: Result<T, String>) -> T {
     match result {

@@ -2,11 +2,12 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
 
 use redoubt_lab::scratch::Scratch;
 use serde_json::Value;
 
-use crate::{CHART, Mode, must, scratch, script, until};
+use crate::{CHART, Mode, block, containing, must, output, root, scratch, script, until};
 
 pub const MEMBERS: &str = "-l redoubt/member-of";
 
@@ -32,9 +33,10 @@ impl Release {
         release
     }
 
-    pub fn install(&self, options: &str) {
+    /// Returns the notes.
+    pub fn install(&self, options: &str) -> String {
         let mode = if self.mode == Mode::Cluster { "--set mode=cluster" } else { "" };
-        must(self.helm(&format!("install redoubt {CHART} {mode} {options}")));
+        must(self.helm(&format!("install redoubt {CHART} --timeout 10m {mode} {options}")))
     }
 
     pub fn try_upgrade(&self, options: &str) -> Result<String, String> {
@@ -43,6 +45,36 @@ impl Release {
 
     pub fn upgrade(&self, options: &str) {
         must(self.try_upgrade(&format!("--timeout 10m {options}")));
+    }
+
+    /// Runs an upgrade that cannot end. After `meanwhile`, its hook loses its account, as when Helm's time runs out.
+    pub fn hanging_upgrade(&self, options: &str, complaint: &str, meanwhile: impl FnOnce()) {
+        std::thread::scope(|scope| {
+            let upgrade = scope.spawn(|| self.try_upgrade(&format!("{options} --timeout 10m")));
+            until(|| containing(self.try_kubectl("logs job/redoubt-settle")?, complaint));
+            meanwhile();
+            self.kubectl("delete serviceaccount redoubt-hooks");
+            upgrade.join().unwrap().unwrap_err();
+            must(containing(self.kubectl("logs job/redoubt-settle"), "The time is up"));
+        });
+    }
+
+    /// Requires that the hook `prepare` refuses an upgrade for this reason.
+    pub fn refuses(&self, options: &str, why: &str) {
+        self.try_upgrade(options).unwrap_err();
+        must(containing(self.kubectl("logs job/redoubt-prepare"), why));
+        assert_eq!(self.get("job redoubt-prepare", ".status.failed"), ["1"]);
+    }
+
+    /// Runs lines of the shell, in which `kubectl` means this namespace.
+    pub fn shell(&self, lines: &str) -> Result<String, String> {
+        let lines = format!("kubectl() {{ command kubectl -n {} \"$@\"; }}\n{lines}", self.namespace);
+        output(Command::new("bash").args(["-eo", "pipefail", "-c", &lines]))
+    }
+
+    /// Runs the manual's commands that have these words.
+    pub fn as_in_the_manual(&self, words: &str) {
+        must(self.shell(block(&fs::read_to_string(root().join("docs/kubernetes.md")).unwrap(), words)));
     }
 
     pub fn helm(&self, line: &str) -> Result<String, String> {
@@ -86,10 +118,10 @@ impl Release {
     /// Kills a pod's node, and waits until it is started again.
     pub fn kill(&self, pod: &str) {
         let container = self.get(&format!("pod {pod}"), ".status.containerStatuses[0].containerID").remove(0);
+        let restarts = || self.get(&format!("pod {pod}"), ".status.containerStatuses[0].restartCount");
+        let before = restarts();
         must(script(&format!("kill {} {}", self.machine_of(pod), container.replace("containerd://", ""))));
-        self.kubectl(&format!(
-            "wait pod {pod} --for jsonpath={{.status.containerStatuses[0].restartCount}}=1 --timeout 5m"
-        ));
+        until(|| (restarts() != before).then_some(()).ok_or(format!("{pod} is not restarted")));
     }
 
     pub fn host(&self, service: &str) -> String {

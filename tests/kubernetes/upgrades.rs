@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::release::Release;
 use crate::writer::{Login, Writers};
-use crate::{Mode, must, on_kubernetes, output, rounds, until};
+use crate::{Mode, containing, must, on_kubernetes, output, rounds, until};
 
 in_both_modes!(rollouts_replace_every_pod, it_grows_and_shrinks, secrets_change, a_failed_one_is_rolled_back);
 
@@ -59,9 +59,9 @@ fn it_grows_and_shrinks(mode: Mode) {
     let steps: &[_] = match mode {
         Mode::Sentinel => &[("replicas=5", 5, 1), ("replicas=3", 3, 1), ("replicas=5", 5, 1)],
         Mode::Cluster => &[
-            ("shards=5", 10, 5),
-            ("shards=3", 6, 3),
-            ("shards=4", 8, 4),
+            ("shards=5", 15, 5),
+            ("shards=3", 9, 3),
+            ("shards=4,replicas=2", 8, 4),
             ("shards=2,replicas=3", 6, 2),
             ("replicas=2", 4, 2),
         ],
@@ -83,6 +83,29 @@ fn it_grows_and_shrinks(mode: Mode) {
             assert_ne!(until(|| writers.login.ask(&release.host(&pod), "RANDOMKEY")), "", "{pod} has no key");
         }
     }
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn with_kubernetes_the_hook_refuses_what_cannot_work() {
+    on_kubernetes(|| {
+        let release = Release::new(Mode::Cluster);
+        release.install("--set shards=2,replicas=2,maxmemoryMb=16");
+        let login = Login::of(&release);
+        // These keys lie in different halves of the slots.
+        for (pod, key) in login.masters(&release).iter().zip(["b", "a"]) {
+            until(|| login.ask(&release.host(pod), &format!("SETRANGE {key} 10000000 x")));
+        }
+        release.refuses("--set shards=1,replicas=3", "raise `maxmemoryMb`");
+        // The chart is then as blind as under `helm template`.
+        release.kubectl("annotate configmap redoubt redoubt/fixed-");
+        release.refuses("--set tls.peerName=other", "cannot change");
+        drop(release);
+
+        let release = Release::new(Mode::Sentinel);
+        release.install("--set replicas=6");
+        release.refuses("--set replicas=3", "Lower `replicas` to 4");
+    });
 }
 
 fn secrets_change(mode: Mode) {
@@ -134,36 +157,53 @@ fn with_kubernetes_existing_secrets_change_during_a_rollout() {
         assert!(certificates(&release).iter().all(|shown| shown.contains(&certificate)));
         release.heals();
         writers.check("changed Secrets and a rollout");
+
+        let versions = || {
+            release.get("statefulset/redoubt configmap/redoubt", ".items[*]['metadata.generation','data']")
+        };
+        let before = versions();
+        for (values, key) in
+            [("auth.applicationKeys={second}", "second"), ("tls.existingSecret=redoubt-auth", "tls.crt")]
+        {
+            release.try_upgrade(&format!("--set {values} --timeout 10s")).unwrap_err();
+            until(|| containing(release.kubectl("events"), &format!("non-existent secret key: {key}")));
+            assert_eq!(versions(), before);
+        }
     });
 }
 
 fn a_failed_one_is_rolled_back(mode: Mode) {
     let release = Release::installed(mode);
     let writers = Writers::start(&release);
-    let missing_image = json!({"image": {"tag": "missing", "pullPolicy": "Never"}});
-    for (values, timeout, harmed) in [(missing_image, "10s", 0), (json!({"nodeConfig": "hz many"}), "40s", 1)]
-    {
-        let before = release.of_pods("metadata.uid");
-        release.try_upgrade(&format!("{} --timeout {timeout}", release.values(&values))).unwrap_err();
-        assert_eq!(
-            release.of_pods("metadata.uid").iter().filter(|uid| !before.contains(uid)).count(),
-            harmed
-        );
-        writers.check("a failed upgrade");
+    let pods = release.of_pods("metadata.name");
+    let roll_back = |before: Vec<String>, harmed, what| {
+        let now = release.of_pods("metadata.uid");
+        assert_eq!(before.iter().filter(|uid| !now.contains(uid)).count(), harmed, "{what}");
+        writers.check(what);
         must(release.helm("rollback redoubt 1"));
         release.heals();
+        assert_eq!(release.of_pods("metadata.name"), pods);
         writers.check("its rollback");
-    }
+        release.of_pods("metadata.uid")
+    };
+    let before = release.of_pods("metadata.uid");
+    release.try_upgrade("--set image.tag=missing,image.pullPolicy=Never --timeout 10s").unwrap_err();
+    let before = roll_back(before, 0, "a missing image");
+
+    release.hanging_upgrade(&release.values(&json!({"nodeConfig": "hz many"})), "hz many", || {});
+    let before = roll_back(before, 1, "a wrong setting");
 
     // The new pods fit on no machine.
     let size = if mode == Mode::Cluster { "shards=4" } else { "replicas=7" };
-    let pods = release.of_pods("metadata.name");
-    release.try_upgrade(&format!("--set {size},resources.node.requests.cpu=999 --timeout 30s")).unwrap_err();
-    assert_ne!(release.of_pods("metadata.name"), pods);
-    release.kill(&writers.login.masters_among(&release, pods.clone())[0]);
-    writers.check("a crash during a growth that hangs");
-    must(release.helm("rollback redoubt 1"));
-    release.heals();
-    assert_eq!(release.of_pods("metadata.name"), pods);
-    writers.check("its rollback");
+    let master = writers.login.masters(&release).remove(0);
+    release.hanging_upgrade(
+        &format!("--set {size},resources.node.requests.cpu=999"),
+        "Insufficient cpu",
+        || {
+            // After a second crash the kubelet waits, so the hook sees a stopped container.
+            release.kill(&master);
+            release.kill(&master);
+        },
+    );
+    roll_back(before, 0, "crashes during a growth that hangs");
 }

@@ -59,14 +59,21 @@ impl Login {
         accepted(call(&mut self.connect(host, 6379)?, line)?).map(|reply| text(&reply))
     }
 
-    /// The pods whose nodes are masters.
-    pub fn masters(&self, release: &Release) -> Vec<String> {
-        self.masters_among(release, release.of_pods("metadata.name"))
+    /// Those of a writer's first `count` writes that the release lacks.
+    pub fn lost(&self, release: &Release, kind: Kind, count: usize) -> BTreeSet<usize> {
+        let (mut client, mut lost) = (Client::new(kind, self, release), BTreeSet::from_iter(0..count));
+        for key in 0..KEYS {
+            for number in text(&until(|| client.send("SMEMBERS", key, ""))).split_whitespace() {
+                lost.remove(&number.parse().unwrap());
+            }
+        }
+        lost
     }
 
-    pub fn masters_among(&self, release: &Release, pods: Vec<String>) -> Vec<String> {
+    /// The pods whose nodes are masters.
+    pub fn masters(&self, release: &Release) -> Vec<String> {
         let is_master = |pod: &String| until(|| self.ask(&release.host(pod), "ROLE")).starts_with("master");
-        pods.into_iter().filter(is_master).collect()
+        release.of_pods("metadata.name").into_iter().filter(is_master).collect()
     }
 }
 
@@ -175,18 +182,17 @@ impl Writers<'_> {
         }
     }
 
+    /// The number of writes that each writer has had acknowledged.
+    pub fn counts(&self) -> Vec<(Kind, usize)> {
+        self.records.iter().map(|(kind, record)| (*kind, record.lock().acknowledged)).collect()
+    }
+
     /// Requires that writes go on and that none is lost, and prints the longest pause since the last check.
     pub fn check(&self, after: &str) {
         self.go_on(|_| true);
         for (kind, record) in &self.records {
-            let (mut client, count) =
-                (Client::new(*kind, &self.login, self.release), record.lock().acknowledged);
-            let mut lost = BTreeSet::from_iter(0..count);
-            for key in 0..KEYS {
-                for number in text(&until(|| client.send("SMEMBERS", key, ""))).split_whitespace() {
-                    lost.remove(&number.parse().unwrap());
-                }
-            }
+            let count = record.lock().acknowledged;
+            let lost = self.login.lost(self.release, *kind, count);
             assert!(lost.is_empty(), "after {after}, the {kind:?} client has lost {lost:?}");
             let (pause, errors) = std::mem::take(&mut record.lock().longest);
             println!("{after}: {kind:?} client, {count} writes kept, longest pause {pause:.2?} {errors:?}");

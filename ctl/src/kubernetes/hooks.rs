@@ -23,6 +23,7 @@ use super::{Log, enter, files, shards};
 use crate::args::Cli;
 use crate::ctl::Ctl;
 use crate::membership;
+use crate::table::size;
 
 const PAUSES: Pauses = Pauses::growing(500, 3000, 10);
 const ACCOUNT_INTERVAL: Duration = Duration::from_secs(3);
@@ -45,8 +46,10 @@ pub fn prepare(options: &Options, layout: &Layout, fixed: &str) -> Result {
     if surplus(&sets, layout).is_empty() {
         return Ok(());
     }
+    let deployment = until_done(|| enter(options)?.survey());
+    layout.shards.map_or(Ok(()), |shards| demand_room(&deployment, shards))?;
     // Surplus pods end together, and the others have to outvote their Sentinels.
-    let (wanted, voters) = (layout.pods(), until_done(|| enter(options)?.survey()).sentinels.len());
+    let (wanted, voters) = (layout.pods(), deployment.sentinels.len());
     if wanted.len() * 2 <= voters {
         return Err(error!(
             "Most of the {voters} Sentinels have to stay. Lower `replicas` to {} first.",
@@ -80,6 +83,24 @@ pub fn prepare(options: &Options, layout: &Layout, fixed: &str) -> Result {
     Ok(())
 }
 
+/// Fails if the data cannot fit into so few shards. A cache, which may evict any key, makes room by itself.
+fn demand_room(deployment: &Deployment, shards: u16) -> Result {
+    let masters = deployment.masters().filter(|master| deployment.serves(master));
+    let infos = Vec::from_iter(masters.map(|master| &master.member.info));
+    let data =
+        infos.iter().filter_map(|info| info.number("used_memory_dataset")).fold(0, u64::saturating_add);
+    let share = data / u64::from(shards);
+    let keepers = infos.iter().filter(|info| !info.get("maxmemory_policy").starts_with("allkeys"));
+    match keepers.filter_map(|info| info.number("maxmemory")).find(|limit| (1..share).contains(limit)) {
+        Some(limit) if infos.len() > shards.into() => Err(error!(
+            "With `shards: {shards}`, a node would hold {}, and has room for {}. First raise `maxmemoryMb` in an upgrade of its own.",
+            size(share),
+            size(limit)
+        )),
+        _ => Ok(()),
+    }
+}
+
 /// The StatefulSets that have pods which the layout lacks.
 fn surplus<'a>(sets: &'a [Value], layout: &Layout) -> Vec<&'a str> {
     let name_if_surplus = |set: &'a Value| {
@@ -105,6 +126,7 @@ fn pass(options: &Options, layout: &Layout, api: &Api) -> Result {
     let replace =
         |pod: &Pod| api.delete(&pod.name, &pod.uid).and(Err(error!("Replacing the pod {}.", pod.name)));
     let wait_for = |states: &[State], what: &str| match pods.iter().find(|pod| states.contains(&pod.state)) {
+        Some(Pod { name, complaint: Some(why), .. }) => Err(error!("The pod {name} {what}: {why}")),
         Some(Pod { name, .. }) => {
             Err(error!("The pod {name} {what}. If that lasts, see its events and its log."))
         }

@@ -38,6 +38,8 @@ pub fn run(options: &Options, verb: &Verb) -> Result {
     if options.dry_run {
         return Err("This verb has no plan to show. Use `helm upgrade --dry-run`.".into());
     }
+    // All text then goes to standard error, and has no line for each slot.
+    let options = &Options { json: true, ..options.clone() };
     match verb {
         Verb::Companion(args) => companion::run(options, args),
         Verb::Prepare { layout, fixed } => hooks::prepare(options, layout, fixed),

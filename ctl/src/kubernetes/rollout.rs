@@ -21,6 +21,8 @@ pub struct Pod {
     pub uid: String,
     pub state: State,
     pub is_outdated: bool,
+    /// What Kubernetes says of why the pod has no machine, or why a container that is not ready has failed.
+    pub complaint: Option<String>,
 }
 
 impl Pod {
@@ -40,15 +42,27 @@ impl Pod {
             State::Stopped
         };
         let is_outdated = metadata["labels"]["controller-revision-hash"] != set["status"]["updateRevision"];
-        Pod { name, uid: metadata["uid"].as_str().unwrap_or_default().into(), state, is_outdated }
+        let containers = list("initContainerStatuses").chain(list("containerStatuses"));
+        let failures = containers.filter(|it| it["ready"] == false).flat_map(|it| {
+            [&it["state"]["terminated"], &it["lastState"]["terminated"], &it["state"]["waiting"]]
+        });
+        let mut reports = list("conditions").filter(|it| it["type"] == "PodScheduled").chain(failures);
+        let complaint = reports.find_map(|it| it["message"].as_str()).map(|text| text.trim().into());
+        Pod { name, uid: metadata["uid"].as_str().unwrap_or_default().into(), state, is_outdated, complaint }
     }
 }
 
 /// An outdated pod that need not wait for a healthy deployment, since the new template may be its cure.
 pub fn broken(pods: &[Pod]) -> Option<&Pod> {
     let is_only_one = pods.iter().filter(|pod| pod.state != State::Ready).count() == 1;
+    // The kubelet restarts a container that has merely crashed, so a template in doubt must not take its pod.
+    let is_proven = pods.iter().any(|pod| !pod.is_outdated && pod.state == State::Ready);
+    let is_on_trial = pods.iter().any(|pod| {
+        pod.state == State::Gone
+            || !pod.is_outdated && (pod.state == State::Stopped || pod.complaint.is_some())
+    });
     pods.iter().filter(|pod| pod.is_outdated).find(|pod| match pod.state {
-        State::Stopped => true,
+        State::Stopped => is_proven || !is_on_trial,
         State::Unready => is_only_one,
         State::Gone | State::Ready => false,
     })
@@ -70,6 +84,7 @@ mod tests {
             uid: name.into(),
             state,
             is_outdated,
+            complaint: None,
         };
         ["a", "b", "c"].into_iter().zip(all).map(pod).collect()
     }
@@ -83,6 +98,19 @@ mod tests {
                 state != Gone
             );
         }
+    }
+
+    #[test]
+    fn a_crashed_pod_gets_no_template_that_is_in_doubt() {
+        let beside = |first, last| pods([first, (Stopped, true), last]);
+        assert!(broken(&beside((Stopped, false), (Ready, true))).is_none());
+        assert!(broken(&beside((Gone, true), (Ready, true))).is_none());
+        assert!(broken(&beside((Stopped, false), (Ready, false))).is_some());
+        // The first pod may be waiting for the others, unless one of its containers fails.
+        let mut all = beside((Unready, false), (Stopped, true));
+        assert!(broken(&all).is_some());
+        all[0].complaint = Some("Bad directive".into());
+        assert!(broken(&all).is_none());
     }
 
     #[test]

@@ -52,7 +52,10 @@ securityContext:
           optional: {{ .mayLackFiles | default false }}
           {{- end }}
       {{- if .Values.tls.enabled }}
-      - secret: {name: {{ include "redoubt.tlsSecret" . | quote }}, optional: {{ .mayLackFiles | default false }}}
+      - secret:
+          name: {{ include "redoubt.tlsSecret" . | quote }}
+          items: [{key: tls.crt, path: tls.crt}, {key: tls.key, path: tls.key}, {key: ca.crt, path: ca.crt}]
+          optional: {{ and (.mayLackFiles | default false) (not .Values.tls.existingSecret) }}
       {{- end }}
 {{- end }}
 

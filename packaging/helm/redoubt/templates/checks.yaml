@@ -15,6 +15,12 @@
 {{- if and .Values.auth.existingSecret .Values.auth.passwords }}
 {{- fail "The chart does not write to `auth.existingSecret`. Put `auth.passwords` into that Secret." }}
 {{- end }}
+{{- $keys := include "redoubt.passwordKeys" . | splitList " " }}
+{{- range .Values.auth.applicationKeys }}
+{{- if or (ne (without $keys . | len | add1) (len $keys)) (regexMatch "[.](crt|key|conf)$" .) }}
+{{- fail (printf "The name %s is reserved for the members' own files. Choose another in `auth.applicationKeys`." .) }}
+{{- end }}
+{{- end }}
 {{- if and .Values.tls.existingSecret (not .Values.tls.enabled) }}
 {{- fail "`tls.existingSecret` needs `tls.enabled: true`." }}
 {{- end }}
@@ -22,8 +28,8 @@
 {{- fail "`tls.generation` concerns only a generated certificate. Leave it out." }}
 {{- end }}
 {{- $limit := dig "node" "limits" "memory" "" .Values.resources | toString }}
-{{- with get (dict "Mi" 1 "Gi" 1024 "M" 0.95 "G" 953) (regexFind "[A-Za-z]+$" $limit) }}
-{{- if gt (float64 $.Values.maxmemoryMb) (mulf (regexFind "^[0-9.]+" $limit) . 0.8) }}
+{{- with get (dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40) (regexFind "[A-Za-z]+$" $limit) }}
+{{- if and $limit (gt (mulf $.Values.maxmemoryMb 0x1p20) (mulf (regexFind "^[0-9.e+]+" $limit) . 0.8)) }}
 {{- fail (printf "`maxmemoryMb` is over 80%% of the nodes' limit of %s, so all would be killed when they fill up. Raise `resources.node`." $limit) }}
 {{- end }}
 {{- end }}
@@ -35,9 +41,11 @@
 {{- if and .Release.IsInstall $size (ne $size (include "redoubt.size" .)) }}
 {{- fail (printf "The volumes of a former installation have %s. Install with that, and upgrade afterwards. %s" $size $anew) }}
 {{- end }}
-{{- $installed := get $former "redoubt/fixed" }}
-{{- if and $installed (ne $installed (include "redoubt.fixed" .)) }}
-{{- fail (printf "These values cannot change: %s. Keep them, or install a second release and use `redoubtctl move`. %s" $installed $anew) }}
+{{- range get $former "redoubt/fixed" | splitList "," | compact }}
+{{- if not (include "redoubt.fixed" $ | splitList "," | has .) }}
+{{- $cure := hasPrefix "storage.size" . | ternary "and enlarge the volumes by editing their claims" "or install a second release and use `redoubtctl move`" }}
+{{- fail (printf "The installation has %s, which cannot change. Keep that value, %s. %s" . $cure $anew) }}
+{{- end }}
 {{- end }}
 
 {{- define "redoubt.size" -}}

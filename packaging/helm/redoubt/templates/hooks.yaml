@@ -50,7 +50,8 @@ metadata:
   annotations:
     helm.sh/hook: {{ $events }}
     argocd.argoproj.io/hook: {{ get $phases $verb }}
-    helm.sh/hook-delete-policy: {{ $policy }}
+    # The job stays for a day, since its log may have warnings.
+    helm.sh/hook-delete-policy: before-hook-creation
 spec:
   # The verb retries by itself, so only a pod that was evicted or killed is replaced. 143 is the end of its time.
   podFailurePolicy:
