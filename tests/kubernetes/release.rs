@@ -95,7 +95,7 @@ impl Release {
     }
 
     pub fn ctl(&self, line: &str) -> Result<String, String> {
-        self.try_kubectl(&format!("exec {} -- redoubtctl {line}", self.first_pod()))
+        self.try_kubectl(&format!("exec {} -- redoubtctl {line} --probe-timeout 5s", self.first_pod()))
     }
 
     /// Waits until all pods are ready, and `status` has no finding. A former master may have set aside a write that it

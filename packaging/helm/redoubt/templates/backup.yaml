@@ -20,7 +20,7 @@ spec:
           containers:
             - name: backup
               {{- include "redoubt.container" . | nindent 14 }}
-              command: [redoubtctl]
+              command: [redoubtctl, --probe-timeout=5s]
               args: [backup, /backups/{{ include "redoubt.name" . }}, --keep={{ .Values.backup.keep }}, --max-age={{ .Values.backup.maxAge }}]
               resources: {{ toJson .Values.resources.jobs }}
               volumeMounts:

@@ -71,7 +71,8 @@ spec:
       containers:
         - name: {{ $verb }}
           {{- include "redoubt.container" . | nindent 10 }}
-          command: [redoubtctl, kubernetes, {{ $verb }}, --yes]
+          # On a busy machine, the usual timeout would take slow members for dead in every pass.
+          command: [redoubtctl, kubernetes, {{ $verb }}, --yes, --probe-timeout=5s]
           args:
             {{- include "redoubt.arguments" . | nindent 12 }}
             {{- if eq $verb "prepare" }}

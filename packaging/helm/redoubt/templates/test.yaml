@@ -15,7 +15,7 @@ spec:
   containers:
     - name: status
       {{- include "redoubt.container" . | nindent 6 }}
-      command: [redoubtctl, status, --strict, {{ include "redoubt.name" . }}.{{ include "redoubt.domain" . }}]
+      command: [redoubtctl, status, --strict, --probe-timeout=5s, {{ include "redoubt.name" . }}.{{ include "redoubt.domain" . }}]
       resources: {{ toJson .Values.resources.jobs }}
       volumeMounts: [{name: files, mountPath: /etc/redoubt}]
   volumes:
