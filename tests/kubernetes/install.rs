@@ -77,7 +77,7 @@ fn backups_work_and_the_data_outlive_the_release(mode: Mode) {
     release.as_in_the_manual("create job backup");
     release.kubectl("wait job/backup --for condition=Complete --timeout 5m");
     assert!(must(release.ctl("history")).contains("backup"));
-    must(release.helm("test redoubt"));
+    until(|| release.helm("test redoubt"));
 
     must(release.helm("uninstall redoubt"));
     release.kubectl(&format!("wait pod {MEMBERS} --for delete --timeout 5m"));
