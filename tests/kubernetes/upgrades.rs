@@ -94,7 +94,11 @@ fn with_kubernetes_the_hook_refuses_what_cannot_work() {
         let login = Login::of(&release);
         // These keys lie in different halves of the slots.
         for (pod, key) in login.masters(&release).iter().zip(["b", "a"]) {
-            until(|| login.ask(&release.host(pod), &format!("SETRANGE {key} 10000000 x")));
+            for at in 0..20 {
+                until(|| {
+                    login.ask(&release.host(pod), &format!("SET {{{key}}}{at} {}", "x".repeat(500_000)))
+                });
+            }
         }
         release.refuses("--set shards=1,replicas=3", "raise `maxmemoryMb`");
         // The chart is then as blind as under `helm template`.
