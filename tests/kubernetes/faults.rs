@@ -2,7 +2,7 @@
 
 use crate::release::{MEMBERS, Release};
 use crate::writer::{Kind, Writers};
-use crate::{Mode, must, script, until};
+use crate::{Mode, containing, must, on_kubernetes, script, until};
 
 in_both_modes!(pods_and_volumes_are_lost, each_machine_is_drained, machines_and_the_api_server_fail);
 
@@ -31,46 +31,57 @@ fn pods_and_volumes_are_lost(mode: Mode) {
     release.kubectl(&format!("delete pvc/data-{pod} pod/{pod}"));
     check("a lost volume");
     assert_ne!(volume(), lost);
+
+    release.as_in_the_manual("dump.rdb.aside");
+    until(|| release.helm("test redoubt"));
 }
 
+/// The volumes could follow their pods, which must not end up on two machines.
 fn each_machine_is_drained(mode: Mode) {
-    let release = Release::installed(mode);
+    drain_in_turn(mode, "--set storage.className=network");
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn with_kubernetes_shards_of_two_pods_on_local_volumes_are_drained() {
+    on_kubernetes(|| drain_in_turn(Mode::Cluster, "--set replicas=2"));
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn with_kubernetes_a_cluster_serves_while_its_budgets_are_spent_on_three_machines() {
+    on_kubernetes(|| {
+        let release = Release::installed(Mode::Cluster);
+        let writers = Writers::start(&release);
+        let places =
+            Vec::from_iter(release.of_pods("spec.nodeName").into_iter().zip(release.of_pods("status.podIP")));
+        let mut masters = Vec::new();
+        for (shard, pods) in places.chunks(3).enumerate() {
+            let at = pods.iter().position(|(machine, _)| *machine == format!("node{}", shard + 1)).unwrap();
+            until(|| release.ctl(&format!("switchover --to {} --yes", pods[at].1)));
+            masters.push(format!("redoubt-shard{shard}-{at}"));
+        }
+        release.heals();
+        release.kubectl("cordon node1 node2 node3");
+        release.kubectl(&format!("delete pod {}", masters.join(" ")));
+        writers.check("the end of three masters on three machines");
+        until(|| containing(release.get("pdb", ".items[*].status.disruptionsAllowed").concat(), "000"));
+        release.kubectl("uncordon node1 node2 node3");
+        release.heals();
+        writers.check("their return");
+    });
+}
+
+fn drain_in_turn(mode: Mode, options: &str) {
+    let release = Release::new(mode);
+    release.install(options);
     let writers = Writers::start(&release);
     for machine in ["node1", "node2", "node3"] {
-        // Only the disruption budget makes a drain wait for the pods of the one before.
-        std::thread::scope(|scope| {
-            let drain = scope
-                .spawn(|| release.kubectl(&format!("drain {machine} --delete-emptydir-data --timeout 5m")));
-            until(|| {
-                // A cluster has further pods there, which wait for the first. That can move only without its local volume.
-                let stranded = release.get(
-                    &format!("pod {MEMBERS} --field-selector spec.nodeName="),
-                    ".items[*].metadata.name",
-                );
-                for pod in stranded.iter().filter(|_| mode == Mode::Cluster) {
-                    let volume =
-                        release.get(&format!("pvc data-{pod} --ignore-not-found"), ".spec.volumeName");
-                    if volume.iter().any(|name| name.starts_with(machine)) {
-                        release.kubectl(&format!("delete pvc/data-{pod} pod/{pod}"));
-                    }
-                }
-                drain.is_finished().then_some(()).ok_or("the drain goes on".into())
-            });
-        });
-        writers.go_on(|_| true);
+        // Only the disruption budgets make a drain wait for the pods of the one before.
+        release.kubectl(&format!("drain {machine} --delete-emptydir-data --timeout 5m"));
+        assert!(release.of_pods("spec.nodeName").iter().all(|name| name != machine));
+        writers.check(&format!("the drain of {machine}"));
         release.kubectl(&format!("uncordon {machine}"));
-    }
-    writers.check("three drains");
-    if mode == Mode::Cluster {
-        // Kubernetes moves no pod back to the last machine. The manual says to delete one.
-        until(|| {
-            let status = release.ctl("status")?;
-            (status.contains("zone-stops-service") && !status.contains("Degraded"))
-                .then_some(())
-                .ok_or(status)
-        });
-        release.kubectl(&format!("wait pod {MEMBERS} --for condition=Ready --timeout 5m"));
-        release.kubectl("delete pvc/data-redoubt-shard0-0 pod/redoubt-shard0-0");
     }
     release.heals();
     writers.check("the last machine's return");

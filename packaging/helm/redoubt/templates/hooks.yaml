@@ -50,7 +50,8 @@ metadata:
   annotations:
     helm.sh/hook: {{ $events }}
     argocd.argoproj.io/hook: {{ get $phases $verb }}
-    helm.sh/hook-delete-policy: {{ $policy }}
+    # The job stays for a day, since its log may have warnings.
+    helm.sh/hook-delete-policy: before-hook-creation
 spec:
   # The verb retries by itself, so only a pod that was evicted or killed is replaced. 143 is the end of its time.
   podFailurePolicy:
@@ -70,13 +71,14 @@ spec:
       containers:
         - name: {{ $verb }}
           {{- include "redoubt.container" . | nindent 10 }}
-          command: [redoubtctl, kubernetes, {{ $verb }}, --yes]
+          # On a busy machine, the usual timeout would take slow members for dead in every pass.
+          command: [redoubtctl, kubernetes, {{ $verb }}, --yes, --probe-timeout=5s]
           args:
             {{- include "redoubt.arguments" . | nindent 12 }}
             {{- if eq $verb "prepare" }}
             - {{ print "--fixed=" (include "redoubt.fixed" .) | quote }}
             {{- end }}
-            - --replicas={{ include "redoubt.replicas" . }}
+            - --replicas={{ .Values.replicas }}
             {{- if eq .Values.mode "cluster" }}
             - --shards={{ include "redoubt.shards" . }}
             {{- end }}
