@@ -44,7 +44,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The replica {{ $labels.instance }} has no link to its master"
-          description: "It cannot reach its master or log in there, still copies it, or holds back from a master that has lost data. Its log says which."
+          description: "It cannot reach its master or log in there, still copies it, or refuses to copy a master that has lost data. Its log says which."
 
       - alert: RedoubtReplicaLags
         expr: >-

@@ -102,7 +102,7 @@ impl Ctl {
     pub fn at_all_databases(&mut self, target: &Target) -> Result<&mut Ctl> {
         match Access::from_options(&self.options, target.address()?)?.database {
             Some(db @ 1..) => Err(error!(
-                "ADDRESS names database {db}, and this verb works on all of them. Leave /{db} out."
+                "ADDRESS names database {db}, and this command works on all of them. Leave /{db} out."
             )),
             _ => self.at(target),
         }

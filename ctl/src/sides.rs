@@ -14,7 +14,7 @@ use crate::ctl::Ctl;
 /// The text that `--help` of such a verb ends with.
 pub const HELP: &str = "\
 Each deployment is an ADDRESS or @FILE. An ADDRESS is a server, a Sentinel or a node of a cluster: HOST:PORT,
-redis://[USER[:PASSWORD]@]HOST[:PORT], or rediss://… for TLS. The options of all verbs apply to each ADDRESS;
+redis://[USER[:PASSWORD]@]HOST[:PORT], or rediss://… for TLS. The common options apply to each ADDRESS;
 REDOUBTCTL_SECOND_AUTH gives the second one another password, and --askpass asks for each. @FILE is a redoubtctl.conf
 with the addresses, logins and certificates of one deployment, to which nothing else applies.";
 

@@ -49,7 +49,7 @@ pub async fn up(scenario: Scenario, system: System, scratch: Scratch, extras: Ex
     if is_from_init {
         let file = shell_word(&stage.ctl_file());
         println!(
-            "Operate it:\n  export REDOUBTCTL_CONFIG={file}\n  redoubtctl status\n  redoubtctl switchover"
+            "Operate it, from a terminal that does not have the application's password:\n  unset REDISCLI_AUTH\n  export REDOUBTCTL_CONFIG={file}\n  redoubtctl status\n  redoubtctl switchover"
         );
     }
     // Suggest a kill only if the survivors can replace the master.

@@ -74,7 +74,7 @@ async fn one_shard_is_created_switched_grown_and_shrunk() {
         .await
         .ends(0, &[]);
     seated(&cluster.nodes[4]).await;
-    run(&cluster, "cluster del-node @0 @4").await.ends(0, &["Moving the in-sync seats"]);
+    run(&cluster, "cluster del-node @0 @4").await.ends(0, &["Moving the in-sync votes"]);
     run(&cluster, "cluster del-node @0 @3").await.ends(0, &[]);
     assert_eq!(cluster.nodes[spare].ask::<String>(&["GET", &key_in(0)]).await.unwrap(), "kept");
     whole(&cluster).await;

@@ -60,7 +60,7 @@ pub fn check() -> Result {
     let held = lock(&HELD).upgrade();
     match held.is_some_and(|tenure| lock(&tenure).is_over(Instant::now())) {
         true => {
-            Err("This verb has stood still or was cut off, so another may have run meanwhile. Run it again."
+            Err("This command has stalled or was cut off, so another may have run meanwhile. Run it again."
                 .into())
         }
         false => Ok(()),
@@ -177,7 +177,7 @@ impl Admin {
                 let why =
                     answers.into_iter().find_map(Result::err).map(|why| printable(&why)).unwrap_or_default();
                 out.say(format_args!(
-                    "[WARNING] Nothing keeps other verbs from running at the same time. {why}"
+                    "[WARNING] Nothing keeps other commands from running at the same time. {why}"
                 ));
                 return Ok(None);
             }

@@ -39,7 +39,7 @@ impl Target {
 
 // This struct has no doc comment, because that would become the help text of the program.
 #[derive(Clone, Debug, Args)]
-#[command(next_help_heading = "Options of all verbs")]
+#[command(next_help_heading = "Options of all commands")]
 pub struct Options {
     /// The file with addresses, passwords and certificates, or the folder of `init` [default: ~/.config/redoubtctl.conf,
     /// or /etc/redoubt/redoubtctl.conf]

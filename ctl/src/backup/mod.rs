@@ -28,7 +28,7 @@ pub struct Arguments {
     /// Each backup gets a folder in this one, named by its time; made if it is missing
     #[arg(value_parser = no_url::<PathBuf>)]
     folder: PathBuf,
-    /// When the new backup is whole, delete all but the N newest that this verb has made of the deployment in FOLDER
+    /// When the new backup is complete, delete all but the N newest that this command has made of the deployment in FOLDER
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
     /// Have `status` object once the last backup is older than this, such as 26h, or `none` [default: as last time]

@@ -45,7 +45,9 @@ pub fn details(event: &Event) -> String {
                 SyncReason::NoHistory => "had no data to continue from",
                 SyncReason::OtherHistory => "had data of another history",
                 SyncReason::Ahead => "was ahead of this master",
-                SyncReason::Backlog => "had missed more than the backlog held (repl-backlog-size)",
+                SyncReason::Backlog => {
+                    "had missed more than the backlog held: the master had restarted, or repl-backlog-size is too small"
+                }
             };
             format!("has to send all data to {replica}, which {why}")
         }

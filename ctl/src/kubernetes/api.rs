@@ -30,7 +30,7 @@ impl Api {
     pub fn of_this_pod(release: &Release) -> Result<Api> {
         let variable = |name| std::env::var(format!("KUBERNETES_SERVICE_{name}")).ok();
         let server = variable("HOST").zip(variable("PORT").and_then(|port| port.parse().ok())).ok_or(
-            "KUBERNETES_SERVICE_HOST or _PORT is not set. This verb runs only in the pods of the Helm chart (docs/kubernetes.md).",
+            "KUBERNETES_SERVICE_HOST or _PORT is not set. This command runs only in the pods of the Helm chart (docs/kubernetes.md).",
         )?;
         Ok(Api { release: release.clone(), server })
     }

@@ -36,7 +36,7 @@ pub enum Verb {
 
 pub fn run(options: &Options, verb: &Verb) -> Result {
     if options.dry_run {
-        return Err("This verb has no plan to show. Use `helm upgrade --dry-run`.".into());
+        return Err("This command has no plan to show. Use `helm upgrade --dry-run`.".into());
     }
     // All text then goes to standard error, and has no line for each slot.
     let options = &Options { json: true, ..options.clone() };

@@ -74,7 +74,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     ctl.out.record("restarted", &restarted);
     ctl.out.record("full_syncs", full_syncs);
     outcome?;
-    ctl.out.say(format_args!("[OK] Members restarted: {}. The deployment is whole.", restarted.len()));
+    ctl.out.say(format_args!("[OK] Members restarted: {}. The deployment is healthy.", restarted.len()));
     Ok(())
 }
 

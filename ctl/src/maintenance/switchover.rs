@@ -15,7 +15,7 @@ pub struct Arguments {
     /// The replica that becomes the master: its host, or HOST:PORT [default: the best one]
     #[arg(long, value_name = "HOST")]
     to: Option<String>,
-    /// The master that hands over: its host, or HOST:PORT. A cluster needs this or --to
+    /// The master to replace: its host, or HOST:PORT. A cluster needs this or --to
     #[arg(long, value_name = "HOST")]
     from: Option<String>,
 }

@@ -82,7 +82,7 @@ podSecurityContext:
   fsGroup: 999
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
-# The time for a handover and the last snapshot.
+# The time for a switchover and the last snapshot.
 terminationGracePeriodSeconds: 120
 clusterDomain: cluster.local
 

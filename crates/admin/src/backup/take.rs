@@ -182,7 +182,7 @@ fn check_all(admin: &Admin, files: &[PathBuf]) -> Result<Option<u64>> {
             Err(error) if ends_in_its_checksum(&file).unwrap_or(false) => {
                 is_counted = false;
                 admin.out.say(format_args!(
-                    "[WARNING] A snapshot is whole, but only the program that wrote it can load it. {error}"
+                    "[WARNING] A snapshot is intact, but only the program that wrote it can load it. {error}"
                 ));
             }
             Err(error) => return Err(error),

@@ -17,7 +17,7 @@ const THRESHOLD_PERCENT: f64 = 2.0;
 
 /// The end of the help text.
 pub const AFTER_HELP: &str = "\
-As in redis-cli, for its scripts. By hand, prefer the verb of redoubtctl on the right:
+As in redis-cli, for its scripts. By hand, prefer the command of redoubtctl on the right:
   check, info         status
   add-node, del-node  add, remove
   set-timeout         config set

@@ -148,13 +148,13 @@ fn vacate_seats(admin: &Admin, node: &Node) -> Result {
     if seats()?.is_empty() {
         return Ok(());
     }
-    admin.out.say(format_args!(">>> Moving the in-sync seats of {node} to other nodes..."));
+    admin.out.say(format_args!(">>> Moving the in-sync votes of {node} to other nodes..."));
     let _careful = Careful::begin();
     node.link.call("CLUSTER RESIGN")?;
     let moved = admin.wait(|| {
         let left = seats()?;
         Ok(left.first().map(|shard| {
-            format!("{node} still has a seat for shard {shard}. CLUSTER INSYNC on its master says why.")
+            format!("{node} is still a voter for shard {shard}. CLUSTER INSYNC on its master says why.")
         }))
     });
     moved.inspect_err(|_| drop(node.link.try_call("CLUSTER RESIGN ABORT")))

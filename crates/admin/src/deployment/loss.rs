@@ -166,7 +166,7 @@ impl Losses<'_> {
         let (left, all) = (seats.split(' ').filter(is_left).count(), seats.split(' ').count());
         (left * 2 <= all).then(|| {
             format!(
-                "only {left} of {all} seats would be left, too few to change the in-sync set of {}",
+                "only {left} of {all} voters would be left, too few to change the in-sync set of {}",
                 master.member
             )
         })
@@ -327,7 +327,7 @@ mod tests {
         let on_two_hosts = with_sets(cluster(&["ab", "ba"]), &[0, 1, 3]);
         assert!(on_two_hosts.losses().of_host("b").is_harmless());
         let stops = on_two_hosts.losses().of_host("a").stops;
-        assert_eq!(stops[0], "only 1 of 3 seats would be left, too few to change the in-sync set of a:7000");
+        assert_eq!(stops[0], "only 1 of 3 voters would be left, too few to change the in-sync set of a:7000");
     }
 
     #[test]
