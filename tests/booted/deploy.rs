@@ -85,6 +85,16 @@ fn append(line: &str) -> String {
     format!("sed -i '$a {line}' redoubt-hosts/*/node-*.conf")
 }
 
+/// Removes the first host. A replica that changes its shard for that leaves a file, which the manual says to delete.
+fn removal() -> String {
+    format!(
+        "bash -ec '{DEPLOY} --remove 10.0.0.1 && exit; [ $? = 3 ]; redoubtctl status | grep data-set-aside
+         for host in 10.0.0.{{2,3,4}}; do
+             ssh $host \"cd /var/lib/redoubt; [ ! -e node-6379/nodes.conf ] || rm -f */dump.rdb.aside\"
+         done; {DEPLOY}'"
+    )
+}
+
 impl Life {
     async fn before(mode: &'static str, hosts: usize) -> Life {
         let mut site = Site::after_make_deb(hosts).await;
@@ -214,7 +224,7 @@ async fn changes(mode: &'static str) {
 async fn hosts(mode: &'static str) {
     let mut life = Life::deployed(mode, 5).await;
     life.change("a fourth host", &format!("redoubtctl init --join redoubt-hosts 10.0.0.4; {DEPLOY}")).await;
-    life.change("a master's host removed", &format!("{DEPLOY} --remove 10.0.0.1")).await;
+    life.change("a master's host removed", &removal()).await;
     assert_eq!(life.site.machines[0].show("redoubt-node@6379", "UnitFileState"), "disabled");
     life.site.terminals[3]
         .run("systemctl stop 'redoubt-*'; rm -r /var/lib/redoubt /etc/redoubt/*.conf")
@@ -286,15 +296,15 @@ async fn kills(mode: &'static str) {
     let mut life = Life::before(mode, 5).await;
     life.site.desk(&format!("{}; killed 4 {DEPLOY}", init(mode))).await;
     for round in 0..30 {
-        let (edit, flag) = match round {
-            2 => ("redoubtctl init --join redoubt-hosts 10.0.0.4".into(), ""),
-            3 => ("true".into(), "--remove 10.0.0.1"),
+        let (edit, command) = match round {
+            2 => ("redoubtctl init --join redoubt-hosts 10.0.0.4".into(), DEPLOY.into()),
+            3 => (": a removal".into(), removal()),
             4.. if life.kills() >= 30 => break,
-            _ if round % 3 == 1 => ("redoubtctl cert renew --new-authority".into(), ""),
-            _ => (append(&format!("tcp-backlog {}", 100 + round)), ""),
+            _ if round % 3 == 1 => ("redoubtctl cert renew --new-authority".into(), DEPLOY.into()),
+            _ => (append(&format!("tcp-backlog {}", 100 + round)), DEPLOY.into()),
         };
-        let block = format!("{edit}; killed 6 {DEPLOY} {flag}");
-        life.change(&format!("kills after `{edit}` {flag}"), &block).await;
+        let block = format!("{edit}; killed 6 {command}");
+        life.change(&format!("kills after `{edit}`"), &block).await;
     }
     assert!(life.kills() >= 30);
     let password = "echo later-secret >secret

@@ -159,7 +159,10 @@ fn a_takeover_keeps_what_commands_have_changed_and_replaces_a_file_only_after_th
     );
     assert!(!wanted[NODE].contains("replicaof") && !wanted[files::SENTINEL].contains("sentinel myid"));
     let plan = plan(&site);
-    assert!(plan.find("Restart 10.0.0.1:6379").unwrap() < plan.find(NODE).unwrap(), "{plan}");
+    assert!(
+        plan.find("Restart 10.0.0.1:6379").unwrap() < plan.find("10.0.0.1, write node").unwrap(),
+        "{plan}"
+    );
 }
 
 #[test]
