@@ -16,6 +16,7 @@
     members: "{{ nodes + (['sentinel'] if deployment.sentinels else []) }}"
     has_agent: "{{ (own ~ '/vip-hook.yaml') is file }}"
     units: "{{ members | map('replace', '-', '@') | list + (['vip-agent'] if has_agent else []) }}"
+    check: "{{ prefixes.stdout_lines[members.index(item)] }} redoubt-{{ item.split('-')[0] }} --check-config"
   tasks:
     - name: Refuse to overwrite files that hold roles and votes, which `redoubtctl deploy` takes over
       ansible.builtin.command:
@@ -54,6 +55,21 @@
       diff: false
       notify: Reload the services
 
+    - name: Choose how to run each check, since credentials of systemd exist only while their unit runs
+      ansible.builtin.shell: |
+        for unit in {{ units | join(' ') }}; do
+          if ! systemctl cat redoubt-$unit | grep -qE '^\s*(Load|Set|Import)Credential'; then
+            echo env CREDENTIALS_DIRECTORY=/etc/redoubt
+          elif systemctl -q is-active redoubt-$unit; then
+            echo env CREDENTIALS_DIRECTORY=/run/credentials/redoubt-$unit.service
+          else
+            echo true
+          fi
+        done
+      register: prefixes
+      changed_when: false
+      check_mode: false
+
     - name: Copy the files of the nodes and the Sentinel
       ansible.builtin.copy:
         src: "{{ own }}/{{ item }}.conf"
@@ -62,18 +78,18 @@
         group: redoubt
         mode: "0600"
         backup: true
-        validate: env CREDENTIALS_DIRECTORY=/etc/redoubt redoubt-{{ item.split('-')[0] }} --check-config %s
+        validate: "{{ check }} %s"
       loop: "{{ members }}"
       diff: false
       notify: Reload the services
 
     - name: Check the certificates and the included files, before the next host gets them
-      ansible.builtin.command: redoubt-{{ item.split('-')[0] }} --check-config /etc/redoubt/{{ item }}.conf
+      ansible.builtin.command: "{{ check }} /etc/redoubt/{{ item }}.conf"
       loop: "{{ members }}"
       changed_when: false
 
     - name: Check the file of the agent
-      ansible.builtin.command: runuser -u redoubt-vip redoubt-vip-hook check
+      ansible.builtin.command: "{{ prefixes.stdout_lines[-1] }} runuser -u redoubt-vip redoubt-vip-hook check"
       when: has_agent
       register: checked
       # 1 may only mean that the Sentinels do not run yet.

@@ -249,6 +249,12 @@ async fn mishaps(mode: &'static str) {
     let mut life = Life::before(mode, 4).await;
     let taken = format!("{} --out taken && {DEPLOY} taken", init("sentinel --vip 10.0.0.4/24"));
     life.site.refuses(&taken, "answers at the virtual IP").await;
+    // The operator's machine stands for a host that is up, and that ssh does not reach.
+    let beside = format!(
+        "systemctl stop ssh && {} 10.0.0.5 --out beside && {DEPLOY} beside --remove 10.0.0.5",
+        init(CLUSTER)
+    );
+    life.site.refuses(&beside, "all other hosts are empty").await;
     let corrected = "redoubtctl init --join redoubt-hosts --replaces 10.0.0.33 10.0.0.3";
     let never = "sed -i '$a tls-auto-reload-interval 0' redoubt-hosts/*/[ns]*.conf";
     life.site
@@ -387,7 +393,10 @@ async fn playbook(mode: &'static str) {
     }
     let text = section("docs/hosts.md", "With Ansible");
     let play = commands(&text).next().unwrap();
-    life.site.desk(&format!("export LC_ALL=C.UTF-8; {} --json >made.json; {play}", init(mode))).await;
+    life.site.desk(&format!("export LC_ALL=C.UTF-8; {} --json >made.json", init(mode))).await;
+    life.site.desk("scp redoubt-hosts/10.0.0.3/node-6379.conf 10.0.0.3:/etc/redoubt").await;
+    life.stop_with_credential().await;
+    life.site.desk(play).await;
     life.join_by_hand().await;
     let said = life.site.desk(play).await;
     assert_eq!(said.matches("changed=0").count(), 3, "{said}");

@@ -135,7 +135,7 @@ impl Site {
 
     fn obstacles_to_founding(&self) -> Vec<String> {
         let mut all = Vec::from_iter(self.leaving.iter().filter(|it| it.may_have_data).map(|Leaver { host, .. }| {
-            format!("{host} is to leave, and all other hosts are empty. Take a backup from it, shut it down, deploy, and restore the backup.")
+            format!("{host} is to leave, and all other hosts are empty. Take a backup from it, shut it down, deploy, and restore the backup. If it never was a member, move its files out of the folder.")
         }));
         let is_taken = self.machines.iter().any(|machine| machine.facts.hears_virtual_ip);
         all.extend(self.folder.blueprint.virtual_ip().filter(|_| is_taken).map(|ip| {

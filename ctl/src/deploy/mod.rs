@@ -146,11 +146,13 @@ fn look(ctl: &Ctl, ssh: &Ssh, args: &Arguments) -> Result<Site> {
         let is_it = |facts: &Facts| {
             checks::is_ours(&folder, facts) && files::address_in(&facts.files) == Some(host.address)
         };
-        let facts = Facts::of(ssh, &host.name, &[]).ok().filter(is_it);
+        let facts = Facts::of(ssh, &host.name, &[]).ok();
+        // A machine that refuses a connection is up, and may have stopped members with data.
+        let is_up = || is_new && demand_reach(host, ports[0]).is_ok();
+        let may_have_data = facts.as_ref().map_or_else(is_up, |it| !it.is_blank());
+        let facts = facts.filter(is_it);
         let trusted =
             facts.as_ref().filter(|it| !it.running.is_empty()).and_then(|it| it.files.get(TRUSTED).cloned());
-        let may_have_data =
-            facts.as_ref().map_or_else(|| is_new && knock(host, ports[0]).is_ok(), |it| !it.is_blank());
         Leaver { host: host.clone(), is_in_reach: facts.is_some(), may_have_data, trusted }
     });
     let mut site = Site { folder, packages, machines, leaving, adopted: Vec::new() };
@@ -158,13 +160,9 @@ fn look(ctl: &Ctl, ssh: &Ssh, args: &Arguments) -> Result<Site> {
     refuse(site.objections()).map(|()| site)
 }
 
-fn knock(host: &Host, port: u16) -> std::io::Result<TcpStream> {
-    TcpStream::connect_timeout(&SocketAddr::new(host.address, port), TIME_TO_CONNECT)
-}
-
 /// The members are asked directly, and not through ssh.
 fn demand_reach(host: &Host, port: u16) -> Result {
-    match knock(host, port) {
+    match TcpStream::connect_timeout(&SocketAddr::new(host.address, port), TIME_TO_CONNECT) {
         Err(why) if why.kind() != ErrorKind::ConnectionRefused => Err(error!(
             "This machine does not reach {}: {why}. Open the members' ports to it, or run this in their network.",
             host.at(port)

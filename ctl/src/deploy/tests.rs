@@ -253,11 +253,11 @@ fn the_folder_stands_for_a_present_host_and_a_binary_file_stops_only_deploy() {
 
 #[test]
 fn a_mistyped_line_shows_no_secret() {
-    for line in ["masterauth=hunter2", "hunter2", "sentinel sentinel-pass=hunter2"] {
+    for line in ["masterauth=hunter2", "hunter2", "hunter2==", "sentinel sentinel-pass=hunter2"] {
         let mut site = site("sentinel");
         *site.folder.hosts.get_mut("10.0.0.2").unwrap().get_mut(NODE).unwrap() += line;
         assert!(plan(&site).contains("node-6379.conf (a new line)"));
-        assert_eq!(files::stray_words(&site.folder.hosts["10.0.0.2"])[0], "hunter2");
+        assert_eq!(files::stray_words(&site.folder.hosts["10.0.0.2"])[0].trim_end_matches('='), "hunter2");
     }
 }
 

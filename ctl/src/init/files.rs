@@ -97,7 +97,7 @@ pub fn stray_words(files: &Files) -> Vec<String> {
     let all = files.iter().filter(|(name, _)| is_server(name)).flat_map(|(_, text)| text.lines());
     let stray =
         all.filter(|line| lines::key_of(line).is_some_and(|key| !lines::is_known(&key))).filter_map(|line| {
-            match line.split_once('=') {
+            match line.trim().trim_end_matches('=').split_once('=') {
                 Some((_, value)) => Some(value.trim()),
                 None => (lines::words(line).len() == 1).then(|| line.trim()),
             }

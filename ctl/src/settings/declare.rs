@@ -44,12 +44,23 @@ pub(super) fn keep(ctl: &Ctl, deployment: &Deployment, edit: impl FnOnce(&mut Fo
         );
         return Ok(());
     };
-    edit(&mut folder).and_then(|()| Ok(folder.save()?)).map_err(|why| failed(&why))?;
+    apply(&mut folder, edit).map_err(|why| failed(&why))?;
     ctl.out.say(format_args!(
         "The folder has the change too. `{}` brings it into the hosts' files.",
         folder.deploy_command()
     ));
     Ok(())
+}
+
+/// An edit that fails is left to the operator. Earlier copies of the folder are outdated all the same.
+fn apply(folder: &mut Folder, edit: impl FnOnce(&mut Folder) -> Result) -> Result {
+    let edited = edit(folder);
+    if edited.is_err() {
+        *folder = Folder::read(&folder.path)?;
+        folder.raise_revision();
+    }
+    folder.save()?;
+    edited
 }
 
 fn texts(folder: &mut Folder, is_meant: impl Fn(&str) -> bool) -> impl Iterator<Item = &mut String> {
@@ -212,7 +223,8 @@ mod tests {
         of_kind(&mut folder, Kind::Nodes)
             .for_each(|text| lines::set(text, "masterauth", &["masterauth-file x"]));
         logins(&mut folder, "mymaster", Kind::Nodes, "application", "new").unwrap();
-        let why = logins(&mut folder, "mymaster", Kind::Nodes, "replica", "new").unwrap_err();
+        let why = apply(&mut folder, |it| logins(it, "mymaster", Kind::Nodes, "replica", "new")).unwrap_err();
+        assert_eq!(Folder::read(scratch.path()).unwrap().revision().len(), 2);
         assert!(why.to_string().starts_with("node-6379.conf takes"));
     }
 }

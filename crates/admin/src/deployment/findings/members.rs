@@ -140,7 +140,8 @@ fn judge_member(deployment: &Deployment, member: &Member, kind: &str, found: &mu
             found.add(gravity, name, [member], format!("{kind} {member} is down. {why}"), fix);
         }
         Some(Absence::Refused(why)) => {
-            let fix = "Check your login (--help). If other members take it, give this one the same users and passwords.";
+            let fix = "Check your login (--help). REDISCLI_AUTH overrides the file's password. \
+                       If other members take it, give this one the same users and passwords.";
             // Protected mode turns away every client from another host.
             let gravity = if is_master && why.is_reply("DENIED") { Outage } else { Degraded };
             found.add(
