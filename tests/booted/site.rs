@@ -18,7 +18,7 @@ const FILES: [(&str, &str); 3] = [
         "HostKey /etc/ssh/test\nAuthorizedKeysFile /etc/ssh/test.pub\nPasswordAuthentication no\nSubsystem sftp internal-sftp\n",
     ),
     ("ssh/ssh_config", "IdentityFile /etc/ssh/test\nHostKeyAlias test\nKexAlgorithms curve25519-sha256\n"),
-    ("sudoers", "Defaults !fqdn\nroot,admin ALL=(ALL) NOPASSWD: ALL\n"),
+    ("sudoers", "Defaults !fqdn, env_keep += BUILD\nroot,admin ALL=(ALL) NOPASSWD: ALL\n"),
 ];
 /// The home folder of the real machine's root stays out of sight.
 const PREPARE: &str = "mount -t tmpfs -o mode=700 tmpfs /root; hostname localhost
