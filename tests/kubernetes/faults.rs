@@ -4,7 +4,12 @@ use crate::release::{MEMBERS, Release};
 use crate::writer::{Kind, Writers};
 use crate::{Mode, containing, must, on_kubernetes, script, until};
 
-in_both_modes!(pods_and_volumes_are_lost, each_machine_is_drained, machines_and_the_api_server_fail);
+in_both_modes!(
+    pods_and_volumes_are_lost,
+    each_machine_is_drained,
+    volumes_could_follow_drained_pods,
+    machines_and_the_api_server_fail
+);
 
 fn pods_and_volumes_are_lost(mode: Mode) {
     let release = Release::installed(mode);
@@ -33,11 +38,15 @@ fn pods_and_volumes_are_lost(mode: Mode) {
     assert_ne!(volume(), lost);
 
     release.as_in_the_manual("dump.rdb.aside");
-    until(|| release.helm("test redoubt"));
+    until(|| release.ctl("status --strict"));
 }
 
-/// The volumes could follow their pods, which must not end up on two machines.
 fn each_machine_is_drained(mode: Mode) {
+    drain_in_turn(mode, "");
+}
+
+/// The pods must not end up on two machines.
+fn volumes_could_follow_drained_pods(mode: Mode) {
     drain_in_turn(mode, "--set storage.className=network");
 }
 

@@ -31,7 +31,11 @@ fn with_kubernetes_the_server_accepts_both_modes_and_the_defaults_serve() {
         let writers = Writers::start(&release);
         let is_close = |why: &String| !why.contains("timed out");
         let mut idle = until(|| writers.login.connect(&release.host("redoubt"), 6379));
-        until(|| release.ctl("switchover --yes"));
+        // A busy machine makes replicas late, and so changes the in-sync set.
+        must(until(|| match release.ctl("switchover --yes") {
+            Err(why) if ["in-sync", "in time"].iter().any(|words| why.contains(words)) => Err(why),
+            result => Ok(result),
+        }));
         writers.check("a switchover");
         until(|| {
             call(&mut idle, "PING")
@@ -77,7 +81,7 @@ fn backups_work_and_the_data_outlive_the_release(mode: Mode) {
     release.as_in_the_manual("create job backup");
     release.kubectl("wait job/backup --for condition=Complete --timeout 5m");
     assert!(must(release.ctl("history")).contains("backup"));
-    until(|| release.helm("test redoubt"));
+    release.passes_its_test();
 
     must(release.helm("uninstall redoubt"));
     release.kubectl(&format!("wait pod {MEMBERS} --for delete --timeout 5m"));

@@ -59,6 +59,14 @@ impl Release {
         });
     }
 
+    /// Requires that `helm test` passes. On a busy machine it may meet a passing change of the in-sync set.
+    pub fn passes_its_test(&self) {
+        must(until(|| match self.helm("test redoubt --logs") {
+            Err(why) if why.contains("(set-changes)") => Err(why),
+            result => Ok(result),
+        }));
+    }
+
     /// Requires that the hook `prepare` refuses an upgrade for this reason.
     pub fn refuses(&self, options: &str, why: &str) {
         self.try_upgrade(options).unwrap_err();

@@ -47,7 +47,15 @@ fn rollouts_replace_every_pod(mode: Mode) {
         assert!(release.of_pods("metadata.uid").iter().all(|uid| !before.contains(uid)));
         let memory = until(|| writers.login.ask(&release.host("redoubt"), "INFO memory"));
         assert!(memory.contains(&format!("maxmemory:{}", (100 + round) << 20)));
+        // The plain writer never leaves a connection by itself, so this fails if it is left on a replica.
         writers.check(&format!("rollout {round}"));
+        if mode == Mode::Sentinel {
+            let targets = release.get(
+                "endpointslice -l kubernetes.io/service-name=redoubt",
+                ".items[*].endpoints[*].targetRef.name",
+            );
+            assert_eq!(targets, writers.login.masters(&release));
+        }
     }
     release.heals();
 }

@@ -89,11 +89,12 @@ fn demand_room(deployment: &Deployment, shards: u16) -> Result {
     let infos = Vec::from_iter(masters.map(|master| &master.member.info));
     let data =
         infos.iter().filter_map(|info| info.number("used_memory_dataset")).fold(0, u64::saturating_add);
-    let share = data / u64::from(shards);
+    // A fifth of the memory is left for tables, buffers and the backlog, which that field omits.
+    let share = (data / u64::from(shards) / 4).saturating_mul(5);
     let keepers = infos.iter().filter(|info| !info.get("maxmemory_policy").starts_with("allkeys"));
     match keepers.filter_map(|info| info.number("maxmemory")).find(|limit| (1..share).contains(limit)) {
         Some(limit) if infos.len() > shards.into() => Err(error!(
-            "With `shards: {shards}`, a node would hold {}, and has room for {}. First raise `maxmemoryMb` in an upgrade of its own.",
+            "With `shards: {shards}`, a node would need {}, and has room for {}. First raise `maxmemoryMb` in an upgrade of its own.",
             size(share),
             size(limit)
         )),
@@ -133,6 +134,7 @@ fn pass(options: &Options, layout: &Layout, api: &Api) -> Result {
         None => Ok(()),
     };
     rollout::broken(&pods).map_or(Ok(()), replace)?;
+    wait_for(&[State::Stuck], "does not end, so its machine may be dead")?;
     wait_for(&[State::Gone, State::Stopped], "does not run yet")?;
     let mut ctl = enter(options)?;
     if layout.shards.is_some() {
@@ -175,7 +177,7 @@ fn pods(api: &Api, layout: &Layout) -> Result<Vec<Pod>> {
     let mut sets = api.sets()?;
     sets.retain(|set| set["status"]["observedGeneration"] == set["metadata"]["generation"]);
     let read = |name: String| match sets.iter().find(|set| set["metadata"]["name"] == set_of(&name)) {
-        Some(set) => api.pod(&name).map(|pod| Pod::new(name, &pod, set)),
+        Some(set) => api.pod(&name).map(|pod| Pod::new(name, &pod, set, chrono::Utc::now())),
         None => Err(error!("Kubernetes has not taken up the StatefulSet {} yet.", set_of(&name))),
     };
     layout.pods().into_iter().map(read).collect()

@@ -3,12 +3,18 @@
 //! Kubernetes would restart a pod of each shard at once, and with them most voters. It would also move a master up to
 //! three times, since it knows no roles.
 
+use chrono::{DateTime, TimeDelta, Utc};
 use serde_json::Value;
+
+/// The time after the end of its grace period within which a working machine removes a pod.
+const REMOVAL: TimeDelta = TimeDelta::seconds(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     /// The pod is ending, or does not exist.
     Gone,
+    /// The pod should have ended long ago, so its machine is probably dead.
+    Stuck,
     /// The node's container does not run.
     Stopped,
     Unready,
@@ -21,29 +27,33 @@ pub struct Pod {
     pub uid: String,
     pub state: State,
     pub is_outdated: bool,
-    /// What Kubernetes says of why the pod has no machine, or why a container that is not ready has failed.
+    /// What Kubernetes says of why the pod has no machine, or why a container does not run.
     pub complaint: Option<String>,
 }
 
 impl Pod {
     /// Reads the API's objects of a pod and of its StatefulSet.
-    pub fn new(name: String, pod: &Value, set: &Value) -> Pod {
+    pub fn new(name: String, pod: &Value, set: &Value, now: DateTime<Utc>) -> Pod {
         let (metadata, status) = (&pod["metadata"], &pod["status"]);
         let list = |name: &str| status[name].as_array().into_iter().flatten();
-        let state = if pod.is_null() || !metadata["deletionTimestamp"].is_null() {
-            State::Gone
-        } else if list("conditions").any(|it| it["type"] == "Ready" && it["status"] == "True") {
-            State::Ready
-        } else if list("containerStatuses")
-            .any(|it| it["name"] == "node" && it["state"]["running"].is_object())
-        {
-            State::Unready
-        } else {
-            State::Stopped
-        };
+        let end = metadata["deletionTimestamp"].as_str();
+        let state =
+            if end.and_then(|end| end.parse::<DateTime<Utc>>().ok()).is_some_and(|end| now - end > REMOVAL) {
+                State::Stuck
+            } else if pod.is_null() || end.is_some() {
+                State::Gone
+            } else if list("conditions").any(|it| it["type"] == "Ready" && it["status"] == "True") {
+                State::Ready
+            } else if list("containerStatuses")
+                .any(|it| it["name"] == "node" && it["state"]["running"].is_object())
+            {
+                State::Unready
+            } else {
+                State::Stopped
+            };
         let is_outdated = metadata["labels"]["controller-revision-hash"] != set["status"]["updateRevision"];
         let containers = list("initContainerStatuses").chain(list("containerStatuses"));
-        let failures = containers.filter(|it| it["ready"] == false).flat_map(|it| {
+        let failures = containers.filter(|it| it["state"]["running"].is_null()).flat_map(|it| {
             [&it["state"]["terminated"], &it["lastState"]["terminated"], &it["state"]["waiting"]]
         });
         let mut reports = list("conditions").filter(|it| it["type"] == "PodScheduled").chain(failures);
@@ -56,15 +66,16 @@ impl Pod {
 pub fn broken(pods: &[Pod]) -> Option<&Pod> {
     let is_only_one = pods.iter().filter(|pod| pod.state != State::Ready).count() == 1;
     // The kubelet restarts a container that has merely crashed, so a template in doubt must not take its pod.
-    let is_proven = pods.iter().any(|pod| !pod.is_outdated && pod.state == State::Ready);
-    let is_on_trial = pods.iter().any(|pod| {
-        pod.state == State::Gone
-            || !pod.is_outdated && (pod.state == State::Stopped || pod.complaint.is_some())
+    let is_on_trial = pods.iter().any(|pod| match pod.state {
+        State::Gone => true,
+        State::Stopped => !pod.is_outdated,
+        State::Unready => !pod.is_outdated && pod.complaint.is_some(),
+        State::Stuck | State::Ready => false,
     });
     pods.iter().filter(|pod| pod.is_outdated).find(|pod| match pod.state {
-        State::Stopped => is_proven || !is_on_trial,
+        State::Stopped => !is_on_trial,
         State::Unready => is_only_one,
-        State::Gone | State::Ready => false,
+        State::Gone | State::Stuck | State::Ready => false,
     })
 }
 
@@ -105,12 +116,22 @@ mod tests {
         let beside = |first, last| pods([first, (Stopped, true), last]);
         assert!(broken(&beside((Stopped, false), (Ready, true))).is_none());
         assert!(broken(&beside((Gone, true), (Ready, true))).is_none());
-        assert!(broken(&beside((Stopped, false), (Ready, false))).is_some());
+        assert!(broken(&beside((Stopped, false), (Ready, false))).is_none());
         // The first pod may be waiting for the others, unless one of its containers fails.
         let mut all = beside((Unready, false), (Stopped, true));
         assert!(broken(&all).is_some());
         all[0].complaint = Some("Bad directive".into());
         assert!(broken(&all).is_none());
+    }
+
+    #[test]
+    fn a_pod_on_a_dead_machine_holds_up_no_cure() {
+        let ending = serde_json::json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}});
+        for (now, is_cured) in [("2026-01-01T00:00:10Z", false), ("2026-01-01T00:01:00Z", true)] {
+            let mut all = pods([(Ready, true), (Stopped, true), (Ready, true)]);
+            all[0] = Pod::new("a".into(), &ending, &Value::Null, now.parse().unwrap());
+            assert_eq!(broken(&all).is_some(), is_cured);
+        }
     }
 
     #[test]
