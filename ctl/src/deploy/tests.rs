@@ -113,6 +113,13 @@ fn an_old_copy_of_the_folder_brings_no_secret_back() {
 }
 
 #[test]
+fn a_stored_revision_is_read_whole() {
+    let mut stored = Facts::default().files;
+    stored.insert(files::REVISION.into(), include_str!("../../tests/stored/14d8620/revision").into());
+    assert_eq!(files::revision(&stored), ["7ba968df2fd85b98", "1b015071cbd7782a"]);
+}
+
+#[test]
 fn no_link_is_replaced_and_no_working_host_is_cut_off_by_a_new_authority() {
     let mut site = site("cluster");
     site.machines[0].facts.links.push("tls".into());
