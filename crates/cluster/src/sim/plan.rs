@@ -35,6 +35,8 @@ pub(crate) struct Plan {
     pub shift: usize,
     /// The pairs of hosts that have swapped their addresses, in the order of the swaps.
     pub swaps: Vec<(usize, usize)>,
+    /// `cluster-require-full-coverage`.
+    pub requires_full_coverage: bool,
     /// Whether nodes also restart with less data, on foreign files, or at other addresses.
     pub returns: bool,
     /// The number of availability zones; 0 if the nodes name none.
@@ -60,6 +62,7 @@ impl Plan {
             faults_ms: 20_000,
             shift: 0,
             swaps: Vec::new(),
+            requires_full_coverage: true,
             returns: false,
             zones: 0,
             sets: None,
@@ -81,6 +84,7 @@ impl Plan {
             faults_ms: 0,
             shift: 0,
             swaps: Vec::new(),
+            requires_full_coverage: true,
             returns: false,
             zones: 0,
             sets: None,
@@ -124,6 +128,7 @@ impl Plan {
             announce_ip: self.ip(host).into(),
             tcp_port: 7000,
             bus_port: 17000,
+            require_full_coverage: self.requires_full_coverage,
             zone: self.zone(host).into(),
             recover_after_power_cut: self.sets.is_some_and(|sets| sets.recovers),
             // Disable replica migration in runs with `returns`: their checks expect every shard to keep its nodes.

@@ -28,9 +28,10 @@ impl World {
         if keys.is_empty() || self.is_whole().is_err() {
             return None;
         }
+        // Otherwise the faults of other shards would stop this one, also on a node that restarts.
+        self.plan.requires_full_coverage = false;
         for host in 0..self.hosts.len() {
             self.shards.stores[host].reads_until = 0;
-            // Otherwise the faults of other shards would stop this one.
             self.ask(host, |bus, now| {
                 bus.configure(now, Config { require_full_coverage: false, ..bus.config.clone() })
             });

@@ -420,7 +420,11 @@ impl World {
         store.member.replace_copy(copy);
         store.member.set_data_epoch(0);
         store.dataset = Dataset::empty(keys);
+        let had_records = !store.jobs.migrations.records().is_empty();
         store.jobs.migrations.load(Vec::new());
+        if had_records {
+            self.with_migrations(host, |migrations, host| migrations.defend(host.bus));
+        }
         self.trace_engine(host, || format!("drops its data for copy {copy}"));
     }
 
