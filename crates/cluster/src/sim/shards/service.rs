@@ -45,12 +45,15 @@ impl World {
         }
         self.notice_illnesses();
         let can_serve = |member: &usize| {
-            let votes = seats
-                .iter()
-                .filter(|seat| self.is_healthy(**seat) && self.net.routes.connects(*member, **seat));
+            let can_vote = |host| self.is_healthy(host) && self.net.routes.connects(*member, host);
+            // While seats move, a record needs the majority of its former ones too.
+            let mut votes = self.working_seats(&record);
+            votes.retain(|seat| {
+                crate::insync::node_of(seat).and_then(|id| self.host_of(id)).is_some_and(can_vote)
+            });
             self.is_healthy(*member)
                 && self.hosts[*member].port_blocked_until <= self.now
-                && 2 * votes.count() > seats.len()
+                && record.is_majority(&votes)
         };
         let member = members.iter().copied().find(can_serve)?;
         let (from, failovers) = (self.now, self.history.len());
