@@ -446,7 +446,7 @@ fn with_booted_systemd_and_with_dpkg_and_with_sshd_other_layouts_are_set_up_and_
     );
 }
 
-/// What `deploy` refuses, and what it keeps to itself, on a deployment that runs.
+/// Checks the refusals of `deploy` on a running deployment, and that it shows no secret.
 pub async fn guards(site: &mut Site) {
     site.refuses(&format!("{} --out other && {DEPLOY} other", init(CLUSTER)), "of another deployment").await;
     // The mistake is in an included file, and comes after a good change.

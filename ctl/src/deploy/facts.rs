@@ -1,4 +1,4 @@
-//! What a host says of itself: its resources, its programs, its services and its files.
+//! The facts that a host reports: its resources, its programs, its services and its files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

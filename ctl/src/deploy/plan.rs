@@ -16,7 +16,7 @@ use crate::init::lines;
 
 pub const AGENT_UNIT: &str = "redoubt-vip-agent";
 
-/// What is wanted, and what the hosts had when the run began.
+/// The deployment that the folder declares, and the state of its hosts when the run began.
 pub struct Site {
     pub folder: Folder,
     pub packages: Option<Packages>,
@@ -378,7 +378,7 @@ pub fn awaits_restart(member: &Member) -> bool {
     !member.info.get("config_awaits_restart").is_empty()
 }
 
-/// What a member could not apply at its last reload.
+/// A member's report of the settings that its last reload could not apply.
 pub fn refusal(member: &Member) -> Option<&str> {
     ["config_reload_error", "config_refused"]
         .map(|field| member.info.get(field))

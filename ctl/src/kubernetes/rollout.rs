@@ -27,7 +27,7 @@ pub struct Pod {
     pub uid: String,
     pub state: State,
     pub is_outdated: bool,
-    /// What Kubernetes says of why the pod has no machine, or why a container does not run.
+    /// The reason that Kubernetes gives why the pod has no machine, or why a container does not run.
     pub complaint: Option<String>,
 }
 
