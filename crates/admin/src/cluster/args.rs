@@ -107,6 +107,7 @@ pub enum Verb {
     /// Load a backup into a cluster of any shape
     Restore(Restore),
     /// Run clusters on virtual time: the traffic on the bus, and the time to agree on a failure
+    #[command(hide = true)]
     Simulate(Simulate),
 }
 
