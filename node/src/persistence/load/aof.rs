@@ -78,7 +78,7 @@ pub enum AofError {
     },
     /// The file ends in the middle of a unit.
     #[error(
-        "Unexpected end of file reading the append only file {} (whole up to offset {whole}). You can: 1) Make a backup of your AOF file, then use redoubt-node check-aof --fix {}. 2) Alternatively you can set the 'aof-load-truncated' configuration option to yes and restart the server.",
+        "Unexpected end of file reading the append only file {} (intact up to offset {whole}). You can: 1) Make a backup of your AOF file, then use redoubt-node check-aof --fix {}. 2) Alternatively you can set the 'aof-load-truncated' configuration option to yes and restart the server.",
         path.display(), manifest.display()
     )]
     CutOff {

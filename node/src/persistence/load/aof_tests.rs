@@ -89,7 +89,7 @@ async fn the_last_file_is_cut_back_to_its_last_unit_if_that_is_allowed() {
         disk.config.aof_load_truncated = false;
         let error = disk.start().unwrap_err();
         assert!(error.starts_with("Unexpected end of file reading the append only file"), "{error}");
-        assert!(error.contains("(whole up to offset 27)") && error.contains("check-aof --fix"), "{error}");
+        assert!(error.contains("(intact up to offset 27)") && error.contains("check-aof --fix"), "{error}");
         assert_eq!(fs::read(&paths[0]).unwrap(), cut_off, "it was left as it is");
         disk.config.aof_load_truncated = true;
         let stage = disk.start().unwrap();
