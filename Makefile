@@ -6,7 +6,7 @@
 #     make demo                     # a quick build without optimisation, and a failover to watch
 #     make up                       # the same build, and a deployment to play with; MODE=cluster for a cluster
 #     make screenshot               # docs/console.png; needs what tests/run installs
-#     make figures                  # measures, and writes docs/figures.md; see docs/lab.md
+#     make figures                  # measures, and writes docs/figures.md; see CONTRIBUTING.md
 #
 # Other packages are built with DESTDIR, the root under which the files are put, and PREFIX=/usr. Nothing is enabled or
 # started, and nothing outside of DESTDIR is touched: systemd-sysusers, systemd-tmpfiles --create and systemctl

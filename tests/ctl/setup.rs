@@ -18,6 +18,7 @@ use redoubt_lab::scratch::Scratch;
 use redoubt_lab::{binaries, wait};
 use redoubt_net::blocking::Connection;
 use redoubt_net::tls::{Certificates, Purpose, Settings};
+use redoubt_wire::glob::glob_match;
 use redoubt_wire::resp::value::{Value, encode_command};
 
 use crate::{Run, ctl, run, scratch};
@@ -133,6 +134,25 @@ impl Site {
         self.until("status --strict", 0, "").await.out
     }
 
+    /// Waits until the manual explains every file of the running nodes and Sentinels. Temporary files go by themselves.
+    async fn has_only_explained_files(&self) {
+        let is_explained = |name: &String| {
+            // The test has named the log and the runtime folder.
+            let mut patterns = redoubt_manual::files::patterns().chain(["log", "run"]);
+            patterns.any(|pattern| glob_match(pattern.as_bytes(), name.as_bytes(), false))
+        };
+        let check = async || {
+            let members = self.programs.values().flatten().filter(|(file, _)| file.ends_with(".conf"));
+            let entries =
+                members.flat_map(|(_, it)| fs::read_dir(format!("/proc/{}/cwd", it.pid())).unwrap());
+            let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
+            let (explained, others): (Vec<_>, Vec<_>) = names.partition(is_explained);
+            assert!(explained.contains(&"dump.rdb.state".into()), "{explained:?}");
+            if others.is_empty() { Ok(()) } else { Err(others.join(" ")) }
+        };
+        wait::calmly_until("crates/manual/src/files.rs lists every file", LIMIT, check).await.unwrap();
+    }
+
     /// Sends a command after the command `login`, without a certificate of its own.
     fn ask_after(&self, address: &str, login: &str, line: &str) -> Result<Value, String> {
         let (authority, address) =
@@ -225,6 +245,7 @@ fn with_netns_sentinels_are_set_up_and_the_masters_dead_host_is_replaced() {
         assert_eq!(site.answer("10.0.0.100:6379", "GET kept").await, "yes");
         let again = site.until("add 10.0.0.4 --yes", 0, "[OK]").await;
         assert!(!again.out.contains("a replica of"), "{}", again.out);
+        site.has_only_explained_files().await;
     });
 }
 
@@ -311,6 +332,7 @@ fn with_netns_a_cluster_is_set_up_gets_a_dead_host_replaced_and_grows() {
         site.start(3);
         site.until("add 10.0.0.4 --yes", 0, "know 10.0.0.4:6379, 10.0.0.4:6380").await;
         assert!(!site.healthy().await.contains("10.0.0.1:"));
+        site.has_only_explained_files().await;
         // The user was made after `init`, and the new host has it in its files too.
         assert!(
             fs::read_to_string(site.folder(3).join("node-6380.conf")).unwrap().contains("user reports on")

@@ -32,7 +32,20 @@ const AT_ONCE: usize = 32;
 /// A member's clock is reported if it is off by this much, since it then puts its records out of order.
 const CLOCK_SLACK_MS: u64 = 1000;
 
+const WORDS: &str = "\
+Words in --json, and in the replies to HISTORY and SENTINEL HISTORY:
+  events                 failover, start, stop, stall, full-sync (on the master), copied (on the replica),
+                         and those that redoubtctl records: backup, set-raised, slots-lost
+  previous process       clean, unclean or unknown: how it ended before a start
+  causes of a failover   down, refused (the master's host refused connections), restarted (with data loss), sick,
+                         power-cut, shutdown, switchover, and the commands forced, takeover and accept-loss
+  phases of a failover   detection (until the master is suspected), agreement (of the quorum), election,
+                         catch-up (of the replica), promotion
+  reasons for full-sync  the replica has no-history, has an other-history, is ahead of the master, or has missed
+                         more than the backlog holds";
+
 #[derive(Debug, clap::Args)]
+#[command(after_long_help = WORDS)]
 pub struct Arguments {
     #[command(flatten)]
     pub target: Target,

@@ -89,7 +89,8 @@ impl History {
         if text.is_empty() {
             return Ok(());
         }
-        let malformed = |error| format!("{error}; docs/lab.md describes the format").replace("line 1 ", "");
+        let malformed =
+            |error| format!("{error}; configs/lab/README.md describes the format").replace("line 1 ", "");
         match serde_json::from_str(text).map_err(malformed)? {
             Line::Request(request) => {
                 if ![request.due_us, request.sent_us, request.done_us].is_sorted() {

@@ -3,6 +3,8 @@
 //! Reading a file, its error messages, writing the settings back, SENTINEL SET, SENTINEL CONFIG and the optional fields of
 //! SENTINEL MASTER all follow from the rows, in their order. The values of the state are written by `persist.rs`.
 
+#[cfg(test)]
+mod manual;
 mod readers;
 mod syntax;
 

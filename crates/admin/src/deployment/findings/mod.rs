@@ -1,13 +1,14 @@
 //! The findings: a deployment's present troubles, and the risks of its next failure. No I/O.
 //!
 //! Each file has the rules for one subject. The names of findings are stable, because scripts and alerts match them, and
-//! the manual lists them all.
+//! `kinds.rs` lists them all.
 
 mod agents;
 mod causes;
 mod cluster;
 mod declared;
 mod fix;
+mod kinds;
 mod logins;
 mod maintenance;
 mod members;
@@ -107,7 +108,7 @@ impl Deployment {
         })
     }
 
-    /// The gravest finding that is more than a risk. A deployment without one is *whole*.
+    /// The gravest finding that is more than a risk. A deployment without one is *healthy*.
     pub fn trouble(&self) -> Option<Finding> {
         self.findings().into_iter().find(|finding| finding.gravity < Gravity::Risk)
     }
@@ -137,6 +138,7 @@ impl Found {
         text: impl Into<String>,
         fix: impl Into<Fix>,
     ) {
+        debug_assert!(kinds::is_listed(name, gravity), "kinds.rs lacks {name} as {gravity:?}");
         let members = members.into_iter().map(ToString::to_string).collect();
         self.0.push(Finding { name, gravity, members, text: text.into(), fix: fix.into(), shard: None });
     }

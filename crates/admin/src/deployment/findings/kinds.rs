@@ -1,0 +1,129 @@
+//! Every kind of finding. The manual's tables are made from these lists, and a debug build reports no finding that they lack.
+
+use super::Gravity::{self, Degraded, Outage, Risk};
+
+/// The name, the severities that it can have, and its meaning.
+type Kind = (&'static str, &'static [Gravity], &'static str);
+
+pub(super) fn is_listed(name: &str, gravity: Gravity) -> bool {
+    all().any(|(listed, gravities, _)| *listed == name && gravities.contains(&gravity))
+}
+
+fn all() -> impl Iterator<Item = &'static Kind> {
+    [IN_BOTH_MODES, UNDER_SENTINELS, IN_A_CLUSTER].into_iter().flatten()
+}
+
+#[rustfmt::skip]
+const IN_BOTH_MODES: &[Kind] = &[
+    ("master-down", &[Outage], "A master does not answer."),
+    ("member-down", &[Degraded], "A replica or a Sentinel does not answer."),
+    ("members-apart", &[Degraded], "Members that a failover needs are running, but cannot reach each other."),
+    ("login-refused", &[Outage, Degraded], "A member refuses the login of `redoubtctl`, so its state is unknown."),
+    ("loading", &[Outage, Degraded], "A node is loading its data."),
+    ("master-refuses", &[Outage], "A master refuses writes, for example because it reaches too few replicas or [voters](concepts.md#glossary)."),
+    ("node-sick", &[Outage, Degraded], "A node runs, but [cannot do its job](in-sync.md#a-sick-node)."),
+    ("disk-fails", &[Outage, Degraded], "A snapshot, the append-only file or a Sentinel's file cannot be written."),
+    ("memory-full", &[Outage], "A master that cannot evict is over its `maxmemory`."),
+    ("memory-near-limit", &[Risk], "Such a master is at 90% of `maxmemory`."),
+    ("clients-near-limit", &[Outage, Risk], "A member has 90% of `maxclients`."),
+    ("certificate-expires", &[Degraded, Risk], "A certificate has expired, or has less than 30 days left."),
+    ("certificate-lacks-address", &[Risk], "A member's certificate does not list its address or the virtual IP."),
+    ("certificate-unusable", &[Degraded], "A member has failed to read its changed certificate files."),
+    ("data-set-aside", &[Risk], "A node's data were replaced, and it [keeps the old data in a file](last-copy.md#what-is-replaced-is-set-aside)."),
+    ("replica-detached", &[Degraded], "A replica has no link to its master."),
+    ("replica-copies", &[Degraded], "A replica is in a full synchronisation."),
+    ("replica-holds-back", &[Degraded], "A replica [refuses to resynchronise](last-copy.md), since it may have the last copy."),
+    ("replica-lags", &[Degraded], "A replica has acknowledged nothing for five seconds, or is 256 MiB behind."),
+    ("replica-differs", &[Risk], "A replica [may hold other data](last-copy.md#a-replica-that-may-differ) than its master."),
+    ("second-master", &[Degraded], "A node that should be a replica takes writes."),
+    ("master-replaced", &[Degraded], "A former master has not yet learnt that it was replaced."),
+    ("second-deployment", &[Degraded], "An address in `redoubtctl.conf` answers, but belongs to another deployment."),
+    ("switchover-unfinished", &[Risk], "An interrupted [switchover](maintenance.md#move-the-master) has left `target-sync-replicas` higher than you set it."),
+    ("backup-old", &[Risk], "The last backup is older than [its `--max-age`](backups.md#every-night)."),
+    ("restore-unfinished", &[Degraded], "A restore was interrupted."),
+    ("move-unfinished", &[Risk], "A `redoubtctl move` into this deployment has not ended."),
+    ("set-blocked", &[Degraded], "An [in-sync set](in-sync.md) cannot be formed or changed."),
+    ("set-changes", &[Degraded], "A change of the set is under way."),
+    ("set-incomplete", &[Degraded, Risk], "The set has fewer replicas than `target-sync-replicas`."),
+    ("masterauth-wrong", &[Risk], "Another node of the shard would refuse this node's `masterauth`."),
+    ("right-missing", &[Risk], "The user of the replicas or the Sentinels lacks a right that a failover needs."),
+    ("settings-differ", &[Risk], "Nodes differ in a directive that affects clients or persistence."),
+    ("user-missing", &[Risk], "Some members lack a user."),
+    ("users-differ", &[Risk], "A user's rules or passwords differ between members."),
+    ("config-differs", &[Risk], "A setting was changed at run time, and differs from the member's [read-only configuration file](configuration.md#files-that-are-only-read)."),
+    ("config-awaits-restart", &[Risk], "A changed directive takes effect only after a restart."),
+    ("config-awaits-master", &[Risk], "A changed directive takes effect only once that node is the master."),
+    ("config-refused", &[Risk], "A member could not apply its configuration at the last reload."),
+    ("versions-differ", &[Risk], "An upgrade is not finished."),
+    ("clocks-differ", &[Risk], "Clocks are more than 10 s apart, so a failover would change when keys expire."),
+    ("replica-chained", &[Risk], "A replica follows another replica. `replica-priority 0` marks that as intended."),
+    ("failover-paused", &[Risk], "Automatic failover is [paused](maintenance.md#pause-automatic-failover)."),
+    ("host-drained", &[Risk], "A host is [drained](maintenance.md#take-a-host-out)."),
+    ("not-checked", &[Risk], "Some checks were skipped, for example because your user may not run CONFIG GET or ACL LIST."),
+    ("host-stops-service", &[Risk], "The loss of one host would stop service."),
+    ("host-costs-data", &[Risk], "The loss of one host would lose data."),
+    ("zone-stops-service", &[Risk], "The loss of one zone would stop service."),
+    ("zone-costs-data", &[Risk], "The loss of one zone would lose data."),
+];
+
+#[rustfmt::skip]
+const UNDER_SENTINELS: &[Kind] = &[
+    ("no-sentinel", &[Degraded], "No Sentinel was found."),
+    ("no-quorum", &[Degraded], "Too few Sentinels answer for a failover."),
+    ("failover-runs", &[Degraded], "A failover is running."),
+    ("sentinels-disagree", &[Degraded], "Sentinels name different masters."),
+    ("sentinel-cut-off", &[Degraded], "A Sentinel does not reach a running member."),
+    ("sentinel-misses-member", &[Degraded], "A Sentinel does not know a running member."),
+    ("sentinel-id-shared", &[Degraded], "Two Sentinels were started from copies of one file."),
+    ("sentinel-pass-wrong", &[Risk], "A Sentinel's password would be refused the next time it connects to another Sentinel."),
+    ("sentinel-tilt", &[Degraded], "A Sentinel has stalled, and does not act for a while."),
+    ("sentinel-settings-differ", &[Risk], "The Sentinels differ in quorum, timeouts or virtual IPs."),
+    ("agent-missing", &[Risk], "A host's [agent for the virtual IP](virtual-ip.md) is not running, or is not connected to all Sentinels."),
+    ("virtual-ip-astray", &[Outage], "A virtual IP does not lead to the master, seen from where `redoubtctl` runs."),
+];
+
+#[rustfmt::skip]
+const IN_A_CLUSTER: &[Kind] = &[
+    ("cluster-down", &[Outage], "Nodes answer CLUSTERDOWN."),
+    ("slots-uncovered", &[Outage], "Slots have no owner."),
+    ("migration-in-doubt", &[Outage], "A slot migration was interrupted in its last step, and commands for its slots are refused."),
+    ("slots-open", &[Degraded], "Slots are moving key by key."),
+    ("slots-disputed", &[Degraded], "Nodes disagree on the owners of slots."),
+    ("node-cut-off", &[Degraded], "A node answers, but others do not know it or take it for failed."),
+    ("set-ignored", &[Risk], "A shard with an in-sync set has a replica that cannot take part, such as a Redis."),
+    ("set-missing", &[Risk], "Some shards have an in-sync set, and others have none."),
+];
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn the_manual_lists_the_findings() {
+        let row = |(name, gravities, meaning): &Kind| {
+            let words = Vec::from_iter(gravities.iter().map(|gravity| format!("{gravity:?}").to_lowercase()));
+            format!("| `{name}` | {} | {meaning} |", words.join(" or "))
+        };
+        for (title, kinds) in [
+            ("name", IN_BOTH_MODES),
+            ("only under Sentinels", UNDER_SENTINELS),
+            ("only in a cluster", IN_A_CLUSTER),
+        ] {
+            let head = format!("| {title} | severity | what is wrong |");
+            redoubt_manual::check_table("docs/monitoring.md", &head, kinds.iter().map(row));
+        }
+    }
+
+    #[test]
+    fn every_kind_has_a_rule() {
+        let folder = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/deployment/findings")).unwrap();
+        let files = folder.map(|entry| entry.unwrap().path());
+        let rules = files.filter(|file| !file.ends_with("kinds.rs") && !file.ends_with("tests.rs"));
+        let code: String = rules.map(|file| fs::read_to_string(file).unwrap()).collect();
+        for (name, ..) in all() {
+            assert!(code.contains(&format!("{name:?}")), "no rule reports {name}");
+        }
+    }
+}

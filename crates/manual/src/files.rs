@@ -1,0 +1,31 @@
+//! The table of the files that nodes and Sentinels keep. The tests of `init`'s deployments look for files that it lacks.
+
+/// The names, in which `*` stands for any text, and what the files hold.
+#[rustfmt::skip]
+const FILES: &[(&[&str], &str)] = &[
+    (&["dump.rdb", "appendonlydir"], "[The data](backups.md#a-nodes-own-files), in Redis's formats."),
+    (&["dump.rdb.insync"], "The node's [place in the in-sync set](in-sync.md#a-restart-with-all-data)."),
+    (&["dump.rdb.lineage", "dump.rdb.replica"], "The node's former role, and what a replica knows of its master. They protect [the last copy](last-copy.md) over a restart."),
+    (&["dump.rdb.seal"], "Which snapshot the node left at its shutdown, so that it notices a replaced one."),
+    (&["dump.rdb.state", "sentinel.state"], "The role, the votes and the changed settings of a member whose configuration is [only read](#files-that-are-only-read). These files may hold passwords."),
+    (&["*.restore"], "[Declares a restore](backups.md#what-declares-a-restore)."),
+    (&["dump.rdb.aside*", "*.unloaded-*"], "Data that were [set aside](last-copy.md#what-is-replaced-is-set-aside). Delete them when you no longer need them."),
+    (&["mark-*"], "In `runtime-dir`: how much of the append-only file was acknowledged, for [a restart after a kill](in-sync.md#a-restart-with-all-data)."),
+    (&["nodes.conf"], "A cluster node's id, votes and slots, in Redis's format."),
+    (&["nodes.conf.insync"], "The in-sync records for which this node is a voter."),
+    (&["*.history"], "The events of [`history`](monitoring.md#what-happened), one JSON object a line. You may delete them while the member is stopped."),
+    (&["*.scripts"], "A Sentinel's queued calls of scripts."),
+    (&[".*.reserve"], "Space for a Sentinel's votes on a full disk. It may hold the previous configuration, with its passwords."),
+    (&["*.lock"], "Keeps a second process from using the same files."),
+];
+
+/// The patterns of all names that the manual explains.
+pub fn patterns() -> impl Iterator<Item = &'static str> {
+    FILES.iter().flat_map(|(names, _)| *names).copied()
+}
+
+#[test]
+fn the_manual_lists_the_files() {
+    let rows = FILES.iter().map(|(names, contents)| format!("| `{}` | {contents} |", names.join("`, `")));
+    crate::check_table("docs/configuration.md", "| file | contents |", rows);
+}

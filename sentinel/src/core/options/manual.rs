@@ -1,0 +1,51 @@
+//! The manual's tables of the options that redis-sentinel lacks, and of those that an older release does not know.
+
+use redoubt_manual::check_table;
+
+use super::{ROWS, row};
+
+const OF_REDIS: &str = "deny-scripts-reconfig resolve-hostnames announce-hostnames announce-ip announce-port sentinel-user \
+    sentinel-pass loglevel quorum down-after-milliseconds failover-timeout parallel-syncs notification-script \
+    client-reconfig-script auth-pass auth-user master-reboot-down-after-period rename-command myid current-epoch monitor \
+    config-epoch leader-epoch known-replica known-sentinel";
+
+/// Redoubt's own options, each with the release that brought it and its meaning.
+#[rustfmt::skip]
+const OWN: &[[&str; 3]] = &[
+    ["down-on-refused", "0.1", "The master counts as down once its host has [refused connections](in-sync.md#a-crash-is-noticed-sooner) for that long."],
+    ["vip", "0.1", "Names a [virtual IP](virtual-ip.md), which the Sentinel then never takes for a member's address."],
+    ["insync-record", "0.1", "The Sentinel writes this for [the in-sync set](in-sync.md#under-sentinels). Delete it only after you have turned the set off and stopped all Sentinels."],
+    ["insync-id", "0.1", "Is written and deleted together with `insync-record`."],
+    ["strict-trust", "0.2", "Other Sentinels have to [prove that they belong](security.md#strict-trust) to the deployment."],
+    ["trust-secret", "0.2", "The shared secret for that proof."],
+    ["failover-paused-until", "0.2", "The end of a [pause](maintenance.md#pause-automatic-failover)."],
+    ["recover-after-power-cut", "0.3", "The Sentinels [restore service by themselves after a power cut](in-sync.md#after-a-power-cut)."],
+    ["node", "0.3", "A node of a deployment whose [files name no role](#files-that-name-no-role)."],
+    ["founders", "0.3", "How many Sentinels have to meet before they choose the first master of those nodes."],
+];
+
+#[test]
+fn the_manual_lists_each_option_that_redis_lacks() {
+    for name in ROWS.iter().map(|row| row.name) {
+        let mut known = OF_REDIS.split(' ').chain(OWN.iter().map(|[name, ..]| *name));
+        assert!(known.any(|known| known == name), "add {name} to OWN");
+    }
+    let line = |[name, since, meaning]: &[&str; 3]| {
+        format!("| `{name} {}` | {since} | {meaning} |", row(name).expect(name).form.replace('|', "\\|"))
+    };
+    check_table("docs/configuration.md", "| `sentinel …` | since | meaning |", OWN.iter().map(line));
+}
+
+#[test]
+fn the_manual_names_each_option_that_an_older_release_lacks() {
+    let line = |new: &[[&str; 3]]| {
+        let names = Vec::from_iter(new.iter().map(|[name, ..]| format!("`sentinel {name}`")));
+        format!("| {} | {} |", new[0][1], names.join(", "))
+    };
+    let releases = Vec::from_iter(OWN.chunk_by(|[_, a, _], [_, b, _]| a == b).skip(1));
+    check_table(
+        "docs/maintenance.md",
+        "| to go back to a release before | also remove these from the Sentinels' files |",
+        releases.into_iter().rev().map(line),
+    );
+}
