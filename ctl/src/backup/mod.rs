@@ -1,4 +1,7 @@
 //! `backup`: adds a backup of the deployment to a folder of backups, and deletes the oldest ones if told to.
+//!
+//! It refuses if the backup could lack keys: a master is down, refuses to serve or has lost data that a replica still has,
+//! there is a second master, slots have no clear owner, or a restore is unfinished.
 
 pub mod series;
 

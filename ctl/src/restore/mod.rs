@@ -3,6 +3,9 @@
 //! The source is read to its end, and the target is checked, before anything changes. The masters are then emptied and
 //! get the keys as ordinary writes. So no node restarts, no role changes, and to the guard, an in-sync set and the
 //! Sentinels a restore looks like any other load.
+//!
+//! Until a restore has finished, the key `redoubtctl-restore:source` marks the data as incomplete, and `backup` and `move`
+//! refuse to run. During `restore --merge` or `cluster restore`, which delete nothing, they only warn.
 
 mod contents;
 mod fit;
