@@ -1,4 +1,7 @@
 //! The loops that keep the board current. Each has a thread, so that slow questions never delay a survey.
+//!
+//! When a master closes its link, the next survey starts early. The history is read when a member changes, and at every
+//! tenth survey. At the same times, the console checks that the members can log in to each other.
 
 use std::sync::Arc;
 use std::thread::{JoinHandle, sleep};
