@@ -2,6 +2,9 @@
 //!
 //! A master that is alone cannot fail over. So a replica leaves before T is over only for a better spare that has
 //! everything, or once its link has stayed closed. All of this is policy: whoever is in the set, replies wait for it.
+//!
+//! A replica that has lost its place for lagging has to wait before its zone or host makes it preferred again: for 2 s
+//! at first, and up to ten minutes if it keeps lagging.
 
 use std::cmp::Reverse;
 
