@@ -2,6 +2,9 @@
 //!
 //! They change the replication state machine in the engine at once; the driver takes the resulting I/O requests
 //! (connections, snapshots, lines to replicas) from it after the batch.
+//!
+//! With `REPLCONF NOTE`, `redoubtctl` tells a node of a backup or a switchover. INFO shows those notes as
+//! `backup_last_time`, `backup_max_age` and `set_raised`.
 
 use redoubt_insync::{Beat, Receipt, Terms, Zone};
 use redoubt_replication::failover::FailoverRequest;
