@@ -64,7 +64,7 @@ impl Replication {
         self.with_link(|link| {
             link.note_failed_command(false);
             link.log(Level::Warning, format!(
-                "The master writes to database {db}, which this replica does not have, so it stops following there. Raise 'databases' on this replica; a member of a cluster has database 0 only."
+                "The master writes to database {db}, which this replica does not have, so it stops following there. Raise 'databases' on this replica, or 'cluster-databases' in a cluster."
             ));
             link.link_lost(now_ms);
         });
