@@ -135,6 +135,8 @@ class Store {
     }
     const [status, killedBy] = await once(lab, "close");
     if (status !== 0) throw new Error(`the lab ended with ${killedBy ?? status}: see ${folder}/lab.log`);
+    const leftOut = warnings.find((line) => line.startsWith("leaving out "));
+    if (leftOut) throw new Error(`${leftOut}: see ${folder}/lab.log`);
     writeJson(`${folder}/done.json`, { ...step, seconds: (Date.now() - started) / 1000, warnings, data: readJson(raw) });
   }
 }

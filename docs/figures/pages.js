@@ -76,7 +76,10 @@ function readme(results, text) {
   /** @type {(pipeline: number) => string[]} */
   const rates = (pipeline) => costs.rates(find(results, "throughput/sentinel").data, pipeline).slice(0, -1);
   const rows = [
-    ["[acknowledged writes lost](docs/figures.md#lost-writes) in random faults, with `appendfsync always`", ...lost],
+    [
+      "[writes lost](docs/figures.md#lost-writes) in random faults, with `appendfsync always` and a timeout of 1 s",
+      ...lost,
+    ],
     ["[outage](docs/figures.md#crashes) when the master is killed, under Sentinels", ...killed],
     [
       "[the same](docs/figures.md#outages) when its zone is cut off, in one round",
