@@ -27,7 +27,7 @@ pub struct Arguments {
     /// Exit with 3 on any finding, and not only on an outage
     #[arg(long)]
     strict: bool,
-    /// Survey again every two seconds, until interrupted; with --json, print one line each time
+    /// Check again every two seconds, until interrupted; with --json, print one line each time
     #[arg(long, conflicts_with = "strict")]
     watch: bool,
 }

@@ -188,7 +188,7 @@ impl Replication {
         self.custody.followed = None;
         self.feed.log(
             Level::Warning,
-            format!("This replica holds back no longer, and copies its master: {reason}"),
+            format!("This replica no longer refuses to resynchronise, and copies its master: {reason}"),
         );
         self.hurry(now_ms);
         true

@@ -4,6 +4,6 @@ description: A Redis-compatible database that fails over without losing writes, 
 type: application
 version: 0.3.0
 appVersion: 0.3.0
-# The Sentinel and the companion are sidecar containers, which outlive the node's handover.
+# The Sentinel and the companion are sidecar containers, which outlive the node's switchover.
 kubeVersion: ">=1.29.0-0"
 keywords: [redis, valkey, sentinel, cluster]

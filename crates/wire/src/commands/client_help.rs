@@ -45,7 +45,7 @@ const LINES: &[(&str, &[&str])] = &[
         "maint_notifications",
         &[
             "MAINT_NOTIFICATIONS (ON|OFF) [MOVING-ENDPOINT-TYPE <type>]",
-            "    Ask for pushes when a planned move holds commands of this connection back.",
+            "    Ask for pushes when a switchover or slot migration delays this connection.",
         ],
     ),
     ("no-evict", &["NO-EVICT (ON|OFF)", "    Exempt this connection from eviction."]),

@@ -26,7 +26,7 @@ pub struct Verdict<'a> {
 impl Verdict<'_> {
     pub fn of(board: &Board) -> Verdict<'_> {
         if let Some(why) = &board.failure {
-            let subject = "The console cannot survey the deployment".into();
+            let subject = "The console cannot check the deployment".into();
             return Verdict { board, tone: Tone::Bad, word: "No answer", subject, meaning: why.to_string() };
         }
         let (deployment, findings) = (&board.picture.deployment, &board.picture.findings);

@@ -94,7 +94,7 @@ impl Core {
         if purpose == Purpose::Replace(Cause::PowerCut) {
             let (name, addr) = (self.masters[m].name(), draft.record.master.name());
             let text = format!(
-                "All nodes of the in-sync set of {name} have lost their memory, as in a power cut. {addr} has the fullest copy and goes on (recover-after-power-cut). Writes that no disk had synced are lost."
+                "All nodes of the in-sync set of {name} have restarted with data loss, as in a power cut. {addr} has the most data and goes on (recover-after-power-cut). Writes that no disk had synced are lost."
             );
             self.log(Level::Warning, text);
         }

@@ -57,7 +57,7 @@ fn judge_master(master: &Node, found: &mut Found) {
         found.add(Outage, "master-refuses", [member], format!("Master {member} refuses writes: {why}."), fix);
     }
     if !matches!(info.get("master_failover_state"), "" | "no-failover") {
-        let text = format!("Master {member} holds writes back for a FAILOVER.");
+        let text = format!("Master {member} has paused writes for a FAILOVER.");
         found.add(
             Degraded,
             "failover-runs",

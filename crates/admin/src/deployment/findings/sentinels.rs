@@ -69,8 +69,7 @@ fn judge_ids(answering: &[&Sentinel], found: &mut Found) {
         let twins = Vec::from_iter(answering.iter().filter(|one| one.id == *id).map(|one| &one.member));
         if twins.len() > 1 {
             let text = format!("The Sentinels {} have the same id, and so only one vote.", listed(&twins));
-            let fix =
-                "Stop the one whose file is a copy, remove `sentinel myid` from that file, and start it.";
+            let fix = "Stop the one whose file is a copy, remove `sentinel myid` from that file (from sentinel.state with `config-read-only`), and start it.";
             found.add(Degraded, "sentinel-id-shared", twins, text, fix);
         }
     }
@@ -152,7 +151,7 @@ fn judge_reach(deployment: &Deployment, sentinel: &Sentinel, found: &mut Found) 
     let member = &sentinel.member;
     if !unreached.is_empty() {
         let text =
-            format!("Sentinel {member} does not reach {}, which this survey does.", listed(&unreached));
+            format!("Sentinel {member} does not reach {}, although redoubtctl does.", listed(&unreached));
         let fix = format!(
             "Check its passwords (`SENTINEL SET {} auth-pass …`, `sentinel-pass`), TLS and firewalls.",
             deployment.name

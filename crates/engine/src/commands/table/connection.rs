@@ -58,7 +58,7 @@ pub static CLIENT_MAINT_NOTIFICATIONS: CommandSpec = command(
     Group::Connection,
     "8.0.0",
     "O(1)",
-    "Asks for pushes when a planned move holds this connection's commands back.",
+    "Asks for pushes when a switchover or slot migration delays this connection.",
 )
 .of("client")
 .flags(flags![NOSCRIPT LOADING STALE ALLOW_BUSY])
