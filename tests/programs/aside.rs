@@ -96,3 +96,27 @@ async fn a_replica_that_is_reset_sets_its_data_aside() {
     assert!(keys(replica).await.is_empty());
     assert_eq!(keys_aside(cluster.scratch(), replica).await, ["k"]);
 }
+
+#[tokio::test]
+async fn the_advice_on_a_snapshot_that_the_append_only_file_hides_brings_its_data_back() {
+    let scratch = scratch();
+    let mut node = start(&scratch, "node", &["save 3600 1", "appendonly yes"]).await;
+    set(&node, "present").await;
+    node.terminate().await.unwrap();
+    let other = start(&scratch, "other", &["save \"\""]).await;
+    set(&other, "backup").await;
+    let () = other.ask(&["SAVE"]).await.unwrap();
+    let snapshot = node.dir().join("dump.rdb");
+    std::fs::copy(other.dir().join("dump.rdb"), &snapshot).unwrap();
+    node.restart().await.unwrap();
+    assert_eq!(keys(&node).await, ["present"]);
+
+    logged(&node, "it is kept as").await;
+    node.terminate().await.unwrap();
+    let log = node.log();
+    let named = |before, after| log.split_once(before).unwrap().1.split_once(after).unwrap().0;
+    std::fs::copy(node.dir().join(named("it is kept as ", ". Delete")), &snapshot).unwrap();
+    std::fs::write(node.dir().join(named("create the empty file ", ", and")), "").unwrap();
+    node.restart().await.unwrap();
+    assert_eq!(keys(&node).await, ["backup"]);
+}

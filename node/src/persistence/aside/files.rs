@@ -97,9 +97,11 @@ impl Aside {
     pub fn keep_newer_snapshot(&self, snapshot: &Path, folder: &Path) {
         // Ignore errors: problems with the append-only file's folder are reported when it is loaded.
         if is_newer(snapshot, folder).unwrap_or(false) {
-            let (newer, older) = (snapshot.display(), folder.display());
+            let newer = snapshot.display();
             warning!(
-                "{newer} is newer than the append-only file, and is not loaded. To start from it, move {older} away."
+                "{newer} is newer than the append-only file, and is not loaded. To start from it, stop the replicas and then \
+                 this node, put the snapshot back (stopping replaces it), create the empty file {newer}.restore, and start \
+                 this node first. See docs/backups.md."
             );
             // If the link fails, the next save tries again, and may move the snapshot instead.
             let Ok(kept) = keep_snapshot(snapshot, UNLOADED, fs::hard_link) else { return };
