@@ -151,7 +151,9 @@ fn as_text(deployment: &Deployment, findings: &[Finding], in_full: bool) -> Stri
     let columns = if deployment.mode == Mode::Cluster { headings.len() } else { headings.len() - 1 };
     lines.push(table(&headings[..columns], nodes.chain(sentinels)));
     for virtual_ip in &deployment.virtual_ips {
-        let holder = deployment.holder_of(virtual_ip).map_or("no member", |node| &node.member.host);
+        let is_known = deployment.nodes.iter().all(|node| node.member.answers());
+        let nobody = if is_known { "no member" } else { "no member that could be checked" };
+        let holder = deployment.holder_of(virtual_ip).map_or(nobody, |node| &node.member.host);
         lines.push(printable(&format!("The virtual IP {} is held by {holder}.", virtual_ip.address.host)));
     }
     let commits: BTreeSet<&str> = deployment.members().filter_map(Member::commit).collect();

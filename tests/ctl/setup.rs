@@ -227,13 +227,17 @@ fn with_netns_sentinels_are_set_up_and_the_masters_dead_host_is_replaced() {
         for host in ["10.0.0.2", "10.0.0.3"] {
             site.until(&format!("switchover {host} --dry-run"), 0, &format!("to {host}:6379")).await;
         }
-        site.until("status --pass wrong", 1, "refuses the login").await;
+        site.until("status --pass wrong", 1, "refuses the login")
+            .await
+            .ends(1, &["no member that could be checked"]);
 
         site.programs.remove(&0);
         site.until("remove 10.0.0.1 --dry-run", 0, "Make Sentinel 10.0.0.3:26379 forget").await;
         site.until("remove 10.0.0.1 --yes", 0, r#"sentinels: ["10.0.0.2:26379", "10.0.0.3:26379"]"#).await;
         // Without --replaces, the new Sentinel's file names the dead master.
-        site.init("10.0.0.4 --join").await.ends(0, &["redoubtctl add 10.0.0.4"]);
+        site.init("10.0.0.4 --join")
+            .await
+            .ends(0, &["redoubtctl add 10.0.0.4", "to your applications again"]);
         site.ctl("add 10.0.0.4 --yes").await.ends(1, &["Nothing listens"]);
         site.start(3);
         let added = site.until("add 10.0.0.4 --yes", 0, "know 10.0.0.4:6379, 10.0.0.4:26379").await;
@@ -328,7 +332,7 @@ fn with_netns_a_cluster_is_set_up_gets_a_dead_host_replaced_and_grows() {
         site.programs.values().flat_map(BTreeMap::values).for_each(|it| it.signal(Signal::SIGHUP).unwrap());
         site.programs.remove(&0);
         site.until("remove 10.0.0.1 --yes", 0, "have forgotten 10.0.0.1:6379, 10.0.0.1:6380").await;
-        site.init("10.0.0.4 --replaces 10.0.0.1 --join").await;
+        site.init("10.0.0.4 --replaces 10.0.0.1 --join").await.ends(0, &["redoubtctl remove 10.0.0.1"]);
         site.start(3);
         site.until("add 10.0.0.4 --yes", 0, "know 10.0.0.4:6379, 10.0.0.4:6380").await;
         assert!(!site.healthy().await.contains("10.0.0.1:"));

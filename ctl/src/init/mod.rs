@@ -181,17 +181,22 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     ctl.out.say(format_args!(
         "[OK] The files are in {shown}. Keep it, and keep it secret: later hosts are made from it."
     ));
-    if is_new {
-        ctl.out.say(format_args!(
-            "What applications need is in {}, with a file for each common library.",
-            out.join(files::APPLICATION).display()
-        ));
-    }
+    let application = out.join(files::APPLICATION).display().to_string();
+    ctl.out.say(match is_new {
+        true => format!("What applications need is in {application}, with a file for each common library."),
+        false => format!("Copy the files of {application} to your applications again: they list the hosts."),
+    });
     ctl.out.say(format_args!(
         "\nThis sets the hosts up over ssh:\n\n    {} --packages target/debian",
         folder.deploy_command()
     ));
     print_commands(ctl, &blueprint, &hosts, out, is_new);
+    if !args.replaces.is_empty() {
+        let old = shell_word(&args.replaces.join(","));
+        ctl.out.say(format_args!(
+            "\nBy hand, you also have to remove what is replaced:\n\n    sudo redoubtctl remove {old}"
+        ));
+    }
     Ok(())
 }
 

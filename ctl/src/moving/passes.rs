@@ -335,7 +335,7 @@ impl<'a> Passes<'a> {
         let found = watched.about.clone();
         let is_new = self.is_untouched && !self.is_recorded;
         if found.run() > own.run() || is_new && found.exists() && found.run() != own.run() {
-            return Err(Fault::Final("Another run of `redoubtctl move` has taken the move over.".into()));
+            return Err(Fault::Final("Another run of `redoubtctl move` has taken the move over. If that is your --cut-over, follow it there.".into()));
         }
         // A run that went on now would delete the keys that the applications have written since the cut-over.
         if !found.exists() && !is_new && !has_marks(&mut target)? {

@@ -241,7 +241,7 @@ directives! {
     "rdbcompression" rdbcompression: bool = true, YesNo;
     /// Puts a checksum at the end of snapshots and checks it at load.
     "rdbchecksum" [IMMUTABLE] rdbchecksum: bool = true, YesNo;
-    /// Version of the snapshot format that is written: 9 to 12, or 80 for Valkey 9. Redoubt's own.
+    /// Version of the snapshot format that is written: 9 to 12, or 80 for Valkey 9. Data that need a later version raise it. Redoubt's own.
     "rdb-version" rdb_version: u32 = 10, RdbVersion;
     /// Syncs a snapshot to disk as it grows rather than all at its end.
     "rdb-save-incremental-fsync" rdb_save_incremental_fsync: bool = true, YesNo;
