@@ -234,7 +234,7 @@ mod with_redis_tools {
         let cluster = Cluster::start(&calm(2, 1), crate::scratch()).await.unwrap();
         let (reader, steps) = (Reader::new(cluster.scratch().path()), blocks("Into a running deployment"));
         count_up(&cluster, 1).await;
-        reader.runs(&cluster.nodes[0], "redoubtctl backup 10.0.0.1:6379 /backups/monday").await;
+        reader.runs(&cluster.nodes[0], "redoubtctl backup 10.0.0.1:6379 /backups").await;
         count_up(&cluster, 2).await;
         tell(&cluster.nodes[0], "SET {bar}mistake 1").await;
         reader.runs(&cluster.nodes[0], &steps[0].1.join("\n")).await;

@@ -102,7 +102,7 @@ directives! {
     "tcp-keepalive" tcp_keepalive_secs: u32 = 300, int(0, INT_MAX);
     /// Most clients connected at a time; a further one is refused.
     "maxclients" maxclients: u32 = 10000, int(1, u32::MAX as i128);
-    /// Further places beyond `maxclients`, which only Sentinels, replicas and administrators may keep. Redoubt's own.
+    /// Extra connections beyond `maxclients`, reserved for Sentinels, replicas, agents and administrators. Redoubt's own.
     "maxclients-reserved" maxclients_reserved: u32 = 16, int(0, 1024);
     /// Seconds after which a client that has to log in and never did is closed; 0 never closes it. Redoubt's own.
     "unauthenticated-timeout" unauthenticated_timeout_secs: u32 = 60, int(0, INT_MAX);
@@ -295,7 +295,7 @@ directives! {
     "replica-serve-stale-data" | "slave-serve-stale-data" replica_serve_stale_data: bool = true, YesNo;
     /// Refuses writes of clients on a replica.
     "replica-read-only" | "slave-read-only" replica_read_only: bool = true, YesNo;
-    /// A restarted master that had replicas refuses writes until a replica continues with it or a Sentinel confirms it. Redoubt's own.
+    /// A restarted master that had replicas refuses writes until a replica resumes replication from it, or the Sentinels confirm its role. Redoubt's own.
     "master-rejoin-guard" master_rejoin_guard: bool = false, YesNo;
     /// Replicas in the in-sync set: replies wait for them, and only they take over. 0 turns the set off. Redoubt's own.
     "target-sync-replicas" target_sync_replicas: u32 = 0, int(0, redoubt_insync::MOST_REPLICAS as _);
@@ -413,7 +413,7 @@ directives! {
 
     /// Bytes of data at which eviction begins; 0 for no limit.
     "maxmemory" maxmemory: u64 = 0, mem(0, u64::MAX as i128);
-    /// Memory for all clients together, in bytes or in percent of `maxmemory`; 0 for no limit. `auto` is Redoubt's own: a tenth, once memory is short.
+    /// Memory for all clients together, in bytes or in percent of `maxmemory`; 0 for no limit. `auto` is Redoubt's own: it limits clients to a tenth of `maxmemory` once memory is short.
     "maxmemory-clients" maxmemory_clients: Share = Share::Auto, BytesOrPercent;
     /// What is evicted at `maxmemory`.
     "maxmemory-policy" maxmemory_policy: MaxmemoryPolicy = MaxmemoryPolicy::NoEviction, OneOf;

@@ -24,7 +24,7 @@ const IN_BOTH_MODES: &[Kind] = &[
     ("node-sick", &[Outage, Degraded], "A node runs, but [cannot do its job](in-sync.md#a-sick-node)."),
     ("disk-fails", &[Outage, Degraded], "A snapshot, the append-only file or a Sentinel's file cannot be written."),
     ("memory-full", &[Outage], "A master that cannot evict is over its `maxmemory`."),
-    ("memory-near-limit", &[Risk], "Such a master is at 90% of `maxmemory`."),
+    ("memory-near-limit", &[Risk], "A master that cannot evict is at 90% of `maxmemory`."),
     ("clients-near-limit", &[Outage, Risk], "A member has 90% of `maxclients`. A full master is an outage."),
     ("certificate-expires", &[Degraded, Risk], "A certificate has expired, or has less than 30 days left."),
     ("certificate-lacks-address", &[Risk], "A member's certificate does not list its address or the virtual IP."),
