@@ -331,9 +331,10 @@ fn with_netns_a_cluster_is_set_up_gets_a_dead_host_replaced_and_grows() {
         // The verb has written the user into the folder, which the members run on here.
         site.programs.values().flat_map(BTreeMap::values).for_each(|it| it.signal(Signal::SIGHUP).unwrap());
         site.programs.remove(&0);
-        site.until("remove 10.0.0.1 --yes", 0, "have forgotten 10.0.0.1:6379, 10.0.0.1:6380").await;
-        site.init("10.0.0.4 --replaces 10.0.0.1 --join").await.ends(0, &["redoubtctl remove 10.0.0.1"]);
+        let joined = site.init("10.0.0.4 --replaces 10.0.0.1 --join").await;
+        joined.ends(0, &["redoubtctl remove 10.0.0.1", "redoubtctl add 10.0.0.4"]);
         site.start(3);
+        site.until("remove 10.0.0.1 --yes", 0, "have forgotten 10.0.0.1:6379, 10.0.0.1:6380").await;
         site.until("add 10.0.0.4 --yes", 0, "know 10.0.0.4:6379, 10.0.0.4:6380").await;
         assert!(!site.healthy().await.contains("10.0.0.1:"));
         site.has_only_explained_files().await;

@@ -132,10 +132,12 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         true => Folder::new(out, args.choices.blueprint(hosts.clone())?),
         false => Folder::read(out)?,
     };
+    let mut gone = Vec::from_iter(folder.blueprint.hosts.iter().map(|host| host.address));
     if !is_new {
         folder.blueprint = folder.blueprint.with_hosts(&hosts, &args.replaces)?;
     }
     let blueprint = folder.blueprint.clone();
+    gone.retain(|address| blueprint.hosts.iter().all(|host| host.address != *address));
     blueprint.check()?;
     let authority = blueprint.tls.then(|| if is_new { new_authority() } else { folder::read_authority(out) });
     let authority = authority.transpose()?;
@@ -190,13 +192,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         "\nThis sets the hosts up over ssh:\n\n    {} --packages target/debian",
         folder.deploy_command()
     ));
-    print_commands(ctl, &blueprint, &hosts, out, is_new);
-    if !args.replaces.is_empty() {
-        let old = shell_word(&args.replaces.join(","));
-        ctl.out.say(format_args!(
-            "\nBy hand, you also have to remove what is replaced:\n\n    sudo redoubtctl remove {old}"
-        ));
-    }
+    print_commands(ctl, &blueprint, &hosts, &gone, out, is_new);
     Ok(())
 }
 
@@ -343,7 +339,14 @@ fn describe(ctl: &Ctl, blueprint: &Blueprint, hosts: &[Host]) {
     }
 }
 
-fn print_commands(ctl: &Ctl, blueprint: &Blueprint, hosts: &[Host], out: &Path, is_new: bool) {
+fn print_commands(
+    ctl: &Ctl,
+    blueprint: &Blueprint,
+    hosts: &[Host],
+    gone: &[IpAddr],
+    out: &Path,
+    is_new: bool,
+) {
     let copy = |host: &Host| {
         let from = shell_word(&out.join(&host.name).to_string_lossy());
         // scp takes a path with a colon before its first slash for another host's.
@@ -364,6 +367,9 @@ fn print_commands(ctl: &Ctl, blueprint: &Blueprint, hosts: &[Host], out: &Path, 
         format!("sudo systemctl enable --now {}", units.join(" ")),
     ];
     let mut last: Vec<String> = Vec::new();
+    if !gone.is_empty() {
+        last.push(format!("sudo redoubtctl remove {}", joined(gone, ",")));
+    }
     if !is_new {
         last.extend(hosts.iter().map(|host| format!("sudo redoubtctl add {}", host.address)));
     } else if blueprint.sentinels.is_none() {
