@@ -104,7 +104,7 @@ directives! {
     "maxclients" maxclients: u32 = 10000, int(1, u32::MAX as i128);
     /// Extra connections beyond `maxclients`, reserved for Sentinels, replicas, agents and administrators. Redoubt's own.
     "maxclients-reserved" maxclients_reserved: u32 = 16, int(0, 1024);
-    /// Seconds after which a client that has to log in and never did is closed; 0 never closes it. Redoubt's own.
+    /// Seconds within which a client must log in, if a login is required; 0 for no limit. Redoubt's own.
     "unauthenticated-timeout" unauthenticated_timeout_secs: u32 = 60, int(0, INT_MAX);
     /// Largest bulk argument that a client may send, in bytes.
     "proto-max-bulk-len" proto_max_bulk_len: u64 = 512 * MIB, mem(MIB as i128, LONG_MAX);
@@ -181,7 +181,7 @@ directives! {
     "daemonize" [IMMUTABLE] daemonize: bool = false, YesNo;
     /// File that holds the process id while the node runs; empty for none.
     "pidfile" [IMMUTABLE] pidfile: Option<PathBuf> = None, Text;
-    /// Folder that outlives the process but not the boot, such as one under /run. With it, a killed node with an append-only file keeps its place in the in-sync set. Redoubt's own.
+    /// Folder that survives a restart of the node but not a reboot, such as one under /run. With it, a killed node with an append-only file keeps its place in the in-sync set. Redoubt's own.
     "runtime-dir" [IMMUTABLE] runtime_dir: Option<PathBuf> = None, Text;
     /// The configuration is only read, and SIGHUP reads it again. The role and changes at run time go into a file in `dir`. Redoubt's own.
     "config-read-only" [IMMUTABLE] config_read_only: bool = false, YesNo;
@@ -247,7 +247,7 @@ directives! {
     "rdb-save-incremental-fsync" rdb_save_incremental_fsync: bool = true, YesNo;
     /// Deletes snapshots made for replication alone, where nothing else persists.
     "rdb-del-sync-files" rdb_del_sync_files: bool = false, YesNo;
-    /// Saves a dataset before unrelated or older data replace it, and keeps files that the node did not load. Redoubt's own.
+    /// Saves the node's data to a file before older or unrelated data replace them. Also keeps data files that it never loaded. Redoubt's own.
     "set-aside-replaced-data" set_aside_replaced_data: bool = true, YesNo;
     /// Refuses writes while the last snapshot has failed.
     "stop-writes-on-bgsave-error" stop_writes_on_bgsave_error: bool = true, YesNo;
