@@ -77,15 +77,15 @@ function readme(results, text) {
   const rates = (pipeline) => costs.rates(find(results, "throughput/sentinel").data, pipeline).slice(0, -1);
   const rows = [
     [
-      "[writes lost](docs/figures.md#lost-writes) in random faults, with `appendfsync always` and a timeout of 1 s",
+      "[writes lost](docs/figures.md#lost-writes) in random faults, with `appendfsync always` and a 1 s failover timeout",
       ...lost,
     ],
-    ["[outage](docs/figures.md#crashes) when the master is killed, under Sentinels", ...killed],
+    ["[outage](docs/figures.md#crashes) when the master's process is killed, under Sentinels", ...killed],
     [
-      "[the same](docs/figures.md#outages) when its zone is cut off, in one round",
+      "[outage](docs/figures.md#outages) when the master is cut off from the network (one measurement)",
       ...cutOff.map((one) => `${number(faults.outage(one))} ms`),
     ],
-    ["[requests a second](docs/figures.md#the-cost-of-the-in-sync-set), with all servers on one machine", ...rates(1)],
+    ["[requests a second](docs/figures.md#the-cost-of-the-in-sync-set) over TLS, with everything on one machine", ...rates(1)],
     ["the same in pipelines of 16", ...rates(16)],
   ];
   const rounds = sum(bySystem[0].map((one) => one.rounds));

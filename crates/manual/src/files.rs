@@ -5,7 +5,8 @@
 const FILES: &[(&[&str], &str)] = &[
     (&["dump.rdb", "appendonlydir"], "[The data](backups.md#a-nodes-own-files), in Redis's formats."),
     (&["dump.rdb.insync"], "The node's [place in the in-sync set](in-sync.md#a-restart-with-all-data)."),
-    (&["dump.rdb.lineage", "dump.rdb.replica"], "The node's former role, and what a replica knows of its master. They protect [the last copy](last-copy.md) over a restart."),
+    (&["dump.rdb.lineage"], "The role that the node had before it restarted."),
+    (&["dump.rdb.replica"], "Which master a replica has copied, so that it can protect [the last copy](last-copy.md) after a restart."),
     (&["dump.rdb.seal"], "Which snapshot the node left at its shutdown, so that it notices a replaced one."),
     (&["dump.rdb.state", "sentinel.state"], "The role, the votes and the changed settings of a member whose configuration is [only read](#files-that-are-only-read). These files may hold passwords."),
     (&["*.restore"], "[Declares a restore](backups.md#what-declares-a-restore)."),
