@@ -87,14 +87,22 @@ async fn kill_and_compare(nodes: &mut [Server], sentinels: &mut [Server], host: 
     let (goes_on, keeps_data) =
         (loss["stops"] == serde_json::json!([]), loss["loses"] == serde_json::json!([]));
 
+    // A master that has lost its in-sync replica and most voters answers no read, so the keys are listed before the kill.
+    let mut held = Vec::new();
+    for node in nodes.iter() {
+        let list = async || node.ask::<Vec<String>>(&["KEYS", "*"]).await;
+        held.push(wait::calmly_until("the keys are listed", LIMIT, list).await.unwrap());
+    }
     let doomed = nodes.iter_mut().chain(sentinels.iter_mut()).filter(|server| server.addr().ip() == ip(host));
     let mut doomed: Vec<_> = doomed.collect();
     // A host's processes end at one moment, so none of them sees the others die.
     doomed.iter().for_each(|server| server.freeze().unwrap());
     doomed.iter_mut().for_each(|server| server.kill().unwrap());
     let mut left = std::collections::BTreeSet::new();
-    for node in nodes.iter().filter(|node| node.is_up()) {
-        left.extend(node.ask::<Vec<String>>(&["KEYS", "*"]).await.unwrap());
+    for (node, held) in nodes.iter().zip(held).filter(|(node, _)| node.is_up()) {
+        let counts = node.info("keyspace").await.unwrap();
+        assert!(counts["db0"].starts_with(&format!("keys={},", held.len())), "{what}: {counts:?}");
+        left.extend(held);
     }
     assert_eq!(left.len() == keys.len(), keeps_data, "{what}: {loss}");
 
