@@ -63,9 +63,10 @@ all: tools
 lab: tools
 	$(CARGO) build --profile dist --locked $(ALL_PROGRAMS:%=--bin %)
 
+# Incremental compilation slows a first build down.
 .PHONY: quick
 quick: tools
-	$(CARGO) build --locked $(DEMO_PROGRAMS:%=--bin %)
+	CARGO_INCREMENTAL=0 $(CARGO) build --locked $(DEMO_PROGRAMS:%=--bin %)
 
 .PHONY: demo
 demo: quick
