@@ -7,6 +7,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use redis::{FromRedisValue, RedisResult};
 use redoubt_lab::compare::disks::files_under;
 use redoubt_lab::logins::{Login, User};
 use serde_json::Value;
@@ -176,14 +177,31 @@ impl Round {
             }
             "run" => self.run(&words_of(act)),
             "send" => {
-                let node = act["to"].as_str().unwrap().parse().unwrap();
-                let (user, password) = Login::at(node, User::Administrator).credentials.unwrap();
-                let Some(mut link) = connect(node) else { return Outcome::Waiting };
-                let reply =
-                    link.ask::<()>(&["AUTH", user, &password]).and_then(|()| link.ask::<()>(&words_of(act)));
+                let Some(reply) = ask::<()>(&act["to"], &words_of(act)) else { return Outcome::Waiting };
                 self.site.note(format_args!("{reply:?}"));
             }
+            "declare" => return self.declare(&act["from"], &list("settings")),
             other => panic!("the operator does not know how to {other}"),
+        }
+        Outcome::Done
+    }
+
+    /// Keeps what the operator has changed. Any other setting is a verb's leftover, which needs advice of its own.
+    fn declare(&mut self, from: &Value, settings: &[&str]) -> Outcome {
+        for &key in settings {
+            let line = match key {
+                "maxmemory" => ask::<Vec<String>>(from, &["CONFIG", "GET", key])
+                    .and_then(|pair| Some(pair.ok()?.join(" "))),
+                "user reader" => ask::<Vec<String>>(from, &["ACL", "LIST"])
+                    .and_then(|users| users.ok()?.into_iter().find(|user| user.starts_with(key))),
+                _ => None,
+            };
+            let Some(line) = line else { return Outcome::Waiting };
+            // An edit on a sick disk fails with an error that names the cause.
+            for host in self.site.in_reach() {
+                self.commands += usize::from(self.site.repair(host));
+            }
+            self.site.declare(key, &line);
         }
         Outcome::Done
     }
@@ -236,4 +254,12 @@ impl Round {
             self.site.machines[host].is_new = false;
         }
     }
+}
+
+/// Sends a command to a node as its administrator. Returns `None` if the node is out of reach.
+fn ask<T: FromRedisValue>(node: &Value, words: &[&str]) -> Option<RedisResult<T>> {
+    let node = node.as_str().unwrap().parse().unwrap();
+    let (user, password) = Login::at(node, User::Administrator).credentials.unwrap();
+    let mut link = connect(node)?;
+    Some(link.ask::<()>(&["AUTH", user, &password]).and_then(|()| link.ask(words)))
 }

@@ -18,9 +18,8 @@ use super::site::{Layout, Return, Site};
 use super::{LIMIT, MOST_COMMANDS};
 use crate::repeats::count;
 
-const TEST: &str =
-    "obey::rounds::with_netns_and_with_our_sentinel_an_operator_who_obeys_status_gets_all_back";
-/// The variable that makes this test the process of one round, and holds its seed.
+const TEST: &str = "obey::rounds::with_netns_an_operator_who_obeys_status_gets_a_cluster_back";
+/// The variable that makes that test the process of one round, and holds its seed.
 const ROUND: &str = "REDOUBT_OBEY_THIS_ROUND";
 /// The file in which a round leaves its numbers of commands.
 const RESULT: &str = "commands.json";
@@ -84,10 +83,13 @@ impl Round {
     }
 }
 
+fn layout_of(seed: u64) -> Layout {
+    [Layout::Sentinels, Layout::ThreeShards, Layout::Sentinels, Layout::OneShard][seed as usize % 4]
+}
+
 fn play(seed: u64) -> [usize; 2] {
     let mut random = StdRng::seed_from_u64(seed);
-    let layout =
-        [Layout::Sentinels, Layout::ThreeShards, Layout::Sentinels, Layout::OneShard][seed as usize % 4];
+    let layout = layout_of(seed);
     let site = Site::new(layout, random.random_range(0..3));
     site.note(format_args!("seed {seed}: {layout:?}, with the operator on {}", site.name(site.home)));
     until("the new deployment passes", || {
@@ -142,14 +144,24 @@ fn play_apart(seed: u64) -> [usize; 2] {
 
 #[test]
 fn with_netns_and_with_our_sentinel_an_operator_who_obeys_status_gets_all_back() {
+    play_all(&[Layout::Sentinels]);
+}
+
+#[test]
+fn with_netns_an_operator_who_obeys_status_gets_a_cluster_back() {
     if let Ok(seed) = std::env::var(ROUND) {
         return fs::write(RESULT, format!("{:?}", play(seed.parse().unwrap()))).unwrap();
     }
+    play_all(&[Layout::ThreeShards, Layout::OneShard]);
+}
+
+/// Plays those of the rounds that have one of these layouts.
+fn play_all(layouts: &[Layout]) {
     let first = count("REDOUBT_OBEY_FIRST", 1, 1);
     let seeds = Mutex::new(first..first + count("REDOUBT_OBEY_ROUNDS", 3, 200));
     let outcomes = Mutex::new(BTreeMap::new());
     let work = || {
-        for seed in std::iter::from_fn(|| seeds.lock().next()) {
+        for seed in std::iter::from_fn(|| seeds.lock().find(|seed| layouts.contains(&layout_of(*seed)))) {
             let outcome = std::panic::catch_unwind(|| play_apart(seed)).ok();
             outcomes.lock().insert(seed, outcome);
         }

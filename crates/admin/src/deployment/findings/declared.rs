@@ -28,7 +28,11 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
             "Correct that, and reload the member. Until then a restart may fail.",
         );
     }
-    let by_keys = |field| by_text(deployment, move |member| keys(deployment, member, field));
+    let by_keys = |field| {
+        by_text(deployment, move |member| {
+            joined(keys(deployment, member, field).iter().map(|key| format!("`{key}`")), ", ")
+        })
+    };
     for (keys, members) in by_keys("config_awaits_restart") {
         let text = format!("The new {keys} of {} awaits a restart.", listed(&members));
         found.add(Risk, "config-awaits-restart", members, text, "Restart them with `redoubtctl restart`.");
@@ -42,24 +46,25 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
             Fix::new("Give the master the same lines and reload it, unless that is under way.", [Act::Wait]);
         found.add(Risk, "config-awaits-master", members, text, fix);
     }
-    for (keys, members) in by_keys("config_differs") {
+    for (names, members) in by_keys("config_differs") {
         let text = format!(
-            "Commands have changed {keys} on {}. A member that loses its folder would go back to what the files declare.",
+            "Commands have changed {names} on {}. A member that loses its folder would go back to what the files declare.",
             listed(&members)
         );
-        found.add(
-            Risk,
-            "config-differs",
-            members,
-            text,
-            "Write the new values into the files and reload, or set the declared ones again.",
+        let settings = keys(deployment, members[0], "config_differs");
+        let fix = Fix::new(
+            "To keep the new values, write them into the configuration files of all hosts, and reload the members. If \
+             `init` has written the files, edit them in its folder and deploy that. To undo the change, set the declared \
+             values again.",
+            [Act::Declare { from: members[0].to_string(), settings }],
         );
+        found.add(Risk, "config-differs", members, text, fix);
     }
 }
 
 /// The settings in a field of INFO, without those that have findings of their own: a pause, a drain, and the members
 /// with their majority, which `add`, `remove` and `recover` change.
-fn keys(deployment: &Deployment, member: &Member, field: &str) -> String {
+fn keys(deployment: &Deployment, member: &Member, field: &str) -> Vec<String> {
     let is_drained =
         || deployment.nodes.iter().any(|node| node.member.address == member.address && node.is_drained());
     let is_maintenance = |key: &str| key == CLUSTER_PAUSE || (OF_DRAIN.contains(&key) && is_drained());
@@ -78,7 +83,7 @@ fn keys(deployment: &Deployment, member: &Member, field: &str) -> String {
         .get(field)
         .split_terminator(',')
         .filter(|key| !is_maintenance(key) && !is_membership(key));
-    joined(keys.map(|key| format!("`{key}`")), ", ")
+    keys.map(String::from).collect()
 }
 
 /// The members of which there is something to say, by what that is.

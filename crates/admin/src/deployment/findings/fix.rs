@@ -84,6 +84,13 @@ pub enum Act {
         /// The file's path there.
         file: String,
     },
+    /// Write a member's present values into the files of all members of its kind, and reload them.
+    Declare {
+        /// The member's address.
+        from: String,
+        /// The starts of the lines, such as `maxmemory` or `user reader`.
+        settings: Vec<String>,
+    },
     /// Run `redoubtctl`.
     Run {
         /// The arguments, without an ADDRESS if the verb can take that from the file or the environment.
@@ -209,6 +216,7 @@ impl fmt::Display for Act {
             Act::Repair { host } | Act::Retire { host } => f.write_str(host),
             Act::Provide => f.write_str("`redoubtctl init --join`"),
             Act::Archive { host, file } => write!(f, "{file} on {host}"),
+            Act::Declare { from, settings } => write!(f, "{} of {from}", settings.join(", ")),
             Act::Run { .. } => write!(f, "`{command}`"),
             Act::Send { to, .. } => write!(f, "`{command}` on {to}"),
         }
