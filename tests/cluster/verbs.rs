@@ -63,6 +63,19 @@ async fn create_add_node_and_del_node_go_on_where_they_stopped() {
 }
 
 #[tokio::test]
+async fn create_goes_on_with_a_master_that_waits_for_its_in_sync_set() {
+    let cluster =
+        Cluster::unjoined(&calm(3, 0).line("target-sync-replicas 1"), crate::scratch()).await.unwrap();
+    tell(&cluster.nodes[0], "CLUSTER ADDSLOTSRANGE 0 16383").await;
+    let refuses = async || cluster.nodes[0].ask::<u64>(&["DBSIZE"]).await.err().ok_or("it answers");
+    wait::until("the master refuses DBSIZE", LIMIT, refuses).await.unwrap();
+    let create = "create @0 @1 @2 --cluster-replicas 2 --cluster-yes";
+    Verbs.run(&cluster, create).await.has(&["[OK] All 16384 slots covered."]);
+    tell(&cluster.nodes[0], "SET key value").await;
+    Verbs.run(&cluster, create).await.fails(&["is not empty"]);
+}
+
+#[tokio::test]
 async fn a_reshard_that_is_killed_and_run_again_moves_what_was_asked_for() {
     let cluster = filled(calm(3, 0)).await;
     for (way, slot, stuck, counts) in [

@@ -56,7 +56,7 @@ pub(super) fn run(admin: &Admin, args: &Create) -> Result {
         let fits = node.view.keys().all(|id| survey.get(*id).is_some())
             && node.me.slots.without(&part.slots).is_empty()
             && (node.is_master() || node.me.master == part.master);
-        if !fits || node.link.count_keys()? > 0 {
+        if !fits || may_have_keys(node)? {
             return Err(node.not_empty());
         }
     }
@@ -67,6 +67,12 @@ pub(super) fn run(admin: &Admin, args: &Create) -> Result {
     admin.out.confirm("Can I set the above configuration? (type 'yes' to accept): ")?;
     build(admin, &mut survey, &parts)?;
     check::demand_health(admin, &mut survey, "before you use it")
+}
+
+/// Asks INFO, since a master that an interrupted run has given slots refuses DBSIZE until it has its in-sync set.
+fn may_have_keys(node: &Node) -> Result<bool> {
+    let info = node.link.info("INFO")?;
+    Ok(info.sum("keys") > 0 || node.is_master() && info.get("loading") == "1")
 }
 
 fn count_masters(nodes: usize, replicas: usize) -> Result<usize> {
