@@ -4,19 +4,19 @@
 #[rustfmt::skip]
 const FILES: &[(&[&str], &str)] = &[
     (&["dump.rdb", "appendonlydir"], "[The data](backups.md#a-nodes-own-files), in Redis's formats."),
-    (&["dump.rdb.insync"], "The node's [place in the in-sync set](in-sync.md#a-restart-with-all-data)."),
+    (&["dump.rdb.insync"], "The node's [membership of the in-sync set](in-sync.md#a-restart-with-all-data)."),
     (&["dump.rdb.lineage"], "The role that the node had before it restarted."),
-    (&["dump.rdb.replica"], "Which master a replica has copied, so that it can protect [the last copy](last-copy.md) after a restart."),
-    (&["dump.rdb.seal"], "Which snapshot the node left at its shutdown, so that it notices a replaced one."),
-    (&["dump.rdb.state", "sentinel.state"], "The role, the votes and the changed settings of a member whose configuration is [only read](#files-that-are-only-read). These files may hold passwords."),
-    (&["*.restore"], "[Declares a restore](backups.md#what-declares-a-restore)."),
+    (&["dump.rdb.replica"], "Identifies the master that a replica has copied, so that the replica can protect [the last copy](last-copy.md) after a restart."),
+    (&["dump.rdb.seal"], "Identifies the snapshot left at shutdown, so that the node notices if `dump.rdb` was replaced."),
+    (&["dump.rdb.state", "sentinel.state"], "The role, the votes and the changed settings of a member with [`config-read-only yes`](#files-that-are-only-read). These files may hold passwords."),
+    (&["*.restore"], "[Marks the data as restored from a backup](backups.md#what-declares-a-restore)."),
     (&["dump.rdb.aside*", "*.unloaded-*"], "Data that were [set aside](last-copy.md#what-is-replaced-is-set-aside). Delete them when you no longer need them."),
-    (&["mark-*"], "In `runtime-dir`: how much of the append-only file was acknowledged, for [a restart after a kill](in-sync.md#a-restart-with-all-data)."),
+    (&["mark-*"], "Kept in `runtime-dir`. Records how much of the append-only file was acknowledged, for [a restart after a kill](in-sync.md#a-restart-with-all-data)."),
     (&["nodes.conf"], "A cluster node's id, votes and slots, in Redis's format."),
-    (&["nodes.conf.insync"], "The in-sync records for which this node is a voter."),
+    (&["nodes.conf.insync"], "The records of in-sync sets that this node keeps as a [voter](concepts.md#glossary)."),
     (&["*.history"], "The events of [`history`](monitoring.md#what-happened), one JSON object a line. You may delete them while the member is stopped."),
-    (&["*.scripts"], "A Sentinel's queued calls of scripts."),
-    (&[".*.reserve"], "Space for a Sentinel's votes on a full disk. It may hold the previous configuration, with its passwords."),
+    (&["*.scripts"], "Script calls that a Sentinel has yet to run."),
+    (&[".*.reserve"], "Reserves space so that a Sentinel can save its votes on a full disk. The file may hold the previous configuration, with its passwords."),
     (&["*.lock"], "Keeps a second process from using the same files."),
 ];
 

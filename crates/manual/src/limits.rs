@@ -13,22 +13,22 @@ const AGENT: &str = "vip-hook/src/config/file.rs";
 /// field in that file, and `{NAME bytes}` for a size.
 #[rustfmt::skip]
 const LIMITS: &[[&str; 4]] = &[
-    ["node", "one argument of a command", "`proto-max-bulk-len`, {proto_max_bulk_len bytes}. A message of the cluster bus may have about twice that.", DIRECTIVES],
+    ["node", "one argument of a command", "`proto-max-bulk-len`, {proto_max_bulk_len bytes}. A cluster bus message may be about twice as large.", DIRECTIVES],
     ["node", "a client's requests that wait to be run", "`client-query-buffer-limit`, {client_query_buffer_limit bytes}", DIRECTIVES],
-    ["node", "SRANDMEMBER, HRANDFIELD or ZRANDMEMBER with a negative count", "{MOST_REPEATED} elements, and {MOST_REPEATED_BYTES bytes}", "crates/engine/src/commands/random.rs"],
+    ["node", "SRANDMEMBER, HRANDFIELD or ZRANDMEMBER with a negative count", "a reply of {MOST_REPEATED} elements or {MOST_REPEATED_BYTES bytes}", "crates/engine/src/commands/random.rs"],
     ["node", "the memory of Lua", "`lua-memory-limit`, {lua_memory_limit bytes}. `init` lowers it to a sixteenth of `maxmemory`, but not below 16 MiB.", DIRECTIVES],
     ["node", "a message about a shard's in-sync set", "{LONGEST_NOTE bytes}", "crates/cluster/src/insync/note.rs"],
     ["node", "the nodes of a cluster", "{MAX_NODES}", "crates/cluster/src/members.rs"],
     ["node, Sentinel", "clients", "`maxclients`, {maxclients}", DIRECTIVES],
     ["node, Sentinel", "a command before the login", "{UNAUTHENTICATED_MAX_MULTIBULK} arguments of {UNAUTHENTICATED_MAX_BULK_LEN bytes}", REQUESTS],
     ["node, Sentinel", "an inline command", "{max_inline bytes}", REQUESTS],
-    ["node, Sentinel", "`*` in a pattern", "{MAX_STARS}. A pattern with more matches nothing.", "crates/wire/src/glob.rs"],
+    ["node, Sentinel", "`*` wildcards in a glob pattern", "{MAX_STARS}. A pattern with more matches nothing.", "crates/wire/src/glob.rs"],
     ["node, Sentinel", "TLS handshakes at once", "{MOST_HANDSHAKES}", "crates/net/src/listen/handshakes.rs"],
-    ["node, Sentinel", "included files", "{MOST_FILES} files in {MAX_DEPTH} levels", "crates/wire/src/directives/include.rs"],
+    ["node, Sentinel", "included files", "{MOST_FILES} files, nested {MAX_DEPTH} deep", "crates/wire/src/directives/include.rs"],
     ["node, Sentinel", "a password file", "{MOST_BYTES bytes}", "crates/wire/src/directives/declared/passwords.rs"],
     ["Sentinel", "a command", "{max_multibulk} arguments of {max_bulk_len bytes}", "sentinel/src/driver/server.rs"],
-    ["Sentinel", "a reply of a node or another Sentinel", "strings of {max_blob_len bytes}, and arrays of {max_elements} elements in {max_depth} levels", "sentinel/src/driver/links.rs"],
-    ["Sentinel", "a hello message, without the master's name", "{MAX_LEN bytes}", "sentinel/src/core/hello.rs"],
+    ["Sentinel", "a reply of a node or another Sentinel", "strings of {max_blob_len bytes}, and arrays of {max_elements} elements, nested {max_depth} deep", "sentinel/src/driver/links.rs"],
+    ["Sentinel", "a hello message, not counting the master's name", "{MAX_LEN bytes}", "sentinel/src/core/hello.rs"],
     ["agent", "its configuration", "{MAX_SENTINELS} Sentinels, and {MAX_MASTERS} masters with {MAX_ADDRESSES} addresses each", AGENT],
     ["agent", "a password file", "{MAX_PASSWORD_FILE bytes}", AGENT],
     ["agent", "a reply of a node or Sentinel", "{value_bytes bytes}", "vip-hook/src/agent/links/connection.rs"],
@@ -37,11 +37,11 @@ const LIMITS: &[[&str; 4]] = &[
     ["`redoubtctl`", "the members of a deployment", "{MOST_MEMBERS}", "crates/admin/src/deployment/survey.rs"],
     ["`redoubtctl`", "a string in a reply", "{max_blob_len bytes}", "crates/wire/src/resp/value.rs"],
     ["all", "a configuration file, all included files together, an ACL file, or a file of state such as `nodes.conf`", "{MOST_BYTES bytes}", INPUT],
-    ["all", "open brackets in YAML", "{MOST_NESTED}", INPUT],
+    ["all", "nesting depth of brackets in YAML", "{MOST_NESTED}", INPUT],
     ["all", "HTTP", "{MOST_HEAD_BYTES bytes} for a request's line and headers. Beyond {MOST_CONNECTIONS} connections, the oldest is closed.", "crates/net/src/http/listener.rs"],
     ["all", "a PEM file", "{MOST_BYTES bytes}", "crates/net/src/tls/files.rs"],
-    ["all", "intermediate authorities in a chain", "{MOST_INTERMEDIATES}", "crates/net/src/tls/verify.rs"],
-    ["all", "the work to decrypt a private key", "{MOST_ROUNDS} rounds, which for scrypt are 4 × N × r × p", "crates/net/src/tls/keys.rs"],
+    ["all", "intermediate CAs in a certificate chain", "{MOST_INTERMEDIATES}", "crates/net/src/tls/verify.rs"],
+    ["all", "key derivation for an encrypted private key", "{MOST_ROUNDS} rounds. For scrypt, the rounds are calculated from its parameters as 4 × N × r × p.", "crates/net/src/tls/keys.rs"],
 ];
 
 /// The value of a number, a product or a shift.

@@ -181,7 +181,7 @@ impl Writer<'_> {
             let backlog_mb = ((limit / 16) >> 20).clamp(1, 1024);
             let (hard_mb, soft_mb) = ((2 * backlog_mb).max(256), backlog_mb.max(64));
             text.add(
-                "A replica that has missed less than the backlog needs no full synchronisation (docs/differences.md).",
+                "A replica that has missed less than the backlog needs no full synchronisation.",
                 [
                     format!("repl-backlog-size {backlog_mb}mb"),
                     format!("client-output-buffer-limit replica {hard_mb}mb {soft_mb}mb 60"),

@@ -164,9 +164,9 @@ directives! {
 
     /// TCP port for metrics and health checks over HTTP; 0 listens on none. Redoubt's own.
     "http-port" http_port: u16 = 0, int(0, 65535);
-    /// Addresses of `http-port`, written as for `bind`; empty for those of `bind`. Redoubt's own.
+    /// Addresses on which `http-port` listens, in the syntax of `bind`. If empty, `bind` applies. Redoubt's own.
     "http-bind" [MULTI_ARG] http_bind: Vec<String> = Vec::new(), Addresses { max: 16 };
-    /// `http-port` takes only TLS, with the node's certificate and its `tls-auth-clients`. Redoubt's own.
+    /// Makes `http-port` accept only TLS, using the node's certificate and `tls-auth-clients` setting. Redoubt's own.
     "http-tls" http_tls: bool = false, YesNo;
 
     // Process.
@@ -181,9 +181,9 @@ directives! {
     "daemonize" [IMMUTABLE] daemonize: bool = false, YesNo;
     /// File that holds the process id while the node runs; empty for none.
     "pidfile" [IMMUTABLE] pidfile: Option<PathBuf> = None, Text;
-    /// Folder that survives a restart of the node but not a reboot, such as one under /run. With it, a killed node with an append-only file keeps its place in the in-sync set. Redoubt's own.
+    /// Folder that survives a restart of the node but not a reboot, such as one under /run. It lets a killed node prove that its append-only file is complete, and so stay in the in-sync set. Redoubt's own.
     "runtime-dir" [IMMUTABLE] runtime_dir: Option<PathBuf> = None, Text;
-    /// The configuration is only read, and SIGHUP reads it again. The role and changes at run time go into a file in `dir`. Redoubt's own.
+    /// The node never writes its configuration file, and reloads it on SIGHUP. It saves its role and run-time changes in `dir`. Redoubt's own.
     "config-read-only" [IMMUTABLE] config_read_only: bool = false, YesNo;
     /// Keeps transparent huge pages away from this process: clearing one at its first touch stalls a command.
     "disable-thp" [IMMUTABLE] disable_thp: bool = true, YesNo;
@@ -201,7 +201,7 @@ directives! {
     "syslog-facility" [IMMUTABLE] syslog_facility: String = "local0".into(), SyslogFacility;
     /// Zone of this node, which INFO and HELLO tell clients that prefer replicas near them; empty for none. As in Valkey.
     "availability-zone" availability_zone: String = String::new(), Zone;
-    /// Version of Redis that INFO and HELLO name, by which libraries choose their commands. It changes nothing else. Redoubt's own.
+    /// Redis version that INFO and HELLO report. Client libraries use it to choose their commands. The node's behaviour does not change. Redoubt's own.
     "reported-redis-version" reported_redis_version: String = redoubt_wire::REDIS_VERSION.into(), Release;
     /// Whether a signal that ends the process leaves a line in the log.
     "crash-log-enabled" crash_log_enabled: bool = true, YesNo;
@@ -241,13 +241,13 @@ directives! {
     "rdbcompression" rdbcompression: bool = true, YesNo;
     /// Puts a checksum at the end of snapshots and checks it at load.
     "rdbchecksum" [IMMUTABLE] rdbchecksum: bool = true, YesNo;
-    /// Version of the snapshot format that is written: 9 to 12, or 80 for Valkey 9. Data that need a later version raise it. Redoubt's own.
+    /// Version of the snapshot format that is written: 9 to 12, or 80 for Valkey 9. The node writes a later version if its data require one. Redoubt's own.
     "rdb-version" rdb_version: u32 = 10, RdbVersion;
     /// Syncs a snapshot to disk as it grows rather than all at its end.
     "rdb-save-incremental-fsync" rdb_save_incremental_fsync: bool = true, YesNo;
     /// Deletes snapshots made for replication alone, where nothing else persists.
     "rdb-del-sync-files" rdb_del_sync_files: bool = false, YesNo;
-    /// Saves the node's data to a file before older or unrelated data replace them. Also keeps data files that it never loaded. Redoubt's own.
+    /// Saves the node's data to a file before older or unrelated data replace them. Also preserves data files that the node never loaded. Redoubt's own.
     "set-aside-replaced-data" set_aside_replaced_data: bool = true, YesNo;
     /// Refuses writes while the last snapshot has failed.
     "stop-writes-on-bgsave-error" stop_writes_on_bgsave_error: bool = true, YesNo;
@@ -297,13 +297,13 @@ directives! {
     "replica-read-only" | "slave-read-only" replica_read_only: bool = true, YesNo;
     /// A restarted master that had replicas refuses writes until a replica resumes replication from it, or the Sentinels confirm its role. Redoubt's own.
     "master-rejoin-guard" master_rejoin_guard: bool = false, YesNo;
-    /// Replicas in the in-sync set: replies wait for them, and only they take over. 0 turns the set off. Redoubt's own.
+    /// Desired number of replicas in the in-sync set. The master replies once they have a write, and only they can be promoted. 0 turns the set off. Redoubt's own.
     "target-sync-replicas" target_sync_replicas: u32 = 0, int(0, redoubt_insync::MOST_REPLICAS as _);
-    /// Refuses writes while the in-sync set has fewer replicas. Redoubt's own.
+    /// The master refuses writes while the in-sync set has fewer replicas than this. Redoubt's own.
     "min-sync-replicas" min_sync_replicas: u32 = 0, int(0, redoubt_insync::MOST_REPLICAS as _);
-    /// If set, replies do not wait for the in-sync set, but writes are refused while it lags by more milliseconds than this. Redoubt's own.
+    /// If set, the master replies without waiting for its in-sync replicas, but refuses writes while they lag by more milliseconds than this. Redoubt's own.
     "max-unacknowledged-ms" max_unacknowledged_ms: u32 = 0, int(0, redoubt_insync::LONGEST_UNACKNOWLEDGED_MS as _);
-    /// In a cluster, lets a shard go on with the node that has the most data once its in-sync set is back from a power cut. Redoubt's own.
+    /// In a cluster, restores service after a power cut. Once a shard's in-sync set has restarted, the node with the most data becomes master. Redoubt's own.
     "recover-after-power-cut" recover_after_power_cut: bool = false, YesNo;
     /// Order in which Sentinel promotes replicas, lowest first; 0 never.
     "replica-priority" | "slave-priority" replica_priority: u32 = 100, int(0, INT_MAX);
@@ -327,7 +327,7 @@ directives! {
     "repl-rdb-channel" | "dual-channel-replication-enabled" repl_rdb_channel: RdbChannel = RdbChannel::Auto, OneOf;
     /// Bytes of the stream that a replica holds meanwhile; 0 for the hard limit of `client-output-buffer-limit replica`.
     "replica-full-sync-buffer-limit" replica_full_sync_buffer_limit: u64 = 0, mem(0, LONG_MAX);
-    /// Longest delay, in milliseconds, of a batch of writes while a replica nears its output buffer limit; 0 for none. Redoubt's own.
+    /// Longest time, in milliseconds, for which a master delays a batch of writes while a replica nears its output buffer limit; 0 for none. Redoubt's own.
     "repl-max-write-delay-ms" repl_max_write_delay_ms: u32 = 50, int(0, 1000);
     /// What follows when a command of the master or of the append-only file fails: ignore, panic, panic-on-replicas.
     "propagation-error-behavior" propagation_error_behavior: PropagationErrors = PropagationErrors::Ignore, OneOf;
@@ -360,7 +360,7 @@ directives! {
     "cluster-port" [IMMUTABLE] cluster_port: u16 = 0, int(0, 65535);
     /// Milliseconds without an answer after which a node is suspected to be down; less than 20 count as 20.
     "cluster-node-timeout" cluster_node_timeout_ms: u64 = 15000, int(0, LONG_MAX);
-    /// Milliseconds for which a node's host may refuse bus connections before the node is suspected; 0 waits for the node timeout. Redoubt's own.
+    /// Milliseconds for which a node's host may refuse bus connections before that node is marked PFAIL. With 0, only `cluster-node-timeout` applies. Redoubt's own.
     "cluster-down-on-refused" cluster_down_on_refused_ms: u32 = 0, int(0, INT_MAX);
     /// Milliseconds between a node's answer and the next PING; 0 derives them from the node timeout. For tests.
     "cluster-ping-interval" [HIDDEN] cluster_ping_interval_ms: u64 = 0, int(0, LONG_MAX);
@@ -372,7 +372,7 @@ directives! {
     "cluster-replica-priority" cluster_replica_priority: u32 = 0, int(0, INT_MAX);
     /// Time, in seconds since 1970, until which this replica does not replace a master that is down; empty for none. Redoubt's own.
     "cluster-failover-paused-until" cluster_failover_paused_until_secs: Option<u32> = None, UnixSeconds;
-    /// Members, as `host:port`, at which a node looks for its cluster when most addresses have changed. Redoubt's own.
+    /// Addresses (`host:port`) that a node contacts to find its cluster again after most nodes' addresses have changed. Redoubt's own.
     "cluster-seeds" [MULTI_ARG] cluster_seeds: Vec<String> = Vec::new(), Seeds;
     /// Replicas that a master keeps when one of them moves to a master without any.
     "cluster-migration-barrier" cluster_migration_barrier: u32 = 1, int(0, INT_MAX);

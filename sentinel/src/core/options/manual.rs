@@ -13,15 +13,15 @@ const OF_REDIS: &str = "deny-scripts-reconfig resolve-hostnames announce-hostnam
 #[rustfmt::skip]
 const OWN: &[[&str; 3]] = &[
     ["down-on-refused", "0.1", "The master counts as down once its host has [refused connections](in-sync.md#a-crash-is-noticed-sooner) for that long."],
-    ["vip", "0.1", "Names a [virtual IP](virtual-ip.md), which the Sentinel then never takes for a member's address."],
-    ["insync-record", "0.1", "The Sentinel writes this for [the in-sync set](in-sync.md#under-sentinels). Delete it only after you have turned the set off and stopped all Sentinels."],
-    ["insync-id", "0.1", "Is written and deleted together with `insync-record`."],
+    ["vip", "0.1", "Names a [virtual IP](virtual-ip.md), so that the Sentinel never mistakes it for a member's own address."],
+    ["insync-record", "0.1", "The line in which the Sentinel saves its record of [the in-sync set](in-sync.md#under-sentinels). Delete it only after you have turned the set off and stopped all Sentinels."],
+    ["insync-id", "0.1", "The Sentinel writes this line too. Delete it together with `insync-record`."],
     ["strict-trust", "0.2", "Other Sentinels have to [prove that they belong](security.md#strict-trust) to the deployment."],
-    ["trust-secret", "0.2", "The shared secret for that proof."],
-    ["failover-paused-until", "0.2", "The end of a [pause](maintenance.md#pause-automatic-failover)."],
+    ["trust-secret", "0.2", "The shared secret for `strict-trust`."],
+    ["failover-paused-until", "0.2", "The end time of a [pause of automatic failover](maintenance.md#pause-automatic-failover)."],
     ["recover-after-power-cut", "0.3", "The Sentinels [restore service by themselves after a power cut](in-sync.md#after-a-power-cut)."],
-    ["node", "0.3", "A node of a deployment whose [files name no role](#files-that-name-no-role)."],
-    ["founders", "0.3", "How many Sentinels have to meet before they choose the first master of those nodes."],
+    ["node", "0.3", "Lists a node, so that [its configuration needs no `replicaof`](#files-that-name-no-role)."],
+    ["founders", "0.3", "How many Sentinels must be connected before they choose a new deployment's first master."],
 ];
 
 #[test]
