@@ -11,7 +11,7 @@ const FILES: &[(&[&str], &str)] = &[
     (&["dump.rdb.state", "sentinel.state"], "The role, the votes and the changed settings of a member with [`config-read-only yes`](#files-that-are-only-read). These files may hold passwords."),
     (&["*.restore"], "[Marks the data as restored from a backup](backups.md#what-declares-a-restore)."),
     (&["dump.rdb.aside*", "*.unloaded-*"], "Data that were [set aside](last-copy.md#what-is-replaced-is-set-aside). Delete them when you no longer need them."),
-    (&["mark-*"], "Kept in `runtime-dir`. Records how much of the append-only file was acknowledged, for [a restart after a kill](in-sync.md#a-restart-with-all-data)."),
+    (&["mark-*"], "Kept in `runtime-dir`. Records how far the append-only file must reach to hold every acknowledged write, for [a restart after a kill](in-sync.md#a-restart-with-all-data)."),
     (&["nodes.conf"], "A cluster node's id, votes and slots, in Redis's format."),
     (&["nodes.conf.insync"], "The records of in-sync sets that this node keeps as a [voter](concepts.md#glossary)."),
     (&["*.history"], "The events of [`history`](monitoring.md#what-happened), one JSON object a line. You may delete them while the member is stopped."),

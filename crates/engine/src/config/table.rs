@@ -303,7 +303,7 @@ directives! {
     "min-sync-replicas" min_sync_replicas: u32 = 0, int(0, redoubt_insync::MOST_REPLICAS as _);
     /// If set, the master replies without waiting for its in-sync replicas, but refuses writes while they lag by more milliseconds than this. Redoubt's own.
     "max-unacknowledged-ms" max_unacknowledged_ms: u32 = 0, int(0, redoubt_insync::LONGEST_UNACKNOWLEDGED_MS as _);
-    /// In a cluster, restores service after a power cut. Once a shard's in-sync set has restarted, the node with the most data becomes master. Redoubt's own.
+    /// In a cluster, restores service after a power cut. Once all nodes of a shard's in-sync set are back with their data files, the node with the most data becomes master. Redoubt's own.
     "recover-after-power-cut" recover_after_power_cut: bool = false, YesNo;
     /// Order in which Sentinel promotes replicas, lowest first; 0 never.
     "replica-priority" | "slave-priority" replica_priority: u32 = 100, int(0, INT_MAX);
@@ -323,7 +323,7 @@ directives! {
     "repl-diskless-sync-max-replicas" repl_diskless_sync_max_replicas: u32 = 0, int(0, INT_MAX);
     /// How a replica loads its master's snapshot: disabled (through a file), on-empty-db, swapdb.
     "repl-diskless-load" [DENY_LOADING] repl_diskless_load: DisklessLoad = DisklessLoad::Disabled, OneOf;
-    /// Sends the snapshot of a full synchronisation on a second connection if both sides can: `yes`, `no`, or Redoubt's own `auto`.
+    /// Sends the snapshot of a full synchronisation on a second connection if both sides support it: `yes`, `no` or `auto`. Redoubt's own value `auto` means `yes`, except on a master with no output buffer limit for replicas.
     "repl-rdb-channel" | "dual-channel-replication-enabled" repl_rdb_channel: RdbChannel = RdbChannel::Auto, OneOf;
     /// Bytes of the stream that a replica holds meanwhile; 0 for the hard limit of `client-output-buffer-limit replica`.
     "replica-full-sync-buffer-limit" replica_full_sync_buffer_limit: u64 = 0, mem(0, LONG_MAX);
