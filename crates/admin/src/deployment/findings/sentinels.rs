@@ -156,7 +156,10 @@ fn judge_reach(deployment: &Deployment, sentinel: &Sentinel, found: &mut Found) 
             "Check its passwords (`SENTINEL SET {} auth-pass …`, `sentinel-pass`), TLS and firewalls.",
             deployment.name
         );
-        let peers: Vec<&Member> = unreached.iter().copied().filter(|other| other.is_sentinel()).collect();
+        // Two Sentinels that have started without their files do not even meet across a cut link.
+        let unmet = unknown.iter().filter(|other| unreached.iter().any(|beside| beside.host == other.host));
+        let peers =
+            Vec::from_iter(unreached.iter().chain(unmet).copied().filter(|other| other.is_sentinel()));
         found.add_apart(member, &peers, &fix);
         let fix = Fix::new(fix, [Act::connect(unreached.iter().copied().chain([member]))]);
         found.add(Degraded, "sentinel-cut-off", [member].into_iter().chain(unreached), text, fix);

@@ -184,3 +184,13 @@ fn a_set_that_misses_its_former_master_needs_no_new_host() {
     stop(&mut deployment.nodes[1].member);
     assert_eq!(acts_of(&deployment, "set-incomplete"), [Act::start([&deployment.nodes[1].member])]);
 }
+
+#[test]
+fn a_cut_between_sentinels_that_have_never_met_comes_before_the_blocked_set() {
+    let mut deployment = under_sentinels("abc", "abc");
+    deployment.sentinels.iter_mut().for_each(|sentinel| sentinel.member.info.0 += "sentinel_masters:1");
+    deployment.sentinels[0].insync.insert("state".into(), "blocked".into());
+    let silent = [("ip", "c"), ("port", "7002"), ("flags", "s_down,slave")];
+    deployment.sentinels[0].replicas.push(silent.map(|(name, value)| (name.into(), value.into())).into());
+    assert_eq!(first_acts(&deployment), [Act::Connect { members: vec!["a:26379".into(), "c:26381".into()] }]);
+}
