@@ -4,6 +4,7 @@
 //! verb that is killed counts as a fault instead.
 
 use std::fs;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -177,31 +178,34 @@ impl Round {
             }
             "run" => self.run(&words_of(act)),
             "send" => {
-                let Some(reply) = ask::<()>(&act["to"], &words_of(act)) else { return Outcome::Waiting };
+                let node = act["to"].as_str().unwrap().parse().unwrap();
+                let Some(reply) = ask::<()>(node, &words_of(act)) else { return Outcome::Waiting };
                 self.site.note(format_args!("{reply:?}"));
             }
-            "declare" => return self.declare(&act["from"], &list("settings")),
+            "declare" => return self.declare(&list("members"), &list("settings")),
             other => panic!("the operator does not know how to {other}"),
         }
         Outcome::Done
     }
 
     /// Keeps what the operator has changed. Any other setting is a verb's leftover, which needs advice of its own.
-    fn declare(&mut self, from: &Value, settings: &[&str]) -> Outcome {
-        for &key in settings {
-            let line = match key {
-                "maxmemory" => ask::<Vec<String>>(from, &["CONFIG", "GET", key])
-                    .and_then(|pair| Some(pair.ok()?.join(" "))),
-                "user reader" => ask::<Vec<String>>(from, &["ACL", "LIST"])
-                    .and_then(|users| users.ok()?.into_iter().find(|user| user.starts_with(key))),
-                _ => None,
-            };
-            let Some(line) = line else { return Outcome::Waiting };
-            // An edit on a sick disk fails with an error that names the cause.
-            for host in self.site.in_reach() {
+    fn declare(&mut self, members: &[&str], settings: &[&str]) -> Outcome {
+        for member in members {
+            let (host, node) = (self.site.host_of(member).unwrap(), member.parse().unwrap());
+            for &key in settings {
+                let list = |words: &[&str]| ask::<Vec<String>>(node, words)?.ok();
+                let line = match key {
+                    "maxmemory" => list(&["CONFIG", "GET", key]).map(|pair| pair.join(" ")),
+                    "user reader" => {
+                        list(&["ACL", "LIST"]).into_iter().flatten().find(|it| it.starts_with(key))
+                    }
+                    _ => None,
+                };
+                let Some(line) = line else { return Outcome::Waiting };
+                // An edit on a sick disk fails with an error that names the cause.
                 self.commands += usize::from(self.site.repair(host));
+                self.site.declare(host, node.port(), key, &line);
             }
-            self.site.declare(key, &line);
         }
         Outcome::Done
     }
@@ -257,8 +261,7 @@ impl Round {
 }
 
 /// Sends a command to a node as its administrator. Returns `None` if the node is out of reach.
-fn ask<T: FromRedisValue>(node: &Value, words: &[&str]) -> Option<RedisResult<T>> {
-    let node = node.as_str().unwrap().parse().unwrap();
+fn ask<T: FromRedisValue>(node: SocketAddr, words: &[&str]) -> Option<RedisResult<T>> {
     let (user, password) = Login::at(node, User::Administrator).credentials.unwrap();
     let mut link = connect(node)?;
     Some(link.ask::<()>(&["AUTH", user, &password]).and_then(|()| link.ask(words)))

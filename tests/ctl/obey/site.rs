@@ -270,27 +270,14 @@ impl Site {
         was_sick
     }
 
-    /// Replaces the nodes' lines that begin with `key`, in the folder of `init` and on the hosts in reach, and reloads.
-    pub fn declare(&self, key: &str, line: &str) {
-        let edit = |file: PathBuf| {
-            let text = fs::read_to_string(&file).unwrap();
-            let others = text.lines().filter(|old| !old.starts_with(&format!("{key} ")));
-            fs::write(file, Vec::from_iter(others.chain([line, ""])).join("\n")).unwrap();
-        };
-        for (host, machine) in self.machines.iter().enumerate() {
-            for unit in self.nodes_on(host).iter().map(|node| format!("node-{}", node.port())) {
-                let name = format!("{unit}.conf");
-                if !machine.is_replaced {
-                    edit(Path::new(OUTPUT).join(self.name(host)).join(&name));
-                }
-                if machine.away.is_none() {
-                    edit(self.file(host, &name));
-                    if let Some(node) = machine.programs.get(&unit) {
-                        node.signal(Signal::SIGHUP).unwrap();
-                    }
-                }
-            }
-        }
+    /// Replaces the line that begins with `key` in a node's file, and reloads the node.
+    pub fn declare(&self, host: usize, port: u16, key: &str, line: &str) {
+        let unit = format!("node-{port}");
+        let file = self.file(host, &format!("{unit}.conf"));
+        let text = fs::read_to_string(&file).unwrap();
+        let others = text.lines().filter(|old| !old.starts_with(&format!("{key} ")));
+        fs::write(file, Vec::from_iter(others.chain([line, ""])).join("\n")).unwrap();
+        self.machines[host].programs[&unit].signal(Signal::SIGHUP).unwrap();
     }
 
     fn agent_file(&self, host: usize) -> PathBuf {

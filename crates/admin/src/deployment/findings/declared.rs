@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use super::Gravity::Risk;
 use super::{Act, Fix, Found, listed};
 use crate::deployment::maintenance::CLUSTER_PAUSE;
-use crate::deployment::{Deployment, Member};
+use crate::deployment::notes::SET_SIZE;
+use crate::deployment::{Deployment, Member, Node};
 use crate::terminal::joined;
 
 /// The directives that `drain` changes.
@@ -53,21 +54,24 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
         );
         let settings = keys(deployment, members[0], "config_differs");
         let fix = Fix::new(
-            "To keep the new values, write them into the configuration files of all hosts, and reload the members. If \
+            "To keep the new values, write them into the configuration files of these members, and reload them. If \
              `init` has written the files, edit them in its folder and deploy that. To undo the change, set the declared \
              values again.",
-            [Act::Declare { from: members[0].to_string(), settings }],
+            [Act::Declare { members: members.iter().map(ToString::to_string).collect(), settings }],
         );
         found.add(Risk, "config-differs", members, text, fix);
     }
 }
 
-/// The settings in a field of INFO, without those that have findings of their own: a pause, a drain, and the members
-/// with their majority, which `add`, `remove` and `recover` change.
+/// The settings in a field of INFO, without those that have findings of their own: a pause, a drain, a switchover, and
+/// the members with their majority, which `add`, `remove` and `recover` change.
 fn keys(deployment: &Deployment, member: &Member, field: &str) -> Vec<String> {
-    let is_drained =
-        || deployment.nodes.iter().any(|node| node.member.address == member.address && node.is_drained());
-    let is_maintenance = |key: &str| key == CLUSTER_PAUSE || (OF_DRAIN.contains(&key) && is_drained());
+    let node = || deployment.nodes.iter().find(|node| node.member.address == member.address);
+    let is_maintenance = |key: &str| match key {
+        CLUSTER_PAUSE => true,
+        SET_SIZE => node().is_some_and(|node| deployment.size_before_raise(node.shard).is_some()),
+        _ => OF_DRAIN.contains(&key) && node().is_some_and(Node::is_drained),
+    };
     let majority = deployment.sentinels.len() as u64 / 2 + 1;
     let has_majority = || {
         deployment

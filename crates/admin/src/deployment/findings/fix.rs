@@ -84,10 +84,10 @@ pub enum Act {
         /// The file's path there.
         file: String,
     },
-    /// Write a member's present values into the files of all members of its kind, and reload them.
+    /// Write each member's present values into its own configuration file, and reload it.
     Declare {
-        /// The member's address.
-        from: String,
+        /// The members' addresses.
+        members: Vec<String>,
         /// The starts of the lines, such as `maxmemory` or `user reader`.
         settings: Vec<String>,
     },
@@ -216,7 +216,7 @@ impl fmt::Display for Act {
             Act::Repair { host } | Act::Retire { host } => f.write_str(host),
             Act::Provide => f.write_str("`redoubtctl init --join`"),
             Act::Archive { host, file } => write!(f, "{file} on {host}"),
-            Act::Declare { from, settings } => write!(f, "{} of {from}", settings.join(", ")),
+            Act::Declare { settings, .. } => f.write_str(&settings.join(", ")),
             Act::Run { .. } => write!(f, "`{command}`"),
             Act::Send { to, .. } => write!(f, "`{command}` on {to}"),
         }

@@ -194,3 +194,24 @@ fn a_cut_between_sentinels_that_have_never_met_comes_before_the_blocked_set() {
     deployment.sentinels[0].replicas.push(silent.map(|(name, value)| (name.into(), value.into())).into());
     assert_eq!(first_acts(&deployment), [Act::Connect { members: vec!["a:26379".into(), "c:26381".into()] }]);
 }
+
+#[test]
+fn a_changed_setting_is_declared_only_where_it_has_changed() {
+    let mut deployment = one_shard("abc");
+    deployment.nodes[1].member.info.0 += "\nconfig_differs:hz";
+    assert_eq!(
+        first_acts(&deployment),
+        [Act::Declare { members: vec!["b:7001".into()], settings: vec!["hz".into()] }]
+    );
+}
+
+#[test]
+fn a_set_that_a_switchover_has_raised_is_lowered_and_not_declared() {
+    let mut deployment = one_shard("abc");
+    for node in &mut deployment.nodes {
+        node.config = Some([("target-sync-replicas".into(), "2".into())].into());
+        node.member.info.0 +=
+            "\ninsync_replicas:2\nconfig_differs:target-sync-replicas\nset_raised:from=1,to=2";
+    }
+    assert_eq!(first_acts(&deployment), [Act::run(["switchover", "--to", "a:7000"])]);
+}
