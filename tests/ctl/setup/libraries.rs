@@ -6,6 +6,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use redoubt_lab::process::Process;
@@ -37,14 +38,16 @@ count((n) => client.rpush('{k}writes_ioredis.js', n));",
         "const client = require('./node_redis.js').create().on('error', console.log);
 client.connect().then(() => count((n) => client.rPush('{k}writes_node_redis.js', n)));",
     ),
-    (
-        "jobs_bullmq.js",
-        "const { Queue, Worker } = require('bullmq'), { options } = require('./bullmq.js');
+    BULLMQ,
+];
+
+const BULLMQ: Application = (
+    "jobs_bullmq.js",
+    "const { Queue, Worker } = require('bullmq'), { options } = require('./bullmq.js');
 new Worker('k', async (job) => console.log('ok', job.data), options()).on('error', console.log);
 const queue = new Queue('k', options()).on('error', console.log);
 count((n) => queue.add('job', n), 'sent');",
-    ),
-];
+);
 
 /// The loop of the applications in JavaScript. Its timer keeps Node.js running while a client has no socket.
 const COUNT: &str = "
@@ -228,6 +231,19 @@ async fn master(site: &Site, is_cluster: bool) -> String {
     wait::calmly_until("there is a master", LIMIT, find).await.unwrap()
 }
 
+async fn set_up(site: &mut Site, mode: &str, down_after: &str) {
+    let made = site
+        .init(&format!("--mode {mode} --down-after {down_after} --json 10.0.0.1 10.0.0.2 10.0.0.3 --out"))
+        .await
+        .json();
+    (0..3).for_each(|host| site.start(host));
+    if mode == "cluster" {
+        let create = made["commands"]["at_last"][0].as_str().unwrap();
+        site.until(create.strip_prefix("sudo redoubtctl ").unwrap(), 0, "").await;
+    }
+    site.healthy().await;
+}
+
 async fn go_through_a_switchover_and_a_kill(site: &mut Site, mode: &str, applications: &[&[Application]]) {
     go_through_a_switchover_and(Signal::SIGKILL, site, mode, applications).await;
 }
@@ -240,16 +256,7 @@ async fn go_through_a_switchover_and(
 ) {
     let is_cluster = mode == "cluster";
     // The clients' timeout follows --down-after. A dead master is noticed at once all the same, by its refusals.
-    let made = site
-        .init(&format!("--mode {mode} --down-after 10s --json 10.0.0.1 10.0.0.2 10.0.0.3 --out"))
-        .await
-        .json();
-    (0..3).for_each(|host| site.start(host));
-    if is_cluster {
-        let create = made["commands"]["at_last"][0].as_str().unwrap();
-        site.until(create.strip_prefix("sudo redoubtctl ").unwrap(), 0, "").await;
-    }
-    site.healthy().await;
+    set_up(site, mode, "10s").await;
     let mut applications =
         Vec::from_iter(applications.concat().into_iter().map(|each| Running::start(site, each)));
     all_go_on(&mut applications, "at first").await;
@@ -356,6 +363,32 @@ fn with_netns_with_python_with_node_js_past_a_hang_in_a_cluster() {
         "setup::libraries::with_netns_with_python_with_node_js_past_a_hang_in_a_cluster",
         async |site| {
             go_through_a_switchover_and(Signal::SIGSTOP, site, "cluster", &[PYTHON_AND_NODE_JS]).await;
+        },
+    );
+}
+
+#[test]
+#[ignore = "waits for many timeouts"]
+fn with_netns_with_node_js_a_worker_goes_on_after_the_cluster_was_down() {
+    /// BullMQ reconnects after six seconds without a reply, which has to happen during the hang.
+    const HANG: Duration = Duration::from_secs(20);
+    on_a_site(
+        "setup::libraries::with_netns_with_node_js_a_worker_goes_on_after_the_cluster_was_down",
+        async |site| {
+            set_up(site, "cluster", "3s").await;
+            let mut applications = [Running::start(site, BULLMQ)];
+            all_go_on(&mut applications, "at first").await;
+            let master = master(site, true).await;
+            let spared = usize::from(master.starts_with("10.0.0.1:"));
+            let signal_others = |signal| {
+                let programs =
+                    (0..3).filter(|host| *host != spared).flat_map(|host| site.programs[&host].values());
+                programs.for_each(|program| program.signal(signal).unwrap());
+            };
+            signal_others(Signal::SIGSTOP);
+            tokio::time::sleep(HANG).await;
+            signal_others(Signal::SIGCONT);
+            all_go_on(&mut applications, "after the hang").await;
         },
     );
 }
