@@ -376,7 +376,9 @@ fn with_netns_with_node_js_a_worker_goes_on_after_the_cluster_was_down() {
         "setup::libraries::with_netns_with_node_js_a_worker_goes_on_after_the_cluster_was_down",
         async |site| {
             set_up(site, "cluster", "3s").await;
-            let mut applications = [Running::start(site, BULLMQ)];
+            // Only some workers reconnect at the wrong moment.
+            let names = ["jobs_a.js", "jobs_b.js", "jobs_c.js", "jobs_d.js", "jobs_e.js"];
+            let mut applications = names.map(|name| Running::start(site, (name, BULLMQ.1)));
             all_go_on(&mut applications, "at first").await;
             let master = master(site, true).await;
             let spared = usize::from(master.starts_with("10.0.0.1:"));
