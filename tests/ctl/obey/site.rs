@@ -270,13 +270,16 @@ impl Site {
         was_sick
     }
 
-    /// Replaces the line that begins with `key` in a node's file, and reloads the node.
+    /// Replaces the line that begins with `key` in a node's file, on its host and in the folder of `init`, and reloads.
     pub fn declare(&self, host: usize, port: u16, key: &str, line: &str) {
-        let unit = format!("node-{port}");
-        let file = self.file(host, &format!("{unit}.conf"));
-        let text = fs::read_to_string(&file).unwrap();
-        let others = text.lines().filter(|old| !old.starts_with(&format!("{key} ")));
-        fs::write(file, Vec::from_iter(others.chain([line, ""])).join("\n")).unwrap();
+        let (unit, name) = (format!("node-{port}"), format!("node-{port}.conf"));
+        let in_folder =
+            (!self.machines[host].is_replaced).then(|| Path::new(OUTPUT).join(self.name(host)).join(&name));
+        for file in in_folder.into_iter().chain([self.file(host, &name)]) {
+            let text = fs::read_to_string(&file).unwrap();
+            let others = text.lines().filter(|old| !old.starts_with(&format!("{key} ")));
+            fs::write(file, Vec::from_iter(others.chain([line, ""])).join("\n")).unwrap();
+        }
         self.machines[host].programs[&unit].signal(Signal::SIGHUP).unwrap();
     }
 

@@ -54,9 +54,9 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
         );
         let settings = keys(deployment, members[0], "config_differs");
         let fix = Fix::new(
-            "To keep the new values, write them into the configuration files of these members, and reload them. If \
-             `init` has written the files, edit them in its folder and deploy that. To undo the change, set the declared \
-             values again.",
+            "To keep the new values, write them into the files of all members that are to have them, including those that \
+             are down, and reload. If `init` has written the files, edit them in its folder and deploy that. To undo the \
+             change, set the declared values again.",
             [Act::Declare { members: members.iter().map(ToString::to_string).collect(), settings }],
         );
         found.add(Risk, "config-differs", members, text, fix);
