@@ -13,16 +13,16 @@ const AGENT: &str = "vip-hook/src/config/file.rs";
 /// field in that file, and `{NAME bytes}` for a size.
 #[rustfmt::skip]
 const LIMITS: &[[&str; 4]] = &[
-    ["node", "one argument of a command", "`proto-max-bulk-len`, {proto_max_bulk_len bytes}. A cluster bus message may be about twice as large.", DIRECTIVES],
+    ["node", "one argument of a command, or one cluster bus message", "`proto-max-bulk-len`, {proto_max_bulk_len bytes}, for an argument. The limit for a bus message is about twice `proto-max-bulk-len`.", DIRECTIVES],
     ["node", "a client's requests that wait to be run", "`client-query-buffer-limit`, {client_query_buffer_limit bytes}", DIRECTIVES],
     ["node", "SRANDMEMBER, HRANDFIELD or ZRANDMEMBER with a negative count", "a reply of {MOST_REPEATED} elements or {MOST_REPEATED_BYTES bytes}", "crates/engine/src/commands/random.rs"],
-    ["node", "the memory of Lua", "`lua-memory-limit`, {lua_memory_limit bytes}. `init` lowers it to a sixteenth of `maxmemory`, but not below 16 MiB.", DIRECTIVES],
+    ["node", "the memory of Lua", "`lua-memory-limit`, {lua_memory_limit bytes}. `redoubtctl init` lowers this limit to a sixteenth of `maxmemory`, but not below 16 MiB.", DIRECTIVES],
     ["node", "a message about a shard's in-sync set", "{LONGEST_NOTE bytes}", "crates/cluster/src/insync/note.rs"],
     ["node", "the nodes of a cluster", "{MAX_NODES}", "crates/cluster/src/members.rs"],
     ["node, Sentinel", "clients", "`maxclients`, {maxclients}", DIRECTIVES],
     ["node, Sentinel", "a command before the login", "{UNAUTHENTICATED_MAX_MULTIBULK} arguments of {UNAUTHENTICATED_MAX_BULK_LEN bytes}", REQUESTS],
     ["node, Sentinel", "an inline command", "{max_inline bytes}", REQUESTS],
-    ["node, Sentinel", "`*` wildcards in a glob pattern", "{MAX_STARS}. A pattern with more matches nothing.", "crates/wire/src/glob.rs"],
+    ["node, Sentinel", "`*` wildcards in a glob pattern", "{MAX_STARS}. A pattern with more wildcards matches nothing.", "crates/wire/src/glob.rs"],
     ["node, Sentinel", "TLS handshakes at once", "{MOST_HANDSHAKES}", "crates/net/src/listen/handshakes.rs"],
     ["node, Sentinel", "included files", "{MOST_FILES} files, nested {MAX_DEPTH} deep", "crates/wire/src/directives/include.rs"],
     ["node, Sentinel", "a password file", "{MOST_BYTES bytes}", "crates/wire/src/directives/declared/passwords.rs"],
@@ -41,7 +41,7 @@ const LIMITS: &[[&str; 4]] = &[
     ["all", "HTTP", "{MOST_HEAD_BYTES bytes} for a request's line and headers. Beyond {MOST_CONNECTIONS} connections, the oldest is closed.", "crates/net/src/http/listener.rs"],
     ["all", "a PEM file", "{MOST_BYTES bytes}", "crates/net/src/tls/files.rs"],
     ["all", "intermediate CAs in a certificate chain", "{MOST_INTERMEDIATES}", "crates/net/src/tls/verify.rs"],
-    ["all", "key derivation for an encrypted private key", "{MOST_ROUNDS} rounds. For scrypt, the rounds are calculated from its parameters as 4 × N × r × p.", "crates/net/src/tls/keys.rs"],
+    ["all", "key derivation for an encrypted private key", "{MOST_ROUNDS} rounds. A key with the scrypt parameters N, r and p counts as 4 × N × r × p rounds.", "crates/net/src/tls/keys.rs"],
 ];
 
 /// The value of a number, a product or a shift.

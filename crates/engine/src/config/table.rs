@@ -183,7 +183,7 @@ directives! {
     "pidfile" [IMMUTABLE] pidfile: Option<PathBuf> = None, Text;
     /// Folder that survives a restart of the node but not a reboot, such as one under /run. It lets a killed node prove that its append-only file is complete, and so stay in the in-sync set. Redoubt's own.
     "runtime-dir" [IMMUTABLE] runtime_dir: Option<PathBuf> = None, Text;
-    /// The node never writes its configuration file, and reloads it on SIGHUP. It saves its role and run-time changes in `dir`. Redoubt's own.
+    /// With `yes`, the node reloads its configuration file on SIGHUP and never writes that file. The node saves its role and run-time changes in `dir`. Redoubt's own.
     "config-read-only" [IMMUTABLE] config_read_only: bool = false, YesNo;
     /// Keeps transparent huge pages away from this process: clearing one at its first touch stalls a command.
     "disable-thp" [IMMUTABLE] disable_thp: bool = true, YesNo;
@@ -247,7 +247,7 @@ directives! {
     "rdb-save-incremental-fsync" rdb_save_incremental_fsync: bool = true, YesNo;
     /// Deletes snapshots made for replication alone, where nothing else persists.
     "rdb-del-sync-files" rdb_del_sync_files: bool = false, YesNo;
-    /// Saves the node's data to a file before older or unrelated data replace them. Also preserves data files that the node never loaded. Redoubt's own.
+    /// Saves the node's data to a file before older or unrelated data replace them. The node also keeps a copy before it overwrites a data file that it neither loaded nor wrote. Redoubt's own.
     "set-aside-replaced-data" set_aside_replaced_data: bool = true, YesNo;
     /// Refuses writes while the last snapshot has failed.
     "stop-writes-on-bgsave-error" stop_writes_on_bgsave_error: bool = true, YesNo;
@@ -297,7 +297,7 @@ directives! {
     "replica-read-only" | "slave-read-only" replica_read_only: bool = true, YesNo;
     /// A restarted master that had replicas refuses writes until a replica resumes replication from it, or the Sentinels confirm its role. Redoubt's own.
     "master-rejoin-guard" master_rejoin_guard: bool = false, YesNo;
-    /// Desired number of replicas in the in-sync set. The master replies once they have a write, and only they can be promoted. 0 turns the set off. Redoubt's own.
+    /// Desired number of replicas in the in-sync set. The master replies to a write once all in-sync replicas have received it. No other replica can be promoted. 0 turns the set off. Redoubt's own.
     "target-sync-replicas" target_sync_replicas: u32 = 0, int(0, redoubt_insync::MOST_REPLICAS as _);
     /// The master refuses writes while the in-sync set has fewer replicas than this. Redoubt's own.
     "min-sync-replicas" min_sync_replicas: u32 = 0, int(0, redoubt_insync::MOST_REPLICAS as _);
@@ -360,7 +360,7 @@ directives! {
     "cluster-port" [IMMUTABLE] cluster_port: u16 = 0, int(0, 65535);
     /// Milliseconds without an answer after which a node is suspected to be down; less than 20 count as 20.
     "cluster-node-timeout" cluster_node_timeout_ms: u64 = 15000, int(0, LONG_MAX);
-    /// Milliseconds for which a node's host may refuse bus connections before that node is marked PFAIL. With 0, only `cluster-node-timeout` applies. Redoubt's own.
+    /// A node is marked PFAIL once its host has refused bus connections for this many milliseconds. With 0, only `cluster-node-timeout` applies. Redoubt's own.
     "cluster-down-on-refused" cluster_down_on_refused_ms: u32 = 0, int(0, INT_MAX);
     /// Milliseconds between a node's answer and the next PING; 0 derives them from the node timeout. For tests.
     "cluster-ping-interval" [HIDDEN] cluster_ping_interval_ms: u64 = 0, int(0, LONG_MAX);
@@ -368,7 +368,7 @@ directives! {
     "cluster-replica-validity-factor" | "cluster-slave-validity-factor" cluster_replica_validity_factor: u32 = 10, int(0, INT_MAX);
     /// Keeps this replica from taking over, except by CLUSTER FAILOVER.
     "cluster-replica-no-failover" | "cluster-slave-no-failover" cluster_replica_no_failover: bool = false, YesNo;
-    /// Among a cluster's replicas with the same data, the one with the lowest number takes over. Redoubt's own.
+    /// Among a cluster's replicas with the same data, the one with the lowest priority value replaces a failed master. Redoubt's own.
     "cluster-replica-priority" cluster_replica_priority: u32 = 0, int(0, INT_MAX);
     /// Time, in seconds since 1970, until which this replica does not replace a master that is down; empty for none. Redoubt's own.
     "cluster-failover-paused-until" cluster_failover_paused_until_secs: Option<u32> = None, UnixSeconds;
@@ -402,7 +402,7 @@ directives! {
     "cluster-preferred-endpoint-type" cluster_preferred_endpoint_type: Endpoints = Endpoints::Ip, OneOf;
     /// Counts time and bytes of commands by slot, for CLUSTER SLOT-STATS. As in Redis 8.2.
     "cluster-slot-stats-enabled" cluster_slot_stats_enabled: bool = false, YesNo;
-    /// Bytes of keys that atomic slot migrations send from this node in a second; 0 for no limit. Redoubt's own.
+    /// Maximum rate, in bytes per second, at which this node copies data for atomic slot migrations; 0 for no limit. Redoubt's own.
     "cluster-slot-migration-rate-limit" slot_migration_rate_limit: u64 = 0, mem(0, LONG_MAX);
     /// Milliseconds for which commands wait for the handover of their slot before they are refused.
     "cluster-slot-migration-write-pause-timeout" slot_migration_pause_timeout_ms: u64 = 10000, int(0, LONG_MAX);
@@ -413,7 +413,7 @@ directives! {
 
     /// Bytes of data at which eviction begins; 0 for no limit.
     "maxmemory" maxmemory: u64 = 0, mem(0, u64::MAX as i128);
-    /// Memory for all clients together, in bytes or in percent of `maxmemory`; 0 for no limit. `auto` is Redoubt's own: it limits clients to a tenth of `maxmemory` once memory is short.
+    /// Memory for all clients together, in bytes or in percent of `maxmemory`; 0 for no limit. `auto` is Redoubt's own: it limits clients to a tenth of `maxmemory` while less than a tenth of `maxmemory` is free.
     "maxmemory-clients" maxmemory_clients: Share = Share::Auto, BytesOrPercent;
     /// What is evicted at `maxmemory`.
     "maxmemory-policy" maxmemory_policy: MaxmemoryPolicy = MaxmemoryPolicy::NoEviction, OneOf;

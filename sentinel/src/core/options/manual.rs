@@ -15,7 +15,7 @@ const OWN: &[[&str; 3]] = &[
     ["down-on-refused", "0.1", "The master counts as down once its host has [refused connections](in-sync.md#a-crash-is-noticed-sooner) for that long."],
     ["vip", "0.1", "Names a [virtual IP](virtual-ip.md), so that the Sentinel never mistakes it for a member's own address."],
     ["insync-record", "0.1", "The line in which the Sentinel saves its record of [the in-sync set](in-sync.md#under-sentinels). Delete it only after you have turned the set off and stopped all Sentinels."],
-    ["insync-id", "0.1", "The Sentinel writes this line too. Delete it together with `insync-record`."],
+    ["insync-id", "0.1", "The Sentinel saves here the id that identifies it in records of the in-sync set. Delete this line together with `insync-record`."],
     ["strict-trust", "0.2", "Other Sentinels have to [prove that they belong](security.md#strict-trust) to the deployment."],
     ["trust-secret", "0.2", "The shared secret for `strict-trust`."],
     ["failover-paused-until", "0.2", "The end time of a [pause of automatic failover](maintenance.md#pause-automatic-failover)."],
