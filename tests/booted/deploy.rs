@@ -85,19 +85,14 @@ fn append(line: &str) -> String {
     format!("sed -i '$a {line}' redoubt-hosts/*/node-*.conf")
 }
 
-/// Deploys with `options`. If that reports data that were set aside, runs `delete` on `hosts` and deploys again, which
-/// must then find nothing.
-fn deploy_and_tidy(options: &str, hosts: &str, delete: &str) -> String {
-    format!(
-        "bash -ec '{DEPLOY} {options} && exit; [ $? = 3 ]; redoubtctl status | grep data-set-aside
-         for host in {hosts}; do ssh $host \"cd /var/lib/redoubt; {delete}\"; done; {DEPLOY}'"
-    )
-}
-
 /// Removes the first host. A replica that changes its shard for that leaves a file, which the manual says to delete.
 fn removal() -> String {
-    let delete = "[ ! -e node-6379/nodes.conf ] || rm -f */dump.rdb.aside";
-    deploy_and_tidy("--remove 10.0.0.1", "10.0.0.{2,3,4}", delete)
+    format!(
+        "bash -ec '{DEPLOY} --remove 10.0.0.1 && exit; [ $? = 3 ]; redoubtctl status | grep data-set-aside
+         for host in 10.0.0.{{2,3,4}}; do
+             ssh $host \"cd /var/lib/redoubt; [ ! -e node-6379/nodes.conf ] || rm -f */dump.rdb.aside\"
+         done; {DEPLOY}'"
+    )
 }
 
 impl Life {
@@ -191,10 +186,7 @@ async fn changes(mode: &'static str) {
             "for host in 10.0.0.{1,2,3}; do ssh $host umount /etc/redoubt; done; cp -r first/* redoubt-hosts",
         )
         .await;
-    // A replica that boots before its master takes over. The master cannot tell after a restart that it is ahead only by
-    // heartbeats, so it sets its data aside. The load checks that the deployment has every write without that file.
-    let deploy = deploy_and_tidy("", "10.0.0.{1,2,3}", "rm -f */dump.rdb.aside");
-    life.change("after the first files and a restart of all", &deploy).await;
+    life.change("after the first files and a restart of all", DEPLOY).await;
 
     let timeout = if mode == CLUSTER { "cluster-node-timeout" } else { "down-after-milliseconds" };
     let sets = format!(

@@ -86,6 +86,41 @@ async fn after_a_failover_only_the_master_with_writes_of_its_own_sets_data_aside
 }
 
 #[tokio::test]
+async fn after_all_nodes_have_restarted_only_a_write_that_the_new_master_lacks_is_set_aside() {
+    // A message advances the offset and changes no data, as a heartbeat does.
+    for last_command in ["PUBLISH", "SET"] {
+        let scratch = scratch();
+        let node = async |name| start(&scratch, name, &["appendonly yes"]).await;
+        let (mut old, mut new, mut late) = (node("old").await, node("new").await, node("late").await);
+        for replica in [&new, &late] {
+            follow(replica, &old).await;
+        }
+        set(&old, "shared").await;
+        for replica in [&mut late, &mut new] {
+            replica.catches_up(&old, LIMIT).await.unwrap();
+            replica.terminate().await.unwrap();
+        }
+        let () = old.ask(&[last_command, "own", "1"]).await.unwrap();
+        old.terminate().await.unwrap();
+
+        for node in [&mut new, &mut old, &mut late] {
+            node.restart().await.unwrap();
+        }
+        let () = new.ask(&["REPLICAOF", "NO", "ONE"]).await.unwrap();
+        // The last node still looks for its former master, which has become a replica.
+        for (replica, master, has_more) in [(&old, &new, last_command == "SET"), (&late, &old, false)] {
+            follow(replica, master).await;
+            assert_eq!(master.info("stats").await.unwrap()["sync_full"], "1");
+            assert_eq!(keys(replica).await, ["shared"]);
+            match has_more {
+                true => assert_eq!(keys_aside(&scratch, replica).await, ["own", "shared"]),
+                false => assert!(!replica.log().contains("gives up"), "{last_command}: {}", replica.log()),
+            }
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_replica_that_is_reset_sets_its_data_aside() {
     let node = Binaries::locate(None, None).unwrap().node;
     let cluster = Cluster::start(&Shape::of(&node, 1, 1).line("save 3600 1"), scratch()).await.unwrap();

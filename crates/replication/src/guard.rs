@@ -144,7 +144,7 @@ impl Feed {
         let decided_ms = decided_ms.filter(|_| !restored).unwrap_or(now_ms);
         Introduction {
             current: (self.lineage.replid(), self.lineage.offset()),
-            former: self.lineage.former(),
+            former: self.lineage.predecessor(),
             node,
             run: Some(run),
             started: started_ms.map(|since| Started { age_ms: now_ms.saturating_sub(since), empty }),

@@ -22,7 +22,7 @@ pub struct Introduction {
     /// The master's replication id, and the offset up to which it holds that history.
     pub current: (ReplId, u64),
     /// The history in which the master was promoted or from which it restarted, and the offset at which it left that
-    /// history.
+    /// history. A replica that has copied its own master passes on what that master said.
     pub former: Option<(ReplId, u64)>,
     /// The master's node id, in a cluster.
     pub node: Option<String>,

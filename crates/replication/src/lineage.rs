@@ -82,6 +82,8 @@ pub struct Lineage {
     /// The replication ids before the former one, each with the highest PSYNC offset that it is valid for, oldest
     /// first.
     earlier: Vec<(ReplId, u64)>,
+    /// The history that the master had left before this node copied it, and the offset at which it had.
+    inherited: Option<(ReplId, u64)>,
     /// Another node has learnt the current replication id.
     told: bool,
 }
@@ -110,6 +112,7 @@ impl Lineage {
             changed_at: 0,
             second: None,
             earlier: Vec::new(),
+            inherited: None,
             told: false,
         }
     }
@@ -152,6 +155,16 @@ impl Lineage {
     /// The former replication id, and the offset at which the current history branched off from it.
     pub fn former(&self) -> Option<(ReplId, u64)> {
         self.second.map(|(replid, limit)| (replid, limit - 1))
+    }
+
+    /// Like [`Lineage::former`], but also known after a full synchronisation, which leaves no former id.
+    pub fn predecessor(&self) -> Option<(ReplId, u64)> {
+        self.former().or(self.inherited)
+    }
+
+    /// Records that the history `replid` continues `former`, if that is the history which this node has adopted.
+    pub fn inherit(&mut self, replid: ReplId, former: Option<(ReplId, u64)>) {
+        self.inherited = former.filter(|_| replid == self.replid);
     }
 
     /// Whether `replid` is the current id or a former one.
@@ -224,12 +237,21 @@ impl Lineage {
         self.replid = ReplId::random(rng);
         self.second = None;
         self.earlier.clear();
+        self.inherited = None;
         self.told = false;
     }
 
     /// Adopts the master's history after a full synchronization, at the offset of its snapshot.
     pub fn adopt(&mut self, replid: ReplId, offset: u64) {
-        *self = Lineage { replid, offset, changed_at: offset, second: None, earlier: Vec::new(), told: true };
+        *self = Lineage {
+            replid,
+            offset,
+            changed_at: offset,
+            second: None,
+            earlier: Vec::new(),
+            inherited: None,
+            told: true,
+        };
     }
 
     /// Records that the master continues our history under `replid`. Returns whether that is a new id, in which case
@@ -254,9 +276,17 @@ impl Lineage {
     pub fn restore_master(&mut self, saved: ReplId, saved_offset: u64) {
         self.second = Some((saved, saved_offset + 1));
         self.earlier.clear();
+        self.inherited = None;
         self.offset += saved_offset;
         self.changed_at = self.offset;
         self.told = false;
+    }
+
+    /// Dates the last change back to `changed_at`, unless the node has left the given end of its files.
+    pub fn recall_last_change(&mut self, (replid, end): (ReplId, u64), changed_at: u64) {
+        if self.knows(replid) && self.offset == end {
+            self.changed_at = changed_at;
+        }
     }
 
     /// Decides PSYNC `<id> <wanted>`, where `wanted` is the 1-based offset of the next byte that the

@@ -197,6 +197,11 @@ impl Replication {
         self.stream = StreamReader::at_db(db);
     }
 
+    /// Records that the loaded files, which reach up to `end`, have no change after the offset `changed_at`.
+    pub fn recall_last_change(&mut self, end: (ReplId, u64), changed_at: u64) {
+        self.feed.lineage.recall_last_change(end, changed_at);
+    }
+
     /// Declares that an operator has chosen this master's data. They begin a history of their own, which every replica
     /// copies. To be called at the start, before or after the files are loaded.
     pub fn declare_restore(&mut self) {
@@ -460,6 +465,9 @@ impl Replication {
             Some((replid, offset)) => feed.lineage.adopt(replid, offset),
             // Data from a master that has no offsets start a replication history of their own.
             None => feed.lineage.adopt(ReplId::random(&mut feed.rng), 0),
+        }
+        if let Some(master) = &link.introduction {
+            feed.lineage.inherit(master.current.0, master.former);
         }
         feed.insync.set_data_epoch(feed.insync.terms().epoch);
         if self.load_is_incomplete {

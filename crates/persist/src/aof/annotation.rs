@@ -51,6 +51,8 @@ pub struct HistoryPoint {
     pub offset: u64,
     /// The database that the stream has selected at `offset`.
     pub db: u32,
+    /// The offset after the last change of the data, or a later one. Heartbeats and messages move only `offset`.
+    pub changed_at: u64,
 }
 
 /// The position in the replication history that a reader of the file has reached.
@@ -82,6 +84,8 @@ pub(super) struct History {
     /// The last known position, while only annotations and SELECT have followed it. The data are still those of that
     /// position, and a power cut may end the file before the next one is noted.
     last_known: Option<HistoryPoint>,
+    /// The first known offset after the last command that was no SELECT.
+    changed_at: Option<u64>,
 }
 
 impl History {
@@ -89,9 +93,9 @@ impl History {
     pub(super) fn after(place: Option<HistoryPoint>) -> History {
         // Start from the preceding data's position: a writer that appends commands annotates their position first.
         let mut history = History::default();
-        if let Some(HistoryPoint { replid, offset, db }) = place {
+        if let Some(HistoryPoint { replid, offset, db, changed_at }) = place {
             history.annotate(Annotation::HistoryPoint(Some((replid, offset))));
-            history.db = Some(db);
+            (history.db, history.changed_at) = (Some(db), Some(changed_at));
         }
         history
     }
@@ -99,7 +103,12 @@ impl History {
     /// The current replication position, if it is known.
     pub(super) fn place(&self) -> Option<HistoryPoint> {
         let Some((replid, offset)) = self.place else { return self.last_known };
-        Some(HistoryPoint { replid, offset, db: self.db.unwrap_or(0) })
+        Some(HistoryPoint {
+            replid,
+            offset,
+            db: self.db.unwrap_or(0),
+            changed_at: self.changed_at.unwrap_or(offset),
+        })
     }
 
     pub(super) fn annotate(&mut self, annotation: Annotation) {
@@ -107,6 +116,9 @@ impl History {
             self.last_known = self.place();
             self.place = place;
             self.doubts = false;
+            if let Some((_, offset)) = place {
+                self.changed_at = Some(self.changed_at.map_or(offset, |earlier| earlier.min(offset)));
+            }
             // A SELECT just before the annotation exists only in the file, and restores the stream's database.
             self.db = self.selected.take().or(self.db);
         }
@@ -128,12 +140,37 @@ impl History {
             None if self.doubts => self.db = selects.or(self.db),
             None => self.selected = selects,
         }
+        if selects.is_none() {
+            self.changed_at = self.place.map(|(_, offset)| offset);
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_commands_move_the_offset_of_the_last_change() {
+        let replid = ReplId::parse(&[b'a'; REPLID_LEN]).unwrap();
+        let note = |history: &mut History, offset: Option<u64>| {
+            history.annotate(Annotation::HistoryPoint(offset.map(|offset| (replid, offset))));
+            history.place().map(|place| place.changed_at)
+        };
+        let mut history = History::default();
+        assert_eq!(note(&mut history, Some(100)), Some(100));
+        history.command(27, None);
+        assert_eq!(note(&mut history, Some(141)), Some(127), "a heartbeat");
+
+        history = History::after(history.place());
+        note(&mut history, None);
+        history.command(23, Some(0));
+        assert_eq!(note(&mut history, Some(155)), Some(127), "the beginning of the next file");
+
+        note(&mut history, None);
+        history.command(27, None);
+        assert_eq!(note(&mut history, Some(200)), Some(200), "a change at an unknown offset");
+    }
 
     #[test]
     fn annotations_are_told_apart() {

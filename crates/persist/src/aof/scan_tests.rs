@@ -133,9 +133,10 @@ fn zeros_that_a_power_cut_leaves_are_told_from_damage() {
 #[test]
 fn the_place_in_the_history_follows_the_commands_of_the_stream() {
     let id = ReplId::parse(&[b'a'; 40]).unwrap();
-    let place_of = |lines: &[&str]| scan(&commands(lines), 50).2.place();
+    let place_of =
+        |lines: &[&str]| scan(&commands(lines), 50).2.place().map(|at| (at.replid, at.offset, at.db));
     let here = format!("#REPL:{id} 100");
-    let place = |offset, db| Some(HistoryPoint { replid: id, offset, db });
+    let place = |offset, db| Some((id, offset, db));
     assert_eq!(place_of(&["SET k v"]), None);
     assert_eq!(place_of(&[&here]), place(100, 0));
     assert_eq!(place_of(&["SELECT 3", &here, "SET k v"]), place(127, 3));

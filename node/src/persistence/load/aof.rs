@@ -191,8 +191,12 @@ impl Shared {
         }
         // After a failed command the dataset differs from the recorded replication history, so nobody may continue from
         // its offset.
-        if let (Some(HistoryPoint { replid, offset, db }), true, 0) = (load.place, at_start, load.failures) {
-            self.lock().engine.restore_history(&Restored { replid, offset, db });
+        if let (Some(HistoryPoint { replid, offset, db, changed_at }), true, 0) =
+            (load.place, at_start, load.failures)
+        {
+            let engine = &mut self.lock().engine;
+            engine.restore_history(&Restored { replid, offset, db });
+            engine.replication.recall_last_change((replid, offset), changed_at);
         }
         notice!("DB loaded from append only file: {:.3} seconds", started.elapsed().as_secs_f64());
         Ok(())
@@ -232,8 +236,12 @@ impl Load<'_> {
         let mut loader = RdbLoader::open(path, &options).map_err(damaged)?;
         let put = Put { keys: Keys::Base, restore: false, before: self.before };
         let figures = self.shared.put_items(&mut loader, put, &Cancel::default()).map_err(damaged)?;
-        self.place =
-            figures.restored().map(|Restored { replid, offset, db }| HistoryPoint { replid, offset, db });
+        self.place = figures.restored().map(|Restored { replid, offset, db }| HistoryPoint {
+            replid,
+            offset,
+            db,
+            changed_at: offset,
+        });
         Ok(loader.progress().read)
     }
 
