@@ -162,9 +162,9 @@ impl Lineage {
         self.former().or(self.inherited)
     }
 
-    /// Records that the history `replid` continues `former`, if that is the history which this node has adopted.
-    pub fn inherit(&mut self, replid: ReplId, former: Option<(ReplId, u64)>) {
-        self.inherited = former.filter(|_| replid == self.replid);
+    /// Sets the history whose changes came with the adopted one. `None` if this node cannot vouch for any.
+    pub fn inherit(&mut self, former: Option<(ReplId, u64)>) {
+        self.inherited = former;
     }
 
     /// Whether `replid` is the current id or a former one.

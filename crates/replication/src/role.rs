@@ -199,7 +199,10 @@ impl Replication {
 
     /// Records that the loaded files, which reach up to `end`, have no change after the offset `changed_at`.
     pub fn recall_last_change(&mut self, end: (ReplId, u64), changed_at: u64) {
-        self.feed.lineage.recall_last_change(end, changed_at);
+        // A replica's own changes have no offset, so they could pass for its master's.
+        if !self.files_differ {
+            self.feed.lineage.recall_last_change(end, changed_at);
+        }
     }
 
     /// Declares that an operator has chosen this master's data. They begin a history of their own, which every replica
@@ -466,12 +469,13 @@ impl Replication {
             // Data from a master that has no offsets start a replication history of their own.
             None => feed.lineage.adopt(ReplId::random(&mut feed.rng), 0),
         }
-        if let Some(master) = &link.introduction {
-            feed.lineage.inherit(master.current.0, master.former);
-        }
         feed.insync.set_data_epoch(feed.insync.terms().epoch);
         if self.load_is_incomplete {
             link.note_failed_command(false);
+        } else if let Some(master) =
+            link.introduction.as_ref().filter(|it| it.current.0 == feed.lineage.replid())
+        {
+            feed.lineage.inherit(master.former);
         }
         feed.create_backlog();
         self.stream = StreamReader::at_db(db);

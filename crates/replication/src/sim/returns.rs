@@ -393,3 +393,32 @@ fn no_replica_gives_up_its_data_for_a_master_that_forgot_them() {
     assert_eq!(runs_that_lose_writes(HOLD_MS), [0_u64; 0]);
     assert!(runs_that_lose_writes(0).len() > 10, "without the hold these runs lose writes");
 }
+
+#[test]
+fn a_replica_passes_on_its_masters_former_history_only_until_it_differs() {
+    let mut world = World::supervised(8, 2);
+    world.promote(1);
+    world.restart(0, Files { data: DataSet::default(), place: None });
+    world.follow(0, 1);
+    world.run_until_in_sync_with(1);
+    let former = |world: &World, who: usize| world.nodes[who].repl.feed.introduction(world.now, None).former;
+    assert!(former(&world, 1).is_some());
+    assert_eq!(former(&world, 0), former(&world, 1));
+    world.nodes[0].repl.note_own_change();
+    assert_eq!(former(&world, 0), None);
+}
+
+#[test]
+fn a_replica_whose_files_differ_does_not_date_its_last_change_back() {
+    for (differs, changed_at) in [(false, 100), (true, 128)] {
+        let mut world = World::supervised(8, 2);
+        let replica = &mut world.nodes[1].repl;
+        let replid = replica.feed.lineage().replid();
+        if differs {
+            replica.recall_difference();
+        }
+        replica.restore_replica(replid, 128, 0);
+        replica.recall_last_change((replid, 128), 100);
+        assert_eq!(replica.feed.lineage().changed_at(), changed_at);
+    }
+}
