@@ -297,7 +297,7 @@ directives! {
     "replica-read-only" | "slave-read-only" replica_read_only: bool = true, YesNo;
     /// A restarted master that had replicas refuses writes until a replica resumes replication from it, or the Sentinels confirm its role. Redoubt's own.
     "master-rejoin-guard" master_rejoin_guard: bool = false, YesNo;
-    /// Desired number of replicas in the in-sync set. The master replies to a write once all in-sync replicas have received it. No other replica can be promoted. 0 turns the set off. Redoubt's own.
+    /// Desired number of replicas in the in-sync set. The master replies to a write once all in-sync replicas have received it, unless `max-unacknowledged-ms` is set. Only in-sync replicas can be promoted. 0 turns the set off. Redoubt's own.
     "target-sync-replicas" target_sync_replicas: u32 = 0, int(0, redoubt_insync::MOST_REPLICAS as _);
     /// The master refuses writes while the in-sync set has fewer replicas than this. Redoubt's own.
     "min-sync-replicas" min_sync_replicas: u32 = 0, int(0, redoubt_insync::MOST_REPLICAS as _);
@@ -413,7 +413,7 @@ directives! {
 
     /// Bytes of data at which eviction begins; 0 for no limit.
     "maxmemory" maxmemory: u64 = 0, mem(0, u64::MAX as i128);
-    /// Memory for all clients together, in bytes or in percent of `maxmemory`; 0 for no limit. `auto` is Redoubt's own: it limits clients to a tenth of `maxmemory` while less than a tenth of `maxmemory` is free.
+    /// Memory for all clients together, in bytes or in percent of `maxmemory`; 0 for no limit. `auto` is Redoubt's own: it limits clients to a tenth of `maxmemory` (at least 1.5 MiB) while less than that amount is free.
     "maxmemory-clients" maxmemory_clients: Share = Share::Auto, BytesOrPercent;
     /// What is evicted at `maxmemory`.
     "maxmemory-policy" maxmemory_policy: MaxmemoryPolicy = MaxmemoryPolicy::NoEviction, OneOf;
