@@ -346,6 +346,11 @@ async fn released(mode: &'static str) -> Life {
         terminal.run(&starts).await;
     }
     life.join_by_hand().await;
+    // That release's `status` can pass before the spare has connected, and the changes would then miss the spare.
+    for host in 1..=3 {
+        let listed = format!("shown=$(redoubtctl status --strict) && grep 10.0.0.{host}:6379 <<<$shown");
+        life.site.terminals[0].repeat(&listed).await;
+    }
     let changes =
         "redoubtctl -y config set maxmemory-samples 7; redoubtctl -y user set reports on '>of-reports'
         for verb in add drop-old; do echo later-secret | redoubtctl -y password $verb; done";
