@@ -2,6 +2,7 @@
 
 use redoubt_lab::cluster::{Cluster, LIMIT, Shape};
 use redoubt_lab::server::Server;
+use redoubt_lab::wait;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -144,8 +145,9 @@ async fn a_change_that_cannot_be_saved_is_told_and_saved_later() {
     let (server, save) = (&cluster.nodes[0], ["CLUSTER", "SAVECONFIG"]);
     server.ask::<()>(&save).await.unwrap();
     let file = server.dir().join("nodes.conf");
-    std::fs::remove_file(&file).unwrap();
-    std::fs::create_dir(&file).unwrap();
+    // No file can replace a folder. The node may write its file again between the two steps.
+    let block = async || std::fs::remove_file(&file).and_then(|()| std::fs::create_dir(&file));
+    wait::until("a folder is in the way", LIMIT, block).await.unwrap();
     let error = server.ask::<()>(&["CLUSTER", "ADDSLOTS", "5061"]).await.unwrap_err().to_string();
     assert!(
         error.contains("error saving the cluster node config") && error.contains("nodes.conf"),
