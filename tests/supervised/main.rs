@@ -195,8 +195,10 @@ async fn a_sentinel_is_alive_while_its_log_blocks_and_until_it_hangs() {
     let trouble = "STATUS=Ready to accept connections: watches 1 master; m: ";
     manager.hear(watching, "of the master that is down", |text| text.starts_with(trouble)).await;
 
-    std::fs::remove_file(&log).unwrap();
-    mkfifo(&log, Mode::S_IRWXU).unwrap();
+    // Replace the log in one step: the Sentinel would create a missing file again.
+    let pipe = log.with_extension("pipe");
+    mkfifo(&pipe, Mode::S_IRWXU).unwrap();
+    std::fs::rename(&pipe, &log).unwrap();
     // SENTINEL MONITOR emits an event, whose log line nobody reads.
     let () = started.ask(&["SENTINEL", "MONITOR", "n", "127.0.0.1", &nobody, "1"]).await.unwrap();
     manager.live(manager.count(), 3).await;

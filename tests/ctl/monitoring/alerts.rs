@@ -184,7 +184,7 @@ impl Site {
         for _ in 0..20 {
             say(&self.spare, &format!("SET large {}", "x".repeat(1 << 20))).await;
         }
-        std::fs::remove_dir_all(self.spare.dir()).unwrap();
+        remove_folder_of(&self.spare).await;
         say(&self.spare, "BGSAVE").await;
         say(&self.spare, "CONFIG SET maxmemory 1mb maxclients 1").await;
         let _client = tokio::net::TcpStream::connect(self.spare.addr()).await.unwrap();
@@ -246,11 +246,16 @@ impl Site {
         self.prometheus.fires("RedoubtMasterDown", Some(&self.of_sentinels[0])).await;
         self.prometheus.fires("RedoubtNoQuorum", Some(&self.of_sentinels[0])).await;
 
-        std::fs::remove_dir_all(self.deployment.sentinels[0].dir()).unwrap();
+        remove_folder_of(&self.deployment.sentinels[0]).await;
         self.deployment.sentinels[0].ask::<()>(&["SENTINEL", "FLUSHCONFIG"]).await.unwrap_err();
         self.prometheus.fires("RedoubtSentinelCannotSave", Some(&self.of_sentinels[0])).await;
         answers(&self.of_sentinels[0], "/ready", 503, "cannot save").await;
     }
+}
+
+/// Removes the folder of a running server, which may create a file in it meanwhile.
+async fn remove_folder_of(server: &Server) {
+    wait::until("the folder is gone", LIMIT, async || std::fs::remove_dir_all(server.dir())).await.unwrap();
 }
 
 /// Starts an agent beside the first node.
