@@ -3,6 +3,9 @@
 //! A reader ignores fields that it does not know, and skips a line with an unknown event or value. So later versions
 //! can add both, and the way back stays open.
 
+use std::fmt::Display;
+use std::path::Path;
+
 use serde::{Deserialize, Serialize};
 
 /// A member records a stall from this length on.
@@ -60,6 +63,15 @@ pub enum Event {
         lacked_bytes: Option<u64>,
         /// This node had followed the master since that one's promotion or start.
         had_followed: bool,
+    },
+    /// One of the member's own files was not as the member had written it.
+    Damaged {
+        /// The file's name, without its folder.
+        file: String,
+        /// What was wrong, such as "its checksum is wrong".
+        fault: String,
+        /// What the member did about it, such as "starts as a new copy".
+        action: String,
     },
     /// A note of `redoubtctl`: it has written and checked a backup of this node's deployment.
     Backup {
@@ -178,6 +190,17 @@ pub enum SyncReason {
 }
 
 impl Event {
+    /// Logs "PATH is damaged: FAULT. This member ACTION.", and returns the event for the member's journal.
+    #[must_use]
+    pub fn report_damage(path: &Path, fault: impl Display, action: &str) -> Event {
+        redoubt_wire::warning!(
+            "{} is damaged: {fault}. This member {action}. Check its disk, which may need replacing.",
+            path.display()
+        );
+        let file = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        Event::Damaged { file, fault: fault.to_string(), action: action.to_owned() }
+    }
+
     /// Reads the JSON of an event that a tool may note. All other events are the member's own to record.
     pub fn parse_note(text: &[u8]) -> Option<Event> {
         let event = (text.len() <= LINE_BYTES).then(|| serde_json::from_slice(text).ok())??;
@@ -192,6 +215,7 @@ impl Record {
         let texts = match &mut event {
             Event::Failover(failover) => vec![&mut failover.master, &mut failover.from, &mut failover.to],
             Event::FullSync { replica: text, .. } | Event::Copied { master: text, .. } => vec![text],
+            Event::Damaged { file, fault, action } => vec![file, fault, action],
             Event::Start { .. }
             | Event::Stop
             | Event::Stall { .. }

@@ -4,10 +4,10 @@ use crate::{Event, Record};
 
 /// A Sentinel may watch many masters that fail together, and a cluster node records the failovers of all shards.
 const FAILOVERS: usize = 256;
-/// The limit for starts and stops together, for stalls, and for full synchronisations.
+/// The limit for starts and stops together, for stalls, for full synchronisations, and for damaged files.
 const OTHERS: usize = 64;
 /// The most records of all kinds. Of each of the two kinds of notes, only the last is kept.
-pub(crate) const MOST: usize = FAILOVERS + 3 * OTHERS + 2;
+pub(crate) const MOST: usize = FAILOVERS + 4 * OTHERS + 2;
 
 /// The last records of each kind, in the order in which they were added.
 #[derive(Clone, Debug, Default)]
@@ -19,6 +19,7 @@ enum Kind {
     Run,
     Stall,
     Sync,
+    Damage,
     Backup,
     SetRaised,
 }
@@ -29,6 +30,7 @@ fn kind(record: &Record) -> Kind {
         Event::Start { .. } | Event::Stop => Kind::Run,
         Event::Stall { .. } => Kind::Stall,
         Event::FullSync { .. } | Event::Copied { .. } => Kind::Sync,
+        Event::Damaged { .. } => Kind::Damage,
         Event::Backup { .. } => Kind::Backup,
         Event::SetRaised { .. } => Kind::SetRaised,
     }
@@ -43,7 +45,7 @@ impl Records {
         let own = kind(&record);
         let limit = match own {
             Kind::Failover => FAILOVERS,
-            Kind::Run | Kind::Stall | Kind::Sync => OTHERS,
+            Kind::Run | Kind::Stall | Kind::Sync | Kind::Damage => OTHERS,
             Kind::Backup | Kind::SetRaised => 1,
         };
         if let Some(oldest) = self.0.iter().position(|other| kind(other) == own)

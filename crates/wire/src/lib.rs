@@ -12,7 +12,9 @@
 pub mod acl;
 pub mod bits;
 pub mod build;
+pub mod checksum;
 pub mod commands;
+pub mod damaged;
 pub mod directives;
 pub mod glob;
 pub mod input;

@@ -125,7 +125,7 @@ fn may_be_written_in_place(error: &io::Error) -> bool {
     matches!(error.kind(), ResourceBusy | CrossesDevices | PermissionDenied)
 }
 
-fn sync_folder(path: &Path) -> io::Result<()> {
+pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
     File::open(folder(path))?.sync_all()
 }
 

@@ -12,6 +12,7 @@ pub fn name(event: &Event) -> &'static str {
         Event::Stall { .. } => "stall",
         Event::FullSync { .. } => "full-sync",
         Event::Copied { .. } => "copied",
+        Event::Damaged { .. } => "damaged",
         Event::Backup { .. } => "backup",
         Event::SetRaised { .. } => "set-raised",
         Event::SlotsLost { .. } => "slots-lost",
@@ -30,6 +31,7 @@ pub fn details(event: &Event) -> String {
             };
             format!("started version {version} {after}")
         }
+        Event::Damaged { file, fault, action } => format!("found {file} damaged ({fault}), and {action}"),
         Event::Backup { .. } => "was told of the latest backup".into(),
         Event::SetRaised { from, to } if from == to => {
             format!("was told that target-sync-replicas stays at {from}")

@@ -34,6 +34,7 @@ pub fn title(entry: &Entry) -> &'static str {
         Event::Start { last_run: LastRun::Unclean, .. } => "Restart after a crash",
         Event::Stop => "Stop",
         Event::Stall { .. } => "Stall",
+        Event::Damaged { .. } => "Damaged file",
         Event::SlotsLost { .. } => "Loss of a shard",
         Event::Backup { .. } => "Backup",
         Event::SetRaised { .. } => "Size of the in-sync set",
