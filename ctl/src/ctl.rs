@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use redoubt_admin::access::Access;
 use redoubt_admin::deployment::findings::{Aim, Finding};
+use redoubt_admin::deployment::lease::{self, Lease};
 use redoubt_admin::deployment::survey::{Entry, survey};
 use redoubt_admin::deployment::{Deployment, Member};
-use redoubt_admin::lease::{self, Lease};
 use redoubt_admin::link::Link;
 use redoubt_admin::options::{Options, Target};
 use redoubt_admin::{Admin, Result, error};
@@ -71,12 +71,6 @@ impl Ctl {
         self.admin.enter(access, false)?;
         self.entry.replace(self.admin.entry.clone());
         Ok(())
-    }
-
-    /// The folder of `init`, if this run's file is that of a host in it.
-    pub fn folder(&self) -> Option<PathBuf> {
-        let folder = self.file.as_ref()?.canonicalize().ok()?.parent()?.parent()?.to_owned();
-        folder.join(crate::init::files::BLUEPRINT).exists().then_some(folder)
     }
 
     /// From now on, verbs ask nothing, and leave the advice at the end to their caller.

@@ -247,3 +247,21 @@ async fn with_redis_server_the_verbs_do_what_it_allows_and_name_the_rest() {
     verb("undrain", &nodes[1], &[&at(&nodes[0])]).await.ends(0, &[]);
     assert_eq!(setting(&nodes[0], "cluster-replica-no-failover").await, "no");
 }
+
+#[tokio::test]
+async fn switchover_tries_again_while_a_member_is_late() {
+    use tokio::io::{AsyncBufReadExt, BufReader};
+
+    let deployment = under_sentinels(&[], &[]).await;
+    let (sentinel, to) = (&deployment.sentinels[0], at(&deployment.nodes[1]));
+    let signal = |signal| kill(Pid::from_raw(sentinel.pid().unwrap() as i32), signal).unwrap();
+    signal(Signal::SIGSTOP);
+    let mut command = crate::program();
+    command.args(["switchover", &at(sentinel), "--to", &to, "--yes"]).stdout(std::process::Stdio::piped());
+    let mut child = command.spawn().unwrap();
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    while !lines.next_line().await.unwrap().unwrap().contains("Trying again") {}
+    signal(Signal::SIGCONT);
+    assert!(child.wait().await.unwrap().success());
+    assert_eq!(deployment.nodes[1].info("replication").await.unwrap()["role"], "master");
+}

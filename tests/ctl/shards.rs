@@ -124,3 +124,15 @@ async fn config_set_turns_the_sets_on_and_off_and_status_judges_them() {
         assert!(!whole(&cluster).await.contains("set-"));
     }
 }
+
+#[tokio::test]
+async fn status_believes_most_listed_members_and_not_a_first_one_that_runs_alone() {
+    let shape = Shape { node_timeout_ms: 15_000, ..Shape::of(&node(), 2, 0) };
+    let mut cluster = Cluster::start(&shape, scratch()).await.unwrap();
+    cluster.add(&node()).await.unwrap();
+    let () = cluster.nodes[2].ask(&["CLUSTER", "ADDSLOTSRANGE", "0", "163"]).await.unwrap();
+    let listed = [2, 0, 1].map(|at| cluster.nodes[at].addr().to_string());
+    let status = ctl(["status", &listed.join(",")]).await;
+    status.ends(0, &[&format!("{} is named as a member", listed[0])]);
+    assert!(!status.out.contains("redoubtctl recover"), "{}", status.out);
+}

@@ -66,7 +66,8 @@ async fn hold(line: &str) -> Child {
 async fn every_verb_takes_turns_or_is_known_to_need_none() {
     for prefix in ["", "cluster "] {
         let help = ctl(format!("{prefix}--help").split(' ')).await.out;
-        let list = help.split_once("Commands:\n").unwrap().1.lines().take_while(|line| !line.is_empty());
+        let list = help.split_once("Commands:\n").unwrap().1.lines().filter(|line| line.starts_with("  "));
+        let list = list.take_while(|line| !line.trim_start().starts_with('-'));
         for word in list.filter_map(|line| line[2..].split(' ').next()).filter(|word| !word.is_empty()) {
             let mut known = CHANGING.iter().map(|(verb, _)| *verb).chain(FREE.split(','));
             assert!(known.any(|verb| verb == format!("{prefix}{word}")), "{prefix}{word}");

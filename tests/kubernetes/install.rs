@@ -31,17 +31,7 @@ fn with_kubernetes_the_server_accepts_both_modes_and_the_defaults_serve() {
         let writers = Writers::start(&release);
         let is_close = |why: &String| !why.contains("timed out");
         let mut idle = until(|| writers.login.connect(&release.host("redoubt"), 6379));
-        // A busy machine makes replicas late, and so changes the in-sync set.
-        must(until(|| match release.ctl("switchover --yes") {
-            Err(why)
-                if ["in-sync", "in time", "is still the master after", "has not settled"]
-                    .iter()
-                    .any(|words| why.contains(words)) =>
-            {
-                Err(why)
-            }
-            result => Ok(result),
-        }));
+        must(release.ctl("switchover --yes"));
         writers.check("a switchover");
         until(|| {
             call(&mut idle, "PING")

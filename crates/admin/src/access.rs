@@ -4,8 +4,8 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::link::tls::TlsFlags;
 use crate::link::{Address, Login};
-use crate::tls::TlsFlags;
 use crate::{Error, Result, error};
 use redoubt_wire::directives::{self, Directive};
 

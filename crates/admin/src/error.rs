@@ -28,6 +28,8 @@ pub struct Error {
 pub enum Kind {
     /// The host is there, and nothing listens at the port.
     NotListening,
+    /// Something has not happened in time, or is in the way for now, so another attempt may succeed.
+    Passing,
     /// A server has sent this error reply.
     Reply(String),
     /// The verb has done its work, and the answer is no.
@@ -56,11 +58,17 @@ impl Error {
         Error::new(Kind::Refused, why)
     }
 
-    /// One error with a line for each of `errors`. It is a refusal of the login if any of them is.
+    /// An error of the kind [`Kind::Passing`].
+    pub fn passing(why: impl Display) -> Error {
+        Error::new(Kind::Passing, why)
+    }
+
+    /// One error with a line for each of `errors`. It is a refusal of the login, or else passing, if any of them is.
     pub fn all(errors: impl IntoIterator<Item = Error>) -> Error {
         let errors: Vec<Error> = errors.into_iter().collect();
-        let denial = errors.iter().find(|error| error.is_denied());
-        Error::new(denial.map_or(Kind::Other, |it| it.kind.clone()), crate::terminal::joined(&errors, "\n"))
+        let passing = errors.iter().find(|error| error.kind == Kind::Passing);
+        let telling = errors.iter().find(|error| error.is_denied()).or(passing);
+        Error::new(telling.map_or(Kind::Other, |it| it.kind.clone()), crate::terminal::joined(&errors, "\n"))
     }
 
     /// The error's kind.

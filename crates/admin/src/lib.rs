@@ -1,25 +1,21 @@
 //! Inspects a deployment and changes it from outside, as a blocking client of its members.
 //!
-//! [`deployment`] surveys a deployment of either mode and judges it. [`cluster`] has the verbs that create and reshape
-//! a cluster. [`backup`] writes and reads backups. They, and the verbs of `redoubtctl`, reach members and the user through [`Admin`].
+//! Its folders are the lower floors of `redoubtctl`, and each uses only those before it: [`link`] talks to one member,
+//! [`deployment`] surveys and judges all, [`transfer`] reads and sends data, and [`cluster`] has the verbs that the node
+//! offers too. The files beside them serve all floors, which reach members and the user through [`Admin`].
 
 pub mod access;
-pub mod backup;
 pub mod cluster;
 pub mod deployment;
 mod error;
-pub mod info;
 pub mod interrupt;
-pub mod lease;
 pub mod link;
-pub mod marks;
-pub mod nodes;
 pub mod options;
 pub mod pauses;
 pub mod span;
-pub mod sync;
+mod tenure;
 pub mod terminal;
-pub mod tls;
+pub mod transfer;
 
 use std::time::{Duration, Instant};
 
@@ -137,8 +133,9 @@ impl Admin {
             if what != last {
                 (last, since) = (what, Instant::now());
             }
-            if since.elapsed() > self.timeout || start.elapsed() > limit {
-                return Err(error!("Gave up after {:.0?} (--timeout): {last}", start.elapsed()));
+            let waited = start.elapsed();
+            if since.elapsed() > self.timeout || waited > limit {
+                return Err(Error::passing(format!("Gave up after {waited:.0?} (--timeout): {last}")));
             }
             pauses.sleep();
         }

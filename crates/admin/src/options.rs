@@ -5,8 +5,8 @@ use std::process::exit;
 
 use clap::Args;
 
+use crate::link::tls::TlsFlags;
 use crate::terminal::without_passwords;
-use crate::tls::TlsFlags;
 
 // The first argument of every verb that works on a deployment.
 #[derive(Debug, Default, Args)]

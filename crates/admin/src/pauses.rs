@@ -52,6 +52,11 @@ impl Backoff {
         Backoff { timeout, first_failure: None, pauses: Pauses::doubling(2, 500), count: 0 }
     }
 
+    /// The same series with other pauses.
+    pub fn with_pauses(self, pauses: Pauses) -> Backoff {
+        Backoff { pauses, ..self }
+    }
+
     /// Sleeps before the next attempt, or gives up and names `obstacle`.
     pub fn pause(&mut self, obstacle: &impl Display) -> Result {
         let waited = self.first_failure.get_or_insert_with(Instant::now).elapsed();

@@ -97,7 +97,7 @@ impl Terminal {
     /// while the question was open.
     pub fn ask(&self, question: &str, flag: &str) -> Result<String> {
         let answer = self.read_line(question, flag)?;
-        crate::lease::check().map(|()| answer.trim().to_owned())
+        crate::tenure::check().map(|()| answer.trim().to_owned())
     }
 
     fn read_line(&self, question: &str, flag: &str) -> Result<String> {

@@ -14,8 +14,8 @@ use redoubt_history::unix_ms;
 
 use super::readings::Reading;
 use super::series::Graphs;
-use crate::can_stop::Judge;
-use crate::history::History;
+use crate::verbs::monitoring::can_stop::Judge;
+use crate::verbs::monitoring::history::History;
 
 /// A survey is out of date when the next one is this late.
 const GRACE: Duration = Duration::from_secs(4);

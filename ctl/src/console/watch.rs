@@ -16,7 +16,7 @@ use redoubt_history::Event;
 use super::board::{Board, Picture};
 use super::readings;
 use crate::ctl::Ctl;
-use crate::history::{Entry, gather};
+use crate::verbs::monitoring::history::{Entry, gather};
 
 /// The shortest rest after a survey.
 const LEAST_PAUSE: Duration = Duration::from_millis(200);

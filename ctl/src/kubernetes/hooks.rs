@@ -3,7 +3,6 @@
 //! Each makes passes until one finds nothing left to do. A pass begins with what Kubernetes and the members say, so a
 //! hook that was interrupted is continued by the next upgrade or rollback.
 
-use std::ffi::OsString;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, raise};
@@ -20,10 +19,9 @@ use super::api::Api;
 use super::layout::{Layout, set_of};
 use super::rollout::{self, Pod, State};
 use super::{Log, enter, files, shards};
-use crate::args::Cli;
-use crate::ctl::Ctl;
-use crate::membership;
 use crate::table::size;
+use crate::verbs::hosts::{membership, remove};
+use crate::verbs::maintenance::switchover;
 
 const PAUSES: Pauses = Pauses::growing(500, 3000, 10);
 const ACCOUNT_INTERVAL: Duration = Duration::from_secs(3);
@@ -70,7 +68,7 @@ pub fn prepare(options: &Options, layout: &Layout, fixed: &str) -> Result {
             let shard_stays =
                 wanted.iter().any(|pod| Some(set_of(pod)) == layout.release.pod_at(&host).map(set_of));
             match successor {
-                Some(node) => run_verb(options, &["switchover", "--to", &node.member.to_string()])?,
+                Some(node) => switchover::to(&mut enter(options)?, node)?,
                 None if shard_stays => return Err(error!("No pod that stays can take over from {host}.")),
                 None => {}
             }
@@ -117,15 +115,16 @@ pub fn settle(options: &Options, layout: &Layout) -> Result {
     // A changed pod gets its files at once, and any other within a minute or two.
     let stamp = json!({"annotations": {"redoubt/upgraded": chrono::Utc::now().to_rfc3339()}});
     until_done(|| layout.pods().iter().try_for_each(|pod| api.mark(pod, &stamp)));
-    until_done(|| pass(options, layout, &api));
+    until_done(|| {
+        let Some(name) = pass(options, layout, &api)? else { return Ok(()) };
+        Err(error!("Replacing the pod {name}."))
+    });
     Ok(())
 }
 
-/// Takes the next steps of `settle`. The error says what is awaited.
-fn pass(options: &Options, layout: &Layout, api: &Api) -> Result {
+/// Takes the next steps of `settle`. Returns the pod that it has deleted, or `None` if all is done. The error says what is awaited.
+fn pass(options: &Options, layout: &Layout, api: &Api) -> Result<Option<String>> {
     let pods = pods(api, layout)?;
-    let replace =
-        |pod: &Pod| api.delete(&pod.name, &pod.uid).and(Err(error!("Replacing the pod {}.", pod.name)));
     let wait_for = |states: &[State], what: &str| match pods.iter().find(|pod| states.contains(&pod.state)) {
         Some(Pod { name, complaint: Some(why), .. }) => Err(error!("The pod {name} {what}: {why}")),
         Some(Pod { name, .. }) => {
@@ -133,7 +132,10 @@ fn pass(options: &Options, layout: &Layout, api: &Api) -> Result {
         }
         None => Ok(()),
     };
-    rollout::broken(&pods).map_or(Ok(()), replace)?;
+    if let Some(pod) = rollout::broken(&pods) {
+        api.delete(&pod.name, &pod.uid)?;
+        return Ok(Some(pod.name.clone()));
+    }
     wait_for(&[State::Stuck], "does not end, so its machine may be dead")?;
     wait_for(&[State::Gone, State::Stopped], "does not run yet")?;
     let mut ctl = enter(options)?;
@@ -149,14 +151,17 @@ fn pass(options: &Options, layout: &Layout, api: &Api) -> Result {
     let dropped = Vec::from_iter(deployment.members().filter(|member| layout.drops(&member.address.host)));
     if !dropped.is_empty() {
         if dropped.iter().all(|member| !member.answers()) {
-            run_verb(options, &["remove", &joined(dropped, ",")])?;
+            remove::run(enter(options)?.alone("remove")?, &joined(dropped, ","))?;
         }
         return Err("The surplus pods are leaving.".into());
     }
     demand_health(&deployment, &pods, layout)?;
     ctl.alone_if(ctl.lease.is_none(), "kubernetes settle")?;
     let is_master = |pod: &str| deployment.masters().any(|it| host_of(it) == layout.release.node(pod).host);
-    rollout::next(&pods, is_master).map_or(Ok(()), replace)?;
+    if let Some(pod) = rollout::next(&pods, is_master) {
+        api.delete(&pod.name, &pod.uid)?;
+        return Ok(Some(pod.name.clone()));
+    }
     if let Some(it) = deployment.findings().iter().find(|it| NOT_IN_FORCE.contains(&it.name)) {
         return Err(error!("{} {}", it.text, it.fix));
     }
@@ -170,7 +175,7 @@ fn pass(options: &Options, layout: &Layout, api: &Api) -> Result {
     }
     membership::report(&ctl, &deployment, false);
     ctl.out.say("[OK] All pods run as the release declares.");
-    Ok(())
+    Ok(None)
 }
 
 fn pods(api: &Api, layout: &Layout) -> Result<Vec<Pod>> {
@@ -205,13 +210,6 @@ fn demand_health(deployment: &Deployment, pods: &[Pod], layout: &Layout) -> Resu
 /// The name that a node announces.
 fn host_of(node: &Node) -> String {
     node.cluster.as_ref().map_or_else(|| node.member.address.host.clone(), |own| own.me.hostname.to_string())
-}
-
-/// Runs another verb with this one's options.
-fn run_verb(options: &Options, words: &[&str]) -> Result {
-    let words = Vec::from_iter(["redoubtctl"].iter().chain(words).map(OsString::from));
-    let verb = Cli::read(&words).map_err(|error| error.to_string())?.verb;
-    crate::carry_out(&mut Ctl::new(options.clone()), verb)
 }
 
 /// Makes sure that the hook ends with its account, also in the middle of a step, so that it never works against the next.

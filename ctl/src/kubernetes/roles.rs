@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use redoubt_admin::Result;
 use redoubt_admin::deployment::field;
-use redoubt_admin::info::Info;
+use redoubt_admin::link::info::Info;
 use redoubt_admin::link::{Fields, Link, strings};
 use serde_json::json;
 

@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use redoubt_admin::cluster::Verb;
+use redoubt_admin::link::nodes::{NodeLine, lines};
 use redoubt_admin::link::{Address, Link, text};
-use redoubt_admin::nodes::{NodeLine, lines};
 use redoubt_admin::{Result, error};
 use redoubt_wire::slots::SLOT_COUNT;
 

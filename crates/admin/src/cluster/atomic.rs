@@ -1,81 +1,12 @@
 //! Moves slots with CLUSTER MIGRATESLOTS. The two nodes do the work, and go on if this program ends.
 
-use std::collections::BTreeMap;
-use std::fmt;
-
 use redoubt_wire::slot_set::SlotSet;
 
 use super::survey::{Node, Survey};
-use crate::link::Link;
-use crate::link::{is_error, text};
+use crate::link::is_error;
+use crate::link::migrations::{Job, list, refusal};
 use crate::terminal::joined;
 use crate::{Admin, Result, error};
-
-/// An entry of CLUSTER GETSLOTMIGRATIONS.
-pub(super) struct Job(BTreeMap<String, String>);
-
-impl Job {
-    fn get(&self, field: &str) -> &str {
-        self.0.get(field).map_or("", String::as_str)
-    }
-
-    pub fn target(&self) -> &str {
-        self.get("target_node")
-    }
-
-    fn has_ended(&self) -> bool {
-        matches!(self.get("state"), "success" | "failed" | "cancelled")
-    }
-
-    fn has_sent_all_keys(&self) -> bool {
-        self.get("state") == "snapshotting"
-            && !self.get("keys_done").is_empty()
-            && self.get("keys_done") == self.get("keys_total")
-    }
-
-    /// Whether the handover was interrupted, so that no node serves the slots.
-    fn is_in_doubt(&self) -> bool {
-        self.get("state") == "in-doubt"
-    }
-
-    /// Advice to the operator for a migration job that makes no progress.
-    fn advice(&self) -> String {
-        match self.get("state") {
-            "in-doubt" | "failover-paused" | "failover-granted" => format!(
-                "The handover waits for a master of each shard. Start the missing node, or send CLUSTER FAILOVER FORCE to its \
-                 replica. If the target's shard is gone for good, send CLUSTER FORGET {} to the source.",
-                self.target()
-            ),
-            _ => "CLUSTER CANCELSLOTMIGRATIONS there undoes it.".into(),
-        }
-    }
-
-    /// The completed fraction of the migration job, from 0 to 1. Valkey does not report it.
-    pub fn fraction(&self) -> f64 {
-        let number = |field| self.get(field).parse().unwrap_or(0.0f64);
-        (number("keys_done") / number("keys_total").max(1.0)).min(1.0)
-    }
-
-    /// A value that changes while the job makes progress. Valkey reports only signs of life.
-    fn progress(&self) -> String {
-        match self.get("bytes_done") {
-            "" => format!("last acknowledged at {}", self.get("last_ack_time")),
-            bytes => format!("{bytes} bytes sent"),
-        }
-    }
-}
-
-impl fmt::Display for Job {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "slots {} to {:.8} ({})",
-            self.get("slot_ranges"),
-            self.get("target_node"),
-            self.get("state")
-        )
-    }
-}
 
 /// Whether both nodes support CLUSTER MIGRATESLOTS and run the same server software. Implementations share the command,
 /// but not the protocol between the nodes.
@@ -133,15 +64,6 @@ pub(super) fn interrupted(survey: &Survey, node: &Node) -> Result<Vec<String>> {
     Ok(jobs.map(|job| refusal(&node.link, &job)).collect())
 }
 
-/// Like [`interrupted`], for the jobs that the node itself knows to be in doubt.
-pub(crate) fn in_doubt(link: &Link) -> Result<Vec<String>> {
-    Ok(list(link)?.into_iter().flatten().filter(Job::is_in_doubt).map(|job| refusal(link, &job)).collect())
-}
-
-fn refusal(link: &Link, job: &Job) -> String {
-    format!("Node {} does not serve the {job}. {}", link.address, job.advice())
-}
-
 /// Waits until the node's migration jobs have succeeded or failed. Returns whether there were any.
 pub(super) fn wait_for_all(admin: &Admin, survey: &Survey, node: &Node) -> Result<bool> {
     let jobs = running(node)?;
@@ -189,15 +111,4 @@ fn follow(
 fn exports(node: &Node) -> Result<Option<Vec<Job>>> {
     Ok(list(&node.link)?
         .map(|jobs| jobs.into_iter().filter(|job| job.get("operation") == "EXPORT").collect()))
-}
-
-/// The node's migration jobs, or `None` if it refuses CLUSTER GETSLOTMIGRATIONS.
-fn list(link: &Link) -> Result<Option<Vec<Job>>> {
-    let reply = link.try_call("CLUSTER GETSLOTMIGRATIONS")?;
-    Ok(reply.as_slice().map(|entries| {
-        let fields = entries.iter().map(|entry| entry.as_slice().unwrap_or_default().as_chunks().0);
-        fields
-            .map(|pairs| Job(pairs.iter().map(|[name, value]| (text(name), text(value))).collect()))
-            .collect()
-    }))
 }

@@ -1,4 +1,4 @@
-//! `backup`: a [backup](crate::backup) of a cluster, straight into the directory that the user names.
+//! `backup`: a [backup](crate::transfer::backup) of a cluster, straight into the directory that the user names.
 
 use std::time::Duration;
 
@@ -6,8 +6,8 @@ use super::args::Backup;
 use super::check;
 use super::check::Demand;
 use super::survey::Survey;
-use crate::backup::take::{Order, take};
-use crate::backup::{Entry, TABLE, files_of, share_a_node, table_in};
+use crate::transfer::backup::take::{Order, take};
+use crate::transfer::backup::{Entry, TABLE, files_of, share_a_node, table_in};
 use crate::{Admin, Result, error};
 
 pub(super) fn run(admin: &Admin, args: &Backup) -> Result {

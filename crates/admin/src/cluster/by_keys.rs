@@ -42,7 +42,7 @@ pub(super) fn move_slots(
     let carrier = Carrier::between(admin, keys, source, target)?;
     let mut counts = source.count_keys(slots)?.into_iter().peekable();
     while let Some((first, mut held)) = counts.next() {
-        crate::lease::check()?;
+        crate::deployment::lease::check()?;
         let mut group = vec![first];
         while let Some((slot, more)) =
             counts.next_if(|(_, more)| group.len() < GROUP_SLOTS && held + more <= GROUP_KEYS)
@@ -99,7 +99,7 @@ impl<'a> Carrier<'a> {
     fn empty_database(&self, db: u32, slots: &[u16]) -> Result {
         let mut left = slots.to_vec();
         while !left.is_empty() {
-            crate::lease::check()?;
+            crate::deployment::lease::check()?;
             let ask = left.iter().map(|slot| format!("CLUSTER GETKEYSINSLOT {slot} {}", self.keys.pipeline));
             let replies = self.source.call_all(&ask.collect())?;
             for (slot, reply) in std::mem::take(&mut left).into_iter().zip(&replies) {

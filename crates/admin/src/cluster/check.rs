@@ -15,7 +15,7 @@ use super::survey::{Node, Survey};
 use super::verdict::{self, Verdict};
 use crate::deployment::findings::{Finding, Gravity};
 use crate::deployment::replica::Flaw;
-use crate::nodes::ranges_text;
+use crate::link::nodes::ranges_text;
 use crate::terminal::joined;
 use crate::{Admin, Error, Result};
 

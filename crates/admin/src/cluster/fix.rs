@@ -16,7 +16,7 @@ use super::functions::Delivery;
 use super::note::Note;
 use super::survey::{Node, Survey};
 use super::{atomic, check, strays};
-use crate::nodes::ranges_text;
+use crate::link::nodes::ranges_text;
 use crate::terminal::joined;
 use crate::{Admin, Error, Result, error};
 

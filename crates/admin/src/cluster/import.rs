@@ -66,7 +66,7 @@ pub(super) fn run(admin: &Admin, args: &Import) -> Result {
     let bar = out.progress(total, "keys");
     let mut cursor = Some("0".to_owned());
     while let Some(from) = cursor {
-        crate::lease::check()?;
+        crate::deployment::lease::check()?;
         let (next, keys) = source.scan(&from)?;
         cursor = next;
         let mut by_owner = vec![Vec::new(); survey.nodes.len()];

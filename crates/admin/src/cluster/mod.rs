@@ -10,7 +10,7 @@
 //! Step 3 starts from what the nodes say, so a verb that was killed can be run again.
 
 pub(crate) mod args;
-pub(crate) mod atomic;
+mod atomic;
 mod backup;
 mod by_keys;
 mod check;
@@ -40,7 +40,7 @@ use args::Cli;
 pub use args::{AFTER_HELP, Verb, flag_each_weight};
 
 use crate::access::Access;
-use crate::lease::Lease;
+use crate::deployment::lease::Lease;
 use crate::options::{Options, exit_with};
 use crate::{Admin, OPEN_FILES, Result};
 

@@ -8,7 +8,7 @@ use super::check;
 use super::shares::{self, Move};
 use super::survey::Survey;
 use super::transfer::{self, Plan};
-use crate::nodes::ranges_text;
+use crate::link::nodes::ranges_text;
 use crate::{Admin, Error, Result, error};
 
 pub(super) fn run(admin: &Admin, args: &Reshard) -> Result {

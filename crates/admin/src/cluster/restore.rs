@@ -1,4 +1,4 @@
-//! `restore`: adds the keys of a [backup](crate::backup) to a cluster, each on the master that owns its slot today.
+//! `restore`: adds the keys of a [backup](crate::transfer::backup) to a cluster, each on the master that owns its slot today.
 //!
 //! All files are read to their end before the first key is sent, so a damaged backup changes nothing.
 
@@ -8,10 +8,11 @@ use redoubt_persist::rdb::Item;
 
 use super::args::Restore;
 use super::check;
-use crate::backup::send::{PRODUCERS_LEFT_OUT, connect_owners, form_for, send_keys, send_libraries};
-use crate::backup::source::Source;
-use crate::nodes::ranges_text;
-use crate::{Admin, Result, marks};
+use crate::deployment::marks;
+use crate::link::nodes::ranges_text;
+use crate::transfer::send::{PRODUCERS_LEFT_OUT, connect_owners, form_for, send_keys, send_libraries};
+use crate::transfer::source::Source;
+use crate::{Admin, Result};
 
 pub(super) fn run(admin: &Admin, args: &Restore) -> Result {
     let out = &admin.out;

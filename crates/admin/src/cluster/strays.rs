@@ -14,9 +14,9 @@ use redoubt_persist::rdb::{Head, KeyMeta, RdbWriter, ReadOptions, ValueLimits, W
 use redoubt_wire::slot_set::SlotSet;
 
 use super::survey::{Node, Survey};
-use crate::backup::{Entry, Summary, cannot_write, partial, publish};
+use crate::link::nodes::ranges_text;
 use crate::link::{Batch, strings};
-use crate::nodes::ranges_text;
+use crate::transfer::backup::{Entry, Summary, cannot_write, partial, publish};
 use crate::{Admin, Result};
 
 /// The number of keys that one round trip reads or deletes.

@@ -12,8 +12,8 @@ use redoubt_cluster::nodes_conf::NodeLine;
 use redoubt_wire::slot_set::SlotSet;
 
 use crate::deployment::{Deployment, probe, shards};
+use crate::link::nodes::{Seen, look};
 use crate::link::{Address, Batch, Link, text};
-use crate::nodes::{Seen, look};
 use crate::{Admin, Result, error};
 
 /// A cluster node that answers our queries.
@@ -110,7 +110,7 @@ impl Node {
     /// How many keys MIGRATE has brought to this node, or to its master, since this node started.
     pub fn keys_received(&self) -> Result<u64> {
         let info = self.link.info("INFO commandstats")?;
-        Ok(crate::info::part(info.get("cmdstat_restore-asking"), "calls").parse().unwrap_or(0))
+        Ok(crate::link::info::part(info.get("cmdstat_restore-asking"), "calls").parse().unwrap_or(0))
     }
 
     /// Whether this master continues the history of another one, as a promoted replica does.

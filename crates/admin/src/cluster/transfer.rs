@@ -78,7 +78,7 @@ impl<'a> Plan<'a> {
         admin.until_up(survey)?;
         let (start, bar) = (Instant::now(), admin.out.progress(all.len() as u64, "slots"));
         for (step, is_atomic) in &self.moves {
-            crate::lease::check()?;
+            crate::deployment::lease::check()?;
             self.carry(admin, survey, step, *is_atomic, &bar).map_err(|error| {
                 format!("{error}\nWhen that is fixed, run this again to go on, or `redoubtctl cluster fix` to stop here.")
             })?;

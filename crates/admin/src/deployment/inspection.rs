@@ -8,8 +8,8 @@ use super::parallel::Jobs;
 use super::probe::{Introduction, Prober};
 use super::survey::is_stray;
 use super::{Deployment, Mode};
+use crate::deployment::marks::{Unfinished, not_read};
 use crate::link::Address;
-use crate::marks::{Unfinished, not_read};
 use crate::{Admin, Result};
 
 /// The answers to those questions.
@@ -62,7 +62,7 @@ impl Admin {
                 let introduction = prober.introduce(&address, Some(&name)).ok()?;
                 let id = match &introduction {
                     Introduction::Sentinel(_) => Some(prober.sentinel(&address, &name).id),
-                    Introduction::Cluster(id, _) => (!is_stray(&introduction)).then(|| id.to_string()),
+                    Introduction::Cluster(id, ..) => (!is_stray(&introduction)).then(|| id.to_string()),
                     _ => return None,
                 };
                 Some((address, id))

@@ -8,9 +8,11 @@
 
 pub mod findings;
 mod inspection;
+pub mod lease;
 pub mod logins;
 pub mod loss;
 pub mod maintenance;
+pub mod marks;
 pub mod masters;
 pub mod notes;
 mod parallel;
@@ -31,7 +33,7 @@ use redoubt_cluster::id::NodeId;
 use redoubt_cluster::nodes_conf::NodeLine;
 use redoubt_wire::slot_set::SlotSet;
 
-use crate::info::Info;
+use crate::link::info::Info;
 use crate::link::{Address, Fields};
 use crate::{Error, error};
 
@@ -319,6 +321,12 @@ impl Member {
     /// Whether the member is a program of Redoubt, and not of Redis or Valkey.
     pub fn is_redoubt(&self) -> bool {
         !self.info.get("redoubt_version").is_empty()
+    }
+
+    /// The major and the minor number of a version in a node's INFO.
+    pub fn release(&self, field: &str) -> Option<(u32, u32)> {
+        let mut numbers = self.info.get(field).split('.').map(|number| number.parse().ok());
+        Some((numbers.next()??, numbers.next()??))
     }
 
     /// Whether the member answers as a Sentinel.

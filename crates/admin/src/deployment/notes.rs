@@ -8,7 +8,7 @@ use redoubt_history::Event;
 
 use super::{Deployment, Node};
 use crate::Admin;
-use crate::info::part;
+use crate::link::info::part;
 use crate::terminal::printable;
 
 /// The directive for the number of replicas in an in-sync set.

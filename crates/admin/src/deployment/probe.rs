@@ -8,11 +8,11 @@ use redoubt_net::tls::Certificates;
 use redoubt_wire::resp::value::Value;
 
 use super::{Absence, ClusterView, Member, Node, Sentinel, address_of, field};
-use crate::info::Info;
-use crate::link::{Address, Batch, Fields, Link, Login, fields, is_error, text, users};
-use crate::nodes::{View, look};
+use crate::link::info::Info;
+use crate::link::nodes::{View, look};
+use crate::link::{Address, Batch, Fields, Link, Login, fields, is_error, migrations, text, users};
 use crate::terminal::joined;
-use crate::{Admin, Error, Result, cluster, error};
+use crate::{Admin, Error, Result, error};
 
 const HELLO_CHANNEL: &str = "__sentinel__:hello";
 /// A Sentinel says hello every two seconds.
@@ -37,8 +37,8 @@ pub(super) struct Prober {
 pub(super) enum Introduction {
     /// The member is a Sentinel, and this is the name of the master.
     Sentinel(String),
-    /// The member is in a cluster: its id, and all members that it knows.
-    Cluster(NodeId, View),
+    /// The member is in a cluster: its id, all members that it knows, and whether its in-sync set lets it serve.
+    Cluster(NodeId, View, bool),
     /// The member is a node outside of a cluster.
     Node {
         /// Something listens to the Sentinels' channel on the node.
@@ -70,7 +70,8 @@ impl Prober {
             return choose_master(&link, name).map(Introduction::Sentinel);
         }
         if info.get("cluster_enabled") == "1" {
-            return look(&link).map(|(me, view)| Introduction::Cluster(me.id, view));
+            let may_serve = !matches!(info.get("insync_state"), "waiting" | "stalled");
+            return look(&link).map(|(me, view)| Introduction::Cluster(me.id, view, may_serve));
         }
         // A user without the right to PUBSUB still learns from INFO that nobody listens at all.
         if info.get("pubsub_channels") == "0" {
@@ -258,7 +259,7 @@ fn own_view(link: &Link, me: NodeLine, view: &View, info: &Info) -> Result<Clust
             .map(|(id, seen)| (*id, seen.ranges.clone()))
             .filter(|owner| !owner.1.is_empty())
             .collect(),
-        in_doubt: if is_loading { Vec::new() } else { cluster::atomic::in_doubt(link)? },
+        in_doubt: if is_loading { Vec::new() } else { migrations::in_doubt(link)? },
         insync: if info.wants_set() { fields(&link.try_call("CLUSTER INSYNC")?) } else { Fields::new() },
         me,
     })

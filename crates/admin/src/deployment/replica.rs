@@ -3,7 +3,7 @@
 use redoubt_cluster::message::Flags;
 
 use super::{Deployment, Node};
-use crate::info::{Info, part};
+use crate::link::info::{Info, part};
 
 /// A replica acknowledges once a second. It lags after this many seconds without doing so.
 const MOST_LAG_SECS: u64 = 5;

@@ -10,7 +10,7 @@ use super::probe::{Prober, absent_node};
 use super::survey::{Entry, MOST_MEMBERS, is_silent};
 use super::{Absence, Deployment, Mode, Node, Shard, field};
 use crate::link::Address;
-use crate::nodes::View;
+use crate::link::nodes::View;
 use crate::{Result, error};
 
 /// Surveys the cluster of the node `id`, which has answered at `address` with `news`.
@@ -137,7 +137,7 @@ pub(crate) fn group(nodes: BTreeMap<NodeId, Node>, view: &View) -> Deployment {
 mod tests {
     use super::*;
     use crate::deployment::testing::{cluster, with_sets};
-    use crate::nodes::Seen;
+    use crate::link::nodes::Seen;
 
     /// Groups the nodes of one shard, as the first one lists them. Each has the index of the master in its record, the
     /// record's epoch, and its state, which is `down` if it does not answer.

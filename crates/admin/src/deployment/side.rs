@@ -13,7 +13,7 @@ use super::probe::choose_master;
 use super::survey::{Entry, survey};
 use super::{Deployment, Mode, address_in, field};
 use crate::access::Access;
-use crate::lease::Lease;
+use crate::deployment::lease::Lease;
 use crate::link::{Address, Link, Login, fields, is_error, text};
 use crate::terminal::{Terminal, printable};
 use crate::{Admin, Error, Result, error};

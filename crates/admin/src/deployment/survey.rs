@@ -11,8 +11,8 @@ use redoubt_wire::slot_set::SlotSet;
 use super::parallel::Jobs;
 use super::probe::{HELLO_WAIT, Introduction, Prober, absent_node, absent_sentinel};
 use super::{Deployment, Mode, Node, Sentinel, Shard, VirtualIp, address_in, address_of, field, shards};
-use crate::info::part;
 use crate::link::Address;
+use crate::link::info::part;
 use crate::{Admin, Error, Kind, Result, error};
 
 /// The head start of an address over the next one, while no member has answered yet.
@@ -44,7 +44,7 @@ pub fn survey(admin: &Admin, entry: &Entry) -> Result<Deployment> {
     prober.skips_users = entry.skips_users;
     let (address, introduction) = enter(&prober, entry)?;
     let mut deployment = match introduction {
-        Introduction::Cluster(id, view) => shards::survey(&prober, entry, &address, id, view)?,
+        Introduction::Cluster(id, view, _) => shards::survey(&prober, entry, &address, id, view)?,
         Introduction::Sentinel(name) => {
             let mut search = Search::new(prober, entry, name);
             search.ask_sentinel(address)?;
@@ -63,12 +63,12 @@ pub fn survey(admin: &Admin, entry: &Entry) -> Result<Deployment> {
     Ok(deployment)
 }
 
-/// Returns the first address at which a member answers, with what it says. A cluster node that knows no other and has no
-/// slot comes last, since it may have lost its files or been removed.
+/// Returns the first address at which a member answers, with what it says. A cluster node that runs alone may have lost its
+/// files or been removed. With slots it yields to a majority of the listed members, and without any to every other member.
 fn enter(prober: &Prober, entry: &Entry) -> Result<(Address, Introduction)> {
     let mut jobs = Jobs::new(entry.silence.max(FIRST_ANSWER));
     let (mut untried, mut errors) = (entry.addresses.iter().cloned(), BTreeMap::new());
-    let mut stray = None;
+    let (mut loner, mut stray) = (None, None);
     loop {
         let result = match untried.next() {
             Some(address) => {
@@ -86,6 +86,11 @@ fn enter(prober: &Prober, entry: &Entry) -> Result<(Address, Introduction)> {
             Some((Ok(introduction), address)) if is_stray(&introduction) => {
                 stray.get_or_insert((address, introduction));
             }
+            Some((Ok(introduction), address)) if runs_alone(&introduction) => {
+                loner.get_or_insert((address, introduction));
+            }
+            Some((Ok(Introduction::Cluster(_, view, _)), _))
+                if loner.is_some() && view.len() * 2 <= entry.addresses.len() => {}
             Some((Ok(introduction), address)) => return Ok((address, introduction)),
             Some((Err(error), address)) => drop(errors.insert(address, error)),
             None => {}
@@ -95,16 +100,22 @@ fn enter(prober: &Prober, entry: &Entry) -> Result<(Address, Introduction)> {
     let is_all_stopped =
         entry.addresses.len() > 1 && entry.addresses.iter().all(|it| *error(it).kind() == Kind::NotListening);
     let advice = is_all_stopped.then(|| "None of these members runs. Start them, and see their logs.".into());
-    stray.ok_or_else(|| Error::all(entry.addresses.iter().take(10).map(error).chain(advice)))
+    loner.or(stray).ok_or_else(|| Error::all(entry.addresses.iter().take(10).map(error).chain(advice)))
+}
+
+/// Whether a cluster node knows no other, and cannot serve. The only survivor of a recovery can, and so is believed.
+fn runs_alone(introduction: &Introduction) -> bool {
+    let Introduction::Cluster(_, view, may_serve) = introduction else { return false };
+    view.len() == 1 && !(*may_serve && view.values().all(|me| me.ranges == SlotSet::full().ranges()))
 }
 
 pub(super) fn is_stray(introduction: &Introduction) -> bool {
-    let Introduction::Cluster(_, view) = introduction else { return false };
+    let Introduction::Cluster(_, view, _) = introduction else { return false };
     view.len() == 1 && view.values().all(|me| me.ranges.is_empty())
 }
 
 pub(super) fn is_silent(address: &Address) -> Error {
-    error!("{address} does not answer in time (--probe-timeout).")
+    Error::passing(format!("{address} does not answer in time (--probe-timeout)."))
 }
 
 /// The survey of a deployment that is no cluster. Each answer may name further members.
@@ -269,9 +280,8 @@ fn find_master(deployment: &Deployment) -> Result<usize> {
     let found = match (deployment.best_sentinel(), deployment.sentinels.first()) {
         (Some(sentinel), _) => nodes.iter().position(|node| sentinel.names(&node.member)),
         (None, Some(sentinel)) => {
-            let why =
-                sentinel.member.absence.as_ref().map(|absence| absence.why().to_string()).unwrap_or_default();
-            return Err(error!("{why}\nThat is a Sentinel. If it has a password of its own, see --help."));
+            let why = Error::all(sentinel.member.absence.iter().map(|absence| absence.why().clone()));
+            return Err(why.advise("That is a Sentinel. If it has a password of its own, see --help."));
         }
         (None, None) => None,
     };

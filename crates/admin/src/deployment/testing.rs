@@ -5,7 +5,7 @@ use redoubt_cluster::nodes_conf::NodeLine;
 use redoubt_wire::slot_set::SlotSet;
 
 use super::{ClusterView, Deployment, Member, Mode, Node, Sentinel, Shard};
-use crate::info::Info;
+use crate::link::info::Info;
 use crate::link::{Address, Fields};
 
 /// A master, which is the first of `nodes`, under Sentinels with a quorum of 2.

@@ -9,8 +9,8 @@ use super::parts::{clock, micros, number, percent};
 use super::{View, timeline};
 use crate::console::board::Board;
 use crate::console::series::{Point, Series};
-use crate::history::subject;
 use crate::table::size;
+use crate::verbs::monitoring::history::subject;
 
 /// The width and the height of a plot in its own coordinates. The browser stretches it.
 const SIDE: u64 = 1000;

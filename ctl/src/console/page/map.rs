@@ -9,8 +9,8 @@ use redoubt_admin::deployment::{Deployment, Member, Mode, Node};
 use super::parts::{Tone, counted, member_link, prose};
 use super::{View, slots};
 use crate::console::board::{Board, Host, Picture};
-use crate::status::{reach, state};
 use crate::table::size;
+use crate::verbs::monitoring::status::{reach, state};
 
 /// The most shards, and the most hosts, that are drawn with full rows.
 const MOST_IN_FULL: usize = 6;

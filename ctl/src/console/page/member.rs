@@ -11,8 +11,9 @@ use super::map::{Role, SENTINEL};
 use super::parts::{clock, fact, member_link, micros, number};
 use super::{View, graphs, timeline, verdict};
 use crate::console::board::Board;
-use crate::settings::config::{is_secret, is_shared};
-use crate::status::{reach, state};
+use crate::folder::lines::is_secret;
+use crate::verbs::maintenance::settings::config::is_shared;
+use crate::verbs::monitoring::status::{reach, state};
 
 /// The fields of SENTINEL MASTER that are settings, and that every Sentinel shows.
 const OF_SENTINELS: [&str; 4] = ["down-after-milliseconds", "failover-timeout", "parallel-syncs", "quorum"];

@@ -20,7 +20,7 @@ use redoubt_admin::deployment::Mode;
 use verdict::Verdict;
 
 use super::board::Board;
-use crate::history::local;
+use crate::verbs::monitoring::history::local;
 
 /// The choice of a page, which is the query of its address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

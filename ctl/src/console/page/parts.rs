@@ -5,7 +5,7 @@ use redoubt_admin::deployment::findings::Gravity;
 use redoubt_admin::terminal::{printable, without_passwords};
 
 use super::View;
-use crate::history::local;
+use crate::verbs::monitoring::history::local;
 
 /// How good a state is, the worst first. Each tone has a shape as well as a colour.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,7 +80,7 @@ pub fn micros(us: u64) -> String {
     match us {
         0..1000 => format!("{us} µs"),
         1000..10_000 => format!("{:.1} ms", us as f64 / 1000.0),
-        _ => crate::history::words::duration(us / 1000),
+        _ => crate::verbs::monitoring::history::words::duration(us / 1000),
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 use redoubt_admin::deployment::{Node, field};
-use redoubt_admin::nodes::ranges_text;
+use redoubt_admin::link::nodes::ranges_text;
 use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::SLOT_COUNT;
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use redoubt_admin::deployment::{Absence, Deployment, Inspection, Member, Node, Sentinel, Shard, VirtualIp};
-use redoubt_admin::info::Info;
+use redoubt_admin::link::info::Info;
 use redoubt_admin::link::{Address, Fields};
 
 use super::*;

@@ -6,7 +6,7 @@ use redoubt_history::{Event, Failover, Lacked, LastRun};
 use super::View;
 use super::parts::{clock, counted, member_link, percent, prose};
 use crate::console::board::Board;
-use crate::history::{Entry, subject, words};
+use crate::verbs::monitoring::history::{Entry, subject, words};
 
 /// The items that are shown beside the graphs. The latest failover is shown in any case.
 const LATEST: usize = 4;

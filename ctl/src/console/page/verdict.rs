@@ -7,8 +7,8 @@ use redoubt_history::Event;
 
 use super::parts::{Tone, command, counted, fact, number, prose};
 use crate::console::board::Board;
-use crate::history::possible_loss;
-use crate::status::other_masters;
+use crate::verbs::monitoring::history::possible_loss;
+use crate::verbs::monitoring::status::other_masters;
 
 /// The causes that are shown without a click, so that the map stays in sight.
 const UNFOLDED: usize = 2;

@@ -5,7 +5,7 @@ use redoubt_wire::slot_set::SlotSet;
 use super::Gravity::{Degraded, Outage};
 use super::{Act, Fix, Found, listed};
 use crate::deployment::{ClusterView, Deployment, Member};
-use crate::nodes::ranges_text;
+use crate::link::nodes::ranges_text;
 
 pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
     let views: Vec<(&Member, &ClusterView)> =

@@ -3,8 +3,8 @@
 use super::Gravity::{Degraded, Risk};
 use super::{Act, Fix, Found, listed};
 use crate::deployment::maintenance::span;
+use crate::deployment::marks::{self, Restore};
 use crate::deployment::{Deployment, Member};
-use crate::marks::{self, Restore};
 
 pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
     let (members, left): (Vec<&Member>, Vec<u64>) = deployment.paused().into_iter().unzip();

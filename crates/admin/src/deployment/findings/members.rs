@@ -8,7 +8,7 @@ use super::Gravity::{Degraded, Outage, Risk};
 use super::{Act, Finding, Fix, Found, listed};
 use crate::deployment::maintenance::span;
 use crate::deployment::{Absence, Deployment, Member, Node};
-use crate::info::CLOCK_TOLERANCE_MS;
+use crate::link::info::CLOCK_TOLERANCE_MS;
 use crate::terminal::joined;
 
 const DAY_SECS: i64 = 86_400;

@@ -1,0 +1,206 @@
+//! Takes a snapshot of each master, all of one moment, and checks the files.
+//!
+//! Every master holds back writes (CLIENT PAUSE). Each is then asked for a snapshot as a replica asks, and answers
+//! FULLRESYNC once the snapshot's content is fixed. After the last of those answers writes go on, long before the data
+//! have arrived. The pause has a time limit on the nodes, so it also ends if this program is killed.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use indicatif::ProgressBar;
+use redoubt_persist::rdb::Crc64;
+
+use super::{Entry, Summary, cannot_write, files_of, partial, publish};
+use crate::interrupt::Careful;
+use crate::link::sync::{Download, no_snapshot, read_line};
+use crate::link::{Batch, Link};
+use crate::transfer::source::Source;
+use crate::{Admin, Result};
+
+const CHUNK_BYTES: u64 = 1 << 16;
+
+/// The backup to take.
+pub struct Order<'a> {
+    /// The nodes. Each master among them is asked for a snapshot.
+    pub table: &'a [Entry],
+    /// Where the files go. It is made if it is missing.
+    pub directory: &'a Path,
+    /// The longest time for which writes wait. With zero, each snapshot is of its own moment.
+    pub pause: Duration,
+    /// The value of [`Summary::name`].
+    pub name: Option<String>,
+}
+
+/// The two connections to a master.
+struct Master {
+    commands: Link,
+    snapshot: Link,
+}
+
+/// Takes a backup. `table_now` surveys the nodes again, once the snapshots have begun.
+pub fn take(
+    admin: &Admin,
+    order: Order<'_>,
+    table_now: impl FnOnce() -> Result<Vec<Entry>>,
+) -> Result<Summary> {
+    let Order { table, directory, pause, name } = order;
+    let files = files_of(table, directory);
+    fs::create_dir_all(directory).map_err(cannot_write(directory))?;
+    let masters = table.iter().filter(|entry| entry.is_master()).map(|entry| prepare(admin, entry));
+    let masters = masters.collect::<Result<Vec<_>>>()?;
+    begin_snapshots(admin, &masters, pause)?;
+    if !have_same_masters(table, &table_now()?) {
+        return Err("Slots or roles changed while the snapshots began. Run this again when the reshard or failover is over.".into());
+    }
+    let keys = download_all(admin, masters, &files)
+        .and_then(|()| check_all(admin, &files))
+        .inspect_err(|_| files.iter().for_each(|file| drop(fs::remove_file(partial(file)))))?;
+    let mut summary = Summary { keys, name, ..Summary::default() };
+    publish(directory, table, &mut summary).map_err(cannot_write(directory))?;
+    Ok(summary)
+}
+
+fn have_same_masters(before: &[Entry], now: &[Entry]) -> bool {
+    let [before, now] = [before, now].map(|table| {
+        let masters = table.iter().filter(|entry| entry.is_master());
+        masters
+            .map(|it| (it.address(), &it.name, &it.slots, &it.migrating, &it.importing))
+            .collect::<Vec<_>>()
+    });
+    before == now
+}
+
+/// Connects to a master, and returns when it is ready to begin a snapshot.
+fn prepare(admin: &Admin, entry: &Entry) -> Result<Master> {
+    let address = entry.address();
+    let commands = admin.connect(&address)?;
+    // A node takes one snapshot at a time. Wait for a running one before pausing writes, so that clients do not wait
+    // for it too.
+    admin.wait_for_work(|| {
+        let info = commands.info("INFO persistence")?;
+        let busy = info.get("rdb_bgsave_in_progress") == "1" || info.get("aof_rewrite_in_progress") == "1";
+        let key = info.get("current_save_keys_processed");
+        Ok(busy.then(|| format!("{address} is busy with another snapshot, at key {key}.")))
+    })?;
+    let (snapshot, info) = (admin.connect(&address)?, commands.info("INFO")?);
+    snapshot.call("REPLCONF rdb-only 1")?;
+    // With `capa eof` a node needs no disk for the snapshot, but first waits for `repl-diskless-sync-delay`. A cluster's
+    // masters have to begin at once, since writes wait for them.
+    if info.get("cluster_enabled") != "1" {
+        snapshot.call("REPLCONF capa eof")?;
+    }
+    // For a reader of unknown version, Valkey 9 writes an older format, and fails at the first field that expires.
+    if let version @ [_, ..] = info.get("valkey_version").as_bytes() {
+        snapshot.try_words(&[b"REPLCONF", b"version", version])?;
+    }
+    Ok(Master { commands, snapshot })
+}
+
+fn begin_snapshots(admin: &Admin, masters: &[Master], pause: Duration) -> Result {
+    if pause.is_zero() {
+        return cut(masters, admin.timeout).map(drop);
+    }
+    let (_careful, start) = (Careful::begin(), Instant::now());
+    let hold = format!("CLIENT PAUSE {} WRITE", pause.as_millis());
+    let held = masters.iter().try_for_each(|master| master.commands.call(&hold).map(drop));
+    let current = held.and_then(|()| cut(masters, pause));
+    let took = start.elapsed();
+    // If CLIENT UNPAUSE fails, the pause ends at its time limit.
+    masters.iter().for_each(|master| drop(master.commands.call("CLIENT UNPAUSE")));
+    if !current? || took >= pause {
+        return Err(
+            "The snapshots did not all begin while writes waited. Run this again, or raise --cluster-pause."
+                .into(),
+        );
+    }
+    admin.out.say(format_args!(
+        ">>> All shards are cut at one moment. Writes waited for {} ms.",
+        took.as_millis()
+    ));
+    admin.out.record("pause_ms", took.as_millis() as u64);
+    Ok(())
+}
+
+/// Requests the snapshots. Returns whether each includes all writes so far: a node may reuse an older one that a
+/// replica requested.
+fn cut(masters: &[Master], timeout: Duration) -> Result<bool> {
+    let mut offsets = Vec::new();
+    for master in masters {
+        offsets.push(master.commands.info("INFO replication")?.number("master_repl_offset").unwrap_or(0));
+        master.snapshot.send(&Batch::from_iter(["PSYNC ? -1"]))?;
+    }
+    let mut current = true;
+    for (Master { snapshot: link, .. }, offset) in masters.iter().zip(offsets) {
+        let line = read_line(link, timeout)?;
+        let cut_at =
+            line.strip_prefix("+FULLRESYNC ").and_then(|rest| rest.split(' ').nth(1)?.parse::<u64>().ok());
+        current &= cut_at.ok_or_else(|| no_snapshot(link, &line))? >= offset;
+    }
+    Ok(current)
+}
+
+/// Downloads all snapshots in parallel, because a master drops a reader that keeps it waiting.
+fn download_all(admin: &Admin, masters: Vec<Master>, files: &[PathBuf]) -> Result {
+    for master in &masters {
+        admin.out.say(format_args!(">>> Node {} -> Saving RDB...", master.snapshot.address));
+    }
+    let bar = &admin.out.progress(0, "bytes");
+    std::thread::scope(|scope| {
+        let threads: Vec<_> = masters
+            .into_iter()
+            .zip(files)
+            .map(|(master, file)| scope.spawn(move || download(&master.snapshot, &partial(file), bar)))
+            .collect();
+        threads
+            .into_iter()
+            .try_for_each(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    })
+}
+
+fn download(link: &Link, path: &Path, bar: &ProgressBar) -> Result {
+    let mut file = File::create(path).map_err(cannot_write(path))?;
+    let mut download = Download::begin(link)?;
+    let size = download.size;
+    bar.inc_length(size.unwrap_or(0));
+    while let Some(chunk) = download.next_chunk()? {
+        file.write_all(chunk).map_err(cannot_write(path))?;
+        bar.inc_length(if size.is_none() { chunk.len() as u64 } else { 0 });
+        bar.inc(chunk.len() as u64);
+    }
+    file.sync_all().map_err(cannot_write(path))
+}
+
+/// Reads the files back as a restore would. Returns the number of keys, if all could be read.
+fn check_all(admin: &Admin, files: &[PathBuf]) -> Result<Option<u64>> {
+    let (mut keys, mut is_counted) = (0, true);
+    for file in files.iter().map(|file| partial(file)) {
+        match Source::of_snapshot(&file)?.count_keys(admin) {
+            Ok(count) => keys += count,
+            // A peer's snapshot may hold a module's values. It is a good backup all the same, for that program.
+            Err(error) if ends_in_its_checksum(&file).unwrap_or(false) => {
+                is_counted = false;
+                admin.out.say(format_args!(
+                    "[WARNING] A snapshot is intact, but only the program that wrote it can load it. {error}"
+                ));
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(is_counted.then_some(keys))
+}
+
+fn ends_in_its_checksum(path: &Path) -> io::Result<bool> {
+    let mut file = File::open(path)?;
+    let (mut sum, mut stored, mut buffer) = (Crc64::default(), [0; 8], vec![0; CHUNK_BYTES as usize]);
+    let mut left = file.metadata()?.len().saturating_sub(stored.len() as u64);
+    while left > 0 {
+        let chunk = &mut buffer[..left.min(CHUNK_BYTES) as usize];
+        file.read_exact(chunk)?;
+        sum.update(chunk);
+        left -= chunk.len() as u64;
+    }
+    file.read_exact(&mut stored)?;
+    Ok(stored != [0; 8] && sum.value() == u64::from_le_bytes(stored))
+}

@@ -1,0 +1,168 @@
+//! The command line: the list of verbs, and the options of all of them. Each verb's file has its own arguments.
+
+use std::ffi::OsString;
+
+use clap::{Arg, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
+use redoubt_admin::cluster;
+use redoubt_admin::options::{Options, Target};
+
+const AFTER_HELP: &str = "\
+ADDRESS is any member: HOST:PORT, redis://[USER[:PASSWORD]@]HOST[:PORT], or rediss://… for TLS. Without it, the members
+in REDOUBTCTL_ADDRESS or in the file are asked. Passwords come from the file, from --askpass, or from REDISCLI_AUTH and
+REDOUBTCTL_SENTINEL_AUTH.
+
+Exit codes: 0 done, 1 failed, 2 wrong command line, 3 the answer is no (a finding, or a host that must not stop).
+
+Examples:
+  redoubtctl status 10.0.0.1:6379
+  redoubtctl can-stop 10.0.0.1:6379 10.0.0.2
+
+The manual: /usr[/local]/share/doc/redoubt/docs/redoubtctl.md";
+
+/// The verbs in the groups of the manual.
+const GROUPS: [(&str, &str); 10] = [
+    ("Hosts", "init deploy rebuild add remove"),
+    ("Security", "cert"),
+    ("Monitoring", "status can-stop history"),
+    ("The console", "console"),
+    ("Maintenance", "switchover drain undrain pause resume restart config user password"),
+    ("Troubleshooting", "recover"),
+    ("Backups", "backup restore"),
+    ("Migrating", "move verify"),
+    ("Cluster", "cluster"),
+    ("Kubernetes", "kubernetes"),
+];
+
+/// Sets up, checks and changes a deployment of Redoubt, under Sentinels or as a cluster.
+#[derive(Debug, Parser)]
+#[command(name = "redoubtctl", version = redoubt_wire::build::version(), after_help = AFTER_HELP, max_term_width = 120)]
+pub struct Cli {
+    #[command(subcommand)]
+    pub verb: Verb,
+    #[command(flatten)]
+    pub options: Options,
+}
+
+impl Cli {
+    /// Parses the command line. Where ADDRESS may be left out before another argument, clap takes a word that an option
+    /// follows for that other argument. So a line that fails is tried again with ADDRESS required.
+    pub fn read(words: &[OsString]) -> Result<Cli, clap::Error> {
+        let parse = |program: Command| Cli::from_arg_matches(&program.try_get_matches_from(words)?);
+        let require = |arg: Arg| if arg.get_id() == "address" { arg.required(true) } else { arg };
+        let strict = |verb: Command| match verb.is_allow_missing_positional_set() {
+            true => verb.allow_missing_positional(false).mut_args(require),
+            false => verb,
+        };
+        parse(with_groups()).or_else(|error| parse(Cli::command().mut_subcommands(strict)).or(Err(error)))
+    }
+}
+
+/// The command line with a help that lists the verbs under headings, which clap cannot do by itself.
+fn with_groups() -> Command {
+    let (program, mut list) = (Cli::command(), "Commands:\n".to_owned());
+    for (heading, verbs) in GROUPS {
+        let verbs = verbs.split(' ').filter_map(|name| program.find_subcommand(name)).zip(0..);
+        let verbs = verbs.map(|(verb, at)| verb.clone().display_order(at));
+        let group = Command::new("").subcommands(verbs).disable_help_subcommand(true).max_term_width(120);
+        list += &format!("\n{heading}:\n{}", group.help_template("{subcommands}").render_help());
+    }
+    program
+        .mut_subcommands(|verb| verb.hide(true))
+        .override_usage("redoubtctl [OPTIONS] <COMMAND>")
+        .before_help(list.trim_end().to_owned())
+        .help_template("{about}\n\n{usage-heading} {usage}\n\n{before-help}{all-args}{after-help}")
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Verb {
+    /// Write the files of each host of a new deployment, or of a further host
+    Init(Box<super::init::Arguments>),
+    /// Make the hosts match the folder of `init`, over ssh: install, copy, start, reload, restart, add and remove
+    Deploy(super::deploy::Arguments),
+    /// Renew the certificates in that folder
+    Cert(super::cert::Arguments),
+    /// Write that folder anew from the files on the hosts
+    Rebuild(super::deploy::rebuild::Arguments),
+    /// Make the empty nodes and the Sentinel of a host members
+    Add(super::add::Arguments),
+    /// Take a host or a member out of the deployment, alive or dead
+    Remove(super::remove::Arguments),
+    /// Show the members, what is wrong, and which host's loss would stop service or cost data
+    Status(super::status::Arguments),
+    /// Go on without members that are gone for good: shows what would be lost, asks, and brings service back
+    Recover(Target),
+    /// Show what happened: failovers with their causes and losses, restarts, stalls and full synchronisations
+    History(super::history::Arguments),
+    /// Serve a live page with the findings, a map of the hosts, the history and graphs
+    Console(super::console::Arguments),
+    /// Say whether a host may be stopped now
+    CanStop(super::can_stop::Arguments),
+    /// Save all data of one moment into a folder, and check the files
+    Backup(super::backup::Arguments),
+    /// Replace the data with those of a backup, a snapshot or an append-only file
+    Restore(super::restore::Arguments),
+    /// Compare the data of two deployments, or of each master and its replicas
+    Verify(super::verify::Arguments),
+    /// Copy a deployment or a file into another deployment, follow its writes, and cut over
+    Move(super::moving::Arguments),
+    /// Show, compare or set the directives of all members
+    Config(super::config::Arguments),
+    /// Show, compare or change the users of all members
+    User(super::user::Arguments),
+    /// Change a user's password without an outage
+    Password(super::password::Arguments),
+    /// Move the master role to a replica, without losing a write
+    Switchover(super::switchover::Arguments),
+    /// Turn automatic failover off for a while
+    Pause(super::pause::Arguments),
+    /// Turn automatic failover on again
+    Resume(Target),
+    /// Take the masters and the virtual IP off a host, and keep them off
+    Drain(super::drain::Arguments),
+    /// Let a drained host have masters again
+    Undrain(super::drain::Arguments),
+    /// Restart or upgrade all members, one at a time
+    Restart(super::restart::Arguments),
+    /// Make, check, fix and reshape a cluster, as redis-cli --cluster does
+    #[command(subcommand, version = redoubt_wire::build::version(), after_help = cluster::AFTER_HELP)]
+    Cluster(cluster::Verb),
+    /// The companion and the hooks of the Helm chart, which run in its pods
+    #[command(subcommand)]
+    Kubernetes(super::kubernetes::Verb),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_option_may_stand_between_the_address_and_the_next_argument() {
+        let read = |line: &str| Cli::read(&line.split(' ').map(OsString::from).collect::<Vec<_>>());
+        for verb in ["add", "backup", "can-stop", "drain", "remove", "restore", "undrain"] {
+            let [between, after] =
+                ["a:1 --yes b", "a:1 b --yes"].map(|rest| read(&format!("ctl {verb} {rest}")));
+            assert_eq!(format!("{:?}", between.unwrap()), format!("{:?}", after.unwrap()));
+            assert!(
+                read(&format!("ctl {verb} b --yes")).is_ok() && read(&format!("ctl {verb} a b c")).is_err()
+            );
+        }
+    }
+
+    #[test]
+    fn the_help_lists_every_verb_in_its_group_of_the_manual() {
+        let help = Cli::read(&["ctl".into(), "--help".into()]).unwrap_err().to_string();
+        for (heading, verbs) in GROUPS {
+            let row = format!("| `{}` | [{heading}]", verbs.replace(' ', "`, `"));
+            assert!(include_str!("../../../docs/redoubtctl.md").contains(&row), "{row}");
+            assert!(help.contains(&format!("\n{heading}:\n")), "{help}");
+        }
+        for verb in Cli::command().get_subcommands() {
+            assert_eq!(help.matches(&format!("\n  {verb}  ")).count(), 1, "{verb}: {help}");
+        }
+    }
+
+    #[test]
+    fn the_command_line_is_consistent() {
+        Cli::command().debug_assert();
+    }
+}

@@ -1,0 +1,76 @@
+//! The command line: parses it, and calls the verb.
+
+pub mod args;
+mod pages;
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+use args::{Cli, Verb};
+use redoubt_admin::access::Access;
+use redoubt_admin::{Result, cluster, options};
+
+use crate::ctl::Ctl;
+use crate::verbs::backups::{backup, restore};
+use crate::verbs::hosts::{add, deploy, init, remove};
+use crate::verbs::maintenance::settings::{config, password, user};
+use crate::verbs::maintenance::{drain, pause, restart, switchover};
+use crate::verbs::migrating::{moving, verify};
+use crate::verbs::monitoring::{can_stop, history, status};
+use crate::verbs::{cert, recover};
+use crate::{console, kubernetes};
+
+/// Runs the verb that the command line names.
+pub fn run() -> ExitCode {
+    let mut words: Vec<OsString> = std::env::args_os().collect();
+    match words.get(1).is_some_and(|word| word == "cluster") {
+        true => words = cluster::flag_each_weight(&words),
+        false => user::shield_rules(&mut words),
+    }
+    if let [_, verb, share] = &words[..]
+        && verb == "write-pages"
+    {
+        return pages::write(share.as_ref());
+    }
+    let Cli { verb, options } = Cli::read(&words).unwrap_or_else(|error| options::exit_with(&error));
+    redoubt_net::open_files::raise_to(redoubt_admin::OPEN_FILES);
+    if let Verb::Cluster(verb) = verb {
+        return cluster::run_verb(verb, options, Access::load);
+    }
+    let mut ctl = Ctl::new(options);
+    let result = carry_out(&mut ctl, verb);
+    ctl.finish(result)
+}
+
+fn carry_out(ctl: &mut Ctl, verb: Verb) -> Result {
+    match verb {
+        Verb::Init(args) => Ok(init::run(ctl, &args)?),
+        Verb::Deploy(args) => deploy::run(ctl, &args),
+        Verb::Cert(args) => cert::run(ctl, &args),
+        Verb::Rebuild(args) => deploy::rebuild::run(ctl, &args),
+        Verb::Add(args) => add::run(ctl.at(&args.target)?.alone("add")?, &args),
+        Verb::Remove(args) => remove::run(ctl.at(&args.target)?.alone("remove")?, &args.host),
+        Verb::Status(args) => status::run(ctl.at(&args.target)?, &args),
+        Verb::Recover(target) => recover::run(ctl.at(&target)?),
+        Verb::History(args) => history::run(ctl.at(&args.target)?, &args),
+        Verb::Console(args) => console::run(ctl.at(&args.target)?, &args),
+        Verb::CanStop(args) => can_stop::run(ctl.at(&args.target)?, &args),
+        Verb::Backup(args) => backup::run(ctl.at_all_databases(&args.target)?, &args),
+        Verb::Restore(args) => restore::run(ctl.at_all_databases(&args.target)?.alone("restore")?, &args),
+        Verb::Verify(args) => verify::run(ctl, &args),
+        Verb::Move(args) => moving::run(ctl, &args),
+        Verb::Config(args) => config::run(ctl.at(&args.target)?.alone_if(args.changes(), "config")?, &args),
+        Verb::User(args) => user::run(ctl.at(&args.target)?.alone_if(args.changes(), "user")?, &args),
+        Verb::Password(args) => {
+            password::run(ctl.at(&args.target)?.alone("password")?, &args, deploy::folder)
+        }
+        Verb::Switchover(args) => switchover::run(ctl.at(&args.target)?, &args),
+        Verb::Pause(args) => pause::pause(ctl.at(&args.target)?.alone("pause")?, &args),
+        Verb::Resume(target) => pause::resume(ctl.at(&target)?.alone("resume")?),
+        Verb::Drain(args) => drain::drain(ctl.at(&args.target)?.alone("drain")?, &args),
+        Verb::Undrain(args) => drain::undrain(ctl.at(&args.target)?.alone("undrain")?, &args),
+        Verb::Restart(args) => restart::run(ctl.at(&args.target)?.alone("restart")?, &args),
+        Verb::Kubernetes(verb) => kubernetes::run(&ctl.options, &verb),
+        Verb::Cluster(_) => unreachable!("the verbs of a cluster print their errors as redis-cli does"),
+    }
+}

@@ -1,0 +1,162 @@
+//! The names of the files that `init` writes, what can be read from them, and the certificates among them. No I/O.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::{Duration, SystemTime};
+
+use super::Result;
+use redoubt_net::tls::authority::Authority;
+use x509_parser::certificate::X509Certificate;
+
+use super::blueprint::{Blueprint, Host};
+use super::lines;
+
+pub const BLUEPRINT: &str = "deployment.json";
+pub const CA_CERTIFICATE: &str = "ca.crt";
+pub const CA_KEY: &str = "ca.key";
+/// The folder with what applications need.
+pub const APPLICATION: &str = "application";
+/// The folder with files that were replaced, and with those of removed hosts.
+pub const EARLIER: &str = ".earlier";
+/// The names beside the hosts' folders.
+pub const SHARED_NAMES: [&str; 4] = [BLUEPRINT, CA_CERTIFICATE, CA_KEY, APPLICATION];
+pub const SENTINEL: &str = "sentinel.conf";
+pub const AGENT: &str = "vip-hook.yaml";
+pub const CTL: &str = "redoubtctl.conf";
+/// A random line from `init`, and one for each later change of secrets. By these `deploy` knows an old copy of the folder.
+pub const REVISION: &str = "revision";
+/// The authorities that a host trusts.
+pub const TRUSTED: &str = "tls/ca.crt";
+pub const CERTIFICATE: &str = "tls/host.crt";
+
+/// The name that only members have in their certificates, so that an application's certificate cannot pass for one.
+pub const PEER_NAME: &str = "member.redoubt.internal";
+/// Nothing renews the certificates by itself, and their expiry would stop the deployment. So they last as long as the authority.
+const CERTIFICATE_LIFE: Duration = Duration::from_secs(3650 * 86_400);
+
+/// The texts of files, by their paths within a folder.
+pub type Files = BTreeMap<String, String>;
+
+pub fn node(port: u16) -> String {
+    format!("node-{port}.conf")
+}
+
+pub fn port_of(name: &str) -> Option<u16> {
+    name.strip_prefix("node-")?.strip_suffix(".conf")?.parse().ok()
+}
+
+/// Whether this is the file of a node or a Sentinel.
+pub fn is_server(name: &str) -> bool {
+    name == SENTINEL || port_of(name).is_some()
+}
+
+/// Whether this is the file of any of the programs.
+pub fn has_settings(name: &str) -> bool {
+    is_server(name) || name == AGENT || name == CTL
+}
+
+/// Whether a path stays within its folder, and is not that of a hidden file, an editor's copy, or a program's side file.
+pub fn is_managed(path: &str) -> bool {
+    path.split('/').all(|part| !part.is_empty() && !part.starts_with('.'))
+        && !path.ends_with('~')
+        && path.split_once(".conf.").is_none_or(|(_, ending)| ending == "d" || ending.starts_with("d/"))
+}
+
+/// Whether a host has files of members, and these only read them.
+pub fn are_declared(files: &Files) -> bool {
+    let mut servers = files.iter().filter(|(name, _)| is_server(name)).peekable();
+    servers.peek().is_some() && servers.all(|(_, text)| lines::is_declared(text))
+}
+
+pub fn revision(files: &Files) -> Vec<&str> {
+    files.get(REVISION).into_iter().flat_map(|text| text.split_whitespace()).collect()
+}
+
+/// The address of the host that has these files.
+pub fn address_in(files: &Files) -> Option<IpAddr> {
+    files.values().find_map(|text| lines::value(text, "bind-source-addr")?.parse().ok())
+}
+
+/// The passwords and secrets that stand in a host's files.
+pub fn secrets(files: &Files) -> Vec<String> {
+    let mut all = Vec::new();
+    for line in files.values().flat_map(|text| text.lines()) {
+        let (key, mut words) = (lines::key_of(line).unwrap_or_default(), lines::words(line));
+        if key.starts_with("user ") {
+            all.extend(words.iter().filter_map(|rule| rule.strip_prefix('>')).map(String::from));
+        } else if key.split([' ', ':']).take(2).any(lines::is_secret) {
+            all.extend(words.pop());
+        }
+    }
+    all.retain(|secret| !secret.is_empty());
+    all
+}
+
+/// The words in the members' files that may be secrets which a typing mistake has parted from their directives.
+pub fn stray_words(files: &Files) -> Vec<String> {
+    let all = files.iter().filter(|(name, _)| is_server(name)).flat_map(|(_, text)| text.lines());
+    let stray =
+        all.filter(|line| lines::key_of(line).is_some_and(|key| !lines::is_known(&key))).filter_map(|line| {
+            match line.trim().trim_end_matches('=').split_once('=') {
+                Some((_, value)) => Some(value.trim()),
+                None => (lines::words(line).len() == 1).then(|| line.trim()),
+            }
+        });
+    // A short word would be found in other text.
+    stray.filter(|word| word.len() > 5).flat_map(|word| [word.into(), word.to_lowercase()]).collect()
+}
+
+/// The blocks of a PEM text.
+pub fn certificates_in(text: &str) -> impl Iterator<Item = String> {
+    let blocks = text.split_inclusive("-----END CERTIFICATE-----");
+    blocks.filter_map(|block| Some(block[block.find("-----BEGIN")?..].replace('\r', "") + "\n"))
+}
+
+/// Reads a field of the first certificate in a PEM text.
+pub fn in_certificate<T>(text: &str, field: impl Fn(&X509Certificate<'_>) -> T) -> Option<T> {
+    let (_, block) = x509_parser::pem::parse_x509_pem(text.as_bytes()).ok()?;
+    block.parse_x509().ok().map(|certificate| field(&certificate))
+}
+
+/// Each certificate of these PEM texts once.
+pub fn bundle<'a>(texts: impl IntoIterator<Item = &'a String>) -> String {
+    let all = std::collections::BTreeSet::from_iter(texts.into_iter().flat_map(|text| certificates_in(text)));
+    all.into_iter().collect()
+}
+
+/// The authority's own files, and those that applications get from it.
+pub fn of_authority(blueprint: &Blueprint, authority: &Authority) -> Result<Files> {
+    let mut files = Files::from([
+        (CA_KEY.into(), authority.key()),
+        (CA_CERTIFICATE.into(), authority.certificate()),
+        (format!("{APPLICATION}/{CA_CERTIFICATE}"), authority.certificate()),
+    ]);
+    if blueprint.passwords.is_none() {
+        files.extend(identity(authority, &format!("{APPLICATION}/application"), "application", &[])?);
+    }
+    Ok(files)
+}
+
+/// The text of `deployment.json`.
+pub fn stored(blueprint: &Blueprint) -> Result<String> {
+    serde_json::to_string_pretty(blueprint).map(|text| text + "\n").map_err(|error| error.to_string())
+}
+
+/// A host's files under `tls/`, with a new key.
+pub fn certificates(blueprint: &Blueprint, host: &Host, authority: &Authority) -> Result<Files> {
+    let mut names = vec![host.address.to_string()];
+    names.extend(super::blueprint::is_plain_name(&host.name).then(|| host.name.clone()));
+    names.extend(blueprint.virtual_ip().map(|ip| ip.address.to_string()));
+    names.extend(["127.0.0.1", "localhost", PEER_NAME].map(String::from));
+    names.dedup();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let own = identity(authority, "tls/host", &host.address.to_string(), &names)?;
+    Ok(own.into_iter().chain([(TRUSTED.into(), authority.certificate())]).collect())
+}
+
+/// A certificate and its key, as `STEM.crt` and `STEM.key`.
+fn identity(authority: &Authority, stem: &str, name: &str, hosts: &[&str]) -> Result<[(String, String); 2]> {
+    let issued = authority.issue_until(name, hosts, SystemTime::now() + CERTIFICATE_LIFE);
+    let issued = issued.map_err(|error| format!("Cannot make a certificate for {name}: {error}"))?;
+    Ok([(format!("{stem}.crt"), issued.certificate), (format!("{stem}.key"), issued.key)])
+}

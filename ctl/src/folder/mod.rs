@@ -1,0 +1,310 @@
+//! The folder of `init` on disk. Its secrets may be the last copy, so each file is replaced in one step, and none is deleted.
+
+pub mod adopt;
+pub mod blueprint;
+mod clients;
+pub mod files;
+pub mod lines;
+mod members;
+pub mod texts;
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use redoubt_net::tls::authority::Authority;
+use redoubt_wire::directives::decoded;
+
+use self::blueprint::{Blueprint, Host};
+use self::files::{BLUEPRINT, CA_CERTIFICATE, CA_KEY, EARLIER, Files};
+
+pub const USUAL_FOLDER: &str = "redoubt-hosts";
+/// The file that keeps git from adding the folder's secrets to a repository around it, and its text.
+const IGNORE_ALL: [&str; 2] = [".gitignore", "# This folder has keys and passwords.\n*\n"];
+
+/// The folder's errors are all of one kind, so their text is enough.
+pub type Result<T = ()> = std::result::Result<T, String>;
+
+/// A folder in memory.
+pub struct Folder {
+    pub path: PathBuf,
+    pub blueprint: Blueprint,
+    /// The files of the blueprint's hosts, by their names.
+    pub hosts: BTreeMap<String, Files>,
+    /// The files beside the hosts' folders that are to be written.
+    pub shared: Files,
+    /// All hosts that had a folder when this one was read.
+    on_disk: Vec<Host>,
+    /// Those, and the hosts that have left before.
+    pub ever: Vec<Host>,
+    /// Why some of the operator's own files were not read. Only `deploy` needs them.
+    pub unread: Vec<String>,
+}
+
+impl Folder {
+    pub fn new(path: &Path, blueprint: Blueprint) -> Folder {
+        Folder {
+            path: path.into(),
+            blueprint,
+            hosts: BTreeMap::new(),
+            shared: Files::from([IGNORE_ALL.map(String::from).into()]),
+            on_disk: Vec::new(),
+            ever: Vec::new(),
+            unread: Vec::new(),
+        }
+    }
+
+    /// The folder in which `file` belongs to a host, if there is one.
+    pub fn around(file: &Path) -> Option<PathBuf> {
+        let folder = file.canonicalize().ok()?.parent()?.parent()?.to_owned();
+        folder.join(BLUEPRINT).exists().then_some(folder)
+    }
+
+    pub fn read(path: &Path) -> Result<Folder> {
+        let fix =
+            "Name the folder that `redoubtctl init --mode …` wrote. If it is lost, run `redoubtctl rebuild`";
+        let damaged =
+            |why: &dyn std::fmt::Display| format!("{} is damaged: {why}", path.join(BLUEPRINT).display());
+        let blueprint: Blueprint =
+            serde_json::from_str(&read(path, BLUEPRINT, fix)?).map_err(|why| damaged(&why))?;
+        if blueprint.ports.is_empty() || blueprint.hosts.is_empty() {
+            return Err(damaged(&"it names no port or no host."));
+        }
+        blueprint.check_names()?;
+        let earlier = path.join(EARLIER).read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
+        let mut unread = Vec::new();
+        let hosts = blueprint
+            .hosts
+            .iter()
+            .map(|host| Ok((host.name.clone(), read_all(&path.join(&host.name), &mut unread)?)));
+        Ok(Folder {
+            hosts: hosts.collect::<Result<_>>()?,
+            unread,
+            // An operator may have deleted `.gitignore`, to keep the folder in an encrypted repository.
+            shared: Files::new(),
+            on_disk: hosts_in(path),
+            ever: earlier.chain([path.into()]).flat_map(|path| hosts_in(&path)).collect(),
+            ..Folder::new(path, blueprint.clone())
+        })
+    }
+
+    /// The files that differ from those on disk.
+    pub fn changes(&self) -> Result<Files> {
+        let mut all = self.shared.clone();
+        all.insert(BLUEPRINT.into(), files::stored(&self.blueprint)?);
+        for (host, own) in &self.hosts {
+            all.extend(own.iter().map(|(name, text)| (format!("{host}/{name}"), text.clone())));
+        }
+        all.retain(|name, text| !fs::read(self.path.join(name)).is_ok_and(|old| old == text.as_bytes()));
+        Ok(all)
+    }
+
+    pub fn save(&self) -> Result {
+        self.writes()?.into_iter().try_for_each(|file| write(&self.path, &[file].into()))
+    }
+
+    /// The changes in an order in which the hosts' revisions differ until all are written. The blueprint comes before a new
+    /// host's files, which would pass for those of a former host, and an authority before its certificates.
+    pub fn writes(&self) -> Result<Vec<(String, String)>> {
+        let mut all = Vec::from_iter(self.changes()?);
+        let is_revision = |name: &str| name.split_once('/').is_some_and(|(_, name)| name == files::REVISION);
+        let first = all.iter().map(|(name, _)| name.clone()).find(|name| is_revision(name));
+        all.sort_by_key(|(name, _)| match name {
+            _ if name == IGNORE_ALL[0] || name == BLUEPRINT => 0,
+            _ if Some(name) == first.as_ref() => 1,
+            _ if self.shared.contains_key(name) => 2,
+            _ => 3 + u8::from(is_revision(name)),
+        });
+        Ok(all)
+    }
+
+    pub fn revision(&self) -> Vec<&str> {
+        self.hosts.values().map(files::revision).max_by_key(Vec::len).unwrap_or_default()
+    }
+
+    /// Notes a change that an earlier copy of the folder must not undo.
+    pub fn raise_revision(&mut self) {
+        let earlier = String::from_iter(self.revision().iter().flat_map(|id| [id, "\n"]));
+        let text = format!("{earlier}{:016x}\n", rand::random::<u64>());
+        self.hosts
+            .values_mut()
+            .filter(|own| !own.is_empty())
+            .for_each(|own| drop(own.insert(files::REVISION.into(), text.clone())));
+    }
+
+    /// Copies those of these files that exist, before they are replaced.
+    pub fn keep_copies(&self, names: impl IntoIterator<Item = String>) -> Result {
+        let present = names
+            .into_iter()
+            .filter_map(|name| Some((name.clone(), fs::read_to_string(self.path.join(name)).ok()?)));
+        write(&self.place_for_earlier(), &present.collect())
+    }
+
+    fn place_for_earlier(&self) -> PathBuf {
+        self.path.join(EARLIER).join(redoubt_history::unix_ms().to_string())
+    }
+
+    /// Takes hosts out of the blueprint and of all lists. A host that an earlier run has taken out is no mistake.
+    pub fn drop_hosts(&mut self, names: &[String]) -> Result {
+        let known = [self.ever.clone(), self.blueprint.hosts.clone()].concat();
+        for name in names {
+            if !known.iter().any(|host| host.is_called(name)) {
+                let hosts = redoubt_admin::terminal::joined(&self.blueprint.hosts, ", ");
+                return Err(format!("--remove {name}: the hosts are {hosts}."));
+            }
+            self.blueprint.hosts.retain(|host| !host.is_called(name));
+            self.blueprint.check()?;
+            self.list_members(&[], false)?;
+        }
+        Ok(())
+    }
+
+    /// The hosts that still have their folders, and are not in the blueprint.
+    pub fn former_hosts(&self) -> Vec<Host> {
+        let mut hosts = self.on_disk.clone();
+        hosts.retain(|host| {
+            self.blueprint.hosts.iter().all(|own| own.address != host.address && own.name != host.name)
+        });
+        hosts
+    }
+
+    /// Moves the folder of a host that has left out of the way.
+    pub fn retire(&self, host: &Host) -> Result {
+        let (from, to) = (self.path.join(&host.name), self.place_for_earlier());
+        let moved = DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&to)
+            .and_then(|()| fs::rename(&from, to.join(&host.name)));
+        moved.map_err(|error| format!("Cannot move {} away: {error}.", from.display()))
+    }
+
+    pub fn deploy_command(&self) -> String {
+        let path = self.path.to_string_lossy();
+        format!("redoubtctl deploy {}{}", if path.starts_with('-') { "./" } else { "" }, shell_word(&path))
+    }
+}
+
+fn hosts_in(folder: &Path) -> Vec<Host> {
+    let host = |entry: fs::DirEntry| {
+        let name = entry.file_name().into_string().ok().filter(|name| files::is_managed(name))?;
+        let own =
+            entry.path().join(files::CTL).exists().then(|| read_all(&entry.path(), &mut Vec::new()))?.ok()?;
+        Some(Host { name, address: files::address_in(&own)? })
+    };
+    folder.read_dir().into_iter().flatten().flatten().filter_map(host).collect()
+}
+
+/// The files of a host, which has none if its folder is missing.
+fn read_all(folder: &Path, unread: &mut Vec<String>) -> Result<Files> {
+    let failed = |error: io::Error| format!("Cannot read {}: {error}.", folder.display());
+    let (mut all, fix) = (Files::new(), "A host's folder may hold only text files");
+    let entries = match folder.read_dir() {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(all),
+        entries => entries.map_err(failed)?,
+    };
+    for entry in entries {
+        let name = entry.map_err(failed)?.file_name().to_string_lossy().into_owned();
+        if !files::is_managed(&name) {
+            continue;
+        }
+        if folder.join(&name).is_dir() {
+            all.extend(
+                read_all(&folder.join(&name), unread)?
+                    .into_iter()
+                    .map(|(inner, text)| (format!("{name}/{inner}"), text)),
+            );
+        } else {
+            match read(folder, &name, fix) {
+                Err(why) if !files::has_settings(&name) => unread.push(why),
+                text => drop(all.insert(name, text?)),
+            }
+        }
+    }
+    Ok(all)
+}
+
+/// Fails unless the folder is missing or empty.
+pub fn demand_unused(folder: &Path) -> Result {
+    match fs::read_dir(folder).map(|mut entries| entries.next().is_none()) {
+        Ok(true) => Ok(()),
+        Ok(false) if folder.join(BLUEPRINT).exists() => Err(format!(
+            "{0} has the secrets of a deployment, and stays as it is. For a further host of it, pass --join {0}. For a new \
+             deployment, pass --out with another folder.",
+            folder.display()
+        )),
+        Ok(false) => Err(format!(
+            "{} has files, which stay as they are. Move it away, and run this again.",
+            folder.display()
+        )),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(format!("{} cannot be used as a folder: {error}", folder.display())),
+    }
+}
+
+/// Writes files. Only their owner can read new ones, unless they are certificates.
+pub fn write(folder: &Path, files: &Files) -> Result {
+    for (name, text) in files {
+        let path = folder.join(name);
+        let put = || -> io::Result<()> {
+            if let Ok(present) = path.canonicalize() {
+                return redoubt_wire::replace::replace(&present, text.as_bytes()).map(drop);
+            }
+            let parent = path.parent().unwrap_or(folder);
+            DirBuilder::new().recursive(true).mode(0o700).create(parent)?;
+            let mode = if name.ends_with(".crt") { 0o644 } else { 0o600 };
+            let mut new =
+                tempfile::Builder::new().permissions(fs::Permissions::from_mode(mode)).tempfile_in(parent)?;
+            new.write_all(text.as_bytes())?;
+            new.as_file().sync_all()?;
+            Ok(new.persist_noclobber(&path).map(drop)?)
+        };
+        put().map_err(|error| {
+            format!(
+                "Cannot write {}: {error}. The folder is incomplete until this command has run to its end.",
+                path.display()
+            )
+        })?;
+    }
+    Ok(())
+}
+
+pub fn read_authority(folder: &Path) -> Result<Authority> {
+    let fix = "Certificates need the deployment's authority. Put the file back, or run `redoubtctl cert renew --new-authority`";
+    let (certificate, key) = (read(folder, CA_CERTIFICATE, fix)?, read(folder, CA_KEY, fix)?);
+    Authority::open(&certificate, &key)
+        .map_err(|error| format!("Cannot use {CA_CERTIFICATE} and {CA_KEY} in {}: {error}", folder.display()))
+}
+
+fn read(folder: &Path, name: &str, fix: &str) -> Result<String> {
+    let path = folder.join(name);
+    let bytes = redoubt_wire::input::read(&path)
+        .map_err(|error| format!("Cannot read {}: {error}. {fix}.", path.display()))?;
+    let text = String::from_utf8(decoded(&bytes).into_owned()).ok().filter(|text| !text.contains('\0'));
+    text.ok_or_else(|| format!("{} is no text in UTF-8. {fix}.", path.display()))
+}
+
+pub fn new_authority() -> Result<Authority> {
+    // The name tells the authorities of two deployments apart in an application that trusts both.
+    Authority::new(&format!("Redoubt CA {:08x}", rand::random::<u32>()))
+        .map_err(|error| format!("Cannot make a certificate authority: {error}"))
+}
+
+/// The text as one word of a shell's command.
+pub fn shell_word(text: &str) -> String {
+    match !text.is_empty()
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/.-_:@".contains(&byte))
+    {
+        true => text.into(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct SshFlag {
+    /// The command that logs in to a host, as root or as a user with sudo, such as 'ssh -l admin -i key'
+    #[arg(long, value_name = "WORDS", default_value = "ssh", env = "REDOUBTCTL_SSH")]
+    pub ssh: String,
+}

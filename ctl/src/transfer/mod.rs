@@ -1,0 +1,7 @@
+//! The data that an operator names on the command line. [`redoubt_admin::transfer`] reads and sends them.
+
+pub mod filter;
+pub mod origin;
+mod replay;
+pub mod series;
+pub mod sides;

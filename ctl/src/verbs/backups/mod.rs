@@ -1,0 +1,4 @@
+//! The verbs that save all data, and bring them back.
+
+pub mod backup;
+pub mod restore;

@@ -1,0 +1,369 @@
+//! `restore`: replaces the data of a running deployment with those of a backup, a snapshot or an append-only file.
+//!
+//! The source is read to its end, and the target is checked, before anything changes. The masters are then emptied and
+//! get the keys as ordinary writes. So no node restarts, no role changes, and to the guard, an in-sync set and the
+//! Sentinels a restore looks like any other load.
+//!
+//! Until a restore has finished, the key `redoubtctl-restore:source` marks the data as incomplete, and `backup` and `move`
+//! refuse to run. During `restore --merge` or `cluster restore`, which delete nothing, they only warn.
+
+mod contents;
+mod fit;
+
+use std::path::{Path, PathBuf};
+
+use contents::Contents;
+use redoubt_admin::deployment::marks;
+use redoubt_admin::deployment::replica::Flaw;
+use redoubt_admin::deployment::{Deployment, Mode, Node};
+use redoubt_admin::link::{Batch, Link, is_error};
+use redoubt_admin::options::{Target, no_url};
+use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::transfer::send::{connect_owners, send_keys, send_libraries};
+use redoubt_admin::{Error, Result, error};
+use redoubt_persist::rdb::{EncodeOptions, dump_libraries};
+use redoubt_wire::slots::SLOT_COUNT;
+
+use crate::ctl::Ctl;
+use crate::transfer::origin::{Origin, warn_of_clocks};
+use crate::transfer::series::{BEFORE_RESTORE, Series, before_restores};
+use crate::verbs::backups::backup::{self, PAUSE_MS};
+
+#[derive(Debug, clap::Args)]
+#[command(allow_missing_positional = true)]
+pub struct Arguments {
+    #[command(flatten)]
+    pub target: Target,
+    /// A backup; a folder of backups, for its newest; a snapshot; or the folder of an append-only file
+    #[arg(value_name = "FOLDER|FILE", value_parser = no_url::<PathBuf>)]
+    source: PathBuf,
+    /// Only add the keys and function libraries that the deployment lacks, and replace nothing
+    #[arg(long)]
+    merge: bool,
+    /// Take only this database of the source. In a cluster its keys go into database 0
+    #[arg(long, value_name = "N")]
+    database: Option<u32>,
+    /// Where to put the backup of what is replaced [default: beside the source]
+    #[arg(long, value_name = "FOLDER", conflicts_with_all = ["merge", "no_backup"])]
+    backup_to: Option<PathBuf>,
+    /// Take no backup of what is replaced
+    #[arg(long, conflicts_with = "merge")]
+    no_backup: bool,
+    /// Go on although the data may not fit into memory
+    #[arg(long)]
+    skip_memory_check: bool,
+}
+
+pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
+    let unchanged = Error::before_changes;
+    let planned = ctl.survey()?;
+    let (origin, contents) = examine(ctl, &planned, args).map_err(unchanged)?;
+    let beside = origin.path.parent().unwrap_or(Path::new("/"));
+    let backups = (!args.no_backup && !args.merge).then(|| args.backup_to.as_deref().unwrap_or(beside));
+    if !ctl.agree_to(&plan(&planned, &origin, &contents, backups, args.merge))? {
+        return Ok(());
+    }
+    let (mut saved, older) = (None, backups.map(before_restores).unwrap_or_default());
+    let mut deployment = survey_again(ctl, &planned).map_err(unchanged)?;
+    if let Some(folder) = backups.filter(|_| holds_data(&deployment)) {
+        let taken = Series::lock(folder)
+            .and_then(|series| backup::add(ctl, &deployment, &series, BEFORE_RESTORE, PAUSE_MS))
+            .map_err(|error| unchanged(error.advise("See --backup-to and --no-backup.")))?;
+        ctl.out.record("backup", &taken.0);
+        saved = Some(taken.0);
+        deployment = survey_again(ctl, &planned).map_err(unchanged)?;
+    }
+    // The backup of a run that repeats an unfinished one holds only what that has left.
+    let is_rerun = ctl.unfinished(&deployment).restore.is_some_and(|earlier| earlier.empties());
+    let way_back = match (saved, is_rerun) {
+        (Some(path), false) => format!(" The earlier data are in {}.", path.display()),
+        (Some(path), true) => format!(" What the unfinished restore has left is in {}.", path.display()),
+        (None, _) => String::new(),
+    };
+    if is_rerun && !older.is_empty() {
+        let places = joined(older.iter().map(|path| path.display()), ", ");
+        ctl.out.say(format_args!("*** For the data from before the unfinished restore, see {places}."));
+    }
+    if !args.merge {
+        // A tool that is killed can say nothing afterwards.
+        ctl.out.say(format_args!(
+            "*** From now on the data are incomplete. If this is interrupted, run it again.{way_back}"
+        ));
+    }
+    replace(ctl, &deployment, &origin, &contents, args).map_err(|error| {
+        let mut text = format!("The restore is not complete: run it again.{way_back}");
+        if !older.is_empty() {
+            text.push_str(
+                "\nIf this run repeats one that failed, the data from before that one are in one of: ",
+            );
+            text.push_str(&joined(older.iter().map(|path| path.display()), ", "));
+        }
+        error.advise(text)
+    })
+}
+
+/// Reads the whole source, and checks that the deployment can take it.
+fn examine(ctl: &Ctl, deployment: &Deployment, args: &Arguments) -> Result<(Origin, Contents)> {
+    fit::demand_service(deployment)?;
+    let mut origin = Origin::open(ctl, &args.source)?;
+    origin.demand_at_rest(deployment)?;
+    let missing = origin.source.missing_slots().len();
+    if missing > 0 && !args.merge {
+        let name = &origin.name;
+        return Err(error!(
+            "{missing} of {SLOT_COUNT} slots are missing in {name}. --merge adds what it has."
+        ));
+    }
+    if deployment.shards.len() > 1 && !args.merge && origin.path.extension().is_some_and(|it| it == "aside") {
+        return Err(error!(
+            "{} has only the slots of one shard, and the others would be emptied. --merge adds what it has.",
+            origin.path.display()
+        ));
+    }
+    origin.source.database =
+        args.database.map(|db| (db, if deployment.mode == Mode::Cluster { 0 } else { db }));
+    ctl.out.say(format_args!(">>> Reading {}", origin.name));
+    let contents = Contents::read(ctl, &origin.source, deployment)?;
+    origin.source.warn_of_marks(ctl);
+    warn_of_clocks(ctl, deployment);
+    ctl.out.record("source", &origin.path);
+    ctl.out.record("keys", contents.keys());
+    ctl.out.record("expired", contents.expired);
+    ctl.out.record("libraries", contents.libraries.keys().collect::<Vec<_>>());
+    if contents.expired > 0 {
+        ctl.out.say(format_args!("*** {} keys have expired since, and are not counted.", contents.expired));
+    }
+    if contents.keys() == 0 && (contents.libraries.is_empty() || args.database.is_some()) {
+        let place = args.database.map_or(String::new(), |db| format!("database {db} of "));
+        return Err(error!(
+            "There are no keys in {place}{}. Name an older backup, or empty a deployment with FLUSHALL.",
+            origin.name
+        ));
+    }
+    fit::check(ctl, deployment, &contents, args)?;
+    Ok((origin, contents))
+}
+
+fn plan(
+    deployment: &Deployment,
+    origin: &Origin,
+    contents: &Contents,
+    backups: Option<&Path>,
+    merge: bool,
+) -> Vec<String> {
+    let held: u64 = deployment.masters().map(Node::keys).sum();
+    let masters = printable(&joined(serving(deployment).map(|master| &master.member), ", "));
+    let what = format!("{} keys and {} function libraries", contents.keys(), contents.libraries.len());
+    let mut steps = Vec::new();
+    if let Some(folder) = backups.filter(|_| holds_data(deployment)) {
+        steps.push(format!("Back up the present data into {}.", folder.display()));
+    }
+    if merge {
+        steps.push(format!("Add to {masters} what they lack of the {what} in {}.", origin.name));
+    } else {
+        steps.push(format!("DELETE all {held} keys, in all databases, and all functions on {masters}."));
+        steps.push(format!("Write the {what} of {}.", origin.name));
+    }
+    steps.push("Wait until the replicas have them.".into());
+    steps
+}
+
+/// The masters that own slots.
+fn serving(deployment: &Deployment) -> impl Iterator<Item = &Node> {
+    deployment.masters().filter(|master| deployment.serves(master))
+}
+
+fn holds_data(deployment: &Deployment) -> bool {
+    let has_functions =
+        |master: &Node| master.member.info.number("number_of_libraries").is_some_and(|n| n > 0);
+    deployment.masters().any(|master| master.keys() > 0 || has_functions(master))
+}
+
+/// Surveys the deployment, and fails unless the same processes are masters of the same slots as `before`.
+fn survey_again(ctl: &Ctl, before: &Deployment) -> Result<Deployment> {
+    let now = ctl.survey()?;
+    fit::demand_service(&now)?;
+    let [then, found] = [before, &now].map(|deployment| {
+        let run_ids = deployment.masters().map(|master| master.member.info.get("run_id"));
+        run_ids.zip(deployment.shards.iter().map(|shard| shard.slots.ranges())).collect::<Vec<_>>()
+    });
+    if then == found {
+        Ok(now)
+    } else {
+        Err("A master was replaced or restarted, or slots have moved.".into())
+    }
+}
+
+fn replace(
+    ctl: &Ctl,
+    deployment: &Deployment,
+    origin: &Origin,
+    contents: &Contents,
+    args: &Arguments,
+) -> Result {
+    let masters = connect_owners(ctl, deployment)?;
+    let keeper = deployment.owner_of(marks::RESTORE).filter(|_| !args.merge);
+    let keeper = masters.iter().find(|(master, _)| keeper.is_some_and(|keeper| keeper.shard == master.shard));
+    let database = args.database.map(|db| format!("--database={db}"));
+    let restore = marks::Restore::new(&origin.path, [args.merge.then_some("--merge"), database.as_deref()]);
+    match args.merge {
+        true => masters
+            .iter()
+            .try_for_each(|(_, link)| send_libraries(link, contents.libraries.values(), false))?,
+        false => empty(ctl, &masters, keeper.map(|(_, link)| (link, restore.mark())), contents)?,
+    }
+    ctl.out.say(format_args!(">>> Writing {} keys", contents.keys()));
+    let send = || send_keys(ctl, &origin.source, deployment, &masters, !args.merge);
+    let kept = if args.merge { ctl.marked(deployment, &restore, send) } else { send() }?;
+    let mut equal = Vec::new();
+    for (master, link) in &masters {
+        equal.push(&master.member);
+        for replica in deployment.replicas_of(master.shard) {
+            if matches!(deployment.flaw_of(replica), Some(Flaw::Detached | Flaw::HoldsBack)) {
+                let replica = printable(&replica.member.to_string());
+                ctl.out.say(format_args!(
+                    "[WARNING] {replica} does not follow its master, and has the old data until it does."
+                ));
+            } else {
+                catch_up(ctl, replica, link)?;
+                equal.push(&replica.member);
+            }
+        }
+    }
+    let after = survey_again(ctl, deployment)?;
+    count(ctl, deployment, &after, contents, args)?;
+    if let Some((master, link)) = keeper {
+        // The link is in the database of the last key.
+        ctl.connect(&link.address)?.call(format!("DEL {}", marks::RESTORE))?;
+        let followers = deployment.replicas_of(master.shard);
+        let mut followers = followers.filter(|node| equal.iter().any(|it| it.address == node.member.address));
+        followers.try_for_each(|replica| catch_up(ctl, replica, link))?;
+    }
+    save(ctl, &after);
+    ctl.out.record("kept", kept);
+    ctl.out.record("nodes", equal.iter().map(ToString::to_string).collect::<Vec<_>>());
+    if kept > 0 {
+        ctl.out.say(format_args!("*** {kept} keys existed, and keep their values."));
+    }
+    let (keys, nodes) = (contents.keys().saturating_sub(kept), printable(&joined(equal, ", ")));
+    ctl.out.say(format_args!("[OK] Restored {keys} keys. They are on {nodes}."));
+    Ok(())
+}
+
+/// Gives the masters the functions of `contents`, and no key but the mark of the restore. `keeper` is the master
+/// that owns the mark, with its value.
+fn empty(
+    ctl: &Ctl,
+    masters: &[(&Node, Link)],
+    keeper: Option<(&Link, String)>,
+    contents: &Contents,
+) -> Result {
+    let payload = dump_libraries(contents.libraries.values().map(Vec::as_slice), &EncodeOptions::default());
+    let command: &[&[u8]] = match contents.libraries.is_empty() {
+        true => &[b"FUNCTION", b"FLUSH"],
+        false => &[b"FUNCTION", b"RESTORE", &payload, b"FLUSH"],
+    };
+    // The functions go first: a master takes all of them or none, so code that it refuses costs no data.
+    let mut full = Vec::new();
+    for (_, link) in masters {
+        match link.try_words(command)? {
+            reply if is_error(&reply, "OOM") => full.push(link),
+            reply if is_error(&reply, "unknown command") && contents.libraries.is_empty() => {}
+            reply => drop(link.accept(reply)?),
+        }
+    }
+    let (keeper, value) = keeper.ok_or("A slot has no owner. Run `redoubtctl cluster fix`.")?;
+    let mark: &[&[u8]] = &[b"SET", marks::RESTORE.as_bytes(), value.as_bytes()];
+    // A master that refuses the mark must do so before it is emptied.
+    match keeper.try_words(mark)? {
+        reply if is_error(&reply, "OOM") => {}
+        reply => drop(keeper.accept(reply)?),
+    }
+    // The mark goes in the same packet as FLUSHALL, so that a kill of this program cannot come between them.
+    let mut flush = Batch::from_iter(["FLUSHALL ASYNC"]);
+    flush.push(mark);
+    keeper.accept(keeper.try_all(&flush)?.remove(0))?;
+    let mut others = masters.iter().filter(|(_, link)| link.address != keeper.address);
+    others.try_for_each(|(_, link)| link.call("FLUSHALL ASYNC").map(drop))?;
+    // Until the old keys are freed they count against `maxmemory`.
+    for (master, link) in masters {
+        ctl.wait_for_work(|| {
+            let info = link.info("INFO memory")?;
+            let is_freeing = info.number("lazyfree_pending_objects").is_some_and(|objects| objects > 0);
+            Ok(is_freeing.then(|| {
+                format!("{} frees its old keys, at {} bytes.", master.member, info.get("used_memory"))
+            }))
+        })?;
+    }
+    keeper.call_words(mark)?;
+    full.into_iter().try_for_each(|link| link.call_words(command).map(drop))
+}
+
+/// Waits until a replica has all that its master has written so far.
+fn catch_up(ctl: &Ctl, replica: &Node, master: &Link) -> Result {
+    const PROGRESS: [&str; 3] = ["slave_repl_offset", "master_sync_read_bytes", "loading_loaded_bytes"];
+    let (written, link) = (master.info("INFO replication")?, ctl.connect(&replica.member.address)?);
+    ctl.wait_for_work(|| {
+        let info = link.info("INFO")?;
+        if info.get("master_link_status") == "up"
+            && info.get("master_replid") == written.get("master_replid")
+            && info.number("slave_repl_offset") >= written.number("master_repl_offset")
+        {
+            return Ok(None);
+        }
+        let progress = joined(PROGRESS.map(|field| format!("{field}:{}", info.get(field))), " ");
+        let saved = master.info("INFO persistence")?.number("current_save_keys_processed").unwrap_or(0);
+        Ok(Some(format!(
+            "{} lacks keys of its master ({progress}, {saved} keys of a snapshot).",
+            replica.member
+        )))
+    })
+}
+
+/// Checks that the masters still hold what they were sent.
+fn count(
+    ctl: &Ctl,
+    before: &Deployment,
+    after: &Deployment,
+    contents: &Contents,
+    args: &Arguments,
+) -> Result {
+    for master in serving(after) {
+        let evicted_by = |node: &Node| node.member.info.number("evicted_keys").unwrap_or(0);
+        let evicted = evicted_by(master).saturating_sub(evicted_by(before.master_of(master.shard)));
+        let has_mark =
+            !args.merge && after.owner_of(marks::RESTORE).is_some_and(|it| it.shard == master.shard);
+        let held = master.keys().saturating_sub(has_mark.into());
+        let (name, lasting) = (&master.member, contents.shares[master.shard].lasting);
+        if evicted > 0 && held < contents.shares[master.shard].keys {
+            let text = format!(
+                "{name} has evicted {evicted} keys, since its `maxmemory` is too small for the data."
+            );
+            if !args.skip_memory_check {
+                return Err(text.into());
+            }
+            ctl.out.say(format_args!("[WARNING] {text}"));
+        } else if held < lasting {
+            ctl.out.say(format_args!(
+                "[WARNING] {name} holds {held} keys, and was sent {lasting} that never expire. Clients have deleted \
+                 some, or the source has some twice."
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Has the nodes that rely on snapshots save one. Until their next save point, their files would lack the restored keys.
+fn save(ctl: &Ctl, deployment: &Deployment) {
+    let relies_on_snapshots =
+        |node: &&Node| !node.setting("save").is_empty() && node.setting("appendonly") == "no";
+    for node in deployment.nodes.iter().filter(relies_on_snapshots) {
+        let begun = ctl.connect(&node.member.address).and_then(|link| link.call("BGSAVE SCHEDULE"));
+        if let Err(error) = begun {
+            ctl.out.say(format_args!(
+                "[WARNING] A node saves the keys only at its next save point. {}",
+                printable(&error)
+            ));
+        }
+    }
+}

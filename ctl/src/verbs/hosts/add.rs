@@ -1,0 +1,455 @@
+//! `add`: makes the empty nodes and the Sentinel of a host members of the deployment.
+//!
+//! Every check comes before the first change. What an earlier run has done already is found by the survey, and skipped.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use redoubt_admin::cluster::Verb;
+use redoubt_admin::deployment::findings::Gravity;
+use redoubt_admin::deployment::{Deployment, Member, Mode, Node, address_in, field};
+use redoubt_admin::link::info::Info;
+use redoubt_admin::link::{Address, Link, Login, fields, is_error};
+use redoubt_admin::options::{Target, no_url};
+use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::{Kind, Result, error};
+
+use crate::ctl::Ctl;
+use crate::verbs::hosts::membership;
+use crate::verbs::maintenance::settings::newcomer;
+
+#[derive(Debug, clap::Args)]
+#[command(allow_missing_positional = true)]
+pub struct Arguments {
+    #[command(flatten)]
+    pub target: Target,
+    /// A host whose programs run on the ports that the members use, or HOST:PORT for one program
+    #[arg(value_name = "HOST", value_parser = no_url::<String>)]
+    host: String,
+    /// In a cluster, make one node a new master and move a share of the slots to it; without this all become replicas
+    #[arg(long)]
+    shard: bool,
+}
+
+/// A program that is to be a member.
+struct Newcomer {
+    /// The address by which the members will know the program.
+    address: Address,
+    info: Info,
+}
+
+pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
+    host(ctl, &args.host, args.shard)
+}
+
+pub fn host(ctl: &Ctl, name: &str, as_shard: bool) -> Result {
+    let deployment = ctl.survey()?;
+    let is_cluster = deployment.mode == Mode::Cluster;
+    if as_shard && !is_cluster {
+        return Err("--shard concerns a cluster, and this deployment is none. Leave it out.".into());
+    }
+    let newcomers = find(ctl, &deployment, name)?;
+    for newcomer in &newcomers {
+        newcomer.check(ctl, &deployment)?;
+    }
+    let is_done = match is_cluster {
+        true => join_cluster(ctl, &deployment, &newcomers, as_shard)?,
+        false => join_sentinels(ctl, &deployment, &newcomers)?,
+    };
+    if is_done {
+        let after = ctl.survey_until(|now| newcomers.iter().find_map(|newcomer| newcomer.obstacle(now)))?;
+        let names: Vec<String> = newcomers.iter().map(|newcomer| newcomer.address.to_string()).collect();
+        ctl.out.say(format_args!("[OK] The members that answer know {}.", names.join(", ")));
+        ctl.out.record("added", names);
+        membership::report(ctl, &after, newcomers.iter().any(Newcomer::is_sentinel));
+    }
+    Ok(())
+}
+
+/// The programs at `name`: the one at its port, or those on the ports that members use.
+fn find(ctl: &Ctl, deployment: &Deployment, name: &str) -> Result<Vec<Newcomer>> {
+    let bare = name.trim_matches(['[', ']']);
+    let has_port = bare.contains(':') && bare.parse::<IpAddr>().is_err();
+    let addresses: BTreeSet<Address> = match has_port {
+        true => [name.parse()?].into(),
+        false => {
+            let ports = deployment.members().map(|member| member.address.port).filter(|port| *port != 0);
+            ports.map(|port| Address { host: bare.into(), port }).collect()
+        }
+    };
+    let (mut found, mut closed) = (Vec::new(), Vec::new());
+    for address in addresses {
+        match open(ctl, &address) {
+            Ok(link) => {
+                let address = Address { host: link.ip.to_string(), port: address.port };
+                found.push(Newcomer { address, info: link.info("INFO")? });
+            }
+            Err(error) if *error.kind() == Kind::NotListening => closed.push(address),
+            Err(error) => {
+                return Err(error!(
+                    "{error}\nIt needs the deployment's passwords and authority. `redoubtctl init --join` takes them from \
+                     its folder, which has to have the passwords that you have changed."
+                ));
+            }
+        }
+    }
+    let closed = joined(closed, ", ");
+    if found.is_empty() {
+        return Err(error!(
+            "Nothing listens at {closed}. Start the new host's programs, or name one as HOST:PORT."
+        ));
+    }
+    if !closed.is_empty() {
+        ctl.out.say(format_args!(
+            "*** Nothing listens at {closed}. If something should, start it and run this again."
+        ));
+    }
+    Ok(found)
+}
+
+fn open(ctl: &Ctl, address: &Address) -> Result<Link> {
+    let logins: Vec<&Login> = [&ctl.login].into_iter().chain(&ctl.sentinel_login).collect();
+    Link::open_if_allowed(address, &logins, ctl.tls.as_ref(), ctl.timeout)
+}
+
+impl Newcomer {
+    fn is_sentinel(&self) -> bool {
+        !self.info.get("sentinel_masters").is_empty()
+    }
+
+    fn is(&self, member: &Member) -> bool {
+        member.answers() && member.info.get("run_id") == self.info.get("run_id")
+    }
+
+    fn node_in<'a>(&self, deployment: &'a Deployment) -> Option<&'a Node> {
+        deployment.nodes.iter().find(|node| self.is(&node.member))
+    }
+
+    /// Whether the node has its role already: it follows its master, or is the master of slots.
+    fn has_role(&self, deployment: &Deployment) -> bool {
+        self.node_in(deployment).is_some_and(|node| match deployment.is_master(node) {
+            true => !deployment.shards[node.shard].slots.is_empty(),
+            false => !node.acts_as_master() && !deployment.follows_another(node),
+        })
+    }
+
+    /// Refuses a program that does not fit the deployment, or whose data would be lost.
+    fn check(&self, ctl: &Ctl, deployment: &Deployment) -> Result {
+        let (address, is_cluster) = (&self.address, deployment.mode == Mode::Cluster);
+        if self.is_sentinel() {
+            return match deployment.mode {
+                Mode::Sentinel => membership::view_of(ctl, address, &deployment.name).map(drop).map_err(|error| {
+                    error!(
+                        "{error}\nGive that Sentinel the members' lines about {}, without those of their state. \
+                         `redoubtctl init --join` writes such a file.",
+                        printable(&deployment.name)
+                    )
+                }),
+                _ => Err(error!("{address} is a Sentinel, and no Sentinel watches this deployment.")),
+            };
+        }
+        if (self.info.get("cluster_enabled") == "1") != is_cluster {
+            let wanted = if is_cluster { "yes" } else { "no" };
+            return Err(error!(
+                "Node {address} runs in the other mode. Start it with `cluster-enabled {wanted}`."
+            ));
+        }
+        if self.has_role(deployment) {
+            return Ok(());
+        }
+        let link = ctl.connect(address)?;
+        // A node that an earlier run has brought in may hold the deployment's keys, even the only copy of some.
+        let is_brought_in = match is_cluster {
+            true => self.node_in(deployment).is_some(),
+            false => self.points_at(&deployment.master_of(0).member),
+        };
+        if !is_brought_in {
+            demand_empty(&link, deployment)?;
+        }
+        let Some(master) = model(deployment) else { return Ok(()) };
+        let is_loopback = |host: &str| host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+        if !is_cluster && is_loopback(&master.host) && !is_loopback(&address.host) {
+            return Err(error!(
+                "Node {address} cannot follow {master}, which is a loopback address. Name the master by an address that \
+                 other hosts reach."
+            ));
+        }
+        demand_login(ctl, &link, master)
+    }
+
+    /// Whether the node has been told to follow this master, even if it has not reached it yet.
+    fn points_at(&self, master: &Member) -> bool {
+        self.info.get("master_host") == master.address.host
+            && self.info.get("master_port").parse::<u16>() == Ok(master.address.port)
+    }
+
+    /// What the deployment still lacks before the program is a working member.
+    fn obstacle(&self, deployment: &Deployment) -> Option<String> {
+        let Some(member) = deployment.members().find(|member| self.is(member)) else {
+            return Some(format!("The members do not know {} yet. See its log.", self.address));
+        };
+        let mut findings = deployment.findings().into_iter();
+        let concerning =
+            findings.find(|it| it.gravity < Gravity::Risk && it.members.contains(&member.to_string()));
+        concerning
+            .map(|it| printable(&format!("{} {}", it.text, it.fix)))
+            .or_else(|| membership::unsettled(deployment))
+    }
+}
+
+/// Refuses a node that cannot log in at the master.
+fn demand_login(ctl: &Ctl, link: &Link, master: &Member) -> Result {
+    let config = fields(&link.try_call("CONFIG GET masteruser masterauth")?);
+    let given = |name| Some(field(&config, name).to_owned()).filter(|value| !value.is_empty());
+    let login = Login { user: given("masteruser"), password: given("masterauth") };
+    let reply = Link::open(&master.address, &login, ctl.tls.as_ref(), ctl.timeout)
+        .and_then(|to_master| to_master.try_call("PING"));
+    let error = match reply {
+        // A node that refuses CONFIG GET may have a password all the same.
+        Ok(reply) if is_error(&reply, "NOAUTH") && !config.is_empty() => {
+            error!("{master} asks for a password.")
+        }
+        Ok(_) => return Ok(()),
+        Err(error) => error,
+    };
+    Err(error!(
+        "{error}\nThat was the login of {}. Give it the members' `masteruser` and `masterauth`.",
+        link.address
+    ))
+}
+
+/// A master that answers, from which new nodes get their users.
+fn model(deployment: &Deployment) -> Option<&Member> {
+    deployment.masters().map(|node| &node.member).find(|member| member.answers())
+}
+
+/// Prints the plan, which begins with the users that the new nodes lack. If the operator agrees, copies those users.
+fn begin(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer], steps: Vec<String>) -> Result<bool> {
+    let master = model(deployment).ok_or("No master answers. See `redoubtctl status`.")?;
+    let (mut plan, mut links) = (Vec::new(), Vec::new());
+    // A node that has its role from the Sentinels may still lack users.
+    for node in newcomers.iter().filter(|node| !node.is_sentinel()) {
+        let link = ctl.connect(&node.address)?;
+        let names = joined(newcomer::lacking(&link, master)?.iter().map(|(name, _)| name), ", ");
+        if !names.is_empty() {
+            plan.push(printable(&format!("Give {} these users of {master}: {names}.", node.address)));
+            links.push(link);
+        }
+    }
+    plan.extend(steps);
+    if !ctl.agree_to(&plan)? {
+        return Ok(false);
+    }
+    links.iter().try_for_each(|link| newcomer::copy_users(ctl, link, master)).map(|()| true)
+}
+
+/// Refuses a node that has data, or that belongs to other nodes.
+fn demand_empty(link: &Link, deployment: &Deployment) -> Result {
+    let (info, address) = (link.info("INFO")?, &link.address);
+    // Sentinels that list the node may have given it its role a moment ago.
+    if deployment.masters().any(|it| it.member.is_at(info.get("master_host"), info.get("master_port"))) {
+        return Ok(());
+    }
+    let has_keys = info.databases().next().is_some();
+    if info.get("loading") == "1" {
+        return Err(error!(
+            "Node {address} is loading its files, so it may hold data. Run this again when it has."
+        ));
+    }
+    if has_keys || info.number("number_of_libraries").is_some_and(|count| count > 0) {
+        return Err(error!(
+            "Node {address} holds data, which it would lose as a member. If they may go, stop it, move the files in its \
+             `dir` away, and start it again."
+        ));
+    }
+    if info.get("role") != "master" || info.get("connected_slaves") != "0" {
+        return Err(error!(
+            "Node {address} has a master or replicas elsewhere. Remove it from that deployment first."
+        ));
+    }
+    Ok(())
+}
+
+/// Returns `false` in a dry run.
+fn join_sentinels(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer]) -> Result<bool> {
+    let master = deployment.master_of(0);
+    if !master.member.answers() || !master.acts_as_master() {
+        return Err(error!("The master {} does not work. See `redoubtctl status` first.", master.member));
+    }
+    let (sentinels, nodes): (Vec<&Newcomer>, Vec<_>) =
+        newcomers.iter().partition(|newcomer| newcomer.is_sentinel());
+    let is_new = |member: &Member| sentinels.iter().any(|newcomer| newcomer.is(member));
+    let old: Vec<_> = deployment.sentinels.iter().filter(|sentinel| !is_new(&sentinel.member)).collect();
+    let quorum = membership::quorum(&old, old.len(), old.len() + sentinels.len());
+    let mut steps = Vec::new();
+    for node in nodes.iter().filter(|node| !node.has_role(deployment)) {
+        steps.push(format!("Make {} a replica of {}.", node.address, master.member));
+    }
+    for sentinel in &sentinels {
+        steps.push(format!("Give Sentinel {} the settings of the others.", sentinel.address));
+    }
+    steps.extend((!sentinels.is_empty()).then(|| format!("Set the quorum of all Sentinels to {quorum}.")));
+    steps.push("Wait until the copies are complete, and all Sentinels know the new members.".into());
+    if !begin(ctl, deployment, newcomers, steps)? {
+        return Ok(false);
+    }
+    for node in nodes {
+        let link = ctl.connect(&node.address)?;
+        if !node.has_role(deployment) && !node.points_at(&master.member) {
+            // The question above may have been open for long.
+            demand_empty(&link, deployment)?;
+            let Address { host, port } = &master.member.address;
+            link.call_words(&[b"REPLICAOF", host.as_bytes(), port.to_string().as_bytes()])?;
+        }
+        if let Err(error) = link.call("CONFIG REWRITE") {
+            ctl.out.say(format_args!(
+                "*** The role is not in the node's file: add `replicaof` there. {}",
+                printable(&error)
+            ));
+        }
+        until_copied(ctl, &node.address)?;
+    }
+    for sentinel in &sentinels {
+        align(ctl, sentinel, quorum)?;
+    }
+    Ok(true)
+}
+
+/// Waits until a new Sentinel has found the others, and then makes it agree with them.
+fn align(ctl: &Ctl, newcomer: &Newcomer, quorum: u64) -> Result {
+    let address = &newcomer.address;
+    ctl.out.say(format_args!(">>> Waiting for Sentinel {address} to meet the others"));
+    let deployment = ctl.survey_until(|now| {
+        let own = now.sentinels.iter().find(|sentinel| newcomer.is(&sentinel.member));
+        let agrees = own.is_some_and(|own| address_in(&own.master).as_ref() == Some(&now.master_of(0).member.address));
+        (!agrees).then(|| {
+            format!("Sentinel {address} has not met the others. See its log, and its `sentinel monitor` and passwords.")
+        })
+    })?;
+    let answering = deployment.sentinels.iter().filter(|sentinel| sentinel.member.answers());
+    let (own, others): (Vec<_>, Vec<_>) = answering.partition(|sentinel| newcomer.is(&sentinel.member));
+    let (Some(own), Some(model)) = (own.first(), others.first()) else { return Ok(()) };
+    let link = ctl.connect_sentinel(address)?;
+    let settings = [
+        ("down-after-milliseconds", ""),
+        ("failover-timeout", ""),
+        ("down-on-refused", "0"),
+        ("recover-after-power-cut", "no"),
+        ("vip", ""),
+    ];
+    for (name, when_off) in settings {
+        let wanted = field(&model.master, name);
+        let is_known = own.member.is_redoubt() || own.master.contains_key(name);
+        if is_known && wanted != field(&own.master, name) {
+            membership::set(
+                &link,
+                &deployment.name,
+                name,
+                if wanted.is_empty() { when_off } else { wanted },
+            )?;
+        }
+    }
+    // The new Sentinel's file may name nodes that the others were told to forget.
+    let is_gone = |address: &Address| {
+        let mut known = others.iter().flat_map(|other| &other.replicas).filter_map(address_in);
+        let answers = deployment.members().any(|member| member.address == *address && member.answers());
+        !answers && !known.any(|known| known == *address)
+    };
+    if own.replicas.iter().filter_map(address_in).any(|address| is_gone(&address)) {
+        let working: Vec<&Member> = deployment.members().filter(|member| member.answers()).collect();
+        membership::reset(ctl, &deployment, &own.member, &working)?;
+    }
+    membership::set_quorum(ctl, &deployment, others.iter().chain([own]).copied(), quorum)
+}
+
+fn until_copied(ctl: &Ctl, address: &Address) -> Result {
+    ctl.out.say(format_args!(">>> Waiting for {address} to copy its master"));
+    let (link, bar) = (ctl.connect(address)?, ctl.out.progress(1, "copy"));
+    ctl.wait_for_work(|| {
+        let info = link.info("INFO")?;
+        let bytes = |name| info.number(name).unwrap_or(0);
+        let progress = format!(
+            "{} bytes received, {} loaded",
+            bytes("master_sync_read_bytes"),
+            bytes("loading_loaded_bytes")
+        );
+        bar.set_message(progress.clone());
+        let waits = info.get("role") != "master" && info.get("master_link_status") != "up";
+        Ok(waits.then(|| format!("{address} has no copy of its master yet ({progress}). See its log.")))
+    })
+}
+
+/// Returns `false` in a dry run.
+fn join_cluster(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer], as_shard: bool) -> Result<bool> {
+    let is_serving = |shard: &usize| {
+        !deployment.shards[*shard].slots.is_empty() && deployment.master_of(*shard).member.answers()
+    };
+    let shards: Vec<usize> = (0..deployment.shards.len()).filter(is_serving).collect();
+    let first = shards
+        .first()
+        .ok_or("No master serves slots. A new cluster is made with `redoubtctl cluster create`.")?;
+    let entry = &deployment.master_of(*first).member.address;
+    let mut waiting: Vec<&Newcomer> = newcomers.iter().filter(|node| !node.has_role(deployment)).collect();
+    // Each step has its sentence, and the verb that takes it.
+    let mut steps: Vec<(String, Verb)> = Vec::new();
+    let add_replica = |node: &Address, master: &Address| {
+        (format!("Make {node} a replica of {master}."), Verb::add_node(node, entry, Some(master)))
+    };
+    if as_shard {
+        let owner =
+            newcomers.iter().find(|node| node.has_role(deployment) && node.info.get("role") == "master");
+        // An earlier run may have ended before its new master got a slot.
+        let owner = owner.or_else(|| {
+            newcomers
+                .iter()
+                .find(|node| node.node_in(deployment).is_some_and(|known| deployment.is_master(known)))
+        });
+        let master = match owner {
+            Some(owner) => {
+                waiting.retain(|node| node.address != owner.address);
+                &owner.address
+            }
+            None if waiting.is_empty() => {
+                return Err(
+                    "All these nodes are replicas, and a new shard needs an empty node. Start one more."
+                        .into(),
+                );
+            }
+            None => {
+                let master = &waiting.remove(0).address;
+                steps.push((format!("Add {master} as a master."), Verb::add_node(master, entry, None)));
+                master
+            }
+        };
+        steps.extend(waiting.drain(..).map(|node| add_replica(&node.address, master)));
+        steps.push(("Give all masters equal shares of the slots.".into(), Verb::share_slots(entry)));
+    }
+    let hosts_of = |shard: &usize| {
+        let working = deployment.nodes.iter().filter(|node| node.shard == *shard && node.member.answers());
+        working.map(|node| node.member.host.as_str()).collect()
+    };
+    let mut hosts: Vec<Vec<&str>> = shards.iter().map(hosts_of).collect();
+    for node in waiting {
+        let host = node.address.host.as_str();
+        let need = |at: &usize| (hosts[*at].len(), hosts[*at].contains(&host));
+        let neediest = (0..shards.len()).min_by_key(need).unwrap_or(0);
+        hosts[neediest].push(host);
+        steps.push(add_replica(&node.address, &deployment.master_of(shards[neediest]).member.address));
+    }
+    let spreading =
+        "If the loss of one host would then stop the cluster, spread masters and replicas over the hosts.";
+    let texts: Vec<String> = steps.iter().map(|(text, _)| text.clone()).chain([spreading.into()]).collect();
+    if !begin(ctl, deployment, newcomers, texts)? {
+        return Ok(false);
+    }
+    for (_, verb) in steps {
+        ctl.cluster_verb(verb)?;
+    }
+    newcomers.iter().try_for_each(|node| until_copied(ctl, &node.address))?;
+    let now = ctl.survey()?;
+    let losses = now.losses();
+    if now.hosts().iter().any(|host| !losses.of_host(host).is_harmless()) {
+        ctl.cluster_verb(Verb::spread(entry))?;
+    }
+    Ok(true)
+}

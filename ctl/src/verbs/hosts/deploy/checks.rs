@@ -1,0 +1,263 @@
+//! The reasons for which `deploy` changes nothing. No I/O.
+
+use std::collections::BTreeSet;
+
+use redoubt_admin::deployment::Deployment;
+use redoubt_admin::terminal::joined;
+use redoubt_wire::directives::memory;
+
+use super::facts::Facts;
+use super::packages::is_classic;
+use super::plan::{Leaver, Machine, Site, Unit};
+use crate::folder::Folder;
+use crate::folder::files::{self, CTL, Files, TRUSTED};
+use crate::folder::lines;
+use crate::table::size;
+
+/// `status` objects to clocks that are further apart.
+const MOST_SKEW_SECS: u64 = 10;
+const LEAST_DISK_BYTES: u64 = 256 << 20;
+/// With another value of these, a member would start without its data or its role.
+const PLACES: [&str; 6] =
+    ["dir", "dbfilename", "appenddirname", "appendfilename", "cluster-config-file", "cluster-enabled"];
+
+/// Whether a host's files are of the folder's deployment. They have to share its first revision, or else a secret or an
+/// authority if there are any. Two deployments may have the same company's authority, so the files also have to name
+/// another of its hosts.
+pub fn is_ours(folder: &Folder, facts: &Facts) -> bool {
+    let marks = |files: &Files| {
+        let authorities = files.get(TRUSTED).into_iter().flat_map(|text| files::certificates_in(text));
+        BTreeSet::from_iter(files::secrets(files).into_iter().chain(authorities))
+    };
+    let (ours, theirs) = (BTreeSet::from_iter(folder.hosts.values().flat_map(marks)), marks(&facts.files));
+    if !has_same_origin(folder, facts).unwrap_or(ours == theirs || !ours.is_disjoint(&theirs)) {
+        return false;
+    }
+    let blueprint = &folder.blueprint;
+    let listed = Vec::from_iter(lines::get(facts.text(CTL), "address").into_iter().flat_map(lines::words));
+    let common = blueprint
+        .hosts
+        .iter()
+        .cloned()
+        .chain(folder.ever.clone())
+        .filter(|host| listed.contains(&host.at(blueprint.entry_ports()[0])));
+    let name = blueprint.sentinels.as_ref().map(|sentinels| sentinels.master_name.clone());
+    BTreeSet::from_iter(common.map(|host| host.address)).len() >= 2
+        && lines::value(facts.text(CTL), "master-name") == name
+}
+
+/// Whether folder and host began with the same revision. Files of release 0.2 have none.
+fn has_same_origin(folder: &Folder, facts: &Facts) -> Option<bool> {
+    Some(folder.revision().first()? == files::revision(&facts.files).first()?)
+}
+
+pub fn has_link(link: &str) -> String {
+    format!("has a symbolic link at /etc/redoubt/{link}. Put a copy of its target there.")
+}
+
+/// Why a host must not get the folder's files at all.
+pub fn stranger(folder: &Folder, Machine { host, facts }: &Machine) -> Option<String> {
+    let fix = "If the data may go, stop its services, and move /etc/redoubt/* and /var/lib/redoubt away.";
+    if facts.is_removed {
+        Some(format!("{host} was removed from a deployment, and still has its data. {fix}"))
+    } else if has_same_origin(folder, facts) != Some(false)
+        && !folder.revision().starts_with(&files::revision(&facts.files))
+    {
+        Some(format!(
+            "{host} has newer passwords or certificates than this copy of the folder. Use the newest copy, or `redoubtctl rebuild`."
+        ))
+    } else if (facts.is_configured() || !facts.is_blank()) && !is_ours(folder, facts) {
+        Some(format!(
+            "{host} has files or data of another deployment. Use that one's folder, or `redoubtctl rebuild`. {fix}"
+        ))
+    } else if !host.address.is_loopback()
+        && !facts.addresses.is_empty()
+        && !facts.addresses.contains(&host.address)
+    {
+        Some(format!("ssh leads from {host} to a machine without that address. Check ~/.ssh/config."))
+    } else {
+        None
+    }
+}
+
+/// How a member's new file would shut `deploy` itself out.
+fn lockout(wanted: &Files, Unit { file, port, .. }: &Unit) -> Option<String> {
+    let (text, ctl, port) = (wanted.get(file)?, wanted.get(CTL)?, (*port)?.to_string());
+    let port_key = if lines::is_on(ctl, "tls") { "tls-port" } else { "port" };
+    if lines::value(text, port_key).is_some_and(|new| new != port) {
+        return Some(format!(
+            "would be out of reach with the `{port_key}` in {file}. A member keeps its port, {port}."
+        ));
+    }
+    let prefix = if file == files::SENTINEL { "sentinel-" } else { "" };
+    let has_own_user =
+        lines::value(ctl, &format!("{prefix}user")).is_some() || !lines::get(text, "user default").is_empty();
+    let sent = lines::value(ctl, &format!("{prefix}password")).or_else(|| lines::value(ctl, "password"));
+    let demanded =
+        lines::value(text, "requirepass").filter(|password| !has_own_user && !password.is_empty())?;
+    (Some(demanded) != sent).then(|| format!("would refuse redoubtctl with the `requirepass` in {file}. Change that with `redoubtctl password add`."))
+}
+
+impl Site {
+    /// All that is wrong with the hosts.
+    pub fn objections(&self) -> Vec<String> {
+        let mut all = self.folder.unread.clone();
+        if self.is_new() {
+            all.extend(self.obstacles_to_founding());
+        }
+        for machine in &self.machines {
+            let mut own = Vec::from_iter(self.lack_of_programs(&machine.facts));
+            own.extend(self.misfits_of_files(machine));
+            if machine.facts.is_blank() {
+                own.extend(self.lack_of_resources(machine));
+            }
+            if !machine.facts.silent.is_empty() {
+                own.push(format!(
+                    "does not reach {}. Open these ports between the hosts.",
+                    machine.facts.silent.join(", ")
+                ));
+            }
+            all.extend(own.into_iter().map(|why| format!("{} {why}", machine.host)));
+        }
+        let wanted = self.wanted(&self.machines[0]).get(TRUSTED);
+        for leaver in self
+            .leaving
+            .iter()
+            .filter(|it| it.trusted.is_some() && files::bundle(&it.trusted) != files::bundle(wanted))
+        {
+            all.push(format!(
+                "{} is to leave, and the change of the authority would cut it off while it works. Stop its services first.",
+                leaver.host
+            ));
+        }
+        all
+    }
+
+    fn obstacles_to_founding(&self) -> Vec<String> {
+        let mut all = Vec::from_iter(self.leaving.iter().filter(|it| it.may_have_data).map(|Leaver { host, .. }| {
+            format!("{host} is to leave, and all other hosts are empty. Take a backup from it, shut it down, deploy, and restore the backup. If it never was a member, move its files out of the folder.")
+        }));
+        let is_taken = self.machines.iter().any(|machine| machine.facts.hears_virtual_ip);
+        all.extend(self.folder.blueprint.virtual_ip().filter(|_| is_taken).map(|ip| {
+            format!("A machine answers at the virtual IP {} already. Free that address, or run `init` with an unused one.", ip.address)
+        }));
+        all
+    }
+
+    fn lack_of_programs(&self, facts: &Facts) -> Option<String> {
+        match &self.packages {
+            None if facts.version.is_empty() || is_classic(&facts.version) => {
+                Some("lacks Redoubt 0.3 or later. Pass --packages with the folder of `make deb`.".into())
+            }
+            Some(_) if facts.is_from_sources => {
+                Some("has Redoubt in /usr/local, which would hide the packages. Leave --packages out.".into())
+            }
+            Some(packages) if !packages.architectures.contains(&facts.architecture) => Some(format!(
+                "needs packages for {:?}. Build them, or install Redoubt there yourself and leave --packages out.",
+                facts.architecture
+            )),
+            Some(_) if self.goes_back() && (facts.is_blank() || !self.leaving.is_empty()) => Some(
+                "cannot go back to release 0.2 while hosts come or go. Deploy the present release first."
+                    .into(),
+            ),
+            _ => None,
+        }
+    }
+
+    fn misfits_of_files(&self, machine: &Machine) -> Vec<String> {
+        let (wanted, facts, mut all) = (self.wanted(machine), &machine.facts, Vec::new());
+        let units = self.units();
+        for name in units.iter().map(|unit| unit.file.as_str()).chain([CTL]) {
+            if !wanted.contains_key(name) {
+                all.push(format!("has no {name} in the folder. Put it back, or run `redoubtctl rebuild`."));
+            }
+        }
+        if !wanted.is_empty() && files::revision(wanted) != self.folder.revision() {
+            all.push("has an older `revision` in the folder than other hosts, since a `cert`, `user` or `password` has not run to its end. Run that command again.".into());
+        }
+        all.extend(units.iter().filter_map(|unit| lockout(wanted, unit)));
+        for (name, text) in wanted {
+            if let Some(link) = facts.links.iter().find(|link| std::path::Path::new(name).starts_with(link)) {
+                all.push(has_link(link));
+            }
+            let present = (!facts.is_blank()).then(|| facts.text(name));
+            let changes = |key: &&&str| {
+                present.is_some_and(|present| lines::value(present, key) != lines::value(text, key))
+            };
+            all.extend(PLACES.iter().filter(changes).map(|key| {
+                format!("would not find its data with the new `{key}` in {name}. Move them, and change that line on the host, while the member is stopped.")
+            }));
+        }
+        all
+    }
+
+    /// The checks of a new host. For a member, `status` judges these things, and a change may be their cure.
+    fn lack_of_resources(&self, machine: &Machine) -> Vec<String> {
+        let (blueprint, facts, mut all) = (&self.folder.blueprint, &machine.facts, Vec::new());
+        let ports = blueprint.member_ports().into_iter().chain(blueprint.http_ports());
+        let taken = joined(ports.filter(|port| facts.listening.contains(port)), ", ");
+        if !taken.is_empty() {
+            all.push(format!(
+                "has another program on port {taken}. Stop it, or choose other ports with `init`."
+            ));
+        }
+        let limits = self
+            .wanted(machine)
+            .values()
+            .filter_map(|text| memory(lines::value(text, "maxmemory")?.as_bytes()));
+        let needed = limits.fold(0, u64::saturating_add);
+        if needed > facts.memory_bytes {
+            let (has, needed) = (size(facts.memory_bytes), size(needed));
+            all.push(format!(
+                "has {has} of memory, and its nodes may take {needed}. Lower `maxmemory` in its files."
+            ));
+        }
+        if facts.free_disk_bytes < LEAST_DISK_BYTES {
+            all.push(format!(
+                "has only {} free for /var/lib/redoubt. Make room.",
+                size(facts.free_disk_bytes)
+            ));
+        }
+        let skew = |other: &&Machine| other.facts.clock_ahead_secs.abs_diff(facts.clock_ahead_secs);
+        if let Some(other) = self.machines.iter().find(|other| skew(other) > MOST_SKEW_SECS) {
+            all.push(format!(
+                "and {} have clocks that are {} s apart. Set them by NTP.",
+                other.host,
+                skew(&other)
+            ));
+        }
+        let interface =
+            self.wanted(machine).get(files::AGENT).and_then(|text| lines::value(text, "interface:"));
+        if let Some(name) = interface.filter(|name| !facts.interfaces.contains(name)) {
+            all.push(format!(
+                "has no interface {name}. Write one of {} into its {}.",
+                facts.interfaces.join(", "),
+                files::AGENT
+            ));
+        }
+        all
+    }
+
+    /// The signs that the folder is older than the running deployment.
+    pub fn signs_of_age(&self, deployment: &Deployment) -> Vec<String> {
+        let hosts = self.machines.iter().map(|it| &it.host).chain(self.leaving.iter().map(|it| &it.host));
+        let known = BTreeSet::from_iter(hosts.map(|host| host.address.to_string()));
+        let unknown = deployment.members().filter(|it| it.address.port != 0 && !known.contains(&it.host));
+        let mut all = Vec::from_iter(unknown.map(|member| {
+            format!("{member} is a member, and the folder lacks its host. Use a newer folder, `redoubtctl rebuild`, or `redoubtctl remove`.")
+        }));
+        // A new node would take a password that a command has revoked.
+        for master in deployment.masters().filter(|_| self.machines.iter().any(|it| it.facts.is_blank())) {
+            let Some((machine, unit)) = self.place_of(&master.member) else { continue };
+            let changed =
+                lines::differences(machine.facts.text(&unit.file), &self.wanted(machine)[&unit.file]);
+            let is_declared =
+                |key: &str| changed.contains(key) || key == "user default" && changed.contains("requirepass");
+            let differing = master.member.info.get("config_differs").split(',');
+            all.extend(differing.filter(|key| key.starts_with("user ") && !is_declared(key)).map(|key| {
+                format!("A command has changed the {key} on {}, and a new host would lack that. Write it into the folder.", master.member)
+            }));
+        }
+        all
+    }
+}

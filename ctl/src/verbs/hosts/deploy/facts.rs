@@ -1,0 +1,122 @@
+//! The facts that a host reports: its resources, its programs, its services and its files.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use redoubt_admin::terminal::printable;
+use redoubt_admin::{Result, error};
+
+use super::ssh::Ssh;
+use crate::folder::files::{self, CTL, Files};
+
+#[derive(Clone, Default)]
+pub struct Facts {
+    pub architecture: String,
+    /// The version of the packages, if both are installed with the same.
+    pub package: Option<String>,
+    /// The version of the installed node, or nothing.
+    pub version: String,
+    pub is_from_sources: bool,
+    pub memory_bytes: u64,
+    pub free_disk_bytes: u64,
+    pub clock_ahead_secs: i64,
+    pub addresses: Vec<IpAddr>,
+    pub interfaces: Vec<String>,
+    pub listening: BTreeSet<u16>,
+    /// The ports of other hosts that neither take nor refuse a connection from this one.
+    pub silent: Vec<String>,
+    /// Some machine has the virtual IP. This is asked only before the first start.
+    pub hears_virtual_ip: bool,
+    pub has_data: bool,
+    /// `deploy` has taken the host out of a deployment, and its data are still there.
+    pub is_removed: bool,
+    /// The units that run, each with whether its program has been replaced since its start.
+    pub running: BTreeMap<String, bool>,
+    pub enabled: BTreeSet<String>,
+    pub files: Files,
+    /// The symbolic links among the files, which are not read.
+    pub links: Vec<String>,
+}
+
+impl Facts {
+    /// Asks a host. It also tries the `peers`, each of which is `ADDRESS/PORT`.
+    pub fn of(ssh: &Ssh, host: &str, peers: &[String]) -> Result<Facts> {
+        let action = Vec::from_iter(["facts"].into_iter().chain(peers.iter().map(String::as_str)));
+        let said = ssh.run(host, &action, &[])?;
+        Facts::parse(&said, (redoubt_history::unix_ms() / 1000) as i64).ok_or_else(|| {
+            error!("{} has not described itself. Check that --ssh leads to a shell there.", printable(host))
+        })
+    }
+
+    fn parse(said: &str, now_secs: i64) -> Option<Facts> {
+        let (mut facts, fields) = (Facts::default(), Vec::from_iter(said.split('\0').skip(1)));
+        for &[kind, value, more] in fields.as_chunks().0 {
+            let (words, bytes) =
+                (value.split_whitespace(), || value.trim().parse::<u64>().ok()?.checked_mul(1024));
+            match kind {
+                "architecture" => facts.architecture = value.into(),
+                "packages" => {
+                    let both =
+                        value.trim_end_matches(',').split_once(',').filter(|(one, other)| one == other);
+                    facts.package =
+                        both.and_then(|(one, _)| one.strip_prefix("installed ")).map(String::from);
+                }
+                "version" => facts.version = value.into(),
+                "from-sources" => facts.is_from_sources = true,
+                "memory" => facts.memory_bytes = bytes()?,
+                "disk" => facts.free_disk_bytes = bytes()?,
+                "addresses" => facts.addresses = words.filter_map(|word| word.parse().ok()).collect(),
+                "interfaces" => facts.interfaces = words.map(String::from).collect(),
+                "listening" => {
+                    facts.listening = words.filter_map(|hex| u16::from_str_radix(hex, 16).ok()).collect()
+                }
+                "silent" => facts.silent.push(value.replace('/', ":")),
+                "data" => facts.has_data = !value.is_empty(),
+                "removed" => facts.is_removed = true,
+                "runs" => drop(facts.running.insert(value.into(), more.ends_with(" (deleted)"))),
+                "enabled" => drop(facts.enabled.insert(value.into())),
+                "link" => facts.links.push(value.into()),
+                // The installation leaves these two empty.
+                "file" if more.is_empty() && [CTL, files::AGENT].contains(&value) => {}
+                "file" if files::is_managed(value) => drop(facts.files.insert(value.into(), more.into())),
+                "clock" => {
+                    return Some(Facts {
+                        clock_ahead_secs: value.parse::<i64>().ok()?.checked_sub(now_secs)?,
+                        ..facts
+                    });
+                }
+                _ => {}
+            }
+        }
+        None
+    }
+
+    /// Whether no member has run here, or its volume is gone.
+    pub fn is_blank(&self) -> bool {
+        !self.has_data && self.running.is_empty()
+    }
+
+    /// Whether the host has files of some deployment, and not just the examples of `make install`.
+    pub fn is_configured(&self) -> bool {
+        self.files.contains_key(CTL)
+    }
+
+    pub fn text(&self, name: &str) -> &str {
+        self.files.get(name).map_or("", String::as_str)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_names_no_file_outside_of_its_folder_and_half_an_answer_is_none() {
+        let said = "Welcome\n|file|../a|x|file|/b|x|file|tls/../../c|x|file|-it's here|x|clock|7||"
+            .replace('|', "\0");
+        let facts = Facts::parse(&said, 10).unwrap();
+        assert_eq!(Vec::from_iter(facts.files.keys()), ["-it's here"]);
+        assert_eq!(facts.clock_ahead_secs, -3);
+        assert!(Facts::parse(&said[..said.len() - 3], 10).is_none());
+    }
+}

@@ -1,0 +1,263 @@
+//! `deploy`: makes the hosts match the folder of `init`.
+//!
+//! It asks each host for its `facts` over `ssh`, and surveys the members. `checks` and `plan` judge both without I/O, and
+//! `steps` acts. Nothing changes before all checks have passed, and no step deletes or overwrites a file with data.
+
+mod certificates;
+mod checks;
+mod facts;
+mod packages;
+mod plan;
+pub mod rebuild;
+mod ssh;
+mod steps;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpStream};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use facts::Facts;
+use packages::Packages;
+use plan::{Leaver, Machine, Site, Step};
+use redoubt_admin::access::Access;
+use redoubt_admin::deployment::Deployment;
+use redoubt_admin::deployment::lease;
+use redoubt_admin::link::Address;
+use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::{Error, Result, error};
+use ssh::{Ssh, for_each};
+use tempfile::TempDir;
+
+use crate::ctl::Ctl;
+use crate::folder::blueprint::Host;
+use crate::folder::files::{self, CTL, Files, TRUSTED};
+use crate::folder::{self, Folder, SshFlag, USUAL_FOLDER};
+use crate::verbs::monitoring::status;
+
+/// The time for findings to pass after the last step, such as an agent that has not reached a new Sentinel yet.
+const TIME_TO_SETTLE: Duration = Duration::from_secs(30);
+const TIME_TO_CONNECT: Duration = Duration::from_secs(5);
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  redoubtctl deploy --packages target/debian
+  redoubtctl deploy --dry-run
+  redoubtctl deploy --ssh 'ssh -l admin' --remove 10.0.0.2")]
+pub struct Arguments {
+    /// The folder that `init` has written
+    #[arg(default_value = USUAL_FOLDER)]
+    folder: PathBuf,
+    /// Install the Debian packages in this folder where another version is installed, or none
+    #[arg(long, value_name = "FOLDER")]
+    packages: Option<PathBuf>,
+    /// Take this host out of the folder and the deployment
+    #[arg(long, value_name = "HOST")]
+    remove: Vec<String>,
+    #[command(flatten)]
+    ssh: SshFlag,
+}
+
+struct Run<'a> {
+    ctl: &'a mut Ctl,
+    site: &'a Site,
+    ssh: &'a Ssh,
+}
+
+pub fn run(ctl: &mut Ctl, args: &Arguments) -> Result {
+    let mut ssh = Ssh::new(&args.ssh, ctl.timeout)?;
+    let site = look(ctl, &ssh, args).map_err(Error::before_changes)?;
+    let all_files =
+        site.folder.hosts.values().chain(site.machines.iter().map(|machine| &machine.facts.files));
+    ssh.secrets = all_files.flat_map(|own| [files::secrets(own), files::stray_words(own)].concat()).collect();
+    let mut run = Run { ctl, site: &site, ssh: &ssh };
+    let deployment = run.survey().map_err(Error::before_changes)?;
+    let steps = site.plan(deployment.as_ref());
+    let lines = Vec::from_iter(steps.iter().map(|step| printable(&ssh.hide(&site.describe(step)))));
+    if steps.is_empty() {
+        run.ctl.out.say("[OK] The hosts match the folder.");
+    } else if run.ctl.agree_to(&lines)? {
+        run.ctl.begin_steps();
+        let adopted = site
+            .adopted
+            .iter()
+            .flat_map(|host| site.folder.hosts[host].keys().map(move |name| format!("{host}/{name}")));
+        site.folder.keep_copies(adopted)?;
+        if !site.adopted.is_empty() || !args.remove.is_empty() {
+            site.folder.save()?;
+        }
+        for (at, (step, line)) in steps.iter().zip(&lines).enumerate() {
+            run.ctl.out.say(format_args!(">>> Step {} of {}: {line}", at + 1, steps.len()));
+            lease::check().and_then(|()| run.take(step)).map_err(|why| {
+                error!(
+                    "{}\nRemove the cause, and run this again. It goes on where it has stopped.",
+                    ssh.hide(&why.to_string())
+                )
+            })?;
+        }
+    }
+    ctl.out.record("plan", lines);
+    if ctl.dry_run { Ok(()) } else { status::demand_no_findings(ctl, TIME_TO_SETTLE) }
+}
+
+/// Deploys a folder as the last step of another verb.
+pub fn folder(ctl: &mut Ctl, folder: PathBuf, ssh: SshFlag) -> Result {
+    run(ctl, &Arguments { folder, packages: None, remove: Vec::new(), ssh })
+}
+
+fn refuse(reasons: impl IntoIterator<Item = String>) -> Result {
+    let text = joined(reasons.into_iter().map(|why| printable(&why)), "\n");
+    if text.is_empty() { Ok(()) } else { Err(text.into()) }
+}
+
+/// Reads the folder, asks the hosts, and checks them.
+fn look(ctl: &Ctl, ssh: &Ssh, args: &Arguments) -> Result<Site> {
+    let mut folder = Folder::read(&args.folder)?;
+    let packages = args.packages.as_deref().map(Packages::find).transpose()?;
+    folder.drop_hosts(&args.remove)?;
+    folder.blueprint.check()?;
+    let (hosts, ports) = (folder.blueprint.hosts.clone(), folder.blueprint.member_ports());
+    ctl.out.say(printable(&format!(">>> Checking {}", joined(&hosts, ", "))));
+    let peers = Vec::from_iter(
+        hosts.iter().flat_map(|host| ports.iter().map(|port| format!("{}/{port}", host.address))),
+    );
+    let answers = for_each(&hosts, |host| {
+        let facts = Facts::of(ssh, &host.name, &peers)?;
+        demand_reach(host, ports[0]).map(|()| Machine { host: host.clone(), facts })
+    });
+    if answers.iter().any(Result::is_err) {
+        let advice = "Each host needs a login as root, or with a sudo that asks for no password.\n\
+             If a host is gone for good, name it after `init --join FOLDER --replaces`, or after --remove.";
+        return Err(Error::all(answers.into_iter().filter_map(Result::err).chain([advice.into()])));
+    }
+    let mut machines = Vec::from_iter(answers.into_iter().flatten());
+    refuse(machines.iter().filter_map(|machine| checks::stranger(&folder, machine)))?;
+    let is_new = machines.iter().all(|machine| machine.facts.is_blank());
+    if let Some(ip) = folder.blueprint.virtual_ip().filter(|_| is_new) {
+        let tried = Facts::of(ssh, &hosts[0].name, &[format!("{}/{}", ip.address, ports[0])])?;
+        machines[0].facts.hears_virtual_ip = tried.silent.is_empty();
+    }
+    let leaving = for_each(&folder.former_hosts(), |host| {
+        let is_it = |facts: &Facts| {
+            checks::is_ours(&folder, facts) && files::address_in(&facts.files) == Some(host.address)
+        };
+        let facts = Facts::of(ssh, &host.name, &[]).ok();
+        // A machine that refuses a connection is up, and may have stopped members with data.
+        let is_up = || is_new && demand_reach(host, ports[0]).is_ok();
+        let may_have_data = facts.as_ref().map_or_else(is_up, |it| !it.is_blank());
+        let facts = facts.filter(is_it);
+        let trusted =
+            facts.as_ref().filter(|it| !it.running.is_empty()).and_then(|it| it.files.get(TRUSTED).cloned());
+        Leaver { host: host.clone(), is_in_reach: facts.is_some(), may_have_data, trusted }
+    });
+    let mut site = Site { folder, packages, machines, leaving, adopted: Vec::new() };
+    site.adopt()?;
+    refuse(site.objections()).map(|()| site)
+}
+
+/// The members are asked directly, and not through ssh.
+fn demand_reach(host: &Host, port: u16) -> Result {
+    match TcpStream::connect_timeout(&SocketAddr::new(host.address, port), TIME_TO_CONNECT) {
+        Err(why) if why.kind() != ErrorKind::ConnectionRefused => Err(error!(
+            "This machine does not reach {}: {why}. Open the members' ports to it, or run this in their network.",
+            host.at(port)
+        )),
+        _ => Ok(()),
+    }
+}
+
+impl Site {
+    /// Takes the hosts' settings into the folder's copy in memory, wherever one of the two has classic files.
+    fn adopt(&mut self) -> Result {
+        let (mut found, units) = (BTreeMap::new(), self.units());
+        let is_used = |name: &str| !files::is_server(name) || units.iter().any(|unit| unit.file == name);
+        for machine in &self.machines {
+            let own = self.wanted(machine);
+            let is_old = own
+                .iter()
+                .any(|(name, text)| files::is_server(name) && !crate::folder::lines::is_declared(text));
+            if is_old || units.iter().any(|unit| machine.is_classic(&unit.file)) {
+                let mut files =
+                    if machine.facts.is_blank() { own.clone() } else { machine.facts.files.clone() };
+                files.retain(|name, _| is_used(name));
+                found.insert(machine.host.name.clone(), files);
+            }
+        }
+        if found.is_empty() {
+            return Ok(());
+        }
+        if !self.goes_back() {
+            self.adopted = found.keys().cloned().collect();
+        }
+        let blank =
+            Vec::from_iter(self.machines.iter().filter(|it| it.facts.is_blank()).map(|it| &it.host.name));
+        let (unused, used) = found.into_iter().partition(|(name, _)| blank.contains(&name));
+        self.folder.adopt(&unused)?;
+        self.folder.adopt(&used)?;
+        // The files of a new or emptied host lack the users and passwords that commands have changed since `init`.
+        let mut new =
+            Vec::from_iter(blank.into_iter().filter_map(|name| self.folder.hosts.remove_entry(name)));
+        new.iter_mut().for_each(|(_, files)| self.folder.pass_settings_on(files));
+        self.folder.hosts.extend(new);
+        if self.folder.hosts.values().any(|own| files::revision(own).is_empty()) {
+            self.folder.raise_revision();
+        }
+        Ok(())
+    }
+}
+
+impl Run<'_> {
+    /// Takes the lease and surveys, unless the members cannot answer before some steps are taken.
+    fn survey(&mut self) -> Result<Option<Deployment>> {
+        let site = self.site;
+        let running = site.machines.iter().find(|machine| !machine.facts.running.is_empty());
+        // All members trust the certificate that one of them uses, also in the middle of a change.
+        self.enter(
+            running.map_or(site.wanted(&site.machines[0]), |it| &it.facts.files),
+            &self.all_authorities(),
+        )?;
+        let may_be_cured =
+            || site.plan(None).iter().any(|step| matches!(step, Step::Certificates | Step::Start(..)));
+        let fix = "The folder needs the passwords that are in force, which `redoubtctl password` changes. If you have edited them, undo that.";
+        let deployment = match self.ctl.survey() {
+            Ok(deployment) => deployment,
+            Err(why) if !why.is_denied() && may_be_cured() => return Ok(None),
+            Err(why) => return Err(why.advise(fix)),
+        };
+        let refusing = deployment.members().find(|member| plan::refuses_login(member));
+        let refusing = refusing.filter(|_| site.locked_machine(&deployment).is_none());
+        refuse(refusing.map(|member| format!("{member} refuses the login. {fix}")))?;
+        refuse(site.signs_of_age(&deployment))?;
+        self.hold_lease().map(|()| Some(deployment))
+    }
+
+    fn hold_lease(&mut self) -> Result {
+        self.ctl.alone_if(self.ctl.lease.is_none(), "deploy").map(drop)
+    }
+
+    /// From now on, reaches the members with the folder's passwords, the certificate among `identity`, and these authorities.
+    fn enter(&mut self, identity: &Files, trusted: &str) -> Result {
+        let site = self.site;
+        let mut machines = Vec::from_iter(&site.machines);
+        machines.sort_by_key(|machine| machine.facts.running.is_empty());
+        let mut own = site.wanted(machines[0]).clone();
+        own.extend(identity.clone().into_iter().filter(|(name, _)| name.starts_with("tls/")));
+        own.insert(TRUSTED.into(), trusted.into());
+        // The files are read at once. They are gone before a kill could leave them behind.
+        let scratch =
+            TempDir::new().map_err(|why| error!("Cannot make a temporary folder: {why}. Set TMPDIR."))?;
+        folder::write(scratch.path(), &own)?;
+        let mut access = Access::load(Some(&scratch.path().join(CTL)))?;
+        let ports = site.folder.blueprint.entry_ports();
+        let members = machines.iter().flat_map(|it| {
+            ports.iter().map(|port| Address { host: it.host.address.to_string(), port: *port })
+        });
+        access.tls.reads_once = true;
+        access.addresses = members.collect();
+        access.file = Some(site.folder.path.join(&machines[0].host.name).join(CTL));
+        self.ctl.enter_with(access)
+    }
+}

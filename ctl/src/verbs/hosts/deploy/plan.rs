@@ -1,0 +1,397 @@
+//! The steps that make the hosts match the folder. No I/O.
+//!
+//! No run leaves a note of how far it came. Each step follows from a difference that the hosts or the members show, and
+//! ends that difference.
+
+use redoubt_admin::deployment::{Absence, Deployment, Member, Mode, Sentinel};
+use redoubt_admin::terminal::joined;
+
+use super::facts::Facts;
+use super::packages::{Packages, is_classic};
+use crate::folder::Folder;
+use crate::folder::adopt::SINCE_0_3;
+use crate::folder::blueprint::Host;
+use crate::folder::files::{self, AGENT, CTL, Files, SENTINEL};
+use crate::folder::lines;
+
+pub const AGENT_UNIT: &str = "redoubt-vip-agent";
+
+/// The deployment that the folder declares, and the state of its hosts when the run began.
+pub struct Site {
+    pub folder: Folder,
+    pub packages: Option<Packages>,
+    pub machines: Vec<Machine>,
+    pub leaving: Vec<Leaver>,
+    /// The hosts whose settings go into the folder, since one side has classic files.
+    pub adopted: Vec<String>,
+}
+
+pub struct Machine {
+    pub host: Host,
+    pub facts: Facts,
+}
+
+/// A host that has files in the folder, and is not in the blueprint any more.
+pub struct Leaver {
+    pub host: Host,
+    /// ssh reaches it, and it has this deployment's files.
+    pub is_in_reach: bool,
+    pub may_have_data: bool,
+    /// The authorities that it trusts, if its members run.
+    pub trusted: Option<String>,
+}
+
+/// A service that each host runs.
+pub struct Unit {
+    pub name: String,
+    pub file: String,
+    /// The agent is no member, and has none.
+    pub port: Option<u16>,
+}
+
+pub enum Step<'a> {
+    Adopt,
+    /// Restarts these members on classic files.
+    GoBack(Vec<(&'a Machine, Unit)>),
+    Install(Vec<&'a Machine>),
+    Certificates,
+    /// Copies these files, and starts the services that do not run.
+    Start(&'a Machine, Vec<&'a str>),
+    Drain(&'a Host),
+    Remove(&'a Leaver),
+    Join,
+    /// Restarts these members with the installed programs, and on files that they only read.
+    Upgrade(Vec<(&'a Machine, Unit)>),
+    /// Copies these files, and reloads.
+    Reload(&'a Machine, Vec<&'a str>),
+    RestartAwaiting,
+    /// `recover` and the removal of a dead host lower the quorum, and a reload applies only lines that have changed.
+    RaiseQuorum,
+    /// Ends what an interrupted switchover has left, and spreads a cluster's masters.
+    Settle,
+}
+
+impl Machine {
+    pub fn is_classic(&self, file: &str) -> bool {
+        let is_used = |text: &&String| files::is_server(file) && !self.facts.is_blank() && !text.is_empty();
+        self.facts.files.get(file).filter(is_used).is_some_and(|text| !lines::is_declared(text))
+    }
+}
+
+impl Site {
+    pub fn wanted(&self, machine: &Machine) -> &Files {
+        &self.folder.hosts[&machine.host.name]
+    }
+
+    /// Whether no host has data, so that a deployment is founded.
+    pub fn is_new(&self) -> bool {
+        self.machines.iter().all(|machine| machine.facts.is_blank())
+    }
+
+    /// The one host on which an edit has shut this tool out, if the folder has other files for it by now.
+    pub fn locked_machine(&self, deployment: &Deployment) -> Option<&Machine> {
+        let refusing = Vec::from_iter(deployment.members().filter(|member| refuses_login(member)));
+        let (machine, unit) = self.place_of(refusing.first()?)?;
+        let is_alone = refusing.iter().all(|member| member.host == refusing[0].host);
+        (is_alone
+            && !self.goes_back()
+            && !machine.is_classic(&unit.file)
+            && !self.differing(machine).is_empty())
+        .then_some(machine)
+    }
+
+    /// The Sentinels whose quorum is below that of their file, each with the latter.
+    pub fn low_quorums<'a>(&self, deployment: &'a Deployment) -> Vec<(&'a Sentinel, u64)> {
+        let with_wanted =
+            deployment.sentinels.iter().filter(|it| it.member.answers()).filter_map(|sentinel| {
+                let text = self.wanted(self.place_of(&sentinel.member)?.0).get(SENTINEL)?;
+                Some((
+                    sentinel,
+                    lines::value(text, &format!("sentinel monitor {}", deployment.name))?.parse().ok()?,
+                ))
+            });
+        with_wanted.filter(|(sentinel, wanted)| sentinel.number("quorum") < *wanted).collect()
+    }
+
+    pub fn goes_back(&self) -> bool {
+        self.packages.as_ref().is_some_and(|packages| is_classic(&packages.version))
+    }
+
+    pub fn units(&self) -> Vec<Unit> {
+        let blueprint = &self.folder.blueprint;
+        let node = |port: &u16| Unit {
+            name: format!("redoubt-node@{port}"),
+            file: files::node(*port),
+            port: Some(*port),
+        };
+        let agent =
+            blueprint.virtual_ip().map(|_| Unit { name: AGENT_UNIT.into(), file: AGENT.into(), port: None });
+        let sentinel = blueprint.sentinels.iter().map(|it| Unit {
+            name: "redoubt-sentinel".into(),
+            file: SENTINEL.into(),
+            port: Some(it.port),
+        });
+        blueprint.ports.iter().map(node).chain(agent).chain(sentinel).collect()
+    }
+
+    pub fn place_of(&self, member: &Member) -> Option<(&Machine, Unit)> {
+        let machine = self.machines.iter().find(|it| member.host.parse() == Ok(it.host.address))?;
+        Some((machine, self.units().into_iter().find(|unit| unit.port == Some(member.address.port))?))
+    }
+
+    fn members(&self, is_meant: impl Fn(&Machine, &Unit) -> bool) -> Vec<(&Machine, Unit)> {
+        let all = self
+            .machines
+            .iter()
+            .flat_map(|machine| self.units().into_iter().map(move |unit| (machine, unit)));
+        all.filter(|(machine, unit)| unit.port.is_some() && is_meant(machine, unit)).collect()
+    }
+
+    fn lacks_packages(&self, machine: &Machine) -> bool {
+        self.packages
+            .as_ref()
+            .is_some_and(|packages| machine.facts.package.as_ref() != Some(&packages.version))
+    }
+
+    /// Whether a unit runs another program than the one that is installed, or is about to be.
+    pub fn is_outdated(&self, machine: &Machine, unit: &str) -> bool {
+        match machine.facts.running.get(unit) {
+            Some(is_replaced) => *is_replaced || self.lacks_packages(machine),
+            // On the way back, services start before the installation.
+            None => self.goes_back() && self.units().iter().any(|known| known.name == unit),
+        }
+    }
+
+    pub fn differing(&self, machine: &Machine) -> Vec<&str> {
+        let differing =
+            self.wanted(machine).iter().filter(|(name, text)| machine.facts.files.get(*name) != Some(text));
+        differing.map(|(name, _)| name.as_str()).collect()
+    }
+
+    fn is_started(&self, Machine { facts, .. }: &Machine) -> bool {
+        self.units()
+            .iter()
+            .all(|unit| facts.running.contains_key(&unit.name) && facts.enabled.contains(&unit.name))
+    }
+
+    /// The hosts that have a node without a role, or a member that the others do not know.
+    pub fn outsiders(&self, deployment: &Deployment) -> Vec<&Machine> {
+        let with_role =
+            deployment.nodes.iter().filter(|node| deployment.serves(node) || !node.acts_as_master());
+        let members = Vec::from_iter(
+            with_role.map(|node| &node.member).chain(deployment.sentinels.iter().map(|it| &it.member)),
+        );
+        let is_in = |machine: &Machine, port| {
+            members.iter().any(|it| {
+                it.answers() && it.host.parse() == Ok(machine.host.address) && it.address.port == port
+            })
+        };
+        let ports = Vec::from_iter(self.units().iter().filter_map(|unit| unit.port));
+        self.machines.iter().filter(|machine| !ports.iter().all(|port| is_in(machine, *port))).collect()
+    }
+
+    /// The plan. There is no `deployment` if no member answers.
+    pub fn plan(&self, deployment: Option<&Deployment>) -> Vec<Step<'_>> {
+        let mut steps = if self.goes_back() { self.way_back() } else { self.way_forward(deployment) };
+        steps.retain(|step| match step {
+            Step::GoBack(members) | Step::Upgrade(members) => !members.is_empty(),
+            Step::Install(machines) => !machines.is_empty(),
+            _ => true,
+        });
+        let moves_masters = steps.iter().any(|step| matches!(step, Step::Remove(_) | Step::Join));
+        let is_raised =
+            |now: &Deployment| (0..now.shards.len()).any(|shard| now.size_before_raise(shard).is_some());
+        let is_cluster = self.folder.blueprint.sentinels.is_none();
+        if is_cluster && moves_masters || deployment.is_some_and(|now| is_raised(now) || is_lopsided(now)) {
+            steps.push(Step::Settle);
+        }
+        steps
+    }
+
+    fn install(&self) -> Step<'_> {
+        Step::Install(self.machines.iter().filter(|machine| self.lacks_packages(machine)).collect())
+    }
+
+    fn upgrade(&self) -> Step<'_> {
+        Step::Upgrade(self.members(|machine, unit| {
+            // An agent restarts with its node, which is a replica then, so that the virtual IP is elsewhere.
+            let has_old_agent = unit.file != SENTINEL && self.is_outdated(machine, AGENT_UNIT);
+            let is_taken_over = machine.is_classic(&unit.file) && !self.goes_back();
+            self.is_outdated(machine, &unit.name) || has_old_agent || is_taken_over
+        }))
+    }
+
+    /// Only the newer programs can export their state, so all members restart twice.
+    fn way_back(&self) -> Vec<Step<'_>> {
+        let is_newer = |key: String| SINCE_0_3.iter().any(|name| key.starts_with(name));
+        let due = self.members(|machine, unit| {
+            let text = machine.facts.text(&unit.file);
+            lines::is_declared(text) || text.lines().filter_map(lines::key_of).any(is_newer)
+        });
+        let starts =
+            self.machines.iter().filter(|it| !self.is_started(it)).map(|it| Step::Start(it, Vec::new()));
+        starts.chain([Step::GoBack(due), self.install(), self.upgrade()]).collect()
+    }
+
+    fn way_forward(&self, deployment: Option<&Deployment>) -> Vec<Step<'_>> {
+        let members = || deployment.into_iter().flat_map(Deployment::members);
+        let on =
+            |host: &Host| Vec::from_iter(members().filter(|member| member.host.parse() == Ok(host.address)));
+        let (new, old): (Vec<_>, Vec<_>) = self.machines.iter().partition(|machine| machine.facts.is_blank());
+        let mut steps = Vec::from_iter((!self.adopted.is_empty()).then_some(Step::Adopt));
+        steps.push(self.install());
+        if old.iter().any(|machine| self.differing(machine).iter().any(|name| name.starts_with("tls/"))) {
+            steps.push(Step::Certificates);
+        }
+        let mut reloads = Vec::new();
+        for machine in old {
+            let mut names = self.differing(machine);
+            names.retain(|name| !name.starts_with("tls/"));
+            if !self.is_started(machine) {
+                // The new files may be what a member needs in order to start. A classic one has to give up its state first.
+                let units = self.units();
+                let is_read = |name: &str| {
+                    units.iter().any(|it| it.file == name && machine.facts.running.contains_key(&it.name))
+                };
+                steps.push(Step::Start(
+                    machine,
+                    names.extract_if(.., |name| !machine.is_classic(name) && !is_read(name)).collect(),
+                ));
+            }
+            if deployment.and_then(|now| self.locked_machine(now)).is_some_and(|it| it.host == machine.host) {
+                // All other steps need the login.
+                steps.insert(0, Step::Reload(machine, names));
+            } else if !names.is_empty() || on(&machine.host).iter().any(|member| refusal(member).is_some()) {
+                reloads.push(Step::Reload(machine, names));
+            }
+        }
+        // Dead members hold up every other change. Those that work stay until their successors do.
+        let works = |leaver: &&Leaver| {
+            let members = on(&leaver.host);
+            !members.is_empty() && members.iter().all(|member| member.answers())
+        };
+        let (working, dead): (Vec<_>, Vec<_>) = self.leaving.iter().partition(works);
+        steps.extend(dead.into_iter().map(Step::Remove));
+        // A new Sentinel's file names a host that stays. It hears of another master only if that has won an election.
+        if !new.is_empty() && self.folder.blueprint.sentinels.is_some() {
+            steps.extend(working.iter().map(|leaver| Step::Drain(&leaver.host)));
+        }
+        steps.extend(new.into_iter().map(|machine| Step::Start(machine, self.differing(machine))));
+        if deployment.is_none_or(|now| !self.outsiders(now).is_empty()) {
+            steps.push(Step::Join);
+        }
+        steps.push(self.upgrade());
+        steps.extend(reloads);
+        steps.extend(working.into_iter().map(Step::Remove));
+        let has_low_quorum = |now: &Deployment| {
+            now.mode == Mode::Sentinel && !self.leaving.is_empty() || !self.low_quorums(now).is_empty()
+        };
+        steps.extend(deployment.is_some_and(has_low_quorum).then_some(Step::RaiseQuorum));
+        let changes_settings = steps.iter().any(|step| match step {
+            Step::Reload(machine, names) | Step::Start(machine, names) => {
+                !machine.facts.is_blank()
+                    && names.iter().any(|name| ![CTL, AGENT, files::REVISION].contains(name))
+            }
+            _ => false,
+        });
+        if changes_settings || members().any(awaits_restart) {
+            steps.push(Step::RestartAwaiting);
+        }
+        steps
+    }
+
+    /// A step's line in the plan. It names settings, and shows no value.
+    pub fn describe(&self, step: &Step<'_>) -> String {
+        let listed = |members: &[(&Machine, Unit)]| {
+            joined(members.iter().filter_map(|(it, unit)| Some(it.host.at(unit.port?))), ", ")
+        };
+        match step {
+            Step::Adopt => format!(
+                "Take the present settings and users of {} into the folder. Its files so far go to {}/.",
+                self.adopted.join(", "),
+                files::EARLIER
+            ),
+            Step::GoBack(members) => {
+                format!("Restart {}, one at a time, on files that release 0.2 can use.", listed(members))
+            }
+            Step::Install(machines) => format!(
+                "Install the packages {} on {}.",
+                self.packages.as_ref().map_or("", |packages| &packages.version),
+                joined(machines.iter().map(|it| &it.host), ", ")
+            ),
+            Step::Certificates => {
+                "Change the certificates. All hosts trust a new authority before any uses it.".into()
+            }
+            Step::Start(machine, names) => {
+                format!("On {}, {}start the services.", machine.host, self.copies(machine, names))
+            }
+            Step::Remove(Leaver { host, is_in_reach: true, .. }) => {
+                format!("Move the masters off {host}, remove it, and turn its services off.")
+            }
+            Step::Remove(Leaver { host, .. }) => {
+                format!("Remove {host}. It is out of reach, so keep its services off yourself.")
+            }
+            Step::Drain(host) => format!("Move the master off {host}, if it is there."),
+            Step::RaiseQuorum => "Raise the Sentinels' quorum if it is below that of their files.".into(),
+            Step::Join if self.is_new() => {
+                "Join the members into a new deployment, which has no keys.".into()
+            }
+            Step::Join => "Join the members, and wait until the replicas have their data.".into(),
+            Step::Upgrade(members) => {
+                format!("Restart {}, one at a time, and each master after a switchover.", listed(members))
+            }
+            Step::Reload(machine, names) => {
+                format!("On {}, {}reload.", machine.host, self.copies(machine, names))
+            }
+            Step::RestartAwaiting => {
+                "If a new setting needs a restart, restart those members one at a time.".into()
+            }
+            Step::Settle => {
+                "Finish any switchover, and spread the masters if one host's loss would stop service.".into()
+            }
+        }
+    }
+
+    fn copies(&self, machine: &Machine, names: &[&str]) -> String {
+        let with_keys = names.iter().map(|&name| {
+            let (present, wanted) = (machine.facts.text(name), &self.wanted(machine)[name]);
+            // Any other file may be a bare secret.
+            let has_keys = lines::is_declared(present) || [CTL, AGENT].contains(&name) && !present.is_empty();
+            let keys = lines::differences(present, wanted);
+            let shown =
+                keys.iter().map(|key| match lines::is_known(key) || !lines::get(present, key).is_empty() {
+                    true => key.trim_end_matches(':'),
+                    false => "a new line",
+                });
+            match joined(shown, ", ") {
+                keys if has_keys && !keys.is_empty() => format!("{name} ({keys})"),
+                _ => name.into(),
+            }
+        });
+        if names.is_empty() { String::new() } else { format!("write {}, and ", joined(with_keys, ", ")) }
+    }
+}
+
+pub fn refuses_login(member: &Member) -> bool {
+    matches!(member.absence, Some(Absence::Refused(_)))
+}
+
+pub fn awaits_restart(member: &Member) -> bool {
+    !member.info.get("config_awaits_restart").is_empty()
+}
+
+/// A member's report of the settings that its last reload could not apply.
+pub fn refusal(member: &Member) -> Option<&str> {
+    ["config_reload_error", "config_refused"]
+        .map(|field| member.info.get(field))
+        .into_iter()
+        .find(|it| !it.is_empty())
+}
+
+/// Whether a cluster would not survive the loss of some host, although none is drained on purpose.
+pub fn is_lopsided(deployment: &Deployment) -> bool {
+    let losses = deployment.losses();
+    deployment.mode == Mode::Cluster
+        && deployment.nodes.iter().all(|node| !node.is_drained())
+        && deployment.hosts().iter().any(|host| !losses.of_host(host).is_harmless())
+}

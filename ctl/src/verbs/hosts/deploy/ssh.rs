@@ -1,0 +1,111 @@
+//! Takes an action of `host.sh` on a host, through the system's ssh.
+//!
+//! The command line is the same for every action. Arguments and files travel in the input, so no list of processes and
+//! no log of sudo shows a secret, and the user's login shell never sees a name.
+
+use std::io::{self, Read, Seek, Write};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use redoubt_admin::pauses::Pauses;
+use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::{Result, error};
+
+use crate::folder::{SshFlag, lines, shell_word};
+
+const SCRIPT: &str = include_str!("host.sh");
+const AS_ROOT: &str = r#"sh -c 'if [ "$(id -u)" = 0 ]; then exec bash -s; else exec sudo -n bash -s; fi'"#;
+/// ssh takes the first value of an option, so those of `--ssh` win over these.
+const OPTIONS: [&str; 4] = ["-T", "-oBatchMode=yes", "-oConnectTimeout=15", "-oServerAliveInterval=15"];
+/// The exit code of ssh's own errors.
+const NO_CONNECTION: i32 = 255;
+const MOST_OUTPUT_BYTES: u64 = 64 << 20;
+
+pub struct Ssh {
+    words: Vec<String>,
+    /// The time that one action may take.
+    limit: Duration,
+    /// The words that no error may repeat.
+    pub secrets: Vec<String>,
+}
+
+impl Ssh {
+    pub fn new(flag: &SshFlag, timeout: Duration) -> Result<Ssh> {
+        let words = lines::words(&flag.ssh);
+        if words.is_empty() {
+            return Err("--ssh is empty. Write a command, such as 'ssh -l root'.".into());
+        }
+        Ok(Ssh { words, limit: timeout * 10, secrets: Vec::new() })
+    }
+
+    /// Takes an action, which receives these files. Returns its output.
+    pub fn run(&self, host: &str, action: &[&str], files: &[&[u8]]) -> Result<String> {
+        let sizes = joined(files.iter().map(|file| file.len()), " ");
+        // In braces, a line that has arrived only in part is no command.
+        let call = format!(
+            "{{ run '{sizes}' {}; exit; }}\n",
+            joined(action.iter().map(|word| shell_word(word)), " ")
+        );
+        let input = [&[SCRIPT.as_bytes(), call.as_bytes()], files].concat();
+        let (name, program) = (printable(host), &self.words[0]);
+        let (code, [out, err]) =
+            self.exchange(host, &input).map_err(|why| error!("`{program}` has failed for {name}: {why}."))?;
+        let said = joined(self.hide(&err).lines().map(printable), "\n");
+        match code {
+            Some(0) => Ok(out),
+            Some(NO_CONNECTION) if said.contains("Host key verification failed") => {
+                Err(error!("{name} is out of reach: {said}\nLog in there with ssh once, and check its key."))
+            }
+            Some(NO_CONNECTION) => Err(error!(
+                "{name} is out of reach: {said}\nssh has to log in there without a question. --ssh gives it a user or a key."
+            )),
+            _ => Err(error!("On {name}: {said}")),
+        }
+    }
+
+    pub fn hide(&self, text: &str) -> String {
+        self.secrets.iter().fold(text.to_owned(), |text, secret| text.replace(secret, "(secret)"))
+    }
+
+    fn exchange(&self, host: &str, input: &[&[u8]]) -> io::Result<(Option<i32>, [String; 2])> {
+        // A shared connection of ssh outlives the command, and would hold a pipe open.
+        let (out, err) = (tempfile::tempfile()?, tempfile::tempfile()?);
+        let mut command = Command::new(&self.words[0]);
+        command.args(&self.words[1..]).args(OPTIONS).args(["--", host, AS_ROOT]);
+        let mut child =
+            command.stdin(Stdio::piped()).stdout(out.try_clone()?).stderr(err.try_clone()?).spawn()?;
+        let mut pipe = child.stdin.take().expect("the input is piped");
+        let (start, mut pauses) = (Instant::now(), Pauses::growing(2, 100, 25));
+        let status = std::thread::scope(|scope| {
+            // If ssh takes no more, its exit code and its error say why.
+            scope.spawn(move || input.iter().try_for_each(|part| pipe.write_all(part)));
+            while start.elapsed() < self.limit {
+                match child.try_wait()? {
+                    Some(status) => return Ok(status),
+                    None => pauses.sleep(),
+                }
+            }
+            drop((child.kill(), child.wait()));
+            Err(io::Error::other(format!("it had not ended after {:?}, ten times --timeout", self.limit)))
+        })?;
+        let text = |mut file: std::fs::File| {
+            let mut bytes = Vec::new();
+            file.rewind()?;
+            file.take(MOST_OUTPUT_BYTES).read_to_end(&mut bytes)?;
+            io::Result::Ok(String::from_utf8_lossy(&bytes).into_owned())
+        };
+        Ok((status.code(), [text(out)?, text(err)?]))
+    }
+}
+
+/// Does the same for several hosts side by side.
+pub fn for_each<T: Sync, R: Send>(hosts: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
+    // By default an sshd, such as that of a jump host, refuses some logins when ten are under way.
+    let batches = hosts.chunks(8).map(|batch| {
+        std::thread::scope(|scope| {
+            let threads = Vec::from_iter(batch.iter().map(|host| scope.spawn(|| work(host))));
+            Vec::from_iter(threads.into_iter().map(|thread| thread.join().expect("no thread panics")))
+        })
+    });
+    batches.flatten().collect()
+}

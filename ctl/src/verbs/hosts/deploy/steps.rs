@@ -1,0 +1,241 @@
+//! Takes the steps of a plan, with the actions of `host.sh` and with the verbs `add`, `drain`, `remove` and `restart`.
+
+use redoubt_admin::cluster::Verb;
+use redoubt_admin::deployment::{Deployment, Member};
+use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::{Result, error};
+use redoubt_wire::slots::SLOT_COUNT;
+
+use super::Run;
+use super::plan::{self, AGENT_UNIT, Leaver, Machine, Step, Unit};
+use super::ssh::for_each;
+use crate::folder::adopt::SINCE_0_3;
+use crate::folder::blueprint::Host;
+use crate::folder::files::{self, AGENT, CTL, SENTINEL};
+use crate::verbs::hosts::add;
+use crate::verbs::hosts::membership;
+use crate::verbs::hosts::remove;
+use crate::verbs::maintenance::{drain, handover, restart, until_whole};
+
+impl Run<'_> {
+    pub fn take(&mut self, step: &Step<'_>) -> Result {
+        let (site, ssh) = (self.site, self.ssh);
+        match step {
+            // The folder is written before the first step.
+            Step::Adopt => Ok(()),
+            Step::GoBack(members) => self.restart(
+                |member| self.is_among(member, members),
+                |machine, unit| self.act(machine, &["go_back", &unit.name, &SINCE_0_3.join("|")]),
+            ),
+            Step::Install(machines) => {
+                let packages = site.packages.as_ref().expect("only packages are installed");
+                let install = |machine: &&Machine| {
+                    let read = |name| packages.read(name, &machine.facts.architecture);
+                    ssh.run(
+                        &machine.host.name,
+                        &["install_packages"],
+                        &[&read("redoubtctl")?, &read("redoubt")?],
+                    )
+                    .map(drop)
+                };
+                for_each(machines, install).into_iter().collect()
+            }
+            Step::Certificates => self.change_certificates(),
+            Step::Start(machine, names) => {
+                self.copy(machine, names)?;
+                self.act_on_units(&machine.host.name, "start")
+            }
+            Step::Remove(leaver) => self.remove(leaver),
+            Step::Drain(host) => self.drain(host).map(drop),
+            Step::Join => self.join(),
+            Step::Upgrade(members) => self.restart(
+                |member| self.is_among(member, members),
+                |machine, unit| {
+                    if unit.file != SENTINEL && site.is_outdated(machine, AGENT_UNIT) {
+                        self.act(machine, &["restart", AGENT_UNIT])?;
+                    }
+                    let is_taken_over = machine.is_classic(&unit.file) && !site.goes_back();
+                    self.act(machine, &[if is_taken_over { "take_over" } else { "restart" }, &unit.name])
+                },
+            ),
+            Step::Reload(machine, names) => self.reload(machine, names),
+            Step::RestartAwaiting => self
+                .restart(plan::awaits_restart, |machine, unit| self.act(machine, &["restart", &unit.name])),
+            Step::RaiseQuorum => {
+                let now = self.ctl.survey()?;
+                site.low_quorums(&now).into_iter().try_for_each(|(sentinel, quorum)| {
+                    membership::set_quorum(self.ctl, &now, [sentinel].into_iter(), quorum)
+                })
+            }
+            Step::Settle => {
+                let now = until_whole(self.ctl, &[], |_| None)?;
+                handover::lower_sets(self.ctl, &now)?;
+                match plan::is_lopsided(&now) {
+                    true => self.ctl.cluster_verb(Verb::spread(&now.master_of(0).member.address)),
+                    false => Ok(()),
+                }
+            }
+        }
+    }
+
+    fn act(&self, machine: &Machine, action: &[&str]) -> Result {
+        self.ssh.run(&machine.host.name, action, &[]).map(drop)
+    }
+
+    fn act_on_units(&self, host: &str, action: &str) -> Result {
+        let units = self.site.units();
+        let words = Vec::from_iter([action].into_iter().chain(units.iter().map(|unit| unit.name.as_str())));
+        self.ssh.run(host, &words, &[]).map(drop)
+    }
+
+    fn is_among(&self, member: &Member, members: &[(&Machine, Unit)]) -> bool {
+        let Some((machine, unit)) = self.site.place_of(member) else { return false };
+        members.iter().any(|(other, its)| other.host == machine.host && its.name == unit.name)
+    }
+
+    fn restart(&self, is_due: impl Fn(&Member) -> bool, act: impl Fn(&Machine, &Unit) -> Result) -> Result {
+        restart::some(self.ctl, is_due, |member| {
+            let (machine, unit) =
+                self.site.place_of(member).ok_or("The folder has no file of this member.")?;
+            act(machine, &unit)
+        })
+    }
+
+    /// Replaces files on a host, and reloads those of the `units` that run.
+    pub fn put(&self, machine: &Machine, files: &[(&str, &str)], units: &[Unit]) -> Result {
+        let units = joined(units.iter().map(|unit| &unit.name), " ");
+        let action = Vec::from_iter(["put", &units].into_iter().chain(files.iter().map(|(name, _)| *name)));
+        let texts = Vec::from_iter(files.iter().map(|(_, text)| text.as_bytes()));
+        self.ssh.run(&machine.host.name, &action, &texts).map(drop)
+    }
+
+    /// The units that may read one of these files. Without files, all are meant.
+    fn readers(&self, names: &[&str]) -> Vec<Unit> {
+        let may_be_included =
+            |name: &&str| !files::is_server(name) && ![CTL, AGENT, files::REVISION].contains(name);
+        let mut units = self.site.units();
+        units.retain(|unit| {
+            names.is_empty() || names.contains(&&*unit.file) || names.iter().any(may_be_included)
+        });
+        units
+    }
+
+    fn copy(&self, machine: &Machine, names: &[&str]) -> Result {
+        if self.site.goes_back() {
+            return Ok(());
+        }
+        let files =
+            Vec::from_iter(names.iter().map(|name| (*name, self.site.wanted(machine)[*name].as_str())));
+        self.put(machine, &files, &self.readers(names))
+    }
+
+    /// Copies, and waits for the members' verdict, so that a bad setting reaches no second host.
+    fn reload(&self, machine: &Machine, names: &[&str]) -> Result {
+        let readers = Vec::from_iter(self.readers(names).into_iter().map(|unit| (machine, unit)));
+        let before = self.ctl.survey()?;
+        self.copy(machine, names)?;
+        let count = |member: &Member| member.info.number("config_reloads");
+        let after = self.ctl.survey_until(|now| {
+            let is_done = |old: &Member| {
+                now.members().filter(|new| new.address == old.address).any(|new| {
+                    new.answers() && count(new) != count(old) || old.answers() && plan::refuses_login(new)
+                })
+            };
+            let late = before.members().find(|old| self.is_among(old, &readers) && !is_done(old))?;
+            Some(printable(&format!("{late} has not confirmed the reload. See its log.")))
+        })?;
+        let mut reloaded = after.members().filter(|member| self.is_among(member, &readers));
+        if let Some(member) =
+            after.members().find(|it| self.is_among(it, &readers) && plan::refuses_login(it))
+        {
+            return Err(printable(&format!(
+                "{member} refuses redoubtctl with its new files. Undo that edit in the folder, and use `redoubtctl password`."
+            )).into());
+        }
+        match reloaded.find_map(|member| Some((member, plan::refusal(member)?))) {
+            Some((member, why)) => Err(printable(&format!("{member} refuses its new file: {why}")).into()),
+            None => Ok(()),
+        }
+    }
+
+    /// Leaves a host without masters. Returns the survey from before any switchover.
+    fn drain(&self, host: &Host) -> Result<Deployment> {
+        let (ctl, address) = (&*self.ctl, host.address.to_string());
+        let masters = |now: &Deployment, answers: bool| {
+            now.masters().any(|node| {
+                now.serves(node) && node.member.host == address && node.member.answers() == answers
+            })
+        };
+        let now = ctl.survey_until(|now| {
+            masters(now, false)
+                .then(|| format!("No replica has replaced the master on {host}. See `redoubtctl status`."))
+        })?;
+        if masters(&now, true) {
+            drain::drain_host(ctl, &address)?;
+        }
+        Ok(now)
+    }
+
+    fn remove(&self, Leaver { host, is_in_reach, .. }: &Leaver) -> Result {
+        if !self.site.is_new() {
+            self.forget(host)?;
+        }
+        if *is_in_reach {
+            self.act_on_units(&host.name, "retire")?;
+        }
+        Ok(self.site.folder.retire(host)?)
+    }
+
+    fn forget(&self, host: &Host) -> Result {
+        let (ctl, address, now) = (&*self.ctl, host.address.to_string(), self.drain(host)?);
+        // The Sentinels can forget dead members only all at once. Those of an emptied host are dead too, and join anew.
+        let leaves = |member: &Member| {
+            self.site.leaving.iter().any(|it| member.host.parse() == Ok(it.host.address))
+                || self.site.place_of(member).is_some_and(|(machine, _)| machine.facts.is_blank())
+        };
+        let going =
+            now.members().filter(|member| member.host == address || leaves(member) && !member.answers());
+        remove::when_safe(ctl, &joined(going, ","))
+    }
+
+    fn join(&mut self) -> Result {
+        let (site, blueprint) = (self.site, &self.site.folder.blueprint);
+        let now = self.ctl.survey_until(|_| None)?;
+        self.hold_lease()?;
+        let ctl = &*self.ctl;
+        if blueprint.sentinels.is_none() {
+            self.prepare_cluster(&now)?;
+        }
+        // With an in-sync set, the Sentinels give each listed node its role.
+        if blueprint.sentinels.is_none() || !blueprint.has_set() {
+            let now = until_whole(ctl, &["second-master", "set-incomplete"], |_| None)?;
+            for machine in site.outsiders(&now) {
+                add::host(ctl, &machine.host.address.to_string(), false)?;
+            }
+        }
+        let outsider = |now: &Deployment| {
+            Some(format!("{} has not joined. See its logs.", site.outsiders(now).first()?.host))
+        };
+        until_whole(ctl, &[], outsider).map(drop)
+    }
+
+    /// Creates the cluster if there is none. Otherwise makes it forget the former selves of nodes that have lost their files.
+    fn prepare_cluster(&self, now: &Deployment) -> Result {
+        let (ctl, site) = (&*self.ctl, self.site);
+        let slots: usize = now.shards.iter().map(|shard| shard.slots.iter().count()).sum();
+        let is_unused = now.nodes.iter().all(|node| node.member.answers() && node.keys() == 0);
+        let has_replica = now.nodes.iter().any(|node| !node.acts_as_master());
+        if is_unused && (slots < SLOT_COUNT.into() || !has_replica) {
+            // `create` goes on where it was interrupted, and refuses nodes that have keys or other roles.
+            let (nodes, replicas) = site.folder.blueprint.first_cluster();
+            let nodes = nodes.iter().map(|node| node.parse()).collect::<Result<_>>()?;
+            let replicas = replicas.try_into().map_err(|_| error!("{replicas} replicas are too many."))?;
+            return ctl.cluster_verb(Verb::create(nodes, replicas));
+        }
+        let now = ctl.survey_until(|now| {
+            let absent = now.members().find(|member| !member.answers() && member.address.port != 0)?;
+            Some(printable(&format!("{absent} does not answer. See its log.")))
+        })?;
+        remove::when_safe(ctl, &joined(now.members().filter(|member| !member.answers()), ","))
+    }
+}

@@ -1,0 +1,280 @@
+//! The checks and the plan, on facts that are made up. `tests/booted/deploy.rs` has real hosts.
+
+use super::*;
+use crate::folder::lines;
+use crate::verbs::hosts::init::tests::init;
+
+const NODE: &str = "node-6379.conf";
+
+/// A new folder, and hosts that run on its files.
+fn site(flags: &str) -> Site {
+    let scratch = tempfile::tempdir().unwrap();
+    init(scratch.path(), &format!("--mode {flags} --memory 1gb --out @ 10.0.0.1 10.0.0.2 10.0.0.3")).unwrap();
+    let folder = Folder::read(scratch.path()).unwrap();
+    let mut site =
+        Site { folder, packages: None, machines: Vec::new(), leaving: Vec::new(), adopted: Vec::new() };
+    for host in site.folder.blueprint.hosts.clone() {
+        let facts = Facts {
+            version: "0.3.0".into(),
+            has_data: true,
+            running: site.units().into_iter().map(|unit| (unit.name, false)).collect(),
+            enabled: site.units().into_iter().map(|unit| unit.name).collect(),
+            files: site.folder.hosts[&host.name].clone(),
+            ..Facts::default()
+        };
+        site.machines.push(Machine { host, facts });
+    }
+    site
+}
+
+fn plan(site: &Site) -> String {
+    joined(site.plan(None).iter().map(|step| site.describe(step)), "\n")
+}
+
+#[test]
+fn a_host_of_another_deployment_and_data_without_files_are_refused() {
+    let open = "sentinel --no-tls --no-passwords --no-strict-trust";
+    let renamed = format!("{open} --master-name other");
+    for (ours, theirs) in [
+        ("sentinel", "sentinel"),
+        ("cluster --no-passwords", "cluster --no-passwords"),
+        (open, "sentinel"),
+        (open, &renamed),
+    ] {
+        let (mut ours, mut theirs) = (site(ours), site(theirs));
+        // Release 0.2 wrote no such file.
+        theirs.machines[1].facts.files.remove(files::REVISION);
+        assert_eq!(checks::stranger(&ours.folder, &ours.machines[0]), None);
+        ours.machines[0].facts.files.clear();
+        for machine in [&theirs.machines[0], &theirs.machines[1], &ours.machines[0]] {
+            assert!(checks::stranger(&ours.folder, machine).unwrap().contains("another deployment"));
+        }
+    }
+}
+
+#[test]
+fn a_common_authority_or_password_does_not_make_a_host_ours() {
+    let mut site = site("sentinel");
+    let text = site.machines[0].facts.files.get_mut(CTL).unwrap();
+    lines::set(text, "address", &["address 10.0.0.1:26379 10.0.0.8:26379 10.0.0.9:26379"]);
+    assert!(checks::stranger(&site.folder, &site.machines[0]).is_some());
+}
+
+#[test]
+fn all_that_a_new_host_lacks_is_named_at_once() {
+    let mut site = site("sentinel --vip 10.0.0.100");
+    assert!(site.objections().is_empty());
+    site.machines[2].facts = Facts {
+        listening: [26379].into(),
+        clock_ahead_secs: 60,
+        silent: vec!["10.0.0.1:6379".into()],
+        ..Facts::default()
+    };
+    let said = site.objections().join("\n");
+    for part in [
+        "--packages",
+        "port 26379",
+        "of memory",
+        "Make room",
+        "60 s apart",
+        "no interface",
+        "not reach 10.0.0.1:6379",
+    ] {
+        assert!(said.contains(part), "{part}: {said}");
+    }
+}
+
+#[test]
+fn a_setting_that_would_leave_the_data_behind_is_refused() {
+    let mut site = site("cluster");
+    *site.folder.hosts.get_mut("10.0.0.2").unwrap().get_mut(NODE).unwrap() += "dir /srv\n";
+    assert!(site.objections()[0].starts_with("10.0.0.2 would not find its data with the new `dir`"));
+}
+
+#[test]
+fn an_edit_that_would_shut_the_tool_out_is_refused() {
+    for (line, why) in [("requirepass other\n", "password add"), ("tls-port 7000\n", "keeps its port")] {
+        let mut site = site("sentinel");
+        *site.folder.hosts.get_mut("10.0.0.2").unwrap().get_mut(NODE).unwrap() += line;
+        assert!(site.objections()[0].contains(why));
+    }
+}
+
+#[test]
+fn an_old_copy_of_the_folder_brings_no_secret_back() {
+    let mut site = site("cluster");
+    *site.machines[0].facts.files.get_mut(files::REVISION).unwrap() += "later\n";
+    // Changes of its own do not make it new.
+    for _ in 0..3 {
+        assert!(checks::stranger(&site.folder, &site.machines[0]).unwrap().contains("newest copy"));
+        assert_eq!(checks::stranger(&site.folder, &site.machines[1]), None);
+        site.folder.raise_revision();
+    }
+}
+
+#[test]
+fn a_stored_revision_is_read_whole() {
+    let mut stored = Facts::default().files;
+    stored.insert(files::REVISION.into(), include_str!("../../../../tests/stored/14d8620/revision").into());
+    assert_eq!(files::revision(&stored), ["7ba968df2fd85b98", "1b015071cbd7782a"]);
+}
+
+#[test]
+fn no_link_is_replaced_and_no_working_host_is_cut_off_by_a_new_authority() {
+    let mut site = site("cluster");
+    site.machines[0].facts.links.push("tls".into());
+    let (host, trusted) =
+        (site.machines.remove(2).host, crate::folder::new_authority().unwrap().certificate());
+    site.leaving.push(Leaver { host, is_in_reach: true, may_have_data: true, trusted: Some(trusted) });
+    let said = site.objections().concat();
+    assert!(said.contains("10.0.0.1 has a symbolic link") && said.contains("10.0.0.3 is to leave"), "{said}");
+}
+
+#[test]
+fn the_only_survivor_stays_ours_after_the_dead_hosts_have_left() {
+    let scratch = tempfile::tempdir().unwrap();
+    let read = || Folder::read(scratch.path()).unwrap();
+    init(scratch.path(), "--mode sentinel --out @ 10.0.0.1 10.0.0.2 10.0.0.3").unwrap();
+    let facts = Facts { files: read().hosts["10.0.0.1"].clone(), ..Facts::default() };
+    init(scratch.path(), "--join @ --replaces 10.0.0.2 --replaces 10.0.0.3 10.0.0.4 10.0.0.5").unwrap();
+    read().former_hosts().iter().for_each(|host| read().retire(host).unwrap());
+    assert!(read().former_hosts().is_empty() && checks::is_ours(&read(), &facts));
+}
+
+#[test]
+fn a_takeover_keeps_what_commands_have_changed_and_replaces_a_file_only_after_the_restart() {
+    let mut site = site("sentinel");
+    for machine in &mut site.machines {
+        for (name, more) in [
+            (NODE, "replicaof 10.0.0.3 6379\nuser reports on >late\n"),
+            (files::SENTINEL, "sentinel myid 1\n"),
+        ] {
+            let text = machine.facts.files.get_mut(name).unwrap();
+            *text = text.replace("config-read-only yes\n", "") + more;
+        }
+        lines::update(machine.facts.files.get_mut(NODE).unwrap(), "requirepass", "changed");
+    }
+    site.machines[0].facts.running.clear();
+    site.machines[2].facts = Facts::default();
+    site.adopt().unwrap();
+    let of_emptied = &site.wanted(&site.machines[2])[NODE];
+    assert!(of_emptied.contains("user reports on") && of_emptied.contains("requirepass changed"));
+    let wanted = site.wanted(&site.machines[0]);
+    assert!(
+        files::are_declared(wanted)
+            && wanted[NODE].contains("user reports on")
+            && wanted[CTL].contains("\npassword changed\n")
+    );
+    assert!(!wanted[NODE].contains("replicaof") && !wanted[files::SENTINEL].contains("sentinel myid"));
+    let plan = plan(&site);
+    assert!(
+        plan.find("Restart 10.0.0.1:6379").unwrap() < plan.find("10.0.0.1, write node").unwrap(),
+        "{plan}"
+    );
+}
+
+#[test]
+fn the_files_of_a_host_show_all_choices_of_init() {
+    for flags in [
+        "sentinel --vip 10.0.0.100 --http-port 9121 --master-name shop --appendfsync always",
+        "sentinel --no-tls --no-passwords --no-strict-trust --no-in-sync --no-appendonly --no-down-on-refused",
+        "cluster --port 7000 --port 7001 --down-after 9s",
+        "cluster --one-shard",
+    ] {
+        let Folder { path, blueprint, mut hosts, .. } = site(flags).folder;
+        let found =
+            crate::folder::adopt::blueprint_of(blueprint.hosts.clone(), &hosts["10.0.0.2"], &[]).unwrap();
+        let mut rebuilt = Folder::new(&path, found);
+        rebuilt.adopt(&hosts).unwrap();
+        assert_eq!(rebuilt.hosts, hosts, "{flags}");
+        let mut own = hosts.remove("10.0.0.1").unwrap();
+        own.retain(|name, _| !name.starts_with("tls/") && name != files::REVISION);
+        assert_eq!(
+            crate::folder::texts::of_host(&rebuilt.blueprint, &blueprint.hosts[0], false),
+            own,
+            "{flags}"
+        );
+    }
+}
+
+#[test]
+fn the_way_back_takes_out_all_directives_that_the_manual_names() {
+    let row = include_str!("../../../../../docs/maintenance.md")
+        .lines()
+        .find(|line| line.starts_with("| 0.3 |"))
+        .unwrap();
+    for name in row.split('`').skip(1).step_by(2).filter(|name| *name != "config-read-only") {
+        assert!(crate::folder::adopt::SINCE_0_3.contains(&name), "{name}");
+    }
+}
+
+/// A folder of `init` that stays on disk.
+fn on_disk() -> TempDir {
+    let scratch = tempfile::tempdir().unwrap();
+    init(scratch.path(), "--mode cluster --no-passwords --out @ 10.0.0.1 10.0.0.2 10.0.0.3").unwrap();
+    scratch
+}
+
+#[test]
+fn a_folder_that_a_killed_command_has_left_is_refused() {
+    let (scratch, mut site) = (on_disk(), site("cluster --no-passwords"));
+    let (mut folder, authority) =
+        (Folder::read(scratch.path()).unwrap(), crate::folder::new_authority().unwrap());
+    let facts = Facts { files: folder.hosts["10.0.0.1"].clone(), ..Facts::default() };
+    folder.shared = files::of_authority(&folder.blueprint, &authority).unwrap();
+    for (host, own) in folder.blueprint.hosts.iter().zip(folder.hosts.values_mut()) {
+        own.extend(files::certificates(&folder.blueprint, host, &authority).unwrap());
+    }
+    folder.raise_revision();
+    for (left, file) in folder.writes().unwrap().into_iter().rev().enumerate().rev() {
+        folder::write(scratch.path(), &[file].into()).unwrap();
+        site.folder = Folder::read(scratch.path()).unwrap();
+        assert_eq!(site.objections().concat().contains("Run that command again"), left > 0);
+    }
+    assert!(checks::is_ours(&site.folder, &facts), "a host stays ours without a common secret");
+}
+
+#[test]
+fn a_renewal_replaces_no_certificate_of_another_authority() {
+    let (scratch, other) = (on_disk(), crate::folder::new_authority().unwrap().issue("db", &[]).unwrap());
+    let renew = || {
+        let cli: crate::cli::args::Cli =
+            clap::Parser::parse_from(["", "cert", "renew", scratch.path().to_str().unwrap()]);
+        let crate::cli::args::Verb::Cert(args) = cli.verb else { unreachable!() };
+        crate::verbs::cert::run(&Ctl::new(cli.options), &args)
+    };
+    renew().unwrap();
+    std::fs::write(scratch.path().join("10.0.0.2/tls/host.crt"), other.certificate).unwrap();
+    assert!(renew().unwrap_err().to_string().starts_with("10.0.0.2 uses another authority"));
+}
+
+#[test]
+fn the_folder_stands_for_a_present_host_and_a_binary_file_stops_only_deploy() {
+    let scratch = on_disk();
+    std::fs::write(scratch.path().join("10.0.0.2/tls/host.p12"), b"\x30\x82\xff\x00\x01").unwrap();
+    init(scratch.path(), "--join @ --replaces 10.0.0.1 10.0.0.4").unwrap();
+    assert!(Access::load(Some(scratch.path())).unwrap().file.unwrap().ends_with("10.0.0.2/redoubtctl.conf"));
+    let mut site = site("cluster");
+    site.folder.unread = Folder::read(scratch.path()).unwrap().unread;
+    assert!(site.objections()[0].contains("host.p12 is no text"));
+}
+
+#[test]
+fn a_mistyped_line_shows_no_secret() {
+    for line in ["masterauth=hunter2", "hunter2", "hunter2==", "sentinel sentinel-pass=hunter2"] {
+        let mut site = site("sentinel");
+        *site.folder.hosts.get_mut("10.0.0.2").unwrap().get_mut(NODE).unwrap() += line;
+        assert!(plan(&site).contains("node-6379.conf (a new line)"));
+        assert_eq!(files::stray_words(&site.folder.hosts["10.0.0.2"])[0].trim_end_matches('='), "hunter2");
+    }
+}
+
+#[test]
+fn no_empty_deployment_is_founded_beside_a_host_with_data() {
+    let mut site = site("cluster");
+    let host = site.machines.remove(2).host;
+    site.leaving.push(Leaver { host, is_in_reach: true, may_have_data: true, trusted: None });
+    assert!(site.objections().is_empty());
+    site.machines.iter_mut().for_each(|machine| machine.facts = Facts::default());
+    assert!(site.objections()[0].contains("all other hosts are empty"));
+}

@@ -1,0 +1,192 @@
+//! `drain` and `undrain`: takes the masters off a host, and with them the virtual IP, and keeps them off.
+//!
+//! A drained node ranks last as a successor, by a priority from which the former one can be read. It is not barred:
+//! if it holds the last copy of the data, it has to keep that, and to take over.
+
+use std::time::Duration;
+
+use redoubt_admin::deployment::maintenance::DRAINED_PRIORITY;
+use redoubt_admin::deployment::{Deployment, Mode, Node};
+use redoubt_admin::options::{Target, no_url};
+use redoubt_admin::terminal::printable;
+use redoubt_admin::{Error, Result};
+
+use super::handover::{self, Choice};
+use super::set_and_keep;
+use crate::ctl::Ctl;
+use crate::verbs::monitoring::can_stop;
+
+/// The time for the other members to recover from the handovers, before the host is said not to be free to stop.
+const TIME_TO_SETTLE: Duration = Duration::from_secs(20);
+/// The only way to keep a node of Redis or Valkey out of a cluster's elections.
+const NO_FAILOVER: &str = "cluster-replica-no-failover";
+
+#[derive(Debug, clap::Args)]
+#[command(allow_missing_positional = true)]
+pub struct Arguments {
+    #[command(flatten)]
+    pub target: Target,
+    /// A host, or HOST:PORT for one node
+    #[arg(value_name = "HOST", value_parser = no_url::<String>)]
+    host: String,
+}
+
+/// A directive to set on a node.
+struct Mark<'a> {
+    node: &'a Node,
+    directive: &'static str,
+    value: String,
+}
+
+pub fn drain(ctl: &Ctl, args: &Arguments) -> Result {
+    drain_host(ctl, &args.host)
+}
+
+pub fn drain_host(ctl: &Ctl, host: &str) -> Result {
+    let deployment = ctl.with_logins(ctl.survey()?)?;
+    let nodes = deployment.nodes_named(host)?;
+    let marks = marks(&nodes, true)?;
+    let mut successors = Vec::new();
+    for master in nodes.iter().filter(|node| deployment.serves(node)) {
+        let successor = handover::successor(&deployment, master, &nodes, &successors);
+        successors.push(successor.map_err(Error::no)?);
+    }
+    for mark in marks.iter().filter(|mark| mark.directive == NO_FAILOVER) {
+        let text = format!(
+            "{} is no Redoubt: it will not take over even as a last resort, and `status` will not show that.",
+            mark.node.member
+        );
+        ctl.out.say(format_args!("[WARNING] {}", printable(&text)));
+    }
+    let handovers = successors.iter().map(|successor| handover::step(&deployment, successor));
+    let steps: Vec<String> = marks
+        .iter()
+        .map(Mark::step)
+        .chain(handovers)
+        .chain(handover::steps_to_lower_sets(&deployment))
+        .collect();
+    if !steps.is_empty() && !ctl.agree_to(&steps)? {
+        return Ok(());
+    }
+    // The marks come first, so that no failover brings a master back while others move.
+    set_all(ctl, &marks)?;
+    for successor in successors {
+        handover::hand_over(ctl, &successor.member.address, Choice::Free)?;
+    }
+    handover::lower_sets(ctl, &deployment)?;
+    ctl.survey_until(|now| what_remains(now, host))?;
+    ctl.out
+        .say(format_args!("[OK] {host} has no master. `redoubtctl undrain {host}` lets it have some again."));
+    let mut obstacle = None;
+    // A timeout leaves the last obstacle as the answer.
+    let _ = ctl.wait_at_most(TIME_TO_SETTLE, || {
+        obstacle = ctl
+            .survey()
+            .and_then(|now| ctl.with_logins(now))
+            .and_then(|now| Ok(can_stop::obstacle(&now, &now.named(host)?)))
+            .unwrap_or_else(|error| Some(error.to_string()));
+        Ok(obstacle.clone())
+    });
+    if obstacle.is_none() {
+        let now = ctl.survey()?;
+        obstacle = can_stop::obstacle_of_drains(&now, &now.named(host)?);
+    }
+    ctl.out.record("can_stop", obstacle.is_none());
+    obstacle
+        .map_or(Ok(()), |why| Err(Error::no(format_args!("{host} must not stop yet. {}", printable(&why)))))
+}
+
+pub fn undrain(ctl: &Ctl, args: &Arguments) -> Result {
+    let (deployment, host) = (ctl.survey()?, &args.host);
+    let marks = marks(&deployment.nodes_named(host)?, false)?;
+    if !marks.is_empty() && !ctl.agree_to(&marks.iter().map(Mark::step).collect::<Vec<_>>())? {
+        return Ok(());
+    }
+    set_all(ctl, &marks)?;
+    let way_back = match deployment.mode {
+        Mode::Cluster => "`redoubtctl cluster rebalance HOST:PORT --spread` spreads the masters again",
+        _ => "`redoubtctl switchover --to` moves the master there",
+    };
+    ctl.out.say(format_args!("[OK] {host} is not drained. No master has moved: {way_back}."));
+    Ok(())
+}
+
+/// The master or the virtual IP that a host still has, if it has one.
+fn what_remains(deployment: &Deployment, host: &str) -> Option<String> {
+    let holders = || deployment.virtual_ips.iter().filter_map(|virtual_ip| deployment.holder_of(virtual_ip));
+    let holds_address = |node: &Node| holders().any(|holder| holder.member.address == node.member.address);
+    let remains = match deployment.nodes_named(host) {
+        Ok(nodes) => nodes.into_iter().find(|node| deployment.serves(node) || holds_address(node))?,
+        Err(why) => return Some(why.to_string()),
+    };
+    Some(printable(&format!("{} is a master, or still has the virtual IP. Run this again.", remains.member)))
+}
+
+/// The settings of nodes that are `drained`, or are not. Those that have them already get them again, since a run may
+/// have ended before they were in the file.
+fn marks<'a>(nodes: &[&'a Node], drained: bool) -> Result<Vec<Mark<'a>>> {
+    let mark = |&node: &&'a Node| {
+        if node.config.is_none() {
+            let text = format!(
+                "The priority of {} is not known: it is down, or refuses CONFIG GET. Nothing was changed.",
+                node.member
+            );
+            return Err(printable(&text).into());
+        }
+        let is_in_cluster = node.id.is_some();
+        let (directive, value) = match is_in_cluster && !node.member.is_redoubt() {
+            true => (NO_FAILOVER, if drained { "yes" } else { "no" }.to_owned()),
+            false => {
+                (node.priority_directive(), priority(node.priority(), is_in_cluster, drained).to_string())
+            }
+        };
+        Ok(Mark { node, directive, value })
+    };
+    nodes.iter().map(mark).collect()
+}
+
+/// The priority that a node needs to be `drained`, or not to be. Under Sentinels 0 means "never", and stays.
+fn priority(present: u64, is_in_cluster: bool, drained: bool) -> u64 {
+    let offset = u64::from(DRAINED_PRIORITY);
+    match (present, drained) {
+        (0, _) if !is_in_cluster => 0,
+        (_, true) => present % offset + offset,
+        (_, false) => (present % offset).max(u64::from(!is_in_cluster)),
+    }
+}
+
+impl Mark<'_> {
+    fn step(&self) -> String {
+        printable(&format!(
+            "Set `{} {}` on {}, and in its file",
+            self.directive, self.value, self.node.member
+        ))
+    }
+}
+
+fn set_all(ctl: &Ctl, marks: &[Mark<'_>]) -> Result {
+    let mut is_kept = true;
+    for Mark { node, directive, value } in marks {
+        is_kept &= set_and_keep(ctl, node, directive, value)?;
+    }
+    ctl.out.record("nodes", marks.iter().map(|mark| mark.node.member.to_string()).collect::<Vec<_>>());
+    ctl.out.record("survives_restart", is_kept);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::priority;
+
+    #[test]
+    fn the_former_priority_comes_back_however_often_a_node_is_drained() {
+        for (former, is_in_cluster) in [(100, false), (1, false), (0, false), (0, true), (999_999_999, true)]
+        {
+            let drained = priority(former, is_in_cluster, true);
+            assert!(drained <= i32::MAX as u64 && (drained == 0) == (former == 0 && !is_in_cluster));
+            assert_eq!(priority(drained, is_in_cluster, true), drained);
+            assert_eq!([drained, former].map(|now| priority(now, is_in_cluster, false)), [former; 2]);
+        }
+        assert_eq!(priority(1_000_000_000, false, false), 1, "undrain bars no node");
+    }
+}

@@ -1,0 +1,103 @@
+//! The verbs of planned work: `switchover`, `pause` and `resume`, `drain` and `undrain`, `restart`, and those of [`settings`].
+//!
+//! This file has what several of them do: wait until the deployment is whole, and set a directive over a restart.
+
+mod command;
+pub mod drain;
+pub mod handover;
+pub mod pause;
+pub mod restart;
+pub mod settings;
+pub mod switchover;
+
+use std::cell::{Cell, RefCell};
+use std::time::{Duration, Instant};
+
+use redoubt_admin::Result;
+use redoubt_admin::deployment::findings::{Finding, Gravity};
+use redoubt_admin::deployment::{Deployment, Member, Node};
+use redoubt_admin::link::Address;
+use redoubt_admin::terminal::printable;
+
+use crate::ctl::Ctl;
+
+/// The interval at which a wait says what it is waiting for.
+const REPORT_PAUSE: Duration = Duration::from_secs(5);
+
+/// The findings that keep a deployment from being whole.
+fn troubles(deployment: &Deployment) -> impl Iterator<Item = Finding> {
+    deployment.findings().into_iter().filter(|finding| finding.gravity < Gravity::Risk)
+}
+
+/// Surveys until the deployment is whole, apart from findings with the `tolerated` names, and `obstacle` returns `None`.
+pub fn until_whole(
+    ctl: &Ctl,
+    tolerated: &[&str],
+    obstacle: impl Fn(&Deployment) -> Option<String>,
+) -> Result<Deployment> {
+    let (detail, reported_at) = (RefCell::new(String::new()), Cell::new(Instant::now()));
+    let waited = ctl.survey_until(|deployment| {
+        // A finding's text may count seconds, which would pass for progress. So only its name is compared.
+        let (what, more) = match troubles(deployment).find(|finding| !tolerated.contains(&finding.name)) {
+            Some(Finding { name, text, fix, .. }) => {
+                (name.to_owned() + &progress(deployment), format!(": {text} {fix}"))
+            }
+            None => (obstacle(deployment)?, String::new()),
+        };
+        if reported_at.get().elapsed() >= REPORT_PAUSE {
+            reported_at.set(Instant::now());
+            ctl.out.say(printable(&format!("    Waiting: {what}{more}")));
+        }
+        detail.replace(more);
+        Some(what)
+    });
+    waited.map_err(|error| error.reword(|why| printable(&format_args!("{why}{}", detail.take()))))
+}
+
+/// How far the nodes have come that copy or load their data, as words to follow a finding's name.
+fn progress(deployment: &Deployment) -> String {
+    let fields = ["master_sync_read_bytes", "loading_loaded_bytes"];
+    let counts = deployment.nodes.iter().flat_map(|node| fields.map(|field| node.member.info.number(field)));
+    match counts.flatten().fold(0, u64::saturating_add) {
+        0 => String::new(),
+        bytes => format!(" ({bytes} bytes read)"),
+    }
+}
+
+/// The node at an address, in a later survey than the one that named it.
+fn node_at<'a>(deployment: &'a Deployment, address: &Address) -> Result<&'a Node> {
+    let found = deployment.nodes.iter().find(|node| node.member.address == *address);
+    found.ok_or_else(|| {
+        printable(&format!("Node {address} is no longer a member. See `redoubtctl status`.")).into()
+    })
+}
+
+/// Sets a directive, and has the node write it into its file. Returns whether it did, and warns if it did not.
+fn set_and_keep(ctl: &Ctl, node: &Node, directive: &str, value: &str) -> Result<bool> {
+    let link = ctl.connect(&node.member.address)?;
+    link.call_words(&[b"CONFIG", b"SET", directive.as_bytes(), value.as_bytes()])
+        .map_err(|error| printable(&error))?;
+    let kept = link.call("CONFIG REWRITE").inspect_err(|why| {
+        let text = format!("A restart of {} undoes this, since its file was not written. {why}", node.member);
+        ctl.out.say(format_args!("[WARNING] {}", printable(&text)));
+    });
+    Ok(kept.is_ok())
+}
+
+fn member_at<'a>(deployment: &'a Deployment, address: &Address) -> Option<&'a Member> {
+    deployment.members().find(|member| member.address == *address)
+}
+
+fn run_id(member: &Member) -> &str {
+    member.info.get("run_id")
+}
+
+/// The full synchronisations that the nodes have served between two surveys, as far as those that still run know.
+fn full_syncs_between(earlier: &Deployment, later: &Deployment) -> u64 {
+    let served = |member: &Member| member.info.number("sync_full").unwrap_or(0);
+    let more = |member: &Member| {
+        let known = member_at(earlier, &member.address).filter(|old| run_id(old) == run_id(member));
+        served(member).saturating_sub(known.map_or(0, served))
+    };
+    later.members().map(more).sum()
+}

@@ -1,0 +1,119 @@
+//! `switchover`: a planned change of master that loses no write.
+
+use redoubt_admin::deployment::{Deployment, Node};
+use redoubt_admin::options::Target;
+use redoubt_admin::pauses::{Backoff, Pauses};
+use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::{Error, Kind, Result, error};
+
+use super::handover::{self, Choice};
+use crate::ctl::Ctl;
+
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
+    #[command(flatten)]
+    pub target: Target,
+    /// The replica that becomes the master: its host, or HOST:PORT [default: the best one]
+    #[arg(long, value_name = "HOST")]
+    to: Option<String>,
+    /// The master to replace: its host, or HOST:PORT. A cluster needs this or --to
+    #[arg(long, value_name = "HOST")]
+    from: Option<String>,
+}
+
+/// Makes this node the master of its shard.
+pub fn to(ctl: &mut Ctl, node: &Node) -> Result {
+    run(ctl, &Arguments { target: Target::default(), to: Some(node.member.to_string()), from: None })
+}
+
+pub fn run(ctl: &mut Ctl, args: &Arguments) -> Result {
+    let deployment = retry(ctl, |ctl| {
+        ctl.alone_if(ctl.lease.is_none(), "switchover")?;
+        ctl.with_logins(ctl.survey()?)
+    })?;
+    let master = |name| only(&deployment, name, "master", "--from", |node| deployment.is_master(node));
+    let (successor, choice) = match (args.from.as_deref(), args.to.as_deref()) {
+        (from, Some(to)) => {
+            let shard = from.map(|name| master(Some(name))).transpose()?.map(|master| master.shard);
+            let fits = |node: &Node| shard.is_none_or(|shard| node.shard == shard);
+            (only(&deployment, Some(to), "node", "--to", fits)?, Choice::Named)
+        }
+        (from, None) => {
+            let master = master(from)?;
+            // A host without a port is a valid ADDRESS, but may well have been meant as the successor. It is one if it can be.
+            let meant = args.target.address().ok().flatten().filter(|address| !address.contains(':'));
+            let meant = meant.and_then(|host| deployment.nodes_named(host).ok()).unwrap_or_default();
+            let is_elsewhere =
+                |node: &&Node| meant.iter().all(|other| other.member.address != node.member.address);
+            let others: Vec<&Node> = deployment.nodes.iter().filter(is_elsewhere).collect();
+            let best = handover::successor(&deployment, master, &others, &[])
+                .or_else(|_| handover::successor(&deployment, master, &[], &[]));
+            (best.map_err(Error::no)?, Choice::Free)
+        }
+    };
+    let former = &deployment.master_of(successor.shard).member;
+    handover::check_master(&deployment, successor).map_err(Error::no)?;
+    ctl.out.record("former_master", former.to_string());
+    let mut master = former.address.clone();
+    let moves = !deployment.is_master(successor);
+    if moves && let Some(why) = handover::objection(&deployment, successor) {
+        return Err(Error::no(format_args!("That replica cannot take over: {why}")));
+    }
+    let mut steps = Vec::from_iter(moves.then(|| handover::step(&deployment, successor)));
+    steps.extend(handover::steps_to_lower_sets(&deployment));
+    if !steps.is_empty() && !ctl.agree_to(&steps)? {
+        return Ok(());
+    }
+    if moves {
+        let (from, to) = (&former.address, &successor.member.address);
+        master = retry(ctl, |ctl| {
+            // An attempt that has failed may have moved the role, which must not move twice.
+            let now = ctl.survey()?;
+            match now.is_master(super::node_at(&now, from)?) {
+                true => handover::hand_over(ctl, to, choice),
+                false => handover::settle(ctl, from, to, choice, &deployment),
+            }
+        })?;
+    }
+    if !steps.is_empty() {
+        retry(ctl, |ctl| handover::lower_sets(ctl, &ctl.survey()?))?;
+    }
+    ctl.out.record("master", master.to_string());
+    ctl.out.say(printable(&format!("[OK] {master} is the master.")));
+    Ok(())
+}
+
+/// Repeats a step while its error may pass: a busy machine makes members late, and so changes the in-sync set.
+fn retry<T>(ctl: &mut Ctl, mut step: impl FnMut(&mut Ctl) -> Result<T>) -> Result<T> {
+    let mut backoff = Backoff::new(ctl.timeout).with_pauses(Pauses::doubling(500, 8000));
+    loop {
+        match step(ctl) {
+            Err(why) if *why.kind() == Kind::Passing => {
+                backoff.pause(&why).map_err(|_| why.clone())?;
+                ctl.out.say(printable(&format!("*** Trying again. {why}")));
+            }
+            result => return result,
+        }
+    }
+}
+
+/// The one node that `fits`, among those that `name` means, or among all.
+fn only<'a>(
+    deployment: &'a Deployment,
+    name: Option<&str>,
+    kind: &str,
+    flag: &str,
+    fits: impl Fn(&Node) -> bool,
+) -> Result<&'a Node> {
+    let mut nodes =
+        name.map_or_else(|| Ok(deployment.nodes.iter().collect()), |name| deployment.nodes_named(name))?;
+    nodes.retain(|node| fits(node));
+    match nodes[..] {
+        [node] => Ok(node),
+        [] => Err(error!("{flag} names no {kind} that fits. See `redoubtctl status`.")),
+        _ => {
+            let all = joined(nodes.iter().map(|node| &node.member), ", ");
+            Err(printable(&format!("Choose one {kind} with {flag} HOST:PORT: {all}.")).into())
+        }
+    }
+}

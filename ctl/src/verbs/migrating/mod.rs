@@ -1,0 +1,4 @@
+//! The verbs that copy one deployment into another, and compare the two.
+
+pub mod moving;
+pub mod verify;

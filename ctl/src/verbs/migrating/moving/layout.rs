@@ -1,0 +1,102 @@
+//! The masters of either side at one moment, each with the slots that it calls its own and that are not on the move.
+
+use redoubt_admin::deployment::Mode;
+use redoubt_admin::deployment::side::Side;
+use redoubt_admin::link::info::Info;
+use redoubt_admin::link::nodes::settled_slots;
+use redoubt_admin::link::{Link, is_error, text};
+use redoubt_wire::slot_set::SlotSet;
+
+use super::rules::{Catalog, Listed};
+use super::{Fault, Outcome};
+
+/// One master, with a connection to it.
+pub struct Shard {
+    pub link: Link,
+    pub mode: Mode,
+    pub slots: SlotSet,
+    pub info: Info,
+}
+
+/// Connects to all masters. A slot that two of them claim counts for neither.
+pub fn look(side: &Side) -> Outcome<Vec<Shard>> {
+    let (masters, mut shards) = (side.masters()?, Vec::new());
+    let (mut claimed, mut disputed) = (SlotSet::default(), SlotSet::default());
+    for master in &masters.all {
+        let link = side.connect(&master.address)?;
+        let mut shard =
+            Shard { info: link.info("INFO")?, link, mode: masters.mode, slots: SlotSet::default() };
+        shard.demand_service(&shard.info)?;
+        shard.slots = shard.own_slots()?;
+        disputed.extend(&claimed.common(&shard.slots));
+        claimed.extend(&shard.slots);
+        shards.push(shard);
+    }
+    shards.iter_mut().for_each(|shard| shard.slots = shard.slots.without(&disputed));
+    Ok(shards)
+}
+
+impl Shard {
+    /// Fails if this INFO of the server shows that it no longer stands for its shard.
+    pub fn demand_service(&self, info: &Info) -> Outcome {
+        let obstacle = if info.get("loading") == "1" {
+            "is loading its data"
+        } else if !info.get("shutdown_in_milliseconds").is_empty() {
+            "is shutting down"
+        } else if self.mode != Mode::Standalone && info.get("role") != "master" {
+            "is no master any more"
+        } else {
+            return Ok(());
+        };
+        Err(Fault::Passing(format!("Node {} {obstacle}.", self.link.address)))
+    }
+
+    /// Asks the master for the slots that it owns now and is not handing over key by key.
+    pub fn own_slots(&self) -> Outcome<SlotSet> {
+        match self.mode {
+            Mode::Cluster => Ok(settled_slots(&self.link)?),
+            _ => Ok(SlotSet::full()),
+        }
+    }
+
+    /// The server's commands; none if it does not list them.
+    pub fn catalog(link: &Link) -> Outcome<Catalog> {
+        let reply = link.try_call("COMMAND")?;
+        let listed = reply.as_slice().unwrap_or_default().iter().filter_map(|command| {
+            let [name, _, flags, first, last, step, ..] = command.as_slice()? else { return None };
+            let has = |flag| flags.as_slice().unwrap_or_default().iter().any(|it| text(it) == flag);
+            // The plain range of a command with movable keys may miss some.
+            let first = if has("movablekeys") { 0 } else { first.as_integer()? };
+            let keys = [first, last.as_integer()?, step.as_integer()?];
+            Some((text(name).to_lowercase(), Listed { is_write: has("write"), keys }))
+        });
+        Ok(listed.collect())
+    }
+
+    /// Says so if the server has function libraries and does not list them, as when FUNCTION is renamed.
+    pub fn hidden_libraries(&self) -> Outcome<Option<String>> {
+        let count = self.link.info("INFO memory")?.number("number_of_libraries").unwrap_or(0);
+        let is_hidden = count > 0 && is_error(&self.link.try_call("FUNCTION LIST")?, "unknown command");
+        Ok(is_hidden.then(|| {
+            format!(
+                "Node {} has {count} function libraries, which are not moved since it does not know FUNCTION. Load them on \
+                 the target yourself.",
+                self.link.address
+            )
+        }))
+    }
+
+    /// The code of the server's function libraries. A server before Redis 7.0 has none.
+    pub fn libraries(&self) -> Outcome<Vec<Vec<u8>>> {
+        let reply = self.link.try_call("FUNCTION LIST WITHCODE")?;
+        if is_error(&reply, "unknown command") {
+            return Ok(Vec::new());
+        }
+        let reply = self.link.accept(reply)?;
+        let code = reply.as_slice().unwrap_or_default().iter().filter_map(|library| {
+            let pair = library.as_slice()?.chunks_exact(2).find(|pair| text(&pair[0]) == "library_code")?;
+            Some(pair[1].as_bytes()?.to_vec())
+        });
+        Ok(code.collect())
+    }
+}

@@ -1,0 +1,35 @@
+//! Reads the position that a move which is under way keeps on its target.
+
+use std::collections::BTreeMap;
+
+use redoubt_admin::Result;
+use redoubt_admin::deployment::Mode;
+use redoubt_wire::slots::SLOT_COUNT;
+
+use super::reader::{Questions, Reader};
+use super::replies::{Keep, bytes, items};
+use crate::transfer::filter::POSITION_PREFIX;
+
+/// For each replication id, the offset up to which a move has written that stream to the side of `reader`.
+pub fn positions(reader: &mut Reader<'_>, mode: Mode) -> Result<BTreeMap<String, u64>> {
+    let mut questions = Questions::new(0);
+    let key = format!("{POSITION_PREFIX}{}", if mode == Mode::Cluster { "checkpoint" } else { "position" });
+    // A checkpoint begins with four bytes for each slot.
+    let (key, start) = (key.as_bytes(), (4 * usize::from(SLOT_COUNT)).to_string());
+    match mode {
+        Mode::Cluster => questions.push(key, &[b"GETRANGE", key, start.as_bytes(), b"-1"], Keep::NAMES),
+        _ => questions.push(key, &[b"ZRANGEBYSCORE", key, b"0", b"0"], Keep::NAMES),
+    }
+    let reply = reader.ask(&questions)?.remove(0);
+    let marks = String::from_utf8_lossy(bytes(items(&reply).first().unwrap_or(&reply)));
+    let mut positions = BTreeMap::new();
+    for run in marks.split(';') {
+        if let [_, _, history, offset, ..] = run.split(' ').collect::<Vec<_>>()[..]
+            && let Ok(offset) = offset.parse::<u64>()
+        {
+            let lowest = positions.entry(history.to_owned()).or_insert(offset);
+            *lowest = offset.min(*lowest);
+        }
+    }
+    Ok(positions)
+}

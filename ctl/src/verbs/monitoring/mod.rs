@@ -1,0 +1,5 @@
+//! The verbs that show a deployment, and change nothing.
+
+pub mod can_stop;
+pub mod history;
+pub mod status;

@@ -1,0 +1,254 @@
+//! `status`: the members, the holder of each virtual IP, and the findings.
+
+use std::collections::BTreeSet;
+use std::io::{IsTerminal, Write};
+use std::time::Duration;
+
+use redoubt_admin::deployment::findings::{Finding, Gravity, by_cause};
+use redoubt_admin::deployment::maintenance::span;
+use redoubt_admin::deployment::replica::Flaw;
+use redoubt_admin::deployment::{Absence, Deployment, Member, Mode, Node};
+use redoubt_admin::options::Target;
+use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::{Error, Result};
+use serde_json::{Value, json};
+
+use crate::advice::{advice, wrapped};
+use crate::ctl::Ctl;
+use crate::table::{size, table};
+use crate::verbs::monitoring::history::possible_losses;
+
+const WATCH_PAUSE: Duration = Duration::from_secs(2);
+
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
+    #[command(flatten)]
+    pub target: Target,
+    /// Exit with 3 on any finding, and not only on an outage
+    #[arg(long)]
+    strict: bool,
+    /// Check again every two seconds, until interrupted; with --json, print one line each time
+    #[arg(long, conflicts_with = "strict")]
+    watch: bool,
+}
+
+pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
+    let deployment = inspect(ctl)?;
+    if args.watch {
+        return watch(ctl, deployment);
+    }
+    report(ctl, deployment, args.strict)
+}
+
+/// `status --strict`, after findings have had some time to pass.
+pub fn demand_no_findings(ctl: &Ctl, patience: Duration) -> Result {
+    let start = std::time::Instant::now();
+    loop {
+        let deployment = inspect(ctl)?;
+        if deployment.findings().is_empty() || start.elapsed() > patience.min(ctl.timeout) {
+            return report(ctl, deployment, true);
+        }
+        std::thread::sleep((start.elapsed() / 2).min(WATCH_PAUSE));
+    }
+}
+
+fn report(ctl: &Ctl, deployment: Deployment, is_strict: bool) -> Result {
+    let findings = ctl.findings(&deployment);
+    if ctl.out.is_json() {
+        as_json(&deployment, &findings).into_iter().for_each(|(name, value)| ctl.out.record(name, value));
+    } else {
+        as_text(&deployment, &findings, ctl.options.verbose).lines().for_each(|line| ctl.out.say(line));
+    }
+    let losses = possible_losses(ctl, &deployment);
+    losses.iter().for_each(|loss| ctl.out.say(wrapped("***", loss)));
+    ctl.out.record("possible_losses", losses);
+    match findings.first() {
+        Some(worst) if worst.gravity == Gravity::Outage => Err(Error::no("Clients are refused.")),
+        Some(_) if is_strict => Err(Error::no("There are findings (--strict).")),
+        _ if deployment
+            .masters()
+            .any(|master| matches!(master.member.absence, Some(Absence::Refused(_)))) =>
+        {
+            Err("A master refuses the login, so it is not known whether clients are served.".into())
+        }
+        _ => Ok(()),
+    }
+}
+
+fn inspect(ctl: &Ctl) -> Result<Deployment> {
+    let mut deployment = ctl.survey()?;
+    ctl.inspect(&mut deployment).map(|()| deployment)
+}
+
+/// Shows one survey after the other, until nobody reads them.
+fn watch(ctl: &Ctl, first: Deployment) -> Result {
+    let mut surveyed: Result<Deployment> = Ok(first);
+    loop {
+        let text =
+            match (surveyed.map(|deployment| (ctl.findings(&deployment), deployment)), ctl.out.is_json()) {
+                (Ok((findings, deployment)), true) => {
+                    Value::from_iter(as_json(&deployment, &findings)).to_string()
+                }
+                (Ok((findings, deployment)), false) => as_text(&deployment, &findings, ctl.options.verbose),
+                (Err(error), true) => json!({"error": error.to_string()}).to_string(),
+                (Err(error), false) => format!("[ERR] {}\n", printable(&error)),
+            };
+        if !ctl.out.is_json() && std::io::stdout().is_terminal() {
+            // If the screen cannot be cleared, the surveys follow each other on it.
+            drop(console::Term::stdout().clear_screen());
+        }
+        if writeln!(std::io::stdout(), "{text}").is_err() {
+            return Ok(());
+        }
+        std::thread::sleep(WATCH_PAUSE);
+        surveyed = inspect(ctl);
+    }
+}
+
+/// The nodes of each shard, its master first.
+fn in_order(deployment: &Deployment) -> impl Iterator<Item = &Node> {
+    (0..deployment.shards.len())
+        .flat_map(|shard| [deployment.master_of(shard)].into_iter().chain(deployment.replicas_of(shard)))
+}
+
+fn role(deployment: &Deployment, node: &Node) -> &'static str {
+    if deployment.is_master(node) { "master" } else { "replica" }
+}
+
+pub fn reach(member: &Member) -> &'static str {
+    match member.absence {
+        Some(Absence::Down(_)) => "down",
+        Some(Absence::Refused(_)) => "no login",
+        None if member.info.get("loading") == "1" => "loading",
+        None => "up",
+    }
+}
+
+/// The state of a node, and for a replica that of its link.
+pub fn state(deployment: &Deployment, node: &Node) -> &'static str {
+    match (reach(&node.member), deployment.flaw_of(node)) {
+        (reach, _) if reach != "up" || deployment.is_master(node) => reach,
+        _ if deployment.mode == Mode::Cluster && node.acts_as_master() => "replaced",
+        (_, Some(Flaw::Detached)) => "no link",
+        (_, Some(Flaw::HoldsBack)) => "holds back",
+        (_, Some(Flaw::Copying)) => "copying",
+        _ if deployment.is_in_set(node) => "in sync",
+        _ => "following",
+    }
+}
+
+fn as_text(deployment: &Deployment, findings: &[Finding], in_full: bool) -> String {
+    let mut lines = vec![match deployment.mode {
+        Mode::Sentinel => format!(">>> Master {} under Sentinels", printable(&deployment.name)),
+        Mode::Cluster => format!(">>> Cluster of {} nodes", deployment.nodes.len()),
+        Mode::Standalone => ">>> Master without Sentinels".to_owned(),
+    }];
+    let nodes = in_order(deployment).map(|node| node_row(deployment, node));
+    let sentinels = deployment.sentinels.iter().map(|sentinel| &sentinel.member);
+    let sentinels =
+        sentinels.map(|one| vec![one.to_string(), "sentinel".into(), reach(one).into(), one.version()]);
+    let headings = ["MEMBER", "ROLE", "STATE", "VERSION", "LAG", "KEYS", "MEMORY", "SLOTS"];
+    let columns = if deployment.mode == Mode::Cluster { headings.len() } else { headings.len() - 1 };
+    lines.push(table(&headings[..columns], nodes.chain(sentinels)));
+    for virtual_ip in &deployment.virtual_ips {
+        let is_known = deployment.nodes.iter().all(|node| node.member.answers());
+        let nobody = if is_known { "no member" } else { "no member that could be checked" };
+        let holder = deployment.holder_of(virtual_ip).map_or(nobody, |node| &node.member.host);
+        lines.push(printable(&format!("The virtual IP {} is held by {holder}.", virtual_ip.address.host)));
+    }
+    let commits: BTreeSet<&str> = deployment.members().filter_map(Member::commit).collect();
+    lines.extend(
+        (!commits.is_empty()).then(|| wrapped("Built from", &format!("commit {}.", joined(commits, ", ")))),
+    );
+    let age = deployment.last_backup().map(|backup| span(backup.age_secs));
+    lines.extend(age.map(|age| format!("The last backup is {age} old.")));
+    lines.push(String::new());
+    lines.extend(advice(findings, in_full));
+    if findings.is_empty() {
+        let places = if deployment.zones().is_empty() { "host" } else { "host or zone" };
+        lines.push(format!("[OK] No findings. The deployment survives the loss of any one {places}."));
+    }
+    if !deployment.masters().all(|master| master.member.info.wants_set() || !master.member.answers()) {
+        lines.push("Replication is asynchronous, so a failover can lose the latest writes.".into());
+    }
+    lines.extend(deployment.skipped_checks().iter().map(|note| wrapped("***", note)));
+    lines.extend(other_masters(deployment));
+    lines.join("\n") + "\n"
+}
+
+/// A note that the Sentinels watch further masters, about which the survey says nothing.
+pub fn other_masters(deployment: &Deployment) -> Option<String> {
+    let counts = deployment.sentinels.iter().filter_map(|one| one.member.info.number("sentinel_masters"));
+    let (count, name) = (counts.max().filter(|count| *count > 1)?, printable(&deployment.name));
+    Some(format!("*** The Sentinels watch {count} masters, and only {name} was checked: see --master-name."))
+}
+
+fn node_row(deployment: &Deployment, node: &Node) -> Vec<String> {
+    let (member, is_master) = (&node.member, deployment.is_master(node));
+    let memory = match (member.info.number("used_memory"), member.info.number("maxmemory")) {
+        (Some(used), Some(limit @ 1..)) => format!("{} of {}", size(used), size(limit)),
+        (used, _) => used.map(size).unwrap_or_default(),
+    };
+    let mut row = vec![
+        member.to_string(),
+        role(deployment, node).into(),
+        state(deployment, node).into(),
+        member.version(),
+        deployment.lag_of(node).filter(|_| !is_master).map(size).unwrap_or_default(),
+        if member.answers() { node.keys().to_string() } else { String::new() },
+        memory,
+    ];
+    let has_slots = deployment.mode == Mode::Cluster && is_master;
+    row.extend(has_slots.then(|| deployment.shards[node.shard].slots.len().to_string()));
+    row
+}
+
+fn as_json(deployment: &Deployment, findings: &[Finding]) -> [(&'static str, Value); 10] {
+    let node = |node: &Node| {
+        let (member, is_master) = (&node.member, deployment.is_master(node));
+        let owns_slots = deployment.mode == Mode::Cluster && is_master;
+        json!({
+            "address": member.to_string(),
+            "host": member.host,
+            "id": node.id.map(|id| id.to_string()),
+            "role": role(deployment, node),
+            "master": (!is_master).then(|| deployment.master_of(node.shard).member.to_string()),
+            "state": state(deployment, node),
+            "version": member.version(),
+            "commit": member.commit(),
+            "lag_bytes": deployment.lag_of(node).filter(|_| !is_master),
+            "keys": member.answers().then(|| node.keys()),
+            "used_memory": member.info.number("used_memory"),
+            "maxmemory": member.info.number("maxmemory"),
+            "slots": owns_slots.then(|| deployment.shards[node.shard].slots.ranges()),
+        })
+    };
+    let sentinels = deployment.sentinels.iter().map(|sentinel| &sentinel.member).map(|member| {
+        json!({
+            "address": member.to_string(),
+            "host": member.host,
+            "state": reach(member),
+            "version": member.version(),
+            "commit": member.commit(),
+        })
+    });
+    let virtual_ips = deployment.virtual_ips.iter().map(|virtual_ip| {
+        let holder = deployment.holder_of(virtual_ip).map(|node| node.member.to_string());
+        json!({"address": virtual_ip.address.host, "holder": holder})
+    });
+    let losses = deployment.losses();
+    let hosts =
+        deployment.hosts().into_iter().map(|host| json!({"host": host, "loss": losses.of_host(host)}));
+    [
+        ("mode", json!(deployment.mode)),
+        ("name", json!(deployment.name)),
+        ("nodes", in_order(deployment).map(node).collect()),
+        ("sentinels", sentinels.collect()),
+        ("virtual_ips", virtual_ips.collect()),
+        ("last_backup", json!(deployment.last_backup())),
+        ("hosts", hosts.collect()),
+        ("findings", json!(findings)),
+        ("skipped_checks", json!(deployment.skipped_checks())),
+        ("first", json!(by_cause(findings).first().map(|cause| cause.finding))),
+    ]
+}

@@ -1,0 +1,158 @@
+//! The recovery of a cluster: each shard goes on with its fullest copy, and the slots of one without any go to the others.
+
+use redoubt_admin::Result;
+use redoubt_admin::cluster::Verb;
+use redoubt_admin::deployment::{Deployment, Node, field};
+use redoubt_admin::link::nodes;
+use redoubt_admin::terminal::joined;
+use redoubt_wire::slot_set::SlotSet;
+
+use super::{insist, order, takes_writes};
+use crate::ctl::Ctl;
+
+/// The nodes that have to be forgotten: those of shards without a copy, and voters of a record that has lost most of them.
+/// Others stay known, so that they follow their shard's master if they return.
+fn gone<'a>(deployment: &'a Deployment, shards: &[usize]) -> Vec<&'a Node> {
+    let is_lost_voter = |node: &Node, shard: usize| {
+        let Some(view) = deployment.copies_of(shard).first().and_then(|best| best.cluster.as_ref()) else {
+            return false;
+        };
+        let ids = |name| field(&view.insync, name).split_whitespace();
+        let is_voter =
+            node.id.is_some_and(|own| ids("seats").chain(ids("former-seats")).any(|id| id == own.as_str()));
+        is_voter && deployment.has_lost_most_voters(&view.insync)
+    };
+    let is_gone = |node: &&Node| {
+        let has_no_copy = shards.contains(&node.shard) && deployment.copies_of(node.shard).is_empty();
+        !node.member.answers() && (has_no_copy || shards.iter().any(|shard| is_lost_voter(node, *shard)))
+    };
+    deployment.nodes.iter().filter(is_gone).collect()
+}
+
+/// Names a node that the plan gives up or passes over, although another node still hears from it. It is then only hidden
+/// from here, or has stopped a moment ago.
+pub fn still_heard(deployment: &Deployment, shards: &[usize]) -> Option<String> {
+    let silent =
+        deployment.nodes.iter().filter(|node| shards.contains(&node.shard) && !node.member.answers());
+    // A node that loads has no bus yet, and so suspects nobody.
+    let witnesses = || deployment.nodes.iter().filter(|node| node.member.info.get("loading") != "1");
+    gone(deployment, shards).into_iter().chain(silent).find_map(|node| {
+        let id = node.id?;
+        let hears = |other: &&Node| other.cluster.as_ref().is_some_and(|view| view.heard.contains(&id));
+        let witness = witnesses().find(hears)?;
+        Some(format!(
+            "{} still reaches {}, so that is not gone. Let it answer this host, or stop it.",
+            witness.member, node.member
+        ))
+    })
+}
+
+/// Whether slots have no owner, as after a run that ended when it had forgotten their master.
+fn has_uncovered(deployment: &Deployment) -> bool {
+    deployment.findings().iter().any(|finding| finding.name == "slots-uncovered")
+}
+
+/// The slots of which no node has a copy.
+fn lost_slots(deployment: &Deployment, shards: &[usize]) -> SlotSet {
+    let kept = (0..deployment.shards.len())
+        .filter(|shard| !shards.contains(shard) || !deployment.copies_of(*shard).is_empty());
+    kept.fold(SlotSet::full(), |rest, shard| rest.without(&deployment.shards[shard].slots))
+}
+
+/// The last word of a recovery that gives slots away without their keys.
+pub fn lost_keys(deployment: &Deployment, shards: &[usize]) -> Option<String> {
+    let lost = lost_slots(deployment, shards);
+    (!lost.is_empty()).then(|| format!(
+        "The keys of {} slots are GONE. `redoubtctl restore SOURCE --merge` brings them \
+         back, from a backup or from the files of a lost node. `redoubtctl add HOST --shard` makes a new shard.",
+        lost.len()
+    ))
+}
+
+pub fn plan(deployment: &Deployment, shards: &[usize]) -> Vec<String> {
+    let mut steps = Vec::new();
+    if let gone @ [_, ..] = &gone(deployment, shards)[..] {
+        steps.push(format!("Make all nodes forget {}.", joined(gone.iter().map(|node| &node.member), ", ")));
+    }
+    for &shard in shards {
+        let (master, slots) = (&deployment.master_of(shard).member, deployment.shards[shard].slots.len());
+        steps.push(match deployment.copies_of(shard).first() {
+            Some(best) => format!("Make {} the master of the shard of {master}.", best.member),
+            None => format!("Give the {slots} slots of {master} to other masters, WITHOUT their keys."),
+        });
+    }
+    steps.extend(
+        has_uncovered(deployment).then(|| "Give the slots without an owner to other masters.".into()),
+    );
+    steps
+}
+
+/// Fails if a node that is to take over cannot write its files. While no client writes, no finding shows that.
+pub fn demand_disks(ctl: &Ctl, deployment: &Deployment, shards: &[usize]) -> Result {
+    let mut successors = shards.iter().filter_map(|shard| deployment.copies_of(*shard).first().copied());
+    successors.try_for_each(|best| demand_disk(ctl, best))
+}
+
+fn demand_disk(ctl: &Ctl, node: &Node) -> Result {
+    match ctl.connect(&node.member.address)?.call("CLUSTER SAVECONFIG") {
+        Err(why) if !why.is_denied() => {
+            Err(why.advise(format_args!("Free or repair the disk of {} first.", node.member.host)))
+        }
+        _ => Ok(()),
+    }
+}
+
+pub fn recover(ctl: &Ctl, deployment: &Deployment, shards: &[usize]) -> Result {
+    let gone = gone(deployment, shards);
+    // A replica cannot forget its own master, and need not.
+    let awaits_successor =
+        |node: &Node| deployment.serves(node) && !deployment.copies_of(node.shard).is_empty();
+    let successors: Vec<&Node> =
+        shards.iter().filter_map(|shard| deployment.copies_of(*shard).first().copied()).collect();
+    for best in &successors {
+        forget(ctl, best, gone.iter().filter(|node| node.shard != best.shard || !awaits_successor(node)))?;
+        promote(ctl, deployment, best)?;
+    }
+    let mut running = deployment.nodes.iter().filter(|node| node.member.answers());
+    running.clone().try_for_each(|node| forget(ctl, node, gone.iter()))?;
+    if let Some(entry) =
+        running.next().filter(|_| successors.len() < shards.len() || has_uncovered(deployment))
+    {
+        let serving = deployment.nodes.iter().find(|node| node.member.answers() && deployment.serves(node));
+        let master = successors.first().copied().or(serving).unwrap_or(entry);
+        ctl.note_lost_slots(master, lost_slots(deployment, shards).len());
+        ctl.cluster_verb(Verb::fix(&entry.member.address))?;
+    }
+    Ok(())
+}
+
+fn forget<'a>(ctl: &Ctl, node: &Node, gone: impl Iterator<Item = &'a &'a Node>) -> Result {
+    let link = ctl.connect(&node.member.address)?;
+    for id in gone.filter_map(|other| other.id) {
+        // A replica refuses to forget its master, until it has heard of the successor.
+        ctl.wait(|| {
+            let Err(why) = link.accept(link.try_call(format!("CLUSTER FORGET {id}"))?) else {
+                return Ok(None);
+            };
+            demand_disk(ctl, node)?;
+            Ok(nodes::knows(&link, id)?.then(|| why.to_string()))
+        })?;
+    }
+    Ok(())
+}
+
+fn promote(ctl: &Ctl, deployment: &Deployment, best: &Node) -> Result {
+    ctl.out.say(format_args!(">>> Making {} the master of its shard", best.member));
+    let how = if deployment.set_reports(best.shard).is_empty() { "TAKEOVER" } else { "ACCEPT-LOSS" };
+    // A replica of the set may take over by itself as soon as enough voters are left, and then loses nothing.
+    let is_done = |now: &Deployment| {
+        let shard = now.nodes.iter().find(|node| node.id == best.id).map(|node| node.shard);
+        shard.is_some_and(|shard| takes_writes(now.master_of(shard)) && !now.needs_recovery(shard))
+    };
+    insist(
+        ctl,
+        || ctl.survey(),
+        is_done,
+        |_| order(&ctl.connect(&best.member.address)?, &["CLUSTER", "FAILOVER", how]),
+    )
+}

@@ -1,0 +1,156 @@
+//! The recovery under Sentinels. They go on watching the nodes that are down, so one that returns is made a replica.
+
+use redoubt_admin::deployment::{Deployment, Node, Sentinel, field, has_flag};
+use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::{Error, Result};
+
+use super::agent::NewList;
+use super::{insist, order, takes_writes};
+use crate::advice::wrapped;
+use crate::ctl::Ctl;
+use crate::verbs::hosts::membership;
+
+fn answering(deployment: &Deployment) -> impl Iterator<Item = &Sentinel> {
+    deployment.sentinels.iter().filter(|sentinel| sentinel.member.answers())
+}
+
+/// Whether the Sentinels that answer are too few for a failover, or for a change of the record.
+fn lacks_voters(deployment: &Deployment) -> bool {
+    let lacks_majority = |sentinel: &Sentinel| {
+        let count = |name| field(&sentinel.insync, name).parse::<u64>().ok();
+        count("sentinels-in-reach").zip(count("sentinels")).is_none_or(|(in_reach, all)| 2 * in_reach <= all)
+    };
+    deployment.missing_quorum().is_some() || answering(deployment).all(lacks_majority)
+}
+
+fn quorum(deployment: &Deployment) -> u64 {
+    answering(deployment).count() as u64 / 2 + 1
+}
+
+fn gone(deployment: &Deployment) -> Vec<&Sentinel> {
+    let down = deployment.sentinels.iter().filter(|sentinel| !sentinel.member.answers());
+    down.filter(|_| lacks_voters(deployment)).collect()
+}
+
+pub fn new_list(deployment: &Deployment) -> Option<NewList> {
+    NewList::without(deployment, &gone(deployment))
+}
+
+fn has_set(deployment: &Deployment) -> bool {
+    answering(deployment).any(|sentinel| !matches!(field(&sentinel.insync, "state"), "" | "off"))
+}
+
+/// The node with the fullest copy among those that the Sentinels may promote.
+fn successor(deployment: &Deployment) -> Option<&Node> {
+    deployment.copies_of(0).into_iter().find(|node| node.member.info.get("slave_priority") != "0")
+}
+
+/// Fails if Sentinels that run do not reach each other. Each would give up the other, and together they may be a majority.
+pub fn demand_links(deployment: &Deployment) -> Result {
+    let apart = deployment.findings().into_iter().find(|finding| finding.name == "members-apart");
+    apart.map_or(Ok(()), |found| {
+        Err(Error::no(format_args!("{} {} If that cannot be mended, stop one side.", found.text, found.fix)))
+    })
+}
+
+/// Fails if the Sentinels would pass over the fullest copy, which the new master would then overwrite.
+pub fn demand_fullest_may_lead(deployment: &Deployment) -> Result {
+    let will_choose = has_set(deployment) || !deployment.master_of(0).member.answers();
+    let Some(best) = deployment.copies_of(0).first().copied().filter(|_| will_choose) else {
+        return Ok(());
+    };
+    let place = |node: &Node| {
+        (deployment.holding_of(node).map(|it| it.data_epoch), node.member.info.number("master_repl_offset"))
+    };
+    match successor(deployment) {
+        Some(next) if deployment.has_every_write(next) || place(next) == place(best) => Ok(()),
+        _ => Err(Error::no(format_args!(
+            "{} has the fullest copy, but its `replica-priority 0` keeps it from becoming the master. Send it \
+             `CONFIG SET replica-priority 100`, or stop it to go on without its data. Then run this again.",
+            best.member
+        ))),
+    }
+}
+
+pub fn plan(deployment: &Deployment) -> Vec<String> {
+    let mut steps = Vec::new();
+    if let gone @ [_, ..] = &gone(deployment)[..] {
+        steps.push(format!("Make the Sentinels forget {}.", joined(gone.iter().map(|it| &it.member), ", ")));
+        steps.extend(new_list(deployment).map(|list| list.step()));
+    }
+    if !gone(deployment).is_empty() || deployment.missing_quorum().is_some() {
+        steps.push(format!("Set their quorum to {}.", quorum(deployment)));
+    }
+    steps.extend(successor(deployment).map(|best| match has_set(deployment) {
+        true => {
+            format!("Have the Sentinels begin a new in-sync set with the fullest copy, on {}.", best.member)
+        }
+        false => "Wait until they have a master that works.".into(),
+    }));
+    steps
+}
+
+pub fn recover(ctl: &Ctl, deployment: &Deployment) -> Result {
+    let (name, gone) = (&deployment.name, gone(deployment));
+    for sentinel in answering(deployment).filter(|_| !gone.is_empty()) {
+        ctl.out.say(format_args!(">>> Making Sentinel {} forget those that are down", sentinel.member));
+        let link = ctl.connect_sentinel(&sentinel.member.address)?;
+        if sentinel.member.release("redoubt_version") < Some((0, 3)) {
+            return Err(
+                "That takes a redoubt-sentinel of 0.3.0 or later. Start one with this Sentinel's file."
+                    .into(),
+            );
+        }
+        ctl.wait(|| {
+            let prune = order(&link, &["SENTINEL", "PRUNE", name])?;
+            let known = membership::view_of(ctl, &sentinel.member.address, name)?;
+            let left = gone.iter().find(|other| known.contains(&other.member.address));
+            Ok(prune.or(left.map(|other| {
+                format!("{} still reaches {}, so that is not gone.", sentinel.member, other.member)
+            })))
+        })?;
+    }
+    if let Some(list) = new_list(deployment) {
+        ctl.out.say(">>> Giving this host's agent the new list of Sentinels");
+        // The master matters more than its address, and the final report says what is left to do.
+        if let Err(why) = list.apply() {
+            ctl.out.say(wrapped("[WARNING]", &printable(&why)));
+        }
+    }
+    if !gone.is_empty() || deployment.missing_quorum().is_some() {
+        membership::set_quorum(ctl, deployment, answering(deployment), quorum(deployment))?;
+    }
+    if !has_set(deployment) {
+        return Ok(());
+    }
+    ctl.out.say(">>> Beginning a new in-sync set");
+    let is_done = |now: &Deployment| {
+        takes_writes(now.master_of(0))
+            && answering(now).all(|sentinel| field(&sentinel.insync, "state") != "blocked")
+    };
+    insist(
+        ctl,
+        || ctl.survey(),
+        is_done,
+        |now| {
+            let leader = now.best_sentinel().ok_or("No Sentinel answers.")?;
+            // The Sentinel chooses by the same ranking, but only among the nodes that it reaches.
+            if let Some(best) = successor(now) {
+                let mut known = [&leader.master].into_iter().chain(&leader.replicas);
+                if !known.any(|node| {
+                    redoubt_admin::deployment::describes(node, &best.member)
+                        && !has_flag(node, "disconnected")
+                }) {
+                    return Ok(Some(format!(
+                        "Sentinel {} does not reach {}, which has the fullest copy.",
+                        leader.member, best.member
+                    )));
+                }
+            }
+            order(
+                &ctl.connect_sentinel(&leader.member.address)?,
+                &["SENTINEL", "FAILOVER", name, "ACCEPT-LOSS"],
+            )
+        },
+    )
+}
