@@ -5,7 +5,7 @@
 #     make lab                      # the lab too; from then on `make`, `make install` and `make deb` include it
 #     make demo                     # a quick build without optimisation, and a failover to watch
 #     make up                       # the same build, and a deployment to play with; MODE=cluster for a cluster
-#     make screenshot               # docs/console.png; needs what tests/run installs
+#     make screenshot               # docs/console.png; needs what tests/setup --full installs
 #     make figures                  # measures, and writes docs/figures.md; see CONTRIBUTING.md
 #
 # Other packages are built with DESTDIR, the root under which the files are put, and PREFIX=/usr. Nothing is enabled or
@@ -63,10 +63,11 @@ all: tools
 lab: tools
 	$(CARGO) build --profile dist --locked $(ALL_PROGRAMS:%=--bin %)
 
-# Incremental compilation slows a first build down.
+# Cargo gives crates the features that tests need only in a build that has a test. With one small test, `cargo test` can use
+# all that is built here.
 .PHONY: quick
 quick: tools
-	CARGO_INCREMENTAL=0 $(CARGO) build --locked $(DEMO_PROGRAMS:%=--bin %)
+	$(CARGO) build --locked $(DEMO_PROGRAMS:%=--bin %) --test floors
 
 .PHONY: demo
 demo: quick
@@ -80,7 +81,7 @@ up: quick
 .PHONY: screenshot
 screenshot: quick
 	@{ command -v chromium && command -v redis-cli && test -d "$(TARGET)/npm/node_modules/playwright-core"; } >/dev/null || \
-	    { echo "make screenshot: needs chromium, redis-cli and playwright-core: run 'tests/run console' first" >&2; exit 1; }
+	    { echo "make screenshot: needs chromium, redis-cli and playwright-core: run 'tests/setup --full' first" >&2; exit 1; }
 	NODE_PATH="$(TARGET)/npm/node_modules" node docs/screenshot.js "$(TARGET)/debug/redoubt-lab" \
 	    "$$(command -v chromium)" docs/console.png
 

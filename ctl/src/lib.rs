@@ -7,8 +7,6 @@ mod advice;
 mod cli;
 mod console;
 mod ctl;
-#[cfg(test)]
-mod floors;
 mod folder;
 mod kubernetes;
 mod table;

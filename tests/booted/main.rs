@@ -1,7 +1,8 @@
 //! Packages, containers and services as a machine runs them: under a systemd that was booted for the test, in namespaces of its own. Only
 //! here it shows whether what a unit allows is enough for what the program does.
 //!
-//! Needs root, and the right to mount and to make control groups; without them `tests/run` leaves these tests out.
+//! Needs root, and the right to mount and to make control groups; without them `tests/run --system` leaves these
+//! tests out.
 
 mod agent;
 mod containers;
@@ -13,3 +14,4 @@ mod recipe;
 mod services;
 mod site;
 mod terminal;
+mod units;

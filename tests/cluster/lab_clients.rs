@@ -1,4 +1,4 @@
-//! `redoubt-lab bench clients`, with the libraries that tests/run installs.
+//! `redoubt-lab bench clients`, with the libraries that tests/setup installs.
 
 use serde_json::Value;
 

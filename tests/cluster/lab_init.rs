@@ -1,4 +1,4 @@
-//! The deployment of `redoubtctl init` in the lab: `demo`, `up`, and the benchmarks.
+//! The deployment of `redoubtctl init` in the lab: `up`, and the benchmarks.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -34,21 +34,6 @@ fn directives(file: &Path) -> BTreeSet<String> {
         .filter_map(|line| line.split(' ').next())
         .map(String::from)
         .collect()
-}
-
-#[test]
-fn the_demo_kills_a_master_in_both_modes_and_loses_nothing() {
-    for mode in ["sentinel", "cluster"] {
-        let said = ends(
-            0,
-            &mut lab(&crate::scratch(), &format!("demo --init --mode {mode} --writers 1 --pace-ms 10")),
-        );
-        for step in
-            ["files of `redoubtctl init`", "is killed", "is the new master", "back as a replica", ", 0 lost."]
-        {
-            assert!(said.contains(step), "{said}");
-        }
-    }
 }
 
 #[tokio::test]

@@ -137,7 +137,7 @@ fn chromium(scratch: &Scratch, options: &str, page: &str) -> String {
     // Chromium's sandbox does not work for root.
     args.extend(nix::unistd::geteuid().is_root().then(|| "--no-sandbox".into()));
     args.push(format!("file://{}/{page}", scratch.path().display()));
-    let program = find_in_path("chromium").expect("there is no chromium: run tests/run, which installs it");
+    let program = find_in_path("chromium").expect("there is no chromium: run tests/setup --full");
     let ended = Process::run_to_end(&program, &args, scratch.path(), Duration::from_secs(120)).unwrap();
     let complaints = Vec::from_iter(ended.output.lines().filter(|line| line.contains(":CONSOLE")));
     assert!(complaints.is_empty(), "{complaints:?}");

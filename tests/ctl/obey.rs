@@ -425,6 +425,8 @@ async fn a_cluster_returns_with_the_data_after_all_hosts_have_crashed() {
     restart_all(cluster.nodes.iter_mut().collect()).await;
     assert_eq!(obey(&entry, serves).await, ["recover"]);
     assert_eq!(ask(&cluster.nodes, &["SET", "key", "new", "GET"]).await.unwrap(), "kept");
+    let status = ctl(["status", &entry, "--json"]).await.json();
+    assert!(status["possible_losses"].to_string().contains("by an operator's decision"), "{status}");
 }
 
 #[tokio::test]

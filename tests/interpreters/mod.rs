@@ -1,4 +1,4 @@
-//! The paths of the interpreters and packages that tests/run prepares under target/.
+//! The paths of the interpreters and packages that tests/setup prepares under target/.
 
 use std::path::{Path, PathBuf};
 
@@ -12,7 +12,7 @@ fn prepared(name: &str, override_by: &str) -> PathBuf {
 /// Python, with the redis package.
 pub fn python() -> PathBuf {
     let chosen = prepared("venv/bin/python", "REDOUBT_TEST_PYTHON");
-    assert!(chosen.is_file(), "there is no {}: run tests/run, which prepares it", chosen.display());
+    assert!(chosen.is_file(), "there is no {}: run tests/setup --full", chosen.display());
     chosen
 }
 
@@ -21,7 +21,7 @@ pub fn python() -> PathBuf {
 pub fn node_modules() -> PathBuf {
     let chosen = prepared("npm/node_modules", "REDOUBT_TEST_NODE_MODULES");
     let package = chosen.join("ioredis");
-    assert!(package.is_dir(), "there is no {}: run tests/run, which prepares it", package.display());
+    assert!(package.is_dir(), "there is no {}: run tests/setup --full", package.display());
     chosen
 }
 

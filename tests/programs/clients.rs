@@ -43,8 +43,7 @@ mod with_redis_tools {
     use super::*;
 
     fn tool(name: &str) -> PathBuf {
-        find_in_path(name)
-            .unwrap_or_else(|| panic!("{name} is not installed: run tests/run, or install redis-tools"))
+        find_in_path(name).unwrap_or_else(|| panic!("{name} is not installed: use tests/run --full"))
     }
 
     async fn cli(server: &Server, args: &[&str], input: &str) -> String {

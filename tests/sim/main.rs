@@ -4,6 +4,5 @@ mod commands;
 mod insync;
 mod last_copy;
 mod rules;
-mod seeds;
 mod stories;
 mod trust;

@@ -280,6 +280,7 @@ fn form(serves: bool) -> (Node, Vec<Redis>) {
 }
 
 #[test]
+#[ignore = "needs Redis: tests/run --full"]
 fn with_redis_server_our_master_votes_for_its_replica() {
     let (mut node, mut servers) = form(true);
     let (old, new) = (servers[0].id(), servers[2].id());
@@ -297,6 +298,7 @@ fn with_redis_server_our_master_votes_for_its_replica() {
 }
 
 #[test]
+#[ignore = "needs Redis: tests/run --full"]
 fn with_redis_server_our_replica_takes_over_from_its_master() {
     let (mut node, mut servers) = form(false);
     let (master, me) = (servers[0].id(), node.cluster.id());

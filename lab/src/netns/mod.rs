@@ -41,7 +41,7 @@ pub const INTERFACE: &str = "eth0";
 /// Runs the body of the test of this name (as `cargo test -- --exact` takes it) in namespaces of its own.
 ///
 /// # Panics
-/// Panics if the test fails in its namespaces, or if namespaces are not available; `tests/run` leaves such tests out by
+/// Panics if the test fails in its namespaces, or if namespaces are not available; `tests/run --full` leaves such tests out by
 /// their names, which begin with `with_netns`.
 pub fn isolated(test: &str, body: impl FnOnce()) {
     isolated_by(&["--map-root-user", "--net"], test, body);

@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Program {
     Ours,
-    /// `redis-server` in the PATH, version 7.0.
+    /// `redis-server` in the PATH, where `tests/run --full` puts version 7.0.
     Redis7,
     Redis8,
     Valkey9,
@@ -69,6 +69,13 @@ impl Server {
         let process = Process(spawned.unwrap_or_else(|error| panic!("{program:?} does not start: {error}")));
         let mut server = Server { _process: process, client: Client::connect(dir.path()), dir };
         server.wait_for_info("\nloading:0");
+        if program == Program::Redis7 {
+            let info = String::from_utf8_lossy(&server.bytes("INFO server", &[])).into_owned();
+            assert!(
+                info.contains("redis_version:7.0."),
+                "this needs Redis 7.0: use tests/run --full\n{info}"
+            );
+        }
         server
     }
 

@@ -20,7 +20,7 @@ async fn watch_a_failover(master: &Server, survivor: &Server) {
     }
     let console = Console::of(survivor, &[]).await;
     let setup = json!({
-        "chromium": find_in_path("chromium").expect("there is no chromium: run tests/run, which installs it"),
+        "chromium": find_in_path("chromium").expect("there is no chromium: run tests/setup --full"),
         "ctl": built("redoubtctl").unwrap(),
         "url": console.url,
         "consolePid": console.process.id(),

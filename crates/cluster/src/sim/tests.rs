@@ -93,6 +93,7 @@ fn a_seed_replays_exactly() {
 
 /// The simulator must find every planted mistake; otherwise its passing runs prove nothing.
 #[test]
+#[ignore = "searches many seeds: tests/run --full"]
 fn each_planted_mistake_is_found() {
     for (mistake, first) in MISTAKES {
         let find = |seed| World::run(seed, plan_of(seed, false, false), Some(mistake), false).broken;
@@ -103,6 +104,7 @@ fn each_planted_mistake_is_found() {
 }
 
 #[test]
+#[ignore = "searches many seeds: tests/run --full"]
 fn each_mistake_that_a_returning_node_shows_is_found() {
     for (mistake, first, rule) in MISTAKES_AT_RETURNS {
         let find = |seed| World::run(seed, plan_of(seed, false, true), Some(mistake), false).broken;

@@ -115,6 +115,7 @@ fn meet(
 }
 
 #[test]
+#[ignore = "needs openssl: tests/run --full"]
 fn with_openssl_the_certificates_that_people_have_work_as_they_are() {
     let files = Files::new();
     files.issue("bare", "ca", "rsa:2048", "");
@@ -144,6 +145,7 @@ fn with_openssl_the_certificates_that_people_have_work_as_they_are() {
 }
 
 #[test]
+#[ignore = "needs openssl: tests/run --full"]
 fn with_openssl_an_authority_signs_what_its_limits_allow_and_nothing_else() {
     const MEMBER: &str = "member.redoubt.internal";
     let files = Files::new();
@@ -201,6 +203,7 @@ fn with_openssl_an_authority_signs_what_its_limits_allow_and_nothing_else() {
 }
 
 #[test]
+#[ignore = "needs openssl: tests/run --full"]
 fn with_openssl_a_peer_that_is_marked_as_an_authority_keeps_to_the_limits_on_its_name() {
     let files = Files::new();
     files.issue("server", "ca", EC, "");
@@ -214,6 +217,7 @@ fn with_openssl_a_peer_that_is_marked_as_an_authority_keeps_to_the_limits_on_its
 }
 
 #[test]
+#[ignore = "needs openssl: tests/run --full"]
 fn with_openssl_a_chain_holds_while_an_authority_is_renewed() {
     let files = Files::new();
     files.issue("server", "ca", EC, "");
@@ -242,6 +246,7 @@ fn with_openssl_a_chain_holds_while_an_authority_is_renewed() {
 }
 
 #[test]
+#[ignore = "needs openssl: tests/run --full"]
 fn with_openssl_an_authoritys_next_key_needs_a_strong_signature_and_readable_uses() {
     let files = Files::new();
     files.issue("server", "ca", EC, "");
@@ -262,6 +267,7 @@ fn with_openssl_an_authoritys_next_key_needs_a_strong_signature_and_readable_use
 }
 
 #[test]
+#[ignore = "needs openssl: tests/run --full"]
 fn with_openssl_a_key_that_asks_for_a_terabyte_to_decrypt_is_refused() {
     let files = Files::new();
     files.issue("node", "ca", EC, "");
@@ -280,6 +286,7 @@ fn with_openssl_a_key_that_asks_for_a_terabyte_to_decrypt_is_refused() {
 }
 
 #[test]
+#[ignore = "needs openssl: tests/run --full"]
 fn with_openssl_a_key_is_read_in_each_of_its_forms() {
     let files = Files::new();
     files.issue("ec", "ca", EC, "");
@@ -299,6 +306,7 @@ fn with_openssl_a_key_is_read_in_each_of_its_forms() {
 }
 
 #[test]
+#[ignore = "needs openssl: tests/run --full"]
 fn with_openssl_what_cannot_work_is_refused_with_file_cause_and_fix() {
     let files = Files::new();
     files.issue("weak", "ca", "rsa:1024", "");
@@ -345,6 +353,7 @@ fn with_openssl_what_cannot_work_is_refused_with_file_cause_and_fix() {
 }
 
 #[test]
+#[ignore = "needs openssl: tests/run --full"]
 fn with_openssl_a_peer_without_a_valid_certificate_is_refused_and_both_sides_learn_why() {
     let (files, foreign) = (Files::new(), Files::new());
     files.issue("server", "ca", EC, "nsCertType=server");
@@ -388,6 +397,7 @@ fn with_openssl_a_peer_without_a_valid_certificate_is_refused_and_both_sides_lea
 }
 
 #[test]
+#[ignore = "needs openssl: tests/run --full"]
 fn with_openssl_the_limits_of_a_trusted_certificate_hold() {
     let files = Files::new();
     files.issue("server", "ca", EC, "");
@@ -412,6 +422,7 @@ fn with_openssl_the_limits_of_a_trusted_certificate_hold() {
 }
 
 #[test]
+#[ignore = "needs openssl: tests/run --full"]
 fn with_openssl_a_lone_certificate_is_sent_with_its_trusted_intermediate() {
     let files = Files::new();
     files.issue("middle", "ca", EC, "basicConstraints=CA:true");

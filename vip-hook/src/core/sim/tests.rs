@@ -66,11 +66,13 @@ fn an_age_without_margin_is_noticed() {
 }
 
 #[test]
+#[ignore = "searches many seeds: tests/run --full"]
 fn a_lease_from_the_answers_is_noticed() {
     assert_noticed(Flaw::Holder(Mistake::LeaseFromAnswer));
 }
 
 #[test]
+#[ignore = "searches many seeds: tests/run --full"]
 fn a_release_told_early_is_noticed() {
     assert_noticed(Flaw::Holder(Mistake::EarlyRelease));
 }

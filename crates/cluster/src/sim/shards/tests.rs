@@ -127,6 +127,7 @@ fn a_seed_replays_exactly() {
 
 /// The random runs must find every planted mistake; otherwise those that pass prove nothing.
 #[test]
+#[ignore = "searches many seeds: tests/run --full"]
 fn each_planted_mistake_is_found() {
     let only = std::env::var("REDOUBT_SHARDS_MISTAKE").unwrap_or_default();
     let search = short_or_long(500, 20_000);

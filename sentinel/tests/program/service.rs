@@ -67,6 +67,7 @@ fn yaml_that_cannot_be_rewritten_is_refused_at_the_start() {
 /// The configuration file is a mount point, as when a single file is mounted into a container. The test needs the right
 /// to mount.
 #[test]
+#[ignore = "needs root: tests/run --full"]
 fn as_root_a_file_that_is_a_mount_point_is_written_in_place() {
     let dir = tempfile::tempdir().unwrap();
     let port = free_port();

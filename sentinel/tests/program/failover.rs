@@ -21,6 +21,7 @@ fn followers_follow(deployment: &Deployment, new: usize, dead: usize) {
 }
 
 #[test]
+#[ignore = "needs Redis: tests/run --full"]
 fn with_redis_server_three_sentinels_replace_a_killed_master_and_tell_everybody() {
     let scripts = tempfile::tempdir().unwrap();
     let (script, out) = (scripts.path().join("reconfig"), scripts.path().join("out"));
@@ -61,6 +62,7 @@ fn with_redis_server_three_sentinels_replace_a_killed_master_and_tell_everybody(
 }
 
 #[test]
+#[ignore = "needs Redis: tests/run --full"]
 fn with_redis_server_three_sentinels_replace_a_stopped_master() {
     let d = Deployment::start(&[OURS; 3], "");
     d.nodes[0].signal(Signal::SIGSTOP);
@@ -70,6 +72,7 @@ fn with_redis_server_three_sentinels_replace_a_stopped_master() {
 }
 
 #[test]
+#[ignore = "needs Redis: tests/run --full"]
 fn with_redis_server_an_operator_can_move_the_master() {
     let d = Deployment::start(&[OURS, OURS, REAL], "");
     assert_eq!(text(&ask(d.sentinels[0].port, "SENTINEL FAILOVER m").unwrap()), "OK");
@@ -84,6 +87,7 @@ fn with_redis_server_an_operator_can_move_the_master() {
 }
 
 #[test]
+#[ignore = "needs Redis: tests/run --full"]
 fn with_redis_server_a_sentinel_that_is_killed_comes_back_as_the_same() {
     let mut d = Deployment::start(&[OURS; 3], "# a comment of the operator's\n");
     let port = d.sentinels[0].port;

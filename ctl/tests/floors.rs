@@ -1,4 +1,6 @@
 //! The test that keeps the tool's floors, which ARCHITECTURE.md draws.
+//!
+//! It is an integration test because `cargo test` builds `redoubtctl`, which other packages' tests start, only if there is one.
 
 use std::path::Path;
 
@@ -37,7 +39,7 @@ fn check(floors: &str, folder: &Path, module: &str) {
         if file.is_dir() {
             assert!(own.0 > 0 || ["bin::", "link::", "verbs::"].contains(&&*module), "{module} has no floor");
             check(floors, &file, &module);
-        } else if !module.ends_with("tests::") && module != "floors::" {
+        } else if !module.ends_with("tests::") {
             let text = std::fs::read_to_string(&file).unwrap();
             let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
             assert!(!code.contains("super::super"), "{module} hides a path from this test");

@@ -1,8 +1,8 @@
 //! Sends the same commands to redis-sentinel and to Redoubt's, in both protocols, and expects the same replies, byte
 //! for byte.
 //!
-//! The test leaves out the commands that Redis 7.2 answers differently from the 7.0 that distributions have, and those
-//! that describe the process itself.
+//! The test leaves out the commands that Redis 7.2 answers differently from the 7.0 of `tests/peers`, and those that
+//! describe the process itself.
 
 use std::fs;
 
@@ -267,9 +267,12 @@ fn start(program: &str, dir: &tempfile::TempDir) -> Process {
 }
 
 #[test]
+#[ignore = "needs Redis: tests/run --full"]
 fn with_redis_server_the_replies_are_those_of_redis_sentinel() {
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let sentinels = [start(REAL, &dirs[0]), start(OURS, &dirs[1])];
+    let info = Client::connect(sentinels[0].port).unwrap().say("INFO server");
+    assert!(info.contains("redis_version:7.0."), "this needs Redis 7.0: use tests/run --full\n{info}");
     for protocol in ["2", "3"] {
         let mut clients = sentinels.each_ref().map(|s| Client::connect(s.port).unwrap());
         for client in &mut clients {

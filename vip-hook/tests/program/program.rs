@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
+use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -13,6 +14,7 @@ use redoubt_net::tls::authority::Authority;
 use redoubt_net::values::{Limits, ValueReader};
 use redoubt_wire::resp::value::encode_command;
 
+const PROGRAM: &str = env!("CARGO_BIN_EXE_redoubt-vip-hook");
 const SEVEN: [&str; 7] = ["mymaster", "leader", "start", "10.0.0.1", "6379", "10.0.0.2", "6380"];
 
 /// A directory with a configuration in it.
@@ -42,7 +44,11 @@ impl Setup {
     }
 
     fn command(&self, args: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_redoubt-vip-hook"));
+        self.command_of(PROGRAM, args)
+    }
+
+    fn command_of(&self, program: &str, args: &[&str]) -> Command {
+        let mut command = Command::new(program);
         command.args(args).env("REDOUBT_VIP_CONFIG", self.file()).env_remove("NOTIFY_SOCKET");
         for name in ["SENTINEL_CONFIG_EPOCH", "SENTINEL_EVENT_ID", "SENTINEL_REASON"] {
             command.env_remove(name);
@@ -186,18 +192,17 @@ fn a_socket_that_this_user_may_not_use_is_no_sign_of_no_agent() {
     let _listener = UnixListener::bind(setup.socket()).unwrap();
     set_mode(&setup.socket(), 0o600);
     set_mode(setup.dir.path(), 0o755);
-    let mut command = setup.command(&SEVEN);
+    let (mut command, program) = (setup.command(&SEVEN), std::fs::File::open(PROGRAM).unwrap());
     if nix::unistd::geteuid().is_root() {
         use std::os::unix::process::CommandExt;
+        // The other user may not be allowed to enter the build directory. The path of an open file leads past it.
+        let through_file = format!("/proc/self/fd/{}", program.as_raw_fd());
+        command = setup.command_of(&through_file, &SEVEN);
         command.uid(65534).gid(65534);
     } else {
         set_mode(&setup.socket(), 0);
     }
-    let output = match command.output() {
-        Ok(output) => output,
-        // The program may fail to start as another user, who may not be allowed to enter the build directory.
-        Err(error) => return assert_eq!(error.kind(), std::io::ErrorKind::PermissionDenied),
-    };
+    let output = command.output().unwrap();
     assert_eq!(code(&output), 1);
     let text = stderr(&output);
     assert!(text.contains("may not use the agent's socket") && text.contains("socket-group"), "{text}");

@@ -105,6 +105,7 @@ impl Drop for Agent {
 const SEVEN: [&str; 7] = ["mymaster", "leader", "start", "10.0.0.1", "6379", "10.0.0.2", "6379"];
 
 #[test]
+#[ignore = "needs root: tests/run --full"]
 fn as_root_members_of_the_group_use_the_socket_and_others_are_told_of_it() {
     let setup = Setup::new();
     let member = Some(setup.group.gid);
@@ -145,6 +146,7 @@ fn as_root_members_of_the_group_use_the_socket_and_others_are_told_of_it() {
 }
 
 #[test]
+#[ignore = "needs root: tests/run --full"]
 fn as_root_an_agent_outside_of_the_group_says_so_and_leaves_no_socket() {
     let setup = Setup::new();
     for path in ["state", "run", "run/vip"] {

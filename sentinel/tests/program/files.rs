@@ -244,6 +244,7 @@ fn in_namespace(script: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs namespaces: tests/run --full"]
 fn with_netns_and_redis_cli_a_file_whose_folder_is_read_only_is_written_in_place() {
     let script = r##"mount -t tmpfs none "$1"; cd "$1"; echo "# mine" >s.conf
         mount --bind s.conf s.conf; mount -o remount,ro,bind "$1"; cd /
@@ -258,6 +259,7 @@ fn with_netns_and_redis_cli_a_file_whose_folder_is_read_only_is_written_in_place
 }
 
 #[test]
+#[ignore = "needs namespaces: tests/run --full"]
 fn with_netns_and_redis_cli_state_is_saved_on_a_full_disk_into_the_room_kept_for_it() {
     let script = r##"mount -t tmpfs -o size=64k none "$1"; echo "# mine" >"$1/s.conf"
         run "$1/s.conf"

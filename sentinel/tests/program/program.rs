@@ -177,6 +177,7 @@ fn a_pause_holds_commands_back_until_it_ends() {
 
 /// The test runs in its own network, whose loopback interface has an address from outside 127/8.
 #[test]
+#[ignore = "needs namespaces: tests/run --full"]
 fn with_netns_and_redis_cli_protected_mode_turns_away_who_comes_from_elsewhere() {
     let dir = tempfile::tempdir().unwrap();
     let script = r#"ip link set lo up && ip addr add 10.0.0.1/32 dev lo || exit 1

@@ -20,16 +20,19 @@ const INSIDE: &str = "REDOUBT_VIP_TEST_INSIDE";
 const VIP: &str = "10.99.0.100";
 
 #[test]
+#[ignore = "needs namespaces: tests/run --full"]
 fn with_netns_an_agent_takes_keeps_and_lets_go() {
     in_namespace("with_netns_an_agent_takes_keeps_and_lets_go", takes_keeps_and_lets_go);
 }
 
 #[test]
+#[ignore = "needs namespaces: tests/run --full"]
 fn with_netns_systemd_hands_the_socket_over() {
     in_namespace("with_netns_systemd_hands_the_socket_over", takes_the_socket);
 }
 
 #[test]
+#[ignore = "needs namespaces: tests/run --full"]
 fn with_netns_an_address_is_moved_without_an_agent_where_that_is_asked_for() {
     in_namespace(
         "with_netns_an_address_is_moved_without_an_agent_where_that_is_asked_for",
@@ -38,6 +41,7 @@ fn with_netns_an_address_is_moved_without_an_agent_where_that_is_asked_for() {
 }
 
 #[test]
+#[ignore = "needs namespaces and Redis: tests/run --full"]
 fn with_netns_with_redis_server_the_address_follows_the_master() {
     let name = "with_netns_with_redis_server_the_address_follows_the_master";
     in_namespace(name, follows_under_redis_sentinel);
@@ -51,7 +55,7 @@ fn in_namespace(test: &str, inside: fn()) {
     let status = Command::new("unshare")
         .arg("-rn")
         .arg(std::env::current_exe().unwrap())
-        .args(["--exact", &format!("real_agent::{test}"), "--nocapture"])
+        .args(["--exact", &format!("real_agent::{test}"), "--nocapture", "--include-ignored"])
         .env(INSIDE, "1")
         .status()
         .unwrap();

@@ -69,6 +69,7 @@ fn say_plainly(port: u16, line: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs Redis: tests/run --full"]
 fn with_redis_server_sentinels_find_each_other_and_fail_over_without_plain_ports() {
     let site = Site::new();
     let node = "save \"\"\nrepl-diskless-sync-delay 0";
@@ -92,6 +93,7 @@ fn with_redis_server_sentinels_find_each_other_and_fail_over_without_plain_ports
 }
 
 #[test]
+#[ignore = "needs Redis: tests/run --full"]
 fn with_redis_server_a_certificate_with_an_expected_name_proves_a_sentinel_and_another_does_not() {
     let site = Site::new();
     let master = site.start_encrypted("redis-server", "master.conf", "save \"\"");

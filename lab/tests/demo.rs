@@ -1,0 +1,30 @@
+//! A failover of the deployment that `redoubtctl init` writes, in each mode, with real processes on loopback.
+
+use std::process::Command;
+
+use redoubt_lab::scratch::Scratch;
+
+fn the_demo_kills_a_master_and_loses_nothing(mode: &str) {
+    let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let mut lab = Command::new(env!("CARGO_BIN_EXE_redoubt-lab"));
+    lab.args(["demo", "--init", "--mode", mode, "--writers", "1", "--pace-ms", "10"]);
+    // Under cargo the lab would build the servers first.
+    let output = lab.env_remove("CARGO").env("TMPDIR", scratch.path()).output().unwrap();
+    let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(output.status.success(), "{said}");
+    for step in
+        ["files of `redoubtctl init`", "is killed", "is the new master", "back as a replica", ", 0 lost."]
+    {
+        assert!(said.contains(step), "{said}");
+    }
+}
+
+#[test]
+fn a_failover_under_sentinels_loses_nothing() {
+    the_demo_kills_a_master_and_loses_nothing("sentinel");
+}
+
+#[test]
+fn a_failover_in_a_cluster_loses_nothing() {
+    the_demo_kills_a_master_and_loses_nothing("cluster");
+}

@@ -1,0 +1,5 @@
+//! The first tier's tests of real nodes. They need nothing but this workspace's programs, and pass on a busy machine.
+
+mod configuration;
+mod declared;
+mod snapshots;
