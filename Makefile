@@ -27,6 +27,8 @@ INSTALL ?= install
 # Takes the debug information out of what is installed; function names stay for reports. STRIP=true keeps everything.
 STRIP ?= strip --strip-debug
 TARGET := $(or $(CARGO_TARGET_DIR),target)
+# Cargo builds there even if its own configuration names another folder.
+export CARGO_TARGET_DIR := $(TARGET)
 # Where the programs are that get installed or packed.
 BUILD ?= $(TARGET)/dist
 # Where the packages go, and dpkg-deb's options for compressing them. '-Zgzip -z1' is quick.

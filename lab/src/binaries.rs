@@ -54,7 +54,7 @@ impl Binaries {
         let find = |name| {
             find_in_path(name).ok_or_else(|| {
                 LabError::Other(format!(
-                    "{name} is not installed: `apt-get install redis-server redis-sentinel`"
+                    "{name} is not installed: run tests/peers, and add target/peers/path to PATH"
                 ))
             })
         };

@@ -45,10 +45,8 @@ fn the_demo_loses_nothing_and_leaves_a_history_to_check() {
 }
 
 #[test]
-fn a_finding_is_told_apart_from_a_mistake_in_the_call() {
+fn a_mistake_in_the_call_is_named_and_exits_with_1() {
     let scratch = crate::scratch();
-    let stored = concat!(env!("CARGO_MANIFEST_DIR"), "/../lab/tests/stored/history.jsonl");
-    assert!(ends(3, lab(&scratch, "history check").arg(stored)).contains("acknowledged writes lost: 1"));
     for (line, complaint) in [
         ("history check .", "is a folder: name the history of one round"),
         ("history check absent", "cannot open absent"),

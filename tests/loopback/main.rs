@@ -2,4 +2,5 @@
 
 mod configuration;
 mod declared;
+mod demo;
 mod snapshots;

@@ -69,6 +69,8 @@ fn write_script(path: &Path, text: &str) {
     fs::write(&new, text).unwrap();
     fs::set_permissions(&new, fs::Permissions::from_mode(0o755)).unwrap();
     fs::rename(&new, path).unwrap();
+    let may_run = nix::unistd::access(path, nix::unistd::AccessFlags::X_OK);
+    may_run.expect("the temporary folder is mounted with noexec: set TMPDIR to another");
 }
 
 #[test]

@@ -24,7 +24,8 @@ struct Setup {
 
 impl Setup {
     fn new(top: &str) -> Setup {
-        let setup = Setup { dir: tempfile::tempdir().unwrap() };
+        // TMPDIR may be closed to other users, or too long for the path of a socket.
+        let setup = Setup { dir: tempfile::tempdir_in("/tmp").unwrap() };
         let text = format!(
             "socket: {}\nstate-dir: {}\n{top}\nsentinels: ['127.0.0.1:1']\nmasters:\n  - name: mymaster\n    \
              node: 127.0.0.1:1\n    host-addresses: [127.0.0.1]\n    addresses: [{{address: 10.0.0.100, interface: none0}}]\n",
@@ -195,6 +196,8 @@ fn a_socket_that_this_user_may_not_use_is_no_sign_of_no_agent() {
     let (mut command, program) = (setup.command(&SEVEN), std::fs::File::open(PROGRAM).unwrap());
     if nix::unistd::geteuid().is_root() {
         use std::os::unix::process::CommandExt;
+        set_mode(&setup.file(), 0o644);
+        set_mode(Path::new(PROGRAM), 0o755);
         // The other user may not be allowed to enter the build directory. The path of an open file leads past it.
         let through_file = format!("/proc/self/fd/{}", program.as_raw_fd());
         command = setup.command_of(&through_file, &SEVEN);

@@ -50,8 +50,12 @@ async fn an_address_that_may_be_missing_is_listened_on_before_it_is_there() {
     assert_eq!(bound, ["127.0.0.1".parse::<IpAddr>().unwrap(), "192.0.2.1".parse().unwrap()]);
     // An optional IPv6 address is accepted even on a host without IPv6.
     assert!(bind(&["127.0.0.1", "-2001:db8::1"]).is_ok());
-    let error = bind(&["192.0.2.1"]).unwrap_err();
-    assert!(error.to_string().contains("a leading '-'"), "{error}");
+    // Hosts with a virtual IP often let every program bind to any address.
+    let takes_any = fs::read("/proc/sys/net/ipv4/ip_nonlocal_bind").is_ok_and(|value| value == b"1\n");
+    match bind(&["192.0.2.1"]) {
+        Ok(_) => assert!(takes_any),
+        Err(error) => assert!(error.to_string().contains("a leading '-'"), "{error}"),
+    }
 }
 
 #[tokio::test]

@@ -110,7 +110,8 @@ mod tests {
 
     #[test]
     fn mode_bits_count_for_owner_group_and_others_in_that_order() {
-        let dir = tempfile::tempdir().unwrap();
+        // Other users may not be allowed to enter TMPDIR.
+        let dir = tempfile::tempdir_in("/tmp").unwrap();
         let set = |path: &Path, mode| fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
         set(dir.path(), 0o755);
         let file = dir.path().join("hook");

@@ -2,11 +2,12 @@
 
 use std::process::Command;
 
+use redoubt_lab::binaries::built;
 use redoubt_lab::scratch::Scratch;
 
 fn the_demo_kills_a_master_and_loses_nothing(mode: &str) {
     let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let mut lab = Command::new(env!("CARGO_BIN_EXE_redoubt-lab"));
+    let mut lab = Command::new(built("redoubt-lab").unwrap());
     lab.args(["demo", "--init", "--mode", mode, "--writers", "1", "--pace-ms", "10"]);
     // Under cargo the lab would build the servers first.
     let output = lab.env_remove("CARGO").env("TMPDIR", scratch.path()).output().unwrap();
