@@ -14,6 +14,7 @@ mod aside;
 mod bad_input;
 mod blocked_log;
 mod clients;
+mod damaged_files;
 mod defrag;
 mod difference;
 mod handover;

@@ -8,7 +8,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
 use redoubt_persist::aof::scan::{Damage, Ending, Scanner, Step};
-use redoubt_persist::aof::{Annotation, Manifest, lock};
+use redoubt_persist::aof::{Annotation, Manifest, is_named_as_snapshot, lock};
 use redoubt_wire::directives::decoded;
 use redoubt_wire::input;
 
@@ -132,6 +132,13 @@ impl Part<'_> {
             terminal.say(format_args!("Cannot open file {}: {error}, aborting...", path.display()));
             Failed
         })?;
+        let has_snapshot = is_snapshot(&beginning(path).unwrap_or_default());
+        if !has_snapshot && is_named_as_snapshot(path) {
+            terminal.say(format_args!(
+                "AOF {name} is not valid: it is named as a snapshot, but does not begin as one. Restore it from a backup."
+            ));
+            return Err(Failed);
+        }
         if size == 0 {
             return Ok(Found::Empty);
         }
@@ -144,7 +151,7 @@ impl Part<'_> {
             return Err(Failed);
         }
         let mut start = 0;
-        if is_snapshot(&beginning(path).unwrap_or_default()) {
+        if has_snapshot {
             start = rdb::check(terminal, path)
                 .inspect_err(|_| terminal.say("RDB preamble of AOF file is not sane, aborting."))?;
             terminal.say("RDB preamble is OK, proceeding with AOF tail...");

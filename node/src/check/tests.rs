@@ -115,6 +115,15 @@ fn a_damaged_file_is_cut_back_after_a_yes_only() {
 }
 
 #[test]
+fn an_empty_base_that_is_named_as_a_snapshot_is_not_valid() {
+    let disk = Disk::new();
+    disk.put("a.1.base.rdb", b"");
+    let manifest = disk.put("a.manifest", b"file a.1.base.rdb seq 1 type b\n");
+    let (ok, said) = run(check_aof, &["--fix", manifest.to_str().unwrap()], "y\n");
+    assert!(!ok && said.contains("a.1.base.rdb is not valid: it is named as a snapshot"), "{said}");
+}
+
+#[test]
 fn only_the_last_part_is_cut() {
     let disk = Disk::new();
     let open = commands(&["SET foo hello", "MULTI", "SET bar world"]);

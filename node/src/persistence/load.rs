@@ -9,7 +9,7 @@ mod aof;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-pub use aof::AofError;
+pub use aof::{AofError, Replayed};
 use redoubt_engine::config::Config;
 use redoubt_engine::facts::LoadProgress;
 use redoubt_engine::load::Loaded;
@@ -134,7 +134,7 @@ impl Shared {
     ///
     /// # Errors
     /// A file cannot be read or is damaged: the node must not go on as if it had been empty.
-    pub fn load_dataset(&self, dataset: Dataset) -> Result<(), LoadError> {
+    pub fn load_dataset(&self, dataset: Dataset) -> Result<Replayed, LoadError> {
         let config = self.lock().engine.settings.config.clone();
         let file = rdb_file(&config);
         self.find_aside();
@@ -144,17 +144,17 @@ impl Shared {
         self.lock().engine.figures.facts.persistence.file.stale =
             matches!(dataset, Dataset::None | Dataset::Snapshot);
         match dataset {
-            Dataset::None => Ok(()),
-            Dataset::Snapshot => self.load_file(true).map_err(damaged),
+            Dataset::None => {}
+            Dataset::Snapshot => self.load_file(true).map_err(damaged)?,
             Dataset::AppendOnly => {
                 // Compare the files' ages before loading, which may truncate the last increment and so make it newer
                 // than the snapshot.
                 if config.aof_folder().is_ok_and(|folder| !folder.manifest().is_empty()) {
                     self.aside.keep_newer_snapshot(&file, &config.dir.join(&config.appenddirname));
                 }
-                self.load_append_only_file(true)?;
+                let replayed = self.load_append_only_file(true)?;
                 self.aside.clear_folder(&config, &config.aof_folder()?, true);
-                Ok(())
+                return Ok(replayed);
             }
             Dataset::SnapshotForAppendOnly => {
                 notice!("There is no append-only file yet: it begins with the dataset of {}", file.display());
@@ -164,9 +164,9 @@ impl Shared {
                 self.aside.clear_folder(&config, &folder, false);
                 folder.adopt_snapshot(&file)?;
                 self.aside.note_own(&folder.manifest_path());
-                Ok(())
             }
         }
+        Ok(Replayed::default())
     }
 
     /// Loads the RDB file, which has to exist. Blocks. `at_start` says that the node continues the replication history

@@ -32,7 +32,8 @@ impl Shared {
     pub(crate) fn reload_append_only_file(&self) -> Result<(), String> {
         self.without_writes(|| {
             self.sync_file(false);
-            self.load_again(false, || self.load_append_only_file(false).map_err(|error| error.to_string()))?;
+            let load = || self.load_append_only_file(false).map(drop).map_err(|error| error.to_string());
+            self.load_again(false, load)?;
             self.lock().engine.figures.stats.dirty = 0;
             Ok(())
         })

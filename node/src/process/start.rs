@@ -32,11 +32,11 @@ use crate::clock;
 use crate::connection::busy_script::ScriptHost;
 use crate::connection::listener;
 use crate::connection::worker::Workers;
-use crate::persistence::load::Dataset;
+use crate::persistence::load::{Dataset, Replayed};
 use crate::persistence::restore::Restore;
 use crate::persistence::{aof, leftovers, restore};
 use crate::process::watchdog;
-use crate::replication::insync;
+use crate::replication::insync::{self, LoadedFiles};
 use crate::shared::Shared;
 use crate::{cluster, http, replication};
 
@@ -282,18 +282,21 @@ impl Stored {
     /// Loads the dataset, and opens the append-only file. Blocks.
     fn load(&self, shared: &Shared, config: &Config) -> Result<insync::Recalled, String> {
         let dataset = self.restore.is_none().then_some(self.dataset);
-        let identify = || shared.identify_copy(config, self.insync.clone(), self.copy, dataset);
+        let identify = |replayed| {
+            let files = LoadedFiles { dataset, replayed, claimed: self.copy };
+            shared.identify_copy(config, self.insync.clone(), files)
+        };
         if !shared.lock().engine.replication.is_starting() {
             // With nothing to load the node serves already. A client may have turned the append-only file on, which is not ours to open.
             shared.find_aside();
-            return restore::end_declarations(config, false).and_then(|()| identify());
+            return restore::end_declarations(config, false).and_then(|()| identify(Replayed::default()));
         }
         let loaded = shared.load_dataset(self.dataset).map_err(|error| error.to_string());
         let explain = |error: String| match &self.restore {
             Some(restore) => restore.explain(&error),
             None => error,
         };
-        let recalled = loaded.and_then(|()| identify()).map_err(explain)?;
+        let recalled = loaded.and_then(identify).map_err(explain)?;
         shared.open_file_at_start().map_err(explain)?;
         if self.restore.is_some() && !shared.lock().engine.is_master() {
             Restore::keep_for_later(config);

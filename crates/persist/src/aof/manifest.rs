@@ -16,6 +16,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::Path;
 
 use redoubt_wire::directives::decoded;
 use redoubt_wire::quoting::{quote, split};
@@ -39,6 +40,12 @@ pub enum BaseFormat {
     Rdb,
     /// A file of commands that rebuild the dataset.
     Commands,
+}
+
+/// Whether a file is named as a base in the format of an RDB. Such a base has bytes even if the dataset is empty, so
+/// one that does not begin as an RDB is damaged, and must not pass for an empty list of commands.
+pub fn is_named_as_snapshot(path: &Path) -> bool {
+    path.as_os_str().as_bytes().ends_with(b".base.rdb")
 }
 
 /// The list of files that make up an append-only file.

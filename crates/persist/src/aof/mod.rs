@@ -23,5 +23,5 @@ pub mod writer;
 
 pub use annotation::{Annotation, HistoryPoint};
 pub use folder::{Folder, FolderError, lock};
-pub use manifest::{BaseFormat, Manifest, ManifestError, Part, manifest_name};
+pub use manifest::{BaseFormat, Manifest, ManifestError, Part, is_named_as_snapshot, manifest_name};
 pub use strays::{Kind, Stray};

@@ -103,20 +103,27 @@ impl Shared {
             (core.engine.replication.feed.stream().end(), core.beginning().place.filter(|_| holds_dataset))
         };
         loop {
-            let (file, written, failed) = {
+            let (file, written, read_place, failed) = {
                 let mut slot = self.aof.writer.lock();
                 let Some(writer) = slot.as_mut() else { return false };
                 self.aof.write(writer);
                 let place = place.filter(|_| writer.written() == end);
+                let mut read_place = writer.read_place();
                 match ends.then(|| writer.close(place)) {
-                    Some(Ok(())) => self.aof.mark.advance(writer.written(), writer.read_place()),
+                    Some(Ok(())) => {
+                        read_place = writer.read_place();
+                        self.aof.mark.advance(writer.written(), read_place);
+                    }
                     Some(Err(error)) => warning!("Error writing to the AOF file: {error}"),
                     None => {}
                 }
-                (writer.file(), writer.written(), self.aof.has_failed())
+                (writer.file(), writer.written(), read_place, self.aof.has_failed())
             };
             match file.sync_data() {
-                Ok(()) => self.on_disk.raise(written),
+                Ok(()) => {
+                    *self.aof.synced_place.lock() = read_place.filter(|_| !failed);
+                    self.on_disk.raise(written);
+                }
                 Err(error) => {
                     super::thread::sync_failed(self, written, &error, !ends && self.aof.is_always());
                     return false;

@@ -14,7 +14,7 @@ use redoubt_engine::config::PropagationErrors;
 use redoubt_engine::load::{ReplayError, Replayer};
 use redoubt_engine::replication::Restored;
 use redoubt_persist::aof::scan::{Damage, Ending, Scanner, Step};
-use redoubt_persist::aof::{Folder, FolderError, HistoryPoint, Part, lock};
+use redoubt_persist::aof::{Folder, FolderError, HistoryPoint, Part, is_named_as_snapshot, lock};
 use redoubt_persist::rdb::{RdbError, RdbLoader};
 use redoubt_wire::{notice, warning};
 
@@ -117,6 +117,15 @@ fn failed(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> AofErro
     move |source| AofError::File { doing, path, source }
 }
 
+/// What a load has found out about the increments of the append-only file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Replayed {
+    /// The number of commands that failed, although they had not when they were written.
+    pub failed_commands: u64,
+    /// The increments have no bytes, or there are none.
+    pub is_empty: bool,
+}
+
 /// The state of one load of the append-only file, across its parts.
 struct Load<'s> {
     shared: &'s Shared,
@@ -137,7 +146,7 @@ impl Shared {
     ///
     /// # Errors
     /// The file is damaged, not whole, or from another program version.
-    pub fn load_append_only_file(&self, at_start: bool) -> Result<(), AofError> {
+    pub fn load_append_only_file(&self, at_start: bool) -> Result<Replayed, AofError> {
         let started = Instant::now();
         let (config, replayer) = {
             let core = self.lock();
@@ -199,7 +208,8 @@ impl Shared {
             engine.replication.recall_last_change((replid, offset), changed_at);
         }
         notice!("DB loaded from append only file: {:.3} seconds", started.elapsed().as_secs_f64());
-        Ok(())
+        let is_empty = sizes[parts.len() - increments..].iter().all(|size| *size == 0);
+        Ok(Replayed { failed_commands: load.failures, is_empty })
     }
 }
 
@@ -227,11 +237,11 @@ impl Load<'_> {
     fn snapshot(&mut self, path: &Path, file: &mut File) -> Result<u64, AofError> {
         let mut beginning = Vec::new();
         file.take(6).read_to_end(&mut beginning).map_err(failed("Unrecoverable error reading", path))?;
+        let damaged = |error| AofError::Base { path: path.to_path_buf(), error };
         if !beginning.starts_with(b"REDIS") && beginning != b"VALKEY" {
-            return Ok(0);
+            return if is_named_as_snapshot(path) { Err(damaged(RdbError::Signature)) } else { Ok(0) };
         }
         notice!("Reading RDB base file on AOF loading...");
-        let damaged = |error| AofError::Base { path: path.to_path_buf(), error };
         let options = read_options(&self.shared.lock());
         let mut loader = RdbLoader::open(path, &options).map_err(damaged)?;
         let put = Put { keys: Keys::Base, restore: false, before: self.before };

@@ -345,3 +345,16 @@ async fn another_failure_follows_the_directive_and_leaves_no_history_to_continue
     disk.config.propagation_error_behavior = PropagationErrors::Panic;
     assert!(disk.start().map(drop).unwrap_err().contains("fails with 'WRONGTYPE"));
 }
+
+#[tokio::test]
+async fn a_base_that_is_named_as_a_snapshot_has_to_be_one() {
+    for content in [&b""[..], b"RED", &[0; 4096], &commands(&["SET a 1"])] {
+        let disk = Disk::new();
+        Stage::new(disk.config.clone()).shared.open_file_at_start().unwrap();
+        let base = disk.path("appendonlydir/appendonly.aof.1.base.rdb");
+        fs::write(&base, content).unwrap();
+        let error = disk.start().map(drop).unwrap_err();
+        assert!(error.contains("appendonly.aof.1.base.rdb, AOF loading aborted: Wrong signature"), "{error}");
+        assert_eq!(fs::read(&base).unwrap(), content);
+    }
+}

@@ -18,7 +18,7 @@ use file::{Holder, MemoryFile};
 pub use file::{Memory, end_claims};
 pub use hold::{Hold, Term};
 use past::{Past, Present};
-pub use recall::Recalled;
+pub use recall::{LoadedFiles, Recalled};
 use redoubt_engine::config::{AppendFsync, Config};
 use redoubt_engine::facts::{FileMode, ShutdownPhase};
 use redoubt_engine::insync::HELLO_CHANNEL;
@@ -138,6 +138,9 @@ impl Shared {
     pub(crate) fn leave_insync(&self, synced: bool, saved: bool) {
         let mut core = self.lock();
         let Some(mut file) = core.insync.file.take() else { return };
+        // Note the last sync, so that the next start knows exactly where the append-only file has to end.
+        core.insync.notes_sync_at_ms = 0;
+        core.note_past(&self.aof);
         let (config, insync) = (&core.engine.settings.config, &core.engine.replication.feed.insync);
         let holder = match synced && core.is_filed() {
             true => Holder::closed(config),

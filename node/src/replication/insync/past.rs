@@ -62,7 +62,7 @@ impl Past {
 
     /// Whether an append-only file that ends at `loaded` is this copy's, never failed it, and has all that was synced.
     pub(super) fn vouches_for(&self, loaded: At) -> bool {
-        self.is_sound && self.histories.contains(&loaded.0) && !self.has_synced_beyond(loaded)
+        self.is_sound && self.histories.contains(&loaded.0) && loaded.1 >= self.synced_offset
     }
 
     /// The epoch of data that end at `loaded`; 0 if it is not known.
@@ -71,9 +71,9 @@ impl Past {
         reached.filter(|_| self.histories.contains(&replid)).map_or(0, |entry| entry.epoch)
     }
 
-    /// Whether more was synced than an append-only file has that ends at `loaded`.
-    pub(super) fn has_synced_beyond(&self, (_, offset): At) -> bool {
-        offset < self.synced_offset
+    /// The offset in the replication history up to which the append-only file was on disk, at least.
+    pub(super) fn synced_offset(&self) -> u64 {
+        self.synced_offset
     }
 
     /// The same notes, for the copy that has taken the files over.

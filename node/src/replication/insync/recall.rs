@@ -5,16 +5,21 @@
 //! | a claim to these very files (`file.rs`), or a mark that the append-only file reaches | the former one |
 //! | an append-only file that was sound, and has all that was synced (`past.rs`) | one that names the former's file |
 //! | anything else | a new one |
+//!
+//! A claim is judged after the load, which may have truncated the file or failed a command. Two things tell how far an
+//! append-only file has to reach: the note of what was synced, which is exact after a shutdown, and until the next boot
+//! the mark. A file that ends earlier is damaged. A torn end beyond both is what a power cut leaves.
 
 use redoubt_engine::Engine;
 use redoubt_engine::config::Config;
+use redoubt_history::Event;
 use redoubt_insync::CopyId;
 use redoubt_persist::aof::writer::At;
-use redoubt_wire::{notice, warning};
+use redoubt_wire::notice;
 
 use super::file::{Memory, MemoryFile};
 use super::past::Past;
-use crate::persistence::load::Dataset;
+use crate::persistence::load::{Dataset, Replayed};
 use crate::shared::{Core, Shared};
 
 /// The state that was found in a node's files.
@@ -34,9 +39,19 @@ enum Origin {
     Unknown,
 }
 
+/// The files that a node has loaded at its start, and what it knew of them before.
+#[derive(Clone, Copy, Debug)]
+pub struct LoadedFiles {
+    /// The kind of the files; `None` for a restore.
+    pub dataset: Option<Dataset>,
+    /// The results of replaying the append-only file.
+    pub replayed: Replayed,
+    /// The copy whose claim fitted these files before they were loaded.
+    pub claimed: Option<CopyId>,
+}
+
 impl Shared {
-    /// Finds out what the node has loaded from `dataset`, which is `None` for a restore. `claimed` is the copy that
-    /// `memory` claims for these files. To be called before the append-only file is written. Blocks.
+    /// Finds out which copy the node has loaded. To be called before the append-only file is written. Blocks.
     ///
     /// # Errors
     /// A claim that has turned out false may still be on disk.
@@ -44,26 +59,32 @@ impl Shared {
         &self,
         config: &Config,
         mut memory: Memory,
-        claimed: Option<CopyId>,
-        dataset: Option<Dataset>,
+        files: LoadedFiles,
     ) -> Result<Recalled, String> {
-        let loaded = dataset.and_then(|_| loaded_place(&self.lock().engine));
-        let file_end = loaded.filter(|_| dataset == Some(Dataset::AppendOnly));
-        let short =
-            memory.past.as_ref().filter(|past| file_end.is_some_and(|end| past.has_synced_beyond(end)));
-        let claimed = claimed.filter(|copy| short.is_none_or(|past| past.copy != *copy));
-        if short.is_some() {
-            warning!(
-                "The append-only file ends before what this node had synced to it, so it was cut short or replaced. The in-sync set does not count on it. If you have not changed it, check the disk."
-            );
+        let loaded = files.dataset.and_then(|_| loaded_place(&self.lock().engine));
+        let is_append_only = files.dataset == Some(Dataset::AppendOnly);
+        let file_end = loaded.filter(|_| is_append_only);
+        let mark = self.aof.mark.recall(config, file_end);
+        let synced = memory.past.as_ref().map_or(0, Past::synced_offset);
+        let mark_of_file = mark.filter(|mark| mark.was_in_use || files.claimed.is_some());
+        let written = mark_of_file.map_or(0, |mark| mark.written_offset);
+        let is_short = is_append_only && file_end.map_or(0, |(_, offset)| offset) < synced.max(written);
+        // A file with commands that tells no place may be one that Redis has continued, which is no damage.
+        if is_short && (file_end.is_some() || files.replayed.is_empty) {
+            let fault = "it ends before what this node had written to it, so it was cut short or replaced";
+            let folder = config.dir.join(&config.appenddirname);
+            let event = Event::report_damage(&folder, fault, "starts as a new copy");
+            self.lock().engine.figures.history.add(event);
         }
+        let is_whole = !is_short && files.replayed.failed_commands == 0;
+        let was_truncated = is_append_only && memory.copy_in(Dataset::AppendOnly, config).is_none();
+        let claimed = if is_whole && !was_truncated { files.claimed } else { None };
         if claimed.is_none() {
             memory.end_claim(config)?;
         }
-        let marked = self.aof.mark.recall(config, file_end);
         let sound = memory.past.as_ref().filter(|past| file_end.is_some_and(|end| past.vouches_for(end)));
-        let origin = match (claimed.or(marked), sound) {
-            _ if !memory.terms.settings.is_on() => Origin::Unknown,
+        let origin = match (claimed.or(mark.and_then(|mark| mark.copy)), sound) {
+            _ if !memory.terms.settings.is_on() || !is_whole => Origin::Unknown,
             (Some(copy), _) => Origin::Copy(copy),
             (None, Some(past)) => Origin::FileOf(past.copy),
             (None, None) => Origin::Unknown,

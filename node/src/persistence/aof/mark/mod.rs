@@ -54,10 +54,21 @@ pub struct Mark {
     moved: Condvar,
 }
 
+/// What a mark of this boot and this folder says about the append-only file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Proof {
+    /// The copy that the file is proven to hold.
+    pub copy: Option<CopyId>,
+    /// The offset in the replication history up to which the file was written. No power cut has happened since.
+    pub written_offset: u64,
+    /// The mark spoke for a copy, so it was the file in force that was written.
+    pub was_in_use: bool,
+}
+
 impl Mark {
-    /// Opens the mark of a node that has loaded its files, which end at the place `loaded`. Returns the copy that the
-    /// append-only file is proven to hold. Any other mark is erased.
-    pub fn recall(&self, config: &Config, loaded: Option<At>) -> Option<CopyId> {
+    /// Opens the mark of a node that has loaded its files, which end at the place `loaded`. A mark that the file does
+    /// not reach never names its copy again.
+    pub fn recall(&self, config: &Config, loaded: Option<At>) -> Option<Proof> {
         let dir = config.runtime_dir.as_ref()?;
         let folder = config.dir.join(&config.appenddirname);
         // Several nodes may share the runtime directory.
@@ -68,10 +79,16 @@ impl Mark {
         let is_reached = loaded.is_some_and(|(replid, offset)| {
             words.history.load(SeqCst) == checksum(replid) && offset >= words.offset.load(SeqCst)
         });
-        if !(is_reached && origin(&folder).is_ok_and(|origin| origin == words.origin.load(SeqCst))) {
+        let is_of_file = origin(&folder).is_ok_and(|origin| origin == words.origin.load(SeqCst));
+        let copy = words.copy.load(SeqCst);
+        if !(is_reached && is_of_file) {
             words.copy.store(0, SeqCst);
         }
-        Some(CopyId(words.copy.load(SeqCst))).filter(|copy| copy.0 != 0)
+        (is_of_file && words.history.load(SeqCst) != 0).then(|| Proof {
+            copy: (is_reached && copy != 0).then_some(CopyId(copy)),
+            written_offset: words.offset.load(SeqCst),
+            was_in_use: copy != 0,
+        })
     }
 
     fn words(&self) -> Option<&Words> {

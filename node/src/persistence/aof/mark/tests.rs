@@ -8,6 +8,11 @@ fn at(letter: u8, offset: u64) -> Option<At> {
     Some((ReplId::parse(&[letter; 40]).unwrap(), offset))
 }
 
+/// The copy that a restarted node is, if its file ends at `loaded`.
+fn copy_at(config: &Config, loaded: Option<At>) -> Option<CopyId> {
+    Mark::default().recall(config, loaded)?.copy
+}
+
 /// The folders and the mark of a node whose file has reached offset 700 of history `a`, at stream position 100.
 fn running() -> (tempfile::TempDir, Config, Mark) {
     let dir = tempfile::tempdir().unwrap();
@@ -31,8 +36,8 @@ fn only_a_file_that_reaches_the_mark_holds_the_copy() {
         (None, false),
     ] {
         let (_dir, config, _) = running();
-        assert_eq!(Mark::default().recall(&config, loaded), is_same.then_some(COPY), "{loaded:?}");
-        assert_eq!(Mark::default().recall(&config, at(b'a', 700)).is_some(), is_same, "a refusal is final");
+        assert_eq!(copy_at(&config, loaded), is_same.then_some(COPY), "{loaded:?}");
+        assert_eq!(copy_at(&config, at(b'a', 700)).is_some(), is_same, "a refusal is final");
     }
 }
 
@@ -44,7 +49,7 @@ fn a_mark_that_has_run_ahead_proves_nothing_until_the_file_has_caught_up() {
         mark.run_ahead(120);
         assert!(mark.covers(120));
         mark.advance(written, at(b'a', 600 + written));
-        assert_eq!(Mark::default().recall(&config, at(b'a', 600 + written)).is_some(), is_same);
+        assert_eq!(copy_at(&config, at(b'a', 600 + written)).is_some(), is_same);
     }
 }
 
@@ -64,7 +69,7 @@ fn a_mark_holds_for_one_folder_one_boot_and_one_copy() {
     for (number, change) in changes.into_iter().enumerate() {
         let (_dir, config, mark) = running();
         change(&config, &mark);
-        assert_eq!(Mark::default().recall(&config, at(b'a', 700)), None, "change {number}");
+        assert_eq!(copy_at(&config, at(b'a', 700)), None, "change {number}");
     }
 }
 
@@ -75,6 +80,15 @@ fn a_damaged_mark_proves_nothing() {
         let path = mark.file.get().unwrap().1.clone();
         drop(mark);
         fs::File::options().write(true).open(path).unwrap().set_len(length).unwrap();
-        assert_eq!(Mark::default().recall(&config, at(b'a', 700)), None);
+        assert_eq!(copy_at(&config, at(b'a', 700)), None);
     }
+}
+
+#[test]
+fn a_mark_that_speaks_for_no_copy_still_tells_how_far_the_file_was_written() {
+    let (_dir, config, mark) = running();
+    mark.speak_for(None, 100);
+    mark.advance(120, at(b'a', 720));
+    let proof = Proof { copy: None, written_offset: 720, was_in_use: false };
+    assert_eq!(Mark::default().recall(&config, at(b'a', 700)), Some(proof));
 }
