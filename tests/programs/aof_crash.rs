@@ -275,7 +275,8 @@ async fn a_file_that_ends_anywhere_is_loaded_right_or_refused() {
         )
         .unwrap();
         let left = &text[..(size - lost) as usize];
-        let is_whole = left.ends_with("EXEC\r\n");
+        let ends_with_sum = left.ends_with('\n') && left.lines().last().unwrap().starts_with("#SUM:");
+        let is_whole = left.ends_with("EXEC\r\n") || ends_with_sum;
         if !is_whole {
             let ended =
                 Process::run_to_end(&program, &[file.display().to_string()], scratch.path(), LONG_TIMEOUT)

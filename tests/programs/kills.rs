@@ -149,9 +149,11 @@ fn last_increment(dir: &Path) -> PathBuf {
     dir.join(FOLDER).join(manifest.lines().last().unwrap().split(' ').nth(1).unwrap())
 }
 
+/// Cuts off the last byte of the last command, and with it the checksum of its write.
 fn cut_last_byte(dir: &Path) {
+    let text = fs::read_to_string(last_increment(dir)).unwrap();
     let file = fs::File::options().write(true).open(last_increment(dir)).unwrap();
-    file.set_len(file.metadata().unwrap().len() - 1).unwrap();
+    file.set_len(text.rfind("\n#SUM:").unwrap() as u64).unwrap();
 }
 
 /// The line in which the node notes how far its append-only file is synced.

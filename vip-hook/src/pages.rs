@@ -59,9 +59,11 @@ fn check_rdb() -> Command {
 fn check_aof() -> Command {
     let fix = Arg::new("fix").long("fix").action(ArgAction::SetTrue);
     let time = Arg::new("time").long("truncate-to-timestamp").value_name("SECONDS");
+    let edits = Arg::new("edits").long("accept-edits").action(ArgAction::SetTrue);
     program("check-aof", "Say whether an append-only file is intact, and fix it, as redis-check-aof does")
         .arg(fix.help("Cut the last file back to where it is intact, after a question"))
         .arg(time.help("Cut the last file back to this Unix time"))
+        .arg(edits.help("Remove the checksums of a file that was edited on purpose"))
         .arg(file("The manifest (appendonlydir/appendonly.aof.manifest), or one file alone"))
 }
 

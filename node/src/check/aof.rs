@@ -12,7 +12,7 @@ use redoubt_persist::aof::{Annotation, Manifest, is_named_as_snapshot, lock};
 use redoubt_wire::directives::decoded;
 use redoubt_wire::input;
 
-use super::{Failed, Terminal, rdb};
+use super::{Failed, Terminal, edits, rdb};
 use crate::persistence::restore;
 use crate::replication::insync;
 
@@ -23,6 +23,8 @@ pub(super) struct Order {
     pub(super) fix: bool,
     /// Truncate everything that was written after this Unix time, in seconds.
     pub(super) until: Option<i64>,
+    /// Remove the checksums, instead of checking them.
+    pub(super) accepts_edits: bool,
 }
 
 /// The outcome of checking one part.
@@ -30,6 +32,7 @@ enum Found {
     Valid,
     Empty,
     Fixed,
+    Accepted,
     CutToTime(i64),
 }
 
@@ -42,7 +45,8 @@ pub(super) fn check(terminal: &mut Terminal<'_>, order: Order, path: &Path) -> R
     })?;
     if !is_manifest(&beginning) {
         terminal.say("Start checking Old-Style AOF");
-        return Part { path, name: &path.display().to_string(), is_last: true }.check(terminal, order, "AOF");
+        let name = &path.display().to_string();
+        return Part { path, name, is_last: true, previous_bytes: None }.check(terminal, order, "AOF");
     }
     terminal.say("Start checking Multi Part AOF");
     let text = input::read(path).map_err(|error| {
@@ -70,7 +74,9 @@ pub(super) fn check(terminal: &mut Terminal<'_>, order: Order, path: &Path) -> R
             "INCR AOF"
         };
         let name = part.name.to_string_lossy();
-        Part { path: &path, name: &name, is_last: last == Some(part) }.check(terminal, order, kind)?;
+        let previous_bytes = manifest.bytes_before(folder, part);
+        Part { path: &path, name: &name, is_last: last == Some(part), previous_bytes }
+            .check(terminal, order, kind)?;
     }
     terminal.say("All AOF files and manifest are valid");
     Ok(())
@@ -100,6 +106,8 @@ struct Part<'a> {
     /// The part's name, as it is printed.
     name: &'a str,
     is_last: bool,
+    /// The size of the increment before this one, if there is one.
+    previous_bytes: Option<u64>,
 }
 
 /// The result of reading a file: how far it is valid.
@@ -120,6 +128,7 @@ impl Part<'_> {
             Found::Valid => format!("{kind} {name} is valid"),
             Found::Empty => format!("{kind} {name} is empty"),
             Found::Fixed => format!("Successfully truncated AOF {name}"),
+            Found::Accepted => format!("{kind} {name} is accepted as it is"),
             Found::CutToTime(time) => format!("Successfully truncated AOF {name} to timestamp {time}"),
         });
         Ok(())
@@ -156,7 +165,9 @@ impl Part<'_> {
                 .inspect_err(|_| terminal.say("RDB preamble of AOF file is not sane, aborting."))?;
             terminal.say("RDB preamble is OK, proceeding with AOF tail...");
         }
-        let read = read(&mut file, start, order.until).map_err(|error| {
+        let scanner = Scanner::new(start, u64::MAX).behind(self.previous_bytes);
+        let scanner = if order.accepts_edits { scanner.without_checks() } else { scanner };
+        let read = read(&mut file, scanner, order.until).map_err(|error| {
             terminal.say(format_args!("Failed to read from AOF {name}, aborting... ({error})"));
             Failed
         })?;
@@ -185,8 +196,20 @@ impl Part<'_> {
             "AOF analyzed: filename={name}, size={size}, ok_up_to={whole}, ok_up_to_line={}, diff={lost}",
             read.lines
         ));
+        // A base that is only an RDB has no commands to edit, and must stay an RDB alone.
+        if lost == 0 && order.accepts_edits && start < size {
+            edits::accept(path, start).map_err(|error| {
+                terminal.say(format_args!("Failed to remove the checksums of AOF {name}: {error}"));
+                Failed
+            })?;
+            return Ok(Found::Accepted);
+        }
         if lost == 0 {
             return Ok(Found::Valid);
+        }
+        if order.accepts_edits {
+            terminal.say(format_args!("AOF {name} is not valid. Correct the command at the offset above."));
+            return Err(Failed);
         }
         if !order.fix {
             terminal.say(format_args!("AOF {name} is not valid. Use the --fix option to try fixing it."));
@@ -247,11 +270,10 @@ impl Part<'_> {
     }
 }
 
-/// Reads commands from `start` on, up to the first that was written after `until`.
-fn read(file: &mut File, start: u64, until: Option<i64>) -> io::Result<Extent> {
-    file.seek(SeekFrom::Start(start))?;
-    let mut scanner = Scanner::new(start, u64::MAX);
-    let mut lines = 1;
+/// Reads commands from the scanner's offset on, up to the first that was written after `until`.
+fn read(file: &mut File, mut scanner: Scanner, until: Option<i64>) -> io::Result<Extent> {
+    file.seek(SeekFrom::Start(scanner.offset()))?;
+    let (mut lines, mut proven_lines) = (1, 1);
     let ending = loop {
         let whole = scanner.whole();
         match scanner.next() {
@@ -260,13 +282,19 @@ fn read(file: &mut File, start: u64, until: Option<i64>) -> io::Result<Extent> {
             Ok(Step::Annotation(Annotation::Time(time))) if until.is_some_and(|until| time > until) => {
                 return Ok(Extent { ending: Ok(Ending::Whole), whole, lines, later: Some(whole) });
             }
+            Ok(Step::Annotation(Annotation::Sum(_))) => proven_lines = lines,
             Ok(Step::Annotation(_)) => {}
             Ok(Step::More) => {
                 if scanner.read_from(file)? == 0 {
                     break Ok(scanner.ending());
                 }
             }
-            Err(damage) => break Err(damage),
+            Err(damage) => {
+                if scanner.whole() < whole {
+                    lines = proven_lines;
+                }
+                break Err(damage);
+            }
         }
     };
     Ok(Extent { ending, whole: scanner.whole(), lines, later: None })

@@ -5,6 +5,7 @@
 //! answer to these names as well, where a package links them to this program.
 
 mod aof;
+mod edits;
 mod manifest;
 mod rdb;
 
@@ -19,17 +20,21 @@ const RDB_USAGE: &str = "usage: redoubt-node check-rdb FILE
 
     The exit code is 0 if it is whole, else 1.";
 
-const AOF_USAGE: &str = "usage: redoubt-node check-aof [--fix] [--truncate-to-timestamp SECONDS] FILE
+const AOF_USAGE: &str =
+    "usage: redoubt-node check-aof [--fix] [--truncate-to-timestamp SECONDS] [--accept-edits] FILE
 
-    Reads an append-only file to its end and says whether it is whole. FILE is the manifest
-    (appendonlydir/appendonly.aof.manifest), or one file alone. Stop the node first, and make a copy before
-    you change anything.
+    Reads an append-only file to its end and says whether it is whole, and as it was written.
+    FILE is the manifest (appendonlydir/appendonly.aof.manifest), or one file alone. Stop the node first,
+    and make a copy before you change anything.
 
     --fix    cut the last file back to where it is whole, after a question: what stands behind that is lost.
              Likewise rebuild a manifest that is missing, damaged or incomplete from the files beside it
     --truncate-to-timestamp SECONDS
              cut the last file back to this Unix time (needs aof-timestamp-enabled when it was written),
              and declare the node's next start a restore
+    --accept-edits
+             you have changed commands on purpose: remove the checksums, so that the node loads the file.
+             Damage that only the checksums would have shown is accepted too
 
     The exit code is 0 if the file is whole in the end, else 1.";
 
@@ -113,6 +118,7 @@ fn check_aof(terminal: &mut Terminal<'_>, args: &[OsString]) -> Result<(), Faile
     while let Some(word) = words.next() {
         match &*word {
             "--fix" => order.fix = true,
+            "--accept-edits" => order.accepts_edits = true,
             "--truncate-to-timestamp" => {
                 let time = words.next().and_then(|seconds| seconds.parse().ok());
                 if time.is_none() {
@@ -136,6 +142,10 @@ fn check_aof(terminal: &mut Terminal<'_>, args: &[OsString]) -> Result<(), Faile
         terminal.say(AOF_USAGE);
         return Err(Failed);
     };
+    if order.accepts_edits && (order.fix || order.until.is_some()) {
+        terminal.say("--accept-edits goes with no other option. Run the check once for each.");
+        return Err(Failed);
+    }
     aof::check(terminal, order, Path::new(&args[file]))
 }
 

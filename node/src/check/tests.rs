@@ -123,6 +123,48 @@ fn an_empty_base_that_is_named_as_a_snapshot_is_not_valid() {
     assert!(!ok && said.contains("a.1.base.rdb is not valid: it is named as a snapshot"), "{said}");
 }
 
+/// An increment in which each command is a write with its sum.
+fn with_sums(lines: &[&str]) -> String {
+    let (mut file, mut sum) = (Vec::new(), redoubt_persist::aof::RunningSum::default());
+    for bytes in lines.iter().map(|line| commands(&[line])) {
+        sum.add(&bytes);
+        file.extend(bytes);
+        sum.write(&mut file);
+    }
+    String::from_utf8(file).unwrap()
+}
+
+#[test]
+fn a_changed_value_is_found_and_cut_off_at_the_last_good_sum() {
+    let disk = Disk::new();
+    let changed = with_sums(&["SET a 1", "SET b 1000", "SET c 3"]).replace("1000", "9000");
+    let manifest = disk.parts(b"", changed.as_bytes());
+    let (ok, said) = run(check_aof, &[manifest.to_str().unwrap()], "");
+    assert!(!ok);
+    assert_says(&said, &["checksum is wrong for the bytes from offset 42", "ok_up_to=42, ok_up_to_line=8,"]);
+    assert!(run(check_aof, &["--fix", manifest.to_str().unwrap()], "y\n").0);
+    assert_eq!(fs::read_to_string(manifest.with_file_name("a.1.incr.aof")).unwrap(), with_sums(&["SET a 1"]));
+}
+
+#[test]
+fn an_edit_is_accepted_if_the_commands_are_well_formed() {
+    let disk = Disk::new();
+    let place = format!("#REPL:{} 100", "a".repeat(40));
+    let written = with_sums(&[&place, "#TS:70", "SET a 1", "FLUSHALL", "SET b 2"]);
+    let manifest = disk.parts(b"", written.replace("FLUSHALL", "FLUSH").as_bytes());
+    let (path, increment) = (manifest.to_str().unwrap(), manifest.with_file_name("a.1.incr.aof"));
+    let (ok, said) = run(check_aof, &["--accept-edits", path], "");
+    assert!(!ok && said.contains("Correct the command"), "{said}");
+    assert_eq!(fs::read_to_string(&increment).unwrap(), written.replace("FLUSHALL", "FLUSH"));
+
+    fs::write(&increment, written.replace("*1\r\n$8\r\nFLUSHALL\r\n", "")).unwrap();
+    assert!(!run(check_aof, &[path], "").0 && !run(check_aof, &["--accept-edits", "--fix", path], "y\n").0);
+    let (ok, said) = run(check_aof, &["--accept-edits", path], "");
+    assert!(ok && said.contains("INCR AOF a.1.incr.aof is accepted"), "{said}");
+    assert_eq!(fs::read(&increment).unwrap(), commands(&["#REPL:?", "#TS:70", "SET a 1", "SET b 2"]));
+    assert!(run(check_aof, &[path], "").0);
+}
+
 #[test]
 fn only_the_last_part_is_cut() {
     let disk = Disk::new();

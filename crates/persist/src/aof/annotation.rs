@@ -2,7 +2,7 @@
 //!
 //! Redis writes `#TS:<Unix time>` if `aof-timestamp-enabled` is set, and skips all others. Redoubt also notes the
 //! commands' position in the replication history, so that a node that was restarted with this file can continue with a
-//! partial synchronisation. [`History`] tracks that position.
+//! partial synchronisation. [`History`] tracks that position. Two more annotations let a reader find damage (`sum.rs`).
 
 use redoubt_replication::lineage::{REPLID_LEN, ReplId};
 
@@ -14,6 +14,10 @@ pub enum Annotation {
     /// The commands so far produce the dataset at this offset of this replication history. `None`: no partial sync is
     /// possible from this point.
     HistoryPoint(Option<(ReplId, u64)>),
+    /// The checksum of all bytes of the file before this line.
+    Sum(u32),
+    /// The last increment before this one that is not empty has this many bytes.
+    After(u64),
     /// An annotation written by another program.
     Unknown,
 }
@@ -22,7 +26,11 @@ impl Annotation {
     /// Parses an annotation line, with or without its line break.
     pub fn parse(line: &[u8]) -> Annotation {
         let line = line.trim_ascii_end();
-        if let Some(seconds) = line.strip_prefix(b"#TS:") {
+        if let Some(digits) = line.strip_prefix(b"#SUM:") {
+            parse_sum(digits).map_or(Annotation::Unknown, Annotation::Sum)
+        } else if let Some(bytes) = line.strip_prefix(b"#AFTER:") {
+            number(bytes).map_or(Annotation::Unknown, Annotation::After)
+        } else if let Some(seconds) = line.strip_prefix(b"#TS:") {
             number(seconds).map_or(Annotation::Unknown, Annotation::Time)
         } else if let Some(place) = line.strip_prefix(b"#REPL:") {
             // An unreadable position becomes "unknown", so that no partial sync continues from a wrong offset.
@@ -31,6 +39,11 @@ impl Annotation {
             Annotation::Unknown
         }
     }
+}
+
+fn parse_sum(digits: &[u8]) -> Option<u32> {
+    let digits: &[u8; 8] = digits.try_into().ok()?;
+    digits.iter().try_fold(0, |sum, &digit| Some(sum << 4 | char::from(digit).to_digit(16)?))
 }
 
 fn parse_place(text: &[u8]) -> Option<(ReplId, u64)> {
@@ -181,6 +194,9 @@ mod tests {
             (format!("#REPL:{id} 700\r\n"), Annotation::HistoryPoint(Some((replid, 700)))),
             ("#REPL:?\r\n".into(), Annotation::HistoryPoint(None)),
             ("#REPL:short 7\r\n".into(), Annotation::HistoryPoint(None)),
+            ("#SUM:00c0ffee\r\n".into(), Annotation::Sum(0xc0_ffee)),
+            ("#SUM:c0ffee\r\n".into(), Annotation::Unknown),
+            ("#AFTER:5310\r\n".into(), Annotation::After(5310)),
             ("#TS:soon\n".into(), Annotation::Unknown),
             ("# a word of somebody\r\n".into(), Annotation::Unknown),
         ] {

@@ -190,6 +190,15 @@ impl Manifest {
         self.base.is_none() && self.increments.is_empty()
     }
 
+    /// The size in bytes of the last increment before `part` that is not empty in `folder`. It is 0 if all are empty,
+    /// and `None` if there are none.
+    pub fn bytes_before(&self, folder: &Path, part: &Part) -> Option<u64> {
+        let earlier = &self.increments[..self.increments.iter().position(|other| other == part)?];
+        let sizes =
+            earlier.iter().map(|part| folder.join(&part.name).metadata().map_or(0, |file| file.len()));
+        sizes.reduce(|before, bytes| if bytes > 0 { bytes } else { before })
+    }
+
     /// The base file: the dataset that the increments change.
     pub fn base(&self) -> Option<&Part> {
         self.base.as_ref()

@@ -12,16 +12,18 @@
 //! changes the manifest as a whole: a crash leaves either the old files in force or the new ones.
 //!
 //! [`Folder`] finds the files and changes the manifest on disk. [`scan::Scanner`] reads commands back. What the files hold is in Redis's format, and either
-//! program reads what the other has written.
+//! program reads what the other has written. A [`RunningSum`] protects the commands.
 
 mod annotation;
 mod folder;
 mod manifest;
 pub mod scan;
 mod strays;
+mod sum;
 pub mod writer;
 
 pub use annotation::{Annotation, HistoryPoint};
 pub use folder::{Folder, FolderError, lock};
 pub use manifest::{BaseFormat, Manifest, ManifestError, Part, is_named_as_snapshot, manifest_name};
 pub use strays::{Kind, Stray};
+pub use sum::RunningSum;

@@ -16,6 +16,9 @@
 //!
 //! A *unit* is a command, or all from MULTI to EXEC. A file that ends in the midst of one was cut off by a crash: everything
 //! up to [`Scanner::whole`] is as it was written. Anything else that is wrong is damage, and no reason to drop what follows it.
+//!
+//! A checksum stands behind the commands that it covers (`sum.rs`). So after damage, a caller must not keep what it has
+//! made of the commands beyond [`Scanner::proven`].
 
 use std::io::{self, Read};
 
@@ -25,6 +28,7 @@ use redoubt_wire::resp::number::parse_integer;
 use smallvec::SmallVec;
 
 use super::annotation::{Annotation, History, HistoryPoint};
+use super::sum::RunningSum;
 
 /// The number of bytes read at a time.
 const CHUNK_BYTES: u64 = 256 * 1024;
@@ -94,6 +98,13 @@ pub struct Scanner {
     in_transaction: bool,
     history: History,
     history_of_whole: History,
+    sum: RunningSum,
+    /// Where in `buf` the bytes begin that `sum` lacks.
+    summed: usize,
+    proven: u64,
+    /// The size of the increment before this file, if there is one.
+    previous_bytes: Option<u64>,
+    checks: bool,
 }
 
 impl Scanner {
@@ -113,6 +124,11 @@ impl Scanner {
             in_transaction: false,
             history: History::default(),
             history_of_whole: History::default(),
+            sum: RunningSum::default(),
+            summed: 0,
+            proven: offset,
+            previous_bytes: None,
+            checks: true,
         }
     }
 
@@ -121,6 +137,20 @@ impl Scanner {
     pub fn after(mut self, place: Option<HistoryPoint>) -> Scanner {
         self.history = History::after(place);
         self.history_of_whole = self.history;
+        self
+    }
+
+    /// Sets the result of [`Manifest::bytes_before`](super::Manifest::bytes_before) for this file, which may name that size.
+    #[must_use]
+    pub fn behind(mut self, previous_bytes: Option<u64>) -> Scanner {
+        self.previous_bytes = previous_bytes;
+        self
+    }
+
+    /// Makes the scanner pass over checksums and sizes, for a file that was edited on purpose.
+    #[must_use]
+    pub fn without_checks(mut self) -> Scanner {
+        self.checks = false;
         self
     }
 
@@ -142,6 +172,7 @@ impl Scanner {
     /// Drops the records that are already processed.
     fn make_room(&mut self) {
         self.finish_record();
+        self.sum.add(&self.buf[std::mem::take(&mut self.summed)..self.start]);
         self.buf.drain(..self.start);
         self.base += self.start as u64;
         self.start = 0;
@@ -174,6 +205,11 @@ impl Scanner {
         self.whole
     }
 
+    /// The offset up to which checksums have proven the file to be as it was written.
+    pub fn proven(&self) -> u64 {
+        self.proven
+    }
+
     /// Whether the scanner is between a MULTI and its EXEC.
     pub fn in_transaction(&self) -> bool {
         self.in_transaction
@@ -187,7 +223,8 @@ impl Scanner {
     /// Parses the next record from the bytes fed so far.
     ///
     /// # Errors
-    /// Returns the first damage found. After that, only [`Scanner::whole`] and [`Scanner::rest_is_blank`] are usable.
+    /// Returns the first damage found. After that, only [`Scanner::whole`], [`Scanner::proven`] and
+    /// [`Scanner::rest_is_blank`] are usable.
     #[expect(clippy::should_implement_trait, reason = "unlike an iterator it can ask for more")]
     pub fn next(&mut self) -> Result<Step, Damage> {
         self.finish_record();
@@ -232,17 +269,44 @@ impl Scanner {
 
     fn annotation(&mut self) -> Result<Step, Damage> {
         let record = &self.buf[self.start..];
-        let Some(end) = memchr::memchr(b'\n', &record[..record.len().min(ANNOTATION_MAX)]) else {
+        let Some(end) = memchr::memchr2(b'\n', 0, &record[..record.len().min(ANNOTATION_MAX)]) else {
             return match record.len() < ANNOTATION_MAX {
                 true => Ok(Step::More),
                 false => Err(self.damage(0, "an annotation without end")),
             };
         };
+        if record[end] == 0 {
+            return Err(self.damage(end, "a zero byte in an annotation"));
+        }
         let annotation = Annotation::parse(&record[..end]);
-        self.history.annotate(annotation);
         self.pos = end + 1;
+        match annotation {
+            Annotation::Sum(sum) if self.checks => self.check_sum(sum)?,
+            Annotation::After(bytes) if self.checks => self.check_previous(bytes)?,
+            _ => self.history.annotate(annotation),
+        }
         self.end_record();
         Ok(Step::Annotation(annotation))
+    }
+
+    fn check_sum(&mut self, written: u32) -> Result<(), Damage> {
+        self.sum.add(&self.buf[self.summed..self.start]);
+        self.summed = self.start;
+        if self.sum.value() != written {
+            self.whole = self.proven;
+            let what = format!("the checksum is wrong for the bytes from offset {} to here", self.proven);
+            return Err(self.damage(0, what));
+        }
+        if !self.in_transaction {
+            self.proven = self.offset() + self.pos as u64;
+        }
+        Ok(())
+    }
+
+    fn check_previous(&self, written: u64) -> Result<(), Damage> {
+        let Some(found) = self.previous_bytes.filter(|found| *found != written) else { return Ok(()) };
+        let what = format!("the increment before this one was written with {written} bytes, and has {found}");
+        Err(self.damage(0, what))
     }
 
     /// Completes a command whose arguments have all been read.

@@ -4,7 +4,8 @@
 //! that follow are for another database than the file has selected last. And annotations record which position in the
 //! history of writes the file has reached ([`Annotation`]), so that a node that is started from it can continue with a
 //! partial synchronisation. They are written only where the position does not follow from the bytes of the commands,
-//! and not at all while there is no history that replicas could continue.
+//! and not at all while there is no history that replicas could continue. Each write ends with a checksum
+//! ([`RunningSum`]).
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
@@ -14,7 +15,7 @@ use redoubt_replication::lineage::ReplId;
 use redoubt_replication::stream::{FileReader, Name, Piece};
 use redoubt_wire::resp::value::encode_command;
 
-use super::Annotation;
+use super::{Annotation, RunningSum};
 
 /// The number of bytes that are buffered before a write to the file.
 const CHUNK_BYTES: usize = 128 * 1024;
@@ -105,6 +106,15 @@ impl Annotation {
     /// Appends the annotation's line.
     pub fn write(self, into: &mut Vec<u8>) {
         let line = match self {
+            // Each write has a sum, so its line is made without an allocation.
+            Annotation::Sum(sum) => {
+                into.extend_from_slice(b"#SUM:");
+                into.extend(
+                    (0..8).rev().map(|digit| b"0123456789abcdef"[(sum >> (4 * digit)) as usize & 15]),
+                );
+                return into.extend_from_slice(b"\r\n");
+            }
+            Annotation::After(bytes) => format!("#AFTER:{bytes}\r\n"),
             Annotation::Time(unix_s) => format!("#TS:{unix_s}\r\n"),
             Annotation::HistoryPoint(Some((replid, offset))) => format!("#REPL:{replid} {offset}\r\n"),
             Annotation::HistoryPoint(None) => "#REPL:?\r\n".into(),
@@ -128,6 +138,24 @@ pub struct IncrementWriter {
     written: u64,
     /// The last chunk ended between two commands or transactions, where an annotation may be inserted.
     between_units: bool,
+    /// The sum of the file, and of the first `summed` bytes of `buffer`.
+    sum: RunningSum,
+    summed: usize,
+    /// Bytes were encoded since the last annotation with a sum.
+    owes_sum: bool,
+    /// The size of the last earlier increment that is not empty, if that is known.
+    previous_bytes: Option<u64>,
+}
+
+/// What is on disk before a writer's first byte. The default stands for a first, empty increment.
+#[derive(Clone, Debug, Default)]
+pub struct Existing {
+    /// The size of the file in bytes.
+    pub size: u64,
+    /// The sum of the file.
+    pub sum: RunningSum,
+    /// The result of [`Manifest::bytes_before`](super::Manifest::bytes_before) for the file.
+    pub previous_bytes: Option<u64>,
 }
 
 /// The state of the stream at the point where a new increment file begins.
@@ -140,11 +168,11 @@ pub struct Beginning {
 }
 
 impl IncrementWriter {
-    /// Creates a writer that appends what `reader` yields to `file`, which has `size` bytes and was opened for
-    /// appending.
-    pub fn new(reader: FileReader, file: File, size: u64) -> IncrementWriter {
+    /// Creates a writer that appends what `reader` yields to `file`, which was opened for appending.
+    pub fn new(reader: FileReader, file: File, existing: Existing) -> IncrementWriter {
+        let Existing { size, sum, previous_bytes } = existing;
         let written = reader.position();
-        IncrementWriter {
+        let mut writer = IncrementWriter {
             reader,
             text: Text::default(),
             file: Arc::new(file),
@@ -152,6 +180,19 @@ impl IncrementWriter {
             buffer: Vec::new(),
             written,
             between_units: true,
+            sum,
+            summed: 0,
+            owes_sum: false,
+            previous_bytes,
+        };
+        writer.tie_to_previous();
+        writer
+    }
+
+    /// Begins an empty file with the size of the increment before it.
+    fn tie_to_previous(&mut self) {
+        if let (0, Some(bytes)) = (self.size, self.previous_bytes) {
+            Annotation::After(bytes).write(&mut self.buffer);
         }
     }
 
@@ -172,12 +213,16 @@ impl IncrementWriter {
     pub fn change_file(&mut self, file: File, beginning: Beginning) {
         debug_assert!(self.buffer.is_empty(), "what was made for one file would end up in the next");
         self.file = Arc::new(file);
-        self.size = 0;
+        if self.size > 0 {
+            self.previous_bytes = Some(self.size);
+        }
+        (self.size, self.sum, self.summed, self.owes_sum) = (0, RunningSum::default(), 0, false);
         self.text = Text::default();
+        self.tie_to_previous();
         self.begin(beginning);
     }
 
-    /// Skips the stream up to `position`, which lies between units, without writing it.
+    /// Skips the stream up to `position`, which lies between units, without writing it. A change of file has to follow.
     pub fn skip_to(&mut self, position: u64) {
         while !self.reader.read(position, |_| {}) {}
         self.buffer.clear();
@@ -267,8 +312,19 @@ impl IncrementWriter {
         self.put()
     }
 
+    /// Takes the buffer's new bytes into the sum, and appends that where an annotation may stand.
+    fn add_sum(&mut self) {
+        self.owes_sum |= self.summed < self.buffer.len();
+        self.sum.add(&self.buffer[self.summed..]);
+        if self.between_units && std::mem::take(&mut self.owes_sum) {
+            self.sum.write(&mut self.buffer);
+        }
+        self.summed = self.buffer.len();
+    }
+
     /// Writes the buffer. If that fails midway, the partial write is truncated away.
     fn put(&mut self) -> io::Result<()> {
+        self.add_sum();
         let mut done = 0;
         while done < self.buffer.len() {
             let error = match (&*self.file).write(&self.buffer[done..]) {
@@ -284,11 +340,13 @@ impl IncrementWriter {
                 // The partial write cannot be truncated away, so the next attempt continues after it.
                 self.size += done as u64;
                 self.buffer.drain(..done);
+                self.summed -= done;
             }
             return Err(error);
         }
         self.size += done as u64;
         self.buffer.clear();
+        self.summed = 0;
         if self.buffer.capacity() > KEEP_BYTES {
             self.buffer = Vec::new();
         }
@@ -297,169 +355,5 @@ impl IncrementWriter {
 }
 
 #[cfg(test)]
-mod tests {
-    use redoubt_replication::stream::{Audience, Name, Part, Stream, Stretch};
-
-    use super::*;
-
-    fn replid() -> ReplId {
-        ReplId::parse(&[b'a'; 40]).expect("forty letters")
-    }
-
-    fn append(stream: &Stream, audience: Audience, db: u32, text: &str) {
-        let part = Part::new(audience, Some(db), Some(db));
-        stream.append(text.as_bytes(), &[Stretch { part, end: text.len() }]);
-    }
-
-    struct Stage {
-        stream: Arc<Stream>,
-        writer: IncrementWriter,
-        dir: tempfile::TempDir,
-    }
-
-    impl Stage {
-        fn new(base: Option<u64>) -> Stage {
-            let stream = Arc::new(Stream::default());
-            stream.set_name(base.map(|base| Name { replid: replid(), base }));
-            let dir = tempfile::tempdir().expect("a folder");
-            let writer = IncrementWriter::new(stream.file_reader(), Stage::file(&dir, "1"), 0);
-            Stage { stream, writer, dir }
-        }
-
-        fn file(dir: &tempfile::TempDir, name: &str) -> File {
-            File::options().append(true).create(true).open(dir.path().join(name)).expect("there is room")
-        }
-
-        fn write(&mut self, now_s: Option<i64>) {
-            self.writer.write(self.stream.end(), now_s).expect("there is room");
-        }
-
-        fn text(&self, name: &str) -> String {
-            let text = std::fs::read_to_string(self.dir.path().join(name)).expect("it is there");
-            text.replace("\r\n", " ").replace(replid().as_str(), "A")
-        }
-    }
-
-    #[test]
-    fn a_file_without_replicas_holds_the_commands_alone() {
-        let mut stage = Stage::new(None);
-        append(&stage.stream, Audience::All, 0, "*1 ");
-        append(&stage.stream, Audience::Replicas, 0, "ping ");
-        append(&stage.stream, Audience::All, 2, "*2 ");
-        stage.write(None);
-        assert_eq!(stage.text("1"), "*2 $6 SELECT $1 0 *1 *2 $6 SELECT $1 2 *2 ");
-        assert_eq!(stage.writer.size(), 52);
-    }
-
-    #[test]
-    fn places_are_noted_where_the_bytes_do_not_tell_them() {
-        let mut stage = Stage::new(Some(100));
-        stage.writer.begin(Beginning { db: Some(0), place: Some((replid(), 100)) });
-        append(&stage.stream, Audience::All, 0, "1234 ");
-        append(&stage.stream, Audience::All, 0, "56 ");
-        append(&stage.stream, Audience::Replicas, 0, "ping ");
-        append(&stage.stream, Audience::All, 0, "7 ");
-        append(&stage.stream, Audience::File, 0, "own ");
-        append(&stage.stream, Audience::Replicas, 0, "ping ");
-        stage.write(None);
-        stage.writer.close(None).expect("there is room");
-        assert_eq!(
-            stage.text("1"),
-            "#REPL:? *2 $6 SELECT $1 0 #REPL:A 100 1234 56 #REPL:A 113 7 #REPL:? own #REPL:A 120 "
-        );
-    }
-
-    #[test]
-    fn the_place_is_noted_again_after_a_select_that_a_reader_may_take_for_another_programs() {
-        let mut stage = Stage::new(Some(100));
-        stage.writer.begin(Beginning { db: Some(0), place: Some((replid(), 100)) });
-        let select = "*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n";
-        let again = Part { selects_again: true, ..Part::new(Audience::All, None, Some(0)) };
-        stage.stream.append(select.as_bytes(), &[Stretch { part: again, end: select.len() }]);
-        append(&stage.stream, Audience::All, 0, "*1\r\n$1\r\nx\r\n");
-        append(&stage.stream, Audience::All, 0, "*1\r\n$1\r\ny\r\n");
-        stage.write(None);
-        assert_eq!(
-            stage.text("1"),
-            "#REPL:? *2 $6 SELECT $1 0 #REPL:A 100 *2 $6 SELECT $1 0 #REPL:A 123 *1 $1 x *1 $1 y "
-        );
-    }
-
-    #[test]
-    fn a_file_that_ends_within_a_new_masters_first_write_still_tells_its_place() {
-        use crate::aof::scan::{Scanner, Step};
-
-        let mut stage = Stage::new(Some(100));
-        stage.writer.begin(Beginning { db: Some(0), place: Some((replid(), 100)) });
-        let unit = "*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n*1\r\n$1\r\nx\r\n";
-        let again = Part { selects_again: true, ..Part::new(Audience::All, None, Some(0)) };
-        stage.stream.append(unit.as_bytes(), &[Stretch { part: again, end: unit.len() }]);
-        stage.write(None);
-        let bytes = std::fs::read(stage.dir.path().join("1")).expect("it is there");
-        for (missing, offset) in [(0, 134), (1, 123), (11, 123), (12, 100), (63, 100), (64, 100)] {
-            let mut scanner = Scanner::new(0, 0);
-            scanner.feed(&bytes[..bytes.len() - missing]);
-            while !matches!(scanner.next().expect("it is not damaged"), Step::More) {}
-            assert_eq!(scanner.place().map(|place| place.offset), Some(offset));
-        }
-    }
-
-    #[test]
-    fn times_stand_between_units_once_a_second() {
-        let mut stage = Stage::new(None);
-        for (now_s, text) in [(5, "a "), (5, "b "), (7, "c ")] {
-            append(&stage.stream, Audience::All, 0, text);
-            stage.write(Some(now_s));
-        }
-        assert_eq!(stage.text("1"), "#TS:5 *2 $6 SELECT $1 0 a b #TS:7 c ");
-    }
-
-    #[test]
-    fn another_file_begins_with_its_database_and_place() {
-        let mut stage = Stage::new(Some(100));
-        append(&stage.stream, Audience::All, 3, "one ");
-        stage.write(None);
-        let beginning = Beginning { db: Some(3), place: stage.writer.place() };
-        stage.writer.change_file(Stage::file(&stage.dir, "2"), beginning);
-        append(&stage.stream, Audience::All, 3, "two ");
-        stage.write(None);
-        assert_eq!(stage.text("1"), "*2 $6 SELECT $1 3 #REPL:A 100 one ");
-        assert_eq!(stage.text("2"), "#REPL:? *2 $6 SELECT $1 3 #REPL:A 104 two ");
-    }
-
-    #[test]
-    fn a_file_that_takes_nothing_gets_it_all_later() {
-        let mut stage = Stage::new(None);
-        // The file is opened read-only, so each write fails.
-        let bad = Arc::new(File::open(stage.dir.path().join("1")).expect("it is there"));
-        let good = stage.writer.exchange_file(bad);
-        append(&stage.stream, Audience::All, 0, "one ");
-        assert!(stage.writer.write(stage.stream.end(), None).is_err());
-        append(&stage.stream, Audience::All, 0, "two ");
-        assert!(stage.writer.write(stage.stream.end(), None).is_err());
-        assert_eq!((stage.writer.written(), stage.writer.size()), (0, 0));
-        stage.writer.exchange_file(good);
-        stage.write(None);
-        assert_eq!(stage.text("1"), "*2 $6 SELECT $1 0 one two ");
-    }
-
-    #[test]
-    fn no_place_is_noted_within_a_command_that_spans_segments() {
-        let mut stage = Stage::new(Some(100));
-        let unit = "x".repeat(200_000);
-        let part = Part { selects_again: true, ..Part::new(Audience::All, None, Some(0)) };
-        stage.stream.append(unit.as_bytes(), &[Stretch { part, end: unit.len() }]);
-        append(&stage.stream, Audience::All, 0, "next");
-        stage.write(None);
-        assert!(stage.text("1") == format!("#REPL:A 100 {unit}#REPL:A 200100 next"));
-    }
-
-    #[test]
-    fn a_file_that_ends_with_a_unit_that_selects_again_knows_its_place() {
-        let mut stage = Stage::new(Some(100));
-        let part = Part { selects_again: true, ..Part::new(Audience::All, None, Some(0)) };
-        stage.stream.append(b"unit ", &[Stretch { part, end: 5 }]);
-        stage.write(None);
-        assert_eq!(stage.text("1"), "#REPL:A 100 unit #REPL:A 105 ");
-    }
-}
+#[path = "writer_tests.rs"]
+mod tests;

@@ -120,6 +120,21 @@ fn a_base_that_is_ready_before_the_switch_is_not_counted_with_the_old_increment(
 }
 
 #[test]
+fn the_sync_of_a_replaced_increment_does_not_pass_for_that_of_the_next() {
+    let mut node = Node::new(AppendFsync::EverySec);
+    node.run("INCR n");
+    let aof = &node.stage.shared.aof;
+    let (file, written) = aof.writer.lock().as_ref().map(|writer| (writer.file(), writer.written())).unwrap();
+    node.rewrite();
+    node.cut();
+    let pending = aof.switches.lock().len();
+    aof.take_switch(&file, written, false);
+    assert_eq!((pending, aof.switches.lock().len()), (1, 1));
+    node.step();
+    assert_eq!(node.restarted("GET n"), "$1\r\n1\r\n");
+}
+
+#[test]
 fn a_rewrite_leads_away_from_an_increment_that_takes_no_more() {
     let mut node = Node::new(AppendFsync::EverySec);
     node.break_file();

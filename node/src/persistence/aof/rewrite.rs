@@ -22,8 +22,8 @@ use std::time::Instant;
 use redoubt_engine::config::{AppendFsync, Config};
 use redoubt_engine::facts::FileMode;
 use redoubt_engine::snapshot::Snapshot;
-use redoubt_persist::aof::writer::IncrementWriter;
-use redoubt_persist::aof::{Annotation, BaseFormat, Folder, FolderError, lock};
+use redoubt_persist::aof::writer::{Existing, IncrementWriter};
+use redoubt_persist::aof::{Annotation, BaseFormat, Folder, FolderError, RunningSum, lock};
 use redoubt_persist::rdb::{FileOptions, RdbError, RdbFileWriter};
 use redoubt_wire::{notice, warning};
 
@@ -246,16 +246,26 @@ fn write_base(
     let options = FileOptions { incremental_fsync: config.aof_rewrite_incremental_fsync };
     let mut file = RdbFileWriter::create(dir, &options).inspect_err(|_| shared.abandon_snapshot())?;
     let mut stamp = Vec::new();
-    Annotation::Time(clock::unix_ms() / 1000).write(&mut stamp);
-    let mut begun = format == BaseFormat::Rdb || !config.aof_timestamp_enabled;
+    if format == BaseFormat::Commands && config.aof_timestamp_enabled {
+        Annotation::Time(clock::unix_ms() / 1000).write(&mut stamp);
+    }
+    // An RDB has a checksum of its own.
+    let mut sum = (format == BaseFormat::Commands).then(RunningSum::default);
     let mut write = |chunk: &[u8]| {
-        if !std::mem::replace(&mut begun, true) {
-            file.write(&stamp)?;
+        for bytes in [&std::mem::take(&mut stamp)[..], chunk] {
+            if let Some(sum) = &mut sum {
+                sum.add(bytes);
+            }
+            file.write(bytes)?;
         }
-        file.write(chunk).map_err(Failed::from)
+        Ok::<(), Failed>(())
     };
     shared.walk(&mut snapshot, cancel, &mut write)?;
-    file.write(&snapshot.finish())?;
+    let mut trailer = snapshot.finish();
+    if let Some(sum) = &mut sum {
+        sum.write(&mut trailer);
+    }
+    file.write(&trailer)?;
     notice!("Background AOF rewrite terminated with success");
     Ok(file)
 }
@@ -342,7 +352,7 @@ impl Shared {
         }
         let beginning = core.beginning();
         let reader = core.engine.replication.feed.open_file();
-        let mut writer = IncrementWriter::new(reader, file, 0);
+        let mut writer = IncrementWriter::new(reader, file, Existing::default());
         writer.begin(beginning);
         self.aof.open(writer, folder, 0);
         // The stream has a reader now, so effects must be encoded.

@@ -4,8 +4,8 @@ use std::fs::{self, File};
 use std::sync::atomic::Ordering;
 
 use redoubt_engine::facts::FileMode;
-use redoubt_persist::aof::Part;
-use redoubt_persist::aof::writer::{Beginning, IncrementWriter};
+use redoubt_persist::aof::writer::{Beginning, Existing, IncrementWriter};
+use redoubt_persist::aof::{Part, RunningSum};
 use redoubt_wire::{notice, warning};
 
 use super::rewrite;
@@ -45,6 +45,8 @@ impl Shared {
         let failed = |error| format!("Can't open the append-only file {name}: {error}");
         let file = folder.append_to(&part).map_err(|error| error.to_string())?;
         let size = file.metadata().map_err(failed)?.len();
+        let sum = File::open(folder.path_of(&part)).and_then(RunningSum::of).map_err(failed)?;
+        let existing = Existing { size, sum, previous_bytes: manifest.bytes_before(folder.path(), &part) };
         if is_new {
             folder.replace(manifest).map_err(|error| error.to_string())?;
         }
@@ -60,7 +62,7 @@ impl Shared {
         // The database that the existing file has selected last is not known.
         let beginning = Beginning { db: None, ..core.beginning() };
         let reader = core.engine.replication.feed.open_file();
-        let mut writer = IncrementWriter::new(reader, file, size);
+        let mut writer = IncrementWriter::new(reader, file, existing);
         if beginning.place.is_some() {
             writer.begin(beginning);
         }
@@ -133,7 +135,7 @@ impl Shared {
                 return !failed && self.aof.suspect.load(Ordering::Acquire) == 0;
             }
             // The rest of the stream belongs in the increment of a rewrite that has just begun.
-            self.aof.take_switch(written, false);
+            self.aof.take_switch(&file, written, false);
         }
     }
 }

@@ -35,14 +35,16 @@ fn mode(stage: &Stage) -> FileMode {
     stage.shared.lock().engine.figures.facts.persistence.file.mode
 }
 
-/// The names of the files in force, and the last increment's text.
+/// The names of the files in force, and the last increment's text without the annotations that protect it.
 pub(super) fn files(stage: &Stage) -> (Vec<String>, String) {
     let config = stage.shared.lock().engine.settings.config.clone();
     let folder = config.aof_folder().expect("the manifest is whole");
     let names = folder.manifest().parts().map(|part| part.name.to_string_lossy().into_owned()).collect();
     let last = folder.manifest().increments().last().expect("it is written");
     let text = std::fs::read(folder.path_of(last)).expect("it is there");
-    (names, String::from_utf8_lossy(&text).replace("\r\n", " "))
+    let text = String::from_utf8_lossy(&text);
+    let lines = text.lines().filter(|line| !line.starts_with("#SUM:") && !line.starts_with("#AFTER:"));
+    (names, lines.flat_map(|line| [line, " "]).collect())
 }
 
 #[tokio::test]

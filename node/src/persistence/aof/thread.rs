@@ -1,5 +1,6 @@
 //! The thread that brings the append-only file to disk.
 
+use std::fs::File;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::{self, park, park_timeout};
@@ -113,7 +114,7 @@ impl State {
             }
         }
         if at_switch {
-            aof.take_switch(written, failed);
+            aof.take_switch(&file, written, failed);
             return Some(Duration::ZERO);
         }
         if aof.postponed_ms.load(Ordering::Acquire) != 0 {
@@ -189,11 +190,13 @@ impl Aof {
         self.wake();
     }
 
-    /// Changes to another file, or to none, if the file is synced up to a switch at `written`.
-    pub(super) fn take_switch(&self, written: u64, failed: bool) {
+    /// Changes to another file, or to none, if `file` is synced up to a switch at `written`.
+    pub(super) fn take_switch(&self, file: &Arc<File>, written: u64, failed: bool) {
         let mut slot = self.writer.lock();
-        // Another thread may have carried out the switch during the sync.
-        if !self.is_at_switch(written, failed) {
+        // Another thread may have carried out the switch during the sync. The next file then has to be synced first,
+        // even for a switch at the same position, since its successor will name its size.
+        let is_written = slot.as_ref().is_some_and(|writer| Arc::ptr_eq(&writer.file(), file));
+        if !is_written || !self.is_at_switch(written, failed) {
             return;
         }
         let mut switches = self.switches.lock();

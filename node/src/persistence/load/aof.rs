@@ -14,7 +14,7 @@ use redoubt_engine::config::PropagationErrors;
 use redoubt_engine::load::{ReplayError, Replayer};
 use redoubt_engine::replication::Restored;
 use redoubt_persist::aof::scan::{Damage, Ending, Scanner, Step};
-use redoubt_persist::aof::{Folder, FolderError, HistoryPoint, Part, is_named_as_snapshot, lock};
+use redoubt_persist::aof::{Annotation, Folder, FolderError, HistoryPoint, Part, is_named_as_snapshot, lock};
 use redoubt_persist::rdb::{RdbError, RdbLoader};
 use redoubt_wire::{notice, warning};
 
@@ -63,9 +63,9 @@ pub enum AofError {
         /// The damage that was found in the RDB.
         error: RdbError,
     },
-    /// The file has bytes that are not commands.
+    /// The file has bytes that are not commands, or not those that were written.
     #[error(
-        "Bad file format reading the append only file {} ({damage}): make a backup of your AOF file, then use redoubt-node check-aof --fix {}",
+        "Bad file format reading the append only file {} ({damage}): make a backup of your AOF file, then use redoubt-node check-aof --fix {}. If you have edited the file, use --accept-edits instead of --fix",
         path.display(), manifest.display()
     )]
     Damaged {
@@ -222,7 +222,7 @@ impl Load<'_> {
             File::open(&path).map_err(failed("Fatal error: can't open the append log file", &path))?;
         let start = self.snapshot(&path, &mut file)?;
         file.seek(SeekFrom::Start(start)).map_err(failed("Unrecoverable error reading", &path))?;
-        self.commands(&path, file, start, is_last)?;
+        self.commands(part, file, start, is_last)?;
         self.before += fs::metadata(&path).map_or(0, |found| found.len());
         let kind = if self.folder.manifest().base() == Some(part) { "base" } else { "incr" };
         notice!(
@@ -256,14 +256,16 @@ impl Load<'_> {
     }
 
     /// Replays the commands of `file` from `start` on.
-    fn commands(&mut self, path: &Path, mut file: File, start: u64, is_last: bool) -> Result<(), AofError> {
+    fn commands(&mut self, part: &Part, mut file: File, start: u64, is_last: bool) -> Result<(), AofError> {
+        let path = &self.folder.path_of(part);
         let (argument_max, load_truncated) = {
             let core = self.shared.lock();
             // Start a new replayer: each part of the append-only file selects its databases itself.
             self.replayer = core.engine.replayer();
             (core.engine.settings.config.proto_max_bulk_len, core.engine.settings.config.aof_load_truncated)
         };
-        let mut scanner = Scanner::new(start, argument_max).after(self.place);
+        let previous_bytes = self.folder.manifest().bytes_before(self.folder.path(), part);
+        let mut scanner = Scanner::new(start, argument_max).after(self.place).behind(previous_bytes);
         let manifest = self.folder.manifest_path();
         let ending = loop {
             match self.turn(&mut scanner, path) {
@@ -274,7 +276,10 @@ impl Load<'_> {
                         break scanner.ending();
                     }
                 }
-                Err(Stop::Command(error)) => return Err(error),
+                Err(Stop::Command(error)) => match damage_before_next_sum(&mut scanner, &mut file) {
+                    Some(damage) => break Ending::Damaged(damage),
+                    None => return Err(error),
+                },
                 Err(Stop::Damage(damage)) => {
                     let blank = scanner.rest_is_blank(damage.offset, &mut file);
                     if blank.map_err(failed("Unrecoverable error reading the append only file", path))? {
@@ -378,6 +383,19 @@ impl Load<'_> {
             self.delay.after(1, delay_us, &Cancel::default());
         }
         Ok(more)
+    }
+}
+
+/// Reads on from a command that cannot be run to the checksum that covers it. That tells a damaged command from one of
+/// another version.
+fn damage_before_next_sum(scanner: &mut Scanner, file: &mut impl Read) -> Option<Damage> {
+    loop {
+        match scanner.next() {
+            Ok(Step::Annotation(Annotation::Sum(_))) => return None,
+            Ok(Step::More) if scanner.read_from(file).ok()? == 0 => return None,
+            Ok(_) => {}
+            Err(damage) => return (!scanner.rest_is_blank(damage.offset, file).ok()?).then_some(damage),
+        }
     }
 }
 

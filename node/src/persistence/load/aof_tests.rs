@@ -45,6 +45,15 @@ impl Disk {
         paths
     }
 
+    /// Copies the append-only file that is stored under `name`.
+    fn copy_stored(&self, name: &str) {
+        let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored").join(name);
+        fs::create_dir(self.path("appendonlydir")).unwrap();
+        for entry in fs::read_dir(stored.join("appendonlydir")).unwrap().map(Result::unwrap) {
+            fs::copy(entry.path(), self.path("appendonlydir").join(entry.file_name())).unwrap();
+        }
+    }
+
     /// Starts a node on this folder.
     fn start(&self) -> Result<Stage, String> {
         let dataset = Dataset::find(&self.config).map_err(|error| error.to_string())?;
@@ -194,12 +203,7 @@ async fn an_append_only_file_is_not_loaded_where_the_directive_is_off() {
 #[tokio::test]
 async fn a_file_of_the_first_version_opens_whole() {
     let disk = Disk::new();
-    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/7907ac3/appendonlydir");
-    fs::create_dir(disk.path("appendonlydir")).unwrap();
-    for entry in fs::read_dir(stored).unwrap() {
-        let entry = entry.unwrap();
-        fs::copy(entry.path(), disk.path("appendonlydir").join(entry.file_name())).unwrap();
-    }
+    disk.copy_stored("7907ac3");
     let stage = disk.start().unwrap();
     for (command, reply) in [
         ("DBSIZE", ":6\r\n"),
@@ -357,4 +361,57 @@ async fn a_base_that_is_named_as_a_snapshot_has_to_be_one() {
         assert!(error.contains("appendonly.aof.1.base.rdb, AOF loading aborted: Wrong signature"), "{error}");
         assert_eq!(fs::read(&base).unwrap(), content);
     }
+}
+
+/// A folder with the first append-only file that had checksums: a base, and two increments.
+fn disk_with_sums() -> Disk {
+    let disk = Disk::new();
+    disk.copy_stored("sums");
+    disk
+}
+
+#[tokio::test]
+async fn a_first_file_with_checksums_opens_whole() {
+    let stage = disk_with_sums().start().unwrap();
+    assert_eq!(stage.run("MGET base balance n"), "*3\r\n$1\r\n1\r\n$4\r\n1000\r\n$1\r\n2\r\n");
+}
+
+#[tokio::test]
+async fn a_changed_command_or_a_shortened_earlier_increment_ends_the_start() {
+    type Change = fn(&str) -> String;
+    let changes: [(Change, &str); 5] = [
+        (|text| text.replace("1000", "9000"), "the checksum is wrong"),
+        (|text| text.replace("SET", "SED"), "the checksum is wrong"),
+        (|text| text.replace("SELECT\r\n$1\r\n0", "SELECT\r\n$1\r\n1"), "the checksum is wrong"),
+        (|text| text[..text.rfind('*').unwrap()].into(), "the increment before this one"),
+        (|_| String::new(), "the increment before this one"),
+    ];
+    for (change, what) in changes {
+        let disk = disk_with_sums();
+        let path = disk.path("appendonlydir/appendonly.aof.2.incr.aof");
+        let changed = change(&fs::read_to_string(&path).unwrap());
+        fs::write(&path, &changed).unwrap();
+        let error = disk.start().map(drop).unwrap_err();
+        assert!(error.starts_with("Bad file format") && error.contains(what), "{error}");
+        assert_eq!(fs::read_to_string(&path).unwrap(), changed);
+    }
+}
+
+#[tokio::test]
+async fn the_sums_go_on_over_restarts_and_cover_a_base_of_commands() {
+    let mut disk = Disk::new();
+    disk.config.aof_use_rdb_preamble = false;
+    let first = Stage::new(disk.config.clone());
+    first.run("SET balance 1000");
+    first.shared.open_file_at_start().unwrap();
+    drop(first);
+    for count in 1..4 {
+        let stage = disk.start().unwrap();
+        stage.shared.open_file_at_start().unwrap();
+        assert_eq!(stage.run("INCR n"), format!(":{count}\r\n"));
+        assert!(stage.shared.sync_file(true));
+    }
+    let base = disk.path("appendonlydir/appendonly.aof.1.base.aof");
+    fs::write(&base, fs::read_to_string(&base).unwrap().replace("1000", "9000")).unwrap();
+    assert!(disk.start().map(drop).unwrap_err().contains("the checksum is wrong"));
 }

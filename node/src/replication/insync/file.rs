@@ -165,13 +165,13 @@ impl Memory {
     }
 }
 
-/// Ends the claims of the node whose folder `part` lies in, before that part of an append-only file is truncated.
+/// Ends the claims of the node whose folder `part` lies in, before that part of an append-only file is changed.
 pub fn end_claims(part: &Path) -> io::Result<()> {
     let part = part.canonicalize()?;
     let beside = part.ancestors().nth(2).and_then(|dir| dir.read_dir().ok());
     let files = beside.into_iter().flatten().flatten().map(|entry| entry.path());
     for path in files.filter(|path| path.extension().is_some_and(|extension| extension == "insync")) {
-        if let Ok(memory @ Memory { claim: Some((_, Holder::AppendOnly)), .. }) =
+        if let Ok(memory @ Memory { claim: Some((_, Holder::AppendOnly | Holder::Closed(_))), .. }) =
             Memory::parse(&input::read_text(&path)?)
         {
             replace(&path, Memory { claim: None, ..memory }.text().as_bytes())?;

@@ -1,0 +1,73 @@
+//! Checksums for files of commands, in annotations that Redis and earlier releases skip.
+//!
+//! ```text
+//! #AFTER:5310            only at the start: the increment before this one has 5310 bytes
+//! *3 SET k v
+//! #SUM:8f2c01d7          ends each write: the CRC-32C of all bytes of the file before this line
+//! *3 SET k w
+//! #SUM:03b95e44
+//! ```
+//!
+//! Each sum covers the whole file so far, annotations included. So the next sum notices a damaged one, and a file stays
+//! valid wherever a crash or another program cuts it. Commands after the last sum are taken as they are: a crash has
+//! torn their write, or a program without sums has appended them. The next sum covers them too.
+//!
+//! No sum can show that a file has lost its end. For all increments but the last, `#AFTER` does. For the last one, the
+//! node has to know from elsewhere how far it was written.
+
+use std::io::{self, BufRead, BufReader, Read};
+
+use crc_fast::{CrcAlgorithm, Digest};
+
+use super::Annotation;
+
+/// The number of bytes read at a time.
+const CHUNK_BYTES: usize = 256 * 1024;
+
+/// The checksum of a file's bytes so far.
+#[derive(Clone, Debug)]
+pub struct RunningSum(Digest);
+
+impl Default for RunningSum {
+    fn default() -> Self {
+        RunningSum(Digest::new(CrcAlgorithm::Crc32Iscsi))
+    }
+}
+
+impl RunningSum {
+    /// The sum of all that `file` has, for a writer that continues it.
+    ///
+    /// # Errors
+    /// Returns any error from reading `file`.
+    pub fn of(file: impl Read) -> io::Result<RunningSum> {
+        let (mut sum, mut file) = (RunningSum::default(), BufReader::with_capacity(CHUNK_BYTES, file));
+        while let chunk @ [_, ..] = file.fill_buf()? {
+            let length = chunk.len();
+            sum.add(chunk);
+            file.consume(length);
+        }
+        Ok(sum)
+    }
+
+    /// Takes in the next bytes of the file.
+    pub fn add(&mut self, bytes: &[u8]) {
+        if !bytes.is_empty() {
+            self.0.update(bytes);
+        }
+    }
+
+    /// Appends the annotation with the sum, which the next sum will cover.
+    pub fn write(&mut self, into: &mut Vec<u8>) {
+        let start = into.len();
+        Annotation::Sum(self.value()).write(into);
+        self.add(&into[start..]);
+    }
+
+    pub(super) fn value(&self) -> u32 {
+        self.0.finalize() as u32
+    }
+}
+
+#[cfg(test)]
+#[path = "sum_tests.rs"]
+mod tests;
