@@ -41,6 +41,7 @@ use crate::connection::shared_mail::{self, SharedMail};
 use crate::fault::Vital;
 use crate::persistence::aof::Aof;
 use crate::persistence::aside::Aside;
+use crate::persistence::healing;
 use crate::persistence::snapshot_point::SnapshotPoints;
 use crate::persistence::watermark::Watermark;
 use crate::process::declared::Declared;
@@ -91,6 +92,8 @@ pub struct Shared {
     pub health: Health,
     /// The state of data and files that are set aside before they are replaced.
     pub aside: Aside,
+    /// The damaged files that are not set aside yet.
+    pub(crate) damaged: healing::Kept,
     /// The bus, in cluster mode.
     pub cluster: Option<Arc<ClusterBus>>,
     /// The stream position up to which the append-only file is as durable as `appendfsync` asks for.
@@ -118,6 +121,8 @@ pub struct Core {
     /// The driver's part in the in-sync set.
     pub(crate) insync: InSync,
     pub(crate) client_memory: ClientMemory,
+    /// The node has started with damaged files, and writes none by itself until it has a confirmed master.
+    pub(crate) keeps_damaged_files: bool,
 }
 
 /// The engine's lock, held for one batch. It cannot be held across an `.await` of a task, since it must not move to another
@@ -213,6 +218,7 @@ impl Shared {
             aof,
             health: Health::default(),
             aside: Aside::default(),
+            damaged: healing::Kept::default(),
             cluster: None,
             on_disk: Watermark::default(),
             owners: Arc::new(Semaphore::new(MOST_OWNERS)),
@@ -355,6 +361,7 @@ impl Core {
             feeding: Feeding::default(),
             insync: InSync::default(),
             client_memory: ClientMemory::default(),
+            keeps_damaged_files: false,
         }
     }
 

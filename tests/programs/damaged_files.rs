@@ -1,10 +1,13 @@
 //! Nodes of an in-sync set whose files were damaged while they were down. No acknowledged write is lost, and no wrong
 //! value is served.
 
+use std::collections::{BTreeMap, HashMap};
+use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use redoubt_insync::CopyId;
 use redoubt_lab::binaries::Binaries;
 use redoubt_lab::cluster::{Cluster, Shape};
 use redoubt_lab::server::Server;
@@ -28,11 +31,15 @@ async fn shard(line: &str) -> Cluster {
     let shape = Shape::of(&Binaries::locate(None, None).unwrap().node, 1, 2).line(LINES).line(line);
     let cluster = Cluster::start(&shape, scratch()).await.unwrap();
     shows(&cluster.nodes[0], "insync_replicas", "2").await;
+    write_keys(&cluster.nodes[0]).await;
+    cluster
+}
+
+async fn write_keys(master: &Server) {
     for key in keys() {
-        let set = async || cluster.nodes[0].ask::<()>(&["SET", &key, VALUE]).await;
+        let set = async || master.ask::<()>(&["SET", &key, VALUE]).await;
         wait::until("a write is acknowledged", LIMIT, set).await.unwrap();
     }
-    cluster
 }
 
 /// The file that the last line of the manifest names.
@@ -115,4 +122,150 @@ async fn a_command_that_fails_in_the_load_ends_the_claim() {
     change(&increment(replica), |bytes| bytes.extend(b"*2\r\n$4\r\nINCR\r\n$4\r\n{a}0\r\n"));
     replica.restart().await.unwrap();
     assert_ne!(copy_of(replica).await, copy);
+}
+
+/// Turns the last balance but nine into 9000.
+fn flip_bit(node: &Server) {
+    change(&increment(node), |bytes| {
+        let at = memchr::memmem::rfind_iter(bytes, b"balance=").nth(9).unwrap();
+        bytes[at + 8] ^= 8;
+    });
+}
+
+/// Zeroes a sector in the middle of the increment.
+fn zero_sector(node: &Server) {
+    change(&increment(node), |bytes| bytes[4096..4608].fill(0));
+}
+
+/// The entries of `folder` that have `word` in their names.
+fn named(folder: &Path, word: &str) -> Vec<PathBuf> {
+    let entries = fs::read_dir(folder).unwrap().map(Result::unwrap);
+    entries
+        .filter(|entry| entry.file_name().to_string_lossy().contains(word))
+        .map(|entry| entry.path())
+        .collect()
+}
+
+/// The names and the bytes of the files in `folder`.
+fn contents(folder: &Path) -> BTreeMap<OsString, Vec<u8>> {
+    let files = fs::read_dir(folder).unwrap().map(Result::unwrap);
+    files.map(|file| (file.file_name(), fs::read(file.path()).unwrap())).collect()
+}
+
+/// Waits until the node is in the set again, and lets it take over.
+async fn takes_over_with_all(cluster: &Cluster, node: usize) {
+    let copy = async || cluster.nodes[node].info("replication").await.unwrap()["insync_copy"].clone();
+    let takes_over = async || {
+        let owner = cluster.owner(0).await.map_err(|error| error.to_string())?;
+        let info = cluster.nodes[owner].info("replication").await.map_err(|error| error.to_string())?;
+        if owner != node && info.get("insync_set").unwrap_or(&String::new()).contains(&copy().await) {
+            // A switchover that is refused or under way is asked for again.
+            let _ = cluster.nodes[node].ask::<()>(&["CLUSTER", "FAILOVER"]).await;
+        }
+        if owner == node { Ok(()) } else { Err(format!("{info:?}")) }
+    };
+    wait::calmly_until("the healed node takes over", LIMIT, takes_over).await.unwrap();
+    serves_all(cluster).await;
+}
+
+#[tokio::test]
+async fn a_damaged_master_heals_from_its_successor_and_keeps_its_files() {
+    fn file(node: &Server, word: &str) -> PathBuf {
+        named(&node.dir().join("appendonlydir"), word).remove(0)
+    }
+    let damages: [fn(&Server); 7] = [
+        flip_bit,
+        zero_sector,
+        |node| fs::remove_file(increment(node)).unwrap(),
+        |node| change(&file(node, ".base."), Vec::clear),
+        |node| change(&file(node, ".base."), |bytes| bytes[7] ^= 8),
+        |node| change(&file(node, ".manifest"), Vec::clear),
+        |node| fs::remove_file(file(node, ".manifest")).unwrap(),
+    ];
+    let mut cluster = shard("save \"\"").await;
+    for (number, damage) in damages.into_iter().enumerate() {
+        write_keys(&cluster.nodes[0]).await;
+        let node = &mut cluster.nodes[0];
+        node.terminate().await.unwrap();
+        damage(node);
+        let damaged = contents(&node.dir().join("appendonlydir"));
+        node.restart().await.unwrap();
+        serves_all(&cluster).await;
+        takes_over_with_all(&cluster, 0).await;
+
+        let node = &cluster.nodes[0];
+        let [kept] = &named(node.dir(), ".damaged-")[..] else { panic!("damage {number}: {}", node.log()) };
+        assert!(contents(kept) == damaged, "damage {number}");
+        shows(node, "damaged_files", "1").await;
+        fs::remove_dir_all(kept).unwrap();
+        shows(node, "damaged_files", "0").await;
+    }
+    has_recorded_damage(&cluster.nodes[0], "appendonly.aof.manifest").await;
+    assert_ne!(cluster.nodes[0].info("persistence").await.unwrap()["damage_last_time"], "0");
+}
+
+#[tokio::test]
+async fn a_replica_with_a_damaged_snapshot_copies_its_master_anew() {
+    let mut cluster = shard("appendonly no\nsave 3600 1").await;
+    let node = &mut cluster.nodes[1];
+    node.terminate().await.unwrap();
+    change(&node.dir().join("dump.rdb"), |bytes| *bytes.iter_mut().nth_back(20).unwrap() ^= 1);
+    let damaged = fs::read(node.dir().join("dump.rdb")).unwrap();
+    node.restart().await.unwrap();
+    takes_over_with_all(&cluster, 1).await;
+    assert_eq!(fs::read(&named(cluster.nodes[1].dir(), "dump.rdb.damaged-")[0]).unwrap(), damaged);
+}
+
+#[tokio::test]
+async fn with_all_copies_damaged_the_files_stay_until_a_person_accepts_the_loss() {
+    let mut cluster = shard("save 1 1\nrecover-after-power-cut yes").await;
+    stop_all(&mut cluster, true).await;
+    for (node, damage) in cluster.nodes.iter().zip([zero_sector, flip_bit, zero_sector]) {
+        damage(node);
+    }
+    let files = |cluster: &Cluster| {
+        let of_node = |node: &Server| {
+            (contents(&node.dir().join("appendonlydir")), fs::read(node.dir().join("dump.rdb")).ok())
+        };
+        Vec::from_iter(cluster.nodes.iter().map(of_node))
+    };
+    let damaged = files(&cluster);
+    start_all(&mut cluster).await;
+    let is_blocked = async || {
+        let set = cluster.nodes[0].ask::<HashMap<String, String>>(&["CLUSTER", "INSYNC"]).await.unwrap();
+        set.get("why").and_then(|why| why.find("no member of the set")).ok_or(format!("{set:?}"))
+    };
+    wait::until("the shard waits for a person", LIMIT, is_blocked).await.unwrap();
+    cluster.nodes[1].terminate().await.unwrap();
+    cluster.nodes[1].restart().await.unwrap();
+    shows(&cluster.nodes[1], "damaged_files", "1").await;
+    assert!(files(&cluster) == damaged);
+
+    let best = &cluster.nodes[1];
+    let accepts = async || best.ask::<()>(&["CLUSTER", "FAILOVER", "ACCEPT-LOSS"]).await;
+    wait::until("the loss is accepted", LIMIT, accepts).await.unwrap();
+    shows(best, "insync_replicas", "2").await;
+    assert_eq!(best.ask::<usize>(&["DBSIZE"]).await.unwrap(), KEYS - 10);
+    for (node, (folder, _)) in cluster.nodes.iter().zip(damaged) {
+        let kept = async || named(node.dir(), ".damaged-").pop().ok_or("not yet");
+        assert!(contents(&wait::until("the files are set aside", LIMIT, kept).await.unwrap()) == folder);
+    }
+}
+
+#[tokio::test]
+async fn a_hole_in_what_was_never_synced_is_no_damage_after_a_power_cut() {
+    let mut cluster = shard("appendfsync no").await;
+    let node = &mut cluster.nodes[1];
+    let read = || fs::read_to_string(node.dir().join("dump.rdb.insync")).unwrap();
+    wait::until("the file is sound", LIMIT, async || read().find("#= sound").ok_or_else(read)).await.unwrap();
+    let before = CopyId::parse(&copy_of(node).await).unwrap();
+    node.kill().unwrap();
+    fs::remove_dir_all(node.dir().join("run")).unwrap();
+    zero_sector(node);
+    node.restart().await.unwrap();
+    let after = CopyId::parse(&copy_of(node).await).unwrap();
+    assert!(after != before && after.has_file_of(before), "{}", node.log());
+    assert!(!node.log().contains("damaged"), "{}", node.log());
+    assert_eq!(named(node.dir(), "appendonlydir.unloaded-").len(), 1);
+    takes_over_with_all(&cluster, 1).await;
 }

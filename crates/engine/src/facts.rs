@@ -176,6 +176,8 @@ pub struct AsideFigures {
     pub failed: bool,
     /// The one set-aside file that is kept.
     pub file: Option<AsideFile>,
+    /// The number of damaged files and folders that the node keeps.
+    pub damaged: usize,
 }
 
 /// A snapshot of data that were set aside.

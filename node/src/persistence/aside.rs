@@ -35,7 +35,7 @@ use crate::fault::Vital;
 use crate::shared::{Core, Shared};
 
 /// The interval at which the node checks whether the set-aside file that INFO shows still exists.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+pub(super) const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The driver's state for data that are being set aside, and its record of its own files.
 #[derive(Debug, Default)]
@@ -158,8 +158,10 @@ impl Shared {
         }
     }
 
-    /// Blocks until data that were given up are on disk. If the files hold a dataset that the memory has lost, they will be kept.
+    /// Blocks until data that were given up are on disk, and damaged files are out of the way. If the files hold a dataset
+    /// that the memory has lost, they will be kept.
     pub(crate) fn prepare_to_replace_files(&self) {
+        self.set_damaged_files_aside();
         self.aside.wait();
         let core = self.lock();
         // A replica that was promoted after a failed load would save almost nothing over its files, so keep them.

@@ -5,11 +5,13 @@
 //! `load/aof.rs` does the same with the commands of an append-only file.
 
 mod aof;
+mod damage;
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-pub use aof::{AofError, Replayed};
+pub use aof::{AofError, Replayed, truncate};
+pub use damage::Damage;
 use redoubt_engine::config::Config;
 use redoubt_engine::facts::LoadProgress;
 use redoubt_engine::load::Loaded;
@@ -179,18 +181,31 @@ impl Shared {
     }
 
     fn load_snapshot(&self, keys: Keys, restore: bool) -> Result<(), RdbError> {
-        let (path, options) = {
+        let (path, options, has_set) = {
             let core = self.lock();
-            (rdb_file(&core.engine.settings.config), read_options(&core))
+            (
+                rdb_file(&core.engine.settings.config),
+                read_options(&core),
+                core.engine.replication.feed.insync.is_on(),
+            )
         };
+        // A node with an in-sync set goes on after damage, so it takes on the history only when it has the data. Unlike
+        // others it deletes no expired keys during the load, which would belong to that history.
+        let put = Put { keys, restore: restore && !has_set, before: 0 };
         let started = Instant::now();
         let figures = self.aside.load_own(&path, || {
             let mut loader = RdbLoader::open(&path, &options)?;
             self.begin_progress(loader.progress().total);
-            let figures = self.put_items(&mut loader, Put { keys, restore, before: 0 }, &Cancel::default());
+            let figures = self.put_items(&mut loader, put, &Cancel::default());
             self.end_progress();
             figures
         })?;
+        if let Some(restored) = figures.restored()
+            && restore
+            && has_set
+        {
+            self.lock().engine.restore_history(&restored);
+        }
         notice!("Done loading RDB, keys loaded: {}, keys expired: {}.", figures.kept, figures.expired);
         notice!("DB loaded from disk: {:.3} seconds", started.elapsed().as_secs_f64());
         if self.lock().engine.keyspace().has_idempotent_streams() {

@@ -1,9 +1,10 @@
-//! The node's files: saving, loading, the append-only file, restores, and the data that are set aside.
+//! The node's files: saving, loading, the append-only file, restores, healing, and the data that are set aside.
 //!
 //! The formats are in `redoubt-persist`. This module decides when files are read and written, and on which thread.
 
 pub mod aof;
 pub mod aside;
+pub mod healing;
 pub mod leftovers;
 pub mod load;
 pub mod pace;

@@ -255,6 +255,9 @@ impl Shared {
         if snapshot_points.save_waits {
             return true;
         }
+        if core.keeps_damaged_files {
+            return false;
+        }
         let seconds = (now_ms - core.engine.figures.facts.persistence.last_save_ms) / 1000;
         let dirty = core.engine.figures.stats.dirty;
         core.engine

@@ -301,10 +301,11 @@ impl Attempt<'_> {
                 notice!("Calling fsync() on the AOF file.");
             }
             // Do not save during a load: the data loaded so far are less than the file holds.
+            let has_less_than_files = lost_its_data(&core) || core.keeps_damaged_files;
             core.engine.dataset.loading != Loading::Exclusive
                 && options
                     .save
-                    .unwrap_or(!core.engine.settings.config.save.is_empty() && !lost_its_data(&core))
+                    .unwrap_or(!core.engine.settings.config.save.is_empty() && !has_less_than_files)
         };
         let file = shared.clone();
         let synced = crate::connection::tasks::blocking(move || file.sync_file(true)).await;

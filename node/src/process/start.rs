@@ -32,7 +32,7 @@ use crate::clock;
 use crate::connection::busy_script::ScriptHost;
 use crate::connection::listener;
 use crate::connection::worker::Workers;
-use crate::persistence::load::{Dataset, Replayed};
+use crate::persistence::load::{Damage, Dataset, Replayed};
 use crate::persistence::restore::Restore;
 use crate::persistence::{aof, leftovers, restore};
 use crate::process::watchdog;
@@ -282,21 +282,36 @@ impl Stored {
     /// Loads the dataset, and opens the append-only file. Blocks.
     fn load(&self, shared: &Shared, config: &Config) -> Result<insync::Recalled, String> {
         let dataset = self.restore.is_none().then_some(self.dataset);
-        let identify = |replayed| {
-            let files = LoadedFiles { dataset, replayed, claimed: self.copy };
+        let identify = |replayed, damage: Option<&Damage>| {
+            let files = LoadedFiles { dataset, replayed, claimed: self.copy, damage };
             shared.identify_copy(config, self.insync.clone(), files)
         };
         if !shared.lock().engine.replication.is_starting() {
             // With nothing to load the node serves already. A client may have turned the append-only file on, which is not ours to open.
             shared.find_aside();
-            return restore::end_declarations(config, false).and_then(|()| identify(Replayed::default()));
+            return restore::end_declarations(config, false)
+                .and_then(|()| identify(Replayed::default(), None));
         }
-        let loaded = shared.load_dataset(self.dataset).map_err(|error| error.to_string());
+        let loaded = shared.load_dataset(self.dataset);
+        let may_heal = self.restore.is_none() && shared.lock().engine.replication.feed.insync.is_on();
+        if let (Err(error), true) = (&loaded, may_heal)
+            && let Some(damage) = Damage::behind(error, config)
+        {
+            let recalled = identify(shared.load_sound_part(&damage), Some(&damage))?;
+            if recalled.has_its_file() && config.aof_load_truncated {
+                shared.cut_off_hole(config, &damage).map_err(|error| error.to_string())?;
+                shared.open_file_at_start()?;
+            } else {
+                shared.keep_damaged_files(&damage);
+            }
+            return restore::end_declarations(config, false).map(|()| recalled);
+        }
+        let loaded = loaded.map_err(|error| error.to_string());
         let explain = |error: String| match &self.restore {
             Some(restore) => restore.explain(&error),
             None => error,
         };
-        let recalled = loaded.and_then(identify).map_err(explain)?;
+        let recalled = loaded.and_then(|replayed| identify(replayed, None)).map_err(explain)?;
         shared.open_file_at_start().map_err(explain)?;
         if self.restore.is_some() && !shared.lock().engine.is_master() {
             Restore::keep_for_later(config);
@@ -419,7 +434,8 @@ async fn run(
     let loader = shared.clone();
     aof::start_thread(shared.clone())
         .map_err(|e| format!("Can't start the thread of the append-only file: {e}"))?;
-    let recalled = match tokio::task::spawn_blocking(move || stored.load(&loader, &config)).await {
+    let load = move || stored.load(&loader, &config).inspect(|_| loader.count_damaged_files(&config.dir));
+    let recalled = match tokio::task::spawn_blocking(load).await {
         Ok(Ok(recalled)) => recalled,
         Ok(Err(error)) => {
             shared.remove_files();

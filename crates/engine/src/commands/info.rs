@@ -225,12 +225,17 @@ fn persistence(cx: &Cx<'_>, out: &mut Lines) {
     }
     let aside = p.aside.lock();
     let kept = aside.file.clone().unwrap_or_default();
+    let damage_secs = cx
+        .history()
+        .latest(|record| matches!(record.event, Event::Damaged { .. }).then_some(record.time_ms / 1000));
     out.fields(&[
         ("aside_in_progress", &u8::from(aside.in_progress)),
         ("aside_last_status", &status(aside.failed)),
         ("aside_file", &kept.path.display()),
         ("aside_time", &kept.time_s),
         ("aside_size", &kept.bytes),
+        ("damaged_files", &aside.damaged),
+        ("damage_last_time", &damage_secs.unwrap_or(0)),
     ]);
     notes(cx, out);
     if let Some(loading) = &p.loading {

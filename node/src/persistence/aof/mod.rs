@@ -336,6 +336,9 @@ impl Shared {
 
     /// Brings the file into line with the configuration and with changes to the dataset. Called after each batch.
     pub(crate) fn follow_file(&self, core: &mut Core) {
+        if core.keeps_damaged_files {
+            core.end_keeping_if_confirmed();
+        }
         let engine = &mut core.engine;
         let file = &engine.figures.facts.persistence.file;
         if !engine.settings.config.appendonly && file.mode == FileMode::Off && !file.rewrite_claimed {
@@ -350,7 +353,7 @@ impl Shared {
         let (appendonly, loads) = (engine.settings.config.appendonly, engine.dataset.loading != Loading::No);
         let file = &mut engine.figures.facts.persistence.file;
         match file.mode {
-            FileMode::Off if appendonly && !loads => {
+            FileMode::Off if appendonly && !loads && !core.keeps_damaged_files => {
                 file.stale = false;
                 // A node that gave its data up for a master's holds less than the append-only file does, so it must not
                 // start a new file.

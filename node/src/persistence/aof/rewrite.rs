@@ -128,6 +128,9 @@ fn end(shared: &Shared, mode: FileMode, begun: Instant, result: Result<(), Faile
 }
 
 fn rewrite(shared: &Shared, config: &Config, mode: FileMode, cancel: &Cancel) -> Result<(), Failed> {
+    // Wait until given-up data are set aside: until then, the files that this rewrite replaces are their only copy on
+    // disk.
+    shared.prepare_to_replace_files();
     let mut folder = config.aof_folder()?;
     folder.create()?;
     if mode == FileMode::On && folder.manifest().is_empty() {
@@ -139,9 +142,6 @@ fn rewrite(shared: &Shared, config: &Config, mode: FileMode, cancel: &Cancel) ->
         shared.lock().engine.figures.facts.persistence.file.stale = true;
         return Err(Failed::Cancelled);
     }
-    // Wait until given-up data are set aside: until then, the files that this rewrite replaces are their only copy on
-    // disk.
-    shared.prepare_to_replace_files();
     shared.aside.clear_folder(config, &folder, mode == FileMode::On);
     let result = write_files(shared, config, mode, cancel, &mut folder);
     shared.aside.note_own(&folder.manifest_path());

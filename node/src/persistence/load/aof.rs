@@ -3,7 +3,7 @@
 //! Its commands run as those of a master's stream do (`Engine::replay`). Only the last file may be cut off, since only
 //! that one was being written when the node ended; it is cut back to its last whole unit, so that the next write does
 //! not continue half a command. Empty files after it do not count: a rewrite makes the next increment before the last
-//! one is on disk. Any other damage aborts the start, and the files are left as they are.
+//! one is on disk. Any other damage aborts the load, and the files are left as they are.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -73,6 +73,10 @@ pub enum AofError {
         path: PathBuf,
         /// The damage that was found.
         damage: Damage,
+        /// The offset up to which checksums have proven the file.
+        proven: u64,
+        /// No later file has any bytes.
+        is_last: bool,
         /// The manifest to pass to `check-aof --fix`.
         manifest: PathBuf,
     },
@@ -147,6 +151,19 @@ impl Shared {
     /// # Errors
     /// The file is damaged, not whole, or from another program version.
     pub fn load_append_only_file(&self, at_start: bool) -> Result<Replayed, AofError> {
+        self.load_parts(at_start, None)
+    }
+
+    /// Loads the append-only file at the start, but only the parts before the one at `path`, and `bytes` of that one.
+    /// Changes no file.
+    ///
+    /// # Errors
+    /// These parts are damaged too.
+    pub fn load_append_only_file_up_to(&self, path: &Path, bytes: u64) -> Result<Replayed, AofError> {
+        self.load_parts(true, Some((path, bytes)))
+    }
+
+    fn load_parts(&self, at_start: bool, end: Option<(&Path, u64)>) -> Result<Replayed, AofError> {
         let started = Instant::now();
         let (config, replayer) = {
             let core = self.lock();
@@ -157,15 +174,23 @@ impl Shared {
             folder.check_complete()?;
             folder.take_over_single_file()?;
         }
-        let parts: Vec<Part> = folder.manifest().parts().cloned().collect();
-        let mut sizes = Vec::new();
-        for part in &parts {
+        let (mut parts, mut sizes) = (Vec::new(), Vec::new());
+        for part in folder.manifest().parts() {
             let path = folder.path_of(part);
+            if let Some((_, bytes)) = end.filter(|(last, _)| *last == path) {
+                // A piece of a base is no state that the dataset ever had.
+                if bytes > 0 && folder.manifest().base() != Some(part) {
+                    parts.push(part.clone());
+                    sizes.push(bytes);
+                }
+                break;
+            }
             let found = fs::metadata(&path).map_err(|source| AofError::Missing { path, source })?;
+            parts.push(part.clone());
             sizes.push(found.len());
         }
         // A base was on disk before any increment followed it, so no crash has cut it off.
-        let increments = folder.manifest().increments().len();
+        let increments = parts.iter().filter(|part| folder.manifest().base() != Some(part)).count();
         let first_increment = (increments > 0).then(|| parts.len() - increments);
         let last = sizes.iter().rposition(|size| *size > 0).max(first_increment);
         // Lock the file: truncating one that another node is writing would tear its next command apart.
@@ -190,7 +215,9 @@ impl Shared {
         };
         let mut result = Ok(());
         for (index, part) in parts.iter().enumerate() {
-            result = result.and_then(|()| load.part(part, last.is_none_or(|last| index >= last)));
+            let is_last = end.is_none() && last.is_none_or(|last| index >= last);
+            let bytes = if end.is_some() { sizes[index] } else { u64::MAX };
+            result = result.and_then(|()| load.part(part, bytes, is_last));
         }
         self.end_progress();
         result?;
@@ -214,15 +241,15 @@ impl Shared {
 }
 
 impl Load<'_> {
-    /// Loads one part of the append-only file.
-    fn part(&mut self, part: &Part, is_last: bool) -> Result<(), AofError> {
+    /// Loads one part of the append-only file, but no commands beyond its first `bytes`.
+    fn part(&mut self, part: &Part, bytes: u64, is_last: bool) -> Result<(), AofError> {
         let started = Instant::now();
         let path = self.folder.path_of(part);
         let mut file =
             File::open(&path).map_err(failed("Fatal error: can't open the append log file", &path))?;
         let start = self.snapshot(&path, &mut file)?;
         file.seek(SeekFrom::Start(start)).map_err(failed("Unrecoverable error reading", &path))?;
-        self.commands(part, file, start, is_last)?;
+        self.commands(part, file.take(bytes.saturating_sub(start)), start, is_last)?;
         self.before += fs::metadata(&path).map_or(0, |found| found.len());
         let kind = if self.folder.manifest().base() == Some(part) { "base" } else { "incr" };
         notice!(
@@ -256,7 +283,13 @@ impl Load<'_> {
     }
 
     /// Replays the commands of `file` from `start` on.
-    fn commands(&mut self, part: &Part, mut file: File, start: u64, is_last: bool) -> Result<(), AofError> {
+    fn commands(
+        &mut self,
+        part: &Part,
+        mut file: impl Read,
+        start: u64,
+        is_last: bool,
+    ) -> Result<(), AofError> {
         let path = &self.folder.path_of(part);
         let (argument_max, load_truncated) = {
             let core = self.shared.lock();
@@ -298,7 +331,9 @@ impl Load<'_> {
         let path = path.to_path_buf();
         match ending {
             Ending::Whole => Ok(()),
-            Ending::Damaged(damage) => Err(AofError::Damaged { path, damage, manifest }),
+            Ending::Damaged(damage) => {
+                Err(AofError::Damaged { path, damage, proven: scanner.proven(), is_last, manifest })
+            }
             _ if !is_last => Err(AofError::CutOffBeforeLast { path, whole }),
             _ if !load_truncated => Err(AofError::CutOff { path, whole, manifest }),
             cut_off => {
@@ -307,12 +342,7 @@ impl Load<'_> {
                     warning!("Revert incomplete MULTI/EXEC transaction in AOF file {name}");
                 }
                 warning!("!!! Warning: short read while loading the AOF file {name}!!!");
-                warning!("!!! Truncating the AOF {name} at offset {whole} !!!");
-                File::options()
-                    .write(true)
-                    .open(&path)
-                    .and_then(|file| file.set_len(whole).and_then(|()| file.sync_all()))
-                    .map_err(failed("Error truncating the AOF file", &path))?;
+                truncate(&path, whole)?;
                 warning!("AOF {name} loaded anyway because aof-load-truncated is enabled");
                 Ok(())
             }
@@ -384,6 +414,19 @@ impl Load<'_> {
         }
         Ok(more)
     }
+}
+
+/// Cuts the end off an increment that a crash has torn.
+///
+/// # Errors
+/// The file cannot be written.
+pub fn truncate(path: &Path, bytes: u64) -> Result<(), AofError> {
+    warning!("!!! Truncating the AOF {} at offset {bytes} !!!", path.display());
+    File::options()
+        .write(true)
+        .open(path)
+        .and_then(|file| file.set_len(bytes).and_then(|()| file.sync_all()))
+        .map_err(failed("Error truncating the AOF file", path))
 }
 
 /// Reads on from a command that cannot be run to the checksum that covers it. That tells a damaged command from one of

@@ -415,3 +415,21 @@ async fn the_sums_go_on_over_restarts_and_cover_a_base_of_commands() {
     fs::write(&base, fs::read_to_string(&base).unwrap().replace("1000", "9000")).unwrap();
     assert!(disk.start().map(drop).unwrap_err().contains("the checksum is wrong"));
 }
+
+#[tokio::test]
+async fn a_sound_file_that_cannot_be_loaded_is_not_damaged() {
+    let damage_in = |base: &[u8]| {
+        let disk = Disk::new();
+        disk.write(Some(base), &[]);
+        let stage = Stage::new(disk.config.clone());
+        stage.shared.lock().engine.dataset.loading = Loading::Exclusive;
+        let error = stage.shared.load_dataset(Dataset::AppendOnly).unwrap_err();
+        super::super::Damage::behind(&error, &disk.config).map(|damage| damage.fault)
+    };
+    assert_eq!(damage_in(&commands(&["LATER a 1"])), None);
+    let later = b"REDIS0099\xff";
+    let checksum = redoubt_persist::rdb::crc64(later);
+    assert_eq!(damage_in(&[&later[..], &checksum.to_le_bytes()].concat()), None);
+    let flipped = [&later[..], &(checksum ^ 1).to_le_bytes()].concat();
+    assert_eq!(damage_in(&flipped).as_deref(), Some("its checksum is wrong"));
+}

@@ -19,7 +19,7 @@ use redoubt_wire::notice;
 
 use super::file::{Memory, MemoryFile};
 use super::past::Past;
-use crate::persistence::load::{Dataset, Replayed};
+use crate::persistence::load::{Damage, Dataset, Replayed};
 use crate::shared::{Core, Shared};
 
 /// The state that was found in a node's files.
@@ -28,6 +28,13 @@ pub struct Recalled {
     memory: Memory,
     origin: Origin,
     data_epoch: u64,
+}
+
+impl Recalled {
+    /// Whether the append-only file lacks no more than a power cut may have taken.
+    pub fn has_its_file(&self) -> bool {
+        self.origin != Origin::Unknown
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,13 +48,15 @@ enum Origin {
 
 /// The files that a node has loaded at its start, and what it knew of them before.
 #[derive(Clone, Copy, Debug)]
-pub struct LoadedFiles {
+pub struct LoadedFiles<'a> {
     /// The kind of the files; `None` for a restore.
     pub dataset: Option<Dataset>,
     /// The results of replaying the append-only file.
     pub replayed: Replayed,
     /// The copy whose claim fitted these files before they were loaded.
     pub claimed: Option<CopyId>,
+    /// The damage before which the load has stopped.
+    pub damage: Option<&'a Damage>,
 }
 
 impl Shared {
@@ -59,7 +68,7 @@ impl Shared {
         &self,
         config: &Config,
         mut memory: Memory,
-        files: LoadedFiles,
+        files: LoadedFiles<'_>,
     ) -> Result<Recalled, String> {
         let loaded = files.dataset.and_then(|_| loaded_place(&self.lock().engine));
         let is_append_only = files.dataset == Some(Dataset::AppendOnly);
@@ -70,7 +79,7 @@ impl Shared {
         let written = mark_of_file.map_or(0, |mark| mark.written_offset);
         let is_short = is_append_only && file_end.map_or(0, |(_, offset)| offset) < synced.max(written);
         // A file with commands that tells no place may be one that Redis has continued, which is no damage.
-        if is_short && (file_end.is_some() || files.replayed.is_empty) {
+        if is_short && files.damage.is_none() && (file_end.is_some() || files.replayed.is_empty) {
             let fault = "it ends before what this node had written to it, so it was cut short or replaced";
             let folder = config.dir.join(&config.appenddirname);
             let event = Event::report_damage(&folder, fault, "starts as a new copy");
@@ -78,13 +87,15 @@ impl Shared {
         }
         let is_whole = !is_short && files.replayed.failed_commands == 0;
         let was_truncated = is_append_only && memory.copy_in(Dataset::AppendOnly, config).is_none();
-        let claimed = if is_whole && !was_truncated { files.claimed } else { None };
+        let claimed = if is_whole && !was_truncated && files.damage.is_none() { files.claimed } else { None };
         if claimed.is_none() {
             memory.end_claim(config)?;
         }
         let sound = memory.past.as_ref().filter(|past| file_end.is_some_and(|end| past.vouches_for(end)));
+        // A mark of this boot shows that there was no power cut.
+        let is_damaged = files.damage.is_some_and(|damage| !damage.is_hole || mark.is_some());
         let origin = match (claimed.or(mark.and_then(|mark| mark.copy)), sound) {
-            _ if !memory.terms.settings.is_on() || !is_whole => Origin::Unknown,
+            _ if !memory.terms.settings.is_on() || !is_whole || is_damaged => Origin::Unknown,
             (Some(copy), _) => Origin::Copy(copy),
             (None, Some(past)) => Origin::FileOf(past.copy),
             (None, None) => Origin::Unknown,

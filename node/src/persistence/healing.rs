@@ -1,0 +1,120 @@
+//! A node of an in-sync set whose data files are damaged starts all the same, and heals from its master.
+//!
+//! ```text
+//! the load fails            the node drops what it has read, and loads the part before the damage
+//! it is a new copy          so it is no member, and only a person can make it the master
+//! it keeps its files        they may still be the best copy: no save point, shutdown or rewrite touches them
+//! a master is confirmed     the node follows it, or is that master
+//! it writes new files       but first renames the damaged ones to NAME.damaged-TIME
+//! ```
+//!
+//! The node still knows its set, so it never passes for a blank one that could found a deployment. A node without a set
+//! has nobody who vouches for other data, and does not start.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use redoubt_engine::config::Config;
+use redoubt_engine::facts::AsideFigures;
+use redoubt_history::Event;
+use redoubt_replication::info::LinkState;
+use redoubt_wire::{damaged, warning};
+
+use super::aside::{LOOK_EVERY, keep_files};
+use super::load::{AofError, Damage, Replayed, truncate};
+use crate::shared::{Core, Shared};
+
+/// The damaged snapshot or folder that still has its own name, if there is one.
+#[derive(Debug, Default)]
+pub struct Kept(Arc<Mutex<Option<PathBuf>>>);
+
+impl Shared {
+    /// Replaces the dataset of a load that has met `damage` with the part of the files before that. Blocks.
+    pub(crate) fn load_sound_part(&self, damage: &Damage) -> Replayed {
+        let drop_dataset = || {
+            let mut core = self.lock();
+            core.engine.flush_all();
+            let _ = self.deliver(&mut core);
+        };
+        drop_dataset();
+        let Some(bytes) = damage.sound_bytes else { return Replayed::default() };
+        self.load_append_only_file_up_to(&damage.file, bytes).unwrap_or_else(|error| {
+            warning!("The part before the damage cannot be loaded either: {error}");
+            drop_dataset();
+            Replayed::default()
+        })
+    }
+
+    /// Truncates the append-only file at a hole that a power cut has left in what was never synced. Blocks.
+    ///
+    /// # Errors
+    /// The file cannot be truncated.
+    pub(crate) fn cut_off_hole(&self, config: &Config, damage: &Damage) -> Result<(), AofError> {
+        warning!("The AOF file {} has a hole, as a power cut leaves it", damage.file.display());
+        for kept in keep_files(config, "unloaded") {
+            warning!("A copy is kept as {}. Delete that if you do not need it.", kept.display());
+        }
+        truncate(&damage.file, damage.sound_bytes.unwrap_or(0))
+    }
+
+    /// Makes the node leave its damaged files alone until it has a confirmed master.
+    pub(crate) fn keep_damaged_files(&self, damage: &Damage) {
+        let action = "starts as a new copy, and keeps its files until a master serves";
+        let event = Event::report_damage(&damage.file, &damage.fault, action);
+        *self.damaged.0.lock() = Some(damage.whole.clone());
+        // A sound snapshot beside a damaged append-only file may hold more than the node has loaded.
+        self.aside.disown_files();
+        let mut core = self.lock();
+        core.engine.figures.history.add(event);
+        core.engine.figures.facts.persistence.file.stale = true;
+        core.keeps_damaged_files = true;
+    }
+
+    /// Renames the damaged files, if there are any, since new ones are about to be written. Blocks.
+    pub(crate) fn set_damaged_files_aside(&self) {
+        let mut kept = self.damaged.0.lock();
+        let Some(path) = kept.take() else { return };
+        match damaged::set_aside(&path) {
+            Ok(aside) => warning!(
+                "The damaged {} is kept as {}. Delete that when you have checked the disk.",
+                path.display(),
+                aside.display()
+            ),
+            Err(error) => warning!("Can't rename the damaged {}: {error}. Move it away.", path.display()),
+        }
+    }
+
+    /// Makes INFO count the damaged files in `folder`, until somebody has removed them all. Blocks.
+    pub(crate) fn count_damaged_files(&self, folder: &Path) {
+        let figures = self.lock().engine.figures.facts.persistence.aside.clone();
+        let (kept, folder) = (self.damaged.0.clone(), folder.to_path_buf());
+        if count(&kept, &folder, &figures) > 0 {
+            // INFO runs under the engine's lock, and must not wait for a disk. Without the thread it keeps this number.
+            let _ = std::thread::Builder::new().name("damage-watch".into()).spawn(move || {
+                while count(&kept, &folder, &figures) > 0 {
+                    std::thread::sleep(LOOK_EVERY);
+                }
+            });
+        }
+    }
+}
+
+fn count(kept: &Mutex<Option<PathBuf>>, folder: &Path, figures: &Mutex<AsideFigures>) -> usize {
+    // Hold the lock while the folder is read, so that files are counted once while they are renamed.
+    let kept = kept.lock();
+    let count = usize::from(kept.is_some()) + damaged::count(folder);
+    figures.lock().damaged = count;
+    count
+}
+
+impl Core {
+    /// Lets a damaged node write files again, once it follows a master or serves as one.
+    pub(crate) fn end_keeping_if_confirmed(&mut self) {
+        let replication = &self.engine.replication;
+        self.keeps_damaged_files = match replication.link() {
+            Some(link) => link.state() != LinkState::Connected,
+            None => replication.feed.insync.is_waiting(),
+        };
+    }
+}

@@ -1,0 +1,127 @@
+//! Tells damage from the other reasons why a load fails, and finds the part of the files that is still sound.
+//!
+//! A file that is as it was written, and that this version or this configuration cannot load, is not damaged. Nor is one
+//! that the node may not read. A person has to look at those.
+
+use std::fs::File;
+use std::io::{self, BufReader, ErrorKind, Read, Seek, SeekFrom};
+use std::path::{Path, PathBuf};
+
+use redoubt_engine::config::Config;
+use redoubt_persist::aof::FolderError;
+use redoubt_persist::rdb::{Crc64, RdbError};
+
+use super::{AofError, LoadError};
+use crate::persistence::save::rdb_file;
+
+/// The smallest unit in which a disk writes, in bytes.
+const SECTOR_BYTES: u64 = 512;
+
+/// Damage to a node's data files.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Damage {
+    /// The snapshot, or the folder of the append-only file.
+    pub whole: PathBuf,
+    /// The damaged file.
+    pub file: PathBuf,
+    /// What is wrong with `file`.
+    pub fault: String,
+    /// The offset in `file` up to which the append-only file is sound; `None` if nothing can be loaded.
+    pub sound_bytes: Option<u64>,
+    /// Sectors of the last increment read as zeros, as after a power cut at which the disk had only written later ones.
+    pub is_hole: bool,
+}
+
+impl Damage {
+    /// The damage that has caused `error`, if any. Blocks.
+    pub fn behind(error: &LoadError, config: &Config) -> Option<Damage> {
+        let folder = config.dir.join(&config.appenddirname);
+        let in_folder = |file: &Path, fault: String, sound_bytes| Damage {
+            whole: folder.clone(),
+            file: file.into(),
+            fault,
+            sound_bytes,
+            is_hole: false,
+        };
+        let error = match error {
+            LoadError::AppendOnly(error) => error,
+            LoadError::Snapshot { error, .. } => {
+                let file = rdb_file(config);
+                let fault = fault_of_snapshot(&file, error)?;
+                return Some(Damage { whole: file.clone(), ..in_folder(&file, fault, None) });
+            }
+            LoadError::Unseen { .. } => return None,
+        };
+        Some(match error {
+            AofError::Folder(FolderError::Manifest { path, error }) => {
+                in_folder(path, error.to_string(), None)
+            }
+            AofError::Folder(FolderError::Missed { path, files }) => {
+                in_folder(path, format!("it is missing, or does not name {}", files.join(", ")), None)
+            }
+            AofError::Folder(FolderError::Io { path, source, .. }) if is_of_disk(source) => {
+                in_folder(path, source.to_string(), None)
+            }
+            AofError::File { path, source, .. } if is_of_disk(source) => {
+                in_folder(path, source.to_string(), Some(0))
+            }
+            AofError::Missing { path, source } if source.kind() == ErrorKind::NotFound => {
+                in_folder(path, "it is missing".into(), Some(0))
+            }
+            AofError::Base { path, error } => in_folder(path, fault_of_snapshot(path, error)?, None),
+            AofError::CutOffBeforeLast { path, whole } => {
+                in_folder(path, format!("it is cut off after offset {whole}"), Some(*whole))
+            }
+            AofError::Damaged { path, damage, proven, is_last, .. } => Damage {
+                is_hole: *is_last && has_zeroed_sector(path, *proven, damage.offset).unwrap_or(false),
+                ..in_folder(path, damage.to_string(), Some(*proven))
+            },
+            _ => return None,
+        })
+    }
+}
+
+/// Whether the disk has failed to return the bytes.
+fn is_of_disk(error: &io::Error) -> bool {
+    error.raw_os_error() == Some(libc::EIO)
+}
+
+/// What is wrong with a snapshot whose load has failed with `error`. One flipped bit can look like a type of a later
+/// version, so the checksum decides.
+fn fault_of_snapshot(path: &Path, error: &RdbError) -> Option<String> {
+    match (has_right_checksum(path), error) {
+        (Ok(true), _) => None,
+        (Ok(false), RdbError::Signature) => Some("it does not begin as a snapshot does".into()),
+        (Ok(false), RdbError::ShortRead { offset, .. }) => Some(format!("it is cut off at offset {offset}")),
+        (Ok(false), _) => Some("its checksum is wrong".into()),
+        (Err(error), _) => is_of_disk(&error).then(|| error.to_string()),
+    }
+}
+
+fn has_right_checksum(snapshot: &Path) -> io::Result<bool> {
+    let mut file = File::open(snapshot)?;
+    let Some(length) = file.metadata()?.len().checked_sub(8) else { return Ok(false) };
+    let (mut body, mut crc, mut chunk) = ((&mut file).take(length), Crc64::default(), vec![0; 1 << 16]);
+    while let read @ 1.. = body.read(&mut chunk)? {
+        crc.update(&chunk[..read]);
+    }
+    let mut stored = [0; 8];
+    file.read_exact(&mut stored)?;
+    // Zeros have the checksum zero.
+    Ok(crc.value() != 0 && crc.value() == u64::from_le_bytes(stored))
+}
+
+/// Whether one of the sectors with the offsets `from` to `to` has only zeros from `from` on.
+fn has_zeroed_sector(path: &Path, from: u64, to: u64) -> io::Result<bool> {
+    let mut file = BufReader::new(File::open(path)?);
+    let (mut at, mut sector) = (file.seek(SeekFrom::Start(from))?, [0; SECTOR_BYTES as usize]);
+    while at <= to {
+        let rest = &mut sector[(at % SECTOR_BYTES) as usize..];
+        file.read_exact(rest)?;
+        if rest.iter().all(|byte| *byte == 0) {
+            return Ok(true);
+        }
+        at += rest.len() as u64;
+    }
+    Ok(false)
+}
