@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use redoubt_insync::CopyId;
 use redoubt_lab::binaries::Binaries;
-use redoubt_lab::cluster::{Cluster, Shape};
+use redoubt_lab::cluster::{Cluster, Shape, key_in};
 use redoubt_lab::server::Server;
 use redoubt_lab::wait;
 
@@ -268,4 +268,24 @@ async fn a_hole_in_what_was_never_synced_is_no_damage_after_a_power_cut() {
     assert!(!node.log().contains("damaged"), "{}", node.log());
     assert_eq!(named(node.dir(), "appendonlydir.unloaded-").len(), 1);
     takes_over_with_all(&cluster, 1).await;
+}
+
+#[tokio::test]
+async fn a_flipped_bit_in_a_record_is_recognised_and_the_shard_serves() {
+    for (file, before) in [("nodes.conf.insync", " 0-1"), ("dump.rdb.insync", "terms ")] {
+        let mut cluster = shard("save \"\"").await;
+        stop_all(&mut cluster, false).await;
+        change(&cluster.nodes[0].dir().join(file), |bytes| {
+            let at = memchr::memmem::find(bytes, before.as_bytes()).unwrap();
+            bytes[at + before.len()] ^= 4;
+        });
+        start_all(&mut cluster).await;
+        serves_all(&cluster).await;
+        has_recorded_damage(&cluster.nodes[0], file).await;
+        shows(&cluster.nodes[0], "damaged_files", "1").await;
+        takes_over_with_all(&cluster, 0).await;
+        let key = key_in(16_000);
+        let set = async || cluster.nodes[0].ask::<()>(&["SET", &key, VALUE]).await;
+        wait::until("the last slots are served", LIMIT, set).await.unwrap();
+    }
 }

@@ -159,7 +159,7 @@ fn cut_last_byte(dir: &Path) {
 /// The line in which the node notes how far its append-only file is synced.
 fn synced_note(node: &Server) -> String {
     let text = fs::read_to_string(node.dir().join("dump.rdb.insync")).unwrap_or_default();
-    text.lines().last().unwrap_or_default().into()
+    text.lines().last().and_then(|line| line.rsplit_once(" #")).unwrap_or_default().0.into()
 }
 
 /// Waits until the node has noted that its append-only file is sound, and synced beyond `offset`.

@@ -156,6 +156,18 @@ impl NodesConf {
         Ok(conf)
     }
 
+    /// Like [`NodesConf::parse`], for a whole file. Unlike the reply of CLUSTER NODES, that ends with the epochs.
+    pub fn parse_file(text: &str, tls: bool) -> Result<NodesConf, NodesConfError> {
+        let has_epochs = text.split_ascii_whitespace().any(|word| word.eq_ignore_ascii_case("lastVoteEpoch"));
+        let conf = NodesConf::parse(text, tls)?;
+        if !has_epochs {
+            let what =
+                "the file is cut short: it lacks the line 'vars currentEpoch N lastVoteEpoch N'".into();
+            return Err(NodesConfError { line: text.lines().count(), what });
+        }
+        Ok(conf)
+    }
+
     /// The line of the node that wrote this `nodes.conf`.
     pub fn myself(&self) -> Option<&NodeLine> {
         self.nodes.iter().find(|n| n.flags.any(Flags::MYSELF))

@@ -1,7 +1,8 @@
 //! `nodes.conf` on disk, and `nodes.conf.insync` beside it: locked by one node, and each replaced as a whole.
 //!
 //! A node that mistakes an unreadable file for none takes a new id, and its cluster loses a member. So only a file that is not
-//! found, or is empty as Redis leaves it before its first write, makes a new node.
+//! found, or is empty as Redis leaves it before its first write, makes a new node. `nodes.conf` has no checksum,
+//! since people edit it and Redis allows no comment there. But it has to end with its last line.
 
 use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
@@ -9,8 +10,11 @@ use std::path::{Path, PathBuf};
 
 use redoubt_cluster::insync::Records;
 use redoubt_cluster::nodes_conf::NodesConf;
-use redoubt_wire::input;
+use redoubt_history::Journal;
 use redoubt_wire::replace::{recover, refuse_devices, replace};
+use redoubt_wire::{checksum, input};
+
+use crate::persistence::healing::set_record_aside;
 
 #[derive(Debug)]
 pub(super) struct NodesFile {
@@ -35,21 +39,25 @@ impl NodesFile {
         refuse_devices(&path).map_err(unreadable)?;
         let lock = lock(&path)?;
         recover(&path).map_err(unreadable)?;
-        let bytes = match input::read(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+        let file = NodesFile { path, _lock: lock };
+        let bytes = match input::read(&file.path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok((file, None)),
             other => other.map_err(unreadable)?,
         };
+        // A node that has records has written `nodes.conf` before.
+        if bytes.is_empty() && !file.records_path().exists() {
+            return Ok((file, None));
+        }
         // Redis takes a node's name in any encoding. Elsewhere in the file, the parser refuses bytes that are not
         // UTF-8.
         let text = String::from_utf8_lossy(&bytes);
-        let conf = (!text.is_empty()).then(|| NodesConf::parse(text.trim_start_matches('\u{feff}'), tls));
-        let conf = conf.transpose().map_err(|error| {
+        let conf = NodesConf::parse_file(text.trim_start_matches('\u{feff}'), tls).map_err(|error| {
             format!(
                 "{error}. Correct {}, or remove it to start as a new node that knows no cluster.",
-                path.display()
+                file.path.display()
             )
         })?;
-        Ok((NodesFile { path, _lock: lock }, conf))
+        Ok((file, Some(conf)))
     }
 
     /// Replaces the text of `nodes.conf`; it is on disk when this returns.
@@ -57,14 +65,20 @@ impl NodesFile {
         write(&self.path, text)
     }
 
-    /// Reads the in-sync records. Only a node that has had to do with an in-sync set has the file.
-    pub fn read_records(&self) -> Result<Option<Records>, String> {
+    /// Reads the in-sync records. Only a node that has had to do with an in-sync set has the file. A voter whose
+    /// file is damaged has lost its memory, and with it its seats, as if its disk were new.
+    pub fn read_records(&self, history: &Journal) -> Result<Option<Records>, String> {
         let path = self.records_path();
         let read = match refuse_devices(&path).and_then(|()| recover(&path)).and_then(|_| input::read(&path))
         {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error.to_string()),
-            Ok(bytes) => Records::parse(&String::from_utf8_lossy(&bytes)).map(Some),
+            Ok(bytes) => match checksum::check(&bytes) {
+                Ok(_) => Records::parse(&String::from_utf8_lossy(&bytes)).map(Some),
+                Err(damage) => {
+                    return set_record_aside(&path, damage, "gives up its votes", history).map(|()| None);
+                }
+            },
         };
         read.map_err(|why| {
             format!(
@@ -76,7 +90,7 @@ impl NodesFile {
 
     /// Replaces the text of `nodes.conf.insync`; it is on disk when this returns.
     pub fn write_records(&self, text: &str) -> Result<(), String> {
-        write(&self.records_path(), text)
+        write(&self.records_path(), &checksum::add(text))
     }
 
     fn records_path(&self) -> PathBuf {
@@ -136,12 +150,12 @@ mod tests {
         const RECORDS: &str = include_str!("../../tests/stored/a518c4f/nodes.conf.insync");
         let dir = tempfile::tempdir().unwrap();
         let (file, _) = NodesFile::open(&dir.path().join("nodes.conf"), false).unwrap();
-        assert_eq!(file.read_records(), Ok(None));
-        let read = |text: &str| file.write_records(text).and_then(|()| file.read_records());
+        assert_eq!(file.read_records(&Journal::default()), Ok(None));
+        let read = |text: &str| write(&file.records_path(), text).and(file.read_records(&Journal::default()));
         let records = read(RECORDS).unwrap();
         assert_eq!(read(&format!("\u{feff}{}", RECORDS.replace('\n', " # x\r\n"))).unwrap(), records);
         assert!(read(&RECORDS[..400]).unwrap_err().contains("nodes.conf.insync: line 3 is damaged"));
-        assert!(read("").unwrap_err().contains("'node' is missing"));
+        assert!(read("# A heading.\n").unwrap_err().contains("'node' is missing"));
 
         let conf = NodesConf::parse(include_str!("../../tests/stored/a518c4f/nodes.conf"), false).unwrap();
         let now = redoubt_cluster::Now::default();
@@ -151,6 +165,32 @@ mod tests {
         let shown = ["epoch", "slots", "copies", "patience-ms"].map(|name| &*fields[name]);
         assert_eq!(shown, ["4", "0-16383", "3dada31414275250 f625f19895eb31a3", "1000"]);
         assert_eq!(fields["seats"].split(' ').count(), 3);
+    }
+
+    #[test]
+    fn damaged_records_are_set_aside() {
+        const RECORDS: &str = include_str!("../../tests/stored/sums/nodes.conf.insync");
+        let dir = tempfile::tempdir().unwrap();
+        let (file, _) = NodesFile::open(&dir.path().join("nodes.conf"), false).unwrap();
+        file.write_records(RECORDS.split_once('\n').unwrap().1).unwrap();
+        assert_eq!(fs::read_to_string(file.records_path()).unwrap(), RECORDS);
+        assert!(file.read_records(&Journal::default()).unwrap().is_some());
+        for text in [&RECORDS.replace("0-16383", "0-12383"), &RECORDS[..RECORDS.len() - 2], ""] {
+            fs::write(file.records_path(), text).unwrap();
+            assert_eq!(file.read_records(&Journal::default()), Ok(None));
+        }
+        assert_eq!(redoubt_wire::damaged::count(dir.path()), 3);
+    }
+
+    #[test]
+    fn a_file_that_is_cut_off_anywhere_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("nodes.conf");
+        fs::write(dir.path().join("nodes.conf.insync"), "").unwrap();
+        for end in 0..STORED.trim_end().len() {
+            fs::write(&path, &STORED[..end]).unwrap();
+            assert!(NodesFile::open(&path, false).is_err(), "{end}");
+        }
     }
 
     #[test]

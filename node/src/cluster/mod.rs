@@ -52,7 +52,7 @@ pub async fn open(
     config.bus_port()?;
     let path = config.dir.join(&config.cluster_config_file);
     let (file, conf) = NodesFile::open(&path, config.tls_cluster)?;
-    let records = file.read_records()?;
+    let records = file.read_records(history)?;
     config.replicaof = conf.as_ref().and_then(|conf| master_in(conf, config.tls_replication));
     let (go, begins) = mpsc::channel();
     let (made, runtime) = tokio::sync::oneshot::channel();

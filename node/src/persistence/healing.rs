@@ -17,9 +17,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use redoubt_engine::config::Config;
 use redoubt_engine::facts::AsideFigures;
-use redoubt_history::Event;
+use redoubt_history::{Event, Journal};
 use redoubt_replication::info::LinkState;
-use redoubt_wire::{damaged, warning};
+use redoubt_wire::{checksum, damaged, warning};
 
 use super::aside::{LOOK_EVERY, keep_files};
 use super::load::{AofError, Damage, Replayed, truncate};
@@ -98,6 +98,22 @@ impl Shared {
             });
         }
     }
+}
+
+/// Renames a damaged record, and reports that. The node then does what it would do without the file, which is `action`.
+///
+/// # Errors
+/// The file cannot be renamed.
+pub fn set_record_aside(
+    path: &Path,
+    damage: checksum::Damage,
+    action: &str,
+    history: &Journal,
+) -> Result<(), String> {
+    history.add(Event::report_damage(path, damage, action));
+    damaged::set_aside(path)
+        .map(drop)
+        .map_err(|error| format!("Can't rename the damaged {}: {error}. Move it away.", path.display()))
 }
 
 fn count(kept: &Mutex<Option<PathBuf>>, folder: &Path, figures: &Mutex<AsideFigures>) -> usize {

@@ -359,7 +359,8 @@ async fn run(
         false => None,
     };
     // Inspect the stored files only now: in a cluster the node learns its role from `nodes.conf`.
-    let stored = Stored::look(&config, restores);
+    let stored = insync::Memory::set_aside_if_damaged(&config, &journal)
+        .and_then(|()| Stored::look(&config, restores));
     leftovers::clear_snapshots(&config);
     let rewrites = leftovers::clear_rewrites(config.clone(), config_file.clone());
     let (control, requests) = tokio::sync::mpsc::unbounded_channel();

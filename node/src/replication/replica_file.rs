@@ -15,11 +15,11 @@ use std::path::PathBuf;
 
 use redoubt_engine::Engine;
 use redoubt_engine::config::{Config, DisklessLoad};
+use redoubt_history::Event;
 use redoubt_replication::hold::Followed;
 use redoubt_replication::info::LinkState;
 use redoubt_replication::lineage::ReplId;
-use redoubt_wire::input;
-use redoubt_wire::warning;
+use redoubt_wire::{checksum, input, warning};
 
 use super::side_file::{Consequences, Contents, SideFile, lines};
 
@@ -81,8 +81,15 @@ impl Record {
 /// Restores a starting node's state from its file. To be called when it knows its master, and before it loads its data.
 pub fn recall(engine: &mut Engine) {
     let path = path(&engine.settings.config);
-    let record = match input::read_text(&path) {
-        Ok(text) => Record::parse(&text),
+    let record = match input::read(&path).map(|bytes| (checksum::check(&bytes), bytes)) {
+        Ok((Ok(_), bytes)) => Record::parse(&String::from_utf8_lossy(&bytes)),
+        Ok((Err(damage), _)) => {
+            // The file stays until the node replaces it, so that a start that is cut short does not lose the doubt.
+            let event =
+                Event::report_damage(&path, damage, "takes it that its data may differ from its master's");
+            engine.figures.history.add(event);
+            Record { may_differ: true, ..Record::default() }
+        }
         Err(error) if error.kind() == ErrorKind::NotFound => return,
         Err(error) => {
             let path = path.display();
@@ -140,8 +147,8 @@ impl ReplicaFile {
             || (dir.as_os_str(), name) != (config.dir.as_os_str(), &config.dbfilename)
         {
             let record = Record { has_sentinels, followed: followed.cloned(), may_differ };
-            self.contents =
-                (record != Record::default()).then(|| Contents { path: path(config), text: record.text() });
+            self.contents = (record != Record::default())
+                .then(|| Contents { path: path(config), text: checksum::add(&record.text()) });
             self.wanted = (record, config.dir.clone(), config.dbfilename.clone());
         }
         self.file.set(self.contents.as_ref(), CONSEQUENCES);
@@ -192,6 +199,16 @@ mod tests {
         let replication = &h.engine.replication;
         assert!(replication.has_sentinels() && replication.may_differ());
         assert_eq!(replication.followed().map(|followed| &*followed.name), Some("10.0.0.1:6379"));
+    }
+
+    #[test]
+    fn a_damaged_file_vouches_for_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let text = checksum::add(&Record { has_sentinels: true, ..Record::default() }.text());
+        for (text, may_differ) in [(&text[..], false), (&text[..text.len() - 2], true), ("", true)] {
+            std::fs::write(dir.path().join("dump.rdb.replica"), text).unwrap();
+            assert_eq!(replica_in(dir.path()).engine.replication.may_differ(), may_differ, "{text}");
+        }
     }
 
     #[test]

@@ -17,9 +17,8 @@ use std::path::{Path, PathBuf};
 
 use redoubt_engine::config::Config;
 use redoubt_persist::rdb::{Item, RdbReader, ReadOptions, Step, ValueLimits};
-use redoubt_wire::input;
 use redoubt_wire::replace::replace;
-use redoubt_wire::warning;
+use redoubt_wire::{checksum, input, warning};
 
 use crate::clock;
 use crate::persistence::save::rdb_file;
@@ -81,6 +80,7 @@ pub fn creation_time(path: &Path) -> Option<i64> {
 
 impl Seal {
     pub(super) fn parse(text: &str) -> Option<Seal> {
+        checksum::check(text.as_bytes()).ok()?;
         let words: Vec<&str> =
             text.lines().filter(|line| !line.starts_with('#')).flat_map(str::split_whitespace).collect();
         let ["time", time, "snapshot", rest @ ..] = &words[..] else { return None };
@@ -118,7 +118,7 @@ impl Core {
         if may_be_unread || (seal.snapshot.is_none() && !config.appendonly) {
             return;
         }
-        if let Err(error) = replace(&path(config), seal.text().as_bytes()) {
+        if let Err(error) = replace(&path(config), checksum::add(&seal.text()).as_bytes()) {
             warning!(
                 "Can't write {}: {error}. If you restore a backup here, declare that with --restore.",
                 path(config).display()

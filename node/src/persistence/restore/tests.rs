@@ -154,6 +154,8 @@ fn only_an_older_snapshot_beside_a_whole_seal_counts_as_swapped() {
         disk.put("dump.rdb.seal", &STORED_SEAL[..end]);
         assert_eq!(disk.start(false), None, "the seal ends after {end} bytes");
     }
+    disk.put("dump.rdb.seal", redoubt_wire::checksum::add(STORED_SEAL).replace("time 1", "time 3"));
+    assert_eq!(disk.start(false), None, "a bit of the seal has flipped");
     disk.put("dump.rdb.seal", STORED_SEAL);
     disk.restores_once(false, Dataset::Snapshot);
     assert_eq!(Seal::parse(STORED_SEAL).unwrap().text(), STORED_SEAL);

@@ -2,9 +2,10 @@
 //!
 //! The terms make a restarted master wait for its record, whatever its directives say. A *claim* lets the node keep
 //! its copy id: it says that a file holds everything that this copy has ever acknowledged. So a claim must be gone from
-//! the disk before it becomes false. Notes about the data files follow (`past.rs`).
+//! the disk before it becomes false. Notes about the data files follow (`past.rs`), and a [`checksum`] covers it all.
 //!
 //! ```text
+//! #= sum 161 9d3f0c1e77b2d403
 //! terms 12/500/1,0,0
 //! copy 5f0c9a1e77b2d403 appendonly
 //! ```
@@ -13,11 +14,14 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use redoubt_engine::config::Config;
+use redoubt_history::Journal;
 use redoubt_insync::{CopyId, Terms};
+use redoubt_wire::checksum::{self, Damage};
 use redoubt_wire::input;
 use redoubt_wire::replace::replace;
 
 use super::past::Past;
+use crate::persistence::healing::set_record_aside;
 use crate::persistence::load::Dataset;
 use crate::persistence::restore::fingerprint;
 use crate::replication::side_file::{Consequences, Contents, NOTE, SideFile, lines};
@@ -26,6 +30,9 @@ const CONSEQUENCES: Consequences = Consequences {
     unwritten: "After a restart this node may not know its in-sync set. Fix the disk, and keep target-sync-replicas in the configuration.",
     unremoved: "It says what this node knew of its in-sync set, which is out of date. Fix the disk.",
 };
+
+/// The length of the last note with its checksum and its line end.
+const LAST_LINE_BYTES: usize = "#= sound 00000000000000005310 #04411937018562209713\n".len();
 
 /// A copy, and the file that has all that it has acknowledged.
 pub type Claim = (CopyId, Holder);
@@ -71,10 +78,10 @@ impl Memory {
     /// The file exists but cannot be read. A master that took this for no file could serve without its in-sync set.
     pub fn read(config: &Config) -> Result<Memory, String> {
         let path = path(config);
-        let read = match input::read_text(&path) {
+        let read = match input::read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Memory::default()),
             Err(error) => Err(error.to_string()),
-            Ok(text) => Memory::parse(&text),
+            Ok(bytes) => Memory::from_file(&bytes),
         };
         read.map_err(|why| {
             format!(
@@ -82,6 +89,32 @@ impl Memory {
                 path.display()
             )
         })
+    }
+
+    /// Sets a damaged `dump.rdb.insync` aside, so that the node starts as a new copy. That takes directives which ask
+    /// for a set: without them and without the file, a master would serve at once.
+    ///
+    /// # Errors
+    /// The file cannot be renamed.
+    pub fn set_aside_if_damaged(config: &Config, history: &Journal) -> Result<(), String> {
+        let path = path(config);
+        match input::read(&path).map(|bytes| checksum::check(&bytes)) {
+            Ok(Err(damage)) if damage != Damage::LastLine && config.insync().is_on() => {
+                set_record_aside(&path, damage, "starts as a new copy", history)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks and parses the bytes of the file.
+    fn from_file(bytes: &[u8]) -> Result<Memory, String> {
+        let sound = match checksum::check(bytes) {
+            Ok(_) => bytes,
+            // The last line is written in place, so a power cut may tear it. Without it the notes vouch for nothing.
+            Err(Damage::LastLine) => &bytes[..bytes.len().saturating_sub(LAST_LINE_BYTES)],
+            Err(damage) => return Err(damage.to_string()),
+        };
+        Memory::parse(&String::from_utf8_lossy(sound))
     }
 
     /// The copy that the node will be when it has loaded `dataset`: the claim has to be of that very file.
@@ -147,7 +180,17 @@ impl Memory {
 
     /// The file that holds this memory; `None` if the node knows of no record.
     fn contents(&self, config: &Config) -> Option<Contents> {
-        (self.terms.epoch > 0).then(|| Contents { path: path(config), text: self.text() })
+        (self.terms.epoch > 0).then(|| Contents { path: path(config), text: self.summed_text() })
+    }
+
+    fn summed_text(&self) -> String {
+        let text = self.text();
+        match text.trim_end().rfind('\n') {
+            Some(end) if self.past.is_some() => {
+                checksum::add_with_last_line(&text[..=end], text[end..].trim())
+            }
+            _ => checksum::add(&text),
+        }
     }
 
     fn text(&self) -> String {
@@ -172,9 +215,9 @@ pub fn end_claims(part: &Path) -> io::Result<()> {
     let files = beside.into_iter().flatten().flatten().map(|entry| entry.path());
     for path in files.filter(|path| path.extension().is_some_and(|extension| extension == "insync")) {
         if let Ok(memory @ Memory { claim: Some((_, Holder::AppendOnly | Holder::Closed(_))), .. }) =
-            Memory::parse(&input::read_text(&path)?)
+            Memory::from_file(&input::read(&path)?)
         {
-            replace(&path, Memory { claim: None, ..memory }.text().as_bytes())?;
+            replace(&path, Memory { claim: None, ..memory }.summed_text().as_bytes())?;
         }
     }
     Ok(())
@@ -291,6 +334,35 @@ mod tests {
         assert!(stored.lines().all(|line| line.starts_with('#') || line.starts_with("terms ")));
         let cut_off = Memory::parse(&stored[..stored.len() - 3]).unwrap();
         assert!(cut_off.past.is_some_and(|past| !past.vouches_for(end)));
+    }
+
+    #[test]
+    fn no_flipped_bit_changes_the_terms_or_the_claim_or_lets_a_short_file_pass() {
+        let stored = include_str!("../../../tests/stored/sums/dump.rdb.insync");
+        let memory = Memory::from_file(stored.as_bytes()).unwrap();
+        assert!(memory.claim.is_some() && memory.past.as_ref().is_some_and(|past| past.synced_offset() > 0));
+        assert_eq!(memory.summed_text(), stored);
+        for (at, bit) in (0..stored.len()).flat_map(|at| (0..8).map(move |bit| (at, bit))) {
+            let mut flipped = stored.as_bytes().to_vec();
+            flipped[at] ^= 1 << bit;
+            let Ok(read) = Memory::from_file(&flipped) else { continue };
+            assert!(at >= stored.len() - LAST_LINE_BYTES, "bit {bit} of byte {at}");
+            assert_eq!((read.terms, read.claim), (memory.terms, memory.claim));
+            assert!(read.past.unwrap().to_string().ends_with("#= fails 00000000000000000000\n"));
+        }
+    }
+
+    #[test]
+    fn a_damaged_file_is_set_aside_only_if_the_directives_ask_for_a_set() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = Config { dir: folder.path().into(), ..Config::default() };
+        std::fs::write(path(&config), checksum::add(STORED).replace("terms ", "terms 4")).unwrap();
+        let read =
+            |config| Memory::set_aside_if_damaged(config, &Journal::default()).and(Memory::read(config));
+        assert!(read(&config).unwrap_err().contains("dump.rdb.insync: its checksum is wrong"));
+        let with_set = Config { target_sync_replicas: 1, ..config.clone() };
+        assert_eq!(read(&with_set), Ok(Memory::default()));
+        assert_eq!(redoubt_wire::damaged::count(folder.path()), 1);
     }
 
     #[test]

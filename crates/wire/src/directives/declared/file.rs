@@ -1,9 +1,10 @@
 //! The state file, and the way from it back to a classic configuration.
 //!
 //! It has the syntax of `redis.conf`. The program's own lines come first. A kept change has its key, the digest of the
-//! declared value, and its lines. The last line shows that the file is whole.
+//! declared value, and its lines. The last line shows that the file is whole, and the first has its [`checksum`].
 //!
 //! ```text
+//! #= sum 160 9d3f0c1e77b2d403
 //! replicaof 10.0.0.2 6379
 //! kept maxmemory 5f0c…d403 "maxmemory 2gb"
 //! end
@@ -19,6 +20,7 @@ use super::ledger::{Kept, Ledger};
 use super::{DIRECTIVE, EXPORT, directives_of, is_on};
 use crate::acl::Users;
 use crate::acl::file::Origin;
+use crate::checksum;
 use crate::directives::check::{Check, may_write};
 use crate::directives::rewrite::{Wanted, rewritten};
 use crate::directives::yaml::REPEATABLE;
@@ -48,13 +50,14 @@ impl Stored {
         };
         read.map(Some).map_err(|why| {
             let path = path.display();
-            format!("Can't read {path}: {why}. It has this member's role or votes. Repair it; or remove it, and the member starts as a new one.")
+            format!("Can't read {path}: {why}. It has this member's role or votes. Repair it and delete its line '#= sum'; or remove it, and the member starts as a new one.")
         })
     }
 
     pub(super) fn parse(text: &[u8], path: &Path) -> Result<Stored, String> {
         let mut state = parse_text(text, path).map_err(|error| error.brief())?;
         state.pop().filter(|last| last.name == "end").ok_or("its last line is not 'end'")?;
+        checksum::check(text).map_err(|damage| damage.to_string())?;
         let mut ledger = Ledger::default();
         for Directive { args, origin, .. } in state.extract_if(.., |line| line.name == "kept") {
             let mut words = args.iter().map(|word| String::from_utf8_lossy(word).into_owned());
@@ -74,13 +77,8 @@ impl Ledger {
             let words = [key, &kept.over].into_iter().chain(&kept.lines);
             words.fold("kept".to_owned(), |line, word| format!("{line} {}", quote(word.as_bytes())))
         });
-        [HEAD.into()]
-            .into_iter()
-            .chain(state)
-            .chain(kept)
-            .chain(["end".into()])
-            .map(|line| line + "\n")
-            .collect()
+        let lines = [HEAD.into()].into_iter().chain(state).chain(kept).chain(["end".into()]);
+        checksum::add(&String::from_iter(lines.map(|line| line + "\n")))
     }
 }
 

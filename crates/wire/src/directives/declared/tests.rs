@@ -56,8 +56,17 @@ fn a_state_file_that_is_cut_off_anywhere_is_refused() {
     let text = ledger.text(["replicaof a 1".into()]);
     for length in 0..=text.len() {
         let is_read = Stored::parse(&text.as_bytes()[..length], Path::new("state")).is_ok();
-        assert_eq!(is_read, length >= text.len() - 1, "{length}");
+        assert_eq!(is_read, length == text.len(), "{length}");
     }
+}
+
+#[test]
+fn a_changed_state_file_is_read_only_without_its_checksum() {
+    let changed = Ledger::default().text(["replicaof a 1".into()]).replace("a 1", "a 5");
+    let parse =
+        |text: &str| Stored::parse(text.as_bytes(), Path::new("state")).map(|stored| stored.state.len());
+    assert_eq!(parse(&changed), Err("its checksum is wrong".into()));
+    assert_eq!(parse(changed.split_once('\n').unwrap().1), Ok(1));
 }
 
 #[test]
