@@ -16,6 +16,7 @@ mod blocked_log;
 mod clients;
 mod damaged_files;
 mod defrag;
+mod demoted;
 mod difference;
 mod handover;
 mod interop_replication;

@@ -108,7 +108,8 @@ impl Cluster {
             self.deferred_at = self.now.ms;
             self.wake_at(self.now.ms + DEFERRED_CHECK_MS);
         }
-        if self.state.loading || !by_hand && (is_deferred || !self.may_stand(master)) {
+        let is_unable = self.state.loading || self.state.shuts_down;
+        if is_unable || !by_hand && (is_deferred || !self.may_stand(master)) {
             let obstacle = self.obstacle(master);
             if let Some(why) = obstacle.filter(|_| obstacle != self.election.obstacle) {
                 self.log(Level::Warning, format!("Currently unable to failover: {why}"));
@@ -155,6 +156,8 @@ impl Cluster {
         }
         Some(if self.state.loading {
             "this replica is loading its data, and stands for election afterwards."
+        } else if self.state.shuts_down {
+            "this replica is shutting down. SHUTDOWN ABORT lets it stand for election."
         } else if self.config.replica_no_failover {
             "cluster-replica-no-failover is set. CLUSTER FAILOVER FORCE makes this replica the master."
         } else if self.is_failover_paused() && self.may_stand(master) {

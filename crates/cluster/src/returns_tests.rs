@@ -263,3 +263,16 @@ fn a_replica_that_has_won_can_replace_its_master_while_that_is_not_on_disk_yet()
     replica.command(at(1), Command::Failover(Takeover::Alone)).unwrap();
     assert!(!outputs(&mut replica).contains(&Output::Promote) && replica.can_replace_master());
 }
+
+#[test]
+fn a_replica_that_shuts_down_does_not_stand_until_that_is_called_off() {
+    let mut replica = started(3);
+    replica.set_shutting_down(at(1), true);
+    hear(&mut replica, INBOUND, 1, Body::Fail(id(0)));
+    assert!(warnings(&mut replica).contains("this replica is shutting down"));
+    replica.set_master_forgot(at(1), true);
+    assert!(replica.election.since.is_none() && replica.can_replace_master());
+    replica.set_master_forgot(at(1), false);
+    replica.set_shutting_down(at(1), false);
+    assert_eq!(requests(&mut replica), [false]);
+}

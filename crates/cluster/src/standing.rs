@@ -8,9 +8,11 @@
 use std::cmp::Reverse;
 
 use super::id::NodeId;
+use super::insync::shard_number;
 use super::members::Key;
 use super::message::{Heartbeat, Standing};
 use super::mistakes::Mistake;
+use super::slot_map::SlotMap;
 use super::{Cluster, Level, Ms, Now};
 
 /// The shortest time between two PINGs that replication asks for.
@@ -79,6 +81,12 @@ impl Cluster {
         let has_voters = self.members.voters().next().is_some();
         self.members[self.me].is_master()
             || !self.config.replica_no_failover && self.master_id().is_some() && has_voters
+    }
+
+    /// Whether `node` is our master, and of the shard that this node was in when it routed by `map`.
+    pub fn has_replaced(&self, node: &NodeId, map: &SlotMap) -> bool {
+        let master = self.members[self.me].master().map(|master| &self.members[master]);
+        master.is_some_and(|master| master.id == *node && shard_number(master.shard) == map.shard)
     }
 
     /// Whether our master has answered on the bus, under its id and at its current address, at or after `since`. If

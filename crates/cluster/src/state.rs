@@ -31,6 +31,8 @@ pub(super) struct State {
     pub due: Ms,
     /// A dataset is being loaded. A promotion would cancel the load, and leave the shard empty.
     pub loading: bool,
+    /// The node is shutting down. As a master it would exit at once, and might return without the shard's data.
+    pub shuts_down: bool,
     pub started_at: Ms,
     /// This node has won an election since it started, so its role does not date from before the start.
     pub was_elected: bool,
@@ -47,6 +49,7 @@ impl State {
             dirty: true,
             due: Ms::MAX,
             loading: false,
+            shuts_down: false,
             started_at: now,
             was_elected: false,
             cut_off: false,
@@ -81,6 +84,13 @@ impl Cluster {
         self.finish();
     }
 
+    /// Sets whether the node is shutting down. While it is, it does not run for election.
+    pub fn set_shutting_down(&mut self, now: Now, shuts_down: bool) {
+        self.look_at_clock(now);
+        self.state.shuts_down = shuts_down;
+        self.finish();
+    }
+
     /// Records that the node has loaded its data, with keys in the slots `occupied`. A master's startup wait begins
     /// now. An occupied slot without an owner becomes ours. Returns [`Cluster::foreign_slots`].
     pub fn data_loaded(&mut self, now: Now, occupied: &SlotSet) -> SlotSet {
@@ -88,7 +98,7 @@ impl Cluster {
         if self.members[self.me].is_replica() {
             return SlotSet::default();
         }
-        self.state = State::new(now.ms);
+        self.state = State { shuts_down: self.state.shuts_down, ..State::new(now.ms) };
         // With an in-sync set, `nodes.conf` may be older than the data, and only the record says which slots are ours.
         let occupied = if self.has_set() { &SlotSet::default() } else { occupied };
         let mut unowned = SlotSet::default();

@@ -14,6 +14,9 @@
 //! started with nothing. If the unknown history is the longer one, the master may have been restarted twice, so the
 //! replica must also have seen it down all the time.
 //!
+//! A cluster's master that was replaced has never followed its successor, and its last writes may rightly be missing there.
+//! So it holds back only if the successor has started with nothing.
+//!
 //! Outside of a cluster nodes have no ids. There a stranger is a node with an unrelated history that already had its role while
 //! the master still fed this replica. It is treated like a master that forgot, since Sentinels act on that hold.
 
@@ -109,6 +112,8 @@ pub(super) struct Custody {
     /// In a cluster, the id of the master.
     node: Option<String>,
     followed: Option<Followed>,
+    /// The node that has replaced this one as the master, until this one has followed it.
+    successor: Option<String>,
     /// A redoubt-sentinel has contacted this node.
     has_sentinels: bool,
     /// When data last came from the followed master on an earlier link, at another address.
@@ -158,6 +163,11 @@ impl Replication {
         self.custody.followed = Some(master);
     }
 
+    /// Records that the master which this node has just been given has taken its place, and so should have its data.
+    pub fn note_replaced(&mut self) {
+        self.custody.successor = self.master_name();
+    }
+
     /// The reason why this replica holds back from copying its master, if it does.
     pub fn hold(&self) -> Option<Hold> {
         self.custody.hold
@@ -185,7 +195,7 @@ impl Replication {
         if self.custody.hold.take_if(|hold| *hold != Hold::Stranger).is_none() {
             return false;
         }
-        self.custody.followed = None;
+        (self.custody.followed, self.custody.successor) = (None, None);
         self.feed.log(
             Level::Warning,
             format!("This replica no longer refuses to resynchronise, and copies its master: {reason}"),
@@ -236,7 +246,7 @@ impl Replication {
     pub(super) fn note_followed(&mut self) {
         let run = self.link().and_then(|link| link.introduction.as_ref()?.run);
         self.custody.followed = self.master_name().map(|name| Followed { name, run });
-        self.custody.hold = None;
+        (self.custody.hold, self.custody.successor) = (None, None);
     }
 
     /// Remembers when the master was last heard from, before the link is replaced. In a cluster the new link may lead
@@ -315,6 +325,10 @@ impl Replication {
                 "{} answers there",
                 other.as_deref().unwrap_or("a node of no cluster")
             ));
+        }
+        if master.started.is_some_and(|started| started.empty) && self.custody.successor == self.master_name()
+        {
+            self.custody.followed = self.custody.successor.take().map(|name| Followed { name, run: None });
         }
         let lineage = &self.feed.lineage;
         let is_same_run =

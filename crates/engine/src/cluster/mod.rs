@@ -90,6 +90,8 @@ pub struct Member {
     owes_offset: bool,
     /// The last report to the state machine said that a dataset is being loaded.
     loads: bool,
+    /// The last report to the state machine said that the node is shutting down.
+    shuts_down: bool,
     /// The last report to the state machine on the offset of the data that this replica has from its own files.
     loaded_offset: u64,
     /// The last report to the state machine said that this replica follows its master's stream.
@@ -156,6 +158,7 @@ impl Engine {
             lost: SlotSet::default(),
             owes_offset: false,
             loads: false,
+            shuts_down: false,
             loaded_offset: 0,
             is_fed: false,
             standing: (false, false),
@@ -222,6 +225,9 @@ impl Engine {
             cluster::Output::Follow { node, ip, port } => {
                 member.lost = SlotSet::default();
                 let master = MasterAddress { host: ip.to_string(), port };
+                // A master that has given its slots to another shard may still have keys, but must not defend them.
+                let is_replaced = self.replication.link().is_none()
+                    && member.visit(|cluster, _| cluster.has_replaced(&node, &member.map));
                 if self.settings.config.replicaof.as_ref() != Some(&master) {
                     member.follows_anew = true;
                     self.follow(master.host, port);
@@ -231,6 +237,9 @@ impl Engine {
                     self.output(Output::RoleChanged);
                 }
                 self.replication.set_master_node(node.to_string());
+                if is_replaced {
+                    self.replication.note_replaced();
+                }
             }
             cluster::Output::Promote => {
                 // A replica that was never in sync still holds the data of its own files, from which no master has
@@ -362,6 +371,10 @@ impl Engine {
         let loads = self.dataset.loading == Loading::Exclusive;
         if loads {
             member.report_loading(true);
+        }
+        let shuts_down = self.figures.facts.process.shutdown.is_some();
+        if std::mem::replace(&mut member.shuts_down, shuts_down) != shuts_down {
+            member.visit(|cluster, now| cluster.set_shutting_down(now, shuts_down));
         }
         let offset = self.effects.offset();
         let forgot = matches!(self.replication.hold(), Some(Hold::MasterForgot { .. }));
