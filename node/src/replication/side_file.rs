@@ -68,6 +68,8 @@ struct Wanted {
     consequences: Consequences,
     /// A thread is at work, and ends only when it has written these contents.
     has_thread: bool,
+    /// The last attempt to write or remove the file has failed.
+    has_failed: bool,
 }
 
 #[derive(Debug, Default)]
@@ -89,6 +91,12 @@ impl SideFile {
     /// Whether the file exists, or is being written.
     pub(super) fn exists(&self) -> bool {
         self.0.wanted.lock().contents.is_some()
+    }
+
+    /// Whether the disk lacks the wanted contents, and is expected to get them.
+    pub(super) fn is_behind(&self) -> bool {
+        let wanted = self.0.wanted.lock();
+        wanted.has_thread && !wanted.has_failed
     }
 
     /// Has a thread write or remove the file, if it is not as wanted. Failures are logged, and retried.
@@ -130,7 +138,9 @@ impl Writer {
     fn catch_up(self: Arc<Self>) {
         let mut failures = 0_u32;
         while failures == 0 || Arc::strong_count(&self) > 1 {
-            let Some(written) = self.write() else {
+            let written = self.write();
+            self.wanted.lock().has_failed = written.is_none();
+            let Some(written) = written else {
                 failures = failures.saturating_add(1);
                 std::thread::sleep(Duration::from_millis(pause_ms(failures)));
                 continue;
@@ -220,6 +230,24 @@ mod tests {
             assert_eq!(fs::read_to_string(&path).unwrap(), text);
             let inode = path.metadata().unwrap().ino();
             assert_eq!(std::mem::replace(&mut before, inode) == inode, is_in_place, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_file_is_behind_until_it_is_written_or_that_has_failed() {
+        let dir = tempfile::tempdir().unwrap();
+        for (name, exists) in [("side", true), ("missing/side", false)] {
+            let (file, path) = (SideFile::default(), dir.path().join(name));
+            let slow_disk = file.0.written.lock();
+            file.set(Some(&Contents { path: path.clone(), text: "a".into() }), Consequences::default());
+            assert!(file.is_behind());
+            drop(slow_disk);
+            let is_behind = || {
+                std::thread::sleep(Duration::from_millis(5));
+                file.is_behind()
+            };
+            assert!(std::iter::repeat_with(is_behind).take(10_000).any(|is_behind| !is_behind));
+            assert_eq!(path.exists(), exists);
         }
     }
 

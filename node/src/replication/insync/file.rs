@@ -265,6 +265,11 @@ impl MemoryFile {
         is_true
     }
 
+    /// Whether the last contents are still on their way to the disk.
+    pub fn is_behind(&self) -> bool {
+        self.file.is_behind()
+    }
+
     /// Like [`MemoryFile::set`], but always blocks until the file is written.
     pub fn set_now(&mut self, config: &Config, memory: Memory) -> bool {
         let contents = memory.contents(config);

@@ -44,8 +44,8 @@ pub struct InSync {
     /// The copy that may be in the set. Where the directives promise that a copy outlives a kill, it joins only when its claim is
     /// on disk, or its mark is in use. One that is in the set already stays while such directives come into force.
     admitted: Option<CopyId>,
-    /// The node has a mark, and its append-only file has no base yet.
-    awaits_base: bool,
+    /// The node has a mark, and its append-only file has no base yet, or the notes about that file are not on disk.
+    awaits_disk: bool,
     /// The notes about the files of the present copy.
     past: Option<Past>,
     /// The time at which the notes next take in how far the append-only file is synced.
@@ -194,7 +194,7 @@ impl Core {
         } else {
             config.replica_priority > 0
         };
-        let has_to_be_admitted = syncs_each_write(config) || self.insync.awaits_base;
+        let has_to_be_admitted = syncs_each_write(config) || self.insync.awaits_disk;
         let is_fit = may_take_over
             && (!has_to_be_admitted || self.insync.admitted == Some(receipt.copy))
             && replication.link()?.failed_commands() == 0
@@ -276,10 +276,13 @@ impl Core {
         let has_mark = config.appendonly && config.appendfsync != AppendFsync::Always && aof.mark.exists();
         aof.mark.speak_for((has_mark && is_filed).then(|| feed.insync.copy()), feed.stream().end());
         // A replica whose base has failed may be the only one, and a copy in memory is better than none.
-        let awaits_base = has_mark && !is_filed && facts.rewrite_failures == 0;
-        if is_true && !awaits_base && (has_all || !syncs_each_write(config)) {
+        let awaits_base = !is_filed && facts.rewrite_failures == 0;
+        // Without the notes, a power cut would leave a member that does not know its own file.
+        let awaits_notes = is_filed && file.is_behind();
+        let awaits_disk = has_mark && (awaits_base || awaits_notes);
+        if is_true && !awaits_disk && (has_all || !syncs_each_write(config)) {
             *admitted = feed.insync.is_on().then(|| feed.insync.copy());
         }
-        self.insync.awaits_base = awaits_base;
+        self.insync.awaits_disk = awaits_disk;
     }
 }
