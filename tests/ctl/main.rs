@@ -11,6 +11,7 @@ mod check_config;
 mod console;
 mod from_redis;
 mod hosts;
+mod large;
 mod monitoring;
 mod moving;
 mod obey;

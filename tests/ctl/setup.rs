@@ -1,6 +1,7 @@
 //! `init`, `add` and `remove` on hosts in network namespaces, with the ports, passwords and certificates of `init`.
 
 mod declared;
+mod large;
 mod libraries;
 mod limits;
 
@@ -110,12 +111,17 @@ impl Site {
     }
 
     async fn ctl(&self, line: &str) -> Run {
+        run(&mut self.command(line)).await
+    }
+
+    fn command(&self, line: &str) -> tokio::process::Command {
         let mut command = tokio::process::Command::from(
             self.net.host(DESK).command(binaries::built("redoubtctl").unwrap()),
         );
         command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
         command.env("REDOUBTCTL_CONFIG", self.folder(self.logins_of).join("redoubtctl.conf"));
-        run(command.env("REDOUBTCTL_PROBE_TIMEOUT", "5000").args(line.split(' ')).kill_on_drop(true)).await
+        command.env("REDOUBTCTL_PROBE_TIMEOUT", "5000").args(line.split(' ')).kill_on_drop(true);
+        command
     }
 
     /// Repeats a verb until it ends with this code and text. A stall can make a verb refuse for a moment.

@@ -60,11 +60,11 @@ impl Filter {
         self.databases.is_empty() || self.databases.contains(&db)
     }
 
-    /// Whether the key is chosen. The position of a move and the mark of a restore never are.
+    /// Whether the key is chosen. The position of a move and the own keys of a restore never are.
     pub fn takes_key(&self, key: &[u8]) -> bool {
         let matches = |pattern: &OsString| glob_match(pattern.as_bytes(), key, false);
         !is_position(key)
-            && key != redoubt_admin::deployment::marks::RESTORE.as_bytes()
+            && !redoubt_admin::deployment::marks::is_of_restore(key)
             && (self.patterns.is_empty() || self.patterns.iter().any(matches))
             && !self.exceptions.iter().any(matches)
     }

@@ -90,7 +90,7 @@ impl Origin {
 
     fn of_append_only_file(ctl: &Ctl, file: PathBuf) -> Result<Origin> {
         ctl.out.say(format_args!(">>> Replaying {}", file.display()));
-        let source = Source::of_open_snapshot(&file, replay::into_snapshot(ctl, &file)?);
+        let source = Source::of_open_snapshot(&file, replay::into_snapshot(ctl, &file)?)?;
         let name = format!("the append-only file {}", file.display());
         let folder = file.parent().filter(|_| replay::is_manifest(&file)).map(Path::to_owned);
         let manifest = folder.is_some().then(|| file.clone());

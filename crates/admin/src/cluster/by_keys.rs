@@ -10,7 +10,7 @@ use redoubt_wire::slot_set::SlotSet;
 
 use super::args::Keys;
 use super::survey::{Node, Survey};
-use crate::link::{Address, Link, is_error, strings, text};
+use crate::link::{Address, Link, is_error, named, strings, text};
 use crate::terminal::joined;
 use crate::{Admin, Error, Result, error};
 
@@ -137,7 +137,8 @@ impl<'a> Carrier<'a> {
         self.source.try_words(&command)
     }
 
-    fn refuse_conflicts(&self, db: u32, keys: &[&[u8]]) -> Result {
+    /// Fails if the target holds one of the keys with another value.
+    pub fn refuse_conflicts(&self, db: u32, keys: &[&[u8]]) -> Result {
         let mut conflicts = Vec::new();
         for key in keys {
             if value(self.source, key)?
@@ -179,11 +180,9 @@ pub(super) fn way_for_migrate(
     let (name, kind, fix) = if uses_tls { ("tls-port", "with", "no") } else { ("port", "without", "yes") };
     let shards = target.link.try_call("CLUSTER SHARDS")?;
     let members =
-        shards.as_slice().unwrap_or_default().iter().filter_map(|shard| field(shard, "nodes")?.as_slice());
-    let own = members
-        .flatten()
-        .find(|member| field(member, "id").is_some_and(|id| text(id) == target.me.id.as_str()));
-    match own.and_then(|own| field(own, name)?.as_integer()?.try_into().ok()) {
+        shards.as_slice().unwrap_or_default().iter().filter_map(|shard| named(shard, "nodes").as_slice());
+    let own = members.flatten().find(|member| text(named(member, "id")) == target.me.id.as_str());
+    match own.and_then(|own| named(own, name).as_integer()?.try_into().ok()) {
         Some(port @ 1..) => Ok(Address { host: known.host.clone(), port }),
         _ => Err(error!(
             "{} sends keys {kind} TLS, and {target} has no port for that. Set `tls-cluster {fix}` on the first, or `{name}` on \
@@ -191,14 +190,6 @@ pub(super) fn way_for_migrate(
             source.address
         )),
     }
-}
-
-/// The value of a field in a flat map.
-fn field<'a>(map: &'a Value, name: &str) -> Option<&'a Value> {
-    map.as_slice()?
-        .chunks_exact(2)
-        .find(|pair| pair[0].as_bytes() == Some(name.as_bytes()))
-        .map(|pair| &pair[1])
 }
 
 /// A key's value, in a form that is equal only for equal values. Servers encode a value differently, so it is encoded anew.

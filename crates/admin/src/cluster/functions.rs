@@ -5,7 +5,7 @@
 
 use redoubt_wire::resp::value::Value;
 
-use crate::link::{Link, is_error, text};
+use crate::link::{Link, is_error, named, text};
 use crate::{Admin, Result, error};
 
 /// A function library on a server.
@@ -105,21 +105,16 @@ fn list<'a>(admin: &Admin, server: &'a Link) -> Result<Option<Vec<Library<'a>>>>
         return Ok(None);
     }
     let library = |entry: &Value| {
-        let functions = field(entry, "functions")?.as_slice()?.iter();
-        let name = |function| Some(text(field(function, "name")?).to_ascii_lowercase());
+        let functions = named(entry, "functions").as_slice()?.iter();
+        let name =
+            |function| Some(str::from_utf8(named(function, "name").as_bytes()?).ok()?.to_ascii_lowercase());
         Some(Library {
             server,
-            name: text(field(entry, "library_name")?),
+            name: text(named(entry, "library_name")),
             functions: functions.map(name).collect::<Option<_>>()?,
-            code: field(entry, "library_code")?.as_bytes()?.to_vec(),
+            code: named(entry, "library_code").as_bytes()?.to_vec(),
         })
     };
     let all = server.accept(reply)?.as_slice().and_then(|entries| entries.iter().map(library).collect());
     all.map(Some).ok_or_else(|| error!("Node {} gave an invalid FUNCTION LIST reply.", server.address))
-}
-
-/// Looks up a field in a flat array of names and values.
-fn field<'v>(map: &'v Value, name: &str) -> Option<&'v Value> {
-    let mut pairs = map.as_slice()?.as_chunks().0.iter();
-    pairs.find(|[key, _]| key.as_bytes() == Some(name.as_bytes())).map(|[_, value]| value)
 }

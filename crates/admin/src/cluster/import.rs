@@ -1,16 +1,30 @@
 //! `import`: a stand-alone server sends its keys to their masters, with MIGRATE. Every master gets its functions first.
+//!
+//! MIGRATE would block the master for all of a large value. So this program fetches such a value, and sends it in pieces.
 
 use std::collections::BTreeSet;
 
+use indicatif::ProgressBar;
+use redoubt_persist::rdb::outline::Key;
+use redoubt_wire::resp::value::Value;
 use redoubt_wire::slots::key_slot;
 
 use super::args::Import;
 use super::by_keys::{Carrier, way_for_migrate};
 use super::check;
 use super::functions::Delivery;
-use crate::link::Link;
+use crate::deployment::Deployment;
+use crate::link::{Batch, Link};
 use crate::terminal::joined;
-use crate::{Admin, Result};
+use crate::transfer::fit::TRIAL_KEY;
+use crate::transfer::now_ms;
+use crate::transfer::packer::Packer;
+use crate::transfer::send::{Existing, Sender, takes_pieces};
+use crate::transfer::spool::{Extent, Spool};
+use crate::{Admin, Kind, Result, error};
+
+/// A value that takes more memory than this on the source goes in pieces.
+const LARGE_BYTES: i64 = 512 << 10;
 
 pub(super) fn run(admin: &Admin, args: &Import) -> Result {
     let (out, entry) = (&admin.out, args.entry.address(admin)?);
@@ -19,7 +33,8 @@ pub(super) fn run(admin: &Admin, args: &Import) -> Result {
     check::demand_health(admin, &mut survey, "before importing")?;
     let login = out.login(args.from_user.clone(), args.from_pass.clone(), args.from_askpass)?;
     let tls = admin.tls.as_ref().filter(|_| !args.from_plain);
-    let source = &Link::open(&args.from, &login, tls, admin.timeout)?;
+    let connect = || Link::open(&args.from, &login, tls, admin.timeout);
+    let source = &connect()?;
     let info = source.info("INFO")?;
     if info.get("cluster_enabled") == "1" {
         return Err(
@@ -64,14 +79,28 @@ pub(super) fn run(admin: &Admin, args: &Import) -> Result {
     admin.until_up(&survey)?;
     functions.iter().try_for_each(|functions| functions.carry_out(admin))?;
     let bar = out.progress(total, "keys");
-    let mut cursor = Some("0".to_owned());
+    let (deployment, mut cursor, mut cuts) = (survey.deployment()?, Some("0".to_owned()), None);
     while let Some(from) = cursor {
         crate::deployment::lease::check()?;
         let (next, keys) = source.scan(&from)?;
         cursor = next;
         let mut by_owner = vec![Vec::new(); survey.nodes.len()];
-        for key in keys.iter().map(Vec::as_slice) {
-            by_owner[survey.owner(key_slot(key))?].push(key);
+        let mut usage = Batch::default();
+        keys.iter().for_each(|key| usage.push(&[b"MEMORY", b"USAGE", key]));
+        for (key, bytes) in keys.iter().zip(source.try_all(&usage)?) {
+            let owner = survey.owner(key_slot(key))?;
+            let is_large = bytes.as_integer() > Some(LARGE_BYTES);
+            if is_large && cuts.is_none() {
+                cuts = Some(takes_pieces(admin, &deployment)? && gives_values(admin, source)?);
+            }
+            match carriers.iter().find(|(node, _)| **node == survey.nodes[owner]) {
+                Some((node, carrier)) if is_large && cuts == Some(true) => {
+                    carry_in_pieces(carrier, &connect()?, &deployment, key, &bar)?;
+                    out.detail(format_args!("Migrating {} to {node}: OK", key.escape_ascii()));
+                    bar.inc(1);
+                }
+                _ => by_owner[owner].push(&key[..]),
+            }
         }
         for (node, keys) in survey.nodes.iter().zip(by_owner) {
             let Some((_, carrier)) = carriers.iter().find(|(owner, _)| *owner == node) else { continue };
@@ -87,4 +116,60 @@ pub(super) fn run(admin: &Admin, args: &Import) -> Result {
     out.say(format_args!("*** {} now holds {} keys in DB 0.", args.from, source.count("DBSIZE")?));
     out.say(format_args!("[OK] Imported the keys of {}.", args.from));
     Ok(())
+}
+
+/// Whether the source allows the commands of [`carry_in_pieces`]; if not, this warns.
+fn gives_values(admin: &Admin, source: &Link) -> Result<bool> {
+    let lines = ["PTTL #", "WATCH #", "MULTI", "UNLINK #", "EXEC"];
+    match source.call_all(&lines.iter().map(|line| line.replace('#', TRIAL_KEY)).collect()) {
+        Err(error) if matches!(error.kind(), Kind::Reply(_)) => {
+            admin.out.say(format_args!(
+                "[WARNING] Large values are sent whole, which can block a master. {error}"
+            ));
+            Ok(false)
+        }
+        tried => tried.map(|_| true),
+    }
+}
+
+/// Does for one key what [`Carrier::carry`] does. `source` is a link of its own, on which the key is watched: it is deleted
+/// only if the cluster has its latest value.
+fn carry_in_pieces(
+    carrier: &Carrier<'_>,
+    source: &Link,
+    deployment: &Deployment,
+    name: &[u8],
+    bar: &ProgressBar,
+) -> Result {
+    source.call_words(&[b"WATCH", name])?;
+    let now_ms = now_ms() + carrier.target.clock_ahead_ms()?.unwrap_or(0);
+    let left_ms = source.call_words(&[b"PTTL", name])?.as_integer().filter(|ms| *ms >= 0);
+    let spool = Spool::new(0);
+    match source.call_words(&[b"DUMP", name])? {
+        Value::Bulk(payload) => spool.append(&payload)?,
+        _ => return Ok(()),
+    }
+    let (mut reader, key) = Extent::new(&spool, spool.range()).payload(name)?;
+    let key = Key { expiry_ms: left_ms.map(|ms| now_ms.saturating_add(ms)), ..key };
+    let packer = Packer::new(deployment);
+    let mut send = |existing| -> Result<u64> {
+        let mut sender = Sender::new(carrier.admin, deployment, &packer, existing)?;
+        sender.add(&mut reader, &key, bar)?;
+        sender.flush().map(|()| sender.kept)
+    };
+    if send(if carrier.keys.replace { Existing::Unlinked } else { Existing::Kept })? > 0 {
+        carrier.refuse_conflicts(0, &[name])?;
+        send(Existing::Unlinked)?;
+    }
+    let mut delete = Batch::from_iter(["MULTI"]);
+    delete.push(&[b"UNLINK", name]);
+    delete.push(&[b"EXEC"]);
+    if carrier.copy || source.call_all(&delete)?[2].as_slice().is_some() {
+        return Ok(());
+    }
+    Err(error!(
+        "'{}' has changed on {} while it was sent, and stays there. Stop the writes, and pass --cluster-replace.",
+        name.escape_ascii(),
+        source.address
+    ))
 }

@@ -2,17 +2,14 @@
 //!
 //! All files are read to their end before the first key is sent, so a damaged backup changes nothing.
 
-use std::collections::BTreeSet;
-
-use redoubt_persist::rdb::Item;
-
 use super::args::Restore;
 use super::check;
 use crate::deployment::marks;
 use crate::link::nodes::ranges_text;
-use crate::transfer::send::{PRODUCERS_LEFT_OUT, connect_owners, form_for, send_keys, send_libraries};
+use crate::transfer::fit::{Fit, TRIAL_KEY, demand_none};
+use crate::transfer::send::{Existing, Sender, send_libraries};
 use crate::transfer::source::Source;
-use crate::{Admin, Result};
+use crate::{Admin, Result, error};
 
 pub(super) fn run(admin: &Admin, args: &Restore) -> Result {
     let out = &admin.out;
@@ -35,27 +32,18 @@ pub(super) fn run(admin: &Admin, args: &Restore) -> Result {
         ));
     }
     out.record("left_out", left_out);
-    let (mut total, mut highest_db, mut libraries) = (0u64, 0, BTreeSet::new());
-    let mut holds_producers = false;
-    source.read(admin, |item| {
-        match item {
-            Item::Key(key) => {
-                (total, highest_db) = (total + 1, highest_db.max(key.db));
-                holds_producers |= key.has_producers();
-            }
-            Item::Function(code) => drop(libraries.insert(code)),
-            _ => {}
-        }
-        Ok(())
-    })?;
-    source.warn_of_marks(admin);
-    survey.nodes.iter().try_for_each(|node| node.demand_database(highest_db, args.directory.display()))?;
+    admin.until_up(&survey)?;
     let deployment = survey.deployment()?;
-    let takes_producers =
-        (0..deployment.shards.len()).all(|shard| form_for(&deployment, shard).takes_producers);
-    if holds_producers && !takes_producers {
-        out.say(format_args!("[WARNING] {PRODUCERS_LEFT_OUT}"));
-    }
+    let (contents, packer) = source.examine(admin, &deployment)?;
+    let (total, libraries) = (contents.keys() + contents.expired, &contents.libraries);
+    let fit = Fit {
+        contents: &[&contents],
+        empties: false,
+        checks_memory: false,
+        trial_key: TRIAL_KEY,
+        fewer_databases: "`redoubtctl restore --database` takes one",
+    };
+    demand_none(fit.obstacles(&deployment, |address| admin.connect(address))?)?;
     out.say(format_args!("*** Restoring {total} keys and {} function libraries", libraries.len()));
     out.record("keys", total);
     if admin.stops_here() {
@@ -67,15 +55,17 @@ pub(super) fn run(admin: &Admin, args: &Restore) -> Result {
         out.say(format_args!("*** The cluster holds {present} keys. Those that the backup has too {fate}."));
         out.confirm("Restore into this cluster? (type 'yes' to accept): ")?;
     }
-    admin.until_up(&survey)?;
     survey.masters().try_for_each(|node| send_libraries(&node.link, libraries.iter(), args.replace))?;
     let options = [
         Some(marks::Restore::OF_CLUSTER),
         args.replace.then_some("--cluster-replace"),
         args.merge_strays.then_some("--cluster-merge-stray-keys"),
     ];
-    let send = || send_keys(admin, &source, &deployment, &connect_owners(admin, &deployment)?, args.replace);
-    let kept = admin.marked(&deployment, &marks::Restore::new(&args.directory, options), send)?;
+    let existing = if args.replace { Existing::Unlinked } else { Existing::Kept };
+    let send = || Sender::new(admin, &deployment, &packer, existing)?.send_all(admin, &source);
+    let kept = admin
+        .marked(&deployment, &marks::Restore::new(&args.directory, options), send)
+        .map_err(|error| error!("{error}\nThe restore is not complete: run it again."))?;
     out.record("kept", kept);
     if kept > 0 {
         out.say(format_args!(

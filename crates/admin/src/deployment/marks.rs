@@ -15,6 +15,8 @@ use crate::{Admin, Error, Result};
 
 /// A string with a [`Restore`], from just before that changes keys until its last check.
 pub const RESTORE: &str = "redoubtctl-restore:source";
+/// The start of the name under which a large value grows, until it is whole.
+pub const DRAFT: &str = "redoubtctl-restore:draft";
 /// The hash in which a move keeps its record. The field `source` begins with the name of its source.
 pub const MOVE: &str = "redoubtctl-move:about";
 /// The warning for a source that holds [`MOVE`].
@@ -175,6 +177,11 @@ impl Admin {
         self.out.say(format_args!("[WARNING] {}", printable(&warning)));
         Ok(())
     }
+}
+
+/// Whether a key is a restore's mark or draft, and so no data of the applications.
+pub fn is_of_restore(key: &[u8]) -> bool {
+    key == RESTORE.as_bytes() || key.starts_with(DRAFT.as_bytes())
 }
 
 /// The sentence for marks that could not be read.

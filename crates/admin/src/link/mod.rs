@@ -332,6 +332,16 @@ impl Link {
         Ok(done)
     }
 
+    /// Like [`Link::with_stream`], for work that leaves the connection as it found it. So one that the server has closed
+    /// can still be replaced.
+    pub fn with_renewed_stream<T>(&self, work: impl FnOnce(&mut Connection) -> io::Result<T>) -> Result<T> {
+        let renewal = self.renewal.take();
+        renewal.as_ref().and_then(|renewal| self.renew_if_closed(renewal));
+        let done = self.with_stream(work)?;
+        self.renewal.replace(renewal.map(|renewal| Renewal { used_at: Instant::now(), ..renewal }));
+        Ok(done)
+    }
+
     /// Turns an error reply into an error.
     pub fn accept(&self, reply: Value) -> Result<Value> {
         if reply.error_text().is_none() {
@@ -442,6 +452,12 @@ pub fn users(reply: &Value) -> Option<Fields> {
         Some((name.to_owned(), rules.to_owned()))
     };
     Some(reply.as_slice()?.iter().filter_map(user).collect())
+}
+
+/// The value behind `name` in a reply in which names and values alternate, or else null.
+pub fn named<'v>(reply: &'v Value, name: &str) -> &'v Value {
+    let mut pairs = reply.as_slice().unwrap_or_default().as_chunks().0.iter();
+    pairs.find(|[key, _]| key.as_bytes() == Some(name.as_bytes())).map_or(&Value::Null, |[_, value]| value)
 }
 
 /// The strings of an array reply.

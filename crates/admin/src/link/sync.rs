@@ -6,7 +6,10 @@
 use std::io::{BufRead, Read};
 use std::time::{Duration, Instant};
 
+use redoubt_wire::resp::value::Value;
+
 use crate::link::Link;
+use crate::link::info::Info;
 use crate::terminal::printable;
 use crate::{Error, Kind, Result};
 
@@ -14,46 +17,47 @@ const CHUNK_BYTES: usize = 256 << 10;
 const LINE_BYTES: u64 = 1024;
 const MARK_BYTES: usize = 40;
 
-/// A snapshot that a master has begun to send.
-pub struct Download<'a> {
-    link: &'a Link,
-    /// The size of the snapshot, if the master knows it in advance.
-    pub size: Option<u64>,
-    mark: Option<Vec<u8>>,
-    left: u64,
-    buffer: Vec<u8>,
-    /// The bytes in `buffer` that may be the start of the mark, and so are kept back until more have come.
-    kept_back: std::ops::Range<usize>,
+/// Makes the next PSYNC on this link ask for a snapshot without a stream. `info` is the master's. Returns an error reply
+/// of a master that will send a stream too, as one before Redis 6.2 does.
+pub fn want_snapshot(link: &Link, info: &Info) -> Result<Value> {
+    // For a reader of unknown version, Valkey 9 writes an older format, and fails at the first field that expires.
+    if let version @ [_, ..] = info.get("valkey_version").as_bytes() {
+        link.try_words(&[b"REPLCONF", b"version", version])?;
+    }
+    link.try_call("REPLCONF rdb-only 1")
 }
 
-impl<'a> Download<'a> {
-    /// Waits for the snapshot that was asked for with PSYNC, for as long as the master says that it is preparing it.
-    pub fn begin(link: &'a Link) -> Result<Download<'a>> {
-        let line = read_line(link, Duration::MAX)?;
-        let mark = line.strip_prefix("$EOF:").map(Vec::from).filter(|mark| mark.len() == MARK_BYTES);
-        let size = line.strip_prefix('$').and_then(|size| size.parse().ok());
-        let left = size.or(mark.as_ref().map(|_| u64::MAX)).ok_or_else(|| no_snapshot(link, &line))?;
-        Ok(Download { link, size, mark, left, buffer: vec![0; MARK_BYTES + CHUNK_BYTES], kept_back: 0..0 })
-    }
+/// The replication id and the offset at which the snapshot is taken, if this line announces one.
+pub fn place_of_snapshot(line: &str) -> Option<(&str, u64)> {
+    let (history, offset) = line.strip_prefix("+FULLRESYNC ")?.split_once(' ')?;
+    Some((history, offset.parse().ok()?))
+}
 
-    /// The next bytes of the snapshot, or `None` after the last.
-    pub fn next_chunk(&mut self) -> Result<Option<&[u8]>> {
-        if self.left == 0 {
-            return Ok(None);
-        }
-        let start = self.kept_back.len();
-        self.buffer.copy_within(self.kept_back.clone(), 0);
-        let room = &mut self.buffer[start..][..self.left.min(CHUNK_BYTES as u64) as usize];
-        let read = self.link.with_stream(|stream| stream.read(room))?;
-        if read == 0 {
-            return Err(no_snapshot(self.link, "it closed the connection before the end"));
-        }
-        let filled = start + read;
-        let is_marked_end = self.mark.as_ref().is_some_and(|mark| self.buffer[..filled].ends_with(mark));
-        self.left = if is_marked_end { 0 } else { self.left - read as u64 };
-        self.kept_back = filled.saturating_sub(self.mark.as_ref().map_or(0, Vec::len))..filled;
-        Ok(Some(&self.buffer[..self.kept_back.start]))
+/// Waits for the snapshot that was asked for, for as long as the master says that it is preparing it, and hands it to
+/// `take` chunk by chunk. `announce` gets its size, if the master knows that in advance.
+pub fn download(link: &Link, announce: impl FnOnce(u64), mut take: impl FnMut(&[u8]) -> Result) -> Result {
+    let line = read_line(link, Duration::MAX)?;
+    let mark = line.strip_prefix("$EOF:").map(str::as_bytes).filter(|mark| mark.len() == MARK_BYTES);
+    let size = line.strip_prefix('$').and_then(|size| size.parse().ok());
+    let mut left = size.or(mark.map(|_| u64::MAX)).ok_or_else(|| no_snapshot(link, &line))?;
+    if let Some(size) = size {
+        announce(size);
     }
+    // The bytes that may be the start of the mark are kept back until more have come.
+    let (mut buffer, mut kept_back) = (vec![0; MARK_BYTES + CHUNK_BYTES], 0);
+    while left > 0 {
+        let room = &mut buffer[kept_back..][..left.min(CHUNK_BYTES as u64) as usize];
+        let read = link.with_stream(|stream| stream.read(room))?;
+        if read == 0 {
+            return Err(no_snapshot(link, "it closed the connection before the end"));
+        }
+        let filled = kept_back + read;
+        left = if mark.is_some_and(|mark| buffer[..filled].ends_with(mark)) { 0 } else { left - read as u64 };
+        kept_back = filled.min(mark.map_or(0, <[u8]>::len));
+        take(&buffer[..filled - kept_back])?;
+        buffer.copy_within(filled - kept_back..filled, 0);
+    }
+    Ok(())
 }
 
 /// Reads the next line that is not empty. A master sends empty ones while it prepares a snapshot.

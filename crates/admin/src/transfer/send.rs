@@ -1,151 +1,239 @@
-//! Sends the keys of a source to the masters that own their slots today, with RESTORE.
+//! Writes the keys of a restore or an import to the masters that own their slots, each key whole or not at all.
 //!
-//! The keys are ordinary writes. So they reach replicas, append-only files and an in-sync set as all others do.
+//! The keys are ordinary writes. So they reach replicas, append-only files and an in-sync set as all others do. A small
+//! value is one RESTORE. A large one grows, one short transaction at a time, in a *draft*: a key of the tool's own in the
+//! same slot, which gets the true name and expiry time at the end. So no client sees half a value, and a later run finds
+//! none that it could take for a whole one. That run also removes the draft that an interrupted one has left.
 
-use redoubt_persist::rdb::{
-    COMMON_VERSION, DEFAULT_VERSION, EncodeOptions, Encoder, Head, Item, MIN_WRITE_VERSION, RdbKey,
-    VALKEY_VERSION, VERSION_OF_EXPIRING_FIELDS, VERSION_OF_PRODUCERS, dump_payload, payload_version,
-};
-use redoubt_wire::slot_set::SlotSet;
+use indicatif::{HumanBytes, ProgressBar};
+use redoubt_persist::rdb::kind;
+use redoubt_persist::rdb::outline::{Key, Record};
+use redoubt_wire::resp::value::Value;
 use redoubt_wire::slots::key_slot;
 
+use super::now_ms;
+use super::packer::Packer;
 use super::source::Source;
-use crate::deployment::{Deployment, Node};
-use crate::link::{Batch, Link, is_error};
-use crate::{Admin, Result};
+use super::spool::Reader;
+use super::target::{Commands, Job, Target, key_in_slot};
+use crate::deployment::{Deployment, lease, marks};
+use crate::link::{Batch, Link, is_error, text};
+use crate::{Admin, Error, Result, error};
 
-/// The number of bytes collected for a master before they are sent.
-const BATCH_BYTES: usize = 64 * 1024;
+/// Small values are sent once they have this size together.
+const ROUND_BYTES: u64 = 256 << 10;
+/// The pieces of a large value are sent once they have this size, since a transaction stalls its node.
+const TRANSACTION_BYTES: u64 = 64 << 10;
+/// The commands that large values take besides MULTI and EXEC. `#` stands for a key.
+const FOR_PIECES: &str = "EXISTS #,UNLINK #,RENAMENX # #,PEXPIREAT # 1,APPEND # a,RPUSH # a,SADD # a,ZADD # 1 a,HSET # a a,\
+                          HDEL # a,XADD # 1 a a,XSETID # 1,XCLAIM # a a 0 1,XDEL # 1,XTRIM # MAXLEN 0";
 
-/// The form of the values that a master gets.
-#[derive(Clone, Copy)]
-pub struct Form {
-    /// The RDB version, unless a value needs a newer one.
-    pub version: u32,
-    /// The master is Valkey, which has a form of its own for fields that expire.
-    pub is_valkey: bool,
-    /// The master takes the idempotent producers of streams. Otherwise they are left out.
-    pub takes_producers: bool,
+/// What becomes of a key that the target has already.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Existing {
+    /// The key keeps its value.
+    Kept,
+    /// The key is replaced. The target was emptied, so its value is not worth an UNLINK.
+    Overwritten,
+    /// The key is replaced, and its value, which may be large, is freed in the background.
+    Unlinked,
 }
 
-/// The form of values that every node of a shard reads. A master passes a payload on to its replicas as it is.
-pub fn form_for(deployment: &Deployment, shard: usize) -> Form {
-    let newest = |node: &Node| match (node.member.is_redoubt(), node.member.release("redis_version")) {
-        (true, _) => node.setting("rdb-version").parse().unwrap_or(DEFAULT_VERSION).min(COMMON_VERSION),
-        (false, None) => DEFAULT_VERSION,
-        (false, Some((..7, _))) => MIN_WRITE_VERSION,
-        (false, Some((7, ..2))) => DEFAULT_VERSION,
-        (false, Some(_)) => COMMON_VERSION,
-    };
-    let version = deployment.nodes.iter().filter(|node| node.shard == shard).map(newest).min();
-    let is_valkey = deployment.master_of(shard).member.release("valkey_version").is_some();
-    let takes_producers =
-        deployment.nodes.iter().filter(|node| node.shard == shard && node.member.answers()).all(|node| {
-            !node.setting("stream-idmp-duration").is_empty()
-                || node.member.release("redoubt_version") >= Some((0, 3))
-                || !node.member.is_redoubt() && node.member.release("redis_version") >= Some((8, 6))
-        });
-    Form { version: version.unwrap_or(DEFAULT_VERSION), is_valkey, takes_producers }
+/// The writer of keys into one deployment.
+pub struct Sender<'a> {
+    target: Target<'a>,
+    packer: &'a Packer,
+    existing: Existing,
+    /// How far the slowest clock of a master is ahead of this machine's.
+    clock_ahead_ms: i64,
+    round: Vec<Job>,
+    round_bytes: u64,
+    /// The number of keys that existed, and were left alone.
+    pub kept: u64,
 }
 
-/// Makes the payloads of RESTORE.
-pub struct Packer {
-    encoder: Encoder,
-    is_valkey: bool,
-}
-
-impl Packer {
-    /// A packer for a master that takes this form.
-    pub fn new(Form { version, is_valkey, takes_producers }: Form) -> Packer {
-        let mut encoder = Encoder::new(&EncodeOptions { version, ..EncodeOptions::default() });
-        if !takes_producers {
-            encoder.leave_out_producers();
-        }
-        Packer { encoder, is_valkey }
+impl<'a> Sender<'a> {
+    /// Connects to the masters.
+    pub fn new(
+        admin: &'a Admin,
+        deployment: &Deployment,
+        packer: &'a Packer,
+        existing: Existing,
+    ) -> Result<Self> {
+        let clock_ahead_ms =
+            deployment.masters().filter_map(|it| it.member.clock_ahead_ms).min().unwrap_or(0);
+        let target = Target::of(admin, deployment)?;
+        Ok(Sender { target, packer, existing, clock_ahead_ms, round: Vec::new(), round_bytes: 0, kept: 0 })
     }
 
-    /// The payload of a key's value.
-    pub fn pack(&mut self, key: &RdbKey) -> Vec<u8> {
-        self.encoder.value(Head::Payload, (&key.value).into());
-        let payload = self.encoder.take_payload();
-        if self.is_valkey && payload_version(&payload) > Some(COMMON_VERSION) {
-            let options = EncodeOptions { version: VALKEY_VERSION, ..EncodeOptions::default() };
-            return dump_payload((&key.value).into(), &options);
+    /// Writes all keys of a source, and returns [`Sender::kept`].
+    pub fn send_all(mut self, admin: &Admin, source: &Source) -> Result<u64> {
+        let (mut parts, bar) = (Vec::from_iter(&source.parts), source.progress(admin));
+        // Of a key that is in two parts, the first copy counts.
+        if self.existing != Existing::Kept {
+            parts.reverse();
         }
-        payload
-    }
-}
-
-/// Whether a payload of [`Packer::pack`] is that of a hash with fields that expire.
-pub fn has_expiring_fields(payload: &[u8]) -> bool {
-    payload_version(payload)
-        .is_some_and(|version| version >= VERSION_OF_EXPIRING_FIELDS && version != VERSION_OF_PRODUCERS)
-}
-
-/// The warning for a restore in which streams go to a master that does not take their producers.
-pub const PRODUCERS_LEFT_OUT: &str = "Streams get their entries and groups, but not the records and settings of XADD IDMP: a \
-                                      member lacks that feature. A message that a producer repeats is added again.";
-
-/// A master that gets keys.
-struct Receiver<'a> {
-    link: &'a Link,
-    slots: &'a SlotSet,
-    packer: Packer,
-    batch: Batch,
-    /// The database that the connection has selected once the batch has run.
-    db: u32,
-}
-
-impl<'a> Receiver<'a> {
-    /// The master behind `link`, on which database 0 is selected.
-    fn new(link: &'a Link, slots: &'a SlotSet, form: Form) -> Receiver<'a> {
-        Receiver { link, slots, packer: Packer::new(form), batch: Batch::default(), db: 0 }
+        for part in parts {
+            source.read(part, &bar, |reader, record| match record {
+                Record::Key(key) => self.add(reader, &key, &bar),
+                _ => Ok(()),
+            })?;
+            self.flush()?;
+        }
+        Ok(self.kept)
     }
 
-    fn push(&mut self, key: &RdbKey, replace: bool) {
-        if std::mem::replace(&mut self.db, key.db) != key.db {
-            self.batch.push(&[b"SELECT", key.db.to_string().as_bytes()]);
-        }
+    /// Writes a key, at the latest with the next [`Sender::flush`].
+    pub fn add(&mut self, reader: &mut Reader, key: &Key, bar: &ProgressBar) -> Result {
+        let Some(payload) = self.packer.payload_of(reader, key)? else {
+            let draft = key_in_slot(marks::DRAFT, key_slot(&key.name));
+            let written = self.add_in_pieces(reader, key, draft.as_bytes(), bar);
+            if written.is_err() {
+                // The draft may be what fills the master's memory. If it stays, the next run removes it.
+                let _ = self.target.call_all(&[Job::of(key.db, &[b"UNLINK", draft.as_bytes()])]);
+            }
+            bar.set_message("");
+            return written;
+        };
         // For RESTORE, an expiry of 0 means that the key never expires.
-        let (expiry, payload) = (key.expiry_ms.map_or(0, |at| at.max(1)).to_string(), self.packer.pack(key));
-        let command: [&[u8]; 6] = [b"RESTORE", &key.key, expiry.as_bytes(), &payload, b"ABSTTL", b"REPLACE"];
-        self.batch.push(&command[..5 + usize::from(replace)]);
+        let expiry = key.expiry_ms.map_or(0, |at_ms| at_ms.max(1)).to_string();
+        let restore: [&[u8]; 6] = [b"RESTORE", &key.name, expiry.as_bytes(), &payload, b"ABSTTL", b"REPLACE"];
+        self.round.push(match self.existing {
+            Existing::Kept => Job::of(key.db, &restore[..5]),
+            Existing::Overwritten => Job::of(key.db, &restore),
+            Existing::Unlinked => {
+                Job::transaction(key.db, &key.name, Commands::of(&[&[b"UNLINK", &key.name], &restore]))
+            }
+        });
+        self.round_bytes += (key.name.len() + payload.len()) as u64;
+        if self.round_bytes < ROUND_BYTES { Ok(()) } else { self.flush() }
     }
-}
 
-/// Connects to the masters that own slots.
-pub fn connect_owners<'a>(admin: &Admin, deployment: &'a Deployment) -> Result<Vec<(&'a Node, Link)>> {
-    let owners = deployment.masters().filter(|master| deployment.serves(master));
-    owners.map(|master| Ok((master, admin.connect(&master.member.address)?))).collect()
-}
-
-/// Sends the keys to the masters of [`connect_owners`]. Returns how many existed already and were left alone, which
-/// `replace` prevents.
-pub fn send_keys(
-    admin: &Admin,
-    source: &Source,
-    deployment: &Deployment,
-    owners: &[(&Node, Link)],
-    replace: bool,
-) -> Result<u64> {
-    let masters = owners.iter().map(|(master, link)| {
-        Receiver::new(link, &deployment.shards[master.shard].slots, form_for(deployment, master.shard))
-    });
-    let (mut masters, mut kept) = (Vec::from_iter(masters), 0);
-    let send = |item: Item| {
-        let Item::Key(key) = item else { return Ok(()) };
-        let slot = key_slot(&key.key);
-        let owner = masters.iter_mut().find(|master| master.slots.contains(slot));
-        let owner =
-            owner.ok_or_else(|| format!("Slot {slot} has no owner. Run `redoubtctl cluster fix`."))?;
-        owner.push(&key, replace);
-        if owner.batch.bytes.len() >= BATCH_BYTES {
-            kept += flush(owner.link, &mut owner.batch)?;
+    /// Sends the small values that have collected.
+    pub fn flush(&mut self) -> Result {
+        lease::check()?;
+        let (jobs, _) = (std::mem::take(&mut self.round), std::mem::take(&mut self.round_bytes));
+        let (answers, outcome) = self.target.exchange(&jobs);
+        outcome?;
+        for (job, answer) in jobs.iter().zip(answers.into_iter().flatten()) {
+            if is_error(&answer.decisive, "BUSYKEY") {
+                self.kept += 1;
+            } else {
+                demand_success(&job.accept(answer)?)?;
+            }
         }
         Ok(())
-    };
-    if replace { source.read_backwards(admin, send) } else { source.read(admin, send) }?;
-    masters.iter_mut().try_fold(kept, |kept, master| Ok(kept + flush(master.link, &mut master.batch)?))
+    }
+
+    fn add_in_pieces(&mut self, reader: &mut Reader, key: &Key, draft: &[u8], bar: &ProgressBar) -> Result {
+        let (name, packer) = (&key.name[..], self.packer);
+        let found = self.run(key, Commands::of(&[&[b"UNLINK", draft], &[b"EXISTS", name]]))?;
+        if self.existing == Existing::Kept && found.last() == Some(&Value::Integer(1)) {
+            self.kept += 1;
+            return Ok(());
+        }
+        let (mut piece, mut piece_bytes, mut sent_bytes) = (Commands::default(), 0, 0);
+        // A field that never expires keeps the draft of a hash from vanishing with its first fields.
+        let anchor = kind::has_expiring_fields(key.kind).then(rand::random::<[u8; 16]>);
+        if let Some(anchor) = &anchor {
+            piece.push(&[b"HSET", draft, anchor, b""], &[]);
+        }
+        if !self.has_expired(key) {
+            packer.build(reader, key, draft, &mut |words, far| {
+                piece_bytes += piece.push(words, far);
+                if piece_bytes >= TRANSACTION_BYTES {
+                    self.add_to_draft(key, draft, std::mem::take(&mut piece), sent_bytes > 0)?;
+                    sent_bytes += std::mem::take(&mut piece_bytes);
+                    bar.set_message(format!("{} of '{}'", HumanBytes(sent_bytes), name.escape_ascii()));
+                }
+                Ok(())
+            })?;
+        }
+        self.add_to_draft(key, draft, piece, sent_bytes > 0)?;
+        let mut last = Commands::default();
+        if let Some(anchor) = &anchor {
+            last.push(&[b"HDEL", draft, anchor], &[]);
+        }
+        if self.has_expired(key) {
+            last.push(&[b"UNLINK", draft], &[]);
+        } else if let Some(at_ms) = key.expiry_ms {
+            last.push(&[b"PEXPIREAT", draft, at_ms.to_string().as_bytes()], &[]);
+        }
+        if self.existing != Existing::Kept {
+            last.push(&[b"UNLINK", name], &[]);
+        }
+        // The draft is left only if a client has created the key meanwhile.
+        last.append(Commands::of(&[&[b"RENAMENX", draft, name], &[b"UNLINK", draft]]));
+        let replies = self.add_to_draft(key, draft, last, !self.has_expired(key))?;
+        self.kept += u64::from(replies.last() == Some(&Value::Integer(1)));
+        Ok(())
+    }
+
+    /// Runs commands on a draft. Fails if that `must_exist` and is gone, since they would begin it anew.
+    fn add_to_draft(
+        &mut self,
+        key: &Key,
+        draft: &[u8],
+        commands: Commands,
+        must_exist: bool,
+    ) -> Result<Vec<Value>> {
+        let mut checked = Commands::of(&[&[b"EXISTS", draft]]);
+        checked.append(commands);
+        let replies = self.run(key, checked)?;
+        if must_exist && replies.first() != Some(&Value::Integer(1)) {
+            return Err(error!(
+                "The first pieces of '{}' were evicted or deleted. Raise `maxmemory`, and stop the applications.",
+                key.name.escape_ascii()
+            ));
+        }
+        Ok(replies)
+    }
+
+    /// Runs a transaction in the slot and the database of a key.
+    fn run(&mut self, key: &Key, commands: Commands) -> Result<Vec<Value>> {
+        lease::check()?;
+        let reply = self.target.call_all(&[Job::transaction(key.db, &key.name, commands)])?.remove(0);
+        demand_success(&reply)
+            .map_err(|error| error.advise(format!("The key is '{}'.", key.name.escape_ascii())))?;
+        Ok(reply.as_slice().unwrap_or_default().to_vec())
+    }
+
+    fn has_expired(&self, key: &Key) -> bool {
+        key.expiry_ms.is_some_and(|at_ms| at_ms < now_ms() + self.clock_ahead_ms)
+    }
+}
+
+/// Fails if a command of a transaction has failed. A draft that has expired cannot be renamed, and need not be.
+fn demand_success(reply: &Value) -> Result {
+    let mut errors = reply.as_slice().unwrap_or_default().iter().filter(|it| it.error_text().is_some());
+    match errors.find(|error| !is_error(error, "no such key")) {
+        Some(error) => Err(Error::refused(format!("The target refuses a value: {}", text(error)))),
+        None => Ok(()),
+    }
+}
+
+/// Whether all masters allow the commands that pieces take; if not, this warns. The masters queue them, and run none.
+pub fn takes_pieces(admin: &Admin, deployment: &Deployment) -> Result<bool> {
+    for master in deployment.masters() {
+        let Some(slot) = deployment.shards[master.shard].slots.iter().next() else { continue };
+        let (link, draft) = (admin.connect(&master.member.address)?, key_in_slot(marks::DRAFT, slot));
+        let mut replies = link.try_all(&Batch::from_iter(["MULTI", "EXEC", "MULTI"]))?;
+        if replies.iter().all(|reply| reply.error_text().is_none()) {
+            replies = link.try_all(&FOR_PIECES.replace('#', &draft).split(',').collect())?;
+        }
+        if let Some(refusal) =
+            replies.iter().find(|it| is_error(it, "NOPERM") || is_error(it, "unknown command"))
+        {
+            admin.out.say(crate::terminal::printable(&format_args!(
+                "[WARNING] Large values are sent whole, which can block a master until it is replaced: {} replies {}. \
+                 docs/security.md has the rights for sending them in pieces.",
+                link.address,
+                text(refusal)
+            )));
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Loads function libraries beside those that a master has. Without `replace`, a library that exists stays as it is.
@@ -154,27 +242,14 @@ pub fn send_libraries<'a>(
     libraries: impl Iterator<Item = &'a Vec<u8>>,
     replace: bool,
 ) -> Result {
-    let mut batch = Batch::default();
     for code in libraries {
-        match replace {
-            true => batch.push(&[b"FUNCTION", b"LOAD", b"REPLACE", code]),
-            false => batch.push(&[b"FUNCTION", b"LOAD", code]),
+        let reply = match replace {
+            true => link.try_words(&[b"FUNCTION", b"LOAD", b"REPLACE", code])?,
+            false => link.try_words(&[b"FUNCTION", b"LOAD", code])?,
+        };
+        if !is_error(&reply, "already exists") {
+            link.accept(reply)?;
         }
     }
-    flush(link, &mut batch).map(drop)
-}
-
-/// Sends a batch and empties it. Returns how many of its keys or libraries already existed.
-fn flush(link: &Link, batch: &mut Batch) -> Result<u64> {
-    crate::deployment::lease::check()?;
-    let mut existed = 0;
-    for reply in link.try_all(&std::mem::take(batch))? {
-        if is_error(&reply, "already exists") {
-            existed += 1;
-        } else {
-            link.accept(reply)
-                .map_err(|error| format!("{error}\nWhen that is fixed, run this again to go on."))?;
-        }
-    }
-    Ok(existed)
+    Ok(())
 }

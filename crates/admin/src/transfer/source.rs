@@ -6,19 +6,30 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::Seek;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use redoubt_persist::rdb::{Item, RdbLoader, ReadOptions, ValueLimits};
+use indicatif::ProgressBar;
+use redoubt_keyspace::object::Object;
+use redoubt_persist::rdb::outline::{Key, Record};
+use redoubt_persist::rdb::{Checksum, DEFAULT_VERSION, RdbError, kind};
 use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::{SLOT_COUNT, key_slot};
 
 use super::backup::{Entry, Summary, TABLE, table_in, unfinished};
-use crate::deployment::marks;
-use crate::{Admin, Result};
+use super::contents::Contents;
+use super::now_ms;
+use super::packer::Packer;
+use super::send::takes_pieces;
+use super::spool::{Reader, Spool, check_end, pieces};
+use crate::deployment::{Deployment, marks};
+use crate::terminal::printable;
+use crate::{Admin, Error, Result, error};
 
-/// Some versions of redis-cli leave the mark that ended the transfer behind a snapshot.
-const TOLERATED_TAIL_BYTES: u64 = 40;
+/// The number of parts of a value from which its memory is estimated.
+const MEMORY_SAMPLES: usize = 16;
+const PRODUCERS_LEFT_OUT: &str = "Streams get their entries and groups, but not the records and settings of XADD IDMP: a \
+                                  member lacks that feature. A message that a producer repeats is added again.";
 
 /// Snapshots that together hold a dataset.
 #[derive(Default)]
@@ -27,22 +38,22 @@ pub struct Source {
     pub(crate) parts: Vec<Part>,
     /// If set, only the keys of the first database are read, and they count as keys of the second.
     pub database: Option<(u32, u32)>,
-    /// The warnings about unfinished work that a reading has met the marks of.
-    warnings: RefCell<BTreeSet<&'static str>>,
+    /// The warnings that a reading has found reasons for.
+    warnings: RefCell<BTreeSet<String>>,
 }
 
 /// A snapshot file, and the slots whose keys are restored from it. Its other keys are left over from a migration, and
 /// no client could see them.
 pub(crate) struct Part {
     path: PathBuf,
-    file: File,
+    spool: Arc<Spool>,
     slots: SlotSet,
 }
 
 impl Part {
     fn open(path: PathBuf, slots: SlotSet) -> Result<Part> {
-        let file = File::open(&path).map_err(|error| format!("Cannot read {}: {error}", path.display()))?;
-        Ok(Part { path, file, slots })
+        let spool = File::open(&path).and_then(Spool::of_file).map_err(cannot_read(&path))?;
+        Ok(Part { path, spool, slots })
     }
 }
 
@@ -66,8 +77,9 @@ impl Source {
     }
 
     /// All keys of an RDB file that is open already. Errors name `path`.
-    pub fn of_open_snapshot(path: &Path, file: File) -> Source {
-        Source::of(vec![Part { path: path.into(), file, slots: SlotSet::full() }])
+    pub fn of_open_snapshot(path: &Path, file: File) -> Result<Source> {
+        let spool = Spool::of_file(file).map_err(cannot_read(path))?;
+        Ok(Source::of(vec![Part { path: path.into(), spool, slots: SlotSet::full() }]))
     }
 
     /// Checks a backup's files against their sums. Returns the keys that clients could reach, and the stray keys: those
@@ -125,9 +137,9 @@ impl Source {
     /// Adds the keys that a file has of other masters' slots, if there are any. The owners' copies of them come first.
     fn add_arrivals(&mut self, admin: &Admin, part: Part) -> Result {
         let (mut arrived, mut slots, mut keys) = (Source::of(vec![part]), SlotSet::default(), 0u64);
-        arrived.read(admin, |item| {
-            if let Item::Key(key) = item {
-                slots.insert(key_slot(&key.key));
+        arrived.check(admin, |_, record, _| {
+            if let Record::Key(key) = record {
+                slots.insert(key_slot(&key.name));
                 keys += 1;
             }
             Ok(())
@@ -143,14 +155,9 @@ impl Source {
         Ok(())
     }
 
-    /// Warns if the data that were read are from the middle of a restore or a move.
-    pub fn warn_of_marks(&self, admin: &Admin) {
-        self.warnings.borrow().iter().for_each(|warning| admin.out.say(format_args!("[WARNING] {warning}")));
-    }
-
     /// The file of a source that has just one.
-    pub fn into_only_file(self) -> Option<File> {
-        <[Part; 1]>::try_from(self.parts).ok().map(|[part]| part.file)
+    pub fn into_only_file(self) -> Option<Arc<Spool>> {
+        <[Part; 1]>::try_from(self.parts).ok().map(|[part]| part.spool)
     }
 
     /// The slots for which the source has no snapshot.
@@ -158,67 +165,134 @@ impl Source {
         self.parts.iter().fold(SlotSet::full(), |rest, part| rest.without(&part.slots))
     }
 
-    /// Reads all files to their end, and counts their keys.
+    /// Checks all values, and counts the keys.
     pub fn count_keys(&self, admin: &Admin) -> Result<u64> {
         let mut keys = 0;
-        self.read(admin, |item| {
-            keys += u64::from(matches!(item, Item::Key(_)));
+        self.check(admin, |_, record, _| {
+            keys += u64::from(matches!(record, Record::Key(_)));
             Ok(())
         })?;
         Ok(keys)
     }
 
-    /// Hands every item to `take`. Of a key that is in two files, the copy that counts comes first.
-    pub fn read(&self, admin: &Admin, take: impl FnMut(Item) -> Result) -> Result {
-        self.read_parts(admin, self.parts.iter(), take)
-    }
-
-    /// Like [`Source::read`], but the copy that counts comes last.
-    pub(super) fn read_backwards(&self, admin: &Admin, take: impl FnMut(Item) -> Result) -> Result {
-        self.read_parts(admin, self.parts.iter().rev(), take)
-    }
-
-    fn read_parts<'a>(
-        &self,
-        admin: &Admin,
-        parts: impl Iterator<Item = &'a Part>,
-        mut take: impl FnMut(Item) -> Result,
-    ) -> Result {
-        let options = ReadOptions::with_limits(ValueLimits::with_seed(rand::random()));
-        let size_of = |part: &Part| part.file.metadata().map_or(0, |found| found.len());
-        let bar = admin.out.progress(self.parts.iter().map(size_of).sum(), "bytes");
-        for part in parts {
-            let bad = |why: &dyn std::fmt::Display| format!("Cannot read {}: {why}", part.path.display());
-            let (size, before) = (size_of(part), bar.position());
-            let file = part.file.try_clone().and_then(|mut file| file.rewind().map(|()| file));
-            let mut loader =
-                file.and_then(|file| RdbLoader::spawn(file, size, &options)).map_err(|error| bad(&error))?;
-            while let Some(items) = loader.next() {
-                for mut item in items.map_err(|error| bad(&error))? {
-                    if let Item::Key(key) = &mut item {
-                        if key.key == marks::MOVE.as_bytes() {
-                            self.warnings.borrow_mut().insert(marks::HAS_DEFERRED_TIMES);
-                        } else if key.key == marks::RESTORE.as_bytes() {
-                            self.warnings.borrow_mut().insert(marks::HAS_PART_OF_A_RESTORE);
-                            continue;
-                        }
-                        let (from, to) = self.database.unwrap_or((key.db, key.db));
-                        if key.db != from || !part.slots.contains(key_slot(&key.key)) {
-                            continue;
-                        }
-                        key.db = to;
-                    }
-                    take(item)?;
+    /// Checks all values, and warns of what a restore into `target` would lack. Returns what the target would get, and the
+    /// packer for it.
+    pub fn examine(&self, admin: &Admin, target: &Deployment) -> Result<(Contents, Packer)> {
+        let (mut contents, mut packer, now_ms) = (Contents::default(), Packer::for_restore(target), now_ms());
+        let mut has_large_values = false;
+        self.check(admin, |reader, record, memory_bytes| {
+            has_large_values |= matches!(&record, Record::Key(key) if key.is_large());
+            match record {
+                Record::Key(key) if key.expiry_ms.is_some_and(|at_ms| at_ms < now_ms) => {
+                    // The key is sent all the same, since the target's clock decides.
+                    contents.databases.insert(key.db);
+                    contents.expired += 1;
                 }
-                bar.set_position(before + loader.progress().read);
+                Record::Key(key) => contents.add(reader, &packer, &key, key.db, memory_bytes)?,
+                Record::Library(code) if !contents.libraries.contains(&code) => contents.libraries.push(code),
+                Record::ModuleAux(module) => {
+                    self.warn(format!("The data of the module {module} are left out."))
+                }
+                _ => {}
             }
-            let tail = size.saturating_sub(loader.progress().read);
-            if tail > TOLERATED_TAIL_BYTES {
-                return Err(bad(&format_args!(
-                    "{tail} bytes follow the snapshot. If it is an append-only file, its name has to end in .aof."
-                )).into());
-            }
+            Ok(())
+        })?;
+        if contents.idempotent_stream.is_some() && !packer.keeps_producers {
+            self.warn(PRODUCERS_LEFT_OUT);
+        }
+        self.warnings
+            .take()
+            .iter()
+            .for_each(|text| admin.out.say(format_args!("[WARNING] {}", printable(text))));
+        if has_large_values && !takes_pieces(admin, target)? {
+            packer.cuts = false;
+            contents.longest_argument = contents.longest_argument.max(contents.largest.clone());
+        }
+        Ok((contents, packer))
+    }
+
+    /// Hands every record to `take` once it is known to be sound, a key with the memory that it takes in a redoubt-node.
+    fn check(&self, admin: &Admin, mut take: impl FnMut(&mut Reader, Record, u64) -> Result) -> Result {
+        let (packer, bar) = (Packer::for_version(DEFAULT_VERSION), self.progress(admin));
+        for part in &self.parts {
+            let checked = self.read(part, &bar, |reader, record| {
+                let memory_bytes =
+                    if let Record::Key(key) = &record { weigh(reader, key, &packer)? } else { 0 };
+                take(reader, record, memory_bytes)
+            });
+            checked.map_err(cannot_read(&part.path))?;
         }
         Ok(())
     }
+
+    /// A bar for one reading of all parts.
+    pub(super) fn progress(&self, admin: &Admin) -> ProgressBar {
+        admin.out.progress(self.parts.iter().map(|part| part.spool.range().end).sum(), "bytes")
+    }
+
+    /// Hands the records of a part to `take`, without the keys that are not restored.
+    pub(super) fn read(
+        &self,
+        part: &Part,
+        bar: &ProgressBar,
+        mut take: impl FnMut(&mut Reader, Record) -> Result,
+    ) -> Result {
+        let (mut reader, before) = (part.spool.snapshot()?, bar.position());
+        while let Some(mut record) = reader.record()? {
+            if let Record::Key(key) = &mut record
+                && !self.choose(key, &part.slots)
+            {
+                continue;
+            }
+            take(&mut reader, record)?;
+            bar.set_position(before + reader.offset());
+        }
+        if check_end(&mut reader)? != Checksum::Valid {
+            self.warn("A snapshot has no checksum, so damage inside of a value would go unnoticed.");
+        }
+        Ok(())
+    }
+
+    /// Whether a key of a file with these slots is restored. If so, gives it the target's database.
+    fn choose(&self, key: &mut Key, slots: &SlotSet) -> bool {
+        if key.name == marks::MOVE.as_bytes() {
+            self.warn(marks::HAS_DEFERRED_TIMES);
+        } else if marks::is_of_restore(&key.name) {
+            self.warn(marks::HAS_PART_OF_A_RESTORE);
+            return false;
+        }
+        let (from, to) = self.database.unwrap_or((key.db, key.db));
+        std::mem::replace(&mut key.db, to) == from && slots.contains(key_slot(&key.name))
+    }
+
+    fn warn(&self, text: impl Into<String>) {
+        self.warnings.borrow_mut().insert(text.into());
+    }
+}
+
+/// Builds a key's value, a large one a piece at a time. Returns about the memory that the key takes in a redoubt-node.
+fn weigh(reader: &mut Reader, key: &Key, packer: &Packer) -> Result<u64> {
+    let memory_of = |value| Object::new(&key.name, value, key.expiry_ms).memory_usage(MEMORY_SAMPLES) as u64;
+    if !key.is_large() {
+        let empty = || error!("the key '{}' is empty.", key.name.escape_ascii());
+        return Ok(memory_of(reader.value(key)?.ok_or_else(empty)?));
+    }
+    if key.kind == kind::STRING {
+        reader.long_string(key)?.read(&mut reader.stored, |_| Ok::<_, RdbError>(()))?;
+        return Ok(key.bytes);
+    }
+    let mut bytes = 0;
+    if kind::is_stream(key.kind) {
+        bytes = memory_of(packer.decode(&key.name, &reader.bare_stream(key)?.value, reader.version)?);
+    }
+    pieces(reader, key, |piece, far| {
+        far.iter().try_for_each(|long| long.read(|_| Ok::<_, RdbError>(())))?;
+        bytes += memory_of(piece) + far.iter().map(|long| long.bytes()).sum::<u64>();
+        Ok(())
+    })?;
+    Ok(bytes)
+}
+
+fn cannot_read<E: std::fmt::Display>(path: &Path) -> impl Fn(E) -> Error {
+    move |why| error!("Cannot read {}: {why}", path.display())
 }

@@ -87,6 +87,12 @@ pub enum RdbError {
     },
 }
 
+impl From<RdbError> for io::Error {
+    fn from(error: RdbError) -> io::Error {
+        io::Error::other(error)
+    }
+}
+
 /// The key that was being read when something went wrong, for messages.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct InKey(pub Option<Vec<u8>>);

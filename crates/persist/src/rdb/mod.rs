@@ -11,6 +11,7 @@
 //!
 //! - [`RdbReader`] is pushed chunks as they arrive, from a file or a socket, and yields items; [`RdbLoader`] runs one
 //!   on its own thread, ahead of the items' consumer.
+//! - [`outline`] passes over the values of a file, and gives their bytes, or large ones in pieces.
 //! - [`RdbWriter`] appends to a buffer that its owner takes away piece by piece;
 //!   [`RdbFileWriter`] brings those pieces to disk so that a file appears whole or not at all.
 //! - [`parse_payload`] and [`Encoder::take_payload`] are RESTORE's and DUMP's form of a single value.
@@ -27,6 +28,7 @@ mod encode;
 mod error;
 mod file;
 mod load;
+pub mod outline;
 mod read;
 mod scan;
 mod values;
@@ -135,6 +137,17 @@ pub mod kind {
     pub const HASH_LISTPACK_EXPIRING: u8 = 25;
     pub const STREAM_LISTPACKS_4: u8 = 26;
     pub const STREAM_LISTPACKS_5: u8 = 27;
+
+    /// Whether values of this type are streams.
+    pub fn is_stream(kind: u8) -> bool {
+        [STREAM_LISTPACKS, STREAM_LISTPACKS_2, STREAM_LISTPACKS_3, STREAM_LISTPACKS_4, STREAM_LISTPACKS_5]
+            .contains(&kind)
+    }
+
+    /// Whether values of this type are hashes with fields that expire.
+    pub fn has_expiring_fields(kind: u8) -> bool {
+        (VALKEY_HASH_EXPIRING..=HASH_LISTPACK_EXPIRING).contains(&kind)
+    }
 
     /// The name of an RDB value type that exists but that Redoubt does not support.
     pub fn unsupported_name(kind: u8) -> Option<&'static str> {

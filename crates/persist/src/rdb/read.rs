@@ -179,7 +179,7 @@ enum State {
 }
 
 /// The start of an RDB record: an opcode with its operands, or a value type.
-enum RecordHead {
+pub(super) enum RecordHead {
     Aux,
     Function,
     ModuleAux { id: u64 },
@@ -448,7 +448,7 @@ fn signature(bytes: &[u8]) -> Parsed<Result<u32, RdbError>> {
     Ok(check_header(bytes).transpose().map(|verdict| (verdict, HEADER_BYTES)))
 }
 
-fn record_head(bytes: &[u8]) -> Parsed<RecordHead> {
+pub(super) fn record_head(bytes: &[u8]) -> Parsed<RecordHead> {
     let Some(&first) = bytes.first() else { return Ok(None) };
     let after = &bytes[1..];
     Ok(match first {
@@ -481,7 +481,7 @@ fn record_head(bytes: &[u8]) -> Parsed<RecordHead> {
 }
 
 /// Parses the first and the last slot of a range.
-fn slot_range(bytes: &[u8]) -> Parsed<(u16, u16)> {
+pub(super) fn slot_range(bytes: &[u8]) -> Parsed<(u16, u16)> {
     let Some(([first, last], length)) = numbers(bytes, 0)? else { return Ok(None) };
     if first > last || last >= SLOT_COUNT.into() {
         return Err(format!("slot range {first}-{last}"));
@@ -492,13 +492,13 @@ fn slot_range(bytes: &[u8]) -> Parsed<(u16, u16)> {
 const MODULE_UINT: u64 = 2;
 
 /// One item of a module's data; for a string, only its marker.
-enum ModuleDatum {
+pub(super) enum ModuleDatum {
     End,
     Number,
     String,
 }
 
-fn module_datum(bytes: &[u8]) -> Parsed<ModuleDatum> {
+pub(super) fn module_datum(bytes: &[u8]) -> Parsed<ModuleDatum> {
     let Some((marker, used)) = number(bytes)? else { return Ok(None) };
     let fixed =
         |length: usize| (bytes.len() >= used + length).then_some((ModuleDatum::Number, used + length));
@@ -513,7 +513,7 @@ fn module_datum(bytes: &[u8]) -> Parsed<ModuleDatum> {
 }
 
 /// A module type's name: nine characters of six bits above ten bits of encoding version.
-fn module_name(id: u64) -> String {
+pub(super) fn module_name(id: u64) -> String {
     const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     (0..9).rev().map(|place| LETTERS[(id >> (10 + 6 * place) & 63) as usize] as char).collect()
 }

@@ -14,7 +14,7 @@ use super::encoding;
 use super::error::{InKey, RdbError};
 
 /// The size of the longest token, a record head with an opcode and three 64-bit lengths.
-const LONGEST_TOKEN: usize = 1 + 3 * 9;
+pub(super) const LONGEST_TOKEN: usize = 1 + 3 * 9;
 
 /// The initial allocation for a string before its bytes have arrived. After that it grows by as much as has arrived.
 const FIRST_BODY_BYTES: usize = 64 * 1024;
@@ -66,7 +66,7 @@ impl Piece<'_> {
 
 /// The length field of a string, or the integer that replaces it.
 #[derive(Debug, Clone, Copy)]
-enum StringHead {
+pub(super) enum StringHead {
     Int(i64),
     Plain(u64),
     Lzf { packed: u64, length: u64 },
@@ -279,7 +279,7 @@ pub(super) fn numbers<const N: usize>(bytes: &[u8], skip: usize) -> Parsed<[u64;
     Ok(Some((found, at)))
 }
 
-fn string_head(bytes: &[u8]) -> Parsed<StringHead> {
+pub(super) fn string_head(bytes: &[u8]) -> Parsed<StringHead> {
     let Some(&first) = bytes.first() else { return Ok(None) };
     if first & encoding::MARK != encoding::MARK {
         return Ok(number(bytes)?.map(|(length, used)| (StringHead::Plain(length), used)));

@@ -5,21 +5,21 @@
 //! have arrived. The pause has a time limit on the nodes, so it also ends if this program is killed.
 
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
-use redoubt_persist::rdb::Crc64;
+use redoubt_persist::rdb::{Checksum, outline};
 
 use super::{Entry, Summary, cannot_write, files_of, partial, publish};
 use crate::interrupt::Careful;
-use crate::link::sync::{Download, no_snapshot, read_line};
+use crate::link::sync::{self, no_snapshot, place_of_snapshot, read_line, want_snapshot};
 use crate::link::{Batch, Link};
+use crate::transfer::joined_thread;
 use crate::transfer::source::Source;
+use crate::transfer::spool::{Cursor, Spool};
 use crate::{Admin, Result};
-
-const CHUNK_BYTES: u64 = 1 << 16;
 
 /// The backup to take.
 pub struct Order<'a> {
@@ -85,15 +85,11 @@ fn prepare(admin: &Admin, entry: &Entry) -> Result<Master> {
         Ok(busy.then(|| format!("{address} is busy with another snapshot, at key {key}.")))
     })?;
     let (snapshot, info) = (admin.connect(&address)?, commands.info("INFO")?);
-    snapshot.call("REPLCONF rdb-only 1")?;
+    snapshot.accept(want_snapshot(&snapshot, &info)?)?;
     // With `capa eof` a node needs no disk for the snapshot, but first waits for `repl-diskless-sync-delay`. A cluster's
     // masters have to begin at once, since writes wait for them.
     if info.get("cluster_enabled") != "1" {
         snapshot.call("REPLCONF capa eof")?;
-    }
-    // For a reader of unknown version, Valkey 9 writes an older format, and fails at the first field that expires.
-    if let version @ [_, ..] = info.get("valkey_version").as_bytes() {
-        snapshot.try_words(&[b"REPLCONF", b"version", version])?;
     }
     Ok(Master { commands, snapshot })
 }
@@ -134,9 +130,7 @@ fn cut(masters: &[Master], timeout: Duration) -> Result<bool> {
     let mut current = true;
     for (Master { snapshot: link, .. }, offset) in masters.iter().zip(offsets) {
         let line = read_line(link, timeout)?;
-        let cut_at =
-            line.strip_prefix("+FULLRESYNC ").and_then(|rest| rest.split(' ').nth(1)?.parse::<u64>().ok());
-        current &= cut_at.ok_or_else(|| no_snapshot(link, &line))? >= offset;
+        current &= place_of_snapshot(&line).ok_or_else(|| no_snapshot(link, &line))?.1 >= offset;
     }
     Ok(current)
 }
@@ -153,22 +147,18 @@ fn download_all(admin: &Admin, masters: Vec<Master>, files: &[PathBuf]) -> Resul
             .zip(files)
             .map(|(master, file)| scope.spawn(move || download(&master.snapshot, &partial(file), bar)))
             .collect();
-        threads
-            .into_iter()
-            .try_for_each(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+        threads.into_iter().try_for_each(joined_thread)
     })
 }
 
 fn download(link: &Link, path: &Path, bar: &ProgressBar) -> Result {
     let mut file = File::create(path).map_err(cannot_write(path))?;
-    let mut download = Download::begin(link)?;
-    let size = download.size;
-    bar.inc_length(size.unwrap_or(0));
-    while let Some(chunk) = download.next_chunk()? {
-        file.write_all(chunk).map_err(cannot_write(path))?;
-        bar.inc_length(if size.is_none() { chunk.len() as u64 } else { 0 });
+    let write = |chunk: &[u8]| {
         bar.inc(chunk.len() as u64);
-    }
+        bar.set_length(bar.position().max(bar.length().unwrap_or(0)));
+        file.write_all(chunk).map_err(cannot_write(path))
+    };
+    sync::download(link, |size| bar.inc_length(size), write)?;
     file.sync_all().map_err(cannot_write(path))
 }
 
@@ -179,7 +169,7 @@ fn check_all(admin: &Admin, files: &[PathBuf]) -> Result<Option<u64>> {
         match Source::of_snapshot(&file)?.count_keys(admin) {
             Ok(count) => keys += count,
             // A peer's snapshot may hold a module's values. It is a good backup all the same, for that program.
-            Err(error) if ends_in_its_checksum(&file).unwrap_or(false) => {
+            Err(error) if checksum_at_end(&file) == Some(Checksum::Valid) => {
                 is_counted = false;
                 admin.out.say(format_args!(
                     "[WARNING] A snapshot is intact, but only the program that wrote it can load it. {error}"
@@ -191,16 +181,7 @@ fn check_all(admin: &Admin, files: &[PathBuf]) -> Result<Option<u64>> {
     Ok(is_counted.then_some(keys))
 }
 
-fn ends_in_its_checksum(path: &Path) -> io::Result<bool> {
-    let mut file = File::open(path)?;
-    let (mut sum, mut stored, mut buffer) = (Crc64::default(), [0; 8], vec![0; CHUNK_BYTES as usize]);
-    let mut left = file.metadata()?.len().saturating_sub(stored.len() as u64);
-    while left > 0 {
-        let chunk = &mut buffer[..left.min(CHUNK_BYTES) as usize];
-        file.read_exact(chunk)?;
-        sum.update(chunk);
-        left -= chunk.len() as u64;
-    }
-    file.read_exact(&mut stored)?;
-    Ok(stored != [0; 8] && sum.value() == u64::from_le_bytes(stored))
+fn checksum_at_end(path: &Path) -> Option<Checksum> {
+    let spool = File::open(path).and_then(Spool::of_file).ok()?;
+    outline::check_sum(&mut Cursor::new(&spool, 0), spool.range().end).ok()
 }

@@ -109,12 +109,7 @@ pub(super) struct Reader(Box<Loading>);
 
 impl Reader {
     pub(super) fn new(kind: u8) -> Option<Self> {
-        use kind::{
-            STREAM_LISTPACKS, STREAM_LISTPACKS_2, STREAM_LISTPACKS_3, STREAM_LISTPACKS_4, STREAM_LISTPACKS_5,
-        };
-        [STREAM_LISTPACKS, STREAM_LISTPACKS_2, STREAM_LISTPACKS_3, STREAM_LISTPACKS_4, STREAM_LISTPACKS_5]
-            .contains(&kind)
-            .then(|| Reader(Box::new(Loading::new(kind))))
+        kind::is_stream(kind).then(|| Reader(Box::new(Loading::new(kind))))
     }
 
     pub(super) fn read(&mut self, scanner: &mut Scanner, limits: &ValueLimits) -> Scan<Option<Value>> {

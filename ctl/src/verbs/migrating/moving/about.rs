@@ -9,14 +9,15 @@ use std::collections::BTreeMap;
 use redoubt_admin::deployment::field;
 use redoubt_admin::deployment::marks::MOVE;
 use redoubt_admin::link::{Batch, Fields, fields};
+use redoubt_admin::transfer::target::{Job, Target};
+use redoubt_admin::{Error, Result};
 use redoubt_engine::scripts::library_name;
 use redoubt_wire::resp::value::Value;
 
 use super::layout;
 use super::position::own_key;
-use super::target::{Job, Target};
 use super::writer::{Writer, keys_of_cells};
-use super::{Fault, Move, Outcome, now_ms};
+use super::{Move, now_ms};
 
 /// The version of all that a move stores in the target.
 const FORMAT: &str = "1";
@@ -41,15 +42,15 @@ pub struct Watched {
 }
 
 impl About {
-    pub fn read(target: &mut Target<'_>) -> Outcome<About> {
+    pub fn read(target: &mut Target<'_>) -> Result<About> {
         About::parse(&target.call(&[b"HGETALL", MOVE.as_bytes()])?)
     }
 
-    fn parse(reply: &Value) -> Outcome<About> {
+    fn parse(reply: &Value) -> Result<About> {
         let about = About(fields(reply));
         match about.0.get("format") {
-            Some(format) if format != FORMAT => Err(Fault::Final(
-                "A later version of redoubtctl has begun a move into the target. Use that.".into(),
+            Some(format) if format != FORMAT => Err(Error::refused(
+                "A later version of redoubtctl has begun a move into the target. Use that.",
             )),
             _ => Ok(about),
         }
@@ -88,7 +89,7 @@ impl About {
 }
 
 impl Watched {
-    pub fn read(target: &mut Target<'_>) -> Outcome<Watched> {
+    pub fn read(target: &mut Target<'_>) -> Result<Watched> {
         let key = MOVE;
         target.call(&[b"WATCH", key.as_bytes()])?;
         let link = target.owner_of(key.as_bytes());
@@ -97,36 +98,36 @@ impl Watched {
     }
 
     /// Reads the record, and fails unless it names the writer's run.
-    pub fn read_own(writer: &mut Writer<'_>) -> Outcome<Watched> {
+    pub fn read_own(writer: &mut Writer<'_>) -> Result<Watched> {
         let watched = Watched::read(&mut writer.target)?;
         if watched.about.run() == writer.run { Ok(watched) } else { Err(changed()) }
     }
 
     /// Sets fields of the record, unless it has changed since it was read.
-    pub fn set(self, target: &Target<'_>, fields: &Fields) -> Outcome {
+    pub fn set(self, target: &Target<'_>, fields: &Fields) -> Result {
         let pairs = fields.iter().flat_map(|(name, value)| [name.as_bytes(), value.as_bytes()]);
         self.run(target, b"HSET", pairs.collect())
     }
 
-    fn run(&self, target: &Target<'_>, command: &[u8], arguments: Vec<&[u8]>) -> Outcome {
+    fn run(&self, target: &Target<'_>, command: &[u8], arguments: Vec<&[u8]>) -> Result {
         let (key, link, mut batch) = (MOVE, &target.links[self.link], Batch::default());
         batch.push(&[b"MULTI"]);
         batch.push(&[&[command, key.as_bytes()], &arguments[..]].concat());
         batch.push(&[b"EXEC"]);
         match link.call_all(&batch)?.last().and_then(Value::as_slice) {
-            Some([reply]) => Ok(link.accept(reply.clone()).map(drop)?),
+            Some([reply]) => link.accept(reply.clone()).map(drop),
             _ => Err(changed()),
         }
     }
 }
 
 /// The fault of a run whose record another has taken over or removed.
-pub fn changed() -> Fault {
-    Fault::Passing("The target's record of the move has changed.".into())
+pub fn changed() -> Error {
+    Error::passing("The target's record of the move has changed.")
 }
 
 /// Removes the cells, the checkpoint and the names of written keys. The record of the move stays.
-pub fn remove_positions(job: &Move<'_>, target: &mut Target<'_>) -> Outcome {
+pub fn remove_positions(job: &Move<'_>, target: &mut Target<'_>) -> Result {
     let unlink = |db: u32, key: &String| Job::of(db, &[b"UNLINK", key.as_bytes()]);
     let jobs: Vec<Job> = keys_of_cells(target, "position").iter().map(|key| unlink(0, key)).collect();
     remove_checkpoint(target)?;
@@ -142,12 +143,12 @@ pub fn remove_positions(job: &Move<'_>, target: &mut Target<'_>) -> Outcome {
     Ok(())
 }
 
-pub fn remove_checkpoint(target: &mut Target<'_>) -> Outcome {
+pub fn remove_checkpoint(target: &mut Target<'_>) -> Result {
     target.call(&[b"UNLINK", own_key("checkpoint", None).as_bytes()]).map(drop)
 }
 
 /// Ends the move: removes all its own keys, and waits until the target's replicas know that. Returns the record.
-pub fn remove(job: &Move<'_>, writer: &mut Writer<'_>) -> Outcome<About> {
+pub fn remove(job: &Move<'_>, writer: &mut Writer<'_>) -> Result<About> {
     writer.demand_ownership()?;
     remove_positions(job, &mut writer.target)?;
     let watched = Watched::read_own(writer)?;
@@ -162,32 +163,32 @@ pub fn remove(job: &Move<'_>, writer: &mut Writer<'_>) -> Outcome<About> {
 }
 
 /// Libraries by name. If shards differ in one, that of the first counts.
-pub fn by_name(code: impl IntoIterator<Item = Vec<u8>>) -> Outcome<Libraries> {
+pub fn by_name(code: impl IntoIterator<Item = Vec<u8>>) -> Result<Libraries> {
     let mut libraries = Libraries::new();
     for code in code {
         let (name, _) =
-            library_name(&code).map_err(|why| Fault::Final(format!("A library is damaged: {why}")))?;
+            library_name(&code).map_err(|why| Error::refused(format!("A library is damaged: {why}")))?;
         libraries.entry(name).or_insert(code);
     }
     Ok(libraries)
 }
 
-pub fn libraries_of<'a>(shards: impl IntoIterator<Item = &'a layout::Shard>) -> Outcome<Libraries> {
-    by_name(shards.into_iter().map(layout::Shard::libraries).collect::<Outcome<Vec<_>>>()?.concat())
+pub fn libraries_of<'a>(shards: impl IntoIterator<Item = &'a layout::Shard>) -> Result<Libraries> {
+    by_name(shards.into_iter().map(layout::Shard::libraries).collect::<Result<Vec<_>>>()?.concat())
 }
 
 /// The error for a library that the target had before the move, with other code.
-pub fn conflict(name: &str) -> Fault {
-    Fault::Final(format!(
+pub fn conflict(name: &str) -> Error {
+    Error::refused(format!(
         "The target has other code for the function library {name}. Delete or rename one of the two."
     ))
 }
 
 /// Gives every master of the target the source's libraries, and deletes those that the move has loaded and the source no
 /// longer has. Libraries belong to no slot, so they are compared rather than replayed.
-pub fn copy_libraries(job: &Move<'_>, target: &mut Target<'_>, wanted: &Libraries) -> Outcome {
+pub fn copy_libraries(job: &Move<'_>, target: &mut Target<'_>, wanted: &Libraries) -> Result {
     let (about, key, shards) = (About::read(target)?, MOVE, layout::look(&job.to)?);
-    let present = shards.iter().map(|shard| libraries_of([shard])).collect::<Outcome<Vec<_>>>()?;
+    let present = shards.iter().map(|shard| libraries_of([shard])).collect::<Result<Vec<_>>>()?;
     let state_of = |name: &str| about.0.get(&format!("library {name}")).map(String::as_str);
     for (name, code) in wanted.iter().filter(|(name, _)| state_of(name).is_none()) {
         let mut found = present.iter().filter_map(|libraries| libraries.get(name)).peekable();

@@ -2,6 +2,10 @@
 
 use std::cell::RefCell;
 
+use redoubt_admin::transfer::spool::{Command, Extent, Spool, is_placeholder};
+use redoubt_admin::transfer::target::Job;
+use redoubt_admin::{Error, Result};
+use redoubt_persist::rdb::outline::FOOTER_BYTES;
 use redoubt_persist::rdb::payload_version;
 use redoubt_wire::resp::value::{Value, encode_command};
 use redoubt_wire::slot_set::SlotSet;
@@ -9,13 +13,13 @@ use redoubt_wire::slots::key_slot;
 
 use super::follow::{Follower, Reader};
 use super::merge::{self, Keys};
-use super::outline::{FOOTER_BYTES, Outline};
 use super::position::{Mark, Point};
 use super::rules::{Action, Rules, Write};
-use super::spool::{Command, Extent, is_placeholder};
-use super::target::Job;
 use super::writer::stopped;
-use super::{Fault, Outcome, check, expiry, now_ms, sweep};
+use super::{check, expiry, now_ms, sweep};
+
+/// A longer payload of the source's RESTORE is sent in pieces.
+const WHOLE_BYTES: usize = 512 << 10;
 
 /// The place of the command that was just read: the index of its reader, and the offset at which it begins.
 #[derive(Clone, Copy)]
@@ -26,7 +30,7 @@ struct Place {
 
 impl Reader {
     /// Whether the transaction that has just begun has arrived up to its EXEC.
-    fn has_whole_transaction(&mut self) -> Outcome<bool> {
+    fn has_whole_transaction(&mut self) -> Result<bool> {
         let (start, mut command, mut is_whole) = (self.cursor.at, Command::default(), false);
         while !is_whole && self.cursor.command(&mut command)? {
             is_whole = command.args()[0].eq_ignore_ascii_case(b"exec");
@@ -38,7 +42,7 @@ impl Reader {
 
 impl Follower<'_> {
     /// Adds a lane's commands to the round. Returns whether it stopped because the round is full.
-    pub fn read(&mut self, index: usize) -> Outcome<bool> {
+    pub fn read(&mut self, index: usize) -> Result<bool> {
         let (mut command, mut in_transaction, now_ms) = (Command::default(), false, now_ms());
         loop {
             if self.writer.is_overfull() || self.writer.is_full() && !in_transaction {
@@ -49,7 +53,7 @@ impl Follower<'_> {
                 self.find_foreign_keys(index)?;
             }
             let reader = &mut self.readers[index];
-            if !reader.cursor.command(&mut command).map_err(Fault::stop)? {
+            if !reader.cursor.command(&mut command).map_err(Error::refused)? {
                 return Ok(false);
             }
             let (args, end, marks) = (command.args(), reader.cursor.at, &self.writer.marks);
@@ -77,9 +81,12 @@ impl Follower<'_> {
                     self.writes += 1;
                     for write in writes {
                         let Some(write) = self.decide_comparison(place, write)? else { continue };
-                        self.write(place, write, &command.far, now_ms).map_err(|fault| match fault {
-                            fault if self.writer.has_failed => fault,
-                            Fault::Final(why) | Fault::Passing(why) => self.give_up(place, &why),
+                        self.write(place, write, &command.far, now_ms).map_err(|error| {
+                            if self.writer.has_failed {
+                                error
+                            } else {
+                                self.give_up(place, &error.to_string())
+                            }
                         })?;
                     }
                 }
@@ -92,7 +99,7 @@ impl Follower<'_> {
                     if !slots.is_empty() {
                         self.advance_to(place);
                         self.writer.commit_with(&slots, Mark::stale)?;
-                        return Err(Fault::Passing("The source has swapped two databases.".into()));
+                        return Err(Error::passing("The source has swapped two databases."));
                     }
                 }
                 Action::Refuse(why) => return Err(self.give_up(place, &check::cannot_carry(&args, &why))),
@@ -101,7 +108,7 @@ impl Follower<'_> {
     }
 
     /// Asks the target which of the keys that a lane's next commands name are its own.
-    fn find_foreign_keys(&mut self, index: usize) -> Outcome {
+    fn find_foreign_keys(&mut self, index: usize) -> Result {
         let (reader, named) = (&mut self.readers[index], RefCell::new(Keys::new()));
         let is_foreign = &|db, key: &[u8]| {
             named.borrow_mut().insert((db, key.to_vec()));
@@ -110,7 +117,7 @@ impl Follower<'_> {
         let rules = Rules { scope: &self.job.scope, by_slot: false, catalog: &self.catalog, is_foreign };
         let (start, mut db, mut command) = (reader.cursor.at, reader.db, Command::default());
         while named.borrow().len() < merge::KEYS_AT_ONCE
-            && reader.cursor.command(&mut command).map_err(Fault::stop)?
+            && reader.cursor.command(&mut command).map_err(Error::refused)?
         {
             if let Action::Select(selected) = rules.judge(db, &command.args(), |_| true) {
                 db = selected;
@@ -123,7 +130,7 @@ impl Follower<'_> {
 
     /// Takes GT or LT out of an HPEXPIREAT, and the fields for which it does not hold. The target cannot compare, since
     /// some of its times are deferred and some are not. Returns `None` if no field is left.
-    fn decide_comparison<'w>(&mut self, place: Place, write: Write<'w>) -> Outcome<Option<Write<'w>>> {
+    fn decide_comparison<'w>(&mut self, place: Place, write: Write<'w>) -> Result<Option<Write<'w>>> {
         let fields = expiry::compared_fields(&write.words);
         let Some(fields) = fields.filter(|fields| !fields.iter().any(|field| is_placeholder(field))) else {
             return Ok(Some(write));
@@ -139,11 +146,11 @@ impl Follower<'_> {
         Ok(expiry::without_comparison(&write.words, &times).map(|words| Write { words, ..write }))
     }
 
-    fn write(&mut self, place: Place, write: Write<'_>, far: &[Extent], now_ms: i64) -> Outcome {
+    fn write(&mut self, place: Place, write: Write<'_>, far: &[Extent], now_ms: i64) -> Result {
         let Write { slot, db, mut words, keys } = write;
         if let Err(why) = expiry::defer_in(&mut words, now_ms) {
             let args: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
-            return Err(Fault::Final(check::cannot_carry(&args, &why)));
+            return Err(Error::refused(check::cannot_carry(&args, &why)));
         }
         let is_removal = words[0].eq_ignore_ascii_case(b"del") || words[0].eq_ignore_ascii_case(b"unlink");
         for (db, key) in keys {
@@ -159,6 +166,11 @@ impl Follower<'_> {
             [name, key, at, payload, ..] if **name == *b"RESTORE" && payload.len() > FOOTER_BYTES => {
                 if let Some(payload) = Extent::behind(payload, far) {
                     return self.restore_in_pieces(place, db, key, at, payload);
+                }
+                if payload.len() > WHOLE_BYTES {
+                    let spool = Spool::new(0);
+                    spool.append(payload)?;
+                    return self.restore_in_pieces(place, db, key, at, &Extent::new(&spool, spool.range()));
                 }
                 let (value, version) = (&payload[..payload.len() - FOOTER_BYTES], payload_version(payload));
                 self.job.packer.whole(key, at, value, version.unwrap_or(0), &mut |words, far| {
@@ -181,13 +193,13 @@ impl Follower<'_> {
         name: &[u8],
         at: &[u8],
         payload: &Extent,
-    ) -> Outcome {
-        let ((mut outline, key), slot) = (Outline::of_payload(db, name, payload)?, key_slot(name));
+    ) -> Result {
+        let ((mut reader, key), slot) = (payload.payload(name)?, key_slot(name));
         self.advance_to(place);
         let (writer, mark) = (&mut self.writer, usize::from(slot));
         let before = writer.marks[mark];
         writer.marks[mark] = before.stale();
-        self.job.packer.key(&mut outline, &key, &mut |words, far| {
+        self.job.packer.key(&mut reader, &key, &mut |words, far| {
             writer.commit_if_full()?;
             writer.push(slot, db, words, far);
             Ok(())
@@ -208,13 +220,13 @@ impl Follower<'_> {
 
     /// Ends the run at a command that cannot be carried over. More such commands may follow it, so the whole shard has to
     /// be copied again.
-    fn give_up(&mut self, place: Place, why: &str) -> Fault {
+    fn give_up(&mut self, place: Place, why: &str) -> Error {
         self.advance_to(place);
         stopped(why, self.writer.commit_with(&self.readers[place.index].lane.shard.slots, Mark::stale))
     }
 
     /// Carries out a command that empties these slots.
-    fn flush(&mut self, place: Place, slots: &SlotSet, db: Option<u32>) -> Outcome {
+    fn flush(&mut self, place: Place, slots: &SlotSet, db: Option<u32>) -> Result {
         if slots.is_empty() {
             return Ok(());
         }

@@ -8,22 +8,21 @@ use redoubt_admin::deployment::marks;
 use redoubt_admin::deployment::side::Side;
 use redoubt_admin::link::info::CLOCK_TOLERANCE_MS;
 use redoubt_admin::link::info::part;
-use redoubt_admin::link::{Link, fields, is_error, text};
-use redoubt_admin::terminal::joined;
+use redoubt_admin::link::{Link, fields};
+use redoubt_admin::transfer::fit::{Fit, demand_none};
+use redoubt_admin::transfer::spool::{Command, Cursor};
+use redoubt_admin::transfer::target::{Target, describe};
+use redoubt_admin::{Error, Result};
 use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::key_slot;
 
 use super::about::{self, Libraries};
 use super::layout::{self, Shard};
 use super::position::own_key;
-use super::rules::{Action, Rules, describe};
+use super::rules::{Action, Rules};
 use super::snapshot::Snapshot;
 use super::source::Lane;
-use super::spool::{Command, Cursor};
-use super::target::Target;
-use super::writer::demand_database;
-use super::{Fault, Move, Outcome, merge, sweep};
-use crate::table::size;
+use super::{Move, is_final, merge, sweep};
 
 /// The commands with several keys that cannot be split, as INFO names them.
 const UNSPLITTABLE: &str = "bitop blmove brpoplpush copy geosearchstore lmove pfmerge rename renamenx rpoplpush \
@@ -32,17 +31,19 @@ const UNSPLITTABLE: &str = "bitop blmove brpoplpush copy geosearchstore lmove pf
 const REWRITTEN: &str = "delex delifeq increx msetex";
 const MIXED: &str = "The target's nodes run different programs or versions. A replica that lacks a command drops \
                      other writes with it, so run `redoubtctl verify` on the target afterwards.";
+/// The advice for a target that lacks a database.
+pub const FEWER_DATABASES: &str = "choose databases with --db and --into-db";
 /// The warning for a source that is scanned and refuses CONFIG.
 pub const UNPROVEN: &str = "The source does not show `notify-keyspace-events`. Without `EA` in it, the writes \
                             since its keys were read are missed.";
 
 /// Fails if a master of the target may drop keys by itself, or is no master.
-pub fn demand_faithful(target: &Target<'_>) -> Outcome {
+pub fn demand_faithful(target: &Target<'_>) -> Result {
     for link in &target.links {
         let (info, node) = (link.info("INFO")?, &link.address);
         let policy = info.get("maxmemory_policy");
         if info.number("maxmemory").is_some_and(|bytes| bytes > 0) && !["", "noeviction"].contains(&policy) {
-            return Err(Fault::Final(format!(
+            return Err(Error::refused(format!(
                 "Node {node} may evict keys ({policy}), and later writes to them would then go wrong. Run `redoubtctl \
                  config set maxmemory-policy noeviction` for the time of the move."
             )));
@@ -50,9 +51,9 @@ pub fn demand_faithful(target: &Target<'_>) -> Outcome {
         if info.get("role") == "slave" {
             let why = format!("Node {node} of the target is a replica.");
             return Err(if target.is_alone {
-                Fault::Final(why + " Name its master.")
+                Error::refused(why + " Name its master.")
             } else {
-                Fault::Passing(why)
+                Error::passing(why)
             });
         }
     }
@@ -60,21 +61,21 @@ pub fn demand_faithful(target: &Target<'_>) -> Outcome {
 }
 
 /// Fails if the source is a replica, whose writes a cut-over cannot hold.
-pub fn demand_masters<'s>(source: impl IntoIterator<Item = &'s Shard>) -> Outcome {
+pub fn demand_masters<'s>(source: impl IntoIterator<Item = &'s Shard>) -> Result {
     source.into_iter().find(|shard| shard.info.get("role") != "master").map_or(Ok(()), |shard| {
         let node = &shard.link.address;
-        Err(Fault::Final(format!("Node {node} is a replica, and cannot hold writes. Name its master.")))
+        Err(Error::refused(format!("Node {node} is a replica, and cannot hold writes. Name its master.")))
     })
 }
 
 /// Fails if the source has only a part of its data, since a restore into it has not ended.
-pub fn demand_restored(job: &Move<'_>, source: &[Shard]) -> Outcome {
+pub fn demand_restored(job: &Move<'_>, source: &[Shard]) -> Result {
     for shard in source.iter().filter(|shard| shard.slots.contains(key_slot(marks::RESTORE.as_bytes()))) {
         // A user who may only replicate cannot read the mark.
         let reply = shard.link.try_call(format!("GET {}", marks::RESTORE))?;
         let Some(mark) = reply.as_bytes().filter(|_| reply.error_text().is_none()) else { continue };
         match marks::Restore::parse(&String::from_utf8_lossy(mark)) {
-            restore if restore.empties() => return Err(Fault::stop(restore.refusal("a copy of FROM"))),
+            restore if restore.empties() => return Err(Error::refused(restore.refusal("a copy of FROM"))),
             restore => {
                 job.say(format_args!("[WARNING] The restore of {} into FROM has not ended.", restore.source))
             }
@@ -84,14 +85,14 @@ pub fn demand_restored(job: &Move<'_>, source: &[Shard]) -> Outcome {
 }
 
 /// Fails if a clock of the target is ahead of one of the source. Keys would then expire early, and at once at the cut-over.
-pub fn demand_same_time(job: &Move<'_>, source: &[Shard]) -> Outcome {
+pub fn demand_same_time(job: &Move<'_>, source: &[Shard]) -> Result {
     for shard in source {
         let Some(source_ms) = shard.link.clock_ahead_ms()? else { continue };
         for node in job.target.nodes.iter().map(|node| &node.member) {
             let Some(ahead_ms) = node.clock_ahead_ms.map(|ms| ms - source_ms) else { continue };
             let (span, other) = (span(ahead_ms.unsigned_abs() / 1000), &shard.link.address);
             if ahead_ms > CLOCK_TOLERANCE_MS {
-                return Err(Fault::Final(format!(
+                return Err(Error::refused(format!(
                     "The clock of {node} is {span} ahead of that of {other}, so the target would drop the keys that expire \
                      within {span}. Set the wrong clock right."
                 )));
@@ -106,13 +107,13 @@ pub fn demand_same_time(job: &Move<'_>, source: &[Shard]) -> Outcome {
 }
 
 /// Fails if the user of the source may not do all that a cut-over does. A pause of no length holds no write.
-pub fn demand_rights_to_cut_over(side: &Side, source: &[Shard]) -> Outcome {
+pub fn demand_rights_to_cut_over(side: &Side, source: &[Shard]) -> Result {
     let mut masters = source.iter().filter(|shard| shard.info.get("role") == "master");
     let tried = masters.try_for_each(|shard| shard.link.call("CLIENT PAUSE 0 WRITE").map(drop));
     match tried.and_then(|()| side.survey()) {
-        Err(error) if error.is_denied() => {
-            Err(Fault::stop(error.advise("The cut-over needs that right on the source (docs/migrating.md).")))
-        }
+        Err(error) if error.is_denied() => Err(Error::refused(
+            error.advise("The cut-over needs that right on the source (docs/migrating.md)."),
+        )),
         _ => Ok(()),
     }
 }
@@ -123,36 +124,34 @@ pub fn check(
     target: &mut Target<'_>,
     snapshots: &[Arc<Snapshot>],
     libraries: &Libraries,
-) -> Outcome {
+) -> Result {
+    let fit = Fit {
+        contents: &Vec::from_iter(snapshots.iter().map(|snapshot| &snapshot.contents)),
+        empties: false,
+        checks_memory: !job.args.skip_memory_check,
+        trial_key: &own_key("trial", None),
+        fewer_databases: FEWER_DATABASES,
+    };
     let shards = layout::look(&job.to)?;
-    let highest_db = snapshots.iter().filter_map(|snapshot| snapshot.databases.last()).max();
-    // Every server has database 0, and a user may lack the right to SELECT.
-    let has_databases = highest_db.filter(|db| **db > 0).map_or(Ok(()), |db| demand_database(target, *db));
-    let mut outcomes = vec![has_databases.and_then(|()| demand_room_for_names(job, target, snapshots))];
-    outcomes.extend(target_nodes(job)?.iter().map(|link| demand_commands(link, snapshots)));
+    let mut reasons = fit.obstacles(&job.to.survey()?, |address| job.to.connect(address))?;
+    let mut outcomes = Vec::from_iter(target_nodes(job)?.iter().map(|link| demand_commands(link, snapshots)));
+    outcomes.push(demand_room_for_names(job, target, snapshots));
     for shard in &shards {
-        outcomes.push(demand_memory(job, shard, snapshots));
-        outcomes.push(demand_types(shard, snapshots));
         let present = about::libraries_of([shard])?;
         let differs = |name: &&String| present.get(*name).is_some_and(|code| *code != libraries[*name]);
         outcomes.extend(libraries.keys().filter(differs).map(|name| Err(about::conflict(name))));
     }
-    let mut reasons = Vec::new();
-    for outcome in outcomes {
-        match outcome {
-            Err(Fault::Final(why)) if !reasons.contains(&why) => reasons.push(why),
-            Err(Fault::Final(_)) | Ok(()) => {}
-            passing => return passing,
+    for error in outcomes.into_iter().filter_map(Result::err) {
+        if !is_final(&error) {
+            return Err(error);
         }
+        reasons.push(error.to_string());
     }
-    match reasons.is_empty() {
-        true => Ok(()),
-        false => Err(Fault::Final(format!("The target cannot take these data.\n{}", joined(reasons, "\n")))),
-    }
+    demand_none(reasons).map_err(Error::refused)
 }
 
 /// Fails if the target has a key of the move's choice; with `--merge`, one that the source has too.
-fn demand_room_for_names(job: &Move<'_>, target: &mut Target<'_>, snapshots: &[Arc<Snapshot>]) -> Outcome {
+fn demand_room_for_names(job: &Move<'_>, target: &mut Target<'_>, snapshots: &[Arc<Snapshot>]) -> Result {
     match job.args.merge {
         true => snapshots.iter().try_for_each(|it| merge::demand_no_clash(job, target, it, &it.slots)),
         false => demand_no_keys(job),
@@ -160,7 +159,7 @@ fn demand_room_for_names(job: &Move<'_>, target: &mut Target<'_>, snapshots: &[A
 }
 
 /// Fails if the target has a key of the move's choice.
-pub fn demand_no_keys(job: &Move<'_>) -> Outcome {
+pub fn demand_no_keys(job: &Move<'_>) -> Result {
     let fix = &format!(
         "Is {} the right TO, and has the move not ended already? Then empty it, choose other keys with --match, \
          --except or --db, or pass --merge.",
@@ -170,84 +169,35 @@ pub fn demand_no_keys(job: &Move<'_>) -> Outcome {
 }
 
 /// The error for a key that the target has of its own.
-pub fn taken(db: u32, key: &[u8], fix: &str) -> Fault {
-    Fault::Final(format!("The target has the key '{}' in database {db} already. {fix}", key.escape_ascii()))
+pub fn taken(db: u32, key: &[u8], fix: &str) -> Error {
+    Error::refused(format!("The target has the key '{}' in database {db} already. {fix}", key.escape_ascii()))
 }
 
 /// Connects to one node of the target for each program and version. Replicas count, since one drops a whole transaction
 /// for a command that it lacks.
-fn target_nodes(job: &Move<'_>) -> Outcome<Vec<Link>> {
+fn target_nodes(job: &Move<'_>) -> Result<Vec<Link>> {
     let mut seen = std::collections::BTreeSet::new();
     let members = job.target.nodes.iter().map(|node| &node.member).filter(|member| member.answers());
     let versions = ["redis_version", "valkey_version", "redoubt_version"];
     let kinds = members.filter(|member| seen.insert(versions.map(|field| member.info.get(field))));
-    Ok(kinds.map(|member| job.to.connect(&member.address)).collect::<Result<_, _>>()?)
+    kinds.map(|member| job.to.connect(&member.address)).collect()
 }
 
-fn demand_commands(link: &Link, snapshots: &[Arc<Snapshot>]) -> Outcome {
+fn demand_commands(link: &Link, snapshots: &[Arc<Snapshot>]) -> Result {
     let (catalog, node) = (Shard::catalog(link)?, &link.address);
     let lacks = |name| !catalog.is_empty() && !catalog.contains_key(name);
-    let hash = snapshots.iter().find_map(|snapshot| snapshot.expiring_hash.as_ref());
-    let stream = snapshots.iter().find_map(|snapshot| snapshot.idempotent_stream.as_ref());
-    let why = match (hash, stream) {
+    let why = match snapshots.iter().find_map(|snapshot| snapshot.contents.idempotent_stream.as_ref()) {
         _ if lacks("pexpiretime") => "is older than Redis 7.0".into(),
-        (Some(key), _) if lacks("hpexpireat") => {
-            format!("has no fields that expire, as '{}' has", key.escape_ascii())
-        }
-        (_, Some(key)) if lacks("xidmprecord") => {
+        Some(key) if lacks("xidmprecord") => {
             format!("has no streams with idempotent producers, such as '{}'", key.escape_ascii())
         }
         _ => return Ok(()),
     };
-    Err(Fault::Final(format!("Node {node} {why}. Upgrade it, or leave such keys out with --except.")))
-}
-
-fn demand_memory(job: &Move<'_>, shard: &Shard, snapshots: &[Arc<Snapshot>]) -> Outcome {
-    let (number, node) = (|field| shard.info.number(field).unwrap_or(0), &shard.link.address);
-    let needed = snapshots
-        .iter()
-        .map(|it| it.share_of(&shard.slots).1)
-        .fold(number("used_memory"), u64::saturating_add);
-    let limits = [(number("maxmemory"), "`maxmemory`"), (number("total_system_memory"), "machine's memory")];
-    let exceeded = limits.into_iter().find(|(limit, _)| (1..needed).contains(limit));
-    if let Some((limit, name)) = exceeded.filter(|_| !job.args.skip_memory_check) {
-        return Err(Fault::Final(format!(
-            "Node {node} would need about {}, and its {name} is {}. Raise that, or pass --skip-memory-check.",
-            size(needed),
-            size(limit)
-        )));
-    }
-    let limit = job.target.masters().map(|master| master.number("proto-max-bulk-len")).min().unwrap_or(0);
-    match snapshots.iter().map(|snapshot| &snapshot.longest).max() {
-        Some((bytes, key)) if (1..*bytes).contains(&limit) => Err(Fault::Final(format!(
-            "The target takes no string of {}, as '{}' holds. Run `redoubtctl config set proto-max-bulk-len SIZE`.",
-            size(*bytes),
-            key.escape_ascii()
-        ))),
-        _ => Ok(()),
-    }
-}
-
-/// Sends a value of each type with an expiry time that has passed. The master checks it, and stores nothing.
-fn demand_types(shard: &Shard, snapshots: &[Arc<Snapshot>]) -> Outcome {
-    let Some(slot) = shard.slots.iter().next() else { return Ok(()) };
-    let name = own_key("trial", Some(slot));
-    for (payload, key) in snapshots.iter().flat_map(|snapshot| snapshot.samples.values()) {
-        let reply = shard.link.try_words(&[b"RESTORE", name.as_bytes(), b"1", payload, b"ABSTTL"])?;
-        if is_error(&reply, "ERR") || is_error(&reply, "NOPERM") {
-            return Err(Fault::Final(format!(
-                "Node {} refuses the value of '{}' ({}). Leave such keys out with --except.",
-                shard.link.address,
-                key.escape_ascii(),
-                text(&reply)
-            )));
-        }
-    }
-    Ok(())
+    Err(Error::refused(format!("Node {node} {why}. Upgrade it, or leave such keys out with --except.")))
 }
 
 /// Fails if a write that the source has sent so far cannot be carried over, and warns of what may stop the move later.
-pub fn check_writes(job: &Move<'_>, lanes: &[Lane]) -> Outcome {
+pub fn check_writes(job: &Move<'_>, lanes: &[Lane]) -> Result {
     let Some(first) = lanes.first() else { return Ok(()) };
     let (known, offered) =
         (Shard::catalog(&first.shard.link)?, Shard::catalog(&layout::look(&job.to)?[0].link)?);
@@ -290,7 +240,7 @@ pub fn check_writes(job: &Move<'_>, lanes: &[Lane]) -> Outcome {
     Ok(())
 }
 
-fn demand_portable(rules: &Rules<'_>, lane: &Lane) -> Outcome {
+fn demand_portable(rules: &Rules<'_>, lane: &Lane) -> Result {
     let Some((start, _)) = &lane.snapshot else { return Ok(()) };
     let (mut cursor, mut command, mut db) =
         (Cursor::new(&lane.tap.0.spool, start.offset), Command::default(), start.db);
@@ -298,7 +248,7 @@ fn demand_portable(rules: &Rules<'_>, lane: &Lane) -> Outcome {
         let args = command.args();
         match rules.judge(db, &args, |slot| lane.shard.slots.contains(slot)) {
             Action::Select(selected) => db = selected,
-            Action::Refuse(why) => return Err(Fault::Final(cannot_carry(&args, &why))),
+            Action::Refuse(why) => return Err(Error::refused(cannot_carry(&args, &why))),
             _ => {}
         }
     }
@@ -310,10 +260,10 @@ pub fn cannot_carry(args: &[&[u8]], why: impl std::fmt::Display) -> String {
 }
 
 /// Fails if a source that is scanned sends too few events. Returns `false` if it does not show which it sends.
-pub fn demand_events(shard: &Shard) -> Outcome<bool> {
+pub fn demand_events(shard: &Shard) -> Result<bool> {
     let reply = shard.link.try_call("CONFIG GET notify-keyspace-events")?;
     match fields(&reply).into_values().next() {
-        Some(classes) if !classes.contains('A') || !classes.contains('E') => Err(Fault::Final(format!(
+        Some(classes) if !classes.contains('A') || !classes.contains('E') => Err(Error::refused(format!(
             "Node {} does not announce its writes. Add `EA` to its `notify-keyspace-events`.",
             shard.link.address
         ))),

@@ -12,6 +12,9 @@ use redoubt_admin::deployment::Mode;
 use redoubt_admin::interrupt;
 use redoubt_admin::link::{Link, strings, text};
 use redoubt_admin::terminal::joined;
+use redoubt_admin::transfer::spool::{Command, Cursor, Spool};
+use redoubt_admin::transfer::target::Job;
+use redoubt_admin::{Error, Result};
 use redoubt_wire::resp::number::parse_integer;
 use redoubt_wire::resp::value::encode_command;
 use redoubt_wire::slot_set::SlotSet;
@@ -20,10 +23,8 @@ use redoubt_wire::slots::key_slot;
 use super::about::{self, About, REPLICAS_WAIT_MS, Watched};
 use super::follow::Follower;
 use super::refusal::{self, Former};
-use super::spool::{Command, Cursor, Spool};
-use super::target::Job;
 use super::writer::Writer;
-use super::{Fault, Move, Outcome, Patience, check, expiry, layout, now_ms, sweep};
+use super::{Move, Patience, check, expiry, is_final, layout, now_ms, sweep};
 
 /// An expiry time counts as far if it lies this much ahead, and a further millisecond for every five keys. Half of that
 /// is the time that the cut-over may take, and half allows for clocks that differ.
@@ -53,7 +54,7 @@ struct Restorer {
 impl Restorer {
     /// Returns `None` if nothing on the target expires. `times` gets the number of keys, and returns `from_ms`
     /// and `due_ms`.
-    fn new(job: &Move<'_>, times: impl FnOnce(u64) -> (i64, i64)) -> Outcome<Option<Restorer>> {
+    fn new(job: &Move<'_>, times: impl FnOnce(u64) -> (i64, i64)) -> Result<Option<Restorer>> {
         let shards = layout::look(&job.to)?;
         let sum = |figure| shards.iter().map(|shard| shard.info.sum(figure)).sum::<u64>();
         let (has_fields, (from_ms, due_ms)) =
@@ -67,7 +68,7 @@ impl Restorer {
     }
 
     /// A restorer that leaves no time deferred.
-    fn of_all(job: &Move<'_>) -> Outcome<Option<Restorer>> {
+    fn of_all(job: &Move<'_>) -> Result<Option<Restorer>> {
         Restorer::new(job, |_| (0, now_ms() + FAR_MS))
     }
 
@@ -77,7 +78,7 @@ impl Restorer {
         writer: &mut Writer<'_>,
         db: u32,
         keys: &'k [Vec<u8>],
-    ) -> Outcome<Vec<&'k [u8]>> {
+    ) -> Result<Vec<&'k [u8]>> {
         let ask = |name: &[u8]| keys.iter().map(|key| Job::of(db, &[name, key])).collect::<Vec<_>>();
         let mut left = Vec::new();
         for (key, time) in keys.iter().zip(writer.target.call_all(&ask(b"PEXPIRETIME"))?) {
@@ -108,7 +109,7 @@ impl Restorer {
         db: u32,
         hashes: Vec<(&'k [u8], String)>,
         left: &mut Vec<&'k [u8]>,
-    ) -> Outcome<Vec<(&'k [u8], String)>> {
+    ) -> Result<Vec<(&'k [u8], String)>> {
         let scan = |(key, cursor): &(&[u8], String)| {
             Job::of(db, &[b"HSCAN", key, cursor.as_bytes(), b"COUNT", b"1000", b"NOVALUES"])
         };
@@ -174,7 +175,7 @@ impl Restorer {
 }
 
 /// Gives all keys their true expiry times.
-pub fn restore_all(job: &Move<'_>, writer: &mut Writer<'_>) -> Outcome {
+pub fn restore_all(job: &Move<'_>, writer: &mut Writer<'_>) -> Result {
     if let Some(mut restorer) = Restorer::of_all(job)? {
         sweep::walk(job, &SlotSet::full(), |db, keys| restorer.restore(writer, db, &keys).map(drop))?;
     }
@@ -182,7 +183,7 @@ pub fn restore_all(job: &Move<'_>, writer: &mut Writer<'_>) -> Outcome {
 }
 
 /// Fails unless the target still has all that was written. Warns if its replicas do not.
-pub fn demand_kept(job: &Move<'_>, writer: &mut Writer<'_>) -> Outcome {
+pub fn demand_kept(job: &Move<'_>, writer: &mut Writer<'_>) -> Result {
     for master in writer.target.wait_for_replicas(REPLICAS_WAIT_MS)? {
         job.say(format_args!("[WARNING] Not all replicas of {master} have confirmed the last writes yet."));
     }
@@ -190,7 +191,7 @@ pub fn demand_kept(job: &Move<'_>, writer: &mut Writer<'_>) -> Outcome {
 }
 
 impl Follower<'_> {
-    pub fn cut_over(&mut self) -> Outcome {
+    pub fn cut_over(&mut self) -> Result {
         let job = self.job;
         check::demand_masters(self.readers.iter().map(|reader| &reader.lane.shard))?;
         // A missing right has to show before any expiry time is restored.
@@ -207,7 +208,7 @@ impl Follower<'_> {
                 for key in restorer.restore(&mut self.writer, db, &keys)? {
                     encode_command(&mut names, &[db.to_string().as_bytes(), key]);
                 }
-                left.append(&names).map_err(Fault::stop)
+                left.append(&names).map_err(Error::refused)
             })?;
             self.writer.commit()?;
         }
@@ -218,7 +219,7 @@ impl Follower<'_> {
 
         let hidden =
             self.readers.iter().filter_map(|reader| reader.lane.shard.hidden_libraries().transpose());
-        let hidden = hidden.collect::<Outcome<Vec<_>>>()?;
+        let hidden = hidden.collect::<Result<Vec<_>>>()?;
 
         let _careful = interrupt::Careful::begin();
         job.say(">>> Holding the source's writes");
@@ -264,10 +265,10 @@ impl Follower<'_> {
     }
 
     /// Holds the writes of the source's masters for this long.
-    fn hold(&self, ms: u64) -> Outcome {
+    fn hold(&self, ms: u64) -> Result {
         let mut masters = self.readers.iter().map(|reader| &reader.lane.shard.link);
         let held = masters.try_for_each(|link| link.call(format!("CLIENT PAUSE {ms} WRITE")).map(drop));
-        held.map_err(|why| Fault::Final(format!("{why}\nThe source's writes cannot be held.")))
+        held.map_err(|why| Error::refused(format!("{why}\nThe source's writes cannot be held.")))
     }
 
     /// Ends the hold. Where that fails, it ends at its time limit.
@@ -276,7 +277,7 @@ impl Follower<'_> {
     }
 
     /// Lets the source take writes again after a cut-over has failed, and returns the fault to report.
-    fn give_back(&mut self, start: Instant, nodes: &[Link], changed: &[Former], fault: Fault) -> Fault {
+    fn give_back(&mut self, start: Instant, nodes: &[Link], changed: &[Former], fault: Error) -> Error {
         let is_late = start.elapsed().as_millis() >= self.job.args.hold_ms.into();
         // The run that has taken the move over may have told the applications to switch.
         if About::read(&mut self.writer.target).is_ok_and(|about| about.run() != self.writer.run) {
@@ -289,16 +290,16 @@ impl Follower<'_> {
                 self.job.say("*** The cut-over is called off, and the source takes writes again.");
             }
         }
-        match fault {
-            Fault::Passing(why) if is_late => Fault::Final(format!(
-                "{why}\nThe cut-over took longer than --hold. Raise that, and run this again."
-            )),
-            fault => fault,
+        if is_late && !is_final(&fault) {
+            return Error::refused(
+                fault.advise("The cut-over took longer than --hold. Raise that, and run this again."),
+            );
         }
+        fault
     }
 
     /// Follows until all slots are followed, and the target is only a moment behind.
-    fn follow_closely(&mut self, attempts: Option<usize>) -> Outcome {
+    fn follow_closely(&mut self, attempts: Option<usize>) -> Result {
         let (mut patience, mut quickest) = (Patience::new(self.job.ctl.timeout), Duration::MAX);
         for attempt in 0.. {
             let start = Instant::now();
@@ -320,17 +321,17 @@ impl Follower<'_> {
     }
 
     /// Connects to all nodes of the source that answer, since a replica may be promoted later.
-    fn source_nodes(&self) -> Outcome<Vec<Link>> {
+    fn source_nodes(&self) -> Result<Vec<Link>> {
         let deployment = self.from.survey()?;
         for shard in self.readers.iter().map(|reader| &reader.lane.shard) {
             if !deployment.masters().any(|node| node.member.info.get("run_id") == shard.info.get("run_id")) {
-                return Err(Fault::Passing(format!("Node {} is no master any more.", shard.link.address)));
+                return Err(Error::passing(format!("Node {} is no master any more.", shard.link.address)));
             }
         }
         // The replicas of a server without Sentinels may be of any use to their operator, and are left alone.
         let counts = |node: &&_| deployment.mode != Mode::Standalone || deployment.is_master(node);
         let nodes = deployment.nodes.iter().filter(counts).filter(|node| node.member.answers());
-        Ok(nodes.map(|node| self.from.connect(&node.member.address)).collect::<Result<_, _>>()?)
+        nodes.map(|node| self.from.connect(&node.member.address)).collect()
     }
 
     /// Does all that has to happen while the source's writes are held. Each node that may now refuse writes is added to
@@ -341,7 +342,7 @@ impl Follower<'_> {
         left: &Arc<Spool>,
         nodes: &[Link],
         changed: &mut Vec<Former>,
-    ) -> Outcome<(bool, bool)> {
+    ) -> Result<(bool, bool)> {
         let (job, deadline) = (self.job, start + Duration::from_millis(self.job.args.hold_ms));
         self.catch_up(Some(deadline))?;
         self.watch()?;
@@ -364,12 +365,12 @@ impl Follower<'_> {
         self.watch()?;
         self.demand_all_slots()?;
         if self.is_failing_over(nodes) {
-            return Err(Fault::Passing("The source is failing over.".into()));
+            return Err(Error::passing("The source is failing over."));
         }
         if self.writes != writes || deadline < Instant::now() {
-            return Err(Fault::Passing("The source has taken writes although they were to be held.".into()));
+            return Err(Error::passing("The source has taken writes although they were to be held."));
         }
-        interrupt::check().map_err(Fault::stop)?;
+        interrupt::check().map_err(Error::refused)?;
         let record = about::remove(job, &mut self.writer)?;
         if !refuses && deadline < Instant::now() {
             // With its record the move can go on, from a new copy.
@@ -377,9 +378,7 @@ impl Follower<'_> {
             if !watched.about.exists() {
                 watched.set(&self.writer.target, record.fields())?;
             }
-            return Err(Fault::Passing(
-                "The source may have taken writes while the move was being ended.".into(),
-            ));
+            return Err(Error::passing("The source may have taken writes while the move was being ended."));
         }
         Ok((refuses, is_proven))
     }
@@ -391,12 +390,12 @@ impl Follower<'_> {
         self.readers[0].lane.shard.mode == Mode::Sentinel && nodes.iter().filter(is_master).count() > 1
     }
 
-    fn demand_all_slots(&self) -> Outcome {
-        self.missing_slots().iter().next().map_or(Ok(()), |slot| Err(Fault::Passing(unsettled(slot))))
+    fn demand_all_slots(&self) -> Result {
+        self.missing_slots().iter().next().map_or(Ok(()), |slot| Err(Error::passing(unsettled(slot))))
     }
 
     /// Restores the times of the keys that the spool lists, and of those that were written since.
-    fn restore_listed(&mut self, left: &Arc<Spool>) -> Outcome {
+    fn restore_listed(&mut self, left: &Arc<Spool>) -> Result {
         left.append(&self.written_keys.take().map(|(names, _)| names).unwrap_or_default())?;
         let Some(mut restorer) = Restorer::of_all(self.job)? else { return Ok(()) };
         let (mut cursor, mut command) = (Cursor::new(left, 0), Command::default());

@@ -12,15 +12,16 @@ use redoubt_admin::deployment::Mode;
 use redoubt_admin::deployment::side::Side;
 use redoubt_admin::interrupt;
 use redoubt_admin::link::Address;
+use redoubt_admin::transfer::spool::{Cursor, Spool};
+use redoubt_admin::{Error, Result};
 use redoubt_wire::slot_set::SlotSet;
 
 use super::merge::{self, Keys};
 use super::position::{Mark, Point};
 use super::rules::Catalog;
 use super::source::{Lane, Source};
-use super::spool::{Cursor, Spool};
 use super::writer::Writer;
-use super::{Fault, Move, Outcome, Ticker, about, check, layout, now_ms, sweep};
+use super::{Move, Ticker, about, check, layout, now_ms, sweep};
 use crate::table::size;
 
 /// The pause after a round that left nothing to do. It also lets the next round collect more than one write.
@@ -78,7 +79,7 @@ pub struct Follower<'a> {
 }
 
 /// Brings the stale slots of all lanes to the state of their snapshots.
-pub fn copy(job: &Move<'_>, writer: &mut Writer<'_>, lanes: &[Lane], is_untouched: bool) -> Outcome {
+pub fn copy(job: &Move<'_>, writer: &mut Writer<'_>, lanes: &[Lane], is_untouched: bool) -> Result {
     let mut stale = SlotSet::default();
     lanes.iter().for_each(|lane| stale.extend(&lane.stale));
     for lane in lanes.iter().filter(|_| job.args.merge) {
@@ -102,7 +103,7 @@ pub fn copy(job: &Move<'_>, writer: &mut Writer<'_>, lanes: &[Lane], is_untouche
 
 /// Fails if a shard seems to have forgotten its data, as after a restart without files or from an old snapshot. The target may then have the last
 /// copy.
-fn demand_no_loss(job: &Move<'_>, writer: &mut Writer<'_>, lanes: &[Lane], lane: &Lane) -> Outcome {
+fn demand_no_loss(job: &Move<'_>, writer: &mut Writer<'_>, lanes: &[Lane], lane: &Lane) -> Result {
     let is_forgotten = |at: Point| !lanes.iter().any(|lane| lane.lineage.holds(at.history, at.offset));
     let forgotten: SlotSet = lane
         .stale
@@ -112,8 +113,8 @@ fn demand_no_loss(job: &Move<'_>, writer: &mut Writer<'_>, lanes: &[Lane], lane:
     let Some((_, snapshot)) = lane.snapshot.as_ref().filter(|_| !job.args.allow_shrink) else {
         return Ok(());
     };
-    match (snapshot.share_of(&forgotten).0, sweep::count(job, writer, &forgotten)?) {
-        (offered, held) if offered < held.div_ceil(2) => Err(Fault::Final(format!(
+    match (snapshot.contents.share_of(&forgotten).keys, sweep::count(job, writer, &forgotten)?) {
+        (offered, held) if offered < held.div_ceil(2) => Err(Error::refused(format!(
             "Node {} has begun a new history, and has {offered} keys where the target has {held}. The target may have \
              the last copy: keep it with --abandon, or give it up with --allow-shrink.",
             lane.shard.link.address
@@ -140,12 +141,12 @@ impl Reader {
     }
 
     /// The offset up to which the stream has arrived. Fails if it has broken off or has changed its history.
-    pub fn arrived(&self) -> Outcome<u64> {
+    pub fn arrived(&self) -> Result<u64> {
         let (history, offset) = self.lane.tap.0.end();
         match self.lane.tap.0.state().failure.clone() {
-            Some(why) => Err(Fault::Passing(why)),
+            Some(why) => Err(Error::passing(why)),
             None if history == self.lane.lineage.history => Ok(offset),
-            None => Err(Fault::Passing(format!(
+            None => Err(Error::passing(format!(
                 "The shard of {} has a new master.",
                 self.lane.shard.link.address
             ))),
@@ -153,7 +154,7 @@ impl Reader {
     }
 
     /// Fails if the master no longer stands for its shard, or if its writes do not arrive.
-    fn watch(&mut self, job: &Move<'_>) -> Outcome {
+    fn watch(&mut self, job: &Move<'_>) -> Result {
         let Lane { shard, tap, .. } = &self.lane;
         let info = shard.link.info("INFO")?;
         // Redis would wait for the move before it shuts down.
@@ -170,7 +171,7 @@ impl Reader {
         };
         if self.stalled.is_some_and(|(_, since)| since.elapsed() > job.ctl.timeout) {
             tap.stop();
-            return Err(Fault::Passing(format!("The stream of {} has fallen silent.", shard.link.address)));
+            return Err(Error::passing(format!("The stream of {} has fallen silent.", shard.link.address)));
         }
         Ok(())
     }
@@ -183,7 +184,7 @@ impl<'a> Follower<'a> {
         source: &'a Source,
         writer: Writer<'a>,
         lanes: Vec<Lane>,
-    ) -> Outcome<Follower<'a>> {
+    ) -> Result<Follower<'a>> {
         let catalog = lanes
             .first()
             .map(|lane| layout::Shard::catalog(&lane.shard.link))
@@ -222,8 +223,8 @@ impl<'a> Follower<'a> {
     }
 
     /// Applies one round. If that leaves nothing to do, waits a moment.
-    pub fn step(&mut self) -> Outcome {
-        interrupt::check().map_err(Fault::stop)?;
+    pub fn step(&mut self) -> Result {
+        interrupt::check().map_err(Error::refused)?;
         let is_cluster = self.readers.iter().any(|reader| reader.lane.shard.mode == Mode::Cluster);
         if !is_cluster || self.is_ending || self.slots_asked.elapsed() >= SLOTS_PERIOD {
             self.admit_arrivals(false)?;
@@ -252,7 +253,7 @@ impl<'a> Follower<'a> {
 
     /// Lets the readers go on to what has arrived, and takes the slots that have left from them. A master is asked for its
     /// slots if it has sent something, or `always`.
-    pub fn admit_arrivals(&mut self, always: bool) -> Outcome {
+    pub fn admit_arrivals(&mut self, always: bool) -> Result {
         for reader in &mut self.readers {
             let arrived = reader.arrived()?;
             if arrived > reader.cursor.end || always {
@@ -268,7 +269,7 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
-    fn commit(&mut self) -> Outcome {
+    fn commit(&mut self) -> Result {
         if self.writer.is_empty() {
             return Ok(());
         }
@@ -276,7 +277,7 @@ impl<'a> Follower<'a> {
         self.writer.commit()
     }
 
-    fn checkpoint_if_due(&mut self) -> Outcome {
+    fn checkpoint_if_due(&mut self) -> Result {
         let (since, before) = (self.checkpoint.0.elapsed(), self.checkpoint.1);
         let read = self.readers.iter().fold(0, |sum: u64, reader| sum.wrapping_add(reader.cursor.at));
         let grown = read.wrapping_sub(before);
@@ -294,7 +295,7 @@ impl<'a> Follower<'a> {
     }
 
     /// Fails if anything has changed that calls for a new pass.
-    pub fn watch(&mut self) -> Outcome {
+    pub fn watch(&mut self) -> Result {
         self.readers.iter_mut().try_for_each(|reader| reader.watch(self.job))?;
         check::demand_faithful(&self.writer.target)?;
         self.writer.demand_ownership()?;
@@ -306,25 +307,25 @@ impl<'a> Follower<'a> {
         {
             if let Some(new) = addresses(side).into_iter().flatten().find(|address| !known.contains(address))
             {
-                return Err(Fault::Passing(format!("Node {new} has become a master.")));
+                return Err(Error::passing(format!("Node {new} has become a master.")));
             }
         }
         if !is_whole && self.slots_changed.elapsed() >= RESHARD_PAUSE {
             let missing = self.missing_slots();
             if layout::look(self.from)?.iter().any(|shard| !shard.slots.common(&missing).is_empty()) {
-                return Err(Fault::Passing("Slots of the source have changed their shard.".into()));
+                return Err(Error::passing("Slots of the source have changed their shard."));
             }
         }
         let (now_ms, marks) = (now_ms(), &self.writer.marks);
         let mut followed = self.readers.iter().flat_map(|reader| reader.lane.shard.slots.iter());
         if !self.is_ending && followed.any(|slot| marks[usize::from(slot)].point(now_ms).is_none()) {
-            return Err(Fault::Passing("Keys may have expired on the target since a cut-over began.".into()));
+            return Err(Error::passing("Keys may have expired on the target since a cut-over began."));
         }
         self.watched = Instant::now();
         Ok(())
     }
 
-    pub fn copy_libraries(&mut self) -> Outcome {
+    pub fn copy_libraries(&mut self) -> Result {
         let wanted = about::libraries_of(self.readers.iter().map(|reader| &reader.lane.shard))?;
         about::copy_libraries(self.job, &mut self.writer.target, &wanted)
     }
@@ -335,7 +336,7 @@ impl<'a> Follower<'a> {
     }
 
     /// Applies all that the source has written so far. Fails once `deadline` has passed.
-    pub fn catch_up(&mut self, deadline: Option<Instant>) -> Outcome {
+    pub fn catch_up(&mut self, deadline: Option<Instant>) -> Result {
         let mut goals = Vec::new();
         for Reader { lane, .. } in &self.readers {
             if self.job.args.scan {
@@ -364,7 +365,7 @@ impl<'a> Follower<'a> {
                 self.readers.iter().for_each(|reader| reader.lane.tap.stop());
             }
             if is_silent || deadline.is_some_and(|deadline| deadline < Instant::now()) {
-                return Err(Fault::Passing("The source's last writes have not arrived in time.".into()));
+                return Err(Error::passing("The source's last writes have not arrived in time."));
             }
         }
     }

@@ -3,26 +3,29 @@
 
 use std::sync::Arc;
 
+use redoubt_admin::Result;
+use redoubt_admin::transfer::packer::Packer;
+use redoubt_admin::transfer::spool::{Command, Cursor, Extent, Reader, Spool};
+use redoubt_admin::transfer::target::describe;
+use redoubt_persist::rdb::outline::{FOOTER_BYTES, Key, Record};
 use redoubt_persist::rdb::{DEFAULT_VERSION, payload_version};
 use redoubt_wire::slot_set::SlotSet;
 
-use super::outline::{FOOTER_BYTES, Key, Outline, Record};
-use super::packer::Packer;
+use super::expiry;
 use super::position::{self, Mark};
-use super::rules::{self, Action, Catalog, Listed, Rules, Scope, Write};
+use super::rules::{Action, Catalog, Listed, Rules, Scope, Write};
 use super::snapshot::Snapshot;
-use super::spool::{Command, Cursor, Extent, Spool};
-use super::{Outcome, expiry};
 
 /// Reads the bytes as a snapshot.
 pub fn snapshot(bytes: &[u8]) -> usize {
-    let (spool, packer, mut sent) = (spool_of(bytes), Packer::for_version(DEFAULT_VERSION, true), 0);
+    let (spool, packer, mut sent) =
+        (spool_of(bytes), Packer::for_version(DEFAULT_VERSION).deferring(expiry::defer), 0);
     let _ = Snapshot::inspect(String::new(), spool.clone(), SlotSet::full(), &Scope::default(), &packer);
     // The keys are read whatever the checksum says, since a source may send none.
-    let Ok(mut outline) = Outline::open(&spool) else { return 0 };
-    while let Ok(Some(record)) = outline.record() {
+    let Ok(mut reader) = spool.snapshot() else { return 0 };
+    while let Ok(Some(record)) = reader.record() {
         if let Record::Key(key) = record {
-            sent += pack(&packer, &mut outline, key);
+            sent += pack(&packer, &mut reader, key);
         }
     }
     sent
@@ -38,7 +41,7 @@ pub fn stream(bytes: &[u8]) -> usize {
     let (mut cursor, mut command, mut sent) = (Cursor::new(&spool_of(bytes), 0), Command::default(), 0);
     while let Ok(true) = cursor.command(&mut command) {
         let (args, scope) = (command.args(), &Scope::default());
-        rules::describe(&args);
+        describe(&args);
         for by_slot in [false, true] {
             let rules = Rules { scope, by_slot, catalog: &catalog, is_foreign: &|_, key| key == b"f" };
             if let Action::Write(writes) = rules.judge(0, &args, |slot| slot % 8 > 0) {
@@ -49,7 +52,7 @@ pub fn stream(bytes: &[u8]) -> usize {
     sent
 }
 
-fn write(Write { mut words, .. }: Write<'_>) -> Outcome<usize> {
+fn write(Write { mut words, .. }: Write<'_>) -> Result<usize> {
     if expiry::compared_fields(&words).is_some() {
         expiry::without_comparison(&words, &[-1, 5, -2]);
     }
@@ -58,24 +61,23 @@ fn write(Write { mut words, .. }: Write<'_>) -> Outcome<usize> {
     if **name != *b"RESTORE" || payload.len() <= FOOTER_BYTES {
         return Ok(1);
     }
-    let (packer, spool) = (Packer::for_version(DEFAULT_VERSION, true), spool_of(payload));
+    let (packer, spool) = (Packer::for_version(DEFAULT_VERSION).deferring(expiry::defer), spool_of(payload));
     let (value, version) = (&payload[..payload.len() - FOOTER_BYTES], payload_version(payload));
     let _ = packer.whole(key, at, value, version.unwrap_or(0), &mut |_, _| Ok(()));
-    let (mut outline, key) = Outline::of_payload(0, key, &Extent { range: spool.range(), spool })?;
-    Ok(pack(&packer, &mut outline, key))
+    let (mut reader, key) = Extent::new(&spool, spool.range()).payload(key)?;
+    Ok(pack(&packer, &mut reader, key))
 }
 
 /// Packs a key as it is, and again as a large one, since the fuzzer's inputs are too short for those.
-fn pack(packer: &Packer, outline: &mut Outline, mut key: Key) -> usize {
+fn pack(packer: &Packer, reader: &mut Reader, mut key: Key) -> usize {
     let mut sent = 0;
     for bytes in [key.bytes, u64::MAX] {
         key.bytes = bytes;
-        let _ = packer.key(outline, &key, &mut |_, _| {
+        let _ = packer.key(reader, &key, &mut |_, _| {
             sent += 1;
             Ok(())
         });
     }
-    outline.cursor.at = key.body.end;
     sent
 }
 

@@ -4,11 +4,11 @@ use redoubt_admin::deployment::Mode;
 use redoubt_admin::deployment::side::Side;
 use redoubt_admin::link::info::Info;
 use redoubt_admin::link::nodes::settled_slots;
-use redoubt_admin::link::{Link, is_error, text};
+use redoubt_admin::link::{Link, is_error, named, text};
+use redoubt_admin::{Error, Result};
 use redoubt_wire::slot_set::SlotSet;
 
 use super::rules::{Catalog, Listed};
-use super::{Fault, Outcome};
 
 /// One master, with a connection to it.
 pub struct Shard {
@@ -19,7 +19,7 @@ pub struct Shard {
 }
 
 /// Connects to all masters. A slot that two of them claim counts for neither.
-pub fn look(side: &Side) -> Outcome<Vec<Shard>> {
+pub fn look(side: &Side) -> Result<Vec<Shard>> {
     let (masters, mut shards) = (side.masters()?, Vec::new());
     let (mut claimed, mut disputed) = (SlotSet::default(), SlotSet::default());
     for master in &masters.all {
@@ -38,7 +38,7 @@ pub fn look(side: &Side) -> Outcome<Vec<Shard>> {
 
 impl Shard {
     /// Fails if this INFO of the server shows that it no longer stands for its shard.
-    pub fn demand_service(&self, info: &Info) -> Outcome {
+    pub fn demand_service(&self, info: &Info) -> Result {
         let obstacle = if info.get("loading") == "1" {
             "is loading its data"
         } else if !info.get("shutdown_in_milliseconds").is_empty() {
@@ -48,19 +48,19 @@ impl Shard {
         } else {
             return Ok(());
         };
-        Err(Fault::Passing(format!("Node {} {obstacle}.", self.link.address)))
+        Err(Error::passing(format!("Node {} {obstacle}.", self.link.address)))
     }
 
     /// Asks the master for the slots that it owns now and is not handing over key by key.
-    pub fn own_slots(&self) -> Outcome<SlotSet> {
+    pub fn own_slots(&self) -> Result<SlotSet> {
         match self.mode {
-            Mode::Cluster => Ok(settled_slots(&self.link)?),
+            Mode::Cluster => settled_slots(&self.link),
             _ => Ok(SlotSet::full()),
         }
     }
 
     /// The server's commands; none if it does not list them.
-    pub fn catalog(link: &Link) -> Outcome<Catalog> {
+    pub fn catalog(link: &Link) -> Result<Catalog> {
         let reply = link.try_call("COMMAND")?;
         let listed = reply.as_slice().unwrap_or_default().iter().filter_map(|command| {
             let [name, _, flags, first, last, step, ..] = command.as_slice()? else { return None };
@@ -74,7 +74,7 @@ impl Shard {
     }
 
     /// Says so if the server has function libraries and does not list them, as when FUNCTION is renamed.
-    pub fn hidden_libraries(&self) -> Outcome<Option<String>> {
+    pub fn hidden_libraries(&self) -> Result<Option<String>> {
         let count = self.link.info("INFO memory")?.number("number_of_libraries").unwrap_or(0);
         let is_hidden = count > 0 && is_error(&self.link.try_call("FUNCTION LIST")?, "unknown command");
         Ok(is_hidden.then(|| {
@@ -87,16 +87,13 @@ impl Shard {
     }
 
     /// The code of the server's function libraries. A server before Redis 7.0 has none.
-    pub fn libraries(&self) -> Outcome<Vec<Vec<u8>>> {
+    pub fn libraries(&self) -> Result<Vec<Vec<u8>>> {
         let reply = self.link.try_call("FUNCTION LIST WITHCODE")?;
         if is_error(&reply, "unknown command") {
             return Ok(Vec::new());
         }
         let reply = self.link.accept(reply)?;
-        let code = reply.as_slice().unwrap_or_default().iter().filter_map(|library| {
-            let pair = library.as_slice()?.chunks_exact(2).find(|pair| text(&pair[0]) == "library_code")?;
-            Some(pair[1].as_bytes()?.to_vec())
-        });
-        Ok(code.collect())
+        let code = |library| Some(named(library, "library_code").as_bytes()?.to_vec());
+        Ok(reply.as_slice().unwrap_or_default().iter().filter_map(code).collect())
     }
 }

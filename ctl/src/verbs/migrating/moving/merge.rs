@@ -5,13 +5,14 @@
 
 use std::collections::BTreeSet;
 
+use redoubt_admin::Result;
+use redoubt_admin::transfer::target::{Job, Target};
 use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::key_slot;
 
 use super::position::own_key;
 use super::snapshot::Snapshot;
-use super::target::{Job, Target};
-use super::{Move, Outcome, check};
+use super::{Move, check};
 
 /// The keys that are asked for at once.
 pub const KEYS_AT_ONCE: usize = 4096;
@@ -28,14 +29,14 @@ pub fn names_key(target: &Target<'_>, slot: u16) -> String {
 pub fn are_named<'k>(
     target: &mut Target<'_>,
     keys: impl Iterator<Item = (u32, &'k [u8])>,
-) -> Outcome<Vec<bool>> {
+) -> Result<Vec<bool>> {
     let ask = |(db, key)| Job::of(db, &[b"SISMEMBER", names_key(target, key_slot(key)).as_bytes(), key]);
     let jobs: Vec<Job> = keys.map(ask).collect();
     Ok(target.call_all(&jobs)?.iter().map(|reply| reply.as_integer() == Some(1)).collect())
 }
 
 /// Those of the keys that are foreign.
-pub fn foreign_among(target: &mut Target<'_>, keys: Keys) -> Outcome<Keys> {
+pub fn foreign_among(target: &mut Target<'_>, keys: Keys) -> Result<Keys> {
     let jobs: Vec<Job> = keys.iter().map(|(db, key)| Job::of(*db, &[b"EXISTS", key])).collect();
     let counts = keys.into_iter().zip(target.call_all(&jobs)?);
     let found: Vec<_> =
@@ -50,7 +51,7 @@ pub fn demand_no_clash(
     target: &mut Target<'_>,
     snapshot: &Snapshot,
     slots: &SlotSet,
-) -> Outcome {
+) -> Result {
     let mut ask = |keys: Keys| match foreign_among(target, keys)?.first() {
         Some((db, key)) => Err(check::taken(*db, key, "Delete it, or leave it out with --except.")),
         None => Ok(()),

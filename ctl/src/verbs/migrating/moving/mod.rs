@@ -21,20 +21,16 @@ mod follow;
 pub mod fuzzing;
 mod layout;
 mod merge;
-mod outline;
-mod packer;
 mod passes;
-mod position;
+pub mod position;
 mod refusal;
 mod rules;
 mod scan;
 mod snapshot;
 mod source;
-mod spool;
 mod streams;
 mod sweep;
 mod tap;
-mod target;
 mod writer;
 
 use std::fmt::Display;
@@ -43,18 +39,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use packer::Packer;
 use passes::Passes;
 use redoubt_admin::deployment::Deployment;
 use redoubt_admin::deployment::side::Side;
-use redoubt_admin::pauses::Backoff;
 use redoubt_admin::terminal::{joined, printable};
-use redoubt_admin::{Error, Result, error};
+use redoubt_admin::transfer::packer::Packer;
+use redoubt_admin::transfer::target::Patience;
+use redoubt_admin::transfer::{joined_thread, now_ms};
+use redoubt_admin::{Error, Kind, Result, error};
 use redoubt_wire::slot_set::SlotSet;
 use rules::Scope;
 use snapshot::Snapshot;
 use source::Source;
-use spool::{Spool, Stop};
 
 use crate::ctl::Ctl;
 use crate::transfer::filter::Filter;
@@ -117,20 +113,6 @@ pub struct Move<'a> {
     packer: Packer,
 }
 
-/// The reason why a pass ends.
-#[derive(Debug)]
-pub enum Fault {
-    /// A new pass may succeed.
-    Passing(String),
-    /// The operator has to act.
-    Final(String),
-}
-
-pub type Outcome<T = ()> = std::result::Result<T, Fault>;
-
-/// The pauses between attempts. Their end is a final fault.
-struct Patience(Backoff);
-
 /// Says when the next line of progress is due.
 struct Ticker(Instant);
 
@@ -158,7 +140,8 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     // The first answer also names the Sentinels, which spares the survey the wait for their hello.
     let target = to.masters().and_then(|_| to.survey())?;
     let _lease = if ctl.dry_run { None } else { to.lease(&ctl.out, &target, "move")? };
-    let (scope, packer) = (Scope { filter, into_db }, Packer::new(&target, !is_file));
+    let (scope, packer) = (Scope { filter, into_db }, Packer::new(&target));
+    let packer = if is_file { packer } else { packer.deferring(expiry::defer) };
     let job = &Move { ctl, args, scope, to, target, packer };
     let mut passes = Passes::new(job);
     let outcome = match from {
@@ -172,23 +155,22 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
             open_file(job).and_then(|(path, snapshot)| passes.repeat(|passes| passes.load(&path, &snapshot)))
         }
     };
-    outcome.map_err(|(Fault::Passing(why) | Fault::Final(why))| {
+    outcome.map_err(|why| {
         let unchanged = if passes.has_begun() { "" } else { "\nNothing was changed." };
-        error!("{}{unchanged}", joined(why.lines().map(printable), "\n"))
+        error!("{}{unchanged}", joined(why.to_string().lines().map(printable), "\n"))
     })
 }
 
 /// Reads the file that is the source. Returns its path without symbolic links, and its keys.
-fn open_file(job: &Move<'_>) -> Outcome<(String, Arc<Snapshot>)> {
-    let origin = Origin::open_for_move(job.ctl, job.args.from.as_ref()).map_err(Fault::stop)?;
+fn open_file(job: &Move<'_>) -> Result<(String, Arc<Snapshot>)> {
+    let origin = Origin::open_for_move(job.ctl, job.args.from.as_ref())?;
     let is_part_of_backup = origin.path.is_dir() && !origin.source.missing_slots().is_empty();
     let name = origin.manifest.unwrap_or(origin.path).display().to_string();
-    let file = origin.source.into_only_file().filter(|_| !is_part_of_backup).ok_or_else(|| {
-        Fault::Final(format!(
+    let spool = origin.source.into_only_file().filter(|_| !is_part_of_backup).ok_or_else(|| {
+        Error::refused(format!(
             "{name} is no backup of one master. Name a file in it, or use `redoubtctl restore`."
         ))
     })?;
-    let spool = Spool::of_file(file).map_err(|error| Fault::Final(format!("Cannot read {name}: {error}")))?;
     Ok((name.clone(), Arc::new(Snapshot::inspect(name, spool, SlotSet::full(), &job.scope, &job.packer)?)))
 }
 
@@ -199,41 +181,9 @@ impl Move<'_> {
     }
 }
 
-impl Fault {
-    /// The fault for an error that no further pass gets over.
-    fn stop(why: impl Display) -> Fault {
-        Fault::Final(why.to_string())
-    }
-}
-
-impl From<Error> for Fault {
-    /// The error of a connection or of a command, which passes unless rights are missing.
-    fn from(error: Error) -> Fault {
-        if error.is_denied() { Fault::stop(error) } else { Fault::Passing(error.to_string()) }
-    }
-}
-
-impl From<Stop> for Fault {
-    fn from(stop: Stop) -> Fault {
-        Fault::Final(match stop {
-            Stop::Short => "the data are cut off before their end.".into(),
-            Stop::Bad(why) => format!("{}.", why.trim_end_matches('.')),
-        })
-    }
-}
-
-impl Patience {
-    fn new(limit: Duration) -> Patience {
-        Patience(Backoff::new(limit))
-    }
-
-    /// Pauses, or fails if `obstacle` or others like it have lasted too long.
-    fn wait(&mut self, obstacle: &str) -> Outcome {
-        redoubt_admin::interrupt::check().map_err(Fault::stop)?;
-        self.0
-            .pause(&obstacle)
-            .map_err(|error| Fault::stop(error.advise("When that is fixed, run this again to go on.")))
-    }
+/// Whether the operator has to act after this error. After any other, a new pass may succeed.
+fn is_final(error: &Error) -> bool {
+    error.is_denied() || *error.kind() == Kind::Refused
 }
 
 impl Ticker {
@@ -253,13 +203,4 @@ impl Ticker {
 fn rate(text: &str) -> Result<u64> {
     let bytes = redoubt_wire::directives::memory(text.as_bytes()).filter(|bytes| *bytes >= 1000);
     bytes.ok_or_else(|| "write a size of at least 1k, such as 20mb".into())
-}
-
-fn now_ms() -> i64 {
-    chrono::Utc::now().timestamp_millis()
-}
-
-/// Waits for a thread, and passes on its panic if it had one.
-fn joined_thread<T>(thread: std::thread::ScopedJoinHandle<'_, T>) -> T {
-    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }

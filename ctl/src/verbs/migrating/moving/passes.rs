@@ -7,6 +7,9 @@ use indicatif::HumanCount;
 use redoubt_admin::deployment::marks::{HAS_PART_OF_A_RESTORE, first_name};
 use redoubt_admin::deployment::side::Side;
 use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::transfer::contents::Share;
+use redoubt_admin::transfer::target::Target;
+use redoubt_admin::{Error, Result};
 use redoubt_wire::slot_set::SlotSet;
 
 use super::about::{self, About, Watched};
@@ -14,9 +17,8 @@ use super::follow::{self, Follower};
 use super::position::{Mark, SLOTS};
 use super::snapshot::Snapshot;
 use super::source::Source;
-use super::target::Target;
 use super::writer::{Writer, has_marks};
-use super::{Fault, Move, Outcome, Patience, check, cut_over, layout, merge, refusal, sweep};
+use super::{Move, Patience, check, cut_over, is_final, layout, merge, refusal, sweep};
 use crate::table::size;
 use crate::transfer::origin::warn_of_clocks;
 
@@ -56,12 +58,12 @@ impl<'a> Passes<'a> {
     }
 
     /// Runs passes until one succeeds, or has a fault that does not pass.
-    pub fn repeat(&mut self, mut pass: impl FnMut(&mut Self) -> Outcome) -> Outcome {
+    pub fn repeat(&mut self, mut pass: impl FnMut(&mut Self) -> Result) -> Result {
         let (mut patience, mut last) = (Patience::new(self.job.ctl.timeout), String::new());
         let mut fresh_starts = 0;
         loop {
             let why = match pass(self) {
-                Err(Fault::Passing(why)) => why,
+                Err(error) if !is_final(&error) => error.to_string(),
                 ended => return ended,
             };
             let (has_caught_up, has_written) =
@@ -79,7 +81,7 @@ impl<'a> Passes<'a> {
     }
 
     /// One pass of the move from a deployment.
-    pub fn follow(&mut self, source: &mut Source) -> Outcome {
+    pub fn follow(&mut self, source: &mut Source) -> Result {
         let job = self.job;
         let mut target = Target::connect(&job.to)?;
         check::demand_faithful(&target)?;
@@ -111,7 +113,7 @@ impl<'a> Passes<'a> {
     }
 
     /// Checks a new move or recognises one that is under way, and shows the plan. Returns `false` in a dry run.
-    fn begin_following(&mut self, target: &mut Target<'_>, source: &mut Source) -> Outcome<bool> {
+    fn begin_following(&mut self, target: &mut Target<'_>, source: &mut Source) -> Result<bool> {
         let (job, shards) = (self.job, layout::look(&source.side)?);
         let is_target = |run_id| job.target.nodes.iter().any(|node| node.member.info.get("run_id") == run_id);
         if shards
@@ -119,7 +121,7 @@ impl<'a> Passes<'a> {
             .map(|shard| shard.info.get("run_id"))
             .any(|run_id| !run_id.is_empty() && is_target(run_id))
         {
-            return Err(Fault::Final("FROM and TO are the same deployment.".into()));
+            return Err(Error::refused("FROM and TO are the same deployment."));
         }
         if job.args.cut_over {
             check::demand_masters(&shards)?;
@@ -127,9 +129,9 @@ impl<'a> Passes<'a> {
         check::demand_same_time(job, &shards)?;
         check::demand_restored(job, &shards)?;
         match check::demand_rights_to_cut_over(&source.side, &shards) {
-            Err(Fault::Final(why)) if job.args.cut_over => return Err(Fault::Final(why)),
-            Err(Fault::Final(why)) => job.say(format_args!("[WARNING] {}", joined(why.lines(), " "))),
-            _ => {}
+            Err(error) if job.args.cut_over => return Err(error),
+            Err(error) => job.say(format_args!("[WARNING] {}", joined(error.to_string().lines(), " "))),
+            Ok(()) => {}
         }
         for missing in shards.iter().filter_map(|shard| shard.hidden_libraries().transpose()) {
             job.say(format_args!("[WARNING] {}", missing?));
@@ -179,10 +181,10 @@ impl<'a> Passes<'a> {
     }
 
     /// One pass of the move from a file.
-    pub fn load(&mut self, path: &str, snapshot: &Arc<Snapshot>) -> Outcome {
+    pub fn load(&mut self, path: &str, snapshot: &Arc<Snapshot>) -> Result {
         let (job, all) = (self.job, SlotSet::full());
         let (mut target, libraries) =
-            (Target::connect(&job.to)?, about::by_name(snapshot.libraries.clone())?);
+            (Target::connect(&job.to)?, about::by_name(snapshot.contents.libraries.clone())?);
         check::demand_faithful(&target)?;
         if self.about.is_none() {
             let (about, snapshots) = (About::read(&mut target)?, std::slice::from_ref(snapshot));
@@ -216,12 +218,12 @@ impl<'a> Passes<'a> {
         about::copy_libraries(job, &mut writer.target, &libraries)?;
         cut_over::demand_kept(job, &mut writer)?;
         about::remove(job, &mut writer)?;
-        job.say(format_args!("[OK] Moved {} keys.", HumanCount(snapshot.share_of(&all).0)));
+        job.say(format_args!("[OK] Moved {} keys.", HumanCount(snapshot.contents.keys())));
         Ok(())
     }
 
     /// One pass of `--abandon`.
-    pub fn abandon(&mut self, from: Option<&Side>) -> Outcome {
+    pub fn abandon(&mut self, from: Option<&Side>) -> Result {
         let job = self.job;
         let mut target = Target::connect(&job.to)?;
         if self.about.is_none() {
@@ -251,17 +253,12 @@ impl<'a> Passes<'a> {
     }
 
     /// Whether the target holds a move that this run continues. Fails if it holds another.
-    fn is_under_way(
-        &mut self,
-        target: &mut Target<'_>,
-        about: &About,
-        is_same_source: bool,
-    ) -> Outcome<bool> {
+    fn is_under_way(&mut self, target: &mut Target<'_>, about: &About, is_same_source: bool) -> Result<bool> {
         self.is_untouched = false;
         let why = match about.exists() {
             true if !is_same_source => format!("is from {}", first_name(about.source())),
             true if about.options() != self.options() => {
-                return Err(Fault::Final(format!(
+                return Err(Error::refused(format!(
                     "The move that is under way in the target has the options '{}'. Pass the same to go on with it.",
                     about.options()
                 )));
@@ -273,7 +270,7 @@ impl<'a> Passes<'a> {
                 return Ok(false);
             }
         };
-        Err(Fault::Final(format!(
+        Err(Error::refused(format!(
             "The move that is under way in the target {why}. End it first, with --abandon."
         )))
     }
@@ -293,8 +290,8 @@ impl<'a> Passes<'a> {
     }
 
     fn copy_step(&self, from: &str, snapshots: &[Arc<Snapshot>]) -> String {
-        let shares = snapshots.iter().map(|snapshot| snapshot.share_of(&snapshot.slots));
-        let (keys, memory) = shares.fold((0, 0u64), |sum, it| (sum.0 + it.0, sum.1.saturating_add(it.1)));
+        let shares = snapshots.iter().map(|snapshot| snapshot.contents.share_of(&snapshot.slots));
+        let Share { keys, memory_bytes, .. } = shares.fold(Share::default(), |sum, share| sum.plus(&share));
         self.job.ctl.out.record("keys", keys);
         if keys == 0 {
             self.job.say(format_args!(
@@ -305,11 +302,11 @@ impl<'a> Passes<'a> {
         format!(
             "Copy {} keys (about {}) and the functions from {from} into {to}.",
             HumanCount(keys),
-            size(memory)
+            size(memory_bytes)
         )
     }
 
-    fn agree(&mut self, about: About, source: &str, steps: &[String]) -> Outcome<bool> {
+    fn agree(&mut self, about: About, source: &str, steps: &[String]) -> Result<bool> {
         self.agree_with(about, source, &self.options(), steps)
     }
 
@@ -320,9 +317,9 @@ impl<'a> Passes<'a> {
         source: &str,
         options: &str,
         steps: &[String],
-    ) -> Outcome<bool> {
+    ) -> Result<bool> {
         let steps: Vec<String> = steps.iter().map(printable).collect();
-        let agrees = self.job.ctl.agree_to(&steps).map_err(Fault::stop)?;
+        let agrees = self.job.ctl.agree_to(&steps).map_err(Error::refused)?;
         about.take_over(source, options);
         self.about = agrees.then_some(about);
         Ok(agrees)
@@ -330,19 +327,19 @@ impl<'a> Passes<'a> {
 
     /// Takes the move over from earlier runs and passes. The first claim of a run also lets the source take writes again,
     /// if an earlier run was interrupted in its cut-over.
-    fn claim<'t>(&mut self, mut target: Target<'t>, from: Option<&Side>) -> Outcome<Writer<'t>> {
+    fn claim<'t>(&mut self, mut target: Target<'t>, from: Option<&Side>) -> Result<Writer<'t>> {
         let (watched, own) = (Watched::read(&mut target)?, self.about.clone().unwrap_or_default());
         let found = watched.about.clone();
         let is_new = self.is_untouched && !self.is_recorded;
         if found.run() > own.run() || is_new && found.exists() && found.run() != own.run() {
-            return Err(Fault::Final("Another run of `redoubtctl move` has taken the move over. If that is your --cut-over, follow it there.".into()));
+            return Err(Error::refused(
+                "Another run of `redoubtctl move` has taken the move over. If that is your --cut-over, follow it there.",
+            ));
         }
         // A run that went on now would delete the keys that the applications have written since the cut-over.
         if !found.exists() && !is_new && !has_marks(&mut target)? {
             about::remove_positions(self.job, &mut target)?;
-            return Err(Fault::Final(
-                "Another run has ended the move, or the target has lost its data.".into(),
-            ));
+            return Err(Error::refused("Another run has ended the move, or the target has lost its data."));
         }
         if is_new {
             // The plan may have waited long for its answer, even while another run has made the whole move.

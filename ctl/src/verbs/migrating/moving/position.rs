@@ -9,11 +9,11 @@
 //! matches, so a lost write cannot be skipped.
 
 use std::fmt::{self, Write};
-use std::sync::LazyLock;
 
 use redoubt_admin::link::info::Info;
+use redoubt_admin::transfer::target::key_in_slot;
 use redoubt_persist::rdb::crc64;
-use redoubt_wire::slots::{SLOT_COUNT, key_slot};
+use redoubt_wire::slots::SLOT_COUNT;
 
 use crate::transfer::filter::POSITION_PREFIX;
 
@@ -117,21 +117,8 @@ impl Lineage {
 
 /// The name of one of the move's own keys. With a slot, the key lies in that slot.
 pub fn own_key(what: &str, slot: Option<u16>) -> String {
-    static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
-        let (mut tags, mut missing, mut number) = (vec![0; SLOTS], SLOTS, 0u32);
-        while missing > 0 {
-            number += 1;
-            let tag = &mut tags[usize::from(key_slot(number.to_string().as_bytes()))];
-            if *tag == 0 {
-                (*tag, missing) = (number, missing - 1);
-            }
-        }
-        tags
-    });
-    match slot {
-        Some(slot) => format!("{POSITION_PREFIX}{what}:{{{}}}", TAGS[usize::from(slot)]),
-        None => format!("{POSITION_PREFIX}{what}"),
-    }
+    let name = format!("{POSITION_PREFIX}{what}");
+    slot.map_or(name.clone(), |slot| key_in_slot(&name, slot))
 }
 
 /// The text of the marks of the slots from `first` on: `;`, and `FIRST LAST HISTORY OFFSET DB [DUE];` for each run of equal ones.
@@ -186,6 +173,8 @@ pub fn apply_checkpoint(checkpoint: &[u8], prints: &[u32], marks: &mut [Mark]) {
 
 #[cfg(test)]
 mod tests {
+    use redoubt_wire::slots::key_slot;
+
     use super::*;
 
     const A: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";

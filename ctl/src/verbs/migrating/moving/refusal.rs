@@ -8,9 +8,9 @@ use redoubt_admin::deployment::field;
 use redoubt_admin::deployment::side::Side;
 use redoubt_admin::link::{Address, Link, fields};
 
+use super::Move;
 use super::about::{About, Watched};
 use super::writer::Writer;
-use super::{Move, Outcome};
 
 const REPLICAS: &str = "min-replicas-to-write";
 const LAG: &str = "min-replicas-max-lag";
@@ -81,7 +81,7 @@ fn set(link: &Link, name: &str, value: u64) -> Result {
 }
 
 /// Makes the nodes refuse writes, and returns whether all do. Each node that may do so is added to `changed`.
-pub fn refuse_writes(writer: &mut Writer<'_>, nodes: &[Link], changed: &mut Vec<Former>) -> Outcome<bool> {
+pub fn refuse_writes(writer: &mut Writer<'_>, nodes: &[Link], changed: &mut Vec<Former>) -> Result<bool> {
     let present = nodes.iter().map(Former::read).collect::<Result<Vec<_>>>();
     let Some(mut all) = present.ok().filter(|all| !all.is_empty()) else { return Ok(false) };
     let watched = Watched::read_own(writer)?;

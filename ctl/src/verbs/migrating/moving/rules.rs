@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use redoubt_admin::terminal::joined;
+use redoubt_admin::transfer::spool::is_placeholder;
 use redoubt_engine::commands::COMMANDS;
 use redoubt_wire::commands::keys::KeyFlags;
 use redoubt_wire::resp::number::parse_integer;
@@ -12,7 +12,6 @@ use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::{SLOT_COUNT, key_slot};
 
 use super::expiry::Words;
-use super::spool::is_placeholder;
 use super::streams;
 use crate::transfer::filter::Filter;
 
@@ -274,19 +273,10 @@ fn part<'a>(
     })
 }
 
-/// The start of a command, for a message.
-pub fn describe(args: &[impl AsRef<[u8]>]) -> String {
-    let word = |word: &[u8]| match word.len() {
-        _ if is_placeholder(word) => "…".to_owned(),
-        ..=60 => word.escape_ascii().to_string(),
-        _ => format!("{}…", word[..60].escape_ascii()),
-    };
-    let more = if args.len() > 3 { " …" } else { "" };
-    format!("{}{more}", joined(args.iter().take(3).map(|it| word(it.as_ref())), " "))
-}
-
 #[cfg(test)]
 mod tests {
+    use redoubt_admin::terminal::joined;
+
     use super::*;
 
     /// The verdict on a command in database 1, where the target has the writes to the slot of `past` already, and a

@@ -1,6 +1,6 @@
 //! Reads a source that refuses PSYNC, with the commands of an ordinary client.
 //!
-//! SCAN and DUMP make up a snapshot. Each key that a keyspace event names is dumped again, and becomes a RESTORE or a DEL
+//! SCAN and DUMP make up a snapshot. Each key that a keyspace event names is dumped again, and becomes a RESTORE or an UNLINK
 //! in a stream of this program's own. So the rest of the move treats such a source as any other. Nothing can continue
 //! that stream after a break, and the shard is then copied again.
 //!
@@ -14,17 +14,17 @@ use std::time::{Duration, Instant};
 use redoubt_admin::Result;
 use redoubt_admin::deployment::side::Side;
 use redoubt_admin::link::{Address, Batch, Link, is_error, text};
+use redoubt_admin::transfer::spool::Spool;
 use redoubt_net::blocking::Connection;
 use redoubt_net::values::ReadError;
+use redoubt_persist::rdb::outline::{FOOTER_BYTES, put_number};
 use redoubt_persist::rdb::{crc64, kind, opcode};
 use redoubt_wire::resp::value::Value;
 
-use super::outline::{FOOTER_BYTES, put_number};
+use super::now_ms;
 use super::position::History;
 use super::rules::Scope;
-use super::spool::Spool;
 use super::tap::{Feed, Tap};
-use super::{Outcome, now_ms};
 
 /// Events collect for this long, so that a key that changes often is dumped once for many of them.
 const GATHER: Duration = Duration::from_millis(50);
@@ -42,7 +42,7 @@ struct Dumper {
 }
 
 impl Dumper {
-    fn open(side: &Side, address: &Address) -> Outcome<Dumper> {
+    fn open(side: &Side, address: &Address) -> Result<Dumper> {
         let link = side.connect(address)?;
         Ok(Dumper { tells_times: !is_error(&link.try_call("PEXPIRETIME key")?, "unknown command"), link })
     }
@@ -83,7 +83,7 @@ impl Dumper {
 }
 
 /// Writes the keys of a master into the spool, in the form of a snapshot.
-pub fn snapshot(side: &Side, address: &Address, scope: &Scope, spool: &Spool, feed: &Feed) -> Outcome {
+pub fn snapshot(side: &Side, address: &Address, scope: &Scope, spool: &Spool, feed: &Feed) -> Result {
     let dumper = Dumper::open(side, address)?;
     let info = dumper.link.info("INFO")?;
     spool.append(if info.get("valkey_version").is_empty() { b"REDIS0014" } else { b"VALKEY080" })?;
@@ -100,7 +100,7 @@ pub fn snapshot(side: &Side, address: &Address, scope: &Scope, spool: &Spool, fe
             keys.retain(|key| scope.filter.takes_key(key));
             dumper.dump(&keys, |key, dumped| {
                 let Some((payload, expiry_ms)) = dumped else { return Ok(()) };
-                if is_stream(payload) {
+                if kind::is_stream(payload[0]) {
                     feed.state().streams.insert((db, key.to_vec()), None);
                 }
                 if let Some(at_ms) = expiry_ms {
@@ -121,11 +121,11 @@ pub fn snapshot(side: &Side, address: &Address, scope: &Scope, spool: &Spool, fe
     out.push(opcode::EOF);
     // A checksum of zero stands for none.
     out.extend([0; 8]);
-    Ok(spool.append(&out)?)
+    spool.append(&out)
 }
 
 /// Subscribes to the keyspace events of a master, and turns them into a stream.
-pub fn listen(side: &Side, address: &Address, scope: &Scope) -> Outcome<Tap> {
+pub fn listen(side: &Side, address: &Address, scope: &Scope) -> Result<Tap> {
     let (events, dumper, scope) = (side.connect(address)?, Dumper::open(side, address)?, scope.clone());
     events.call("PSUBSCRIBE __keyevent@*__:*")?;
     let flushes = dumper.flushes()?;
@@ -186,21 +186,14 @@ fn follow_events(
     }
 }
 
-fn is_stream(payload: &[u8]) -> bool {
-    use kind::{
-        STREAM_LISTPACKS, STREAM_LISTPACKS_2, STREAM_LISTPACKS_3, STREAM_LISTPACKS_4, STREAM_LISTPACKS_5,
-    };
-    [STREAM_LISTPACKS, STREAM_LISTPACKS_2, STREAM_LISTPACKS_3, STREAM_LISTPACKS_4, STREAM_LISTPACKS_5]
-        .contains(&payload[0])
-}
-
 /// Appends the present state of the keys. With `skips_same`, a stream that is as it was appended last is left out.
 fn append_keys(dumper: &Dumper, changed: BTreeSet<(u32, Vec<u8>)>, skips_same: bool, feed: &Feed) -> Result {
     for run in Vec::from_iter(changed).chunk_by(|a, b| a.0 == b.0) {
         let (db, keys) = (run[0].0.to_string(), run.iter().map(|(_, key)| key.clone()).collect::<Vec<_>>());
         dumper.link.call(format!("SELECT {db}"))?;
         dumper.dump(&keys, |key, dumped| {
-            let (name, stream) = ((run[0].0, key.to_vec()), dumped.filter(|(payload, _)| is_stream(payload)));
+            let (name, stream) =
+                ((run[0].0, key.to_vec()), dumped.filter(|(payload, _)| kind::is_stream(payload[0])));
             let checksum = stream.map(|(payload, _)| crc64(&payload[..payload.len() - FOOTER_BYTES]));
             let earlier = match checksum {
                 Some(_) => feed.state().streams.insert(name, checksum),
@@ -215,7 +208,7 @@ fn append_keys(dumper: &Dumper, changed: BTreeSet<(u32, Vec<u8>)>, skips_same: b
             match dumped.map(|(payload, at_ms)| (payload, at_ms.map_or(0, |at_ms| at_ms.max(1)).to_string()))
             {
                 Some((payload, at)) => batch.push(&[b"RESTORE", key, at.as_bytes(), payload, b"ABSTTL"]),
-                None => batch.push(&[b"DEL", key]),
+                None => batch.push(&[b"UNLINK", key]),
             }
             feed.append(&batch.bytes)
         })?;

@@ -1,29 +1,29 @@
 //! A whole snapshot on disk: what it holds for the move, and its copy into the target.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
 use indicatif::{HumanCount, HumanDuration};
+use redoubt_admin::deployment::marks;
+use redoubt_admin::transfer::contents::{Contents, Share};
+use redoubt_admin::transfer::packer::Packer;
+use redoubt_admin::transfer::spool::{Extent, Reader, Spool, check_end};
+use redoubt_admin::{Error, Result};
 use redoubt_persist::rdb::kind;
+use redoubt_persist::rdb::outline::{Key, Record};
 use redoubt_wire::resp::number::parse_integer;
 use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::key_slot;
 
-use super::outline::{Key, Outline, Record};
-use super::packer::Packer;
-use super::position::SLOTS;
 use super::rules::Scope;
-use super::spool::{Extent, Spool};
 use super::writer::Writer;
-use super::{Fault, Move, Outcome, Ticker};
+use super::{Move, Ticker};
 use crate::transfer::filter::is_position;
 
-/// About the memory that a key, and an element or node of a large value, take besides their bytes.
-const BYTES_PER_KEY: u64 = 40;
+/// About the memory that a value, and each of its elements or nodes, take besides their bytes.
 const BYTES_PER_ELEMENT: u64 = 16;
 
-/// A snapshot that was read to its end. Its figures count only the keys that the move takes.
+/// A snapshot that was read to its end.
 pub struct Snapshot {
     /// The snapshot in words, for messages.
     pub name: String,
@@ -32,20 +32,8 @@ pub struct Snapshot {
     pub slots: SlotSet,
     /// The database that the stream has selected where the snapshot was taken.
     pub stream_db: u32,
-    /// Each slot that has keys, with their number and about their memory.
-    pub shares: Vec<(u16, u64, u64)>,
-    /// The target's databases that get keys.
-    pub databases: BTreeSet<u32>,
-    /// For each RDB type, the smallest payload that the target would get, with its key.
-    pub samples: BTreeMap<u8, (Vec<u8>, Vec<u8>)>,
-    /// The length of the longest string, and its key.
-    pub longest: (u64, Vec<u8>),
-    /// A hash with fields that expire.
-    pub expiring_hash: Option<Vec<u8>>,
-    /// A stream with idempotent producers.
-    pub idempotent_stream: Option<Vec<u8>>,
-    /// The code of the function libraries.
-    pub libraries: Vec<Vec<u8>>,
+    /// The keys that the move takes.
+    pub contents: Contents,
     /// The snapshot is of the target of an unfinished move, and so has deferred expiry times.
     pub has_deferred_times: bool,
     /// The snapshot was saved while a restore was unfinished.
@@ -60,78 +48,41 @@ impl Snapshot {
         slots: SlotSet,
         scope: &Scope,
         packer: &Packer,
-    ) -> Outcome<Self> {
-        let (databases, samples, longest, libraries) = Default::default();
-        let (stream_db, shares, expiring_hash, idempotent_stream) = (0, Vec::new(), None, None);
+    ) -> Result<Self> {
         let mut snapshot = Snapshot {
             name,
             spool,
             slots,
-            stream_db,
-            shares,
-            databases,
-            samples,
-            longest,
-            expiring_hash,
-            idempotent_stream,
-            libraries,
+            stream_db: 0,
+            contents: Contents::default(),
             has_deferred_times: false,
             has_mark_of_restore: false,
         };
-        match snapshot.take_stock(scope, packer) {
-            Ok(()) => Ok(snapshot),
-            Err(Fault::Final(why) | Fault::Passing(why)) => {
-                Err(Fault::Final(format!("In {}: {why}", snapshot.name)))
-            }
-        }
+        snapshot
+            .take_stock(scope, packer)
+            .map_err(|why| Error::refused(format!("In {}: {why}", snapshot.name)))?;
+        Ok(snapshot)
     }
 
-    fn take_stock(&mut self, scope: &Scope, packer: &Packer) -> Outcome {
-        let (mut outline, mut shares) = (Outline::open(&self.spool)?, vec![(0, 0u64); SLOTS]);
-        let mut smallest = [u64::MAX; 256];
-        while let Some(record) = outline.record()? {
-            let key = match record {
-                Record::Key(key) => key,
-                Record::Library(code) => {
-                    self.libraries.push(code);
-                    continue;
+    fn take_stock(&mut self, scope: &Scope, packer: &Packer) -> Result {
+        let mut reader = self.spool.snapshot()?;
+        while let Some(record) = reader.record()? {
+            match record {
+                Record::Key(key) => {
+                    self.has_deferred_times |= is_position(&key.name);
+                    self.has_mark_of_restore |= marks::is_of_restore(&key.name);
+                    let Some((_, db)) = place_of(&key, &self.slots, scope) else { continue };
+                    key.expiry_ms.map(|at_ms| packer.time(&key.name, at_ms)).transpose()?;
+                    self.contents.add(&mut reader, packer, &key, db, memory_of(&key))?;
                 }
-                Record::Aux(name, value) => {
-                    let db = parse_integer(&value).filter(|_| name == b"repl-stream-db");
-                    self.stream_db = db.and_then(|db| db.try_into().ok()).unwrap_or(self.stream_db);
-                    continue;
+                Record::Library(code) => self.contents.libraries.push(code),
+                Record::Aux(name, value) if name == b"repl-stream-db" => {
+                    self.stream_db = parse_integer(&value).and_then(|db| db.try_into().ok()).unwrap_or(0);
                 }
-            };
-            self.has_deferred_times |= is_position(&key.name);
-            self.has_mark_of_restore |= key.name == redoubt_admin::deployment::marks::RESTORE.as_bytes();
-            let Some((slot, db)) = place_of(&key, &self.slots, scope) else { continue };
-            let (keys, memory) = &mut shares[usize::from(slot)];
-            (*keys, *memory) = (*keys + 1, memory.saturating_add(memory_of(&key)));
-            self.databases.insert(db);
-            key.expiry_ms.map(|at_ms| packer.time(&key.name, at_ms)).transpose()?;
-            if key.longest > self.longest.0 {
-                self.longest = (key.longest, key.name.clone());
-            }
-            if (kind::VALKEY_HASH_EXPIRING..=kind::HASH_LISTPACK_EXPIRING).contains(&key.kind) {
-                self.expiring_hash.get_or_insert(key.name);
-            } else if key.has_producers {
-                self.idempotent_stream.get_or_insert(key.name);
-            } else if !key.is_large() && key.bytes < smallest[usize::from(key.kind)] {
-                smallest[usize::from(key.kind)] = key.bytes;
-                let value = [&[key.kind], outline.cursor.view(key.body)?].concat();
-                let payload = packer.payload(&key.name, &value, outline.version)?;
-                self.samples.extend(payload.map(|payload| (key.kind, (payload, key.name))));
+                Record::Aux(..) | Record::ModuleAux(_) => {}
             }
         }
-        let shares = (0..).zip(shares).filter(|(_, (keys, _))| *keys > 0);
-        self.shares = shares.map(|(slot, (keys, memory))| (slot, keys, memory)).collect();
-        Ok(outline.check_end()?)
-    }
-
-    /// The number of keys in these slots, and about their memory.
-    pub fn share_of(&self, slots: &SlotSet) -> (u64, u64) {
-        let shares = self.shares.iter().filter(|(slot, ..)| slots.contains(*slot));
-        shares.fold((0, 0), |(keys, memory), share| (keys + share.1, memory.saturating_add(share.2)))
+        check_end(&mut reader).map(drop)
     }
 
     /// Hands each key that the move takes in these slots to `take`, with its slot and the target's database.
@@ -139,25 +90,26 @@ impl Snapshot {
         &self,
         slots: &SlotSet,
         scope: &Scope,
-        mut take: impl FnMut(&mut Outline, Key, u16, u32) -> Outcome,
-    ) -> Outcome {
-        let mut outline = Outline::open(&self.spool)?;
-        while let Some(record) = outline.record()? {
+        mut take: impl FnMut(&mut Reader, Key, u16, u32) -> Result,
+    ) -> Result {
+        let mut reader = self.spool.snapshot()?;
+        while let Some(record) = reader.record()? {
             if let Record::Key(key) = record
                 && let Some((slot, db)) = place_of(&key, slots, scope)
             {
-                take(&mut outline, key, slot, db)?;
+                take(&mut reader, key, slot, db)?;
             }
         }
         Ok(())
     }
 
     /// Writes the keys of these slots. The last of them stay in the writer's round.
-    pub fn copy(&self, job: &Move<'_>, writer: &mut Writer<'_>, slots: &SlotSet) -> Outcome {
-        let ((total, memory), mut done, mut done_memory) = (self.share_of(slots), 0u64, 0u64);
+    pub fn copy(&self, job: &Move<'_>, writer: &mut Writer<'_>, slots: &SlotSet) -> Result {
+        let Share { keys: total, memory_bytes: memory, .. } = self.contents.share_of(slots);
+        let (mut done, mut done_memory) = (0u64, 0u64);
         job.say(format_args!(">>> Copying {} keys from {}", HumanCount(total), self.name));
         let (start, mut ticker) = (Instant::now(), Ticker::new());
-        self.for_each_key(slots, &job.scope, |outline, key, slot, db| {
+        self.for_each_key(slots, &job.scope, |reader, key, slot, db| {
             // `sent` is the part of the present key that the writer has got.
             let mut commit_if_full = |writer: &mut Writer<'_>, sent: u64| {
                 if !writer.is_full() {
@@ -174,11 +126,11 @@ impl Snapshot {
             };
             writer.note(slot, db, &key.name, false);
             if key.kind == kind::STRING && key.expiry_ms.is_none() && !key.is_large() {
-                writer.set(slot, db, &key.name, &outline.string(&key)?);
+                writer.set(slot, db, &key.name, &reader.string(&key)?);
                 commit_if_full(writer, key.bytes)?;
             } else {
                 let mut sent = 0;
-                job.packer.key(outline, &key, &mut |words, far| {
+                job.packer.key(reader, &key, &mut |words, far| {
                     let size =
                         |word: &&[u8]| Extent::behind(word, far).map_or(word.len() as u64, Extent::bytes);
                     sent += words.iter().map(size).sum::<u64>();
@@ -194,7 +146,7 @@ impl Snapshot {
 
 /// About the memory that a key takes on the target.
 fn memory_of(key: &Key) -> u64 {
-    key.bytes.saturating_add(key.name.len() as u64 + BYTES_PER_KEY + key.count * BYTES_PER_ELEMENT)
+    key.bytes.saturating_add(key.name.len() as u64 + (1 + key.count) * BYTES_PER_ELEMENT)
 }
 
 /// The slot and the target's database of a key that the move takes.

@@ -11,16 +11,18 @@ use std::time::Duration;
 use redoubt_admin::deployment::Mode;
 use redoubt_admin::deployment::side::Side;
 use redoubt_admin::link::Address;
+use redoubt_admin::link::sync::download;
+use redoubt_admin::transfer::packer::Packer;
+use redoubt_admin::transfer::spool::Spool;
+use redoubt_admin::{Error, Result};
 use redoubt_wire::slot_set::SlotSet;
 
 use super::layout::{self, Shard};
-use super::packer::Packer;
 use super::position::{History, Lineage, Mark, Point};
 use super::rules::Scope;
 use super::snapshot::Snapshot;
-use super::spool::Spool;
 use super::tap::{self, Tap};
-use super::{Fault, Move, Outcome, Ticker, check, joined_thread, now_ms, scan};
+use super::{Move, Ticker, check, joined_thread, now_ms, scan};
 use crate::table::size;
 
 /// A deployment that is being moved.
@@ -65,9 +67,9 @@ impl Source {
     }
 
     /// Returns a lane for each shard, for a target that has these marks.
-    pub fn attach(&mut self, job: &Move<'_>, marks: &[Mark]) -> Outcome<Vec<Lane>> {
+    pub fn attach(&mut self, job: &Move<'_>, marks: &[Mark]) -> Result<Vec<Lane>> {
         let shards = layout::look(&self.side)?.into_iter().filter(|shard| !shard.slots.is_empty());
-        let mut drafts = shards.map(|shard| self.draft(job, shard, marks)).collect::<Outcome<Vec<_>>>()?;
+        let mut drafts = shards.map(|shard| self.draft(job, shard, marks)).collect::<Result<Vec<_>>>()?;
         self.taps = drafts.iter().filter_map(|draft| draft.tap.clone()).collect();
         self.snapshots = drafts.iter().filter_map(|draft| draft.snapshot.clone()).collect();
         self.take_snapshots(job, &mut drafts)?;
@@ -77,7 +79,7 @@ impl Source {
         Ok(drafts.into_iter().filter_map(lane).collect())
     }
 
-    fn draft(&mut self, job: &Move<'_>, shard: Shard, marks: &[Mark]) -> Outcome<Draft> {
+    fn draft(&mut self, job: &Move<'_>, shard: Shard, marks: &[Mark]) -> Result<Draft> {
         let address = &shard.link.address;
         let is_live = |tap: &&Arc<Tap>| {
             let state = tap.0.state();
@@ -90,7 +92,7 @@ impl Source {
             Lineage { history, offset, former: None, backlog: None }
         } else {
             let silent =
-                || Fault::Final(format!("Node {address} does not show its replication id. Pass --scan."));
+                || Error::refused(format!("Node {address} does not show its replication id. Pass --scan."));
             Lineage::of(&shard.info).ok_or_else(silent)?
         };
         let now_ms = now_ms();
@@ -123,7 +125,7 @@ impl Source {
         lineage: &Lineage,
         live: Option<Arc<Tap>>,
         oldest: Option<u64>,
-    ) -> Outcome<Option<Arc<Tap>>> {
+    ) -> Result<Option<Arc<Tap>>> {
         let reaches = |tap: &Arc<Tap>| oldest.is_none_or(|oldest| tap.0.spool.range().start <= oldest);
         if let Some(tap) = live.filter(reaches) {
             return Ok(Some(tap));
@@ -148,7 +150,7 @@ impl Source {
     }
 
     /// Takes the snapshots that are missing, of all shards side by side.
-    fn take_snapshots(&mut self, job: &Move<'_>, drafts: &mut [Draft]) -> Outcome {
+    fn take_snapshots(&mut self, job: &Move<'_>, drafts: &mut [Draft]) -> Result {
         let order = Order { side: &self.side, scope: &job.scope, packer: &job.packer, scans: job.args.scan };
         let wanting = drafts.iter_mut().filter(|draft| !draft.stale.is_empty() && draft.snapshot.is_none());
         let mut wanting: Vec<_> = wanting.map(|draft| (draft, Spool::new(0))).collect();
@@ -168,7 +170,7 @@ impl Source {
                     job.say(format_args!("Received {}.", size(spools.iter().map(|it| it.range().end).sum())));
                 }
             }
-            threads.into_iter().map(joined_thread).fold(Ok(()), Outcome::and)
+            threads.into_iter().map(joined_thread).fold(Ok(()), Result::and)
         });
         self.taps = drafts.iter().filter_map(|draft| draft.tap.clone()).collect();
         self.snapshots = drafts.iter().filter_map(|draft| draft.snapshot.clone()).collect();
@@ -178,7 +180,7 @@ impl Source {
 
 impl Order<'_> {
     /// Gives the draft a snapshot, and a tap that has the stream from the snapshot on.
-    fn take(self, draft: &mut Draft, spool: &Arc<Spool>) -> Outcome {
+    fn take(self, draft: &mut Draft, spool: &Arc<Spool>) -> Result {
         let address = &draft.shard.link.address.clone();
         let (history, offset) = if self.scans {
             let tap = match draft.tap.take() {
@@ -196,7 +198,7 @@ impl Order<'_> {
             match &draft.tap {
                 Some(tap) if tap.0.end().0 == history && tap.0.spool.range().start <= offset => {}
                 Some(_) => {
-                    return Err(Fault::Passing(format!(
+                    return Err(Error::passing(format!(
                         "The snapshot of {address} does not fit its stream."
                     )));
                 }
@@ -204,7 +206,7 @@ impl Order<'_> {
                     draft.tap = Some(Arc::new(Tap::follow(self.side, second, history, Spool::new(offset))?))
                 }
             }
-            tap::download(&link, spool)?;
+            download(&link, drop, |chunk| spool.append(chunk).map_err(Error::refused))?;
             (history, offset)
         };
         let name = format!("the snapshot of {address}");

@@ -5,10 +5,10 @@
 
 use std::borrow::Cow;
 
+use redoubt_admin::transfer::spool::is_placeholder;
 use redoubt_engine::commands::streams::message_id;
 
 use super::expiry::Words;
-use super::spool::is_placeholder;
 
 const TOO_LONG: &str = "its message is too long for IDMPAUTO in a move. Use IDMP";
 

@@ -3,16 +3,17 @@
 //! The check has shown that the target had no key of the move's choice, so all such keys are the move's. With `--merge`
 //! it had some, which `merge.rs` tells apart.
 
+use redoubt_admin::Result;
 use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::key_slot;
 
 use super::layout;
 use super::writer::Writer;
-use super::{Move, Outcome, Patience, merge};
+use super::{Move, Patience, merge};
 
 /// Hands the target's keys of the move's choice in these slots to `visit`, a page at a time, with their database. A key
 /// may come twice, and a slot that changes its master meanwhile is walked again.
-pub fn walk(job: &Move<'_>, slots: &SlotSet, mut visit: impl FnMut(u32, Vec<Vec<u8>>) -> Outcome) -> Outcome {
+pub fn walk(job: &Move<'_>, slots: &SlotSet, mut visit: impl FnMut(u32, Vec<Vec<u8>>) -> Result) -> Result {
     let (mut left, mut patience) = (slots.clone(), Patience::new(job.ctl.timeout));
     while let Some(&(slot, _)) = left.ranges().first() {
         let before = left.len();
@@ -43,7 +44,7 @@ pub fn walk(job: &Move<'_>, slots: &SlotSet, mut visit: impl FnMut(u32, Vec<Vec<
 }
 
 /// Those of the keys that the move has written.
-fn own_keys(job: &Move<'_>, writer: &mut Writer<'_>, db: u32, keys: Vec<Vec<u8>>) -> Outcome<Vec<Vec<u8>>> {
+fn own_keys(job: &Move<'_>, writer: &mut Writer<'_>, db: u32, keys: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>> {
     if !job.args.merge {
         return Ok(keys);
     }
@@ -52,14 +53,14 @@ fn own_keys(job: &Move<'_>, writer: &mut Writer<'_>, db: u32, keys: Vec<Vec<u8>>
 }
 
 /// Counts the keys that the move has written to these slots.
-pub fn count(job: &Move<'_>, writer: &mut Writer<'_>, slots: &SlotSet) -> Outcome<u64> {
+pub fn count(job: &Move<'_>, writer: &mut Writer<'_>, slots: &SlotSet) -> Result<u64> {
     let mut count = 0;
     walk(job, slots, |db, keys| own_keys(job, writer, db, keys).map(|keys| count += keys.len() as u64))?;
     Ok(count)
 }
 
 /// Removes the keys that the move has written to these slots, in one database or in all. The slots become stale.
-pub fn sweep(job: &Move<'_>, writer: &mut Writer<'_>, slots: &SlotSet, only_db: Option<u32>) -> Outcome {
+pub fn sweep(job: &Move<'_>, writer: &mut Writer<'_>, slots: &SlotSet, only_db: Option<u32>) -> Result {
     slots.iter().map(usize::from).for_each(|slot| writer.marks[slot] = writer.marks[slot].stale());
     walk(job, slots, |db, keys| {
         if only_db.is_some_and(|only_db| only_db != db) {

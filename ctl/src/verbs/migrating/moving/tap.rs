@@ -11,16 +11,15 @@ use std::net::{Shutdown, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use redoubt_admin::Result;
 use redoubt_admin::deployment::side::Side;
-use redoubt_admin::link::sync::{Download, read_line};
+use redoubt_admin::link::sync::{place_of_snapshot, read_line, want_snapshot};
 use redoubt_admin::link::{Address, Batch, Link};
 use redoubt_admin::pauses::Pauses;
+use redoubt_admin::transfer::spool::Spool;
+use redoubt_admin::{Error, Result};
 use redoubt_net::blocking::Connection;
 
 use super::position::{History, Lineage};
-use super::spool::Spool;
-use super::{Fault, Outcome};
 
 const CHUNK_BYTES: usize = 256 << 10;
 const ACK_PERIOD: Duration = Duration::from_secs(1);
@@ -58,7 +57,7 @@ impl Tap {
         history: History,
         address: Address,
         fill: impl FnOnce(&Feed) + Send + 'static,
-    ) -> Outcome<Tap> {
+    ) -> Result<Tap> {
         let state = State {
             history,
             address,
@@ -72,12 +71,12 @@ impl Tap {
         let feed = Arc::new(Feed { spool, state: Mutex::new(state) });
         let shared = feed.clone();
         let started = std::thread::Builder::new().spawn(move || fill(&shared));
-        started.map(|_| Tap(feed)).map_err(|error| Fault::Final(format!("Cannot start a thread: {error}")))
+        started.map(|_| Tap(feed)).map_err(|error| Error::refused(format!("Cannot start a thread: {error}")))
     }
 
     /// Continues the spool, which ends in `history`, over a link of [`introduce`]. If the link breaks, the thread looks for
     /// the shard's master by itself, so that the backlog does not run over while the move is busy with other work.
-    pub fn follow(side: &Arc<Side>, mut link: Link, history: History, spool: Arc<Spool>) -> Outcome<Tap> {
+    pub fn follow(side: &Arc<Side>, mut link: Link, history: History, spool: Arc<Spool>) -> Result<Tap> {
         let (side, history) = (side.clone(), resume(&link, history, &spool)?);
         Tap::spawn(spool, history, link.address.clone(), move |feed| {
             loop {
@@ -144,13 +143,13 @@ pub fn introduce(side: &Side, address: &Address) -> Result<Link> {
 }
 
 /// Asks for the stream from the spool's end on. Returns the history that the master calls it by.
-fn resume(link: &Link, history: History, spool: &Spool) -> Outcome<History> {
+fn resume(link: &Link, history: History, spool: &Spool) -> Result<History> {
     link.send(&Batch::from_iter([format!("PSYNC {history} {}", spool.range().end + 1)]))?;
     let line = read_line(link, Duration::MAX)?;
     match line.strip_prefix("+CONTINUE") {
         Some(new) => Ok(History::parse(new.trim()).unwrap_or(history)),
         None if line.starts_with('-') => Err(refusal(link, &line)),
-        None => Err(Fault::Passing(format!(
+        None => Err(Error::passing(format!(
             "The backlog of {} no longer has the writes that the target lacks. Raise its `repl-backlog-size`.",
             link.address
         ))),
@@ -199,36 +198,21 @@ fn pump(stream: &mut Connection, feed: &Feed) -> io::Result<()> {
 }
 
 /// Asks for a snapshot without a stream, and returns the place in the stream at which it is taken.
-pub fn request_snapshot(link: &Link) -> Outcome<(History, u64)> {
-    // A server before Redis 6.2 refuses this, and sends a stream that is never read.
-    link.try_call("REPLCONF rdb-only 1")?;
-    // Valkey 9 saves fields that expire only for a replica that names a version which has them. The stream's link names
-    // none, since Valkey would then wait for its acknowledgement of each CLUSTER SETSLOT.
-    if let version @ [_, ..] = link.info("INFO server")?.get("valkey_version").as_bytes() {
-        link.try_words(&[b"REPLCONF", b"version", version])?;
-    }
+pub fn request_snapshot(link: &Link) -> Result<(History, u64)> {
+    // A stream that comes all the same is never read. The stream's own link names no version, since Valkey would then
+    // wait for its acknowledgement of each CLUSTER SETSLOT.
+    want_snapshot(link, &link.info("INFO server")?)?;
     link.send(&Batch::from_iter(["PSYNC ? -1"]))?;
     let line = read_line(link, Duration::MAX)?;
-    let read = || {
-        let (history, offset) = line.strip_prefix("+FULLRESYNC ")?.split_once(' ')?;
-        Some((History::parse(history)?, offset.parse().ok()?))
-    };
-    read().ok_or_else(|| refusal(link, &line))
+    let place =
+        place_of_snapshot(&line).and_then(|(history, offset)| Some((History::parse(history)?, offset)));
+    place.ok_or_else(|| refusal(link, &line))
 }
 
-/// Receives the snapshot that was asked for.
-pub fn download(link: &Link, spool: &Spool) -> Outcome {
-    let mut download = Download::begin(link)?;
-    while let Some(chunk) = download.next_chunk()? {
-        spool.append(chunk).map_err(Fault::stop)?;
-    }
-    Ok(())
-}
-
-fn refusal(link: &Link, line: &str) -> Fault {
+fn refusal(link: &Link, line: &str) -> Error {
     let why = format!("Node {} refuses PSYNC: {}", link.address, line.trim_start_matches('-'));
     match ["-NOMASTERLINK", "-LOADING", "-BUSY", "-ERR BGSAVE"].iter().any(|code| line.starts_with(code)) {
-        true => Fault::Passing(why),
-        false => Fault::Final(format!("{why}\nAllow PSYNC and REPLCONF for this user, or pass --scan.")),
+        true => Error::passing(why),
+        false => Error::refused(format!("{why}\nAllow PSYNC and REPLCONF for this user, or pass --scan.")),
     }
 }

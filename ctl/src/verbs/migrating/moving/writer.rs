@@ -19,15 +19,18 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use redoubt_admin::link::{Batch, strings, text};
+use redoubt_admin::link::{strings, text};
+use redoubt_admin::transfer::fit::cannot_select;
+use redoubt_admin::transfer::spool::Extent;
+use redoubt_admin::transfer::target::{Answer, Commands, Job, Target, put_argument};
+use redoubt_admin::{Error, Result};
 use redoubt_wire::resp::value::Value;
 use redoubt_wire::slot_set::SlotSet;
 
 use super::about::{self, About};
+use super::check::FEWER_DATABASES;
 use super::position::{self, Mark, SLOTS, own_key};
-use super::spool::Extent;
-use super::target::{Answer, Commands, Job, Target, put_argument};
-use super::{Fault, Move, Outcome, merge, streams};
+use super::{Move, merge, streams};
 
 /// A round is sent once it has this size. A large one spreads the cost of a cluster's 16,384 transactions.
 const ROUND_BYTES: u64 = 24 << 20;
@@ -111,19 +114,19 @@ pub fn keys_of_cells(target: &Target<'_>, what: &str) -> Vec<String> {
 }
 
 /// Whether the target has the mark of any slot. This changes nothing.
-pub fn has_marks(target: &mut Target<'_>) -> Outcome<bool> {
+pub fn has_marks(target: &mut Target<'_>) -> Result<bool> {
     Ok(read_cells(target, b"0")?.iter().any(|marks| !text(marks).is_empty()))
 }
 
 /// The members of all cells from the score 0 up to `highest`.
-fn read_cells(target: &mut Target<'_>, highest: &[u8]) -> Outcome<Vec<Value>> {
+fn read_cells(target: &mut Target<'_>, highest: &[u8]) -> Result<Vec<Value>> {
     let read = |key: &String| Job::of(0, &[b"ZRANGEBYSCORE", key.as_bytes(), b"0", highest]);
     target.call_all(&keys_of_cells(target, "position").iter().map(read).collect::<Vec<_>>())
 }
 
 impl<'a> Writer<'a> {
     /// Claims the cells that exist, and reads their marks. The target's record of the move must name `run`.
-    pub fn claim(job: &Move<'_>, mut target: Target<'a>, run: &str) -> Outcome<Writer<'a>> {
+    pub fn claim(job: &Move<'_>, mut target: Target<'a>, run: &str) -> Result<Writer<'a>> {
         let found = read_cells(&mut target, b"1")?;
         let existing = (0..found.len()).filter(|cell| !target.is_cluster || !text(&found[*cell]).is_empty());
         let existing: Vec<usize> = existing.collect();
@@ -162,7 +165,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Replaces the tickets of these cells, and returns the text of their marks from the same transactions.
-    fn claim_cells(&mut self, cells: &[usize]) -> Outcome<Vec<Vec<u8>>> {
+    fn claim_cells(&mut self, cells: &[usize]) -> Result<Vec<Vec<u8>>> {
         let claim = |cell: &usize| {
             let (key, mut commands) = (self.cells[*cell].key.as_str(), Commands::default());
             commands.push(&["MULTI"], &[]);
@@ -190,7 +193,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Fails unless the target's record of the move names this run.
-    pub fn demand_ownership(&mut self) -> Outcome {
+    pub fn demand_ownership(&mut self) -> Result {
         match About::read(&mut self.target)?.run() == self.run {
             true => Ok(()),
             false => Err(about::changed()),
@@ -245,7 +248,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Sends the round, and changes the marks of these slots.
-    pub fn commit_with(&mut self, slots: &SlotSet, change: impl Fn(Mark) -> Mark) -> Outcome {
+    pub fn commit_with(&mut self, slots: &SlotSet, change: impl Fn(Mark) -> Mark) -> Result {
         self.mark(slots, change);
         self.commit()?;
         if self.target.is_cluster { self.checkpoint() } else { Ok(()) }
@@ -276,20 +279,20 @@ impl<'a> Writer<'a> {
         self.round_bytes > ROUND_BYTES
     }
 
-    pub fn commit_if_full(&mut self) -> Outcome {
+    pub fn commit_if_full(&mut self) -> Result {
         if self.is_full() { self.commit() } else { Ok(()) }
     }
 
     /// Sends the round. After an error the writer no longer knows what the target has.
-    pub fn commit(&mut self) -> Outcome {
+    pub fn commit(&mut self) -> Result {
         let has_commands = self.round_bytes > 0;
         self.send_round().inspect_err(|_| self.has_failed = true)?;
         self.has_written |= has_commands;
         Ok(())
     }
 
-    fn send_round(&mut self) -> Outcome {
-        redoubt_admin::deployment::lease::check().map_err(Fault::stop)?;
+    fn send_round(&mut self) -> Result {
+        redoubt_admin::deployment::lease::check().map_err(Error::refused)?;
         self.prove_databases()?;
         if let Some(rate) = self.rate_limit {
             let due = Duration::from_secs_f64(self.round_bytes as f64 / rate as f64);
@@ -329,13 +332,13 @@ impl<'a> Writer<'a> {
                 self.mark(&spoiled, Mark::stale);
                 Err(stopped(&refusal, self.commit()))
             }
-            Some(refusal) => Err(Fault::Final(refusal)),
+            Some(refusal) => Err(Error::refused(refusal)),
             None => outcome,
         }
     }
 
-    fn changed(&self, cell: usize) -> Fault {
-        Fault::Passing(format!("The target's key {} is not as this move left it.", self.cells[cell].key))
+    fn changed(&self, cell: usize) -> Error {
+        Error::passing(format!("The target's key {} is not as this move left it.", self.cells[cell].key))
     }
 
     /// The job for a cell's transaction, and the fingerprint of the marks that it writes.
@@ -359,17 +362,22 @@ impl<'a> Writer<'a> {
     }
 
     /// A SELECT that fails inside of a transaction would leave the commands after it to the wrong database.
-    fn prove_databases(&mut self) -> Outcome {
+    fn prove_databases(&mut self) -> Result {
         for db in std::mem::take(&mut self.databases) {
-            if self.proven_databases.insert(db) {
-                demand_database(&self.target, db)?;
+            if !self.proven_databases.insert(db) {
+                continue;
+            }
+            for link in &self.target.links {
+                if let Some(why) = cannot_select(link, db)? {
+                    return Err(Error::refused(format!("Node {} {why} Or {FEWER_DATABASES}.", link.address)));
+                }
             }
         }
         Ok(())
     }
 
     /// Stores the marks of all slots, also of those that no round has touched for long. The round must be empty.
-    pub fn checkpoint(&mut self) -> Outcome {
+    pub fn checkpoint(&mut self) -> Result {
         if !self.target.is_cluster {
             self.add(0, 0, |_| 0);
             return self.commit();
@@ -380,7 +388,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Fails unless every cell has the ticket of its last transaction, and so the target has all that was written.
-    pub fn demand_intact(&mut self) -> Outcome {
+    pub fn demand_intact(&mut self) -> Result {
         let claimed = self.cells.iter().enumerate().filter_map(|(at, cell)| {
             let ticket = ticket(self.series, cell.ticket?);
             Some((at, Job::of(0, &[b"ZSCORE", cell.key.as_bytes(), ticket.as_bytes()])))
@@ -393,8 +401,8 @@ impl<'a> Writer<'a> {
 
 /// The error with which a run ends at a command that the target lacks. `recorded` tells whether the slots that the command
 /// has changed are marked as stale.
-pub fn stopped(why: &str, recorded: Outcome) -> Fault {
-    Fault::Final(match recorded {
+pub fn stopped(why: &str, recorded: Result) -> Error {
+    Error::refused(match recorded {
         Ok(()) => {
             format!("{why}\nWhen that is fixed, run this again. It copies anew what the command has changed.")
         }
@@ -404,24 +412,8 @@ pub fn stopped(why: &str, recorded: Outcome) -> Fault {
     })
 }
 
-fn damaged(cell: &Cell) -> Fault {
-    Fault::Final(format!("The target's key {} is damaged. Delete it, and run this again.", cell.key))
-}
-
-/// Fails unless all masters of the target have this database.
-pub fn demand_database(target: &Target<'_>, db: u32) -> Outcome {
-    for link in &target.links {
-        let reply = link.try_all(&Batch::from_iter([format!("SELECT {db}"), "SELECT 0".into()]))?.remove(0);
-        if reply.error_text().is_some() {
-            return Err(Fault::Final(format!(
-                "Node {} cannot select database {db} ({}). Choose databases with --db and --into-db, or raise \
-                 `databases`, or in a cluster `cluster-databases`.",
-                link.address,
-                text(&reply)
-            )));
-        }
-    }
-    Ok(())
+fn damaged(cell: &Cell) -> Error {
+    Error::refused(format!("The target's key {} is damaged. Delete it, and run this again.", cell.key))
 }
 
 fn slots_of(target: &Target<'_>, cell: usize) -> Range<usize> {

@@ -9,6 +9,7 @@ use redoubt_wire::slots::SLOT_COUNT;
 use super::reader::{Questions, Reader};
 use super::replies::{Keep, bytes, items};
 use crate::transfer::filter::POSITION_PREFIX;
+use crate::verbs::migrating::moving::position::{Mark, read_marks};
 
 /// For each replication id, the offset up to which a move has written that stream to the side of `reader`.
 pub fn positions(reader: &mut Reader<'_>, mode: Mode) -> Result<BTreeMap<String, u64>> {
@@ -21,15 +22,11 @@ pub fn positions(reader: &mut Reader<'_>, mode: Mode) -> Result<BTreeMap<String,
         _ => questions.push(key, &[b"ZRANGEBYSCORE", key, b"0", b"0"], Keep::NAMES),
     }
     let reply = reader.ask(&questions)?.remove(0);
-    let marks = String::from_utf8_lossy(bytes(items(&reply).first().unwrap_or(&reply)));
-    let mut positions = BTreeMap::new();
-    for run in marks.split(';') {
-        if let [_, _, history, offset, ..] = run.split(' ').collect::<Vec<_>>()[..]
-            && let Ok(offset) = offset.parse::<u64>()
-        {
-            let lowest = positions.entry(history.to_owned()).or_insert(offset);
-            *lowest = offset.min(*lowest);
-        }
+    let (mut marks, mut positions) = (vec![Mark::default(); SLOT_COUNT.into()], BTreeMap::new());
+    read_marks(bytes(items(&reply).first().unwrap_or(&reply)), 0, &mut marks);
+    for at in marks.into_iter().filter_map(|mark| mark.at) {
+        let lowest = positions.entry(at.history.to_string()).or_insert(at.offset);
+        *lowest = at.offset.min(*lowest);
     }
     Ok(positions)
 }

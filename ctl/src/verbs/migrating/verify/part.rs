@@ -4,14 +4,14 @@
 //! that never stands still does not hide its neighbour that is wrong.
 
 use chrono::{DateTime, SecondsFormat};
-use redoubt_admin::link::text;
+use redoubt_admin::link::{named, text};
 use redoubt_engine::commands::hyperloglog::registers_of;
 use redoubt_history::unix_ms;
 use redoubt_wire::resp::value::Value;
 
 use super::Rules;
 use super::reader::{Questions, push_both};
-use super::replies::{Keep, bytes, fingerprint, items, named};
+use super::replies::{Keep, bytes, fingerprint, items};
 use super::report::{Difference, shown};
 
 /// The id of an entry of a stream.

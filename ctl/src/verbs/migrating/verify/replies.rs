@@ -139,12 +139,6 @@ pub fn items(value: &Value) -> &[Value] {
     value.as_slice().unwrap_or_default()
 }
 
-/// The value behind `name` in a reply in which names and values alternate.
-pub fn named<'v>(value: &'v Value, name: &str) -> &'v Value {
-    let found = items(value).chunks_exact(2).find(|pair| bytes(&pair[0]) == name.as_bytes());
-    found.map_or(&Value::Null, |pair| &pair[1])
-}
-
 /// The first error among the replies that says nothing about the data. An error that only says that a key, a group or
 /// an expiry of fields does not exist, or that the key has another type by now, counts as an empty reply.
 pub fn refusal(replies: &[Value]) -> Option<String> {

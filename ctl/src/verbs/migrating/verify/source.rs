@@ -7,14 +7,14 @@ use redoubt_admin::deployment::Mode;
 use redoubt_admin::deployment::masters::Masters;
 use redoubt_admin::deployment::side::Side;
 use redoubt_admin::link::info::{Info, part};
-use redoubt_admin::link::{Address, Link, is_error, text};
+use redoubt_admin::link::{Address, Link, is_error, named, text};
 use redoubt_admin::pauses::Backoff;
 use redoubt_admin::{Result, error};
 use redoubt_wire::resp::number::parse_integer;
 use redoubt_wire::resp::value::Value;
 
 use super::part::Retention;
-use super::replies::{bytes, named};
+use super::replies::bytes;
 use crate::transfer::filter::POSITION_PREFIX;
 
 /// Without INFO, databases are tried one by one up to this number.

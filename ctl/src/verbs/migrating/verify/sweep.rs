@@ -14,6 +14,7 @@ use redoubt_admin::deployment::masters::Masters;
 use redoubt_admin::link::nodes::settled_slots;
 use redoubt_admin::link::{Address, Batch, Link, is_error, text};
 use redoubt_admin::pauses::Backoff;
+use redoubt_admin::transfer::joined_thread;
 use redoubt_admin::{Kind, Result, error};
 use redoubt_wire::resp::value::Value;
 use redoubt_wire::slot_set::SlotSet;
@@ -157,9 +158,7 @@ impl Sweep<'_> {
         };
         std::thread::scope(|scope| {
             let threads: Vec<_> = (0..count.min(THREADS)).map(|_| scope.spawn(work)).collect();
-            threads
-                .into_iter()
-                .try_for_each(|it| it.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+            threads.into_iter().try_for_each(joined_thread)
         })
     }
 

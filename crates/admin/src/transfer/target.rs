@@ -1,20 +1,25 @@
 //! Sends commands to the target's masters by slot, to all of them side by side, and follows redirections.
+//!
+//! An error of the kind [`Refused`](crate::Kind::Refused) is final. After the others, the masters have to be found again.
 
 use std::io::{self, BufWriter, Write};
+use std::sync::LazyLock;
+use std::time::Duration;
 
-use redoubt_admin::deployment::Mode;
-use redoubt_admin::deployment::side::Side;
-use redoubt_admin::link::info::part;
-use redoubt_admin::link::{Address, Link, text};
-use redoubt_admin::{Result, error};
 use redoubt_net::blocking::Connection;
 use redoubt_wire::resp::reply::put_header;
 use redoubt_wire::resp::value::{Value, decode, encode_command};
+use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::{SLOT_COUNT, key_slot};
 
-use super::rules::describe;
-use super::spool::Extent;
-use super::{Fault, Outcome, Patience};
+use super::spool::{Extent, is_placeholder};
+use crate::deployment::side::Side;
+use crate::deployment::{Deployment, Mode};
+use crate::link::info::part;
+use crate::link::{Address, Link, strings, text};
+use crate::pauses::Backoff;
+use crate::terminal::joined;
+use crate::{Admin, Error, Result, error};
 
 const CHUNK_BYTES: usize = 256 << 10;
 /// After these errors the same commands are sent again, since the cause passes by itself or is soon fixed.
@@ -26,6 +31,7 @@ const START_AGAIN: [&str; 5] = ["CLUSTERDOWN", "READONLY", "LOADING", "MASTERDOW
 #[derive(Default)]
 pub struct Commands {
     parts: Vec<Part>,
+    /// The number of commands.
     pub count: usize,
 }
 
@@ -37,7 +43,9 @@ enum Part {
 
 /// Commands for one slot, which either all take effect or can be sent again.
 pub struct Job {
+    /// The slot of the commands' keys.
     pub slot: u16,
+    /// The commands, which begin and end in database 0.
     pub commands: Commands,
     /// The index of the reply that tells the outcome.
     pub decisive: usize,
@@ -45,6 +53,7 @@ pub struct Job {
 
 /// The parts of a job's replies that its sender needs.
 pub struct Answer {
+    /// The reply that tells the outcome.
     pub decisive: Value,
     /// The second reply was 1, which the guard of a transaction answers if it has found its ticket gone.
     pub is_fenced: bool,
@@ -54,16 +63,72 @@ pub struct Answer {
 
 /// The connections to the target.
 pub struct Target<'a> {
-    side: &'a Side,
+    connect: Box<Connect<'a>>,
+    timeout: Duration,
+    /// The target is a cluster.
     pub is_cluster: bool,
     /// The target is one server, which no other can replace.
     pub is_alone: bool,
+    /// A link to each master.
     pub links: Vec<Link>,
     /// For each slot, the index of its owner's link.
     owners: Vec<usize>,
 }
 
+type Connect<'a> = dyn Fn(&Address) -> Result<Link> + 'a;
+
+/// The pauses between attempts. Their end is a final error.
+pub struct Patience(Backoff);
+
+impl Patience {
+    /// Pauses that end `limit` after the first.
+    pub fn new(limit: Duration) -> Patience {
+        Patience(Backoff::new(limit))
+    }
+
+    /// Pauses, or fails if `obstacle` or others like it have lasted too long.
+    pub fn wait(&mut self, obstacle: &str) -> Result {
+        crate::interrupt::check().map_err(Error::refused)?;
+        let advice = "When that is fixed, run this again to go on.";
+        self.0.pause(&obstacle).map_err(|error| Error::refused(error.advise(advice)))
+    }
+}
+
+/// A name that begins with `start`, and lies in this slot.
+pub fn key_in_slot(start: &str, slot: u16) -> String {
+    static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
+        let (mut tags, mut missing, mut number) = (vec![0; SLOT_COUNT.into()], SLOT_COUNT, 0u32);
+        while missing > 0 {
+            number += 1;
+            let tag = &mut tags[usize::from(key_slot(number.to_string().as_bytes()))];
+            if *tag == 0 {
+                (*tag, missing) = (number, missing - 1);
+            }
+        }
+        tags
+    });
+    format!("{start}:{{{}}}", TAGS[usize::from(slot)])
+}
+
+/// The start of a command, for a message.
+pub fn describe(args: &[impl AsRef<[u8]>]) -> String {
+    let word = |word: &[u8]| match word.len() {
+        _ if is_placeholder(word) => "…".to_owned(),
+        ..=60 => word.escape_ascii().to_string(),
+        _ => format!("{}…", word[..60].escape_ascii()),
+    };
+    let more = if args.len() > 3 { " …" } else { "" };
+    format!("{}{more}", joined(args.iter().take(3).map(|it| word(it.as_ref())), " "))
+}
+
 impl Commands {
+    /// These commands, which have no placeholders.
+    pub fn of(all: &[&[&[u8]]]) -> Commands {
+        let mut commands = Commands::default();
+        all.iter().for_each(|words| _ = commands.push(words, &[]));
+        commands
+    }
+
     fn tail(&mut self) -> &mut Vec<u8> {
         if !matches!(self.parts.last(), Some(Part::Bytes(_))) {
             self.parts.push(Part::Bytes(Vec::new()));
@@ -119,7 +184,7 @@ impl Commands {
             at += len;
             Some(command)
         });
-        commands.nth(index).map_or(String::new(), |command| describe(&redoubt_admin::link::strings(&command)))
+        commands.nth(index).map_or(String::new(), |command| describe(&strings(&command)))
     }
 
     fn write_to(&self, out: &mut impl Write) -> io::Result<()> {
@@ -127,7 +192,7 @@ impl Commands {
             Part::Bytes(bytes) => out.write_all(bytes),
             Part::Far(extent) => {
                 write!(out, "${}\r\n", extent.bytes())?;
-                extent.read(CHUNK_BYTES as u64, |error| error, |chunk| out.write_all(chunk))?;
+                extent.read(|chunk| out.write_all(chunk))?;
                 out.write_all(b"\r\n")
             }
         })
@@ -146,16 +211,38 @@ pub fn put_argument(out: &mut Vec<u8>, word: &[u8]) -> u64 {
 impl Job {
     /// One command in `db`, whose first argument is a key.
     pub fn of(db: u32, words: &[&[u8]]) -> Job {
-        let mut commands = Commands::default();
-        let select = |commands: &mut Commands, to: u32| {
-            if db != 0 {
-                commands.push(&["SELECT", &to.to_string()], &[]);
-            }
-        };
-        select(&mut commands, db);
-        commands.push(words, &[]);
-        select(&mut commands, 0);
-        Job { slot: key_slot(words[1]), commands, decisive: usize::from(db != 0) }
+        Job::in_database(db, words[1], Commands::of(&[words]))
+    }
+
+    /// A transaction in `db`, on keys in the slot of `key`.
+    pub fn transaction(db: u32, key: &[u8], queued: Commands) -> Job {
+        let mut commands = Commands::of(&[&[b"MULTI"]]);
+        commands.append(queued);
+        commands.push(&["EXEC"], &[]);
+        Job::in_database(db, key, commands)
+    }
+
+    fn in_database(db: u32, key: &[u8], commands: Commands) -> Job {
+        let mut job = Job { slot: key_slot(key), decisive: commands.count - 1, commands };
+        if db != 0 {
+            let select = Commands::of(&[&[b"SELECT", db.to_string().as_bytes()]]);
+            let commands = std::mem::replace(&mut job.commands, select);
+            job.commands.append(commands);
+            job.commands.push(&["SELECT", "0"], &[]);
+            job.decisive += 1;
+        }
+        job
+    }
+
+    /// The decisive reply, unless that is an error.
+    pub fn accept(&self, answer: Answer) -> Result<Value> {
+        match answer.error {
+            Some((index, error)) if answer.decisive.error_text().is_some() => Err(Error::refused(format!(
+                "The target refuses `{}`: {error}",
+                self.commands.describe(index)
+            ))),
+            _ => Ok(answer.decisive),
+        }
     }
 }
 
@@ -168,16 +255,40 @@ impl Answer {
 }
 
 impl<'a> Target<'a> {
-    pub fn connect(side: &'a Side) -> Outcome<Target<'a>> {
+    /// Connects to the present masters of a side.
+    pub fn connect(side: &'a Side) -> Result<Target<'a>> {
         let masters = side.masters()?;
-        let links = masters.all.iter().map(|master| side.connect(&master.address)).collect::<Result<_>>()?;
-        let owner = |slot| {
-            let missing = || error!("Slot {slot} of the target has no owner. Run `redoubtctl cluster fix`.");
-            masters.owner_of(slot).ok_or_else(missing)
+        let all = masters.all.iter().map(|master| (&master.address, &master.slots));
+        // A move's jobs leave a WATCH behind, and a link that has lent its stream is never renewed.
+        let connect = |address: &Address| {
+            side.connect(address).and_then(|link| link.with_stream(|_| Ok(())).map(|()| link))
         };
-        let owners = (0..SLOT_COUNT).map(owner).collect::<Result<_>>()?;
-        let (is_cluster, is_alone) = (masters.mode == Mode::Cluster, masters.mode == Mode::Standalone);
-        Ok(Target { side, is_cluster, is_alone, links, owners })
+        Target::open(Box::new(connect), side.timeout, masters.mode, all)
+    }
+
+    /// Connects to the masters that a survey has found.
+    pub fn of(admin: &'a Admin, deployment: &Deployment) -> Result<Target<'a>> {
+        let serving = deployment.masters().filter(|master| deployment.serves(master));
+        let all = serving.map(|master| (&master.member.address, &deployment.shards[master.shard].slots));
+        Target::open(Box::new(|address| admin.connect(address)), admin.timeout, deployment.mode, all)
+    }
+
+    fn open<'m>(
+        connect: Box<Connect<'a>>,
+        timeout: Duration,
+        mode: Mode,
+        masters: impl Iterator<Item = (&'m Address, &'m SlotSet)>,
+    ) -> Result<Target<'a>> {
+        let (mut links, mut owners) = (Vec::new(), vec![usize::MAX; SLOT_COUNT.into()]);
+        for (address, slots) in masters {
+            slots.iter().for_each(|slot| owners[usize::from(slot)] = links.len());
+            links.push(connect(address)?);
+        }
+        if let Some(slot) = owners.iter().position(|owner| *owner == usize::MAX) {
+            return Err(error!("Slot {slot} of the target has no owner. Run `redoubtctl cluster fix`."));
+        }
+        let (is_cluster, is_alone) = (mode == Mode::Cluster, mode == Mode::Standalone);
+        Ok(Target { connect, timeout, is_cluster, is_alone, links, owners })
     }
 
     /// The index in `links` of the master that is taken for the owner of this key.
@@ -186,34 +297,26 @@ impl<'a> Target<'a> {
     }
 
     /// Runs one command in database 0, whose first argument is a key.
-    pub fn call(&mut self, words: &[&[u8]]) -> Outcome<Value> {
+    pub fn call(&mut self, words: &[&[u8]]) -> Result<Value> {
         Ok(self.call_all(&[Job::of(0, words)])?.remove(0))
     }
 
     /// Runs jobs, and returns their decisive replies. Any error fails the call.
-    pub fn call_all(&mut self, jobs: &[Job]) -> Outcome<Vec<Value>> {
+    pub fn call_all(&mut self, jobs: &[Job]) -> Result<Vec<Value>> {
         let (answers, outcome) = self.exchange(jobs);
         outcome?;
-        let replies =
-            jobs.iter().zip(answers.into_iter().flatten()).map(|(job, answer)| match answer.error {
-                Some((index, error)) if answer.decisive.error_text().is_some() => Err(Fault::Final(format!(
-                    "The target refuses `{}`: {error}",
-                    job.commands.describe(index)
-                ))),
-                _ => Ok(answer.decisive),
-            });
-        replies.collect()
+        jobs.iter().zip(answers.into_iter().flatten()).map(|(job, answer)| job.accept(answer)).collect()
     }
 
     /// Runs jobs. Returns the answers that have come, and the reason why others have not.
-    pub fn exchange(&mut self, jobs: &[Job]) -> (Vec<Option<Answer>>, Outcome) {
+    pub fn exchange(&mut self, jobs: &[Job]) -> (Vec<Option<Answer>>, Result) {
         let mut answers: Vec<Option<Answer>> = jobs.iter().map(|_| None).collect();
         let outcome = self.run_until_answered(jobs, &mut answers);
         (answers, outcome)
     }
 
-    fn run_until_answered(&mut self, jobs: &[Job], answers: &mut [Option<Answer>]) -> Outcome {
-        let mut patience = Patience::new(self.side.timeout);
+    fn run_until_answered(&mut self, jobs: &[Job], answers: &mut [Option<Answer>]) -> Result {
+        let mut patience = Patience::new(self.timeout);
         loop {
             let mut shares = vec![Vec::new(); self.links.len()];
             for (index, job) in jobs.iter().enumerate().filter(|(index, _)| answers[*index].is_none()) {
@@ -221,13 +324,13 @@ impl<'a> Target<'a> {
             }
             let (mut outcome, mut obstacle) = (Ok(()), None);
             for (node, (got, ended)) in run_shares(&mut self.links, jobs, &shares).into_iter().enumerate() {
-                outcome = outcome.and(ended.map_err(Fault::from));
+                outcome = outcome.and(ended);
                 for (&index, answer) in shares[node].iter().zip(got) {
                     let error = answer.refusal().unwrap_or_default();
                     let code = error.split(' ').next().unwrap_or_default();
                     let said = || format!("Node {} of the target replies: {error}", self.links[node].address);
                     if START_AGAIN.contains(&code) {
-                        outcome = outcome.and_then(|()| Err(Fault::Passing(said())));
+                        outcome = outcome.and_then(|()| Err(Error::passing(said())));
                     } else if TRY_AGAIN.contains(&code) && !answer.is_fenced {
                         obstacle = Some(said());
                         outcome = outcome.and_then(|()| self.redirect(node, jobs[index].slot, error));
@@ -245,21 +348,21 @@ impl<'a> Target<'a> {
     }
 
     /// Notes the new owner of a slot, if this error of the node at `from` names one.
-    fn redirect(&mut self, from: usize, slot: u16, error: &str) -> Outcome {
+    fn redirect(&mut self, from: usize, slot: u16, error: &str) -> Result {
         let ["MOVED", _, place] = error.split(' ').collect::<Vec<_>>()[..] else { return Ok(()) };
         // A node that does not know the host means its own.
         let host = if place.starts_with(':') { self.links[from].address.host.as_str() } else { "" };
         let address: Address = format!("{host}{place}").parse()?;
         let known = self.links.iter().position(|link| link.address == address);
         if known.is_none() {
-            self.links.push(self.side.connect(&address)?);
+            self.links.push((self.connect)(&address)?);
         }
         self.owners[usize::from(slot)] = known.unwrap_or(self.links.len() - 1);
         Ok(())
     }
 
     /// Waits until the replicas of all masters have what was written. Returns the masters for which that has failed.
-    pub fn wait_for_replicas(&self, limit_ms: u64) -> Outcome<Vec<&Address>> {
+    pub fn wait_for_replicas(&self, limit_ms: u64) -> Result<Vec<&Address>> {
         let mut lagging = Vec::new();
         for link in &self.links {
             let info = link.info("INFO replication")?;
@@ -282,7 +385,7 @@ fn run_shares(links: &mut [Link], jobs: &[Job], shares: &[Vec<usize>]) -> Vec<(V
         if share.is_empty() {
             return (answers, Ok(()));
         }
-        let ended = link.with_stream(|stream| {
+        let ended = link.with_renewed_stream(|stream| {
             let mut out = BufWriter::with_capacity(CHUNK_BYTES, &mut *stream);
             let sent = share.iter().try_for_each(|index| jobs[*index].commands.write_to(&mut out));
             let sent = sent.and_then(|()| out.flush());

@@ -1,7 +1,7 @@
-//! Temporary files between the source and the target, and readers of them.
+//! The files between a source and a target, and the readers of the snapshots and commands in them.
 //!
 //! A master drops a replica that keeps it waiting, so all that it sends goes to disk at once, however slow the target
-//! is. The files have no names, and vanish with the process. A long argument never enters memory: a *placeholder* stands
+//! is. Such files have no names, and vanish with the process. A long argument never enters memory: a *placeholder* stands
 //! for it in its command, until its [`Extent`] is sent.
 
 use std::collections::VecDeque;
@@ -11,8 +11,12 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 
-use redoubt_admin::{Result, error};
+use redoubt_keyspace::object::Value;
+use redoubt_persist::rdb::outline::{Key, Outline, Stored, Text};
+use redoubt_persist::rdb::{Checksum, RdbError, ValueLimits};
 use redoubt_wire::resp::number::parse_integer;
+
+use crate::{Error, Result, error};
 
 /// A spool gives its disk back one file at a time.
 const FILE_BYTES: u64 = 256 << 20;
@@ -22,6 +26,8 @@ const COMMAND_BYTES: u64 = 4 << 20;
 const SHORT_ARGUMENT_BYTES: u64 = 1024;
 /// The longest line that announces a count or a length.
 const HEADER_BYTES: u64 = 24;
+/// Some versions of redis-cli leave the mark that ended the transfer behind a snapshot.
+const TOLERATED_TAIL_BYTES: u64 = 40;
 
 static PLACEHOLDER: LazyLock<[u8; 16]> = LazyLock::new(rand::random);
 
@@ -34,15 +40,19 @@ struct Files {
     range: Range<u64>,
 }
 
-/// A part of a spool.
+/// A string in a spool.
 #[derive(Clone)]
 pub struct Extent {
-    pub spool: Arc<Spool>,
-    pub range: Range<u64>,
+    spool: Arc<Spool>,
+    text: Text,
 }
+
+/// The reader of a snapshot, or of a payload of DUMP.
+pub type Reader = Outline<Cursor>;
 
 /// A reader of a spool.
 pub struct Cursor {
+    /// The spool that is read.
     pub spool: Arc<Spool>,
     /// The offset of the next byte.
     pub at: u64,
@@ -51,16 +61,6 @@ pub struct Cursor {
     window: Vec<u8>,
     window_at: u64,
 }
-
-/// The reason why a cursor returns nothing.
-#[derive(Debug)]
-pub enum Stop {
-    /// The bytes end too early.
-    Short,
-    Bad(String),
-}
-
-pub type Parsed<T = ()> = std::result::Result<T, Stop>;
 
 /// A command that was read from a spool.
 #[derive(Default)]
@@ -91,10 +91,17 @@ impl Spool {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The offsets of the bytes that can be read.
     pub fn range(&self) -> Range<u64> {
         self.files().range.clone()
     }
 
+    /// Opens the snapshot that the spool holds.
+    pub fn snapshot(self: &Arc<Spool>) -> Result<Reader> {
+        Ok(Outline::open(Cursor::new(self, 0), self.range().end, ValueLimits::with_seed(rand::random()))?)
+    }
+
+    /// Adds bytes at the end.
     pub fn append(&self, mut bytes: &[u8]) -> Result {
         let no_room =
             |error| format!("Cannot write a temporary file: {error}. Set TMPDIR to a folder with room.");
@@ -144,29 +151,28 @@ impl Files {
 }
 
 impl Extent {
+    /// The bytes of a spool in `range`.
+    pub fn new(spool: &Arc<Spool>, range: Range<u64>) -> Extent {
+        Extent { spool: spool.clone(), text: Text { range, unpacked: None } }
+    }
+
+    /// The length of the string.
     pub fn bytes(&self) -> u64 {
-        self.range.end - self.range.start
+        self.text.bytes()
     }
 
-    /// Hands the bytes to `take`, at most `chunk_bytes` at a time.
-    pub fn read<E>(
+    /// Hands the string to `take`, a part at a time.
+    pub fn read<E: From<RdbError>>(
         &self,
-        chunk_bytes: u64,
-        failed: impl Fn(io::Error) -> E,
-        mut take: impl FnMut(&[u8]) -> std::result::Result<(), E>,
+        take: impl FnMut(&[u8]) -> std::result::Result<(), E>,
     ) -> std::result::Result<(), E> {
-        let mut buffer = vec![0; self.bytes().min(chunk_bytes) as usize];
-        self.range.clone().step_by(chunk_bytes as usize).try_for_each(|offset| {
-            let chunk = &mut buffer[..(self.range.end - offset).min(chunk_bytes) as usize];
-            self.spool.read(offset, chunk).map_err(&failed)?;
-            take(chunk)
-        })
+        self.text.read(&mut Cursor::new(&self.spool, 0), take)
     }
 
-    /// Adds the extent to `far`, and returns the argument that stands for it.
-    pub fn placeholder(self, far: &mut Vec<Extent>) -> Vec<u8> {
-        far.push(self);
-        [&PLACEHOLDER[..], &(far.len() as u64 - 1).to_le_bytes()].concat()
+    /// Opens the string as the payload with which RESTORE creates the key `name`.
+    pub fn payload(&self, name: &[u8]) -> Result<(Reader, Key)> {
+        let limits = ValueLimits::with_seed(rand::random());
+        Ok(Outline::of_payload(Cursor::new(&self.spool, 0), self.text.range.clone(), name, limits)?)
     }
 
     /// The one of `far` for which this argument stands.
@@ -175,8 +181,57 @@ impl Extent {
     }
 }
 
+/// The argument that stands for the extent with this index.
+fn placeholder(index: usize) -> Vec<u8> {
+    [&PLACEHOLDER[..], &(index as u64).to_le_bytes()].concat()
+}
+
+/// Whether an argument stands for an extent.
 pub fn is_placeholder(argument: &[u8]) -> bool {
     argument.len() == 24 && argument.starts_with(&*PLACEHOLDER)
+}
+
+/// Hands the pieces of a large collection to `take`, each with the extents for which its placeholders stand.
+pub(super) fn pieces(
+    reader: &mut Reader,
+    key: &Key,
+    mut take: impl FnMut(Value, &[Extent]) -> Result,
+) -> Result {
+    let spool = reader.stored.spool.clone();
+    reader.pieces(key, placeholder, |piece, long| {
+        take(piece, &long.into_iter().map(|text| Extent { spool: spool.clone(), text }).collect::<Vec<_>>())
+    })
+}
+
+/// Checks the end of a snapshot, once the reader has found it.
+pub fn check_end(reader: &mut Reader) -> Result<Checksum> {
+    match reader.check_sum()? {
+        (checksum, ..=TOLERATED_TAIL_BYTES) => Ok(checksum),
+        (_, tail) => Err(Error::refused(format!(
+            "{tail} bytes follow the snapshot. If it is an append-only file, its name has to end in .aof."
+        ))),
+    }
+}
+
+impl From<RdbError> for Error {
+    fn from(error: RdbError) -> Error {
+        match error {
+            RdbError::ShortRead { offset, key } => {
+                Error::refused(format!("the data are cut off at offset {offset}{key}."))
+            }
+            error => Error::refused(error),
+        }
+    }
+}
+
+impl Stored for Cursor {
+    #[inline]
+    fn view(&mut self, Range { start, end }: Range<u64>) -> io::Result<&[u8]> {
+        if start < self.window_at || end > self.window_at + self.window.len() as u64 {
+            self.move_window(start, end)?;
+        }
+        Ok(&self.window[(start - self.window_at) as usize..(end - self.window_at) as usize])
+    }
 }
 
 impl Cursor {
@@ -185,87 +240,63 @@ impl Cursor {
         Cursor { spool: spool.clone(), at, end: spool.range().end, window: Vec::new(), window_at: at }
     }
 
-    /// The bytes of a range, wherever the cursor is.
-    #[inline]
-    pub fn view(&mut self, Range { start, end }: Range<u64>) -> Parsed<&[u8]> {
-        if end > self.end {
-            return Err(Stop::Short);
-        }
-        if start < self.window_at || end > self.window_at + self.window.len() as u64 {
-            self.move_window(start, end)?;
-        }
-        Ok(&self.window[(start - self.window_at) as usize..(end - self.window_at) as usize])
-    }
-
     #[cold]
-    fn move_window(&mut self, start: u64, end: u64) -> Parsed {
-        let len = (end - start).max(WINDOW_BYTES).min(self.end - start) as usize;
+    fn move_window(&mut self, start: u64, end: u64) -> io::Result<()> {
+        let len = (end - start).max(WINDOW_BYTES.min(self.end.saturating_sub(start))) as usize;
         self.window.resize(len, 0);
         self.window.shrink_to(len.max(WINDOW_BYTES as usize));
         self.window_at = start;
-        self.spool.read(start, &mut self.window).map_err(|error| Stop::Bad(error.to_string()))
-    }
-
-    /// Passes over `len` bytes, and returns where they lie.
-    #[inline]
-    pub fn skip(&mut self, len: u64) -> Parsed<Range<u64>> {
-        let end = self.at.checked_add(len).filter(|end| *end <= self.end).ok_or(Stop::Short)?;
-        Ok(std::mem::replace(&mut self.at, end)..end)
-    }
-
-    #[inline]
-    pub fn take(&mut self, len: u64) -> Parsed<&[u8]> {
-        let range = self.skip(len)?;
-        self.view(range)
-    }
-
-    #[inline]
-    pub fn array<const N: usize>(&mut self) -> Parsed<[u8; N]> {
-        self.take(N as u64)?.try_into().map_err(|_| Stop::Short)
+        self.spool.read(start, &mut self.window)
     }
 
     /// Reads the next command of a replication stream. Returns `false`, and stays, if it has not arrived whole.
     pub fn command(&mut self, command: &mut Command) -> Result<bool> {
         let start = self.at;
-        match self.read_command(command) {
-            Ok(()) => Ok(true),
-            Err(Stop::Short) => {
-                self.at = start;
-                Ok(false)
-            }
-            Err(Stop::Bad(why)) => Err(error!("Cannot read the source's stream at offset {start}: {why}.")),
+        let unreadable = |why| error!("Cannot read the source's stream at offset {start}: {why}.");
+        let is_whole = self.read_command(command).map_err(unreadable)?;
+        if !is_whole {
+            self.at = start;
         }
+        Ok(is_whole)
     }
 
-    fn read_command(&mut self, command: &mut Command) -> Parsed {
+    fn read_command(&mut self, command: &mut Command) -> io::Result<bool> {
         command.bytes.clear();
         command.ends.clear();
         command.far.clear();
-        for _ in 0..self.header(b'*', 1)? {
-            let len = self.header(b'$', 0)?;
-            let range = self.skip(len)?;
+        let Some(count) = self.header(b'*', 1)? else { return Ok(false) };
+        for _ in 0..count {
+            let Some(len) = self.header(b'$', 0)? else { return Ok(false) };
+            if len + 2 > self.end - self.at {
+                return Ok(false);
+            }
+            let range = self.at..self.at + len;
             if len > SHORT_ARGUMENT_BYTES && command.bytes.len() as u64 + len > COMMAND_BYTES {
-                let placeholder = Extent { spool: self.spool.clone(), range }.placeholder(&mut command.far);
-                command.bytes.extend(placeholder);
+                command.bytes.extend(placeholder(command.far.len()));
+                command.far.push(Extent::new(&self.spool, range));
             } else {
                 command.bytes.extend_from_slice(self.view(range)?);
             }
             command.ends.push(command.bytes.len());
-            self.skip(2)?;
+            self.at += len + 2;
         }
-        Ok(())
+        Ok(true)
     }
 
-    fn header(&mut self, marker: u8, least: u64) -> Parsed<u64> {
-        let line = self.view(self.at..(self.at + HEADER_BYTES).min(self.end).max(self.at))?;
-        let bad = || Stop::Bad("it holds no command".into());
+    /// Reads a count or a length, if its line has arrived.
+    fn header(&mut self, marker: u8, least: u64) -> io::Result<Option<u64>> {
+        if self.at >= self.end {
+            return Ok(None);
+        }
+        let line = self.view(self.at..self.end.min(self.at + HEADER_BYTES))?;
+        let bad = || io::Error::other("it holds no command");
         let Some(len) = line.iter().position(|byte| *byte == b'\n') else {
-            return Err(if (line.len() as u64) < HEADER_BYTES { Stop::Short } else { bad() });
+            return if (line.len() as u64) < HEADER_BYTES { Ok(None) } else { Err(bad()) };
         };
         let digits = line[..len].strip_prefix(&[marker]).and_then(|rest| rest.strip_suffix(b"\r"));
         let number = digits.and_then(parse_integer).and_then(|number| u64::try_from(number).ok());
         self.at += len as u64 + 1;
-        number.filter(|number| *number >= least).ok_or_else(bad)
+        number.filter(|number| *number >= least).ok_or_else(bad).map(Some)
     }
 }
 
@@ -314,7 +345,7 @@ mod tests {
             is_placeholder(args[2]) && args[3] == b"NX" && Extent::behind(args[1], &command.far).is_none()
         );
         let take = |chunk: &[u8]| io::Write::write_all(&mut read, chunk);
-        Extent::behind(args[2], &command.far).unwrap().read(1 << 20, |error| error, take).unwrap();
+        Extent::behind(args[2], &command.far).unwrap().read(take).unwrap();
         assert!(read == long);
     }
 }

@@ -7,20 +7,22 @@
 //! Until a restore has finished, the key `redoubtctl-restore:source` marks the data as incomplete, and `backup` and `move`
 //! refuse to run. During `restore --merge` or `cluster restore`, which delete nothing, they only warn.
 
-mod contents;
-mod fit;
-
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use contents::Contents;
+use redoubt_admin::deployment::findings::Gravity;
 use redoubt_admin::deployment::marks;
 use redoubt_admin::deployment::replica::Flaw;
 use redoubt_admin::deployment::{Deployment, Mode, Node};
-use redoubt_admin::link::{Batch, Link, is_error};
+use redoubt_admin::link::{Batch, Link, is_error, text};
 use redoubt_admin::options::{Target, no_url};
 use redoubt_admin::terminal::{joined, printable};
-use redoubt_admin::transfer::send::{connect_owners, send_keys, send_libraries};
+use redoubt_admin::transfer::contents::{Contents, Share};
+use redoubt_admin::transfer::fit::{Fit, TRIAL_KEY, demand_none};
+use redoubt_admin::transfer::packer::Packer;
+use redoubt_admin::transfer::send::{Existing, Sender, send_libraries};
 use redoubt_admin::{Error, Result, error};
+use redoubt_engine::scripts::library_name;
 use redoubt_persist::rdb::{EncodeOptions, dump_libraries};
 use redoubt_wire::slots::SLOT_COUNT;
 
@@ -57,7 +59,7 @@ pub struct Arguments {
 pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     let unchanged = Error::before_changes;
     let planned = ctl.survey()?;
-    let (origin, contents) = examine(ctl, &planned, args).map_err(unchanged)?;
+    let (origin, contents, packer) = examine(ctl, &planned, args).map_err(unchanged)?;
     let beside = origin.path.parent().unwrap_or(Path::new("/"));
     let backups = (!args.no_backup && !args.merge).then(|| args.backup_to.as_deref().unwrap_or(beside));
     if !ctl.agree_to(&plan(&planned, &origin, &contents, backups, args.merge))? {
@@ -90,7 +92,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
             "*** From now on the data are incomplete. If this is interrupted, run it again.{way_back}"
         ));
     }
-    replace(ctl, &deployment, &origin, &contents, args).map_err(|error| {
+    replace(ctl, &deployment, &origin, &contents, &packer, args).map_err(|error| {
         let mut text = format!("The restore is not complete: run it again.{way_back}");
         if !older.is_empty() {
             text.push_str(
@@ -103,8 +105,8 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
 }
 
 /// Reads the whole source, and checks that the deployment can take it.
-fn examine(ctl: &Ctl, deployment: &Deployment, args: &Arguments) -> Result<(Origin, Contents)> {
-    fit::demand_service(deployment)?;
+fn examine(ctl: &Ctl, deployment: &Deployment, args: &Arguments) -> Result<(Origin, Contents, Packer)> {
+    demand_service(deployment)?;
     let mut origin = Origin::open(ctl, &args.source)?;
     origin.demand_at_rest(deployment)?;
     let missing = origin.source.missing_slots().len();
@@ -123,13 +125,24 @@ fn examine(ctl: &Ctl, deployment: &Deployment, args: &Arguments) -> Result<(Orig
     origin.source.database =
         args.database.map(|db| (db, if deployment.mode == Mode::Cluster { 0 } else { db }));
     ctl.out.say(format_args!(">>> Reading {}", origin.name));
-    let contents = Contents::read(ctl, &origin.source, deployment)?;
-    origin.source.warn_of_marks(ctl);
+    let (mut contents, packer) = origin.source.examine(ctl, deployment)?;
+    let mut libraries = BTreeMap::new();
+    for code in std::mem::take(&mut contents.libraries) {
+        let (name, _) = library_name(&code).map_err(|why| format!("A library is damaged: {why}"))?;
+        if libraries.contains_key(&name) {
+            let name = printable(&name);
+            ctl.out.say(format_args!(
+                "[WARNING] The shards differed in the library {name}. That of the first is taken."
+            ));
+        }
+        libraries.entry(name).or_insert(code);
+    }
+    ctl.out.record("libraries", libraries.keys().collect::<Vec<_>>());
+    contents.libraries = libraries.into_values().collect();
     warn_of_clocks(ctl, deployment);
     ctl.out.record("source", &origin.path);
     ctl.out.record("keys", contents.keys());
     ctl.out.record("expired", contents.expired);
-    ctl.out.record("libraries", contents.libraries.keys().collect::<Vec<_>>());
     if contents.expired > 0 {
         ctl.out.say(format_args!("*** {} keys have expired since, and are not counted.", contents.expired));
     }
@@ -140,8 +153,50 @@ fn examine(ctl: &Ctl, deployment: &Deployment, args: &Arguments) -> Result<(Orig
             origin.name
         ));
     }
-    fit::check(ctl, deployment, &contents, args)?;
-    Ok((origin, contents))
+    let fit = Fit {
+        contents: &[&contents],
+        empties: !args.merge,
+        checks_memory: !args.skip_memory_check,
+        trial_key: TRIAL_KEY,
+        fewer_databases: "--database restores one of them",
+    };
+    let mut obstacles = fit.obstacles(deployment, |address| ctl.connect(address))?;
+    for master in serving(deployment) {
+        obstacles.extend(refuses_commands(ctl, &ctl.connect(&master.member.address)?, &contents, args)?);
+    }
+    demand_none(obstacles)?;
+    Ok((origin, contents, packer))
+}
+
+/// Fails unless every master serves, and all nodes agree on the slots.
+fn demand_service(deployment: &Deployment) -> Result {
+    let obstacle = deployment.findings().into_iter().find(|finding| match finding.name {
+        // A restore makes room, and does not use the virtual IP.
+        "memory-full" | "virtual-ip-astray" => false,
+        "slots-open" | "slots-disputed" => true,
+        _ => finding.gravity == Gravity::Outage,
+    });
+    obstacle.map_or(Ok(()), |found| Err(printable(&format!("{} {}", found.text, found.fix)).into()))
+}
+
+/// Asks whether the commands that cannot be tried exist, and are allowed. A server may not tell.
+fn refuses_commands(ctl: &Ctl, link: &Link, contents: &Contents, args: &Arguments) -> Result<Option<String>> {
+    let user = ctl.login.user.as_deref().unwrap_or("default");
+    let needed: &[&str] = match (args.merge, contents.libraries.is_empty()) {
+        (true, true) => &[],
+        (true, false) => &["FUNCTION LOAD code"],
+        (false, true) => &["FLUSHALL", "FUNCTION FLUSH"],
+        (false, false) => &["FLUSHALL", "FUNCTION RESTORE payload"],
+    };
+    for command in needed {
+        let reply = link.try_call(format!("ACL DRYRUN {user} {command}"))?;
+        if is_error(&reply, "ERR Command '") || reply.error_text().is_none() && text(&reply) != "OK" {
+            let why =
+                format!("Node {} refuses a command that the restore needs: {}", link.address, text(&reply));
+            return Ok(Some(printable(&why)));
+        }
+    }
+    Ok(None)
 }
 
 fn plan(
@@ -182,7 +237,7 @@ fn holds_data(deployment: &Deployment) -> bool {
 /// Surveys the deployment, and fails unless the same processes are masters of the same slots as `before`.
 fn survey_again(ctl: &Ctl, before: &Deployment) -> Result<Deployment> {
     let now = ctl.survey()?;
-    fit::demand_service(&now)?;
+    demand_service(&now)?;
     let [then, found] = [before, &now].map(|deployment| {
         let run_ids = deployment.masters().map(|master| master.member.info.get("run_id"));
         run_ids.zip(deployment.shards.iter().map(|shard| shard.slots.ranges())).collect::<Vec<_>>()
@@ -199,21 +254,29 @@ fn replace(
     deployment: &Deployment,
     origin: &Origin,
     contents: &Contents,
+    packer: &Packer,
     args: &Arguments,
 ) -> Result {
-    let masters = connect_owners(ctl, deployment)?;
+    let masters = serving(deployment).map(|master| Ok((master, ctl.connect(&master.member.address)?)));
+    let masters = masters.collect::<Result<Vec<_>>>()?;
+    let sender = Sender::new(
+        ctl,
+        deployment,
+        packer,
+        if args.merge { Existing::Kept } else { Existing::Overwritten },
+    )?;
     let keeper = deployment.owner_of(marks::RESTORE).filter(|_| !args.merge);
     let keeper = masters.iter().find(|(master, _)| keeper.is_some_and(|keeper| keeper.shard == master.shard));
     let database = args.database.map(|db| format!("--database={db}"));
     let restore = marks::Restore::new(&origin.path, [args.merge.then_some("--merge"), database.as_deref()]);
     match args.merge {
-        true => masters
-            .iter()
-            .try_for_each(|(_, link)| send_libraries(link, contents.libraries.values(), false))?,
+        true => {
+            masters.iter().try_for_each(|(_, link)| send_libraries(link, contents.libraries.iter(), false))?
+        }
         false => empty(ctl, &masters, keeper.map(|(_, link)| (link, restore.mark())), contents)?,
     }
     ctl.out.say(format_args!(">>> Writing {} keys", contents.keys()));
-    let send = || send_keys(ctl, &origin.source, deployment, &masters, !args.merge);
+    let send = || sender.send_all(ctl, &origin.source);
     let kept = if args.merge { ctl.marked(deployment, &restore, send) } else { send() }?;
     let mut equal = Vec::new();
     for (master, link) in &masters {
@@ -233,8 +296,7 @@ fn replace(
     let after = survey_again(ctl, deployment)?;
     count(ctl, deployment, &after, contents, args)?;
     if let Some((master, link)) = keeper {
-        // The link is in the database of the last key.
-        ctl.connect(&link.address)?.call(format!("DEL {}", marks::RESTORE))?;
+        link.call(format!("DEL {}", marks::RESTORE))?;
         let followers = deployment.replicas_of(master.shard);
         let mut followers = followers.filter(|node| equal.iter().any(|it| it.address == node.member.address));
         followers.try_for_each(|replica| catch_up(ctl, replica, link))?;
@@ -258,7 +320,7 @@ fn empty(
     keeper: Option<(&Link, String)>,
     contents: &Contents,
 ) -> Result {
-    let payload = dump_libraries(contents.libraries.values().map(Vec::as_slice), &EncodeOptions::default());
+    let payload = dump_libraries(contents.libraries.iter().map(Vec::as_slice), &EncodeOptions::default());
     let command: &[&[u8]] = match contents.libraries.is_empty() {
         true => &[b"FUNCTION", b"FLUSH"],
         false => &[b"FUNCTION", b"RESTORE", &payload, b"FLUSH"],
@@ -334,8 +396,9 @@ fn count(
         let has_mark =
             !args.merge && after.owner_of(marks::RESTORE).is_some_and(|it| it.shard == master.shard);
         let held = master.keys().saturating_sub(has_mark.into());
-        let (name, lasting) = (&master.member, contents.shares[master.shard].lasting);
-        if evicted > 0 && held < contents.shares[master.shard].keys {
+        let (name, Share { keys, lasting, .. }) =
+            (&master.member, contents.share_of(&after.shards[master.shard].slots));
+        if evicted > 0 && held < keys {
             let text = format!(
                 "{name} has evicted {evicted} keys, since its `maxmemory` is too small for the data."
             );

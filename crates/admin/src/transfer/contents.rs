@@ -1,0 +1,118 @@
+//! Notes what the keys of a source need of a target. The notes do not grow with the number of keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use redoubt_persist::rdb::kind;
+use redoubt_persist::rdb::outline::{Key, PIECE_BYTES};
+use redoubt_wire::slot_set::SlotSet;
+use redoubt_wire::slots::key_slot;
+
+use super::packer::Packer;
+use super::spool::Reader;
+use crate::Result;
+
+/// A size in bytes, and the name of the key that has it.
+pub type Extreme = (u64, Vec<u8>);
+
+/// A summary of the keys and functions that a target would get.
+#[derive(Default)]
+pub struct Contents {
+    shares: BTreeMap<u16, Share>,
+    /// The target's databases that get keys.
+    pub databases: BTreeSet<u32>,
+    /// The keys of a restore whose time has passed. The other figures leave them out.
+    pub expired: u64,
+    /// The code of the function libraries.
+    pub libraries: Vec<Vec<u8>>,
+    /// For each RDB type that has a small value, the smallest: its size and key, and its payload if it has one.
+    pub(super) samples: BTreeMap<u8, (Extreme, Option<Vec<u8>>)>,
+    /// The longest string.
+    pub(super) longest_string: Extreme,
+    /// The longest argument of a command, if large values go in pieces.
+    pub(super) longest_argument: Extreme,
+    /// The largest value that has pieces, as it is stored.
+    pub(super) largest: Extreme,
+    /// A hash with fields that expire.
+    pub(super) expiring_hash: Option<Vec<u8>>,
+    /// A stream with idempotent producers.
+    pub idempotent_stream: Option<Vec<u8>>,
+}
+
+/// The keys of some slots.
+#[derive(Clone, Copy, Default)]
+pub struct Share {
+    /// The number of keys.
+    pub keys: u64,
+    /// The keys that never expire.
+    pub lasting: u64,
+    /// About the memory that names and values take, without the tables of keys.
+    pub memory_bytes: u64,
+    /// About the bytes that are sent.
+    pub sent_bytes: u64,
+}
+
+impl Contents {
+    /// Notes a key that goes into the target's database `db`, and takes `memory_bytes` there.
+    pub fn add(
+        &mut self,
+        reader: &mut Reader,
+        packer: &Packer,
+        key: &Key,
+        db: u32,
+        memory_bytes: u64,
+    ) -> Result {
+        let (stored, has_expiring_fields) =
+            (key.body.end - key.body.start, kind::has_expiring_fields(key.kind));
+        let lasting = u64::from(key.expiry_ms.is_none() && !has_expiring_fields);
+        let share = self.shares.entry(key_slot(&key.name)).or_default();
+        *share =
+            share.plus(&Share { keys: 1, lasting, memory_bytes, sent_bytes: key.name.len() as u64 + stored });
+        self.databases.insert(db);
+        let raise = |extreme: &mut Extreme, bytes: u64| {
+            if bytes > extreme.0 {
+                *extreme = (bytes, key.name.clone());
+            }
+        };
+        raise(&mut self.longest_string, key.longest);
+        if !key.is_large() {
+            raise(&mut self.longest_argument, stored);
+        } else {
+            raise(&mut self.largest, stored);
+            raise(&mut self.longest_argument, if key.kind == kind::STRING { 0 } else { key.longest });
+        }
+        if has_expiring_fields {
+            self.expiring_hash.get_or_insert_with(|| key.name.clone());
+        } else if key.has_producers {
+            self.idempotent_stream.get_or_insert_with(|| key.name.clone());
+        }
+        if key.bytes < self.samples.get(&key.kind).map_or(PIECE_BYTES, |((bytes, _), _)| *bytes) {
+            let payload = packer.payload(&key.name, &reader.raw(key)?, reader.version)?;
+            self.samples.insert(key.kind, ((key.bytes, key.name.clone()), payload));
+        }
+        Ok(())
+    }
+
+    /// The keys of these slots.
+    pub fn share_of(&self, slots: &SlotSet) -> Share {
+        let shares = self.shares.iter().filter(|(slot, _)| slots.contains(**slot));
+        shares.fold(Share::default(), |sum, (_, share)| sum.plus(share))
+    }
+
+    /// The number of keys.
+    pub fn keys(&self) -> u64 {
+        self.shares.values().map(|share| share.keys).sum()
+    }
+}
+
+impl Share {
+    /// The keys of both shares.
+    #[must_use]
+    pub fn plus(self, other: &Share) -> Share {
+        Share {
+            keys: self.keys + other.keys,
+            lasting: self.lasting + other.lasting,
+            memory_bytes: self.memory_bytes.saturating_add(other.memory_bytes),
+            sent_bytes: self.sent_bytes + other.sent_bytes,
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! Checks whether a deployment can take some contents. That changes nothing, and sends only small values.
+
+use std::collections::BTreeSet;
+
+use indicatif::HumanBytes;
+use redoubt_persist::rdb::{EncodeOptions, Encoder, Head, MIN_WRITE_VERSION};
+use redoubt_wire::slot_set::SlotSet;
+
+use super::contents::{Contents, Share};
+use super::target::key_in_slot;
+use crate::deployment::{Deployment, Node};
+use crate::link::{Address, Batch, Link, is_error, text};
+use crate::terminal::{joined, printable};
+use crate::{Result, error};
+
+/// The value of [`Fit::trial_key`] for a restore.
+pub const TRIAL_KEY: &str = "redoubtctl:trial";
+/// The memory for each key besides its name and value, in a redoubt-node and in Redis or Valkey.
+const OWN_BYTES_PER_KEY: u64 = 12;
+const PEERS_BYTES_PER_KEY: u64 = 40;
+
+/// What a verb is going to write, and how.
+pub struct Fit<'a> {
+    /// The contents of each source.
+    pub contents: &'a [&'a Contents],
+    /// The target is emptied first.
+    pub empties: bool,
+    /// The target's memory has to suffice.
+    pub checks_memory: bool,
+    /// The start of a name that the verb's user may write.
+    pub trial_key: &'a str,
+    /// The verb's way to do without a database, as advice.
+    pub fewer_databases: &'a str,
+}
+
+impl Fit<'_> {
+    /// All reasons why the deployment cannot take the contents.
+    pub fn obstacles(
+        &self,
+        deployment: &Deployment,
+        connect: impl Fn(&Address) -> Result<Link>,
+    ) -> Result<Vec<String>> {
+        let mut reasons = Vec::new();
+        for node in deployment.nodes.iter().filter(|node| node.member.answers()) {
+            let slots = &deployment.shards[node.shard].slots;
+            let Some(slot) = slots.iter().next() else { continue };
+            let (link, is_master) = (connect(&node.member.address)?, deployment.is_master(node));
+            let mut found = vec![self.lacks_database(&link)?, self.lacks_memory(node, is_master, slots)];
+            for contents in self.contents {
+                found.push(lacks_feature(node, contents));
+                if is_master {
+                    found.push(takes_no_such_size(node, contents));
+                    found.push(refuses_values(&link, &key_in_slot(self.trial_key, slot), contents)?);
+                }
+            }
+            let said =
+                found.into_iter().flatten().map(|why| printable(&format!("Node {} {why}", node.member)));
+            reasons.extend(said);
+        }
+        Ok(reasons)
+    }
+
+    fn lacks_database(&self, link: &Link) -> Result<Option<String>> {
+        let databases = BTreeSet::from_iter(self.contents.iter().flat_map(|it| &it.databases));
+        // Every server has database 0, and a user may lack the right to SELECT.
+        let Some(highest @ 1..) = databases.last().map(|db| **db) else { return Ok(None) };
+        Ok(cannot_select(link, highest)?.map(|why| {
+            format!(
+                "{why} The source has the databases {}: {}.",
+                joined(databases, ", "),
+                self.fewer_databases
+            )
+        }))
+    }
+
+    fn lacks_memory(&self, node: &Node, is_master: bool, slots: &SlotSet) -> Option<String> {
+        let share = self.contents.iter().fold(Share::default(), |sum, it| sum.plus(&it.share_of(slots)));
+        if !self.checks_memory || share.keys == 0 {
+            return None;
+        }
+        let number = |field| node.member.info.number(field).unwrap_or(0);
+        let per_key = if node.member.is_redoubt() { OWN_BYTES_PER_KEY } else { PEERS_BYTES_PER_KEY };
+        let backlog = number("repl_backlog_size").min(number("repl_backlog_histlen") + share.sent_bytes);
+        let taken = match self.empties {
+            true => number("used_memory_startup") + number("repl_backlog_active") * backlog,
+            false => number("used_memory"),
+        };
+        let needed = share.memory_bytes.saturating_add(taken + share.keys * per_key);
+        // A replica keeps all of its master's keys, whatever its own `maxmemory` is.
+        let limits = [
+            (u64::from(is_master) * number("maxmemory"), "`maxmemory`"),
+            (number("total_system_memory"), "machine's memory"),
+        ];
+        let (limit, name) = limits.into_iter().find(|(limit, _)| (1..needed).contains(limit))?;
+        let (needed, limit) = (HumanBytes(needed), HumanBytes(limit));
+        Some(format!(
+            "would need about {needed}, and its {name} is {limit}. Raise that, or pass --skip-memory-check."
+        ))
+    }
+}
+
+/// Fails with these obstacles, if there are any.
+pub fn demand_none(obstacles: Vec<String>) -> Result {
+    if obstacles.is_empty() {
+        return Ok(());
+    }
+    Err(error!("The target cannot take these data.\n{}", joined(BTreeSet::from_iter(obstacles), "\n")))
+}
+
+/// Says so, behind the name of a node, if that lacks a database. The link stays in database 0.
+pub fn cannot_select(link: &Link, db: u32) -> Result<Option<String>> {
+    let reply = link.try_all(&Batch::from_iter([format!("SELECT {db}"), "SELECT 0".into()]))?.remove(0);
+    let fix = "Raise `databases`, or in a cluster `cluster-databases`.";
+    Ok(reply.error_text().map(|_| format!("cannot select database {db} ({}). {fix}", text(&reply))))
+}
+
+fn lacks_feature(node: &Node, contents: &Contents) -> Option<String> {
+    if node.member.is_redoubt() {
+        return None;
+    }
+    let redis = node.member.release("redis_version")?;
+    let expires_fields =
+        node.member.release("valkey_version").map_or(redis >= (7, 4), |valkey| valkey >= (9, 0));
+    let what = match &contents.expiring_hash {
+        Some(key) if !expires_fields => format!("fields that expire, as '{}' has", key.escape_ascii()),
+        _ if redis < (7, 0) && !contents.libraries.is_empty() => "functions".into(),
+        _ => return None,
+    };
+    Some(format!("is {}, which has no {what}. Upgrade it.", node.member.version()))
+}
+
+fn takes_no_such_size(node: &Node, contents: &Contents) -> Option<String> {
+    let limits = [
+        ("proto-max-bulk-len", (&contents.longest_string).max(&contents.longest_argument)),
+        ("client-query-buffer-limit", &contents.longest_argument),
+    ];
+    let (name, (bytes, key)) =
+        limits.into_iter().find(|(name, it)| (1..it.0).contains(&node.number(name)))?;
+    Some(format!(
+        "takes no value of {}, as '{}' has. Raise the limit with `redoubtctl config set {name} SIZE`.",
+        HumanBytes(*bytes),
+        key.escape_ascii()
+    ))
+}
+
+/// Sends a small value of each type with an expiry time that has passed. The master checks it as any write, and stores
+/// nothing. A refusal that is neither about the value nor about rights is an error, since it may pass.
+fn refuses_values(link: &Link, name: &str, contents: &Contents) -> Result<Option<String>> {
+    let mut encoder = Encoder::new(&EncodeOptions { version: MIN_WRITE_VERSION, compression: false });
+    encoder.int(Head::Payload, 0);
+    let plain = encoder.take_payload();
+    let samples =
+        contents.samples.values().filter_map(|((_, key), payload)| Some((payload.as_ref()?, Some(key))));
+    for (payload, key) in [(&plain, None)].into_iter().chain(samples) {
+        let reply = link.try_words(&[b"RESTORE", name.as_bytes(), b"1", payload, b"ABSTTL"])?;
+        if is_error(&reply, "ERR") || is_error(&reply, "NOPERM") {
+            let what = key.map_or("writes".into(), |key| format!("the value of '{}'", key.escape_ascii()));
+            return Ok(Some(format!("refuses {what}: {}", text(&reply))));
+        }
+        if !["OOM", "BUSYKEY", "ASK ", "MOVED "].iter().any(|code| is_error(&reply, code)) {
+            link.accept(reply)?;
+        }
+    }
+    Ok(None)
+}
