@@ -59,10 +59,10 @@ impl Graphs {
                 time_ms,
                 requests_per_sec: rate(node, before),
                 latency_us: reading.map(|reading| reading.round_trip.as_micros() as u64),
-                memory_bytes: info.number("used_memory"),
-                limit_bytes: info.number("maxmemory").filter(|limit| *limit > 0),
+                memory_bytes: info.used_memory,
+                limit_bytes: info.maxmemory.filter(|limit| *limit > 0),
                 lag_bytes: now.lag_of(node).filter(|_| !now.is_master(node)),
-                clients: info.number("connected_clients"),
+                clients: info.connected_clients,
             };
             // A replica counts its master's writes once more.
             let requests = point.requests_per_sec.filter(|_| now.is_master(node));
@@ -93,9 +93,8 @@ fn sum(one: Option<u64>, other: Option<u64>) -> Option<u64> {
 /// A node's commands per second, unless it has restarted or its counters were reset.
 fn rate(node: &Node, (before, elapsed): (&Deployment, Duration)) -> Option<u64> {
     let earlier = before.members().find(|member| member.address == node.member.address)?;
-    let [then, now] = [earlier, &node.member].map(|member| member.info.number("total_commands_processed"));
-    let count =
-        now?.checked_sub(then?).filter(|_| earlier.info.get("run_id") == node.member.info.get("run_id"))?;
+    let [then, now] = [earlier, &node.member].map(|member| member.info.total_commands_processed);
+    let count = now?.checked_sub(then?).filter(|_| earlier.info.run_id == node.member.info.run_id)?;
     Some((count as f64 / elapsed.as_secs_f64()).round() as u64)
 }
 

@@ -125,7 +125,7 @@ fn follow_history(admin: &Admin, board: &Mutex<Board>) {
 /// The processes that answer, and then the masters. A change in these promises a new record.
 fn outline(deployment: &Deployment) -> Vec<String> {
     let members = deployment.members().chain(deployment.masters().map(|master| &master.member));
-    members.map(|member: &Member| member.info.get("run_id").to_owned()).collect()
+    members.map(|member: &Member| member.info.run_id.clone()).collect()
 }
 
 /// Drops the oldest events. Failovers are counted apart, so that a wave of restarts does not displace them.

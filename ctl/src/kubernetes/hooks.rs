@@ -85,12 +85,11 @@ pub fn prepare(options: &Options, layout: &Layout, fixed: &str) -> Result {
 fn demand_room(deployment: &Deployment, shards: u16) -> Result {
     let masters = deployment.masters().filter(|master| deployment.serves(master));
     let infos = Vec::from_iter(masters.map(|master| &master.member.info));
-    let data =
-        infos.iter().filter_map(|info| info.number("used_memory_dataset")).fold(0, u64::saturating_add);
+    let data = infos.iter().map(|info| info.used_memory_dataset).fold(0, u64::saturating_add);
     // A fifth of the memory is left for tables, buffers and the backlog, which that field omits.
     let share = (data / u64::from(shards) / 4).saturating_mul(5);
-    let keepers = infos.iter().filter(|info| !info.get("maxmemory_policy").starts_with("allkeys"));
-    match keepers.filter_map(|info| info.number("maxmemory")).find(|limit| (1..share).contains(limit)) {
+    let keepers = infos.iter().filter(|info| !info.maxmemory_policy.starts_with("allkeys"));
+    match keepers.filter_map(|info| info.maxmemory).find(|limit| (1..share).contains(limit)) {
         Some(limit) if infos.len() > shards.into() => Err(error!(
             "With `shards: {shards}`, a node would need {}, and has room for {}. First raise `maxmemoryMb` in an upgrade of its own.",
             size(share),

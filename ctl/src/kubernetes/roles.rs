@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use redoubt_admin::Result;
 use redoubt_admin::deployment::field;
-use redoubt_admin::link::info::Info;
+use redoubt_admin::link::info::Role;
 use redoubt_admin::link::{Fields, Link, strings};
 use serde_json::json;
 
@@ -72,26 +72,23 @@ impl Watch {
         }
         let info = link.info("INFO replication errorstats")?;
         let has_service_left = roles.unlabelled_since.lock().is_some_and(|at| at.elapsed() > PROXY_LAG);
-        let is_replica = info.get("role") == "slave";
+        let is_replica = info.role == Some(Role::Replica);
         self.is_cleared &= is_replica && has_service_left;
         if is_replica && has_service_left && !self.is_cleared {
             close(&link, |client| !matches!(field(client, "user"), "default" | "sentinel" | "replica"))?;
             self.is_cleared = true;
         }
-        if is_replica && info.get("errorstat_READONLY") != self.refusals {
+        if is_replica && info.errorstat_READONLY != self.refusals {
             let category = link.call("ACL CAT write")?;
             let writes = [strings(&category), MAY_WRITE.map(str::as_bytes).into()].concat();
             close(&link, |client| writes.contains(&field(client, "cmd").as_bytes()))?;
         }
-        (self.refusals, self.link) = (info.get("errorstat_READONLY").into(), Some(link));
-        let role = serves_as_master(&info).then_some(MASTER).or(self.is_cleared.then_some(REPLICA));
+        (self.refusals, self.link) = (info.errorstat_READONLY.clone(), Some(link));
+        let serves_as_master = info.is_master() && !info.awaits_set();
+        let role = if serves_as_master { Some(MASTER) } else { self.is_cleared.then_some(REPLICA) };
         self.served = role.map(|role| (role, Instant::now()));
         Ok(role)
     }
-}
-
-fn serves_as_master(info: &Info) -> bool {
-    info.get("role") == "master" && !matches!(info.get("insync_state"), "waiting" | "stalled")
 }
 
 /// Closes the connections of these clients, but no link of the replication.

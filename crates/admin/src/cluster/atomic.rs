@@ -11,8 +11,7 @@ use crate::{Admin, Result, error};
 /// Whether both nodes support CLUSTER MIGRATESLOTS and run the same server software. Implementations share the command,
 /// but not the protocol between the nodes.
 pub(super) fn is_possible(source: &Node, target: &Node) -> Result<bool> {
-    let is_redoubt =
-        |node: &Node| node.link.info("INFO server").map(|info| !info.get("redoubt_version").is_empty());
+    let is_redoubt = |node: &Node| node.link.info("INFO server").map(|info| !info.redoubt_version.is_empty());
     Ok(exports(source)?.is_some() && exports(target)?.is_some() && is_redoubt(source)? == is_redoubt(target)?)
 }
 
@@ -97,9 +96,9 @@ fn follow(
             let info = target
                 .filter(|_| job.has_sent_all_keys())
                 .and_then(|target| target.link.info("INFO persistence").ok());
-            let saved = match info.as_ref().map(|info| info.get("current_save_keys_processed")) {
-                None | Some("" | "0") => String::new(),
-                Some(keys) => format!(", {keys} keys saved by the target"),
+            let saved = match info.map_or(0, |info| info.current_save_keys_processed) {
+                0 => String::new(),
+                keys => format!(", {keys} keys saved by the target"),
             };
             format!("{node} is still moving {job}, {}{saved}. {}", job.progress(), job.advice())
         }))

@@ -10,6 +10,7 @@ use redoubt_wire::slot_set::SlotSet;
 
 use super::args::Keys;
 use super::survey::{Node, Survey};
+use crate::link::info::Role;
 use crate::link::{Address, Link, is_error, named, strings, text};
 use crate::terminal::joined;
 use crate::{Admin, Error, Result, error};
@@ -69,7 +70,7 @@ pub(super) fn hand_over(survey: &Survey, slots: &[u16], owner: &Node) -> Result 
 
 /// Sends SETSLOT to a node that may have become a replica, as a master does when it loses its last slot.
 pub(super) fn tell_master(node: &Node, slots: &[u16], state: &str) -> Result {
-    let is_replica = || node.link.info("INFO replication").is_ok_and(|info| info.get("role") == "slave");
+    let is_replica = || node.link.info("INFO replication").is_ok_and(|info| info.role == Some(Role::Replica));
 
     node.set_slots(slots, state).or_else(|error| {
         if error.is_reply("SETSLOT only with") || is_replica() { Ok(()) } else { Err(error) }

@@ -72,7 +72,7 @@ pub(super) fn run(admin: &Admin, args: &Create) -> Result {
 /// Asks INFO, since a master that an interrupted run has given slots refuses DBSIZE until it has its in-sync set.
 fn may_have_keys(node: &Node) -> Result<bool> {
     let info = node.link.info("INFO")?;
-    Ok(info.sum("keys") > 0 || node.is_master() && info.get("loading") == "1")
+    Ok(info.total(|db| db.keys) > 0 || node.is_master() && info.loading)
 }
 
 fn count_masters(nodes: usize, replicas: usize) -> Result<usize> {

@@ -325,7 +325,7 @@ impl Repair<'_> {
         let (slots, id) = ([self.slot], keeper.me.id);
         keeper.set_slots(&slots, "STABLE")?;
         for node in self.survey.masters().filter(|node| *node != keeper) {
-            let is_master = node.link.info("INFO replication")?.get("role") == "master";
+            let is_master = node.link.info("INFO replication")?.is_master();
             if is_master && self.count(node)? > 0 {
                 // MIGRATE works on an open slot, whichever node owns it.
                 let state = if node.me.slots.contains(self.slot) { "MIGRATING" } else { "IMPORTING" };

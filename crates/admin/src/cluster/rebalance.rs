@@ -125,9 +125,9 @@ fn members_of_sets(survey: &Survey) -> Result<Vec<usize>> {
 fn until_in_sync(admin: &Admin, replica: &Node) -> Result {
     admin.wait_for_work(|| {
         let info = replica.link.info("INFO")?;
-        let (received, loaded) = (info.get("master_sync_read_bytes"), info.get("loading_loaded_bytes"));
-        let waits = info.get("master_link_status") != "up";
-        Ok(waits.then(|| format!("{replica} has no copy of its master yet ({received:0>1} bytes received, {loaded:0>1} loaded). See its log.")))
+        let (received, loaded) = (info.master_sync_read_bytes, info.loading_loaded_bytes);
+        let waits = !info.is_linked();
+        Ok(waits.then(|| format!("{replica} has no copy of its master yet ({received} bytes received, {loaded} loaded). See its log.")))
     })
 }
 

@@ -165,9 +165,7 @@ impl<'a> Strays<'a> {
 /// Whether the node has taken no keys from a file or from a master, so that none of its keys can be from an old snapshot.
 fn started_empty(node: &Node) -> Result<bool> {
     let info = node.link.info("INFO persistence")?;
-    Ok(info.get("rdb_last_load_keys_loaded") == "0"
-        && info.get("aof_enabled") == "0"
-        && !node.was_replica()?)
+    Ok(info.rdb_last_load_keys_loaded == Some(0) && !info.aof_enabled && !node.was_replica()?)
 }
 
 /// Splits names into groups for one round trip, each with its database.

@@ -12,6 +12,7 @@ use redoubt_cluster::nodes_conf::NodeLine;
 use redoubt_wire::slot_set::SlotSet;
 
 use crate::deployment::{Deployment, probe, shards};
+use crate::link::info::Health;
 use crate::link::nodes::{Seen, look};
 use crate::link::{Address, Batch, Link, text};
 use crate::{Admin, Result, error};
@@ -43,7 +44,7 @@ impl Node {
 
     /// Whether the node answers CLUSTERDOWN.
     pub fn is_down(&self) -> Result<bool> {
-        Ok(self.link.info("CLUSTER INFO")?.get("cluster_state") != "ok")
+        Ok(self.link.info("CLUSTER INFO")?.cluster_state != Health::Good)
     }
 
     /// The address at which this node reaches `other`. The user may have named `other` by an address that only works on
@@ -109,13 +110,12 @@ impl Node {
 
     /// How many keys MIGRATE has brought to this node, or to its master, since this node started.
     pub fn keys_received(&self) -> Result<u64> {
-        let info = self.link.info("INFO commandstats")?;
-        Ok(crate::link::info::part(info.get("cmdstat_restore-asking"), "calls").parse().unwrap_or(0))
+        Ok(self.link.info("INFO commandstats")?.calls.remove("restore-asking").unwrap_or(0))
     }
 
     /// Whether this master continues the history of another one, as a promoted replica does.
     pub fn was_replica(&self) -> Result<bool> {
-        Ok(self.link.info("INFO replication")?.get("second_repl_offset") != "-1")
+        Ok(self.link.info("INFO replication")?.second_repl_offset != Some(-1))
     }
 
     /// The slots of `owner` that this node believes to be another node's, or unowned.

@@ -52,9 +52,7 @@ impl Admin {
 
     /// Hosts that were given up may return with their old files, and go on among themselves. Returns those, and the strays.
     fn outsiders(&self, deployment: &Deployment) -> Result<(Vec<Address>, Vec<Address>)> {
-        let is_member = |address: &&Address| {
-            deployment.members().any(|member| member.is_at(&address.host, &address.port.to_string()))
-        };
+        let is_member = |address: &&Address| deployment.members().any(|member| member.is_at(address));
         let mut jobs = Jobs::new(self.entry.silence);
         for address in self.entry.addresses.iter().filter(|address| !is_member(address)).cloned() {
             let (prober, name) = (Prober::new(self, self.entry.silence), deployment.name.clone());

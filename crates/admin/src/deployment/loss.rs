@@ -276,7 +276,9 @@ fn lacks_replicas(master: &Node, replicas: usize, eligible: usize) -> Option<Str
 
 #[cfg(test)]
 mod tests {
+    use crate::deployment::Absence;
     use crate::deployment::testing::{cluster, under_sentinels, with_sets};
+    use crate::link::info::Info;
 
     #[test]
     fn three_hosts_with_a_node_and_a_sentinel_each_can_lose_any() {
@@ -374,12 +376,12 @@ mod tests {
             let record = [("epoch", "4"), ("copies", "0 1")].map(|(name, value)| (name.into(), value.into()));
             deployment.sentinels.iter_mut().for_each(|sentinel| sentinel.insync.extend(record.clone()));
             for (copy, node) in deployment.nodes.iter_mut().enumerate() {
-                node.member.info.0 = format!("role:slave\nmaster_link_status:up\ninsync_copy:{copy}");
+                node.member.info =
+                    Info::parse(&format!("role:slave\nmaster_link_status:up\ninsync_copy:{copy}"));
                 node.cluster.iter_mut().for_each(|view| view.insync.extend(record.clone()));
             }
             let master = &mut deployment.nodes[0].member;
-            (master.absence, master.info) =
-                (Some(crate::deployment::Absence::Down("".into())), Default::default());
+            (master.absence, master.info) = (Some(Absence::Down("".into())), Info::default());
             assert_eq!(deployment.losses().of_host("b").stops, ["no replica could take over from a:7000"]);
             assert!(deployment.losses().of_host("c").is_harmless());
         }

@@ -15,7 +15,7 @@ pub const CLUSTER_PAUSE: &str = "cluster-failover-paused-until";
 impl Member {
     /// The member's own clock at the survey, in seconds since 1970.
     pub fn clock_secs(&self) -> u64 {
-        self.info.number("server_time_usec").unwrap_or(0) / 1_000_000
+        self.info.server_time_usec.unwrap_or(0) / 1_000_000
     }
 
     fn secs_until(&self, end_secs: u64) -> Option<u64> {

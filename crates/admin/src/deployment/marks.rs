@@ -104,9 +104,9 @@ impl Admin {
     /// Reads the marks. A mark whose master serves no client now counts as absent.
     pub fn unfinished(&self, deployment: &Deployment) -> Unfinished {
         let serves = |master: &&Node| {
-            let is_waiting = matches!(master.member.info.get("insync_state"), "waiting" | "stalled");
+            let is_waiting = master.member.info.awaits_set();
             let is_up = master.cluster.as_ref().is_none_or(|view| view.is_up);
-            master.acts_as_master() && is_up && !is_waiting && master.member.info.get("loading") != "1"
+            master.acts_as_master() && is_up && !is_waiting && !master.member.info.loading
         };
         let ask = |key: &str, line: String| -> Result<Option<String>> {
             let Some(master) = deployment.owner_of(key).filter(serves) else { return Ok(None) };

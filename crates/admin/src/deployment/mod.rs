@@ -33,7 +33,7 @@ use redoubt_cluster::id::NodeId;
 use redoubt_cluster::nodes_conf::NodeLine;
 use redoubt_wire::slot_set::SlotSet;
 
-use crate::link::info::Info;
+use crate::link::info::{Info, State};
 use crate::link::{Address, Fields};
 use crate::{Error, error};
 
@@ -214,8 +214,7 @@ impl Deployment {
         let machines: BTreeSet<_> =
             self.members().filter(|member| member.is_on(bare)).map(|member| &member.host).collect();
         let fits = |member: &&Member| {
-            machines.contains(&member.host)
-                || address.as_ref().is_some_and(|it| member.is_on(&it.host) && it.port == member.address.port)
+            machines.contains(&member.host) || address.as_ref().is_some_and(|it| member.is_at(it))
         };
         match self.members().filter(fits).collect::<Vec<_>>() {
             found if found.is_empty() => Err(error!(
@@ -248,7 +247,7 @@ impl Deployment {
     /// The node that answers at a virtual IP.
     pub fn holder_of(&self, virtual_ip: &VirtualIp) -> Option<&Node> {
         let run_id = virtual_ip.run_id.as_ref().ok()?;
-        self.nodes.iter().find(|node| node.member.info.get("run_id") == run_id)
+        self.nodes.iter().find(|node| node.member.info.run_id == *run_id)
     }
 
     /// Whether this node's shard has an in-sync set.
@@ -259,7 +258,7 @@ impl Deployment {
     /// The ids of the copies in a shard's in-sync set. Its master knows them best, and the voters while that is absent.
     fn copies_in_set(&self, shard: usize) -> &str {
         match &self.master_of(shard).member {
-            master if master.answers() => master.info.get("insync_set"),
+            master if master.answers() => &master.info.insync_set,
             _ => self.newest_record(shard).map_or("", |(_, copies)| copies),
         }
     }
@@ -273,7 +272,7 @@ impl Deployment {
     /// its reply stands alone.
     pub fn set_reports(&self, shard: usize) -> Vec<(&Member, &Fields)> {
         let master = self.master_of(shard);
-        let is_asked = master.member.info.get("insync_state") != "serving";
+        let is_asked = master.member.info.insync_state != Some(State::Serving);
         let nodes = [master].into_iter().chain(self.replicas_of(shard).filter(|_| is_asked));
         let of_nodes = nodes.filter_map(|node| Some((&node.member, &node.cluster.as_ref()?.insync)));
         let sentinels = self.sentinels.iter().filter(|sentinel| sentinel.member.answers());
@@ -283,15 +282,15 @@ impl Deployment {
 
     /// Whether the node is in its shard's in-sync set.
     pub fn is_in_set(&self, node: &Node) -> bool {
-        let copy = node.member.info.get("insync_copy");
+        let copy = &node.member.info.insync_copy;
         !copy.is_empty() && self.copies_in_set(node.shard).split([',', ' ']).any(|member| member == copy)
     }
 
     /// The bytes of its master's stream that a replica has not applied. The two offsets are read a moment apart.
     pub fn lag_of(&self, node: &Node) -> Option<u64> {
         let (ours, masters) = (&node.member.info, &self.master_of(node.shard).member.info);
-        let (applied, written) = (ours.number("slave_repl_offset")?, masters.number("master_repl_offset")?);
-        (ours.get("master_replid") == masters.get("master_replid")).then(|| written.saturating_sub(applied))
+        let (applied, written) = (ours.slave_repl_offset?, masters.master_repl_offset?);
+        (ours.master_replid == masters.master_replid).then(|| written.saturating_sub(applied))
     }
 }
 
@@ -304,14 +303,20 @@ impl Absence {
 }
 
 impl Member {
+    /// A member that answers with this INFO, and has shown nothing else.
+    pub fn new(address: Address, info: Info) -> Member {
+        let host = address.host.clone();
+        Member { address, host, absence: None, info, users: None, clock_ahead_ms: None, certified: None }
+    }
+
     /// Whether the member was surveyed.
     pub fn answers(&self) -> bool {
         self.absence.is_none()
     }
 
-    /// Whether another member means this one by this host and port, which it may write as a name or as an IP address.
-    pub fn is_at(&self, host: &str, port: &str) -> bool {
-        port.parse() == Ok(self.address.port) && self.is_on(host)
+    /// Whether another member means this one by this address, whose host it may write as a name or as an IP address.
+    pub fn is_at(&self, address: &Address) -> bool {
+        address.port == self.address.port && self.is_on(&address.host)
     }
 
     fn is_on(&self, host: &str) -> bool {
@@ -320,23 +325,22 @@ impl Member {
 
     /// Whether the member is a program of Redoubt, and not of Redis or Valkey.
     pub fn is_redoubt(&self) -> bool {
-        !self.info.get("redoubt_version").is_empty()
+        !self.info.redoubt_version.is_empty()
     }
 
     /// The major and the minor number of a version in a node's INFO.
     pub fn release(&self, field: &str) -> Option<(u32, u32)> {
-        let mut numbers = self.info.get(field).split('.').map(|number| number.parse().ok());
-        Some((numbers.next()??, numbers.next()??))
+        crate::link::info::release(self.info.get(field))
     }
 
     /// Whether the member answers as a Sentinel.
     pub fn is_sentinel(&self) -> bool {
-        !self.info.get("sentinel_masters").is_empty()
+        self.info.sentinel_masters.is_some()
     }
 
     /// The commit from which the member's program was built, if it is Redoubt and knows that.
     pub fn commit(&self) -> Option<&str> {
-        Some(self.info.get("redis_git_sha1"))
+        Some(&*self.info.redis_git_sha1)
             .filter(|commit| self.is_redoubt() && commit.bytes().any(|digit| digit != b'0'))
     }
 
@@ -347,10 +351,9 @@ impl Member {
 
     /// The member's program and version, such as `Redoubt 0.1.0`; empty if it does not answer.
     pub fn version(&self) -> String {
-        let programs =
-            [("Redoubt", "redoubt_version"), ("Valkey", "valkey_version"), ("Redis", "redis_version")];
-        let mut versions = programs.into_iter().map(|(program, field)| (program, self.info.get(field)));
-        let found = versions.find(|(_, version)| !version.is_empty());
+        let Info { redoubt_version, valkey_version, redis_version, .. } = &self.info;
+        let versions = [("Redoubt", redoubt_version), ("Valkey", valkey_version), ("Redis", redis_version)];
+        let found = versions.into_iter().find(|(_, version)| !version.is_empty());
         found.map(|(program, version)| format!("{program} {version}")).unwrap_or_default()
     }
 }
@@ -368,12 +371,12 @@ impl Node {
 
     /// Whether the node itself says that it is a master.
     pub fn acts_as_master(&self) -> bool {
-        self.member.info.get("role") == "master"
+        self.member.info.is_master()
     }
 
     /// The number of keys in all databases.
     pub fn keys(&self) -> u64 {
-        self.member.info.sum("keys")
+        self.member.info.total(|db| db.keys)
     }
 }
 
@@ -402,20 +405,15 @@ pub fn field<'a>(fields: &'a Fields, name: &str) -> &'a str {
 
 /// The address of an instance that a Sentinel describes.
 pub fn address_in(instance: &Fields) -> Option<Address> {
-    address_of(field(instance, "ip"), field(instance, "port"))
+    Address::of(field(instance, "ip"), field(instance, "port").parse().ok()?)
 }
 
 /// Whether a Sentinel's entry for an instance is that of `member`, under whatever name.
 pub fn describes(instance: &Fields, member: &Member) -> bool {
-    member.is_at(field(instance, "ip"), field(instance, "port"))
+    address_in(instance).is_some_and(|address| member.is_at(&address))
 }
 
 /// Whether a Sentinel has this flag on an instance, such as `s_down`.
 pub fn has_flag(instance: &Fields, flag: &str) -> bool {
     field(instance, "flags").split(',').any(|set| set == flag)
-}
-
-fn address_of(host: &str, port: &str) -> Option<Address> {
-    let port = port.parse().ok().filter(|port| *port != 0 && !host.is_empty())?;
-    Some(Address { host: host.to_owned(), port })
 }

@@ -8,13 +8,11 @@ use redoubt_history::Event;
 
 use super::{Deployment, Node};
 use crate::Admin;
-use crate::link::info::part;
+use crate::link::info::Raise;
 use crate::terminal::printable;
 
 /// The directive for the number of replicas in an in-sync set.
 pub const SET_SIZE: &str = "target-sync-replicas";
-/// The field of INFO with the time of the last backup. Every node that keeps notes has it.
-const BACKUP_TIME: &str = "backup_last_time";
 
 /// The newest backup that any node knows of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
@@ -29,8 +27,8 @@ impl Deployment {
     /// The last backup. Each node measures its age by its own clock.
     pub fn last_backup(&self) -> Option<LastBackup> {
         let noted = |Node { member, .. }: &Node| {
-            let time_secs = member.info.number(BACKUP_TIME).filter(|time| *time > 0)?;
-            let max_age_secs = member.info.get("backup_max_age").parse().ok().filter(|secs| *secs > 0);
+            let time_secs = member.info.backup_last_time.filter(|time| *time > 0)?;
+            let max_age_secs = Some(member.info.backup_max_age).filter(|secs| *secs > 0);
             Some(LastBackup { age_secs: member.clock_secs().saturating_sub(time_secs), max_age_secs })
         };
         self.nodes.iter().filter_map(noted).min_by_key(|backup| backup.age_secs)
@@ -39,15 +37,11 @@ impl Deployment {
     /// The operator's value of [`SET_SIZE`], if a switchover has raised it in this shard and has not ended. A master with a
     /// value that the note does not name has got it from the operator since.
     pub fn size_before_raise(&self, shard: usize) -> Option<u32> {
-        let notes = self
-            .nodes
-            .iter()
-            .filter(|node| node.shard == shard)
-            .map(|node| node.member.info.get("set_raised"));
-        let newest = notes.max_by_key(|note| part(note, "time_ms").parse::<u64>().ok())?;
-        let (from, to) = (part(newest, "from"), part(newest, "to"));
-        let is_open = from != to && [from, to].contains(&self.master_of(shard).setting(SET_SIZE));
-        from.parse().ok().filter(|_| is_open)
+        let nodes = self.nodes.iter().filter(|node| node.shard == shard);
+        let notes = nodes.filter_map(|node| node.member.info.set_raised.as_ref());
+        let Raise { from, to, .. } = *notes.max_by_key(|note| note.time_ms)?;
+        let size = self.master_of(shard).setting(SET_SIZE).parse().ok()?;
+        (from != to && [from, to].contains(&size)).then_some(from)
     }
 }
 
@@ -74,9 +68,7 @@ impl Admin {
     /// A verb's work is good without its note, so a node that refuses one draws only a warning.
     fn note<'a>(&self, nodes: impl Iterator<Item = &'a Node>, event: &Event) -> bool {
         let (text, mut is_noted) = (serde_json::json!(event).to_string(), false);
-        for member in
-            nodes.map(|node| &node.member).filter(|member| member.info.number(BACKUP_TIME).is_some())
-        {
+        for member in nodes.map(|node| &node.member).filter(|member| member.info.backup_last_time.is_some()) {
             match self
                 .connect(&member.address)
                 .and_then(|link| link.call_words(&[b"REPLCONF", b"NOTE", text.as_bytes()]))
@@ -99,12 +91,12 @@ mod tests {
     #[test]
     fn the_note_of_a_node_that_was_down_lowers_no_set() {
         let mut deployment = under_sentinels("abc", "abc");
-        deployment.nodes[1].member.info.0 += "\nset_raised:from=1,to=2,time_ms=9";
+        deployment.nodes[1].member.info.read("\nset_raised:from=1,to=2,time_ms=9");
         for (size, expected) in [("3", None), ("1", Some(1)), ("2", Some(1))] {
             deployment.nodes[0].config = Some([(SET_SIZE.into(), size.into())].into());
             assert_eq!(deployment.size_before_raise(0), expected);
         }
-        deployment.nodes[0].member.info.0 += "\nset_raised:from=1,to=1,time_ms=10";
+        deployment.nodes[0].member.info.read("\nset_raised:from=1,to=1,time_ms=10");
         assert_eq!(deployment.size_before_raise(0), None);
     }
 }

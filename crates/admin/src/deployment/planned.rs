@@ -5,6 +5,7 @@ use redoubt_wire::slot_set::SlotSet;
 use super::probe::absent_node;
 use super::{Deployment, Mode, Shard};
 use crate::link::Address;
+use crate::link::info::Info;
 
 impl Deployment {
     /// A healthy cluster with default settings. Each shard is given as the hosts of its nodes, its master's first. With
@@ -21,7 +22,7 @@ impl Deployment {
                 };
                 let mut node =
                     absent_node(&Address { host: (*host).into(), port: at as u16 }, None, "".into());
-                (node.shard, node.member.absence, node.member.info.0) = (shard, None, info.into());
+                (node.shard, node.member.absence, node.member.info) = (shard, None, Info::parse(info));
                 nodes.push(node);
             }
         }

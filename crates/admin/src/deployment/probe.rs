@@ -7,8 +7,8 @@ use redoubt_cluster::nodes_conf::NodeLine;
 use redoubt_net::tls::Certificates;
 use redoubt_wire::resp::value::Value;
 
-use super::{Absence, ClusterView, Member, Node, Sentinel, address_of, field};
-use crate::link::info::Info;
+use super::{Absence, ClusterView, Member, Node, Sentinel, field};
+use crate::link::info::{Health, Info};
 use crate::link::nodes::{View, look};
 use crate::link::{Address, Batch, Fields, Link, Login, fields, is_error, migrations, text, users};
 use crate::terminal::joined;
@@ -66,15 +66,15 @@ impl Prober {
     pub fn introduce(&self, address: &Address, name: Option<&str>) -> Result<Introduction> {
         let link = self.open(address, &[&self.login, &self.sentinel_login])?;
         let info = link.info("INFO")?;
-        if !info.get("sentinel_masters").is_empty() {
+        if info.sentinel_masters.is_some() {
             return choose_master(&link, name).map(Introduction::Sentinel);
         }
-        if info.get("cluster_enabled") == "1" {
-            let may_serve = !matches!(info.get("insync_state"), "waiting" | "stalled");
+        if info.cluster_enabled {
+            let may_serve = !info.awaits_set();
             return look(&link).map(|(me, view)| Introduction::Cluster(me.id, view, may_serve));
         }
         // A user without the right to PUBSUB still learns from INFO that nobody listens at all.
-        if info.get("pubsub_channels") == "0" {
+        if info.pubsub_channels == Some(0) {
             return Ok(Introduction::Node { is_watched: false });
         }
         let listeners = link.try_call(format!("PUBSUB NUMSUB {HELLO_CHANNEL}"))?;
@@ -94,7 +94,7 @@ impl Prober {
             let hello = message.as_slice().and_then(<[Value]>::last).map(text).unwrap_or_default();
             if let [host, port, _, _, master, _, _, _] = hello.split(',').collect::<Vec<_>>()[..]
                 && name.is_none_or(|name| name == master)
-                && let Some(address) = address_of(host, port)
+                && let Some(address) = Address::of(host, port.parse().unwrap_or(0))
             {
                 return Ok(Some((address, master.to_owned())));
             }
@@ -118,7 +118,7 @@ impl Prober {
         let member = member(&link, self.skips_users)?;
         let config = config(&link)?;
         // While Redis loads its files it answers no question about its cluster.
-        let id_to_check = id.filter(|_| member.is_redoubt() || member.info.get("loading") != "1");
+        let id_to_check = id.filter(|_| member.is_redoubt() || !member.info.loading);
         let (cluster, view) =
             id_to_check.map(|id| cluster_view(&link, id, &member.info)).transpose()?.unzip();
         Ok((Node { member, shard: 0, id, config, cluster }, view.unwrap_or_default()))
@@ -175,7 +175,7 @@ impl Prober {
 
     /// The run id of the node at an address.
     pub fn run_id(&self, address: &Address) -> Result<String> {
-        Ok(self.open(address, &[&self.login])?.info("INFO server")?.get("run_id").to_owned())
+        Ok(self.open(address, &[&self.login])?.info("INFO server")?.run_id)
     }
 }
 
@@ -211,22 +211,14 @@ pub(super) fn absent_sentinel(address: &Address, why: Error) -> Sentinel {
 
 fn absent(address: &Address, why: Error) -> Member {
     let absence = Some(if why.is_denied() { Absence::Refused(why) } else { Absence::Down(why) });
-    Member {
-        address: address.clone(),
-        host: address.host.clone(),
-        absence,
-        info: Info::default(),
-        users: None,
-        clock_ahead_ms: None,
-        certified: None,
-    }
+    Member { absence, ..Member::new(address.clone(), Info::default()) }
 }
 
 fn member(link: &Link, skips_users: bool) -> Result<Member> {
     let asked_at = SystemTime::now();
     let replies =
         link.try_all(&["INFO"].into_iter().chain((!skips_users).then_some("ACL LIST")).collect())?;
-    let info = Info(text(&link.accept(replies[0].clone())?));
+    let info = Info::parse(&text(&link.accept(replies[0].clone())?));
     Ok(Member {
         address: link.address.clone(),
         host: link.ip.to_string(),
@@ -251,7 +243,7 @@ fn own_view(link: &Link, me: NodeLine, view: &View, info: &Info) -> Result<Clust
     // A node that loads its files answers only some commands.
     let is_loading = is_error(&state, "LOADING");
     Ok(ClusterView {
-        is_up: !is_loading && Info(text(&link.accept(state)?)).get("cluster_state") == "ok",
+        is_up: !is_loading && Info::parse(&text(&link.accept(state)?)).cluster_state == Health::Good,
         alive: view.iter().filter(|(_, seen)| !seen.failed).map(|(id, _)| *id).collect(),
         heard: view.iter().filter(|(_, seen)| seen.is_heard).map(|(id, _)| *id).collect(),
         owners: view

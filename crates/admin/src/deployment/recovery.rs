@@ -1,10 +1,11 @@
 //! Which shards cannot go on without a person, and with which copy of the data they would. No I/O.
 
-use redoubt_insync::{CopyId, Holding, Set, Status};
+use redoubt_insync::{CopyId, Holding, Set};
 
 use super::replica::Flaw;
 use super::{Absence, Deployment, Mode, Node, field};
 use crate::link::Fields;
+use crate::link::info::State;
 
 impl Deployment {
     /// The number of Sentinels that a failover needs, if fewer answer.
@@ -57,11 +58,10 @@ impl Deployment {
     /// epoch either, but its master remembers one, or has less data than a replica.
     pub(super) fn is_set_unborn(&self, shard: usize, report: &Fields) -> bool {
         let master = &self.master_of(shard).member;
-        let offset = |node: &Node| node.member.info.number("master_repl_offset").unwrap_or(0);
-        let is_behind = master.info.get("insync_state") == "waiting"
+        let offset = |node: &Node| node.member.info.master_repl_offset.unwrap_or(0);
+        let is_behind = master.info.insync_state == Some(State::Waiting)
             && self.replicas_of(shard).any(|replica| offset(replica) > offset(self.master_of(shard)).max(1));
-        let had_record =
-            report.contains_key("epoch") || master.info.number("insync_epoch").is_some_and(|epoch| epoch > 0);
+        let had_record = report.contains_key("epoch") || master.info.insync_epoch > 0;
         self.mode == Mode::Cluster && master.answers() && !had_record && !is_behind
     }
 
@@ -72,7 +72,7 @@ impl Deployment {
         let (ranked, holdings): (Vec<&Node>, Vec<Holding>) =
             nodes.iter().filter_map(|node| Some((*node, self.holding_of(node)?))).unzip();
         // Redis and Valkey tell nothing but their offsets, which say nothing across the epochs of an in-sync set.
-        nodes.sort_by_key(|node| std::cmp::Reverse(node.member.info.number("master_repl_offset")));
+        nodes.sort_by_key(|node| std::cmp::Reverse(node.member.info.master_repl_offset));
         if ranked.len() < nodes.len() && holdings.iter().all(|holding| holding.known_epoch == 0) {
             return nodes;
         }
@@ -102,10 +102,10 @@ impl Deployment {
     /// What a node holds, if it is Redoubt.
     pub fn holding_of(&self, node: &Node) -> Option<Holding> {
         let info = &node.member.info;
-        let offset = info.number("master_repl_offset").unwrap_or(0);
-        let may_differ = info.get("replica_may_differ") == "1" || self.flaw_of(node) == Some(Flaw::Differs);
+        let offset = info.master_repl_offset.unwrap_or(0);
+        let may_differ = info.replica_may_differ || self.flaw_of(node) == Some(Flaw::Differs);
         Some(Holding::of(
-            &Status::parse(&info.0)?,
+            info.insync.as_ref()?,
             offset,
             node.acts_as_master(),
             may_differ,
@@ -130,18 +130,19 @@ impl Deployment {
 #[cfg(test)]
 mod tests {
     use crate::deployment::testing::under_sentinels;
+    use crate::link::info::Info;
 
     #[test]
     fn the_offset_of_a_replaced_master_does_not_beat_the_writes_of_its_successor() {
         let mut deployment = under_sentinels("abc", "abc");
         for (at, (epoch, offset)) in [(3, 200_000), (4, 9000), (4, 8000)].into_iter().enumerate() {
-            deployment.nodes[at].member.info.0 += &format!(
+            deployment.nodes[at].member.info.read(&format!(
                 "\nmaster_repl_offset:{offset}\ninsync_state:waiting\ninsync_copy:{at:016x}\ninsync_epoch:4\ninsync_data_epoch:{epoch}"
-            );
+            ));
         }
         let hosts: Vec<&str> = deployment.copies_of(0).iter().map(|node| node.member.host.as_str()).collect();
         assert_eq!(hosts, ["b", "c", "a"]);
-        deployment.nodes[2].member.info.0 = "redis_version:7.2.0\nmaster_repl_offset:300000".into();
+        deployment.nodes[2].member.info = Info::parse("redis_version:7.2.0\nmaster_repl_offset:300000");
         let hosts: Vec<&str> = deployment.copies_of(0).iter().map(|node| node.member.host.as_str()).collect();
         assert_eq!(hosts, ["b", "a", "c"], "with a replica of Redis");
     }
@@ -152,9 +153,9 @@ mod tests {
         for (at, (epoch, keys, expected)) in
             [(4, 12, false), (0, 19, true), (0, 0, false)].into_iter().enumerate()
         {
-            deployment.nodes[at].member.info.0 += &format!(
+            deployment.nodes[at].member.info.read(&format!(
                 "\ndb0:keys={keys}\ninsync_state:waiting\ninsync_copy:{at:016x}\ninsync_epoch:6\ninsync_data_epoch:{epoch}"
-            );
+            ));
             assert_eq!(deployment.is_of_unknown_age(&deployment.nodes[at]), expected);
         }
     }

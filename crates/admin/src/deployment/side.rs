@@ -180,9 +180,9 @@ impl Side {
 
     /// The master at the other end of `link` with the Sentinels that watch it, if the logins suffice to find them.
     fn find_sentinels(&self, link: &Link) -> Option<(Masters, Vec<Address>)> {
-        let run_id = link.info("INFO server").ok()?.get("run_id").to_owned();
+        let run_id = link.info("INFO server").ok()?.run_id;
         let deployment = self.survey().ok().filter(|it| it.mode == Mode::Sentinel)?;
-        let master = Some(&deployment.master_of(0).member).filter(|it| it.info.get("run_id") == run_id)?;
+        let master = Some(&deployment.master_of(0).member).filter(|it| it.info.run_id == run_id)?;
         self.known().entry.master_name = Some(deployment.name.clone());
         let sentinels = deployment.sentinels.iter().map(|sentinel| sentinel.member.address.clone());
         Some((Masters::one(Mode::Sentinel, &master.address), sentinels.collect()))
@@ -195,18 +195,18 @@ fn introduce(link: &Link) -> Result<(Mode, bool)> {
     if is_error(&hello, "NOAUTH") {
         return Err(error!("{} asks for a password. Pass it: see --help.", link.address));
     }
-    let (mode, role) = if hello.error_text().is_none() {
+    let (mode, is_master) = if hello.error_text().is_none() {
         let hello = fields(&hello);
-        (field(&hello, "mode").to_owned(), field(&hello, "role").to_owned())
+        (field(&hello, "mode").to_owned(), field(&hello, "role") == "master")
     } else {
         // Redis 5 and some proxies have no HELLO.
         let info = link.info("INFO")?;
-        (info.get("redis_mode").to_owned(), info.get("role").to_owned())
+        (info.redis_mode.clone(), info.is_master())
     };
     let mode = match mode.as_str() {
         "sentinel" => Mode::Sentinel,
         "cluster" => Mode::Cluster,
         _ => Mode::Standalone,
     };
-    Ok((mode, role == "master"))
+    Ok((mode, is_master))
 }

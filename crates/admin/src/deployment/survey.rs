@@ -10,9 +10,9 @@ use redoubt_wire::slot_set::SlotSet;
 
 use super::parallel::Jobs;
 use super::probe::{HELLO_WAIT, Introduction, Prober, absent_node, absent_sentinel};
-use super::{Deployment, Mode, Node, Sentinel, Shard, VirtualIp, address_in, address_of, field, shards};
+use super::{Deployment, Mode, Node, Sentinel, Shard, VirtualIp, address_in, field, shards};
 use crate::link::Address;
-use crate::link::info::part;
+use crate::link::info::Replica;
 use crate::{Admin, Error, Kind, Result, error};
 
 /// The head start of an address over the next one, while no member has answered yet.
@@ -211,9 +211,9 @@ impl Search {
         // A node of another deployment must not lead the survey, with its password, over there.
         let is_first = self.sentinels.is_empty();
         let is_ours = self.sentinels.values().any(|sentinel| sentinel.names(&node.member))
-            || followed_master(&node).is_some_and(|master| self.nodes.contains_key(&master));
+            || node.member.info.master().is_some_and(|master| self.nodes.contains_key(&master));
         let replicas = listed_replicas(&node).filter(|_| is_first || is_ours);
-        for address in replicas.chain(followed_master(&node).filter(|_| is_first)) {
+        for address in replicas.chain(node.member.info.master().filter(|_| is_first)) {
             self.ask_node(address)?;
         }
         self.nodes.insert(node.member.address.clone(), node);
@@ -237,7 +237,9 @@ impl Search {
             })?;
         }
         let port = field(&sentinel.master, "port");
-        for address in field(&sentinel.master, "vip").split(' ').filter_map(|ip| address_of(ip, port)) {
+        for address in
+            field(&sentinel.master, "vip").split(' ').filter_map(|ip| Address::of(ip, port.parse().ok()?))
+        {
             self.ask_virtual_ip(address)?;
         }
         self.sentinels.insert(sentinel.member.address.clone(), sentinel);
@@ -250,7 +252,7 @@ impl Search {
         let peers: Vec<_> = sentinels.iter().flat_map(|one| &one.peers).filter_map(address_in).collect();
         let watched: Vec<_> = sentinels.iter().flat_map(watched_nodes).collect();
         let named: Vec<_> =
-            nodes.iter().flat_map(|node| listed_replicas(node).chain(followed_master(node))).collect();
+            nodes.iter().flat_map(|node| listed_replicas(node).chain(node.member.info.master())).collect();
         let rank = |address: &Address| (watched.contains(address), named.contains(address));
         let mut deployment = Deployment {
             mode: if sentinels.is_empty() { Mode::Standalone } else { Mode::Sentinel },
@@ -286,7 +288,7 @@ fn find_master(deployment: &Deployment) -> Result<usize> {
         (None, None) => None,
     };
     let acting = || nodes.iter().position(Node::acts_as_master);
-    let followed = || nodes.iter().find_map(|node| at(followed_master(node)));
+    let followed = || nodes.iter().find_map(|node| at(node.member.info.master()));
     let any = (!nodes.is_empty()).then_some(0);
     found
         .or_else(acting)
@@ -304,7 +306,7 @@ fn without_aliases<T, R: Ord>(
 ) -> Vec<T> {
     let mut run_ids = std::collections::BTreeSet::new();
     all.sort_by_key(|one| std::cmp::Reverse(rank(&member(one).address)));
-    all.retain(|one| !member(one).answers() || run_ids.insert(member(one).info.get("run_id").to_owned()));
+    all.retain(|one| !member(one).answers() || run_ids.insert(member(one).info.run_id.clone()));
     all.sort_by(|a, b| member(a).address.cmp(&member(b).address));
     all
 }
@@ -315,11 +317,7 @@ fn watched_nodes(sentinel: &Sentinel) -> impl Iterator<Item = Address> {
 
 /// The replicas in a node's INFO. A backup tool that poses as a replica has no port, and is left out.
 fn listed_replicas(node: &Node) -> impl Iterator<Item = Address> {
-    node.member.info.replicas().filter_map(|value| address_of(part(value, "ip"), part(value, "port")))
-}
-
-fn followed_master(node: &Node) -> Option<Address> {
-    address_of(node.member.info.get("master_host"), node.member.info.get("master_port"))
+    node.member.info.replicas.iter().filter_map(Replica::address)
 }
 
 /// Gives a member that is down, and known by name, the host of a member with that name that answers.

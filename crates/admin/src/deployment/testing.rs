@@ -47,7 +47,7 @@ pub fn with_sets(mut deployment: Deployment, seats: &[usize]) -> Deployment {
     let seats = crate::terminal::joined(seats.iter().map(|at| id(*at)), " ");
     for (at, node) in deployment.nodes.iter_mut().enumerate() {
         let me = NodeLine::new(NodeId::parse(id(at).as_bytes()).unwrap());
-        node.member.info.0 += "\ninsync_state:serving\ninsync_copy:x\ninsync_set:x";
+        node.member.info.read("\ninsync_state:serving\ninsync_copy:x\ninsync_set:x");
         node.id = Some(me.id);
         let (owners, alive, heard, in_doubt) = Default::default();
         let insync = [("seats".into(), seats.clone())].into();
@@ -58,13 +58,5 @@ pub fn with_sets(mut deployment: Deployment, seats: &[usize]) -> Deployment {
 
 fn member(host: char, port: usize, info: &str) -> Member {
     let address = Address { host: host.into(), port: port as u16 };
-    Member {
-        address,
-        host: host.into(),
-        absence: None,
-        info: Info(info.into()),
-        users: Some(Fields::new()),
-        clock_ahead_ms: None,
-        certified: None,
-    }
+    Member { users: Some(Fields::new()), ..Member::new(address, Info::parse(info)) }
 }

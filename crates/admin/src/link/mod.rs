@@ -43,6 +43,13 @@ pub struct Address {
     pub port: u16,
 }
 
+impl Address {
+    /// The address of a server that another names, unless the host or the port is missing.
+    pub fn of(host: &str, port: u16) -> Option<Address> {
+        (!host.is_empty() && port != 0).then(|| Address { host: host.into(), port })
+    }
+}
+
 impl FromStr for Address {
     type Err = Error;
 
@@ -50,9 +57,7 @@ impl FromStr for Address {
     fn from_str(word: &str) -> Result<Address> {
         let read = || {
             let (host, port) = word.split('@').next()?.rsplit_once(':')?;
-            let address =
-                Address { host: host.trim_matches(['[', ']']).to_owned(), port: port.parse().ok()? };
-            (!address.host.is_empty() && !address.host.contains('/') && address.port != 0).then_some(address)
+            Address::of(host.trim_matches(['[', ']']), port.parse().ok()?).filter(|it| !it.host.contains('/'))
         };
         read()
             .ok_or_else(|| error!("Invalid address format: {word}. Write HOST:PORT, such as 127.0.0.1:7000."))
@@ -240,7 +245,7 @@ impl Link {
         let new = Link::open(&self.address, &renewal.login, renewal.tls.as_ref(), renewal.timeout).ok()?;
         let age_secs = renewal.opened_at.elapsed().as_secs();
         // Uptimes count whole seconds, of a clock that a server reads only now and then.
-        new.info("INFO server").ok()?.number("uptime_in_seconds").filter(|uptime| uptime + 1 >= age_secs)?;
+        new.info("INFO server").ok()?.uptime_in_seconds.filter(|uptime| uptime + 1 >= age_secs)?;
         if let Some(db) = &renewal.db {
             new.call_words(&[b"SELECT", db]).ok()?;
         }
@@ -365,7 +370,7 @@ impl Link {
 
     /// Runs INFO or CLUSTER INFO, and returns its reply.
     pub fn info(&self, line: &str) -> Result<Info> {
-        Ok(Info(text(&self.call(line)?)))
+        Ok(Info::parse(&text(&self.call(line)?)))
     }
 
     /// How far the server's clock is ahead of this machine's, in milliseconds.
@@ -394,14 +399,14 @@ impl Link {
 
     /// Database 0, and the server's other databases that hold keys, in order.
     pub fn databases(&self) -> Result<Vec<u32>> {
-        let others = self.info("INFO keyspace")?.other_databases();
-        Ok([0].into_iter().chain(others.into_iter().map(|(db, _)| db)).collect())
+        let databases = self.info("INFO keyspace")?.databases;
+        Ok([0].into_iter().chain(databases.into_keys().filter(|db| *db != 0)).collect())
     }
 
     /// The number of keys in all databases.
     pub fn count_keys(&self) -> Result<u64> {
-        let others = self.info("INFO keyspace")?.other_databases();
-        Ok(self.count("DBSIZE")? + others.iter().map(|(_, keys)| keys).sum::<u64>())
+        let databases = self.info("INFO keyspace")?.databases;
+        Ok(self.count("DBSIZE")? + databases.range(1..).filter_map(|(_, db)| db.keys).sum::<u64>())
     }
 
     /// Runs one step of SCAN in the selected database. Returns the next cursor, or `None` after the last step.

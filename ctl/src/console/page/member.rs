@@ -37,7 +37,7 @@ pub fn draw(board: &Board, address: &str, view: &View) -> Markup {
                     }
                     (fact("Keys", number(node.keys())))
                 }
-                @if let Some(secs) = member.info.number("uptime_in_seconds") {
+                @if let Some(secs) = member.info.uptime_in_seconds {
                     (fact("Up for", span(secs)))
                     (fact("Version", member.build()))
                 }

@@ -12,9 +12,8 @@ use crate::console::board::Picture;
 
 fn member(host: usize, port: usize, info: String) -> Member {
     let address = Address { host: format!("10.0.0.{}", host + 1), port: port as u16 };
-    let (host, users) =
-        (address.host.clone(), Some([("default".into(), "on nopass ~* &* +@all".into())].into()));
-    Member { address, host, absence: None, info: Info(info), users, clock_ahead_ms: None, certified: None }
+    let users = Some([("default".into(), "on nopass ~* &* +@all".into())].into());
+    Member { users, ..Member::new(address, Info::parse(&info)) }
 }
 
 /// A cluster whose shards have their nodes on neighbouring hosts, in four zones.
@@ -72,7 +71,7 @@ fn one_node_of_two_hundred_that_is_down_is_named_and_marked() {
 fn under_sentinels() -> Deployment {
     let mut deployment = Deployment { mode: Mode::Sentinel, name: "orders".into(), ..cluster(3, 1, 3) };
     for (copy, node) in deployment.nodes.iter_mut().enumerate() {
-        node.member.info.0 += &format!("\ninsync_state:serving\ninsync_copy:{copy}\ninsync_set:0,1");
+        node.member.info.read(&format!("\ninsync_state:serving\ninsync_copy:{copy}\ninsync_set:0,1"));
     }
     let at = |host: usize, port: &str| {
         Fields::from([("ip".into(), format!("10.0.0.{}", host + 1)), ("port".into(), port.into())])

@@ -114,11 +114,11 @@ fn open(ctl: &Ctl, address: &Address) -> Result<Link> {
 
 impl Newcomer {
     fn is_sentinel(&self) -> bool {
-        !self.info.get("sentinel_masters").is_empty()
+        self.info.sentinel_masters.is_some()
     }
 
     fn is(&self, member: &Member) -> bool {
-        member.answers() && member.info.get("run_id") == self.info.get("run_id")
+        member.answers() && member.info.run_id == self.info.run_id
     }
 
     fn node_in<'a>(&self, deployment: &'a Deployment) -> Option<&'a Node> {
@@ -148,7 +148,7 @@ impl Newcomer {
                 _ => Err(error!("{address} is a Sentinel, and no Sentinel watches this deployment.")),
             };
         }
-        if (self.info.get("cluster_enabled") == "1") != is_cluster {
+        if (self.info.cluster_enabled) != is_cluster {
             let wanted = if is_cluster { "yes" } else { "no" };
             return Err(error!(
                 "Node {address} runs in the other mode. Start it with `cluster-enabled {wanted}`."
@@ -179,8 +179,7 @@ impl Newcomer {
 
     /// Whether the node has been told to follow this master, even if it has not reached it yet.
     fn points_at(&self, master: &Member) -> bool {
-        self.info.get("master_host") == master.address.host
-            && self.info.get("master_port").parse::<u16>() == Ok(master.address.port)
+        self.info.master().as_ref() == Some(&master.address)
     }
 
     /// What the deployment still lacks before the program is a working member.
@@ -247,22 +246,21 @@ fn begin(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer], steps: Vec<
 fn demand_empty(link: &Link, deployment: &Deployment) -> Result {
     let (info, address) = (link.info("INFO")?, &link.address);
     // Sentinels that list the node may have given it its role a moment ago.
-    if deployment.masters().any(|it| it.member.is_at(info.get("master_host"), info.get("master_port"))) {
+    if info.master().is_some_and(|followed| deployment.masters().any(|it| it.member.is_at(&followed))) {
         return Ok(());
     }
-    let has_keys = info.databases().next().is_some();
-    if info.get("loading") == "1" {
+    if info.loading {
         return Err(error!(
             "Node {address} is loading its files, so it may hold data. Run this again when it has."
         ));
     }
-    if has_keys || info.number("number_of_libraries").is_some_and(|count| count > 0) {
+    if !info.databases.is_empty() || info.number_of_libraries > 0 {
         return Err(error!(
             "Node {address} holds data, which it would lose as a member. If they may go, stop it, move the files in its \
              `dir` away, and start it again."
         ));
     }
-    if info.get("role") != "master" || info.get("connected_slaves") != "0" {
+    if !info.is_master() || info.connected_slaves != Some(0) {
         return Err(error!(
             "Node {address} has a master or replicas elsewhere. Remove it from that deployment first."
         ));
@@ -367,14 +365,10 @@ fn until_copied(ctl: &Ctl, address: &Address) -> Result {
     let (link, bar) = (ctl.connect(address)?, ctl.out.progress(1, "copy"));
     ctl.wait_for_work(|| {
         let info = link.info("INFO")?;
-        let bytes = |name| info.number(name).unwrap_or(0);
-        let progress = format!(
-            "{} bytes received, {} loaded",
-            bytes("master_sync_read_bytes"),
-            bytes("loading_loaded_bytes")
-        );
+        let progress =
+            format!("{} bytes received, {} loaded", info.master_sync_read_bytes, info.loading_loaded_bytes);
         bar.set_message(progress.clone());
-        let waits = info.get("role") != "master" && info.get("master_link_status") != "up";
+        let waits = !info.is_master() && !info.is_linked();
         Ok(waits.then(|| format!("{address} has no copy of its master yet ({progress}). See its log.")))
     })
 }
@@ -396,8 +390,7 @@ fn join_cluster(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer], as_s
         (format!("Make {node} a replica of {master}."), Verb::add_node(node, entry, Some(master)))
     };
     if as_shard {
-        let owner =
-            newcomers.iter().find(|node| node.has_role(deployment) && node.info.get("role") == "master");
+        let owner = newcomers.iter().find(|node| node.has_role(deployment) && node.info.is_master());
         // An earlier run may have ended before its new master got a slot.
         let owner = owner.or_else(|| {
             newcomers

@@ -81,7 +81,7 @@ pub fn reset(ctl: &Ctl, deployment: &Deployment, sentinel: &Member, staying: &[&
         let mut known = view_of(ctl, &sentinel.address, &deployment.name)?;
         known.extend(address_in(&master()?).into_iter().chain([sentinel.address.clone()]));
         let is_missed = |member: &&&Member| {
-            !known.contains(&member.address) && member.info.get("replica_announced") != "0"
+            !known.contains(&member.address) && member.info.replica_announced != Some(false)
         };
         Ok(staying
             .iter()

@@ -8,7 +8,6 @@ use redoubt_admin::deployment::findings::Finding;
 use redoubt_admin::deployment::logins::LoginFlaw;
 use redoubt_admin::deployment::replica::Flaw;
 use redoubt_admin::deployment::{Absence, Deployment, Member, Mode, Node, Sentinel, field};
-use redoubt_admin::link::info::part;
 use redoubt_admin::link::{Address, Link};
 use redoubt_admin::options::{Target, no_url};
 use redoubt_admin::terminal::{joined, printable};
@@ -295,11 +294,9 @@ impl<'a> Removal<'a> {
         let master = ctl.connect(&deployment.master_of(0).member.address)?;
         self.close_dead_links(&master);
         ctl.wait(|| {
-            let info = master.info("INFO replication")?;
-            Ok(info.replicas().find_map(|line| {
-                let name = format!("{}:{}", part(line, "ip"), part(line, "port"));
-                let lag = part(line, "lag").parse::<u64>().unwrap_or(0).max(1);
-                let is_leaving = self.leaving.iter().any(|member| member.to_string() == name);
+            Ok(master.info("INFO replication")?.replicas.iter().find_map(|replica| {
+                let (name, lag) = (replica.address()?, replica.lag.max(1));
+                let is_leaving = self.leaving.iter().any(|member| member.address == name);
                 is_leaving
                     .then(|| format!("The master still lists {name}, and heard from it within {lag} s."))
             }))

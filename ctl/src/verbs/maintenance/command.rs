@@ -42,7 +42,7 @@ impl Template {
         let port = member.address.port.to_string();
         let (kind, unit) = if !member.is_sentinel() {
             // The shipped unit `redoubt-node@NAME` reads `node-NAME.conf`.
-            let file = std::path::Path::new(member.info.get("config_file")).file_stem();
+            let file = std::path::Path::new(&member.info.config_file).file_stem();
             let name = file.and_then(|stem| stem.to_str()?.strip_prefix("node-"));
             ("node", format!("redoubt-node@{}", name.unwrap_or(&port)))
         } else {
@@ -107,16 +107,8 @@ mod tests {
     use super::*;
 
     fn words(line: &str, host: &str, info: &str) -> Result<Vec<String>> {
-        let (address, info) = (Address { host: host.into(), port: 7000 }, Info(info.into()));
-        Template::parse(line)?.words_for(&Member {
-            address,
-            host: host.into(),
-            absence: None,
-            info,
-            users: None,
-            clock_ahead_ms: None,
-            certified: None,
-        })
+        let address = Address { host: host.into(), port: 7000 };
+        Template::parse(line)?.words_for(&Member::new(address, Info::parse(info)))
     }
 
     #[test]

@@ -10,6 +10,7 @@ use redoubt_admin::deployment::notes::SET_SIZE;
 use redoubt_admin::deployment::replica::Flaw;
 use redoubt_admin::deployment::{Deployment, Mode, Node, Sentinel, address_in, has_flag};
 use redoubt_admin::interrupt::Careful;
+use redoubt_admin::link::info::State;
 use redoubt_admin::link::{Address, Link, is_error, text};
 use redoubt_admin::pauses::Pauses;
 use redoubt_admin::terminal::{joined, printable};
@@ -180,22 +181,19 @@ fn resize_set(ctl: &Ctl, of: &Address, size: u32) -> Result {
     let shard = node_at(&before, of)?.shard;
     ctl.connect(&before.master_of(shard).member.address)?.call(format!("CONFIG SET {SET_SIZE} {size}"))?;
     let knows_set = |node: &&Node| {
-        matches!(node.member.info.get("insync_state"), "serving" | "following")
+        matches!(node.member.info.insync_state, Some(State::Serving | State::Following))
             && node_at(&before, &node.member.address).is_ok_and(|node| node.shard == shard)
     };
     let deployment = ctl.survey_until(|now| {
         let is_linked = |node: &&Node| now.is_master(node) || now.flaw_of(node).is_none();
         let is_late = |node: &&Node| {
-            node.number(SET_SIZE) != u64::from(size) || !node.member.info.get("insync_wanted").is_empty()
+            node.number(SET_SIZE) != u64::from(size) || !node.member.info.insync_wanted.is_empty()
         };
         let late = now.nodes.iter().filter(knows_set).filter(is_linked).find(is_late)?;
         Some(printable(&format!("{} does not have `{SET_SIZE} {size}` again yet.", late.member)))
     })?;
-    let mut with_file = deployment
-        .nodes
-        .iter()
-        .filter(knows_set)
-        .filter(|node| !node.member.info.get("config_file").is_empty());
+    let mut with_file =
+        deployment.nodes.iter().filter(knows_set).filter(|node| !node.member.info.config_file.is_empty());
     with_file.try_for_each(|node| set_and_keep(ctl, node, SET_SIZE, &size.to_string()).map(drop))?;
     ctl.note_raise(&deployment, node_at(&deployment, of)?.shard, size, size);
     Ok(())
@@ -247,16 +245,15 @@ fn why_busy(deployment: &Deployment) -> Option<String> {
 /// wait for all that it lacks at the handover.
 fn why_behind(deployment: &Deployment, replica: &Address, goal: &OnceCell<u64>) -> Option<String> {
     let node = node_at(deployment, replica).ok()?;
-    let written = deployment.master_of(node.shard).member.info.number("master_repl_offset")?;
-    let lacking = goal.get_or_init(|| written).saturating_sub(node.member.info.number("slave_repl_offset")?);
+    let written = deployment.master_of(node.shard).member.info.master_repl_offset?;
+    let lacking = goal.get_or_init(|| written).saturating_sub(node.member.info.slave_repl_offset?);
     (lacking > 0).then(|| format!("{replica} lacks {lacking} bytes of its master's writes."))
 }
 
 fn able_sentinels(deployment: &Deployment) -> Vec<&Sentinel> {
     let master = &deployment.master_of(0).member.address;
-    let is_able = |one: &&Sentinel| {
-        address_in(&one.master).as_ref() == Some(master) && one.member.info.get("sentinel_tilt") != "1"
-    };
+    let is_able =
+        |one: &&Sentinel| address_in(&one.master).as_ref() == Some(master) && !one.member.info.sentinel_tilt;
     deployment.sentinels.iter().filter(is_able).collect()
 }
 
@@ -275,7 +272,7 @@ fn request(
     let mut sentinels = able_sentinels(deployment);
     let first = attempt % sentinels.len().max(1);
     sentinels.rotate_left(first);
-    sentinels.retain(|one| one.member.is_redoubt() || !one.member.info.get("valkey_version").is_empty());
+    sentinels.retain(|one| one.member.is_redoubt() || !one.member.info.valkey_version.is_empty());
     let port = to.port.to_string();
     let words =
         ["SENTINEL", "FAILOVER", &deployment.name, "COORDINATED", "TO", &to.host, &port].map(str::as_bytes);

@@ -56,9 +56,11 @@ pub fn until_whole(
 
 /// How far the nodes have come that copy or load their data, as words to follow a finding's name.
 fn progress(deployment: &Deployment) -> String {
-    let fields = ["master_sync_read_bytes", "loading_loaded_bytes"];
-    let counts = deployment.nodes.iter().flat_map(|node| fields.map(|field| node.member.info.number(field)));
-    match counts.flatten().fold(0, u64::saturating_add) {
+    let infos = deployment.nodes.iter().map(|node| &node.member.info);
+    match infos
+        .flat_map(|info| [info.master_sync_read_bytes, info.loading_loaded_bytes])
+        .fold(0, u64::saturating_add)
+    {
         0 => String::new(),
         bytes => format!(" ({bytes} bytes read)"),
     }
@@ -88,16 +90,11 @@ fn member_at<'a>(deployment: &'a Deployment, address: &Address) -> Option<&'a Me
     deployment.members().find(|member| member.address == *address)
 }
 
-fn run_id(member: &Member) -> &str {
-    member.info.get("run_id")
-}
-
 /// The full synchronisations that the nodes have served between two surveys, as far as those that still run know.
 fn full_syncs_between(earlier: &Deployment, later: &Deployment) -> u64 {
-    let served = |member: &Member| member.info.number("sync_full").unwrap_or(0);
     let more = |member: &Member| {
-        let known = member_at(earlier, &member.address).filter(|old| run_id(old) == run_id(member));
-        served(member).saturating_sub(known.map_or(0, served))
+        let known = member_at(earlier, &member.address).filter(|old| old.info.run_id == member.info.run_id);
+        member.info.sync_full.saturating_sub(known.map_or(0, |old| old.info.sync_full))
     };
     later.members().map(more).sum()
 }

@@ -14,7 +14,7 @@ use redoubt_admin::{Error, Result};
 
 use super::command::{self, Template};
 use super::handover::{self, Choice};
-use super::{full_syncs_between, member_at, node_at, run_id, until_whole};
+use super::{full_syncs_between, member_at, node_at, until_whole};
 use crate::ctl::Ctl;
 use crate::verbs::monitoring::can_stop;
 
@@ -100,7 +100,7 @@ fn unix_secs() -> u64 {
 
 /// Whether a member was certainly started at `since` or later. Its uptime may be up to a second too short.
 fn has_started_since(member: &Member, since: u64, surveyed_at: u64) -> bool {
-    member.info.number("uptime_in_seconds").is_some_and(|uptime| surveyed_at.saturating_sub(uptime) > since)
+    member.info.uptime_in_seconds.is_some_and(|uptime| surveyed_at.saturating_sub(uptime) > since)
 }
 
 /// All members in the order of their restarts.
@@ -174,7 +174,7 @@ fn take(ctl: &Ctl, member: &Member, restart: impl FnOnce() -> Result) -> Result<
     })?;
     restart()?;
     let is_new = |member: &Member| {
-        member_at(&before, &member.address).is_some_and(|old| run_id(old) != run_id(member))
+        member_at(&before, &member.address).is_some_and(|old| old.info.run_id != member.info.run_id)
     };
     let after = until_whole(ctl, &[], |now| match member_at(now, address) {
         None => Some("It has not come back as a member.".into()),

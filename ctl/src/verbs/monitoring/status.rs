@@ -119,7 +119,7 @@ pub fn reach(member: &Member) -> &'static str {
     match member.absence {
         Some(Absence::Down(_)) => "down",
         Some(Absence::Refused(_)) => "no login",
-        None if member.info.get("loading") == "1" => "loading",
+        None if member.info.loading => "loading",
         None => "up",
     }
 }
@@ -178,14 +178,14 @@ fn as_text(deployment: &Deployment, findings: &[Finding], in_full: bool) -> Stri
 
 /// A note that the Sentinels watch further masters, about which the survey says nothing.
 pub fn other_masters(deployment: &Deployment) -> Option<String> {
-    let counts = deployment.sentinels.iter().filter_map(|one| one.member.info.number("sentinel_masters"));
+    let counts = deployment.sentinels.iter().filter_map(|one| one.member.info.sentinel_masters);
     let (count, name) = (counts.max().filter(|count| *count > 1)?, printable(&deployment.name));
     Some(format!("*** The Sentinels watch {count} masters, and only {name} was checked: see --master-name."))
 }
 
 fn node_row(deployment: &Deployment, node: &Node) -> Vec<String> {
     let (member, is_master) = (&node.member, deployment.is_master(node));
-    let memory = match (member.info.number("used_memory"), member.info.number("maxmemory")) {
+    let memory = match (member.info.used_memory, member.info.maxmemory) {
         (Some(used), Some(limit @ 1..)) => format!("{} of {}", size(used), size(limit)),
         (used, _) => used.map(size).unwrap_or_default(),
     };
@@ -218,8 +218,8 @@ fn as_json(deployment: &Deployment, findings: &[Finding]) -> [(&'static str, Val
             "commit": member.commit(),
             "lag_bytes": deployment.lag_of(node).filter(|_| !is_master),
             "keys": member.answers().then(|| node.keys()),
-            "used_memory": member.info.number("used_memory"),
-            "maxmemory": member.info.number("maxmemory"),
+            "used_memory": member.info.used_memory,
+            "maxmemory": member.info.maxmemory,
             "slots": owns_slots.then(|| deployment.shards[node.shard].slots.ranges()),
         })
     };

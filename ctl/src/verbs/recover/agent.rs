@@ -28,11 +28,8 @@ impl NewList {
         let file = std::env::var_os("REDOUBT_VIP_CONFIG").map_or(USUAL_FILE.into(), PathBuf::from);
         let file = file.canonicalize().ok()?;
         let text = String::from_utf8(redoubt_wire::input::read(&file).ok()?).ok()?;
-        let names = |entry: &str, sentinel: &Sentinel| {
-            entry
-                .rsplit_once(':')
-                .is_some_and(|(host, port)| sentinel.member.is_at(host.trim_matches(['[', ']']), port))
-        };
+        let names =
+            |entry: &str, sentinel: &Sentinel| entry.parse().is_ok_and(|it| sentinel.member.is_at(&it));
         let is_gone = |entry: &str| gone.iter().any(|sentinel| names(entry, sentinel));
         let is_ours = |entry: &str| deployment.sentinels.iter().any(|sentinel| names(entry, sentinel));
         Some(NewList { text: shortened(&text, &deployment.name, is_gone, is_ours)?, file })

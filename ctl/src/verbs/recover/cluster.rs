@@ -35,7 +35,7 @@ pub fn still_heard(deployment: &Deployment, shards: &[usize]) -> Option<String> 
     let silent =
         deployment.nodes.iter().filter(|node| shards.contains(&node.shard) && !node.member.answers());
     // A node that loads has no bus yet, and so suspects nobody.
-    let witnesses = || deployment.nodes.iter().filter(|node| node.member.info.get("loading") != "1");
+    let witnesses = || deployment.nodes.iter().filter(|node| !node.member.info.loading);
     gone(deployment, shards).into_iter().chain(silent).find_map(|node| {
         let id = node.id?;
         let hears = |other: &&Node| other.cluster.as_ref().is_some_and(|view| view.heard.contains(&id));

@@ -157,7 +157,7 @@ fn ensure_offsets_known(deployment: &Deployment, shards: &[usize]) -> Result {
         }
     }
     let mut copies = shards.iter().flat_map(|shard| deployment.copies_of(*shard));
-    if let Some(node) = copies.find(|node| node.member.info.get("loading") == "1") {
+    if let Some(node) = copies.find(|node| node.member.info.loading) {
         return Err(Error::no(format_args!(
             "{} is loading its files, which may have every write. Wait for it.",
             node.member
@@ -194,8 +194,7 @@ fn show_copies(ctl: &Ctl, deployment: &Deployment, shards: &[usize]) {
                 (_, false, _) => "no fuller",
             };
             let keys = node.member.answers().then(|| node.keys());
-            let (epoch, offset) =
-                (holding.map(|it| it.data_epoch), node.member.info.number("master_repl_offset"));
+            let (epoch, offset) = (holding.map(|it| it.data_epoch), node.member.info.master_repl_offset);
             let master = deployment.master_of(shard).member.to_string();
             records.push(json!({
                 "master": master, "node": node.member.to_string(), "copy": state, "keys": keys, "epoch": epoch, "offset": offset,
@@ -263,7 +262,7 @@ fn plan(deployment: &Deployment, shards: &[usize]) -> Vec<String> {
 
 /// Whether a node is a master that clients can use, as far as its shard decides that.
 fn takes_writes(node: &Node) -> bool {
-    node.acts_as_master() && !matches!(node.member.info.get("insync_state"), "waiting" | "stalled")
+    node.acts_as_master() && !node.member.info.awaits_set()
 }
 
 /// Sends an order. Returns the member's refusal, which may pass as it learns of the steps before.

@@ -1,6 +1,7 @@
 //! The recovery under Sentinels. They go on watching the nodes that are down, so one that returns is made a replica.
 
 use redoubt_admin::deployment::{Deployment, Node, Sentinel, field, has_flag};
+use redoubt_admin::link::info::release;
 use redoubt_admin::terminal::{joined, printable};
 use redoubt_admin::{Error, Result};
 
@@ -42,7 +43,7 @@ fn has_set(deployment: &Deployment) -> bool {
 
 /// The node with the fullest copy among those that the Sentinels may promote.
 fn successor(deployment: &Deployment) -> Option<&Node> {
-    deployment.copies_of(0).into_iter().find(|node| node.member.info.get("slave_priority") != "0")
+    deployment.copies_of(0).into_iter().find(|node| node.member.info.slave_priority != Some(0))
 }
 
 /// Fails if Sentinels that run do not reach each other. Each would give up the other, and together they may be a majority.
@@ -60,7 +61,7 @@ pub fn demand_fullest_may_lead(deployment: &Deployment) -> Result {
         return Ok(());
     };
     let place = |node: &Node| {
-        (deployment.holding_of(node).map(|it| it.data_epoch), node.member.info.number("master_repl_offset"))
+        (deployment.holding_of(node).map(|it| it.data_epoch), node.member.info.master_repl_offset)
     };
     match successor(deployment) {
         Some(next) if deployment.has_every_write(next) || place(next) == place(best) => Ok(()),
@@ -95,7 +96,7 @@ pub fn recover(ctl: &Ctl, deployment: &Deployment) -> Result {
     for sentinel in answering(deployment).filter(|_| !gone.is_empty()) {
         ctl.out.say(format_args!(">>> Making Sentinel {} forget those that are down", sentinel.member));
         let link = ctl.connect_sentinel(&sentinel.member.address)?;
-        if sentinel.member.release("redoubt_version") < Some((0, 3)) {
+        if release(&sentinel.member.info.redoubt_version) < Some((0, 3)) {
             return Err(
                 "That takes a redoubt-sentinel of 0.3.0 or later. Start one with this Sentinel's file."
                     .into(),

@@ -61,9 +61,7 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
         }
         // A node counts as failed only if most masters miss it. A cut between two hosts shows just as a suspicion.
         let suspected = views.iter().filter(|(other, its)| {
-            other.info.get("loading") != "1"
-                && view.alive.contains(&its.me.id)
-                && !view.heard.contains(&its.me.id)
+            !other.info.loading && view.alive.contains(&its.me.id) && !view.heard.contains(&its.me.id)
         });
         found.add_apart(member, &suspected.map(|(other, _)| *other).collect::<Vec<_>>(), firewall);
     }

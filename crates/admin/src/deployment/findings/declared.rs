@@ -7,18 +7,18 @@ use super::{Act, Fix, Found, listed};
 use crate::deployment::maintenance::CLUSTER_PAUSE;
 use crate::deployment::notes::SET_SIZE;
 use crate::deployment::{Deployment, Member, Node};
+use crate::link::info::Info;
 use crate::terminal::joined;
 
 /// The directives that `drain` changes.
 const OF_DRAIN: [&str; 3] = ["replica-priority", "cluster-replica-priority", "cluster-replica-no-failover"];
 
 pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
-    let refusal =
-        |member: &Member| match (member.info.get("config_reload_error"), member.info.get("config_refused")) {
-            ("", "") => String::new(),
-            ("", keys) => format!("the system does not allow the declared {keys}"),
-            (error, _) => error.trim_end_matches('.').into(),
-        };
+    let refusal = |member: &Member| match (&*member.info.config_reload_error, &*member.info.config_refused) {
+        ("", "") => String::new(),
+        ("", keys) => format!("the system does not allow the declared {keys}"),
+        (error, _) => error.trim_end_matches('.').into(),
+    };
     for (why, members) in by_text(deployment, refusal) {
         let text = format!("The files of {} are not in force: {why}.", listed(&members));
         found.add(
@@ -29,16 +29,16 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
             "Correct that, and reload the member. Until then a restart may fail.",
         );
     }
-    let by_keys = |field| {
+    let by_keys = |list: fn(&Info) -> &str| {
         by_text(deployment, move |member| {
-            joined(keys(deployment, member, field).iter().map(|key| format!("`{key}`")), ", ")
+            joined(keys(deployment, member, list(&member.info)).iter().map(|key| format!("`{key}`")), ", ")
         })
     };
-    for (keys, members) in by_keys("config_awaits_restart") {
+    for (keys, members) in by_keys(|info| &info.config_awaits_restart) {
         let text = format!("The new {keys} of {} awaits a restart.", listed(&members));
         found.add(Risk, "config-awaits-restart", members, text, "Restart them with `redoubtctl restart`.");
     }
-    for (keys, members) in by_keys("config_awaits_master") {
+    for (keys, members) in by_keys(|info| &info.config_awaits_master) {
         let text = format!(
             "A failover would change {keys}: the new declaration of {} has not reached the master.",
             listed(&members)
@@ -47,12 +47,12 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
             Fix::new("Give the master the same lines and reload it, unless that is under way.", [Act::Wait]);
         found.add(Risk, "config-awaits-master", members, text, fix);
     }
-    for (names, members) in by_keys("config_differs") {
+    for (names, members) in by_keys(|info| &info.config_differs) {
         let text = format!(
             "Commands have changed {names} on {}. A member that loses its folder would go back to what the files declare.",
             listed(&members)
         );
-        let settings = keys(deployment, members[0], "config_differs");
+        let settings = keys(deployment, members[0], &members[0].info.config_differs);
         let fix = Fix::new(
             "To keep the new values, write them into the files of all members that are to have them, including those that \
              are down, and reload. If `init` has written the files, edit them in its folder and deploy that. To undo the \
@@ -63,9 +63,9 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
     }
 }
 
-/// The settings in a field of INFO, without those that have findings of their own: a pause, a drain, a switchover, and
+/// The settings in a list of INFO, without those that have findings of their own: a pause, a drain, a switchover, and
 /// the members with their majority, which `add`, `remove` and `recover` change.
-fn keys(deployment: &Deployment, member: &Member, field: &str) -> Vec<String> {
+fn keys(deployment: &Deployment, member: &Member, list: &str) -> Vec<String> {
     let node = || deployment.nodes.iter().find(|node| node.member.address == member.address);
     let is_maintenance = |key: &str| match key {
         CLUSTER_PAUSE => true,
@@ -82,11 +82,7 @@ fn keys(deployment: &Deployment, member: &Member, field: &str) -> Vec<String> {
     let is_membership = |key: &str| {
         key.starts_with("sentinel node ") || (key.starts_with("sentinel quorum ") && has_majority())
     };
-    let keys = member
-        .info
-        .get(field)
-        .split_terminator(',')
-        .filter(|key| !is_maintenance(key) && !is_membership(key));
+    let keys = list.split_terminator(',').filter(|key| !is_maintenance(key) && !is_membership(key));
     keys.map(String::from).collect()
 }
 

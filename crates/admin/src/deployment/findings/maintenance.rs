@@ -112,7 +112,7 @@ mod tests {
             let replica = &mut deployment.nodes[1];
             replica.id = NodeId::parse("1".repeat(40).as_bytes());
             replica.config = Some([(CLUSTER_PAUSE.into(), "600".into())].into());
-            replica.member.info.0 += &format!("\nserver_time_usec:{clock_secs}000000");
+            replica.member.info.read(&format!("\nserver_time_usec:{clock_secs}000000"));
             assert_eq!(text_of(&deployment, "failover-paused").is_some(), holds);
             assert_eq!(deployment.losses().of_host("a").is_harmless(), !holds);
         }

@@ -2,13 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use redoubt_insync::Sickness;
-
 use super::Gravity::{Degraded, Outage, Risk};
 use super::{Act, Finding, Fix, Found, listed};
 use crate::deployment::maintenance::span;
 use crate::deployment::{Absence, Deployment, Member, Node};
-use crate::link::info::CLOCK_TOLERANCE_MS;
+use crate::link::info::{CLOCK_TOLERANCE_MS, Health};
 use crate::terminal::joined;
 
 const DAY_SECS: i64 = 86_400;
@@ -45,8 +43,7 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
     let hide_settings = deployment.nodes.iter().filter(|node| node.config.is_none()).map(|node| &node.member);
     let hiding = hide_settings.filter(|member| member.users.is_some());
     let hiding = hiding.chain(deployment.members().filter(|member| member.users.is_none()));
-    let hiding: Vec<_> =
-        hiding.filter(|member| member.answers() && member.info.get("loading") != "1").collect();
+    let hiding: Vec<_> = hiding.filter(|member| member.answers() && !member.info.loading).collect();
     if !hiding.is_empty() {
         let text = format!("Settings or users were not checked: {} refused to show them.", listed(&hiding));
         let fix = "Log in as a user who may run CONFIG GET and ACL LIST. If `rename-command` hides CONFIG, Sentinels need \
@@ -108,9 +105,8 @@ fn judge_clocks(deployment: &Deployment, found: &mut Found) {
 
 fn judge_sickness(node: &Node, is_master: bool, found: &mut Found) {
     let member = &node.member;
-    let word = member.info.get("sickness");
-    if !word.is_empty() {
-        let text = format!("Node {member} cannot do its job: {}.", Sickness::parse(word));
+    if let Some(sickness) = member.info.sickness {
+        let text = format!("Node {member} cannot do its job: {sickness}.");
         let fix = format!("See its log, and check the disk and the load of {}.", member.host);
         let fix = Fix::new(fix, [Act::repair(member)]);
         found.add(if is_master { Outage } else { Degraded }, "node-sick", [member], text, fix);
@@ -154,7 +150,7 @@ fn judge_member(deployment: &Deployment, member: &Member, kind: &str, found: &mu
         }
         None => {}
     }
-    if info.get("loading") == "1" {
+    if info.loading {
         let text = format!("{kind} {member} is loading its data.");
         found.add(
             if is_master { Outage } else { Degraded },
@@ -164,7 +160,7 @@ fn judge_member(deployment: &Deployment, member: &Member, kind: &str, found: &mu
             Fix::wait("Wait for it."),
         );
     }
-    if let (Some(clients), Some(most)) = (info.number("connected_clients"), info.number("maxclients"))
+    if let (Some(clients), Some(most)) = (info.connected_clients, info.maxclients)
         && clients * 100 >= most * NEARLY_FULL
     {
         let text = format!("{kind} {member} has {clients} clients, and takes {most} at most.");
@@ -205,13 +201,12 @@ fn judge_certified_addresses(deployment: &Deployment, found: &mut Found) {
 fn judge_certificates(member: &Member, kind: &str, found: &mut Found) {
     let info = &member.info;
     let mut serials = BTreeSet::from(["", "none"]);
-    for (infix, what) in
-        [("server", "certificate"), ("client", "client certificate"), ("ca", "CA certificate")]
-    {
-        let left = info.get(&format!("tls_{infix}_cert_expires_in_seconds")).parse::<i64>().unwrap_or(0);
-        if serials.insert(info.get(&format!("tls_{infix}_cert_serial")))
-            && left < CERTIFICATE_WARNING_DAYS * DAY_SECS
-        {
+    for (serial, left, what) in [
+        (&info.tls_server_cert_serial, info.tls_server_cert_expires_in_seconds, "certificate"),
+        (&info.tls_client_cert_serial, info.tls_client_cert_expires_in_seconds, "client certificate"),
+        (&info.tls_ca_cert_serial, info.tls_ca_cert_expires_in_seconds, "CA certificate"),
+    ] {
+        if serials.insert(serial.as_str()) && left < CERTIFICATE_WARNING_DAYS * DAY_SECS {
             let when =
                 if left > 0 { format!("expires in {} days", left / DAY_SECS) } else { "has expired".into() };
             let (text, fix) =
@@ -219,7 +214,7 @@ fn judge_certificates(member: &Member, kind: &str, found: &mut Found) {
             found.add(if left > 0 { Risk } else { Degraded }, "certificate-expires", [member], text, fix);
         }
     }
-    if !matches!(info.get("tls_last_reload_status"), "" | "ok") {
+    if info.tls_last_reload_status == Health::Bad {
         let text =
             format!("{kind} {member} cannot use its certificate files, and would not start again with them.");
         found.add(Degraded, "certificate-unusable", [member], text, "Its log names the file and the cause.");
@@ -228,21 +223,16 @@ fn judge_certificates(member: &Member, kind: &str, found: &mut Found) {
 
 fn judge_disk(node: &Node, is_master: bool, found: &mut Found) {
     let (member, info) = (&node.member, &node.member.info);
-    let has_failed = |field: &str| info.get(field) == "err";
     let stops_for_snapshot =
         node.setting("stop-writes-on-bgsave-error") == "yes" && !node.setting("save").is_empty();
-    let has_file = info.get("aof_enabled") == "1";
+    let write_fails = info.aof_enabled && info.aof_last_write_status == Health::Bad;
+    let rewrite_fails = info.aof_enabled && info.aof_last_bgrewrite_status == Health::Bad;
     // After a failed sync only a rewrite makes the file sound again, and a node does not repeat one that has failed.
-    let rewrite = has_failed("aof_last_bgrewrite_status").then_some("BGREWRITEAOF");
+    let rewrite = rewrite_fails.then_some("BGREWRITEAOF");
     let failures = [
-        (has_file && has_failed("aof_last_write_status"), true, "write its append-only file", rewrite),
-        (has_failed("rdb_last_bgsave_status"), stops_for_snapshot, "save a snapshot", Some("BGSAVE")),
-        (
-            has_file && has_failed("aof_last_bgrewrite_status"),
-            false,
-            "rewrite its append-only file",
-            Some("BGREWRITEAOF"),
-        ),
+        (write_fails, true, "write its append-only file", rewrite),
+        (info.rdb_last_bgsave_status == Health::Bad, stops_for_snapshot, "save a snapshot", Some("BGSAVE")),
+        (rewrite_fails, false, "rewrite its append-only file", Some("BGREWRITEAOF")),
     ];
     if let Some((_, stops_writes, what, retry)) = failures.into_iter().find(|failure| failure.0) {
         let (gravity, effect) =
@@ -255,31 +245,28 @@ fn judge_disk(node: &Node, is_master: bool, found: &mut Found) {
         let fix = Fix::new(fix, [Act::repair(member)].into_iter().chain(retry));
         found.add(gravity, "disk-fails", [member], format!("Node {member} cannot {what}{effect}."), fix);
     }
-    if let file @ [_, ..] = info.get("aside_file").as_bytes() {
+    if let file @ [_, ..] = info.aside_file.as_bytes() {
         let text = format!("Node {member} gave up data, and set them aside as {}.", file.escape_ascii());
         let fix = "`redoubtctl restore FILE --merge` adds those of its keys that are missing, also ones that were deleted on purpose. \
  Then delete the file, or move it away.";
-        let archive = Act::Archive { host: member.host.clone(), file: info.get("aside_file").into() };
+        let archive = Act::Archive { host: member.host.clone(), file: info.aside_file.clone() };
         found.add(Risk, "data-set-aside", [member], text, Fix::new(fix, [archive]));
     }
 }
 
 fn judge_memory(node: &Node, is_master: bool, found: &mut Found) {
     let (member, info) = (&node.member, &node.member.info);
-    let limit = info.number("maxmemory").unwrap_or(0);
-    let used = info
-        .number("used_memory")
-        .unwrap_or(0)
-        .saturating_sub(info.number("mem_not_counted_for_evict").unwrap_or(0));
+    let limit = info.maxmemory.unwrap_or(0);
+    let used = info.used_memory.unwrap_or(0).saturating_sub(info.mem_not_counted_for_evict);
     if !is_master || limit == 0 {
         return;
     }
     let fix = "Raise the limit with `redoubtctl config set maxmemory SIZE`, or delete keys.";
-    let policy = info.get("maxmemory_policy");
+    let policy = &info.maxmemory_policy;
     // A policy that evicts only keys with an expiry time can run out of such keys.
-    let never_evicts = policy == "noeviction" || policy.starts_with("volatile-") && info.sum("expires") == 0;
-    let cannot_evict =
-        never_evicts || info.number("current_eviction_exceeded_time").is_some_and(|ms| ms > 5000);
+    let never_evicts =
+        policy == "noeviction" || policy.starts_with("volatile-") && info.total(|db| db.expires) == 0;
+    let cannot_evict = never_evicts || info.current_eviction_exceeded_time > 5000;
     if used > limit && cannot_evict {
         found.add(
             Outage,
@@ -299,6 +286,7 @@ fn judge_memory(node: &Node, is_master: bool, found: &mut Found) {
 mod tests {
     use super::*;
     use crate::deployment::testing::under_sentinels;
+    use crate::link::info::Info;
 
     fn gravity_of(deployment: &Deployment, name: &str) -> Option<super::super::Gravity> {
         deployment.findings().into_iter().find(|finding| finding.name == name).map(|finding| finding.gravity)
@@ -321,7 +309,7 @@ mod tests {
     fn a_sick_master_is_an_outage_and_a_sick_replica_is_no_successor() {
         for (at, gravity) in [(0, Outage), (1, Degraded)] {
             let mut deployment = under_sentinels("ab", "abc");
-            deployment.nodes[at].member.info.0 += "\nsickness:disk-hangs";
+            deployment.nodes[at].member.info.read("\nsickness:disk-hangs");
             assert_eq!(gravity_of(&deployment, "node-sick"), Some(gravity));
             assert_eq!(deployment.can_take_over(&deployment.nodes[1]), at == 0);
         }
@@ -332,7 +320,7 @@ mod tests {
         let mut deployment = crate::deployment::testing::cluster(&["ab"]);
         for (commits, expected) in [(["1a", "1a"], None), (["1a", "00000000"], Some(Risk))] {
             for (node, commit) in deployment.nodes.iter_mut().zip(commits) {
-                node.member.info.0 = format!("redoubt_version:0.3.0\nredis_git_sha1:{commit}");
+                node.member.info = Info::parse(&format!("redoubt_version:0.3.0\nredis_git_sha1:{commit}"));
             }
             assert_eq!(gravity_of(&deployment, "versions-differ"), expected);
         }

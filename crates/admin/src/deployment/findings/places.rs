@@ -86,7 +86,7 @@ mod tests {
             let mut deployment = under_sentinels("abc", "def");
             for (at, (node, zone)) in deployment.nodes.iter_mut().zip(zones).enumerate() {
                 node.config = Some([("availability-zone".into(), zone.into())].into());
-                node.member.info.0 += &format!("\ninsync_copy:{at}\ninsync_set:0,1");
+                node.member.info.read(&format!("\ninsync_copy:{at}\ninsync_set:0,1"));
             }
             let findings = deployment.findings();
             assert_eq!(

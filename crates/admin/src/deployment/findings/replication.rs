@@ -5,6 +5,7 @@ use super::{Act, Fix, Found};
 use crate::deployment::logins::user_of;
 use crate::deployment::replica::Flaw;
 use crate::deployment::{Deployment, Mode, Node, field};
+use crate::link::info::State;
 
 pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
     for (at, shard) in deployment.shards.iter().enumerate() {
@@ -30,25 +31,25 @@ fn judge_master(master: &Node, found: &mut Found) {
             "it says that it is a replica".into(),
             Fix::wait("If no failover is running, see its log and `redoubtctl history`."),
         )
-    } else if info.get("master_rejoin_guard") == "waiting" {
+    } else if info.master_rejoin_guard == "waiting" {
         (
             "it was restarted, and a replica may hold more".into(),
             "Start its replicas and Sentinels; see its log.".into(),
         )
-    } else if matches!(info.get("paused_actions"), "write" | "all") {
+    } else if matches!(&*info.paused_actions, "write" | "all") {
         (
             "its clients are paused".into(),
             Fix::of("If no failover is running, run", Act::send(member, "CLIENT UNPAUSE"), "."),
         )
-    } else if matches!(info.get("insync_state"), "waiting" | "stalled") {
+    } else if info.awaits_set() {
         let (voters, command) =
             if master.cluster.is_some() { ("of its voters", "CLUSTER") } else { ("Sentinels", "SENTINEL") };
         let fix =
             format!("Start the members that are down. If all run and this lasts, see {command} INSYNC.");
         (format!("it has no word from its in-sync set or from most {voters}"), Fix::wait(&fix))
-    } else if info.number("insync_replicas").is_some_and(|count| count < master.number("min-sync-replicas")) {
+    } else if info.insync_replicas.is_some_and(|count| count < master.number("min-sync-replicas")) {
         ("its in-sync set is smaller than `min-sync-replicas`".into(), lower.into())
-    } else if let Some(good) = info.number("min_slaves_good_slaves").filter(|good| *good < wanted) {
+    } else if let Some(good) = info.min_slaves_good_slaves.filter(|good| *good < wanted) {
         (format!("it has {good} good replicas, and `min-replicas-to-write {wanted}`"), lower.into())
     } else {
         (String::new(), "".into())
@@ -56,7 +57,7 @@ fn judge_master(master: &Node, found: &mut Found) {
     if !why.is_empty() {
         found.add(Outage, "master-refuses", [member], format!("Master {member} refuses writes: {why}."), fix);
     }
-    if !matches!(info.get("master_failover_state"), "" | "no-failover") {
+    if !matches!(&*info.master_failover_state, "" | "no-failover") {
         let text = format!("Master {member} has paused writes for a FAILOVER.");
         found.add(
             Degraded,
@@ -74,7 +75,7 @@ fn judge_master(master: &Node, found: &mut Found) {
 /// Whether a cluster node serves as a master, and reaches most voters of its own record.
 fn is_confirmed_master(node: &Node) -> bool {
     let has_voters = node.cluster.as_ref().is_some_and(|view| field(&view.insync, "state") == "on");
-    has_voters && node.acts_as_master() && node.member.info.get("insync_state") == "serving"
+    has_voters && node.acts_as_master() && node.member.info.insync_state == Some(State::Serving)
 }
 
 fn judge_replica(deployment: &Deployment, replica: &Node, found: &mut Found) {
@@ -113,15 +114,14 @@ fn judge_replica(deployment: &Deployment, replica: &Node, found: &mut Found) {
         return found.add(Degraded, "second-master", [member], text, correct());
     }
     let Some(flaw) = deployment.flaw_of(replica) else { return };
-    let is_set_blocked = master.info.get("insync_state") == "waiting"
+    let is_set_blocked = master.info.insync_state == Some(State::Waiting)
         && deployment.set_reports(replica.shard).iter().any(|(_, set)| field(set, "state") == "blocked");
     let mut what = flaw.describe(info);
     let (gravity, name, fix) = match flaw {
         Flaw::Detached if deployment.follows_another(replica) => {
             what = format!(
                 "follows {}:{}, which has other data than {master}",
-                info.get("master_host"),
-                info.get("master_port")
+                info.master_host, info.master_port
             );
             let fix = if is_cluster { Fix::wait("Wait for the failover to settle.") } else { correct() };
             (Degraded, "replica-detached", fix)

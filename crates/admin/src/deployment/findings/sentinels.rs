@@ -6,6 +6,7 @@ use super::Gravity::{Degraded, Outage, Risk};
 use super::{Act, Fix, Found, listed};
 use crate::deployment::{Deployment, Member, Mode, Node, Sentinel, describes, field, has_flag};
 use crate::link::Fields;
+use crate::link::info::Health;
 use crate::terminal::joined;
 
 /// The fields of SENTINEL MASTER on which all Sentinels should agree.
@@ -85,7 +86,7 @@ fn judge_successors(deployment: &Deployment, answering: &[&Sentinel], found: &mu
         let member = &node.member;
         let misses =
             |one: &&Sentinel| one.replicas.iter().any(|it| describes(it, member) && has_flag(it, "s_down"));
-        if member.info.get("sickness").is_empty() && answering.iter().all(misses) {
+        if member.info.sickness.is_none() && answering.iter().all(misses) {
             let all = || answering.iter().map(|one| &one.member).chain([member]);
             let text =
                 format!("The in-sync replica {member} runs and could take over, but no Sentinel reaches it.");
@@ -110,14 +111,14 @@ fn judge_state(sentinel: &Sentinel, master: &Member, found: &mut Found) {
             Fix::wait("If this lasts, check that the two reach each other and the nodes."),
         );
     }
-    if info.get("sentinel_tilt") == "1" {
+    if info.sentinel_tilt {
         add(
             "sentinel-tilt",
             "is in TILT mode, and does not act",
             Fix::wait("Wait 30 seconds. Its host stalled, or its clock jumped."),
         );
     }
-    if !matches!(info.get("sentinel_state_save_status"), "" | "ok") {
+    if info.sentinel_state_save_status == Health::Bad {
         add(
             "disk-fails",
             "cannot write its file, and so does not vote",
@@ -133,7 +134,7 @@ fn judge_reach(deployment: &Deployment, sentinel: &Sentinel, found: &mut Found) 
     // Sentinels do not list a replica of a replica, or one that asks to be left out.
     let is_hidden = |other: &Member| {
         let is_it = |node: &&Node| node.member.address == other.address;
-        other.info.get("replica_announced") == "0"
+        other.info.replica_announced == Some(false)
             || deployment.nodes.iter().find(is_it).is_some_and(|node| deployment.is_chained(node))
     };
     let (mut unknown, mut unreached) = (Vec::<&Member>::new(), Vec::new());

@@ -12,8 +12,7 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
         if !reports.is_empty() {
             judge_set(deployment, master, &reports, found);
         }
-        let is_foreign =
-            |node: &&Node| node.member.answers() && node.member.info.get("insync_state").is_empty();
+        let is_foreign = |node: &&Node| node.member.answers() && node.member.info.insync_state.is_none();
         let in_cluster = deployment.mode == Mode::Cluster && deployment.has_set(master);
         for node in deployment.replicas_of(master.shard).filter(is_foreign).filter(|_| in_cluster) {
             let text = format!(
@@ -49,7 +48,7 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
 fn judge_set(deployment: &Deployment, master: &Node, reports: &[(&Member, &Fields)], found: &mut Found) {
     let in_state = |state: &str| reports.iter().find(|(_, fields)| field(fields, "state") == state);
     let wanted = master.number("target-sync-replicas");
-    let count = master.member.info.number("insync_replicas").unwrap_or(0);
+    let count = master.member.info.insync_replicas.unwrap_or(0);
     let set = match deployment.mode {
         Mode::Cluster => format!("The in-sync set of {}", master.member),
         _ => "The in-sync set".into(),

@@ -3,6 +3,7 @@
 use super::{Act, by_cause};
 use crate::deployment::testing::{cluster, under_sentinels, with_sets};
 use crate::deployment::{Absence, Deployment, Member, VirtualIp};
+use crate::link::info::Info;
 
 fn stop(member: &mut Member) {
     member.absence = Some(Absence::Down("It is silent.".into()));
@@ -41,7 +42,7 @@ fn a_sick_disk_comes_before_the_recovery_that_needs_it() {
     let mut deployment = under_sentinels("abc", "abc");
     deployment.sentinels[..2].iter_mut().for_each(|sentinel| stop(&mut sentinel.member));
     stop(&mut deployment.nodes[0].member);
-    deployment.nodes[2].member.info.0 += "\nsickness:disk-full";
+    deployment.nodes[2].member.info.read("\nsickness:disk-full");
     assert_eq!(first_acts(&deployment), [Act::Repair { host: "c".into() }]);
 }
 
@@ -50,7 +51,7 @@ fn all_dead_nodes_are_removed_at_once_and_only_while_service_works() {
     let mut deployment = cluster(&["abc"]);
     deployment.nodes[1..].iter_mut().for_each(|node| stop(&mut node.member));
     assert_eq!(first_acts(&deployment)[1], Act::run(["remove", "b:7001,c:7002"]));
-    deployment.nodes[0].member.info.0 += "\ninsync_state:stalled";
+    deployment.nodes[0].member.info.read("\ninsync_state:stalled");
     assert_eq!(first_acts(&deployment)[1], Act::Wait);
 }
 
@@ -91,15 +92,17 @@ fn the_virtual_ip_needs_most_sentinels_also_if_the_master_stays() {
 #[test]
 fn a_second_master_is_first_left_to_the_sentinels() {
     let mut deployment = under_sentinels("ab", "abc");
-    deployment.nodes[1].member.info.0 = "role:master".into();
+    deployment.nodes[1].member.info = Info::parse("role:master");
     assert_eq!(acts_of(&deployment, "second-master")[0], Act::Wait);
 }
 
 #[test]
 fn a_repaired_disk_is_followed_by_the_rewrite_that_failed_on_it() {
     let mut deployment = cluster(&["ab"]);
-    deployment.nodes[1].member.info.0 +=
-        "\naof_enabled:1\naof_last_write_status:err\naof_last_bgrewrite_status:err";
+    deployment.nodes[1]
+        .member
+        .info
+        .read("\naof_enabled:1\naof_last_write_status:err\naof_last_bgrewrite_status:err");
     assert_eq!(first_acts(&deployment)[1], Act::send(&deployment.nodes[1].member, "BGREWRITEAOF"));
 }
 
@@ -108,7 +111,7 @@ fn an_interrupted_recovery_is_finished_before_slots_are_covered() {
     let mut deployment = one_shard("abc");
     deployment.shards[0].slots = (0..100).collect();
     let master = &mut deployment.nodes[0];
-    master.member.info.0 = "role:master\ninsync_state:stalled\ninsync_epoch:4".into();
+    master.member.info = Info::parse("role:master\ninsync_state:stalled\ninsync_epoch:4");
     master.cluster.as_mut().unwrap().insync.insert("state".into(), "blocked".into());
     assert_eq!(first_acts(&deployment), [Act::run(["recover"])]);
 }
@@ -149,9 +152,9 @@ fn the_fix_of_one_shards_memory_limit_leaves_other_shards_alone() {
 fn a_volatile_policy_without_keys_that_expire_evicts_nothing() {
     for (expires, is_full) in [(0, true), (5, false)] {
         let mut deployment = cluster(&["ab"]);
-        deployment.nodes[0].member.info.0 += &format!(
+        deployment.nodes[0].member.info.read(&format!(
             "\nmaxmemory:100\nused_memory:101\nmaxmemory_policy:volatile-lru\ndb0:keys=9,expires={expires}"
-        );
+        ));
         assert_eq!(deployment.findings().iter().any(|finding| finding.name == "memory-full"), is_full);
     }
 }
@@ -167,7 +170,7 @@ fn an_id_that_two_sentinels_share_comes_first() {
 fn the_links_to_an_in_sync_replica_come_before_a_recovery() {
     let mut deployment = under_sentinels("ab", "abc");
     stop(&mut deployment.nodes[0].member);
-    deployment.nodes[1].member.info.0 += "\ninsync_copy:1";
+    deployment.nodes[1].member.info.read("\ninsync_copy:1");
     let fields = |pairs: [(&str, &str); 3]| pairs.map(|(name, value)| (name.into(), value.into())).into();
     for sentinel in &mut deployment.sentinels {
         sentinel.insync = fields([("state", "blocked"), ("epoch", "4"), ("copies", "0 1")]);
@@ -188,7 +191,7 @@ fn a_set_that_misses_its_former_master_needs_no_new_host() {
 #[test]
 fn a_cut_between_sentinels_that_have_never_met_comes_before_the_blocked_set() {
     let mut deployment = under_sentinels("abc", "abc");
-    deployment.sentinels.iter_mut().for_each(|sentinel| sentinel.member.info.0 += "sentinel_masters:1");
+    deployment.sentinels.iter_mut().for_each(|sentinel| sentinel.member.info.sentinel_masters = Some(1));
     deployment.sentinels[0].insync.insert("state".into(), "blocked".into());
     let silent = [("ip", "c"), ("port", "7002"), ("flags", "s_down,slave")];
     deployment.sentinels[0].replicas.push(silent.map(|(name, value)| (name.into(), value.into())).into());
@@ -198,7 +201,7 @@ fn a_cut_between_sentinels_that_have_never_met_comes_before_the_blocked_set() {
 #[test]
 fn a_changed_setting_is_declared_only_where_it_has_changed() {
     let mut deployment = one_shard("abc");
-    deployment.nodes[1].member.info.0 += "\nconfig_differs:hz";
+    deployment.nodes[1].member.info.read("\nconfig_differs:hz");
     assert_eq!(
         first_acts(&deployment),
         [Act::Declare { members: vec!["b:7001".into()], settings: vec!["hz".into()] }]
@@ -210,8 +213,9 @@ fn a_set_that_a_switchover_has_raised_is_lowered_and_not_declared() {
     let mut deployment = one_shard("abc");
     for node in &mut deployment.nodes {
         node.config = Some([("target-sync-replicas".into(), "2".into())].into());
-        node.member.info.0 +=
-            "\ninsync_replicas:2\nconfig_differs:target-sync-replicas\nset_raised:from=1,to=2";
+        node.member
+            .info
+            .read("\ninsync_replicas:2\nconfig_differs:target-sync-replicas\nset_raised:from=1,to=2");
     }
     assert_eq!(first_acts(&deployment), [Act::run(["switchover", "--to", "a:7000"])]);
 }

@@ -90,7 +90,7 @@ impl Run<'_> {
         self.until_each(machine, |link, unit| {
             let is_used = machine.facts.text(&unit.file).contains(CERTIFICATE);
             let info = link.info("INFO tls")?;
-            let shown = info.get("tls_server_cert_serial").trim_start_matches('0');
+            let shown = info.tls_server_cert_serial.trim_start_matches('0');
             match is_used && serial.as_ref().is_some_and(|serial| serial.trim_start_matches('0') != shown) {
                 true => Err("It keeps the old ones.".into()),
                 false => Ok(()),

@@ -253,7 +253,7 @@ impl Site {
                 lines::differences(machine.facts.text(&unit.file), &self.wanted(machine)[&unit.file]);
             let is_declared =
                 |key: &str| changed.contains(key) || key == "user default" && changed.contains("requirepass");
-            let differing = master.member.info.get("config_differs").split(',');
+            let differing = master.member.info.config_differs.split(',');
             all.extend(differing.filter(|key| key.starts_with("user ") && !is_declared(key)).map(|key| {
                 format!("A command has changed the {key} on {}, and a new host would lack that. Write it into the folder.", master.member)
             }));

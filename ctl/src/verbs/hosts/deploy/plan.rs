@@ -377,15 +377,12 @@ pub fn refuses_login(member: &Member) -> bool {
 }
 
 pub fn awaits_restart(member: &Member) -> bool {
-    !member.info.get("config_awaits_restart").is_empty()
+    !member.info.config_awaits_restart.is_empty()
 }
 
 /// A member's report of the settings that its last reload could not apply.
 pub fn refusal(member: &Member) -> Option<&str> {
-    ["config_reload_error", "config_refused"]
-        .map(|field| member.info.get(field))
-        .into_iter()
-        .find(|it| !it.is_empty())
+    [&*member.info.config_reload_error, &member.info.config_refused].into_iter().find(|it| !it.is_empty())
 }
 
 /// Whether a cluster would not survive the loss of some host, although none is drained on purpose.

@@ -134,7 +134,7 @@ impl Run<'_> {
         let readers = Vec::from_iter(self.readers(names).into_iter().map(|unit| (machine, unit)));
         let before = self.ctl.survey()?;
         self.copy(machine, names)?;
-        let count = |member: &Member| member.info.number("config_reloads");
+        let count = |member: &Member| member.info.config_reloads;
         let after = self.ctl.survey_until(|now| {
             let is_done = |old: &Member| {
                 now.members().filter(|new| new.address == old.address).any(|new| {

@@ -102,7 +102,7 @@ impl Gaps {
 }
 
 fn has_file(member: &Member, kind: Kind) -> bool {
-    kind == Kind::Sentinels || !member.info.get("config_file").is_empty()
+    kind == Kind::Sentinels || !member.info.config_file.is_empty()
 }
 
 /// Has a member write its file of users. Returns `false` if it keeps its users with its directives.

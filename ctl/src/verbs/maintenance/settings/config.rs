@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use redoubt_admin::deployment::notes::SET_SIZE;
 use redoubt_admin::deployment::{Deployment, Member, Node};
+use redoubt_admin::link::info::State;
 use redoubt_admin::link::{Fields, fields};
 use redoubt_admin::options::Target;
 use redoubt_admin::terminal::printable;
@@ -265,7 +266,7 @@ fn set(ctl: &Ctl, deployment: &Deployment, args: &Set) -> Result {
     }
     check_logins(ctl, deployment, name, &value)?;
     if let Some(limit) = memory(value.as_bytes()).filter(|limit| name == "maxmemory" && *limit > 0) {
-        let used = |node: &Node| node.member.info.number("used_memory").unwrap_or(0);
+        let used = |node: &Node| node.member.info.used_memory.unwrap_or(0);
         for master in deployment.masters().filter(|master| used(master) > limit) {
             let (member, used) = (&master.member, size(used(master)));
             warn(ctl, format!("{member} uses {used}, and will at once evict keys or refuse writes."));
@@ -323,7 +324,7 @@ fn settle_set(ctl: &Ctl, deployment: &Deployment, nodes: &[Reached<'_>], name: &
         let is_recorded = |master: &&Node| {
             let is_wanted =
                 master.number("target-sync-replicas") + master.number("max-unacknowledged-ms") > 0;
-            master.member.info.get("insync_state") == if is_wanted { "serving" } else { "off" }
+            master.member.info.insync_state == Some(if is_wanted { State::Serving } else { State::Off })
         };
         // A master that is down and has been replaced serves nothing.
         let mut masters = now.masters().filter(|master| master.member.answers() || now.serves(master));

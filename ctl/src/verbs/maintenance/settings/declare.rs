@@ -22,7 +22,7 @@ const ALL_RIGHTS: [&str; 4] = ["on", "~*", "&*", "+@all"];
 
 /// Whether some member only reads its files.
 pub(super) fn is_needed(deployment: &Deployment) -> bool {
-    deployment.members().any(|member| !member.info.get("config_reloads").is_empty())
+    deployment.members().any(|member| member.info.config_reloads.is_some())
 }
 
 /// Applies `edit` to the folder of this deployment, and says what the hosts' files still need.

@@ -411,8 +411,7 @@ impl<'a> Rotation<'a> {
         if !self.deployment.sentinels.is_empty() {
             out.say("  - the agents of virtual IPs: vip-hook.yaml on each host, then `systemctl reload redoubt-vip-agent`");
         }
-        let watches_more =
-            |member: &Member| member.info.number("sentinel_masters").is_some_and(|count| count > 1);
+        let watches_more = |member: &Member| member.info.sentinel_masters.is_some_and(|count| count > 1);
         if self.holders().any(|(one, _)| watches_more(one.member)) {
             out.say("  - Sentinels that watch only other masters with these ones");
         }
