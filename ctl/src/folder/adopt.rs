@@ -12,40 +12,8 @@ use super::Folder;
 use super::Result;
 use super::blueprint::{AppendFsync, Blueprint, Cluster, Host, Passwords, Sentinels, VirtualIp, secret};
 use super::files::{self, AGENT, APPLICATION, CTL, Files, SENTINEL};
-use super::lines::{self, is_on, value};
-
-/// The directives that release 0.2 does not know, of nodes, Sentinels and `redoubtctl`.
-pub const SINCE_0_3: [&str; 7] = [
-    "runtime-dir",
-    "reported-redis-version",
-    "recover-after-power-cut",
-    "sentinel recover-after-power-cut",
-    "sentinel node",
-    "sentinel founders",
-    "expected-peer-name",
-];
-/// The lines of a classic file that are no settings.
-const STATE: [&str; 12] = [
-    "config-read-only",
-    "replicaof",
-    "cluster-failover-paused-until",
-    "sentinel failover-paused-until",
-    "sentinel myid",
-    "sentinel current-epoch",
-    "sentinel config-epoch",
-    "sentinel leader-epoch",
-    "sentinel insync-id",
-    "sentinel insync-record",
-    "sentinel known-replica",
-    "sentinel known-sentinel",
-];
-
-fn is_among(key: &str, names: &[&str]) -> bool {
-    names
-        .iter()
-        .filter_map(|name| key.strip_prefix(name))
-        .any(|rest| rest.is_empty() || rest.starts_with(' '))
-}
+use super::key::Key;
+use super::settings::Settings;
 
 impl Folder {
     /// Takes the settings of the hosts in `found` into the folder.
@@ -67,19 +35,21 @@ impl Folder {
             for (name, text) in running.iter().filter(|(name, _)| !(was_declared && is_kept(name))) {
                 let base = if was_declared { own.get(name) } else { fresh.get(name) };
                 let adopted = match base {
-                    Some(base) if files::is_server(name) && has_state(text) => {
-                        declared(base, text, was_declared)
+                    Some(base) if files::is_server(name) && has_state(name, text) => {
+                        declared(name, base, text, was_declared)
                     }
                     Some(base) if name == CTL && was_declared => base.clone(),
                     _ => text.clone(),
                 };
                 own.insert(name.clone(), adopted);
             }
-            if let (Some(text), Some(passwords)) = (own.get_mut(CTL), &self.blueprint.passwords)
-                && value(text, "user").is_none_or(|user| user == "default")
-            {
-                lines::update(text, "password", &passwords.nodes);
-                lines::update(text, "sentinel-password", &passwords.sentinels);
+            if let Some(passwords) = &self.blueprint.passwords {
+                files::edit(own, CTL, |file| {
+                    if file.value("user").is_none_or(|user| user == "default") {
+                        file.update("password", &passwords.nodes);
+                        file.update("sentinel-password", &passwords.sentinels);
+                    }
+                });
             }
         }
         if let Some(passwords) =
@@ -92,27 +62,24 @@ impl Folder {
 }
 
 /// Whether a file is classic, or was until a takeover appended its last line.
-fn has_state(text: &str) -> bool {
-    !lines::is_declared(text.trim_end().rsplit_once('\n').unwrap_or_default().0)
+fn has_state(name: &str, text: &str) -> bool {
+    !Settings::parse(name, text.trim_end().rsplit_once('\n').unwrap_or_default().0).is_declared()
 }
 
 /// The text `base` with the settings of a classic file.
-fn declared(base: &str, classic: &str, keeps_newer: bool) -> String {
-    let mut text = base.to_owned();
+fn declared(name: &str, base: &str, classic: &str, keeps_newer: bool) -> String {
+    let (mut file, classic) = (Settings::parse(name, base), Settings::parse(name, classic));
     // A master's `monitor` line has to stand before its other lines.
-    let mut keys = Vec::from_iter(lines::differences(base, classic));
-    keys.sort_by_key(|key| !key.starts_with("sentinel monitor "));
-    for key in keys.iter().filter(|key| !is_among(key, &STATE)) {
-        let running = lines::get(classic, key);
-        if !(running.is_empty() && keeps_newer && is_among(key, &SINCE_0_3)) {
-            lines::set(&mut text, key, &running);
+    let mut keys = Vec::from_iter(file.differences(&classic));
+    keys.sort_by_key(|key| !key.is_monitor());
+    for key in &keys {
+        let has_had_to_go = keeps_newer && key.is_since_0_3() && !classic.has(key);
+        if !key.is_state() && !has_had_to_go {
+            file.copy(key, &classic);
         }
     }
-    // A paragraph that has lost its lines would describe what is not there.
-    let paragraphs = text.split_inclusive("\n\n");
-    paragraphs
-        .filter(|it| base.contains(it) || it.lines().any(|line| lines::key_of(line).is_some()))
-        .collect()
+    file.drop_emptied_paragraphs(base);
+    file.to_string()
 }
 
 /// The choices that one host's files show. A user's line may have only a hash, which is looked up among the `known` secrets.
@@ -121,22 +88,17 @@ pub fn blueprint_of(hosts: Vec<Host>, own: &Files, known: &[String]) -> Result<B
     ports.sort_unstable();
     let lacks =
         |what: &str| format!("The hosts' files lack {what}, so `redoubtctl init` has not written them.");
-    let node = ports
-        .first()
-        .and_then(|port| own.get(&files::node(*port)))
-        .ok_or_else(|| lacks("a node-PORT.conf"))?;
-    let number = |text: &str, key: &str| {
-        value(text, key).and_then(|word| memory(word.as_bytes())).filter(|it| *it > 0)
-    };
-    let port = |text: &str, key: &str| number(text, key).and_then(|port| u16::try_from(port).ok());
+    let first = ports.first().ok_or_else(|| lacks("a node-PORT.conf"))?;
+    let [node, sentinel, agent, ctl] =
+        &[files::node(*first).as_str(), SENTINEL, AGENT, CTL].map(|name| files::settings(own, name));
+    let number = |file: &Settings, key: &str| memory(file.value(key)?.as_bytes()).filter(|it| *it > 0);
+    let port = |file, key| u16::try_from(number(file, key)?).ok();
     let in_sync = number(node, "target-sync-replicas").is_some();
-    let is_cluster = is_on(node, "cluster-enabled");
-    let sentinel = own.get(SENTINEL).map_or("", String::as_str);
-    let name = own.get(CTL).and_then(|text| value(text, "master-name")).unwrap_or_default();
-    let of_master = |option: &str| format!("sentinel {option} {name}");
-    let virtual_ip = own.get(AGENT).and_then(|agent| {
-        VirtualIp::parse(&value(sentinel, &of_master("vip"))?, value(agent, "interface:")?).ok()
-    });
+    let is_cluster = node.is_on("cluster-enabled");
+    let name = ctl.value("master-name").unwrap_or_default();
+    let of_master = |option| sentinel.value(Key::sentinel(option, &name));
+    let milliseconds = |option| of_master(option)?.parse::<u64>().ok().filter(|ms| *ms > 0);
+    let virtual_ip = of_master("vip").and_then(|ip| VirtualIp::parse(&ip, agent.value("interface")?).ok());
     let sentinels = match is_cluster {
         true => None,
         false => Some(Sentinels {
@@ -144,14 +106,14 @@ pub fn blueprint_of(hosts: Vec<Host>, own: &Files, known: &[String]) -> Result<B
                 .or(port(sentinel, "port"))
                 .ok_or_else(|| lacks("a Sentinel's port"))?,
             master_name: name.clone(),
-            trust_secret: value(sentinel, "sentinel trust-secret"),
+            trust_secret: sentinel.value("sentinel trust-secret"),
             in_sync,
-            down_on_refused: number(sentinel, &of_master("down-on-refused")).is_some(),
+            down_on_refused: milliseconds("down-on-refused").is_some(),
             virtual_ip,
         }),
     };
     // No file gets a secret that is made up here, since a new host takes each user's line from the others.
-    let of = |text, user| newest_password(text, user, known).unwrap_or_else(secret);
+    let of = |file, user| newest_password(file, user, known).unwrap_or_else(secret);
     let passwords = newest_password(node, "default", known).map(|nodes| Passwords {
         nodes,
         sentinels: of(sentinel, "default"),
@@ -166,13 +128,13 @@ pub fn blueprint_of(hosts: Vec<Host>, own: &Files, known: &[String]) -> Result<B
         hosts,
         down_after_ms: match is_cluster {
             true => number(node, "cluster-node-timeout").unwrap_or(15_000),
-            false => number(sentinel, &of_master("down-after-milliseconds")).unwrap_or(30_000),
+            false => milliseconds("down-after-milliseconds").unwrap_or(30_000),
         },
         http_port: port(node, "http-port"),
         maxmemory: number(node, "maxmemory"),
-        appendonly: is_on(node, "appendonly"),
-        appendfsync: match value(node, "appendfsync").as_deref() {
-            Some("always") => AppendFsync::Always,
+        appendonly: node.is_on("appendonly"),
+        appendfsync: match node.value("appendfsync") {
+            Some(word) if word.eq_ignore_ascii_case("always") => AppendFsync::Always,
             _ => AppendFsync::Everysec,
         },
         tls: port(node, "tls-port").is_some(),
@@ -187,11 +149,11 @@ pub fn blueprint_of(hosts: Vec<Host>, own: &Files, known: &[String]) -> Result<B
     })
 }
 
-fn newest_password(text: &str, user: &str, known: &[String]) -> Option<String> {
-    let Some(line) = lines::get(text, &format!("user {user}")).pop() else {
-        return value(text, "requirepass").filter(|password| user == "default" && !password.is_empty());
+fn newest_password(file: &Settings, user: &str, known: &[String]) -> Option<String> {
+    let Some(line) = file.get(Key::user(user)).pop() else {
+        return file.value("requirepass").filter(|password| user == "default" && !password.is_empty());
     };
-    lines::words(line).iter().rev().find_map(|rule| match rule.split_at_checked(1)? {
+    line.words.iter().rev().find_map(|rule| match rule.split_at_checked(1)? {
         (">", password) => Some(password.to_owned()),
         ("#", hash) => known.iter().find(|it| PasswordHash::of(it.as_bytes()).to_string() == hash).cloned(),
         _ => None,

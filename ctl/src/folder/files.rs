@@ -9,7 +9,8 @@ use redoubt_net::tls::authority::Authority;
 use x509_parser::certificate::X509Certificate;
 
 use super::blueprint::{Blueprint, Host};
-use super::lines;
+use super::key::is_secret;
+use super::settings::Settings;
 
 pub const BLUEPRINT: &str = "deployment.json";
 pub const CA_CERTIFICATE: &str = "ca.crt";
@@ -36,6 +37,25 @@ const CERTIFICATE_LIFE: Duration = Duration::from_secs(3650 * 86_400);
 
 /// The texts of files, by their paths within a folder.
 pub type Files = BTreeMap<String, String>;
+
+/// The settings in one of these files. A missing file has none.
+pub fn settings(files: &Files, name: &str) -> Settings {
+    Settings::parse(name, files.get(name).map_or("", String::as_str))
+}
+
+/// The settings in each of these files whose name is meant.
+pub fn settings_of(files: &Files, is_meant: impl Fn(&str) -> bool) -> Vec<Settings> {
+    files.keys().filter(|name| is_meant(name)).map(|name| settings(files, name)).collect()
+}
+
+/// Changes the settings in one of these files, if it is there.
+pub fn edit<T>(files: &mut Files, name: &str, change: impl FnOnce(&mut Settings) -> T) -> Option<T> {
+    let text = files.get_mut(name)?;
+    let mut file = Settings::parse(name, text);
+    let outcome = change(&mut file);
+    *text = file.to_string();
+    Some(outcome)
+}
 
 pub fn node(port: u16) -> String {
     format!("node-{port}.conf")
@@ -64,8 +84,8 @@ pub fn is_managed(path: &str) -> bool {
 
 /// Whether a host has files of members, and these only read them.
 pub fn are_declared(files: &Files) -> bool {
-    let mut servers = files.iter().filter(|(name, _)| is_server(name)).peekable();
-    servers.peek().is_some() && servers.all(|(_, text)| lines::is_declared(text))
+    let servers = settings_of(files, is_server);
+    !servers.is_empty() && servers.iter().all(Settings::is_declared)
 }
 
 pub fn revision(files: &Files) -> Vec<&str> {
@@ -74,18 +94,17 @@ pub fn revision(files: &Files) -> Vec<&str> {
 
 /// The address of the host that has these files.
 pub fn address_in(files: &Files) -> Option<IpAddr> {
-    files.values().find_map(|text| lines::value(text, "bind-source-addr")?.parse().ok())
+    settings_of(files, |_| true).iter().find_map(|file| file.value("bind-source-addr")?.parse().ok())
 }
 
 /// The passwords and secrets that stand in a host's files.
 pub fn secrets(files: &Files) -> Vec<String> {
     let mut all = Vec::new();
-    for line in files.values().flat_map(|text| text.lines()) {
-        let (key, mut words) = (lines::key_of(line).unwrap_or_default(), lines::words(line));
-        if key.starts_with("user ") {
-            all.extend(words.iter().filter_map(|rule| rule.strip_prefix('>')).map(String::from));
-        } else if key.split([' ', ':']).take(2).any(lines::is_secret) {
-            all.extend(words.pop());
+    for (key, line) in settings_of(files, |_| true).iter().flat_map(Settings::iter) {
+        if key.name == "user" {
+            all.extend(line.words.iter().filter_map(|rule| rule.strip_prefix('>')).map(String::from));
+        } else if is_secret(key.name.trim_end_matches(':')) {
+            all.extend(line.words.last().cloned());
         }
     }
     all.retain(|secret| !secret.is_empty());
@@ -94,13 +113,12 @@ pub fn secrets(files: &Files) -> Vec<String> {
 
 /// The words in the members' files that may be secrets which a typing mistake has parted from their directives.
 pub fn stray_words(files: &Files) -> Vec<String> {
-    let all = files.iter().filter(|(name, _)| is_server(name)).flat_map(|(_, text)| text.lines());
+    let servers = settings_of(files, is_server);
+    let unknown = servers.iter().flat_map(Settings::iter).filter(|(key, _)| !key.is_known());
     let stray =
-        all.filter(|line| lines::key_of(line).is_some_and(|key| !lines::is_known(&key))).filter_map(|line| {
-            match line.trim().trim_end_matches('=').split_once('=') {
-                Some((_, value)) => Some(value.trim()),
-                None => (lines::words(line).len() == 1).then(|| line.trim()),
-            }
+        unknown.filter_map(|(_, line)| match line.text.trim().trim_end_matches('=').split_once('=') {
+            Some((_, value)) => Some(value.trim()),
+            None => line.words.is_empty().then(|| line.text.trim()),
         });
     // A short word would be found in other text.
     stray.filter(|word| word.len() > 5).flat_map(|word| [word.into(), word.to_lowercase()]).collect()

@@ -7,13 +7,11 @@ use super::Folder;
 use super::Result;
 use super::blueprint::Host;
 use super::files::{self, AGENT, APPLICATION, CTL, Files, SENTINEL};
-use super::lines;
+use super::key::Key;
 
-/// Whether a setting says who the members are, or which of them this is.
-fn is_of_members(key: &str) -> bool {
-    let starts = ["bind", "replicaof", "sentinel monitor ", "sentinel node ", "sentinel known-replica "];
-    starts.iter().any(|start| key.starts_with(start))
-}
+/// The settings that say who the members are, or which of them this is.
+const OF_MEMBERS: [&str; 6] =
+    ["bind", "bind-source-addr", "replicaof", "sentinel monitor", "sentinel node", "sentinel known-replica"];
 
 impl Folder {
     /// Gives the files of a new host the operator's changes to all other hosts.
@@ -21,22 +19,18 @@ impl Folder {
         let models = Vec::from_iter(self.hosts.values().filter(|files| files::are_declared(files)));
         let Some(first) = models.first() else { return };
         for (name, model) in first.iter().filter(|(name, _)| !name.starts_with("tls/host.")) {
-            let others = || models.iter().map(|files| files.get(name).map_or("", String::as_str));
-            match new.get_mut(name).filter(|_| files::has_settings(name)) {
-                Some(text) => {
-                    for key in lines::differences(text, model) {
-                        let wanted = lines::get(model, &key);
-                        let is_common = others().all(|other| lines::get(other, &key) == wanted);
-                        // A nested line of YAML can replace another, but has no meaning at the end of the file.
-                        let has_place = name != AGENT
-                            || matches!(wanted[..], [one] if !one.starts_with(' ') || lines::get(text, &key).len() == 1);
-                        if is_common && has_place && !is_of_members(&key) {
-                            lines::set(text, &key, &wanted);
+            if files::has_settings(name) && new.contains_key(name) {
+                let all = Vec::from_iter(models.iter().map(|own| files::settings(own, name)));
+                files::edit(new, name, |file| {
+                    for key in &file.differences(&all[0]) {
+                        let is_common = all.iter().all(|other| other.get(key) == all[0].get(key));
+                        if is_common && !OF_MEMBERS.contains(&&*key.name) {
+                            file.copy(key, &all[0]);
                         }
                     }
-                }
-                None if others().all(|other| other == model) => drop(new.insert(name.clone(), model.clone())),
-                None => {}
+                });
+            } else if models.iter().all(|own| own.get(name).map_or("", String::as_str) == model) {
+                new.insert(name.clone(), model.clone());
             }
         }
     }
@@ -44,32 +38,34 @@ impl Folder {
     /// Writes the blueprint's hosts into the lists of all hosts, and into the files for applications.
     pub fn list_members(&mut self, joining: &[Host], keeps_quorum: bool) -> Result {
         let blueprint = &self.blueprint;
-        let mut lists = vec![(CTL, "address".to_owned()), (AGENT, "sentinels:".into())];
-        if let Some(sentinels) = &blueprint.sentinels {
-            let key = |option| (SENTINEL, format!("sentinel {option} {}", sentinels.master_name));
-            lists.extend(["monitor", "node", "known-replica"].map(key));
-        }
         for host in &blueprint.hosts {
             let Some(own) = self.hosts.get_mut(&host.name).filter(|own| files::are_declared(own)) else {
                 continue;
             };
             let fresh = super::texts::of_host(blueprint, host, joining.contains(host));
-            for (name, key) in &lists {
-                let (Some(text), Some(fresh)) = (own.get_mut(*name), fresh.get(*name)) else { continue };
-                if *name == AGENT && !lines::get(text, key).iter().all(|line| line.contains(']')) {
-                    return Err(format!(
-                        "The list of Sentinels in {AGENT} of {host} cannot be changed. Write it on one line, in brackets."
-                    ));
+            files::edit(own, CTL, |file| file.copy(&"address".into(), &files::settings(&fresh, CTL)));
+            let Some(sentinels) = &blueprint.sentinels else { continue };
+            let [monitor, node, replica] = &["monitor", "node", "known-replica"]
+                .map(|option| Key::sentinel(option, &sentinels.master_name));
+            files::edit(own, SENTINEL, |file| {
+                let (fresh, quorum) = (files::settings(&fresh, SENTINEL), file.value(monitor));
+                file.copy(monitor, &fresh);
+                if keeps_quorum && let Some(quorum) = quorum {
+                    file.update(monitor, &quorum);
                 }
-                let quorum =
-                    lines::value(text, key).filter(|_| keeps_quorum && key.starts_with("sentinel monitor "));
-                let mut wanted = lines::get(fresh, key);
+                file.copy(node, &fresh);
                 // Without an in-sync set a new node takes writes, so only `add` may make it known, once it is found empty.
-                wanted.retain(|line| !key.starts_with("sentinel known-replica ") || text.contains(line));
-                lines::set(text, key, &wanted);
-                if let Some(quorum) = quorum {
-                    lines::update_last(text, key, &quorum);
-                }
+                let mut known = fresh.get(replica);
+                known.retain(|line| file.get(replica).contains(line));
+                file.replace(replica, known.into_iter().cloned());
+            });
+            let list = blueprint.hosts.iter().map(|host| host.at(sentinels.port)).collect();
+            if fresh.contains_key(AGENT)
+                && files::edit(own, AGENT, |file| file.update_list("sentinels", list)) == Some(false)
+            {
+                return Err(format!(
+                    "The list of Sentinels in {AGENT} of {host} cannot be changed. Write it on one line, in brackets."
+                ));
             }
         }
         self.write_clients();

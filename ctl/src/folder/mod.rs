@@ -4,8 +4,9 @@ pub mod adopt;
 pub mod blueprint;
 mod clients;
 pub mod files;
-pub mod lines;
+pub mod key;
 mod members;
+pub mod settings;
 pub mod texts;
 
 use std::collections::BTreeMap;

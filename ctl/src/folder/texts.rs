@@ -2,11 +2,11 @@
 
 use redoubt_admin::terminal::joined;
 use redoubt_wire::directives::memory_text;
+use redoubt_wire::quoting::quote;
 use serde_json::json;
 
 use super::blueprint::{AppendFsync, Blueprint, Host, Sentinels, VirtualIp};
 use super::files::{AGENT, CA_CERTIFICATE, CTL, Files, PEER_NAME, SENTINEL, node};
-use super::lines::line;
 
 const TLS_FOLDER: &str = "/etc/redoubt/tls";
 /// The time after which a master's host that refuses connections counts as down. systemd restarts a node much later.
@@ -70,6 +70,11 @@ impl Text {
     fn finish(self) -> String {
         self.0.join("\n")
     }
+}
+
+/// A directive whose last word is free text.
+fn line(start: &str, word: &str) -> String {
+    format!("{start} {}", quote(word.as_bytes()))
 }
 
 fn user_with(name: &str, password: &str, rights: &str) -> String {

@@ -11,7 +11,7 @@ use super::map::{Role, SENTINEL};
 use super::parts::{clock, fact, member_link, micros, number};
 use super::{View, graphs, timeline, verdict};
 use crate::console::board::Board;
-use crate::folder::lines::is_secret;
+use crate::folder::key::is_secret;
 use crate::verbs::maintenance::settings::config::is_shared;
 use crate::verbs::monitoring::status::{reach, state};
 

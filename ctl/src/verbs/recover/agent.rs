@@ -1,16 +1,16 @@
 //! The list of Sentinels of the virtual IP's agent on this host.
 //!
 //! An agent needs the word of most Sentinels in its list, so it holds no address while the list names mostly dead ones.
-//! Only the line that `init` writes is edited. For other forms and other hosts, the operator gets the line to copy.
+//! Only a list on one line, as `init` writes it, is edited. For other forms and other hosts, the operator gets the line to copy.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use redoubt_admin::deployment::{Deployment, Sentinel};
-use redoubt_admin::terminal::joined;
 use redoubt_admin::{Result, error};
-use serde::Deserialize;
-use serde_json::json;
+
+use crate::folder::files::AGENT;
+use crate::folder::settings::Settings;
 
 const USUAL_FILE: &str = "/etc/redoubt/vip-hook.yaml";
 const RELOAD: [&str; 3] = ["--no-ask-password", "reload", "redoubt-vip-agent"];
@@ -57,16 +57,6 @@ impl NewList {
     }
 }
 
-#[derive(Deserialize)]
-struct AgentFile {
-    masters: Vec<Master>,
-}
-
-#[derive(Deserialize)]
-struct Master {
-    name: String,
-}
-
 /// The file's text without the entries that are gone. A list that another master shares, or that keeps none of our
 /// Sentinels, is not ours to change.
 fn shortened(
@@ -76,20 +66,15 @@ fn shortened(
     is_ours: impl Fn(&str) -> bool,
 ) -> Option<String> {
     redoubt_wire::input::check_nesting(text).ok()?;
-    let file: AgentFile = serde_yaml::from_str(text).ok()?;
-    if file.masters.iter().any(|other| other.name != master) {
+    let whole: serde_yaml::Value = serde_yaml::from_str(text).ok()?;
+    if whole["masters"].as_sequence()?.iter().any(|other| other["name"] != master) {
         return None;
     }
-    let mut lines = Vec::from_iter(text.split_inclusive('\n').map(String::from));
-    let line = lines.iter_mut().find(|line| line.starts_with("sentinels:"))?;
-    let list = line.strip_prefix("sentinels:")?.trim();
-    let entries: Vec<String> = serde_json::from_str(list).ok()?;
-    let kept = Vec::from_iter(entries.iter().filter(|entry| !is_gone(entry)));
-    if kept.len() == entries.len() || !kept.iter().any(|entry| is_ours(entry)) {
-        return None;
-    }
-    *line = line.replace(list, &format!("[{}]", joined(kept.iter().map(|entry| json!(entry)), ", ")));
-    Some(lines.concat())
+    let mut file = Settings::parse(AGENT, text);
+    let mut kept = file.get("sentinels").first()?.words.clone();
+    let has_gone = kept.extract_if(.., |entry| is_gone(entry)).count() > 0;
+    let is_ours = kept.iter().any(|entry| is_ours(entry));
+    (has_gone && is_ours && file.update_list("sentinels", kept)).then(|| file.to_string())
 }
 
 #[cfg(test)]

@@ -52,6 +52,8 @@ bits! {
         HIDDEN = 5,
         /// The option is part of a login, so a change makes the links anew.
         LOGIN = 6,
+        /// Release 0.2 refuses a file with the option.
+        SINCE_0_3 = 7,
     }
 }
 
@@ -122,15 +124,15 @@ pub static ROWS: &[Row] = rows! {
     "rename-command" "<master> <command> <its other name>" [] List(3, readers::rename, |cfg| {
         cfg.renames.iter().map(|(old, new)| vec![old.clone(), new.clone()]).collect()
     });
-    "node" "<master> <host> <port>" [] List(3, readers::node, |cfg| {
+    "node" "<master> <host> <port>" [SINCE_0_3] List(3, readers::node, |cfg| {
         cfg.nodes.iter().map(|(host, port)| vec![host.clone(), port.to_string()]).collect()
     });
-    "founders" "<master> <number>" [] OfMaster(field!(Count, founders));
+    "founders" "<master> <number>" [SINCE_0_3] OfMaster(field!(Count, founders));
     // Clients index into the reply of SENTINEL MASTER, so a new listed option goes after these.
     "down-on-refused" "<master> <milliseconds>" [KEEPS_LINE LISTED] OfMaster(field!(OptionalTimeout, down_on_refused_ms));
     "vip" "<master> <ip>" [LISTED] List(2, readers::vip, |cfg| cfg.vips.iter().map(|ip| vec![ip.to_string()]).collect());
     "failover-paused-until" "<master> <seconds since 1970>" [STATE LISTED] OfMaster(field!(Moment, failover_paused_until_secs));
-    "recover-after-power-cut" "<master> yes|no" [LISTED] OfMaster(field!(Flag, recover_after_power_cut));
+    "recover-after-power-cut" "<master> yes|no" [LISTED SINCE_0_3] OfMaster(field!(Flag, recover_after_power_cut));
 
     "myid" "<id>" [STATE] Remembered(1..=1, readers::my_id);
     "current-epoch" "<epoch>" [STATE] Remembered(1..=1, readers::current_epoch);

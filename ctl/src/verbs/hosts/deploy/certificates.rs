@@ -12,7 +12,6 @@ use redoubt_admin::{Result, error};
 use super::Run;
 use super::plan::{Machine, Unit};
 use crate::folder::files::{self, CERTIFICATE, TRUSTED};
-use crate::folder::lines;
 
 /// The programs look at their files every second or two. An agent cannot be asked whether it has.
 const TIME_TO_NOTICE: Duration = Duration::from_secs(3);
@@ -71,11 +70,14 @@ impl Run<'_> {
 
     /// Makes a host's members read their certificates now, if the operator has told them to look rarely or never.
     fn have_read(&self, machine: &Machine) -> Result {
-        if machine.facts.files.values().all(|text| lines::get(text, "tls-auto-reload-interval").is_empty()) {
+        if !files::settings_of(&machine.facts.files, |_| true)
+            .iter()
+            .any(|it| it.has("tls-auto-reload-interval"))
+        {
             return Ok(());
         }
         self.until_each(machine, |link, unit| {
-            let Some(file) = lines::value(machine.facts.text(&unit.file), "tls-cert-file") else {
+            let Some(file) = machine.facts.settings(&unit.file).value("tls-cert-file") else {
                 return Ok(());
             };
             let words = ["SENTINEL", "CONFIG", "SET", "tls-cert-file", &file].map(str::as_bytes);

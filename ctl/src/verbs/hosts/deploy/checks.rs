@@ -11,7 +11,7 @@ use super::packages::is_classic;
 use super::plan::{Leaver, Machine, Site, Unit};
 use crate::folder::Folder;
 use crate::folder::files::{self, CTL, Files, TRUSTED};
-use crate::folder::lines;
+use crate::folder::key::Key;
 use crate::table::size;
 
 /// `status` objects to clocks that are further apart.
@@ -33,8 +33,8 @@ pub fn is_ours(folder: &Folder, facts: &Facts) -> bool {
     if !has_same_origin(folder, facts).unwrap_or(ours == theirs || !ours.is_disjoint(&theirs)) {
         return false;
     }
-    let blueprint = &folder.blueprint;
-    let listed = Vec::from_iter(lines::get(facts.text(CTL), "address").into_iter().flat_map(lines::words));
+    let (blueprint, ctl) = (&folder.blueprint, facts.settings(CTL));
+    let listed = Vec::from_iter(ctl.get("address").into_iter().flat_map(|line| line.words.clone()));
     let common = blueprint
         .hosts
         .iter()
@@ -42,8 +42,7 @@ pub fn is_ours(folder: &Folder, facts: &Facts) -> bool {
         .chain(folder.ever.clone())
         .filter(|host| listed.contains(&host.at(blueprint.entry_ports()[0])));
     let name = blueprint.sentinels.as_ref().map(|sentinels| sentinels.master_name.clone());
-    BTreeSet::from_iter(common.map(|host| host.address)).len() >= 2
-        && lines::value(facts.text(CTL), "master-name") == name
+    BTreeSet::from_iter(common.map(|host| host.address)).len() >= 2 && ctl.value("master-name") == name
 }
 
 /// Whether folder and host began with the same revision. Files of release 0.2 have none.
@@ -82,19 +81,19 @@ pub fn stranger(folder: &Folder, Machine { host, facts }: &Machine) -> Option<St
 
 /// How a member's new file would shut `deploy` itself out.
 fn lockout(wanted: &Files, Unit { file, port, .. }: &Unit) -> Option<String> {
-    let (text, ctl, port) = (wanted.get(file)?, wanted.get(CTL)?, (*port)?.to_string());
-    let port_key = if lines::is_on(ctl, "tls") { "tls-port" } else { "port" };
-    if lines::value(text, port_key).is_some_and(|new| new != port) {
+    let (own, ctl, port) =
+        (files::settings(wanted, file), files::settings(wanted, CTL), (*port)?.to_string());
+    let port_key = if ctl.is_on("tls") { "tls-port" } else { "port" };
+    if own.value(port_key).is_some_and(|new| new != port) {
         return Some(format!(
             "would be out of reach with the `{port_key}` in {file}. A member keeps its port, {port}."
         ));
     }
-    let prefix = if file == files::SENTINEL { "sentinel-" } else { "" };
-    let has_own_user =
-        lines::value(ctl, &format!("{prefix}user")).is_some() || !lines::get(text, "user default").is_empty();
-    let sent = lines::value(ctl, &format!("{prefix}password")).or_else(|| lines::value(ctl, "password"));
-    let demanded =
-        lines::value(text, "requirepass").filter(|password| !has_own_user && !password.is_empty())?;
+    let [user, password] =
+        if file == files::SENTINEL { ["sentinel-user", "sentinel-password"] } else { ["user", "password"] };
+    let has_own_user = ctl.has(user) || own.has(Key::user("default"));
+    let sent = ctl.value(password).or_else(|| ctl.value("password"));
+    let demanded = own.value("requirepass").filter(|password| !has_own_user && !password.is_empty())?;
     (Some(demanded) != sent).then(|| format!("would refuse redoubtctl with the `requirepass` in {file}. Change that with `redoubtctl password add`."))
 }
 
@@ -175,16 +174,16 @@ impl Site {
         if !wanted.is_empty() && files::revision(wanted) != self.folder.revision() {
             all.push("has an older `revision` in the folder than other hosts, since a `cert`, `user` or `password` has not run to its end. Run that command again.".into());
         }
-        all.extend(units.iter().filter_map(|unit| lockout(wanted, unit)));
-        for (name, text) in wanted {
+        if wanted.contains_key(CTL) {
+            all.extend(units.iter().filter_map(|unit| lockout(wanted, unit)));
+        }
+        for name in wanted.keys() {
             if let Some(link) = facts.links.iter().find(|link| std::path::Path::new(name).starts_with(link)) {
                 all.push(has_link(link));
             }
-            let present = (!facts.is_blank()).then(|| facts.text(name));
-            let changes = |key: &&&str| {
-                present.is_some_and(|present| lines::value(present, key) != lines::value(text, key))
-            };
-            all.extend(PLACES.iter().filter(changes).map(|key| {
+            let (present, new) = (facts.settings(name), files::settings(wanted, name));
+            let changes = |key: &&str| !facts.is_blank() && present.value(*key) != new.value(*key);
+            all.extend(PLACES.into_iter().filter(changes).map(|key| {
                 format!("would not find its data with the new `{key}` in {name}. Move them, and change that line on the host, while the member is stopped.")
             }));
         }
@@ -201,10 +200,8 @@ impl Site {
                 "has another program on port {taken}. Stop it, or choose other ports with `init`."
             ));
         }
-        let limits = self
-            .wanted(machine)
-            .values()
-            .filter_map(|text| memory(lines::value(text, "maxmemory")?.as_bytes()));
+        let own = files::settings_of(self.wanted(machine), |_| true);
+        let limits = own.iter().filter_map(|file| memory(file.value("maxmemory")?.as_bytes()));
         let needed = limits.fold(0, u64::saturating_add);
         if needed > facts.memory_bytes {
             let (has, needed) = (size(facts.memory_bytes), size(needed));
@@ -226,8 +223,7 @@ impl Site {
                 skew(&other)
             ));
         }
-        let interface =
-            self.wanted(machine).get(files::AGENT).and_then(|text| lines::value(text, "interface:"));
+        let interface = files::settings(self.wanted(machine), files::AGENT).value("interface");
         if let Some(name) = interface.filter(|name| !facts.interfaces.contains(name)) {
             all.push(format!(
                 "has no interface {name}. Write one of {} into its {}.",
@@ -249,12 +245,15 @@ impl Site {
         // A new node would take a password that a command has revoked.
         for master in deployment.masters().filter(|_| self.machines.iter().any(|it| it.facts.is_blank())) {
             let Some((machine, unit)) = self.place_of(&master.member) else { continue };
-            let changed =
-                lines::differences(machine.facts.text(&unit.file), &self.wanted(machine)[&unit.file]);
+            let changed = machine
+                .facts
+                .settings(&unit.file)
+                .differences(&files::settings(self.wanted(machine), &unit.file));
+            let changes_default = changed.contains(&"requirepass".into());
             let is_declared =
-                |key: &str| changed.contains(key) || key == "user default" && changed.contains("requirepass");
-            let differing = master.member.info.config_differs.split(',');
-            all.extend(differing.filter(|key| key.starts_with("user ") && !is_declared(key)).map(|key| {
+                |key: &Key| changed.contains(key) || (changes_default && key.subject == "default");
+            let differing = master.member.info.config_differs.split(',').map(Key::from);
+            all.extend(differing.filter(|key| key.name == "user" && !is_declared(key)).map(|key| {
                 format!("A command has changed the {key} on {}, and a new host would lack that. Write it into the folder.", master.member)
             }));
         }

@@ -8,6 +8,7 @@ use redoubt_admin::{Result, error};
 
 use super::ssh::Ssh;
 use crate::folder::files::{self, CTL, Files};
+use crate::folder::settings::Settings;
 
 #[derive(Clone, Default)]
 pub struct Facts {
@@ -99,6 +100,10 @@ impl Facts {
     /// Whether the host has files of some deployment, and not just the examples of `make install`.
     pub fn is_configured(&self) -> bool {
         self.files.contains_key(CTL)
+    }
+
+    pub fn settings(&self, name: &str) -> Settings {
+        files::settings(&self.files, name)
     }
 
     pub fn text(&self, name: &str) -> &str {

@@ -176,9 +176,7 @@ impl Site {
         let is_used = |name: &str| !files::is_server(name) || units.iter().any(|unit| unit.file == name);
         for machine in &self.machines {
             let own = self.wanted(machine);
-            let is_old = own
-                .iter()
-                .any(|(name, text)| files::is_server(name) && !crate::folder::lines::is_declared(text));
+            let is_old = files::settings_of(own, files::is_server).iter().any(|file| !file.is_declared());
             if is_old || units.iter().any(|unit| machine.is_classic(&unit.file)) {
                 let mut files =
                     if machine.facts.is_blank() { own.clone() } else { machine.facts.files.clone() };

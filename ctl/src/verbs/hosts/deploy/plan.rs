@@ -9,10 +9,9 @@ use redoubt_admin::terminal::joined;
 use super::facts::Facts;
 use super::packages::{Packages, is_classic};
 use crate::folder::Folder;
-use crate::folder::adopt::SINCE_0_3;
 use crate::folder::blueprint::Host;
 use crate::folder::files::{self, AGENT, CTL, Files, SENTINEL};
-use crate::folder::lines;
+use crate::folder::key::Key;
 
 pub const AGENT_UNIT: &str = "redoubt-vip-agent";
 
@@ -73,8 +72,8 @@ pub enum Step<'a> {
 
 impl Machine {
     pub fn is_classic(&self, file: &str) -> bool {
-        let is_used = |text: &&String| files::is_server(file) && !self.facts.is_blank() && !text.is_empty();
-        self.facts.files.get(file).filter(is_used).is_some_and(|text| !lines::is_declared(text))
+        let is_used = files::is_server(file) && !self.facts.is_blank() && !self.facts.text(file).is_empty();
+        is_used && !self.facts.settings(file).is_declared()
     }
 }
 
@@ -104,11 +103,8 @@ impl Site {
     pub fn low_quorums<'a>(&self, deployment: &'a Deployment) -> Vec<(&'a Sentinel, u64)> {
         let with_wanted =
             deployment.sentinels.iter().filter(|it| it.member.answers()).filter_map(|sentinel| {
-                let text = self.wanted(self.place_of(&sentinel.member)?.0).get(SENTINEL)?;
-                Some((
-                    sentinel,
-                    lines::value(text, &format!("sentinel monitor {}", deployment.name))?.parse().ok()?,
-                ))
+                let file = files::settings(self.wanted(self.place_of(&sentinel.member)?.0), SENTINEL);
+                Some((sentinel, file.value(Key::sentinel("monitor", &deployment.name))?.parse().ok()?))
             });
         with_wanted.filter(|(sentinel, wanted)| sentinel.number("quorum") < *wanted).collect()
     }
@@ -223,10 +219,9 @@ impl Site {
 
     /// Only the newer programs can export their state, so all members restart twice.
     fn way_back(&self) -> Vec<Step<'_>> {
-        let is_newer = |key: String| SINCE_0_3.iter().any(|name| key.starts_with(name));
         let due = self.members(|machine, unit| {
-            let text = machine.facts.text(&unit.file);
-            lines::is_declared(text) || text.lines().filter_map(lines::key_of).any(is_newer)
+            let file = machine.facts.settings(&unit.file);
+            file.is_declared() || file.iter().any(|(key, _)| key.is_since_0_3())
         });
         let starts =
             self.machines.iter().filter(|it| !self.is_started(it)).map(|it| Step::Start(it, Vec::new()));
@@ -354,15 +349,18 @@ impl Site {
 
     fn copies(&self, machine: &Machine, names: &[&str]) -> String {
         let with_keys = names.iter().map(|&name| {
-            let (present, wanted) = (machine.facts.text(name), &self.wanted(machine)[name]);
+            let (present, wanted) =
+                (machine.facts.settings(name), files::settings(self.wanted(machine), name));
             // Any other file may be a bare secret.
-            let has_keys = lines::is_declared(present) || [CTL, AGENT].contains(&name) && !present.is_empty();
-            let keys = lines::differences(present, wanted);
-            let shown =
-                keys.iter().map(|key| match lines::is_known(key) || !lines::get(present, key).is_empty() {
-                    true => key.trim_end_matches(':'),
-                    false => "a new line",
-                });
+            let is_of_a_client = [CTL, AGENT].contains(&name) && !machine.facts.text(name).is_empty();
+            let has_keys = present.is_declared() || is_of_a_client;
+            let shown = present.differences(&wanted).into_iter().map(|key| {
+                match (key.is_known(), present.has(&key)) {
+                    (true, _) => key.to_string(),
+                    (false, true) => key.name,
+                    (false, false) => "a new line".into(),
+                }
+            });
             match joined(shown, ", ") {
                 keys if has_keys && !keys.is_empty() => format!("{name} ({keys})"),
                 _ => name.into(),

@@ -10,8 +10,9 @@ use std::time::{Duration, Instant};
 use redoubt_admin::pauses::Pauses;
 use redoubt_admin::terminal::{joined, printable};
 use redoubt_admin::{Result, error};
+use redoubt_wire::quoting::split;
 
-use crate::folder::{SshFlag, lines, shell_word};
+use crate::folder::{SshFlag, shell_word};
 
 const SCRIPT: &str = include_str!("host.sh");
 const AS_ROOT: &str = r#"sh -c 'if [ "$(id -u)" = 0 ]; then exec bash -s; else exec sudo -n bash -s; fi'"#;
@@ -31,7 +32,9 @@ pub struct Ssh {
 
 impl Ssh {
     pub fn new(flag: &SshFlag, timeout: Duration) -> Result<Ssh> {
-        let words = lines::words(&flag.ssh);
+        let words =
+            split(flag.ssh.as_bytes()).map_err(|_| "--ssh has a quote that is not closed. Close it.")?;
+        let words = Vec::from_iter(words.iter().map(|word| String::from_utf8_lossy(word).into_owned()));
         if words.is_empty() {
             return Err("--ssh is empty. Write a command, such as 'ssh -l root'.".into());
         }

@@ -1,7 +1,6 @@
 //! The checks and the plan, on facts that are made up. `tests/booted/deploy.rs` has real hosts.
 
 use super::*;
-use crate::folder::lines;
 use crate::verbs::hosts::init::tests::init;
 
 const NODE: &str = "node-6379.conf";
@@ -55,8 +54,8 @@ fn a_host_of_another_deployment_and_data_without_files_are_refused() {
 #[test]
 fn a_common_authority_or_password_does_not_make_a_host_ours() {
     let mut site = site("sentinel");
-    let text = site.machines[0].facts.files.get_mut(CTL).unwrap();
-    lines::set(text, "address", &["address 10.0.0.1:26379 10.0.0.8:26379 10.0.0.9:26379"]);
+    let addresses = ["10.0.0.1:26379", "10.0.0.8:26379", "10.0.0.9:26379"];
+    files::edit(&mut site.machines[0].facts.files, CTL, |file| file.put("address", &addresses)).unwrap();
     assert!(checks::stranger(&site.folder, &site.machines[0]).is_some());
 }
 
@@ -152,7 +151,7 @@ fn a_takeover_keeps_what_commands_have_changed_and_replaces_a_file_only_after_th
             let text = machine.facts.files.get_mut(name).unwrap();
             *text = text.replace("config-read-only yes\n", "") + more;
         }
-        lines::update(machine.facts.files.get_mut(NODE).unwrap(), "requirepass", "changed");
+        files::edit(&mut machine.facts.files, NODE, |file| file.update("requirepass", "changed")).unwrap();
     }
     site.machines[0].facts.running.clear();
     site.machines[2].facts = Facts::default();
@@ -199,12 +198,12 @@ fn the_files_of_a_host_show_all_choices_of_init() {
 
 #[test]
 fn the_way_back_takes_out_all_directives_that_the_manual_names() {
-    let row = include_str!("../../../../../docs/maintenance.md")
-        .lines()
-        .find(|line| line.starts_with("| 0.3 |"))
-        .unwrap();
-    for name in row.split('`').skip(1).step_by(2).filter(|name| *name != "config-read-only") {
-        assert!(crate::folder::adopt::SINCE_0_3.contains(&name), "{name}");
+    let rows =
+        include_str!("../../../../../docs/maintenance.md").lines().filter(|line| line.starts_with("| 0.3 |"));
+    for name in
+        rows.flat_map(|row| row.split('`').skip(1).step_by(2)).filter(|name| *name != "config-read-only")
+    {
+        assert!(crate::folder::key::SINCE_0_3.contains(&name), "{name}");
     }
 }
 

@@ -17,7 +17,7 @@ use super::change::{Gaps, Reached, Saves, Step, carry_out, reach, report, words}
 use super::logins::{self, Purpose, or_default};
 use super::{Kind, Row, declare, name_unknown, read_secret, rules, show, verdict, warn};
 use crate::ctl::Ctl;
-use crate::folder::lines::is_secret;
+use crate::folder::key::{Key, is_secret};
 use crate::table::size;
 
 /// The options of SENTINEL SET. Each has the value that SENTINEL MASTER leaves out, or `None` if it never shows it.
@@ -300,8 +300,8 @@ fn set(ctl: &Ctl, deployment: &Deployment, args: &Set) -> Result {
     }
     report(ctl, &format!("`{name}` is {shown}"), &members);
     let key = match kind {
-        Kind::Sentinels if is_of_a_master(name) => format!("sentinel {name} {}", deployment.name),
-        Kind::Sentinels if OF_A_SENTINEL.contains(&name) => format!("sentinel {name}"),
+        Kind::Sentinels if is_of_a_master(name) => Key::sentinel(name, &deployment.name),
+        Kind::Sentinels if OF_A_SENTINEL.contains(&name) => Key::sentinel(name, ""),
         _ => name.into(),
     };
     declare::keep(ctl, deployment, |folder| {

@@ -4,18 +4,16 @@
 
 use redoubt_admin::deployment::Deployment;
 use redoubt_admin::link::users;
-use redoubt_admin::terminal::joined;
 use redoubt_admin::{Result, error};
-use redoubt_wire::quoting::quote;
-use serde_json::json;
 
 use super::change::Reached;
-use super::logins::DEFAULT_USER;
+use super::logins::{DEFAULT_USER, or_default};
 use super::{Kind, rules};
 use crate::ctl::Ctl;
 use crate::folder::Folder;
 use crate::folder::files::{self, APPLICATION, SENTINEL};
-use crate::folder::lines::{self, line};
+use crate::folder::key::Key;
+use crate::folder::settings::{Line, Settings};
 
 /// The rules that `requirepass` alone gives the default user, besides its password.
 const ALL_RIGHTS: [&str; 4] = ["on", "~*", "&*", "+@all"];
@@ -69,59 +67,63 @@ fn apply(folder: &mut Folder, edit: impl FnOnce(&mut Folder) -> Result) -> Resul
     edited
 }
 
-fn texts(folder: &mut Folder, is_meant: impl Fn(&str) -> bool) -> impl Iterator<Item = &mut String> {
-    folder.hosts.values_mut().flatten().filter(move |(name, _)| is_meant(name)).map(|(_, text)| text)
-}
-
-fn of_kind(folder: &mut Folder, kind: Kind) -> impl Iterator<Item = &mut String> {
-    texts(folder, move |name| is_of(name, kind))
+/// Changes the files of all hosts whose names are meant.
+fn edit_all(folder: &mut Folder, is_meant: impl Fn(&str) -> bool, change: impl Fn(&mut Settings)) {
+    for own in folder.hosts.values_mut() {
+        for name in Vec::from_iter(own.keys().filter(|name| is_meant(name)).cloned()) {
+            files::edit(own, &name, &change);
+        }
+    }
 }
 
 fn is_of(name: &str, kind: Kind) -> bool {
     files::is_server(name) && (name == SENTINEL) == (kind == Kind::Sentinels)
 }
 
-/// Fails if `names_one` holds for the name and the text of some file.
-fn demand_no_password_file(folder: &Folder, names_one: impl Fn(&str, &str) -> bool) -> Result {
-    match folder.hosts.values().flatten().find(|(name, text)| names_one(name, text)) {
-        Some((name, _)) => Err(error!(
-            "{name} takes this user's password from another file. Make the change in all files yourself, and deploy."
-        )),
-        None => Ok(()),
-    }
+/// The name of the first file of any host for which `holds` is true.
+fn find_file(folder: &Folder, holds: impl Fn(&str, &Settings) -> bool) -> Option<&String> {
+    let mut all = folder.hosts.values().flatten();
+    all.find(|(name, text)| holds(name, &Settings::parse(name, text))).map(|(name, _)| name)
 }
 
-/// Declares a setting. `key` is the start of its line.
-pub(super) fn directive(folder: &mut Folder, kind: Kind, key: &str, value: &str) {
-    let is_timeout = key == "cluster-node-timeout" || key.starts_with("sentinel down-after-milliseconds ");
-    if let Some(ms) = value.parse().ok().filter(|_| is_timeout) {
+fn demand_no_password_file(folder: &Folder, names_one: impl Fn(&str, &Settings) -> bool) -> Result {
+    let Some(name) = find_file(folder, names_one) else { return Ok(()) };
+    Err(error!(
+        "{name} takes this user's password from another file. Make the change in all files yourself, and deploy."
+    ))
+}
+
+/// Declares a setting.
+pub(super) fn directive(folder: &mut Folder, kind: Kind, key: &Key, value: &str) {
+    let is_timeout = ["cluster-node-timeout", "sentinel down-after-milliseconds"].contains(&&*key.name);
+    if is_timeout && let Ok(ms) = value.parse() {
         // The applications' timeouts follow from this one.
         folder.blueprint.down_after_ms = ms;
         folder.write_clients();
     }
     let words = Vec::from_iter(value.split_whitespace());
-    for text in of_kind(folder, kind) {
-        if let Some(master) = key.strip_prefix("sentinel quorum ") {
-            lines::update_last(text, &format!("sentinel monitor {master}"), value);
-        } else if key == "client-output-buffer-limit" {
-            for class in words.chunks(4).map(|class| format!("{key} {}", class.join(" "))) {
-                lines::set(text, &lines::key_of(&class).unwrap_or_default(), &[class]);
-            }
-        } else if key.starts_with("sentinel vip ") || key.starts_with("sentinel ") && value.is_empty() {
-            lines::set(text, key, &Vec::from_iter(words.iter().map(|word| line(key, word))));
-        } else {
-            lines::set(text, key, &[line(key, value)]);
-        }
-    }
+    let change = |file: &mut Settings| match key.name.as_str() {
+        "sentinel quorum" => file.update(Key::sentinel("monitor", &key.subject), value),
+        "sentinel vip" => file.replace(key, words.iter().map(|word| Line::new(key, &[word]))),
+        "client-output-buffer-limit" => words.chunks(4).for_each(|class| file.put(key, class)),
+        name if name.starts_with("sentinel ") && value.is_empty() => file.replace(key, []),
+        _ => file.put(key, &[value]),
+    };
+    edit_all(folder, |name| is_of(name, kind), change);
 }
 
 /// Declares a user as the member `model` has it now. Passwords that the folder knows, and the `new` one, stay readable.
 pub(super) fn user(folder: &mut Folder, model: &Reached<'_>, name: &str, new: Option<&str>) -> Result {
-    demand_no_password_file(folder, |file, text| {
-        is_of(file, model.kind)
-            && (lines::get(text, &format!("user {name}")).concat().contains("password-file=")
-                || name == DEFAULT_USER && lines::value(text, "requirepass-file").is_some())
+    let (key, is_meant) = (Key::user(name), |file: &str| is_of(file, model.kind));
+    demand_no_password_file(folder, |path, file| {
+        let mut rules = file.get(&key).into_iter().flat_map(|line| &line.words);
+        let is_required = name == DEFAULT_USER && file.has("requirepass-file");
+        is_meant(path) && (is_required || rules.any(|rule| rule.contains("password-file=")))
     })?;
+    let has_acl_file = |file: &Settings| file.value("aclfile").is_some_and(|path| !path.is_empty());
+    if find_file(folder, |path, file| is_meant(path) && has_acl_file(file)).is_some() {
+        return Err("Write the user into the file that `aclfile` names.".into());
+    }
     folder.raise_revision();
     let all = users(&model.link.call("ACL LIST")?).unwrap_or_default();
     let known = Vec::from_iter(folder.hosts.values().flat_map(files::secrets).chain(new.map(String::from)));
@@ -142,60 +144,40 @@ pub(super) fn user(folder: &mut Folder, model: &Reached<'_>, name: &str, new: Op
             rules = None;
         }
     }
-    let new = rules.map(|rules| {
-        format!("{} {}", line("user", name), joined(rules.iter().map(|it| quote(it.as_bytes())), " "))
-    });
-    for text in of_kind(folder, model.kind) {
-        if lines::value(text, "aclfile").is_some_and(|file| !file.is_empty()) {
-            return Err("Write the user into the file that `aclfile` names.".into());
-        }
-        lines::set(text, &format!("user {name}"), new.as_slice());
+    edit_all(folder, is_meant, |file| {
+        file.replace(&key, rules.as_ref().map(|rules| Line::new(&key, rules)));
         if let Some(password) = &requirepass {
-            lines::set(text, "requirepass", &[line("requirepass", password)]);
+            file.put("requirepass", &[password]);
         }
-    }
+    });
     Ok(())
 }
 
 /// Moves all logins as `user` on this kind of member to a password.
 pub(super) fn logins(folder: &mut Folder, master: &str, on: Kind, user: &str, password: &str) -> Result {
-    let (auth_user, auth_pass) =
-        (format!("sentinel auth-user {master}"), format!("sentinel auth-pass {master}"));
+    let pair = |user: &str, password: &str| (Key::from(user), Key::from(password));
     let keys = match on {
         Kind::Nodes => vec![
-            ("masteruser", "masterauth"),
-            (&*auth_user, &*auth_pass),
-            ("user", "password"),
-            ("user:", "password:"),
+            pair("masteruser", "masterauth"),
+            (Key::sentinel("auth-user", master), Key::sentinel("auth-pass", master)),
+            pair("user", "password"),
         ],
         Kind::Sentinels => vec![
-            ("sentinel sentinel-user", "sentinel sentinel-pass"),
-            ("sentinel-user", "sentinel-password"),
-            ("sentinel-user:", "sentinel-password:"),
+            pair("sentinel sentinel-user", "sentinel sentinel-pass"),
+            pair("sentinel-user", "sentinel-password"),
         ],
     };
-    let is_user = |text: &str, key: &str| {
-        lines::value(text, key).filter(|name| !name.is_empty()).as_deref().unwrap_or(DEFAULT_USER) == user
-    };
-    demand_no_password_file(folder, |_, text| {
-        let from_files = text.lines().filter_map(lines::key_of).filter(|key| key.contains("-file"));
-        let from_files = Vec::from_iter(from_files.map(|key| key.replacen("-file", "", 1)));
-        keys.iter().any(|(user_key, key)| from_files.iter().any(|it| it == key) && is_user(text, user_key))
+    let is_user = |file: &Settings, key: &Key| or_default(&file.value(key).unwrap_or_default()) == user;
+    demand_no_password_file(folder, |_, file| {
+        keys.iter().any(|(user_key, key)| file.has(key.in_file()) && is_user(file, user_key))
     })?;
-    for text in texts(folder, files::has_settings) {
+    edit_all(folder, files::has_settings, |file| {
         for (user_key, key) in &keys {
-            let [old] = lines::get(text, key)[..] else { continue };
-            if is_user(text, user_key) {
-                let indent = &old[..old.len() - old.trim_start().len()];
-                let new = if key.ends_with(':') {
-                    format!("{indent}{key} {}", json!(password))
-                } else {
-                    line(key, password)
-                };
-                lines::set(text, key, &[new]);
+            if file.get(key).len() == 1 && is_user(file, user_key) {
+                file.update(key, password);
             }
         }
-    }
+    });
     let Some(all) = &mut folder.blueprint.passwords else { return Ok(()) };
     let stored = match (on, user) {
         (Kind::Nodes, DEFAULT_USER) => &mut all.nodes,
@@ -229,8 +211,9 @@ mod tests {
         )
         .unwrap();
         let mut folder = Folder::read(scratch.path()).unwrap();
-        of_kind(&mut folder, Kind::Nodes)
-            .for_each(|text| lines::set(text, "masterauth", &["masterauth-file x"]));
+        let to_file =
+            |file: &mut Settings| file.replace(&"masterauth".into(), [Line::new("masterauth-file", &["x"])]);
+        edit_all(&mut folder, |name| is_of(name, Kind::Nodes), to_file);
         logins(&mut folder, "mymaster", Kind::Nodes, "application", "new").unwrap();
         let why = apply(&mut folder, |it| logins(it, "mymaster", Kind::Nodes, "replica", "new")).unwrap_err();
         assert_eq!(Folder::read(scratch.path()).unwrap().revision().len(), 2);
