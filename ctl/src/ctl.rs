@@ -11,7 +11,6 @@ use redoubt_admin::deployment::findings::{Aim, Finding};
 use redoubt_admin::deployment::lease::{self, Lease};
 use redoubt_admin::deployment::survey::{Entry, survey};
 use redoubt_admin::deployment::{Deployment, Member};
-use redoubt_admin::link::Link;
 use redoubt_admin::options::{Options, Target};
 use redoubt_admin::{Admin, Result, error};
 
@@ -108,8 +107,7 @@ impl Ctl {
         let deployment = survey(&self.admin, &self.entry.borrow())?;
         let mut entry = self.entry.borrow_mut();
         // A Sentinel names all members at once, while a node takes up to two seconds to reveal the Sentinels.
-        let sentinels = deployment.sentinels.iter().map(|sentinel| &sentinel.member);
-        let members = sentinels.chain(deployment.nodes.iter().map(|node| &node.member));
+        let members = deployment.sentinel_members().chain(deployment.node_members());
         let (answering, absent): (Vec<&Member>, _) = members.partition(|member| member.answers());
         if !answering.is_empty() {
             entry.addresses =
@@ -119,6 +117,12 @@ impl Ctl {
             entry.master_name = Some(deployment.name.clone());
         }
         Ok(deployment)
+    }
+
+    /// Surveys the deployment, with the questions that `status` adds.
+    pub fn inspected(&self) -> Result<Deployment> {
+        let mut deployment = self.survey()?;
+        self.inspect(&mut deployment).map(|()| deployment)
     }
 
     /// Adds the flaws of the members' logins on each other, for a verb that is about to break their links.
@@ -151,14 +155,6 @@ impl Ctl {
         ];
         let aim = Aim { address, options: options.into_iter().flatten().collect() };
         findings.iter_mut().for_each(|finding| finding.fix.aim(&aim));
-    }
-
-    /// Connects to a member of either kind.
-    pub fn link_to(&self, deployment: &Deployment, member: &Member) -> Result<Link> {
-        match deployment.sentinels.iter().any(|sentinel| sentinel.member.address == member.address) {
-            true => self.connect_sentinel(&member.address),
-            false => self.connect(&member.address),
-        }
     }
 
     /// Prints a plan, and asks whether to carry it out. Returns `false` in a dry run.

@@ -14,6 +14,12 @@ macro_rules! error {
     ($($argument:tt)*) => { $crate::Error::from(format!($($argument)*)) };
 }
 
+/// Like [`error!`], for a text that quotes a member, and so has to be made safe for a terminal.
+#[macro_export]
+macro_rules! printable_error {
+    ($($argument:tt)*) => { $crate::Error::from($crate::terminal::printable(&format!($($argument)*))) };
+}
+
 /// The reason why a verb, or one of its steps, has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Error {

@@ -89,10 +89,14 @@ impl Admin {
         )
     }
 
+    /// The credentials for Sentinels.
+    pub fn login_on_sentinels(&self) -> &Login {
+        self.sentinel_login.as_ref().unwrap_or(&self.login)
+    }
+
     /// Connects to a Sentinel and logs in.
     pub fn connect_sentinel(&self, address: &Address) -> Result<Link> {
-        let login = self.sentinel_login.as_ref().unwrap_or(&self.login);
-        Link::open_if_allowed(address, &[login], self.tls.as_ref(), self.timeout)
+        Link::open_if_allowed(address, &[self.login_on_sentinels()], self.tls.as_ref(), self.timeout)
     }
 
     /// Connects to a node and logs in.

@@ -56,6 +56,11 @@ impl Terminal {
         self.say_on(self.json, line);
     }
 
+    /// Prints a warning, which may quote a member.
+    pub fn warn(&self, text: impl AsRef<str>) {
+        self.say(format_args!("[WARNING] {}", printable(text.as_ref())));
+    }
+
     fn say_on(&self, stderr: bool, line: impl Display) {
         let line = line.to_string();
         let style = if stderr { Style::new().for_stderr() } else { Style::new() };
@@ -204,6 +209,15 @@ pub fn without_passwords(text: &str) -> String {
             None => word.to_owned(),
         };
     text.split_inclusive(char::is_whitespace).map(hide).collect()
+}
+
+/// A word in the form in which it can be pasted into a shell.
+pub fn shell_word(word: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:/=,+@".contains(&byte);
+    if !word.is_empty() && word.bytes().all(is_plain) {
+        return word.into();
+    }
+    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
 /// Joins the items with `separator`.

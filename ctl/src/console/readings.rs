@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use redoubt_admin::deployment::{Node, field};
-use redoubt_admin::link::{Address, Fields, Link, fields, strings, text};
+use redoubt_admin::deployment::{Member, Node};
+use redoubt_admin::link::migrations::{self, Job};
+use redoubt_admin::link::{Address, Link, strings, text};
 use redoubt_admin::{Admin, Result};
 use redoubt_engine::commands::COMMANDS;
 use redoubt_wire::resp::value::Value;
@@ -26,7 +27,7 @@ pub struct Reading {
     /// The latest slow commands, the newest first. `None` if the node refuses to show them.
     pub slow: Option<Vec<Slow>>,
     /// The entries of CLUSTER GETSLOTMIGRATIONS that run now, with this node as their source.
-    pub exports: Vec<Fields>,
+    pub exports: Vec<Job>,
 }
 
 /// An entry of the slow log, without its arguments.
@@ -47,7 +48,7 @@ pub fn follow(admin: &Admin, board: &Mutex<Board>) {
         for node in &picture.deployment.nodes {
             let address = &node.member.address;
             // The latest survey counts, or each node of a host that hangs would cost a timeout.
-            if !board.lock().picture.deployment.members().any(|it| it.address == *address && it.answers()) {
+            if !board.lock().picture.deployment.member_at(address).is_some_and(Member::answers) {
                 continue;
             }
             let open = || Link::open_if_allowed(address, &[&admin.login], admin.tls.as_ref(), admin.timeout);
@@ -90,12 +91,8 @@ fn read(link: &Link, node: &Node) -> Result<Reading> {
     let slow = log.as_slice().map(|entries| entries.iter().take(MOST_SLOW).filter_map(slow).collect());
     let mut exports = Vec::new();
     if node.id.is_some() && node.acts_as_master() {
-        let runs = |job: &Fields| {
-            field(job, "operation") == "EXPORT"
-                && !matches!(field(job, "state"), "success" | "failed" | "cancelled")
-        };
-        let jobs = link.try_call("CLUSTER GETSLOTMIGRATIONS")?;
-        exports.extend(jobs.as_slice().unwrap_or_default().iter().map(fields).filter(runs));
+        exports = migrations::list(link)?.unwrap_or_default();
+        exports.retain(|job| job.is_export() && !job.has_ended());
     }
     Ok(Reading { round_trip, slow, exports })
 }

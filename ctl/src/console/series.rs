@@ -92,7 +92,7 @@ fn sum(one: Option<u64>, other: Option<u64>) -> Option<u64> {
 
 /// A node's commands per second, unless it has restarted or its counters were reset.
 fn rate(node: &Node, (before, elapsed): (&Deployment, Duration)) -> Option<u64> {
-    let earlier = before.members().find(|member| member.address == node.member.address)?;
+    let earlier = before.member_at(&node.member.address)?;
     let [then, now] = [earlier, &node.member].map(|member| member.info.total_commands_processed);
     let count = now?.checked_sub(then?).filter(|_| earlier.info.run_id == node.member.info.run_id)?;
     Some((count as f64 / elapsed.as_secs_f64()).round() as u64)

@@ -30,14 +30,14 @@ const EAGER_SURVEYS: u64 = 3;
 const MOST_EVENTS: usize = 200;
 
 pub fn first_picture(ctl: &Ctl) -> Result<Picture> {
-    let mut deployment = ctl.survey()?;
-    ctl.inspect(&mut deployment)?;
+    let mut deployment = ctl.inspected()?;
     let inspection = std::mem::take(&mut deployment.inspection);
     Ok(picture_of(ctl, deployment, inspection))
 }
 
 fn picture_of(ctl: &Ctl, deployment: Deployment, inspection: Inspection) -> Picture {
-    let mut picture = Picture::of(deployment, inspection, silence(ctl));
+    let mut picture =
+        Picture::of(deployment, inspection, Duration::from_millis(ctl.options.probe_timeout_ms));
     ctl.aim(&picture.deployment, &mut picture.findings);
     picture
 }
@@ -59,11 +59,6 @@ pub fn forever(ctl: &Ctl, board: &Arc<Mutex<Board>>) -> Result {
     }
     Err("A thread of the console has failed. Start the console again, and report the message above as a bug."
         .into())
-}
-
-/// The value of `--probe-timeout`.
-fn silence(admin: &Admin) -> Duration {
-    admin.entry.silence
 }
 
 pub fn no_thread(why: std::io::Error) -> Error {

@@ -15,6 +15,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use redoubt_admin::terminal::{joined, shell_word};
 use redoubt_net::tls::authority::Authority;
 use redoubt_wire::directives::decoded;
 
@@ -152,7 +153,7 @@ impl Folder {
         let known = [self.ever.clone(), self.blueprint.hosts.clone()].concat();
         for name in names {
             if !known.iter().any(|host| host.is_called(name)) {
-                let hosts = redoubt_admin::terminal::joined(&self.blueprint.hosts, ", ");
+                let hosts = joined(&self.blueprint.hosts, ", ");
                 return Err(format!("--remove {name}: the hosts are {hosts}."));
             }
             self.blueprint.hosts.retain(|host| !host.is_called(name));
@@ -291,16 +292,6 @@ pub fn new_authority() -> Result<Authority> {
     // The name tells the authorities of two deployments apart in an application that trusts both.
     Authority::new(&format!("Redoubt CA {:08x}", rand::random::<u32>()))
         .map_err(|error| format!("Cannot make a certificate authority: {error}"))
-}
-
-/// The text as one word of a shell's command.
-pub fn shell_word(text: &str) -> String {
-    match !text.is_empty()
-        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/.-_:@".contains(&byte))
-    {
-        true => text.into(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
 }
 
 #[derive(Clone, Debug, clap::Args)]

@@ -22,7 +22,7 @@ const FILES: &str = "/etc/redoubt/..data";
 const PID_FILES: [&str; 2] = ["/run/redoubt/node.pid", "/run/redoubt/sentinel.pid"];
 const INTERVAL: Duration = Duration::from_millis(500);
 /// The intervals within which members notice new certificates by themselves.
-const UNTIL_IN_FORCE: u32 = 6;
+const RELOAD_POLLS: u32 = 6;
 
 /// The reloads of one pod.
 #[derive(Default)]
@@ -50,7 +50,7 @@ impl Reloads {
                 let _ = kill(*pid, Signal::SIGHUP);
             }
         }
-        if self.age >= if self.have_changed { UNTIL_IN_FORCE } else { 2 } {
+        if self.age >= if self.have_changed { RELOAD_POLLS } else { 2 } {
             let link = self.link.take().map_or_else(|| companion.connect(), Ok)?;
             link.call(format!("CLIENT SETNAME {}", self.seen.0))?;
             self.link = Some(link);

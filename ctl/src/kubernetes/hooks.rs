@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, raise};
 use redoubt_admin::cluster::Verb;
-use redoubt_admin::deployment::findings::Gravity;
 use redoubt_admin::deployment::{Deployment, Node};
 use redoubt_admin::options::Options;
 use redoubt_admin::pauses::Pauses;
@@ -56,7 +55,7 @@ pub fn prepare(options: &Options, layout: &Layout, fixed: &str) -> Result {
     }
     until_done(|| {
         let deployment = enter(options)?.survey()?;
-        let mut sentinels = deployment.sentinels.iter().map(|sentinel| &sentinel.member);
+        let mut sentinels = deployment.sentinel_members();
         if let Some(down) = sentinels.find(|it| !it.answers() && !layout.drops(&it.address.host)) {
             return Err(error!("Sentinel {down} has to answer before others go. See its pod."));
         }
@@ -83,7 +82,7 @@ pub fn prepare(options: &Options, layout: &Layout, fixed: &str) -> Result {
 
 /// Fails if the data cannot fit into so few shards. A cache, which may evict any key, makes room by itself.
 fn demand_room(deployment: &Deployment, shards: u16) -> Result {
-    let masters = deployment.masters().filter(|master| deployment.serves(master));
+    let masters = deployment.serving();
     let infos = Vec::from_iter(masters.map(|master| &master.member.info));
     let data = infos.iter().map(|info| info.used_memory_dataset).fold(0, u64::saturating_add);
     // A fifth of the memory is left for tables, buffers and the backlog, which that field omits.
@@ -161,8 +160,8 @@ fn pass(options: &Options, layout: &Layout, api: &Api) -> Result<Option<String>>
         api.delete(&pod.name, &pod.uid)?;
         return Ok(Some(pod.name.clone()));
     }
-    if let Some(it) = deployment.findings().iter().find(|it| NOT_IN_FORCE.contains(&it.name)) {
-        return Err(error!("{} {}", it.text, it.fix));
+    if let Some(it) = deployment.finding(&NOT_IN_FORCE) {
+        return Err(error!("{it}"));
     }
     if layout.shards.is_some() {
         ctl.cluster_verb(Verb::share_slots(&deployment.master_of(0).member.address))?;
@@ -189,12 +188,9 @@ fn pods(api: &Api, layout: &Layout) -> Result<Vec<Pod>> {
 
 /// Fails unless all pods are members that do their part, so that the others could do without any one.
 fn demand_health(deployment: &Deployment, pods: &[Pod], layout: &Layout) -> Result {
-    let trouble = deployment
-        .findings()
-        .into_iter()
-        .find(|it| it.gravity < Gravity::Risk && !CURABLE.contains(&it.name));
+    let trouble = deployment.troubles().find(|it| !CURABLE.contains(&it.name));
     if let Some(it) = trouble.or_else(|| deployment.login_trouble()) {
-        return Err(error!("{} {}", it.text, it.fix));
+        return Err(error!("{it}"));
     }
     for host in pods.iter().map(|pod| layout.release.node(&pod.name).host) {
         let has_voter =

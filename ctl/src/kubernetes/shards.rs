@@ -154,7 +154,7 @@ impl Return {
         let link = self.link.take().map_or_else(|| companion.connect(), Ok)?;
         let id = text(&link.call("CLUSTER MYID")?);
         self.link = Some(link);
-        if id != self.settled && take_place(companion)? {
+        if id != self.settled && rejoin(companion)? {
             self.settled = id;
         }
         Ok(INTERVAL)
@@ -162,7 +162,7 @@ impl Return {
 }
 
 /// Returns whether nothing is left to do.
-fn take_place(companion: &Companion<'_>) -> Result<bool> {
+fn rejoin(companion: &Companion<'_>) -> Result<bool> {
     let mut ctl = enter(companion.options)?;
     let open = |pod: &str| Node::open(&ctl, companion.release, pod);
     let own = open(companion.pod)?;

@@ -108,6 +108,5 @@ fn follow(
 
 /// The migration jobs in which the node is the source, ended or not.
 fn exports(node: &Node) -> Result<Option<Vec<Job>>> {
-    Ok(list(&node.link)?
-        .map(|jobs| jobs.into_iter().filter(|job| job.get("operation") == "EXPORT").collect()))
+    Ok(list(&node.link)?.map(|jobs| jobs.into_iter().filter(Job::is_export).collect()))
 }

@@ -16,7 +16,7 @@ use super::verdict::{self, Verdict};
 use crate::deployment::findings::{Finding, Gravity};
 use crate::deployment::replica::Flaw;
 use crate::link::nodes::ranges_text;
-use crate::terminal::joined;
+use crate::terminal::{joined, printable};
 use crate::{Admin, Error, Result};
 
 /// The findings for which the check has lines of its own, and the one about rights that it does without.
@@ -104,7 +104,7 @@ pub(super) fn first_unmet(
     let (refusals, others): (Vec<_>, Vec<_>) =
         verdict.findings.iter().partition(|finding| refuses_clients(finding, demand));
     if demand >= Demand::Service {
-        refusals.into_iter().for_each(|finding| problem(Demand::Service, verdict::line(finding)));
+        refusals.into_iter().for_each(|finding| problem(Demand::Service, printable(finding)));
         for node in survey.masters() {
             atomic::interrupted(survey, node)?.into_iter().for_each(|what| problem(Demand::Service, what));
         }
@@ -121,7 +121,7 @@ pub(super) fn first_unmet(
         let rest = others
             .into_iter()
             .filter(|it| !WORDED_ELSEWHERE.contains(&it.name) && !verdict::is_of_replica(it));
-        rest.for_each(|finding| out.say(format_args!("*** {}", verdict::line(finding))));
+        rest.for_each(|finding| out.say(format_args!("*** {}", printable(finding))));
     }
     out.record("problems", &problems);
     Ok(unmet)
@@ -254,8 +254,7 @@ pub(super) fn layout(survey: &Survey) -> Layout {
         .filter(|node| nodes[*node].is_master() && !nodes[*node].me.slots.is_empty())
         .map(shard)
         .collect();
-    let wants_set = |master: &Node| master.link.info("INFO replication").is_ok_and(|info| info.wants_set());
-    let has_sets = shards.iter().all(|shard| wants_set(&nodes[shard[0]]));
+    let has_sets = shards.iter().all(|shard| nodes[shard[0]].wants_set() == Ok(true));
     Layout { hosts: nodes.iter().map(Node::host).collect(), shards, has_sets }
 }
 

@@ -29,11 +29,7 @@ struct Part {
 }
 
 pub(super) fn run(admin: &Admin, args: &Create) -> Result {
-    let wants_set = |address| {
-        Node::open(admin, address)
-            .and_then(|node| node.link.info("INFO replication"))
-            .is_ok_and(|info| info.wants_set())
-    };
+    let wants_set = |address| Node::open(admin, address).and_then(|node| node.wants_set()) == Ok(true);
     let masters = match args.nodes.len() / (usize::from(args.replicas) + 1) {
         masters @ 1..MIN_MASTERS if args.nodes.len() >= MIN_MASTERS && args.nodes.iter().all(wants_set) => {
             masters
@@ -155,7 +151,7 @@ fn build(admin: &Admin, survey: &mut Survey, parts: &[Part]) -> Result {
 
 /// Waits until a master that asks for an in-sync set has it, with as many of its `replicas` as it wants.
 pub(super) fn until_set_is_whole(admin: &Admin, master: &Node, replicas: usize) -> Result {
-    if !master.link.info("INFO replication")?.wants_set() {
+    if !master.wants_set()? {
         return Ok(());
     }
     admin.out.say(format_args!(">>> Waiting for the in-sync set of {master}"));

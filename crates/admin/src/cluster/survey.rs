@@ -113,6 +113,11 @@ impl Node {
         Ok(self.link.info("INFO commandstats")?.calls.remove("restore-asking").unwrap_or(0))
     }
 
+    /// Whether the node has an in-sync set, or asks for one.
+    pub fn wants_set(&self) -> Result<bool> {
+        Ok(self.link.info("INFO replication")?.wants_set())
+    }
+
     /// Whether this master continues the history of another one, as a promoted replica does.
     pub fn was_replica(&self) -> Result<bool> {
         Ok(self.link.info("INFO replication")?.second_repl_offset != Some(-1))

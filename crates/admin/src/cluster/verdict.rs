@@ -81,7 +81,7 @@ impl Verdict {
 
     /// Whether every slot has an owner that answers.
     pub fn covers_slots(&self) -> bool {
-        let mut owners = self.deployment.masters().filter(|master| self.deployment.serves(master));
+        let mut owners = self.deployment.serving();
         !self.has("slots-uncovered") && owners.all(|master| master.member.answers())
     }
 
@@ -98,11 +98,6 @@ impl Verdict {
     }
 }
 
-/// A finding with its fix.
-pub(super) fn line(finding: &Finding) -> String {
-    printable(&format_args!("{} {}", finding.text, finding.fix))
-}
-
 /// Whether [`Verdict::replicas`] has the line of this finding.
 pub(super) fn is_of_replica(finding: &Finding) -> bool {
     matches!(
@@ -115,7 +110,7 @@ pub(super) fn is_of_replica(finding: &Finding) -> bool {
 fn replica_line(Node { member, .. }: &Node, flaw: Flaw, findings: &[Finding]) -> String {
     if let Some(finding) = findings.iter().find(|it| is_of_replica(it) && it.members == [member.to_string()])
     {
-        return line(finding);
+        return printable(finding);
     }
     let what = match (&member.absence, flaw) {
         (Some(absence), _) => format!("cannot be checked. {}", absence.why()),
@@ -149,7 +144,7 @@ pub(super) fn losses(deployment: &Deployment, name: impl Fn(usize) -> String) ->
 /// One line for each way in which the loss of a single host would add harm to a cluster.
 pub(super) fn host_risks(deployment: &Deployment, name: impl Fn(usize) -> String) -> Vec<String> {
     let (losses, hosts) = (deployment.losses(), deployment.hosts());
-    let owners = || deployment.masters().filter(|master| deployment.serves(master));
+    let owners = || deployment.serving();
     let (present, all, mut risks) = (losses.of(|_| false), owners().count(), Vec::new());
     for host in &hosts {
         let (loss, before) = (losses.of_host(host), risks.len());

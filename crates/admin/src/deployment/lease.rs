@@ -126,10 +126,8 @@ impl Admin {
                 return Lease::keep(name, keepers).map(Some);
             } else {
                 let why =
-                    answers.into_iter().find_map(Result::err).map(|why| printable(&why)).unwrap_or_default();
-                out.say(format_args!(
-                    "[WARNING] Nothing keeps other commands from running at the same time. {why}"
-                ));
+                    answers.into_iter().find_map(Result::err).map(|why| why.to_string()).unwrap_or_default();
+                out.warn(format!("Nothing keeps other commands from running at the same time. {why}"));
                 return Ok(None);
             }
         }
@@ -142,7 +140,7 @@ impl Admin {
 
     /// The first members that answer. Sentinels come first, since they have few clients to list.
     fn keepers(&self, deployment: &Deployment) -> Vec<LeaseLink> {
-        let sentinel_login = self.sentinel_login.as_ref().unwrap_or(&self.login);
+        let sentinel_login = self.login_on_sentinels();
         let sentinels = deployment.sentinels.iter().map(|sentinel| (&sentinel.member, sentinel_login));
         let members = sentinels.chain(deployment.nodes.iter().map(|node| (&node.member, &self.login)));
         let answering = members.filter(|(member, _)| member.answers()).take(KEEPERS);

@@ -51,13 +51,16 @@ pub enum LoginFlaw {
     },
 }
 
+/// Whether a user with these rules of ACL LIST can log in with this password.
+pub fn takes(rules: &str, password: &str) -> bool {
+    let has = |rule: &str| rules.split(' ').any(|set| set == rule);
+    has("on") && (has("nopass") || has(&format!("#{}", PasswordHash::of(password.as_bytes()))))
+}
+
 impl Member {
     /// Whether a user with this password could log in, if the users are known.
     pub(super) fn takes_login(&self, user: &str, password: &str) -> Option<bool> {
-        let (rules, hash) =
-            (field(self.users.as_ref()?, user), format!("#{}", PasswordHash::of(password.as_bytes())));
-        let has = |rule: &str| rules.split(' ').any(|set| set == rule);
-        Some(has("on") && (has("nopass") || has(&hash)))
+        Some(takes(field(self.users.as_ref()?, user), password))
     }
 
     fn restricts_commands(&self) -> bool {
@@ -71,7 +74,7 @@ impl Admin {
         let (mut flaws, mut jobs) = (BTreeSet::new(), Jobs::new(self.entry.silence));
         let voters = self.logins_of_voters(deployment)?;
         for host in &deployment.sentinels {
-            let has_set = !matches!(field(&host.insync, "state"), "" | "off");
+            let has_set = host.has_set();
             let (host, mut guests) = (&host.member, BTreeSet::new());
             for (of, user, password) in voters.iter().filter(|(of, ..)| *of != host.address) {
                 let is_refused = |user| host.takes_login(user, password) == Some(false);
@@ -92,8 +95,7 @@ impl Admin {
             }
         }
         for host in deployment.nodes.iter().filter(|node| node.member.restricts_commands()) {
-            let shard =
-                deployment.nodes.iter().filter(|node| node.shard == host.shard && node.config.is_some());
+            let shard = deployment.nodes_of(host.shard).filter(|node| node.config.is_some());
             let others = shard.filter(|node| node.member.address != host.member.address);
             // Without a password, a certificate may name the user.
             let takes_certificates = !matches!(host.setting("tls-auth-clients-user"), "" | "off");

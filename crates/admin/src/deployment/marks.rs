@@ -150,9 +150,7 @@ impl Admin {
         let is_of_cluster = restore.options.iter().any(|word| word == Restore::OF_CLUSTER);
         let delete = if is_of_cluster { "UNLINK" } else { "DEL" };
         if is_ours && let Err(why) = link.call(format!("{delete} {RESTORE}")) {
-            self.out.say(printable(&format_args!(
-                "[WARNING] The restore's mark is left: run `DEL {RESTORE}`. {why}"
-            )));
+            self.out.warn(format!("The restore's mark is left: run `DEL {RESTORE}`. {why}"));
         }
         Ok(added)
     }
@@ -174,7 +172,7 @@ impl Admin {
             Unfinished { unread: Some(why), .. } => not_read(&why),
             _ => return Ok(()),
         };
-        self.out.say(format_args!("[WARNING] {}", printable(&warning)));
+        self.out.warn(warning);
         Ok(())
     }
 }

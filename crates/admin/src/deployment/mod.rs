@@ -26,7 +26,7 @@ pub mod survey;
 #[cfg(test)]
 mod testing;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub use inspection::Inspection;
 use redoubt_cluster::id::NodeId;
@@ -168,6 +168,12 @@ pub struct VirtualIp {
 }
 
 impl Deployment {
+    /// A cluster of these nodes.
+    pub fn of_shards(nodes: Vec<Node>, shards: Vec<Shard>) -> Deployment {
+        let (name, sentinels, virtual_ips, inspection) = Default::default();
+        Deployment { mode: Mode::Cluster, name, nodes, sentinels, shards, virtual_ips, inspection }
+    }
+
     /// The master of a shard.
     pub fn master_of(&self, shard: usize) -> &Node {
         &self.nodes[self.shards[shard].master]
@@ -178,14 +184,24 @@ impl Deployment {
         self.shards.iter().map(|shard| &self.nodes[shard.master])
     }
 
+    /// The masters that clients need.
+    pub fn serving(&self) -> impl Iterator<Item = &Node> {
+        self.masters().filter(|master| self.serves(master))
+    }
+
+    /// All nodes of a shard.
+    pub fn nodes_of(&self, shard: usize) -> impl Iterator<Item = &Node> + Clone {
+        self.nodes.iter().filter(move |node| node.shard == shard)
+    }
+
     /// The nodes of a shard besides its master, whatever their state.
     pub fn replicas_of(&self, shard: usize) -> impl Iterator<Item = &Node> + Clone {
-        self.nodes.iter().filter(move |node| node.shard == shard && !self.is_master(node))
+        self.nodes_of(shard).filter(move |node| !self.is_master(node))
     }
 
     /// Whether the deployment takes this node for the master of its shard.
     pub fn is_master(&self, node: &Node) -> bool {
-        self.master_of(node.shard).member.address == node.member.address
+        self.master_of(node.shard) == node
     }
 
     /// Whether the node is a master that clients need. In a cluster, a master without slots is not.
@@ -195,8 +211,27 @@ impl Deployment {
 
     /// All nodes, and then all Sentinels.
     pub fn members(&self) -> impl Iterator<Item = &Member> + Clone {
-        let sentinels = self.sentinels.iter().map(|sentinel| &sentinel.member);
-        self.nodes.iter().map(|node| &node.member).chain(sentinels)
+        self.node_members().chain(self.sentinel_members())
+    }
+
+    pub fn node_members(&self) -> impl Iterator<Item = &Member> + Clone {
+        self.nodes.iter().map(|node| &node.member)
+    }
+
+    pub fn sentinel_members(&self) -> impl Iterator<Item = &Member> + Clone {
+        self.sentinels.iter().map(|sentinel| &sentinel.member)
+    }
+
+    pub fn answering_sentinels(&self) -> impl DoubleEndedIterator<Item = &Sentinel> + Clone {
+        self.sentinels.iter().filter(|sentinel| sentinel.member.answers())
+    }
+
+    pub fn member_at(&self, address: &Address) -> Option<&Member> {
+        self.members().find(|member| member.address == *address)
+    }
+
+    pub fn node_at(&self, address: &Address) -> Option<&Node> {
+        self.nodes.iter().find(|node| node.member.address == *address)
     }
 
     /// The hosts of all members.
@@ -231,17 +266,12 @@ impl Deployment {
     /// No member fits.
     pub fn nodes_named(&self, name: &str) -> crate::Result<Vec<&Node>> {
         let named = self.named(name)?;
-        Ok(self
-            .nodes
-            .iter()
-            .filter(|node| named.iter().any(|member| member.address == node.member.address))
-            .collect())
+        Ok(self.nodes.iter().filter(|node| node.member.is_among(&named)).collect())
     }
 
     /// The Sentinel with the newest configuration among those that answer.
     pub fn best_sentinel(&self) -> Option<&Sentinel> {
-        let answering = self.sentinels.iter().filter(|sentinel| sentinel.member.answers());
-        answering.rev().max_by_key(|sentinel| sentinel.number("config-epoch"))
+        self.answering_sentinels().rev().max_by_key(|sentinel| sentinel.number("config-epoch"))
     }
 
     /// The node that answers at a virtual IP.
@@ -265,7 +295,7 @@ impl Deployment {
 
     /// Whether this is a cluster with too few masters for a usual election after the loss of one.
     pub fn needs_sets_to_fail_over(&self) -> bool {
-        self.mode == Mode::Cluster && self.masters().filter(|master| self.serves(master)).count() < 3
+        self.mode == Mode::Cluster && self.serving().count() < 3
     }
 
     /// The replies of SENTINEL INSYNC or CLUSTER INSYNC about a shard. In a cluster a master that serves knows best, so
@@ -275,8 +305,7 @@ impl Deployment {
         let is_asked = master.member.info.insync_state != Some(State::Serving);
         let nodes = [master].into_iter().chain(self.replicas_of(shard).filter(|_| is_asked));
         let of_nodes = nodes.filter_map(|node| Some((&node.member, &node.cluster.as_ref()?.insync)));
-        let sentinels = self.sentinels.iter().filter(|sentinel| sentinel.member.answers());
-        let of_sentinels = sentinels.map(|sentinel| (&sentinel.member, &sentinel.insync));
+        let of_sentinels = self.answering_sentinels().map(|sentinel| (&sentinel.member, &sentinel.insync));
         of_nodes.filter(|(_, fields)| !fields.is_empty()).chain(of_sentinels).collect()
     }
 
@@ -317,6 +346,10 @@ impl Member {
     /// Whether another member means this one by this address, whose host it may write as a name or as an IP address.
     pub fn is_at(&self, address: &Address) -> bool {
         address.port == self.address.port && self.is_on(&address.host)
+    }
+
+    pub fn is_among(&self, members: &[&Member]) -> bool {
+        members.iter().any(|other| other.address == self.address)
     }
 
     fn is_on(&self, host: &str) -> bool {
@@ -380,7 +413,25 @@ impl Node {
     }
 }
 
+/// Nodes are the same if their addresses are, also in different surveys.
+impl PartialEq for Node {
+    fn eq(&self, other: &Node) -> bool {
+        self.member.address == other.member.address
+    }
+}
+
 impl Sentinel {
+    /// A Sentinel that has said nothing of a master.
+    pub fn new(member: Member) -> Sentinel {
+        let (id, master, replicas, peers, insync, agents) = Default::default();
+        Sentinel { member, id, master, replicas, peers, insync, agents }
+    }
+
+    /// Whether this Sentinel keeps the record of an in-sync set.
+    pub fn has_set(&self) -> bool {
+        !matches!(field(&self.insync, "state"), "" | "off")
+    }
+
     /// Whether this Sentinel takes `member` for the master.
     pub fn names(&self, member: &Member) -> bool {
         describes(&self.master, member)
@@ -396,6 +447,15 @@ impl std::fmt::Display for Member {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.address.fmt(f)
     }
+}
+
+/// Groups members by a value that each of them has.
+pub fn by_value<'a, V: Ord>(
+    values: impl IntoIterator<Item = (&'a Member, V)>,
+) -> BTreeMap<V, Vec<&'a Member>> {
+    let mut members = BTreeMap::<V, Vec<&Member>>::new();
+    values.into_iter().for_each(|(member, value)| members.entry(value).or_default().push(member));
+    members
 }
 
 /// The value of a field; empty if there is none.

@@ -9,7 +9,6 @@ use redoubt_history::Event;
 use super::{Deployment, Node};
 use crate::Admin;
 use crate::link::info::Raise;
-use crate::terminal::printable;
 
 /// The directive for the number of replicas in an in-sync set.
 pub const SET_SIZE: &str = "target-sync-replicas";
@@ -37,7 +36,7 @@ impl Deployment {
     /// The operator's value of [`SET_SIZE`], if a switchover has raised it in this shard and has not ended. A master with a
     /// value that the note does not name has got it from the operator since.
     pub fn size_before_raise(&self, shard: usize) -> Option<u32> {
-        let nodes = self.nodes.iter().filter(|node| node.shard == shard);
+        let nodes = self.nodes_of(shard);
         let notes = nodes.filter_map(|node| node.member.info.set_raised.as_ref());
         let Raise { from, to, .. } = *notes.max_by_key(|note| note.time_ms)?;
         let size = self.master_of(shard).setting(SET_SIZE).parse().ok()?;
@@ -57,7 +56,7 @@ impl Admin {
     /// Tells a shard's nodes that [`SET_SIZE`] is raised, or with equal sizes that it no longer is. Returns whether any
     /// node has noted it.
     pub fn note_raise(&self, deployment: &Deployment, shard: usize, from: u32, to: u32) -> bool {
-        self.note(deployment.nodes.iter().filter(|node| node.shard == shard), &Event::SetRaised { from, to })
+        self.note(deployment.nodes_of(shard), &Event::SetRaised { from, to })
     }
 
     /// Tells a master that the keys of so many slots are given up.
@@ -74,9 +73,7 @@ impl Admin {
                 .and_then(|link| link.call_words(&[b"REPLCONF", b"NOTE", text.as_bytes()]))
             {
                 Ok(_) => is_noted = true,
-                Err(why) => self.out.say(printable(&format_args!(
-                    "[WARNING] {member} has not noted this for `status`. {why}"
-                ))),
+                Err(why) => self.out.warn(format!("{member} has not noted this for `status`. {why}")),
             }
         }
         is_noted

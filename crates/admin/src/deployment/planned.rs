@@ -3,7 +3,7 @@
 use redoubt_wire::slot_set::SlotSet;
 
 use super::probe::absent_node;
-use super::{Deployment, Mode, Shard};
+use super::{Deployment, Shard};
 use crate::link::Address;
 use crate::link::info::Info;
 
@@ -26,7 +26,6 @@ impl Deployment {
                 nodes.push(node);
             }
         }
-        let (name, sentinels, virtual_ips, inspection) = Default::default();
-        Deployment { mode: Mode::Cluster, name, nodes, sentinels, shards, virtual_ips, inspection }
+        Deployment::of_shards(nodes, shards)
     }
 }

@@ -10,7 +10,7 @@ use redoubt_wire::resp::value::Value;
 use super::{Absence, ClusterView, Member, Node, Sentinel, field};
 use crate::link::info::{Health, Info};
 use crate::link::nodes::{View, look};
-use crate::link::{Address, Batch, Fields, Link, Login, fields, is_error, migrations, text, users};
+use crate::link::{Address, Batch, Fields, Link, Login, fields, is_error, migrations, records, text, users};
 use crate::terminal::joined;
 use crate::{Admin, Error, Result, error};
 
@@ -48,14 +48,8 @@ pub(super) enum Introduction {
 
 impl Prober {
     pub fn new(admin: &Admin, timeout: Duration) -> Prober {
-        let sentinel_login = admin.sentinel_login.as_ref().unwrap_or(&admin.login).clone();
-        Prober {
-            login: admin.login.clone(),
-            sentinel_login,
-            tls: admin.tls.clone(),
-            timeout,
-            skips_users: false,
-        }
+        let (login, sentinel_login) = (admin.login.clone(), admin.login_on_sentinels().clone());
+        Prober { login, sentinel_login, tls: admin.tls.clone(), timeout, skips_users: false }
     }
 
     fn open(&self, address: &Address, logins: &[&Login]) -> Result<Link> {
@@ -135,15 +129,7 @@ impl Prober {
             }
             batch.push(&[b"SENTINEL", b"MYID"]);
             let replies = link.try_all(&batch)?;
-            let list = |at: usize| -> Result<Vec<Fields>> {
-                Ok(link
-                    .accept(replies[at].clone())?
-                    .as_slice()
-                    .unwrap_or_default()
-                    .iter()
-                    .map(fields)
-                    .collect())
-            };
+            let list = |at: usize| link.accept(replies[at].clone()).map(|reply| records(&reply));
             let master = fields(&link.accept(replies[0].clone())?);
             Ok(Sentinel {
                 member,
@@ -196,17 +182,7 @@ pub(crate) fn absent_node(address: &Address, id: Option<NodeId>, why: Error) -> 
 }
 
 pub(super) fn absent_sentinel(address: &Address, why: Error) -> Sentinel {
-    let (master, insync) = (Fields::new(), Fields::new());
-    let member = absent(address, why);
-    Sentinel {
-        member,
-        id: String::new(),
-        master,
-        replicas: Vec::new(),
-        peers: Vec::new(),
-        insync,
-        agents: None,
-    }
+    Sentinel::new(absent(address, why))
 }
 
 fn absent(address: &Address, why: Error) -> Member {
@@ -271,9 +247,8 @@ fn agents(clients: &[Fields], master: &str) -> Vec<String> {
 
 /// The name of the Sentinel's only master, or `wanted` if it watches that.
 pub(super) fn choose_master(link: &Link, wanted: Option<&str>) -> Result<String> {
-    let masters = link.call("SENTINEL MASTERS")?;
-    let masters = masters.as_slice().unwrap_or_default().iter();
-    let names: Vec<String> = masters.filter_map(|master| fields(master).remove("name")).collect();
+    let masters = records(&link.call("SENTINEL MASTERS")?);
+    let names: Vec<String> = masters.into_iter().filter_map(|mut master| master.remove("name")).collect();
     let (address, all) = (&link.address, joined(&names, ", "));
     match (wanted, &names[..]) {
         (_, []) => Err(error!("Sentinel {address} watches no master. See `sentinel monitor` in its file.")),

@@ -11,7 +11,7 @@ impl Deployment {
     /// The number of Sentinels that a failover needs, if fewer answer.
     pub fn missing_quorum(&self) -> Option<u64> {
         let needed = self.best_sentinel()?.number("quorum").max(self.sentinels.len() as u64 / 2 + 1);
-        let answering = self.sentinels.iter().filter(|sentinel| sentinel.member.answers()).count();
+        let answering = self.answering_sentinels().count();
         ((answering as u64) < needed).then_some(needed)
     }
 
@@ -30,7 +30,7 @@ impl Deployment {
                 reports.iter().any(|report| is_blocked(report) || self.has_lost_most_voters(report.1))
             }
             Mode::Cluster => {
-                let voters = || self.masters().filter(|master| self.serves(master));
+                let voters = || self.serving();
                 let has_majority =
                     voters().filter(|master| master.member.answers()).count() * 2 > voters().count();
                 !master.member.answers() && (!has_majority || self.copies_of(shard).is_empty())
@@ -67,8 +67,7 @@ impl Deployment {
 
     /// The nodes of a shard that answer, the one with the fullest copy of the data first.
     pub fn copies_of(&self, shard: usize) -> Vec<&Node> {
-        let mut nodes: Vec<&Node> =
-            self.nodes.iter().filter(|node| node.shard == shard && node.member.answers()).collect();
+        let mut nodes: Vec<&Node> = self.nodes_of(shard).filter(|node| node.member.answers()).collect();
         let (ranked, holdings): (Vec<&Node>, Vec<Holding>) =
             nodes.iter().filter_map(|node| Some((*node, self.holding_of(node)?))).unzip();
         // Redis and Valkey tell nothing but their offsets, which say nothing across the epochs of an in-sync set.

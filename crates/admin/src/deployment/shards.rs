@@ -8,7 +8,7 @@ use redoubt_wire::slot_set::SlotSet;
 use super::parallel::Jobs;
 use super::probe::{Prober, absent_node};
 use super::survey::{Entry, MOST_MEMBERS, is_silent};
-use super::{Absence, Deployment, Mode, Node, Shard, field};
+use super::{Absence, Deployment, Node, Shard, field};
 use crate::link::Address;
 use crate::link::nodes::View;
 use crate::{Result, error};
@@ -129,8 +129,7 @@ pub(crate) fn group(nodes: BTreeMap<NodeId, Node>, view: &View) -> Deployment {
         }
     }
     let nodes = nodes.into_iter().map(|(id, node)| Node { shard: shard_of[&masters[&id]], ..node }).collect();
-    let (name, sentinels, virtual_ips, inspection) = Default::default();
-    Deployment { mode: Mode::Cluster, name, nodes, sentinels, shards, virtual_ips, inspection }
+    Deployment::of_shards(nodes, shards)
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use super::survey::{Entry, survey};
 use super::{Deployment, Mode, address_in, field};
 use crate::access::Access;
 use crate::deployment::lease::Lease;
-use crate::link::{Address, Link, Login, fields, is_error, text};
+use crate::link::{Address, Link, Login, fields, is_error, records, text};
 use crate::terminal::{Terminal, printable};
 use crate::{Admin, Error, Result, error};
 
@@ -172,10 +172,9 @@ impl Side {
         let reply = link.call_words(&[b"SENTINEL", b"GET-MASTER-ADDR-BY-NAME", name.as_bytes()])?;
         let address = text(&reply).replace('\n', ":").parse();
         let address = address.map_err(|_| format!("Sentinel {sentinel} knows no address of {name}."))?;
-        let peers = link.try_words(&[b"SENTINEL", b"SENTINELS", name.as_bytes()])?;
-        let peers = peers.as_slice().unwrap_or_default().iter().filter_map(|peer| address_in(&fields(peer)));
+        let peers = records(&link.try_words(&[b"SENTINEL", b"SENTINELS", name.as_bytes()])?);
         self.known().entry.master_name = Some(name);
-        Ok((Masters::one(Mode::Sentinel, &address), peers.collect()))
+        Ok((Masters::one(Mode::Sentinel, &address), peers.iter().filter_map(address_in).collect()))
     }
 
     /// The master at the other end of `link` with the Sentinels that watch it, if the logins suffice to find them.

@@ -11,13 +11,9 @@ use crate::link::{Address, Fields};
 /// A master, which is the first of `nodes`, under Sentinels with a quorum of 2.
 pub fn under_sentinels(nodes: &str, sentinels: &str) -> Deployment {
     let sentinel = |(at, host)| Sentinel {
-        member: member(host, 26379 + at, ""),
-        id: String::new(),
         master: [("quorum".into(), "2".into())].into(),
-        replicas: Vec::new(),
         peers: vec![Fields::new(); sentinels.len() - 1],
-        insync: Fields::new(),
-        agents: None,
+        ..Sentinel::new(member(host, 26379 + at, ""))
     };
     Deployment {
         mode: Mode::Sentinel,
@@ -37,8 +33,7 @@ pub fn cluster(words: &[&str]) -> Deployment {
             nodes.push(Node { member, shard, id: None, config: Some(Fields::new()), cluster: None });
         }
     }
-    let (name, sentinels, virtual_ips, inspection) = Default::default();
-    Deployment { mode: Mode::Cluster, name, nodes, sentinels, shards, virtual_ips, inspection }
+    Deployment::of_shards(nodes, shards)
 }
 
 /// Gives each shard of a cluster an in-sync set of all its nodes, with seats on the nodes at these indices.

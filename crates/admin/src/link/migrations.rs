@@ -17,6 +17,11 @@ impl Job {
         self.get("target_node")
     }
 
+    /// Whether the node that lists the job is its source.
+    pub fn is_export(&self) -> bool {
+        self.get("operation") == "EXPORT"
+    }
+
     pub fn has_ended(&self) -> bool {
         matches!(self.get("state"), "success" | "failed" | "cancelled")
     }
@@ -61,13 +66,7 @@ impl Job {
 
 impl fmt::Display for Job {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "slots {} to {:.8} ({})",
-            self.get("slot_ranges"),
-            self.get("target_node"),
-            self.get("state")
-        )
+        write!(f, "slots {} to {:.8} ({})", self.get("slot_ranges"), self.target(), self.get("state"))
     }
 }
 

@@ -1,7 +1,7 @@
 //! A blocking connection to one server. Every error names the server.
 
 pub mod info;
-pub(crate) mod migrations;
+pub mod migrations;
 pub mod nodes;
 pub mod sync;
 pub mod tls;
@@ -447,6 +447,11 @@ pub type Fields = BTreeMap<String, String>;
 pub fn fields(reply: &Value) -> Fields {
     let pairs = reply.as_slice().unwrap_or_default().chunks_exact(2);
     pairs.map(|pair| (text(&pair[0]), text(&pair[1]))).collect()
+}
+
+/// Reads a reply that is a list of such replies, such as that of SENTINEL REPLICAS.
+pub fn records(reply: &Value) -> Vec<Fields> {
+    reply.as_slice().unwrap_or_default().iter().map(fields).collect()
 }
 
 /// Reads the reply of ACL LIST as users with their rules. `None` if it is an error.

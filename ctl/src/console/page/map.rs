@@ -66,7 +66,7 @@ pub fn draw(board: &Board) -> Markup {
         let slots = &deployment.shards[*shard].slots;
         slots.iter().nth(slots.len() / 2).unwrap_or(u16::MAX)
     });
-    let with_slots = deployment.masters().filter(|master| deployment.serves(master)).count();
+    let with_slots = deployment.serving().count();
     let map =
         Map { picture, deployment, order, is_dense: with_slots.max(picture.hosts.len()) > MOST_IN_FULL };
     let roles = Vec::from_iter(deployment.nodes.iter().map(|node| Role::of(deployment, node)));
@@ -114,7 +114,7 @@ impl Map<'_> {
                 }
                 div.members {
                     @for (number, shard) in (1..).zip(&self.order) { (self.cell(number, *shard, &nodes)) }
-                    @for member in deployment.sentinels.iter().map(|one| &one.member).filter(is_here) {
+                    @for member in deployment.sentinel_members().filter(is_here) {
                         (self.row(member, SENTINEL, None, reach(member)))
                     }
                     (self.agent(host, &nodes))

@@ -23,7 +23,7 @@ pub fn draw(board: &Board, address: &str, view: &View) -> Markup {
     let Some(member) = deployment.members().find(|member| member.to_string() == address) else {
         return html! { p.card.quiet { "The deployment has no member at this address. " a href="./" { "See its members." } } };
     };
-    let node = deployment.nodes.iter().find(|node| node.member.address == member.address);
+    let node = deployment.node_at(&member.address);
     let findings =
         board.picture.findings.iter().filter(|finding| finding.members.iter().any(|it| it == address));
     html! {

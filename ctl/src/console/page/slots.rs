@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
-use redoubt_admin::deployment::{Node, field};
+use redoubt_admin::deployment::Node;
 use redoubt_admin::link::nodes::ranges_text;
 use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::SLOT_COUNT;
@@ -90,10 +90,10 @@ fn moves_from<'a>(board: &'a Board, source: &'a Node) -> Vec<Move<'a>> {
     let jobs = board.readings.get(&source.member.address).into_iter().flat_map(|reading| &reading.exports);
     let atomic = jobs.map(|job| Move {
         source,
-        target_id: field(job, "target_node"),
-        slots: slots_in(field(job, "slot_ranges")),
-        state: field(job, "state"),
-        keys: field(job, "keys_done").parse().ok().zip(field(job, "keys_total").parse().ok()),
+        target_id: job.target(),
+        slots: slots_in(job.get("slot_ranges")),
+        state: job.get("state"),
+        keys: job.get("keys_done").parse().ok().zip(job.get("keys_total").parse().ok()),
     });
     atomic.chain(by_keys).collect()
 }

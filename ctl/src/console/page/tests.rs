@@ -27,17 +27,8 @@ fn cluster(hosts: usize, shards: usize, copies: usize) -> Deployment {
         Node { member: member(host, 7000 + shard, info), shard, id: None, config, cluster: None }
     };
     let edge = |shard: usize| (shard * 16384 / shards) as u16;
-    Deployment {
-        mode: Mode::Cluster,
-        name: String::new(),
-        nodes: (0..shards * copies).map(node).collect(),
-        sentinels: Vec::new(),
-        shards: (0..shards)
-            .map(|at| Shard { master: at * copies, slots: (edge(at)..edge(at + 1)).collect() })
-            .collect(),
-        virtual_ips: Vec::new(),
-        inspection: Inspection::default(),
-    }
+    let shard = |at| Shard { master: at * copies, slots: (edge(at)..edge(at + 1)).collect() };
+    Deployment::of_shards((0..shards * copies).map(node).collect(), (0..shards).map(shard).collect())
 }
 
 fn board(deployment: Deployment) -> Board {

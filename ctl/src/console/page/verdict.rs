@@ -86,7 +86,7 @@ impl Render for Verdict<'_> {
 fn summary(board: &Board) -> Markup {
     let deployment = &board.picture.deployment;
     let up = deployment.members().filter(|member| member.answers()).count();
-    let mut serving = deployment.masters().filter(|master| deployment.serves(master));
+    let mut serving = deployment.serving();
     let keys =
         serving.try_fold(0, |sum, master| master.member.answers().then(|| master.keys().saturating_add(sum)));
     let mut entries = board.history.iter().flat_map(|history| &history.entries);

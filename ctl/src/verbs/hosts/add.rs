@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use redoubt_admin::cluster::Verb;
-use redoubt_admin::deployment::findings::Gravity;
 use redoubt_admin::deployment::{Deployment, Member, Mode, Node, address_in, field};
 use redoubt_admin::link::info::Info;
 use redoubt_admin::link::{Address, Link, Login, fields, is_error};
@@ -25,10 +24,10 @@ pub struct Arguments {
     pub target: Target,
     /// A host whose programs run on the ports that the members use, or HOST:PORT for one program
     #[arg(value_name = "HOST", value_parser = no_url::<String>)]
-    host: String,
+    pub host: String,
     /// In a cluster, make one node a new master and move a share of the slots to it; without this all become replicas
     #[arg(long)]
-    shard: bool,
+    pub shard: bool,
 }
 
 /// A program that is to be a member.
@@ -38,11 +37,7 @@ struct Newcomer {
     info: Info,
 }
 
-pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
-    host(ctl, &args.host, args.shard)
-}
-
-pub fn host(ctl: &Ctl, name: &str, as_shard: bool) -> Result {
+pub fn run(ctl: &Ctl, name: &str, as_shard: bool) -> Result {
     let deployment = ctl.survey()?;
     let is_cluster = deployment.mode == Mode::Cluster;
     if as_shard && !is_cluster {
@@ -128,7 +123,7 @@ impl Newcomer {
     /// Whether the node has its role already: it follows its master, or is the master of slots.
     fn has_role(&self, deployment: &Deployment) -> bool {
         self.node_in(deployment).is_some_and(|node| match deployment.is_master(node) {
-            true => !deployment.shards[node.shard].slots.is_empty(),
+            true => deployment.serves(node),
             false => !node.acts_as_master() && !deployment.follows_another(node),
         })
     }
@@ -148,7 +143,7 @@ impl Newcomer {
                 _ => Err(error!("{address} is a Sentinel, and no Sentinel watches this deployment.")),
             };
         }
-        if (self.info.cluster_enabled) != is_cluster {
+        if self.info.cluster_enabled != is_cluster {
             let wanted = if is_cluster { "yes" } else { "no" };
             return Err(error!(
                 "Node {address} runs in the other mode. Start it with `cluster-enabled {wanted}`."
@@ -187,12 +182,8 @@ impl Newcomer {
         let Some(member) = deployment.members().find(|member| self.is(member)) else {
             return Some(format!("The members do not know {} yet. See its log.", self.address));
         };
-        let mut findings = deployment.findings().into_iter();
-        let concerning =
-            findings.find(|it| it.gravity < Gravity::Risk && it.members.contains(&member.to_string()));
-        concerning
-            .map(|it| printable(&format!("{} {}", it.text, it.fix)))
-            .or_else(|| membership::unsettled(deployment))
+        let concerning = deployment.troubles().find(|it| it.members.contains(&member.to_string()));
+        concerning.as_ref().map(printable).or_else(|| membership::unsettled(deployment))
     }
 }
 
@@ -324,7 +315,7 @@ fn align(ctl: &Ctl, newcomer: &Newcomer, quorum: u64) -> Result {
             format!("Sentinel {address} has not met the others. See its log, and its `sentinel monitor` and passwords.")
         })
     })?;
-    let answering = deployment.sentinels.iter().filter(|sentinel| sentinel.member.answers());
+    let answering = deployment.answering_sentinels();
     let (own, others): (Vec<_>, Vec<_>) = answering.partition(|sentinel| newcomer.is(&sentinel.member));
     let (Some(own), Some(model)) = (own.first(), others.first()) else { return Ok(()) };
     let link = ctl.connect_sentinel(address)?;
@@ -350,7 +341,7 @@ fn align(ctl: &Ctl, newcomer: &Newcomer, quorum: u64) -> Result {
     // The new Sentinel's file may name nodes that the others were told to forget.
     let is_gone = |address: &Address| {
         let mut known = others.iter().flat_map(|other| &other.replicas).filter_map(address_in);
-        let answers = deployment.members().any(|member| member.address == *address && member.answers());
+        let answers = deployment.member_at(address).is_some_and(Member::answers);
         !answers && !known.any(|known| known == *address)
     };
     if own.replicas.iter().filter_map(address_in).any(|address| is_gone(&address)) {
@@ -375,10 +366,7 @@ fn until_copied(ctl: &Ctl, address: &Address) -> Result {
 
 /// Returns `false` in a dry run.
 fn join_cluster(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer], as_shard: bool) -> Result<bool> {
-    let is_serving = |shard: &usize| {
-        !deployment.shards[*shard].slots.is_empty() && deployment.master_of(*shard).member.answers()
-    };
-    let shards: Vec<usize> = (0..deployment.shards.len()).filter(is_serving).collect();
+    let shards = Vec::from_iter(deployment.serving().filter(|it| it.member.answers()).map(|it| it.shard));
     let first = shards
         .first()
         .ok_or("No master serves slots. A new cluster is made with `redoubtctl cluster create`.")?;
@@ -418,7 +406,7 @@ fn join_cluster(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer], as_s
         steps.push(("Give all masters equal shares of the slots.".into(), Verb::share_slots(entry)));
     }
     let hosts_of = |shard: &usize| {
-        let working = deployment.nodes.iter().filter(|node| node.shard == *shard && node.member.answers());
+        let working = deployment.nodes_of(*shard).filter(|node| node.member.answers());
         working.map(|node| node.member.host.as_str()).collect()
     };
     let mut hosts: Vec<Vec<&str>> = shards.iter().map(hosts_of).collect();

@@ -1,8 +1,7 @@
 //! The steps that `add` and `remove` share: the Sentinels' quorum and memory, and the report at the end.
 
-use redoubt_admin::deployment::findings::Gravity;
 use redoubt_admin::deployment::{Deployment, Member, Sentinel, address_in, field};
-use redoubt_admin::link::{Address, Link, fields};
+use redoubt_admin::link::{Address, Link, fields, records};
 use redoubt_admin::terminal::{joined, printable};
 use redoubt_admin::{Result, error};
 
@@ -53,7 +52,7 @@ pub fn view_of(ctl: &Ctl, sentinel: &Address, master: &str) -> Result<Vec<Addres
     let (link, mut known) = (ctl.connect_sentinel(sentinel)?, Vec::new());
     for kind in ["REPLICAS", "SENTINELS"] {
         let reply = link.call_words(&["SENTINEL", kind, master].map(str::as_bytes))?;
-        known.extend(reply.as_slice().unwrap_or_default().iter().filter_map(|one| address_in(&fields(one))));
+        known.extend(records(&reply).iter().filter_map(address_in));
     }
     Ok(known)
 }
@@ -97,14 +96,11 @@ fn literal_pattern(name: &str) -> String {
 
 /// The reason why the in-sync set or its record has not settled after a change of the members, if waiting can end it.
 pub fn unsettled(deployment: &Deployment) -> Option<String> {
-    let mut findings = deployment.findings().into_iter();
     let is_passing = |name| matches!(name, "set-changes" | "set-incomplete" | "set-blocked");
-    if let Some(finding) =
-        findings.find(|finding| is_passing(finding.name) && finding.gravity < Gravity::Risk)
-    {
+    if let Some(finding) = deployment.troubles().find(|finding| is_passing(finding.name)) {
         return Some(printable(&finding.text));
     }
-    let answering = deployment.sentinels.iter().filter(|sentinel| sentinel.member.answers()).count();
+    let answering = deployment.answering_sentinels().count();
     deployment.sentinels.iter().find_map(|sentinel| {
         let count = |name| field(&sentinel.insync, name).parse::<usize>().ok();
         let (voters, in_reach) = (count("sentinels")?, count("sentinels-in-reach")?);

@@ -58,7 +58,7 @@ pub fn run(ctl: &Ctl, hosts: &str) -> Result {
         match deployment.named(name.strip_suffix(":0").unwrap_or(name)) {
             Ok(members) => removal.leaving.extend(members),
             // An earlier run may have got this far.
-            Err(why) => ctl.out.say(printable(&format_args!("[WARNING] {why}"))),
+            Err(why) => ctl.out.warn(why.to_string()),
         }
     }
     if removal.leaving.is_empty() {
@@ -108,7 +108,7 @@ pub fn run(ctl: &Ctl, hosts: &str) -> Result {
 
 impl<'a> Removal<'a> {
     fn leaves(&self, member: &Member) -> bool {
-        self.leaving.iter().any(|other| other.address == member.address)
+        member.is_among(&self.leaving)
     }
 
     fn nodes(&self, leaving: bool) -> impl Iterator<Item = &'a Node> {
@@ -135,7 +135,7 @@ impl<'a> Removal<'a> {
             return Some(why);
         }
         if let Some(outage) = deployment.findings().into_iter().find(Finding::keeps_members_in) {
-            return Some(format!("Service has to work first. {} {}", outage.text, outage.fix));
+            return Some(format!("Service has to work first. {outage}"));
         }
         if self.leaving.iter().any(|member| !matches!(member.absence, Some(Absence::Down(_))))
             && let Some(why) =
@@ -165,10 +165,10 @@ impl<'a> Removal<'a> {
         if let Some(it) =
             findings.find(|it| HINDER_RESET.contains(&it.name) && it.members.iter().all(is_staying))
         {
-            return Some(format!("{} {}", it.text, it.fix));
+            return Some(it.to_string());
         }
         let (staying, all) = (self.sentinels(false).count(), deployment.sentinels.len());
-        let has_set = self.sentinels(false).any(|one| !matches!(field(&one.insync, "state"), "" | "off"));
+        let has_set = self.sentinels(false).any(Sentinel::has_set);
         (has_set && staying * 2 <= all).then(|| {
             format!("Only {staying} of {all} Sentinels would be left, too few to change the in-sync set. Add some first.")
         })
@@ -181,8 +181,7 @@ impl<'a> Removal<'a> {
         for node in deployment.nodes.iter_mut().filter(|node| self.leaves(&node.member)) {
             (node.member.users, node.config) = (None, None);
         }
-        let stays =
-            |address: &_| !self.deployment.members().any(|it| it.address == *address && self.leaves(it));
+        let stays = |address: &_| self.leaving.iter().all(|it| it.address != *address);
         deployment.inspection.login_flaws.retain(|flaw| match flaw {
             LoginFlaw::Right { on, .. } => stays(on),
             LoginFlaw::Password { of, on } => stays(of) && stays(on),

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use redoubt_admin::deployment::Member;
 use redoubt_admin::terminal::printable;
-use redoubt_admin::{Result, error};
+use redoubt_admin::{Result, error, printable_error};
 
 use crate::ctl::Ctl;
 
@@ -55,10 +55,9 @@ impl Template {
             let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-:@".contains(&byte);
             for word in words.iter_mut().filter(|word| word.contains(placeholder)) {
                 if value.starts_with('-') || !value.bytes().all(is_plain) {
-                    let text = format!(
+                    return Err(printable_error!(
                         "{placeholder} would be {value:?} for {member}, which is not safe in a command. Leave it out."
-                    );
-                    return Err(printable(&text).into());
+                    ));
                 }
                 *word = word.replace(placeholder, value);
             }

@@ -9,7 +9,7 @@ use redoubt_admin::deployment::maintenance::DRAINED_PRIORITY;
 use redoubt_admin::deployment::{Deployment, Mode, Node};
 use redoubt_admin::options::{Target, no_url};
 use redoubt_admin::terminal::printable;
-use redoubt_admin::{Error, Result};
+use redoubt_admin::{Error, Result, printable_error};
 
 use super::handover::{self, Choice};
 use super::set_and_keep;
@@ -28,7 +28,7 @@ pub struct Arguments {
     pub target: Target,
     /// A host, or HOST:PORT for one node
     #[arg(value_name = "HOST", value_parser = no_url::<String>)]
-    host: String,
+    pub host: String,
 }
 
 /// A directive to set on a node.
@@ -38,11 +38,7 @@ struct Mark<'a> {
     value: String,
 }
 
-pub fn drain(ctl: &Ctl, args: &Arguments) -> Result {
-    drain_host(ctl, &args.host)
-}
-
-pub fn drain_host(ctl: &Ctl, host: &str) -> Result {
+pub fn drain(ctl: &Ctl, host: &str) -> Result {
     let deployment = ctl.with_logins(ctl.survey()?)?;
     let nodes = deployment.nodes_named(host)?;
     let marks = marks(&nodes, true)?;
@@ -52,11 +48,10 @@ pub fn drain_host(ctl: &Ctl, host: &str) -> Result {
         successors.push(successor.map_err(Error::no)?);
     }
     for mark in marks.iter().filter(|mark| mark.directive == NO_FAILOVER) {
-        let text = format!(
+        ctl.out.warn(format!(
             "{} is no Redoubt: it will not take over even as a last resort, and `status` will not show that.",
             mark.node.member
-        );
-        ctl.out.say(format_args!("[WARNING] {}", printable(&text)));
+        ));
     }
     let handovers = successors.iter().map(|successor| handover::step(&deployment, successor));
     let steps: Vec<String> = marks
@@ -96,8 +91,8 @@ pub fn drain_host(ctl: &Ctl, host: &str) -> Result {
         .map_or(Ok(()), |why| Err(Error::no(format_args!("{host} must not stop yet. {}", printable(&why)))))
 }
 
-pub fn undrain(ctl: &Ctl, args: &Arguments) -> Result {
-    let (deployment, host) = (ctl.survey()?, &args.host);
+pub fn undrain(ctl: &Ctl, host: &str) -> Result {
+    let deployment = ctl.survey()?;
     let marks = marks(&deployment.nodes_named(host)?, false)?;
     if !marks.is_empty() && !ctl.agree_to(&marks.iter().map(Mark::step).collect::<Vec<_>>())? {
         return Ok(());
@@ -114,7 +109,7 @@ pub fn undrain(ctl: &Ctl, args: &Arguments) -> Result {
 /// The master or the virtual IP that a host still has, if it has one.
 fn what_remains(deployment: &Deployment, host: &str) -> Option<String> {
     let holders = || deployment.virtual_ips.iter().filter_map(|virtual_ip| deployment.holder_of(virtual_ip));
-    let holds_address = |node: &Node| holders().any(|holder| holder.member.address == node.member.address);
+    let holds_address = |node: &Node| holders().any(|holder| holder == node);
     let remains = match deployment.nodes_named(host) {
         Ok(nodes) => nodes.into_iter().find(|node| deployment.serves(node) || holds_address(node))?,
         Err(why) => return Some(why.to_string()),
@@ -127,11 +122,10 @@ fn what_remains(deployment: &Deployment, host: &str) -> Option<String> {
 fn marks<'a>(nodes: &[&'a Node], drained: bool) -> Result<Vec<Mark<'a>>> {
     let mark = |&node: &&'a Node| {
         if node.config.is_none() {
-            let text = format!(
+            return Err(printable_error!(
                 "The priority of {} is not known: it is down, or refuses CONFIG GET. Nothing was changed.",
                 node.member
-            );
-            return Err(printable(&text).into());
+            ));
         }
         let is_in_cluster = node.id.is_some();
         let (directive, value) = match is_in_cluster && !node.member.is_redoubt() {

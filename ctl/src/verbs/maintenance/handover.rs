@@ -14,10 +14,10 @@ use redoubt_admin::link::info::State;
 use redoubt_admin::link::{Address, Link, is_error, text};
 use redoubt_admin::pauses::Pauses;
 use redoubt_admin::terminal::{joined, printable};
-use redoubt_admin::{Error, Result};
+use redoubt_admin::{Error, Result, printable_error};
 use redoubt_wire::resp::value::Value;
 
-use super::{full_syncs_between, node_at, set_and_keep, troubles, until_whole};
+use super::{full_syncs_between, node_at, set_and_keep, until_whole};
 use crate::ctl::Ctl;
 
 const ATTEMPTS: u32 = 5;
@@ -54,7 +54,7 @@ pub fn check_master(deployment: &Deployment, node: &Node) -> Result {
     let why = match deployment.mode {
         Mode::Standalone => "No Sentinel watches it, so nobody would tell the clients.",
         _ if master.answers() => match deployment.login_trouble() {
-            Some(finding) => return Err(printable(&format!("{} {}", finding.text, finding.fix)).into()),
+            Some(finding) => return Err(printable(&finding).into()),
             None => return Ok(()),
         },
         Mode::Sentinel => {
@@ -64,7 +64,7 @@ pub fn check_master(deployment: &Deployment, node: &Node) -> Result {
             "It does not answer. CLUSTER FAILOVER FORCE replaces it, and may lose its latest writes."
         }
     };
-    Err(printable(&format!("Master {master} cannot hand over. {why}")).into())
+    Err(printable_error!("Master {master} cannot hand over. {why}"))
 }
 
 /// The best successor of `master` outside of `leaving`. `planned` are the successors of other masters, which count
@@ -76,7 +76,7 @@ pub fn successor<'a>(
     planned: &[&Node],
 ) -> Result<&'a Node> {
     check_master(deployment, master)?;
-    let stays = |node: &&Node| leaving.iter().all(|other| other.member.address != node.member.address);
+    let stays = |node: &&Node| !leaving.contains(node);
     let replicas = deployment.replicas_of(master.shard).filter(stays);
     let rank = |node: &&Node| {
         let hosts = deployment
@@ -91,7 +91,7 @@ pub fn successor<'a>(
             why if why.is_empty() => "Give it one on another host, with `redoubtctl add`.".into(),
             why => why,
         };
-        printable(&format!("No replica can take over from {}. {why}", master.member)).into()
+        printable_error!("No replica can take over from {}. {why}", master.member)
     })
 }
 
@@ -137,7 +137,7 @@ pub fn hand_over(ctl: &Ctl, to: &Address, choice: Choice) -> Result<Address> {
         ));
     }
     ctl.connect(from)?.call(format!("CONFIG SET {SET_SIZE} {}", all.max(former_size)))?;
-    let has_joined = |now: &Deployment| node_at(now, to).is_ok_and(|node| now.is_in_set(node));
+    let has_joined = |now: &Deployment| now.node_at(to).is_some_and(|node| now.is_in_set(node));
     let moved = ctl
         .survey_until(|now| {
             (!has_joined(now)).then(|| format!("{to} has not joined the in-sync set: see {asked} INSYNC."))
@@ -182,7 +182,7 @@ fn resize_set(ctl: &Ctl, of: &Address, size: u32) -> Result {
     ctl.connect(&before.master_of(shard).member.address)?.call(format!("CONFIG SET {SET_SIZE} {size}"))?;
     let knows_set = |node: &&Node| {
         matches!(node.member.info.insync_state, Some(State::Serving | State::Following))
-            && node_at(&before, &node.member.address).is_ok_and(|node| node.shard == shard)
+            && before.node_at(&node.member.address).is_some_and(|node| node.shard == shard)
     };
     let deployment = ctl.survey_until(|now| {
         let is_linked = |node: &&Node| now.is_master(node) || now.flaw_of(node).is_none();
@@ -200,7 +200,7 @@ fn resize_set(ctl: &Ctl, of: &Address, size: u32) -> Result {
 }
 
 fn move_master(ctl: &Ctl, from: &Address, to: &Address, choice: Choice) -> Result<Address> {
-    let has_moved = |now: &Deployment| node_at(now, from).is_ok_and(|node| !now.is_master(node));
+    let has_moved = |now: &Deployment| now.node_at(from).is_some_and(|node| !now.is_master(node));
     let (mut why, mut before, mut pauses) = (String::new(), ctl.survey()?, PAUSES);
     for attempt in 0..ATTEMPTS {
         if attempt > 0 {
@@ -244,7 +244,7 @@ fn why_busy(deployment: &Deployment) -> Option<String> {
 /// Says so while a replica lacks what its master had at the first call, which sets `goal`. The master's clients would
 /// wait for all that it lacks at the handover.
 fn why_behind(deployment: &Deployment, replica: &Address, goal: &OnceCell<u64>) -> Option<String> {
-    let node = node_at(deployment, replica).ok()?;
+    let node = deployment.node_at(replica)?;
     let written = deployment.master_of(node.shard).member.info.master_repl_offset?;
     let lacking = goal.get_or_init(|| written).saturating_sub(node.member.info.slave_repl_offset?);
     (lacking > 0).then(|| format!("{replica} lacks {lacking} bytes of its master's writes."))
@@ -299,7 +299,7 @@ fn request(
 
 fn refusal(link: &Link, reply: Value) -> Result<Option<String>> {
     if is_error(&reply, "NOPERM") {
-        return Err(printable(&format!("{} replied: {}", link.address, text(&reply))).into());
+        return Err(printable_error!("{} replied: {}", link.address, text(&reply)));
     }
     Ok(link.accept(reply).err().map(|error| error.to_string()))
 }
@@ -312,7 +312,7 @@ pub fn settle(
     choice: Choice,
     before: &Deployment,
 ) -> Result<Address> {
-    let tolerated: Vec<_> = troubles(before).map(|finding| finding.name).collect();
+    let tolerated: Vec<_> = before.troubles().map(|finding| finding.name).collect();
     let settled = until_whole(ctl, &tolerated, |now| match node_at(now, from) {
         Err(why) => Some(why.to_string()),
         Ok(node) if !now.master_of(node.shard).acts_as_master() => {
@@ -329,16 +329,13 @@ pub fn settle(
     let master = deployment.master_of(node_at(&deployment, from)?.shard);
     // A master that is ahead of its successor cannot continue from it. With a set, it has acknowledged nothing of that.
     if full_syncs_between(before, &deployment) > 0 && !deployment.has_set(master) {
-        let text = format!(
+        ctl.out.warn(format!(
             "A node needed a full synchronisation. If that was {from}, it may have taken writes that are lost now: see its log."
-        );
-        ctl.out.say(format_args!("[WARNING] {}", printable(&text)));
+        ));
     }
     let master = master.member.address.clone();
     if master != *to && choice == Choice::Named {
-        return Err(
-            printable(&format!("{master} has taken over, and not {to}. See `redoubtctl history`.")).into()
-        );
+        return Err(printable_error!("{master} has taken over, and not {to}. See `redoubtctl history`."));
     }
     Ok(master)
 }

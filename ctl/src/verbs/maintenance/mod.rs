@@ -13,21 +13,16 @@ pub mod switchover;
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
-use redoubt_admin::Result;
-use redoubt_admin::deployment::findings::{Finding, Gravity};
+use redoubt_admin::deployment::findings::Finding;
 use redoubt_admin::deployment::{Deployment, Member, Node};
 use redoubt_admin::link::Address;
 use redoubt_admin::terminal::printable;
+use redoubt_admin::{Result, printable_error};
 
 use crate::ctl::Ctl;
 
 /// The interval at which a wait says what it is waiting for.
 const REPORT_PAUSE: Duration = Duration::from_secs(5);
-
-/// The findings that keep a deployment from being whole.
-fn troubles(deployment: &Deployment) -> impl Iterator<Item = Finding> {
-    deployment.findings().into_iter().filter(|finding| finding.gravity < Gravity::Risk)
-}
 
 /// Surveys until the deployment is whole, apart from findings with the `tolerated` names, and `obstacle` returns `None`.
 pub fn until_whole(
@@ -38,7 +33,7 @@ pub fn until_whole(
     let (detail, reported_at) = (RefCell::new(String::new()), Cell::new(Instant::now()));
     let waited = ctl.survey_until(|deployment| {
         // A finding's text may count seconds, which would pass for progress. So only its name is compared.
-        let (what, more) = match troubles(deployment).find(|finding| !tolerated.contains(&finding.name)) {
+        let (what, more) = match deployment.troubles().find(|finding| !tolerated.contains(&finding.name)) {
             Some(Finding { name, text, fix, .. }) => {
                 (name.to_owned() + &progress(deployment), format!(": {text} {fix}"))
             }
@@ -68,10 +63,9 @@ fn progress(deployment: &Deployment) -> String {
 
 /// The node at an address, in a later survey than the one that named it.
 fn node_at<'a>(deployment: &'a Deployment, address: &Address) -> Result<&'a Node> {
-    let found = deployment.nodes.iter().find(|node| node.member.address == *address);
-    found.ok_or_else(|| {
-        printable(&format!("Node {address} is no longer a member. See `redoubtctl status`.")).into()
-    })
+    deployment
+        .node_at(address)
+        .ok_or_else(|| printable_error!("Node {address} is no longer a member. See `redoubtctl status`."))
 }
 
 /// Sets a directive, and has the node write it into its file. Returns whether it did, and warns if it did not.
@@ -80,20 +74,16 @@ fn set_and_keep(ctl: &Ctl, node: &Node, directive: &str, value: &str) -> Result<
     link.call_words(&[b"CONFIG", b"SET", directive.as_bytes(), value.as_bytes()])
         .map_err(|error| printable(&error))?;
     let kept = link.call("CONFIG REWRITE").inspect_err(|why| {
-        let text = format!("A restart of {} undoes this, since its file was not written. {why}", node.member);
-        ctl.out.say(format_args!("[WARNING] {}", printable(&text)));
+        ctl.out
+            .warn(format!("A restart of {} undoes this, since its file was not written. {why}", node.member));
     });
     Ok(kept.is_ok())
-}
-
-fn member_at<'a>(deployment: &'a Deployment, address: &Address) -> Option<&'a Member> {
-    deployment.members().find(|member| member.address == *address)
 }
 
 /// The full synchronisations that the nodes have served between two surveys, as far as those that still run know.
 fn full_syncs_between(earlier: &Deployment, later: &Deployment) -> u64 {
     let more = |member: &Member| {
-        let known = member_at(earlier, &member.address).filter(|old| old.info.run_id == member.info.run_id);
+        let known = earlier.member_at(&member.address).filter(|old| old.info.run_id == member.info.run_id);
         member.info.sync_full.saturating_sub(known.map_or(0, |old| old.info.sync_full))
     };
     later.members().map(more).sum()

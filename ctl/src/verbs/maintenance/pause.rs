@@ -4,7 +4,7 @@
 //! need not agree.
 
 use redoubt_admin::deployment::maintenance::{CLUSTER_PAUSE, SENTINEL_PAUSE, span};
-use redoubt_admin::deployment::{Absence, Deployment, Member, Mode, Node};
+use redoubt_admin::deployment::{Deployment, Member, Mode, Node};
 use redoubt_admin::link::is_error;
 use redoubt_admin::options::Target;
 use redoubt_admin::terminal::{joined, printable};
@@ -45,8 +45,7 @@ pub fn pause(ctl: &Ctl, args: &Arguments) -> Result {
     let deployment = ctl.survey()?;
     let missed = set_everywhere(ctl, &deployment, Some(args.secs))?;
     // Sentinels without the pause cannot fail over if they are fewer than their quorum.
-    let quorums =
-        deployment.sentinels.iter().filter(|one| one.member.answers()).map(|one| one.number("quorum"));
+    let quorums = deployment.answering_sentinels().map(|one| one.number("quorum"));
     if missed as u64 >= quorums.min().unwrap_or(1) {
         return Err("A failover is still possible, because of the members above. Start or upgrade them, and run this \
                     again. `redoubtctl resume` ends the pause of the others."
@@ -76,7 +75,7 @@ pub fn resume(ctl: &Ctl) -> Result {
 /// The members that begin a failover.
 fn deciders(deployment: &Deployment) -> Result<Vec<&Member>> {
     match deployment.mode {
-        Mode::Sentinel => Ok(deployment.sentinels.iter().map(|sentinel| &sentinel.member).collect()),
+        Mode::Sentinel => Ok(deployment.sentinel_members().collect()),
         Mode::Cluster => Ok(deployment.members().collect()),
         Mode::Standalone => {
             Err("No Sentinel was heard on this master. If some run, name one of them as ADDRESS.".into())
@@ -93,9 +92,10 @@ fn warn_of_replicas_that_forget(ctl: &Ctl, deployment: &Deployment) {
     let is_foreign =
         |node: &&Node| node.member.answers() && !node.member.is_redoubt() && !deployment.is_master(node);
     for node in deployment.nodes.iter().filter(is_foreign) {
-        let text =
-            format!("{} is no Redoubt: if its master returns without data, it copies that.", node.member);
-        ctl.out.say(format_args!("[WARNING] {}", printable(&text)));
+        ctl.out.warn(format!(
+            "{} is no Redoubt: if its master returns without data, it copies that.",
+            node.member
+        ));
     }
 }
 
@@ -109,7 +109,7 @@ fn set_everywhere(ctl: &Ctl, deployment: &Deployment, secs: Option<u64>) -> Resu
             Ok(_) => continue,
             Err(why) => why.to_string(),
         };
-        ctl.out.say(printable(&format!("[WARNING] {member} was left out. {why}")));
+        ctl.out.warn(format!("{member} was left out. {why}"));
         missed.push(member.to_string());
     }
     ctl.out.record("left_out", &missed);
@@ -118,8 +118,8 @@ fn set_everywhere(ctl: &Ctl, deployment: &Deployment, secs: Option<u64>) -> Resu
 
 /// Sets the end of a member's pause. Returns whether the member knows of pauses.
 fn set(ctl: &Ctl, deployment: &Deployment, member: &Member, end: &str) -> Result<bool> {
-    if let Some(Absence::Down(why) | Absence::Refused(why)) = &member.absence {
-        return Err(why.clone());
+    if let Some(absence) = &member.absence {
+        return Err(absence.why().clone());
     }
     if deployment.mode == Mode::Cluster {
         let node = super::node_at(deployment, &member.address)?;

@@ -10,11 +10,11 @@ use std::collections::BTreeMap;
 use redoubt_admin::deployment::{Deployment, Member, Mode, Node};
 use redoubt_admin::options::Target;
 use redoubt_admin::terminal::printable;
-use redoubt_admin::{Error, Result};
+use redoubt_admin::{Error, Result, printable_error};
 
 use super::command::{self, Template};
 use super::handover::{self, Choice};
-use super::{full_syncs_between, member_at, node_at, until_whole};
+use super::{full_syncs_between, until_whole};
 use crate::ctl::Ctl;
 use crate::verbs::monitoring::can_stop;
 
@@ -107,8 +107,7 @@ fn has_started_since(member: &Member, since: u64, surveyed_at: u64) -> bool {
 fn in_order(deployment: &Deployment) -> impl Iterator<Item = &Member> {
     let (masters, replicas): (Vec<&Node>, Vec<&Node>) =
         deployment.nodes.iter().partition(|node| deployment.serves(node));
-    let sentinels = deployment.sentinels.iter().map(|sentinel| &sentinel.member);
-    sentinels.chain(replicas.into_iter().chain(masters).map(|node| &node.member))
+    deployment.sentinel_members().chain(replicas.into_iter().chain(masters).map(|node| &node.member))
 }
 
 fn with_commands<'a>(deployment: &'a Deployment, template: &Template) -> Result<Vec<Step<'a>>> {
@@ -117,10 +116,9 @@ fn with_commands<'a>(deployment: &'a Deployment, template: &Template) -> Result<
         let words = template.words_for(member)?;
         if let Some(other) = seen.insert(words.clone(), member) {
             let line = command::shown(&words);
-            let text = format!(
+            return Err(printable_error!(
                 "The command is `{line}` both for {other} and for {member}. Tell them apart with {{host}}, {{port}} or {{unit}}."
-            );
-            return Err(printable(&text).into());
+            ));
         }
         steps.push(Step { member, words });
     }
@@ -129,7 +127,7 @@ fn with_commands<'a>(deployment: &'a Deployment, template: &Template) -> Result<
 
 /// Fails if a step could not be taken even in a whole deployment. Returns its line of the plan.
 fn check(deployment: &Deployment, member: &Member) -> Result<String> {
-    let node = node_at(deployment, &member.address).ok();
+    let node = deployment.node_at(&member.address);
     let refuse = |why: String| {
         Error::no(printable(&format!("Nothing was restarted, since {member} must not stop. {why}")))
     };
@@ -157,7 +155,7 @@ fn check(deployment: &Deployment, member: &Member) -> Result<String> {
 fn take(ctl: &Ctl, member: &Member, restart: impl FnOnce() -> Result) -> Result<u64> {
     let address = &member.address;
     let first = until_whole(ctl, &[], |_| None)?;
-    let master = node_at(&first, address).ok().filter(|node| first.serves(node));
+    let master = first.node_at(address).filter(|node| first.serves(node));
     if let Some(master) = master {
         handover::hand_over(
             ctl,
@@ -165,36 +163,35 @@ fn take(ctl: &Ctl, member: &Member, restart: impl FnOnce() -> Result) -> Result<
             Choice::Free,
         )?;
     }
-    let before = until_whole(ctl, &[], |now| match member_at(now, address) {
+    let before = until_whole(ctl, &[], |now| match now.member_at(address) {
         None => Some("It is no longer a member.".into()),
-        Some(_) if node_at(now, address).is_ok_and(|node| now.serves(node)) => {
+        Some(_) if now.node_at(address).is_some_and(|node| now.serves(node)) => {
             Some("It has become a master.".into())
         }
         Some(member) => can_stop::obstacle(now, &[member]),
     })?;
     restart()?;
     let is_new = |member: &Member| {
-        member_at(&before, &member.address).is_some_and(|old| old.info.run_id != member.info.run_id)
+        before.member_at(&member.address).is_some_and(|old| old.info.run_id != member.info.run_id)
     };
-    let after = until_whole(ctl, &[], |now| match member_at(now, address) {
+    let after = until_whole(ctl, &[], |now| match now.member_at(address) {
         None => Some("It has not come back as a member.".into()),
         Some(member) => (!is_new(member))
             .then(|| "The command has ended, but the same process still runs. Check --command.".into()),
     })?;
     if let Some(other) = after.members().find(|member| member.address != *address && is_new(member)) {
-        return Err(printable(&format!(
+        return Err(printable_error!(
             "{other} was restarted as well. Check --command, and that member's log."
-        ))
-        .into());
+        ));
     }
-    let version = member_at(&after, address).map(Member::version).unwrap_or_default();
+    let version = after.member_at(address).map(Member::version).unwrap_or_default();
     ctl.out.say(printable(&format!("{address} is back, and runs {version}.")));
     let full_syncs = full_syncs_between(&first, &after);
     if full_syncs > 0 {
         ctl.out.say("[WARNING] That took a full synchronisation. A node avoids one if it keeps its data on disk, and repl-backlog-size holds the writes that it misses.");
     }
     // A master that is drained, or is set never to take over, stays a replica.
-    let may_return = node_at(&after, address).is_ok_and(|node| handover::objection(&after, node).is_none());
+    let may_return = after.node_at(address).is_some_and(|node| handover::objection(&after, node).is_none());
     if master.is_some() && after.mode == Mode::Cluster && may_return {
         handover::hand_over(ctl, address, Choice::Named)?;
         until_whole(ctl, &[], |_| None)?;

@@ -4,7 +4,7 @@ use redoubt_admin::deployment::{Deployment, Node};
 use redoubt_admin::options::Target;
 use redoubt_admin::pauses::{Backoff, Pauses};
 use redoubt_admin::terminal::{joined, printable};
-use redoubt_admin::{Error, Kind, Result, error};
+use redoubt_admin::{Error, Kind, Result, error, printable_error};
 
 use super::handover::{self, Choice};
 use crate::ctl::Ctl;
@@ -43,9 +43,7 @@ pub fn run(ctl: &mut Ctl, args: &Arguments) -> Result {
             // A host without a port is a valid ADDRESS, but may well have been meant as the successor. It is one if it can be.
             let meant = args.target.address().ok().flatten().filter(|address| !address.contains(':'));
             let meant = meant.and_then(|host| deployment.nodes_named(host).ok()).unwrap_or_default();
-            let is_elsewhere =
-                |node: &&Node| meant.iter().all(|other| other.member.address != node.member.address);
-            let others: Vec<&Node> = deployment.nodes.iter().filter(is_elsewhere).collect();
+            let others: Vec<&Node> = deployment.nodes.iter().filter(|node| !meant.contains(node)).collect();
             let best = handover::successor(&deployment, master, &others, &[])
                 .or_else(|_| handover::successor(&deployment, master, &[], &[]));
             (best.map_err(Error::no)?, Choice::Free)
@@ -113,7 +111,7 @@ fn only<'a>(
         [] => Err(error!("{flag} names no {kind} that fits. See `redoubtctl status`.")),
         _ => {
             let all = joined(nodes.iter().map(|node| &node.member), ", ");
-            Err(printable(&format!("Choose one {kind} with {flag} HOST:PORT: {all}.")).into())
+            Err(printable_error!("Choose one {kind} with {flag} HOST:PORT: {all}."))
         }
     }
 }

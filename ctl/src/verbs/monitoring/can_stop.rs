@@ -29,7 +29,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     ctl.out.say(format_args!("[OK] {host} may stop."));
     crate::verbs::monitoring::status::other_masters(&deployment).inspect(|note| ctl.out.say(note));
     let masters = deployment.masters().map(|master| &master.member);
-    let masters: Vec<_> = masters.filter(|master| master.answers() && is_among(master, &leaving)).collect();
+    let masters: Vec<_> = masters.filter(|master| master.answers() && master.is_among(&leaving)).collect();
     if !masters.is_empty() {
         let masters = joined(masters, ", ");
         ctl.out.say(format_args!(
@@ -68,7 +68,7 @@ impl<'a> Judge<'a> {
         let blocked = self.findings.iter().find(|finding| finding.name == "set-blocked");
         self.obstacle(leaving)
             .or_else(|| obstacle_of_drains(self.deployment, leaving))
-            .or(blocked.map(with_fix))
+            .or(blocked.map(Finding::to_string))
     }
 
     fn obstacle(&self, leaving: &[&Member]) -> Option<String> {
@@ -76,19 +76,19 @@ impl<'a> Judge<'a> {
         if let Some(Absence::Refused(why)) = leaving.iter().find_map(|member| member.absence.as_ref()) {
             return Some(format!("It could not be checked. {why}"));
         }
-        let loss = self.losses.of_stop(|member| is_among(member, leaving));
+        let loss = self.losses.of_stop(|member| member.is_among(leaving));
         if !loss.is_harmless() {
             return Some(format!("That would {loss}."));
         }
         // The members that stay have to be in order, since the failover relies on them. Those that are down were counted above.
         let stays = |address: &String| leaving.iter().all(|member| member.to_string() != *address);
         let has_node =
-            self.deployment.nodes.iter().any(|node| node.member.answers() && is_among(&node.member, leaving));
+            self.deployment.nodes.iter().any(|node| node.member.answers() && node.member.is_among(leaving));
         let trouble = self.findings.iter().find(|finding| {
             let concerns_the_rest = finding.members.is_empty() || finding.members.iter().any(stays);
             finding.gravity < Gravity::Risk && finding.name != "member-down" && concerns_the_rest
         });
-        trouble.or(self.login_trouble.as_ref().filter(|_| has_node)).map(with_fix)
+        trouble.or(self.login_trouble.as_ref().filter(|_| has_node)).map(Finding::to_string)
     }
 }
 
@@ -96,23 +96,15 @@ impl<'a> Judge<'a> {
 pub fn obstacle_of_drains(deployment: &Deployment, leaving: &[&Member]) -> Option<String> {
     let is_drained = |host: &&str| {
         let mut nodes = deployment.nodes.iter().filter(|node| node.member.host == *host).peekable();
-        nodes.peek().is_some() && nodes.all(|node| node.is_drained() && !is_among(&node.member, leaving))
+        nodes.peek().is_some() && nodes.all(|node| node.is_drained() && !node.member.is_among(leaving))
     };
     let drained: Vec<&str> = deployment.hosts().into_iter().filter(is_drained).collect();
     let first = drained.first()?;
     let loss = deployment
         .losses()
-        .of_stop(|member| is_among(member, leaving) || drained.contains(&member.host.as_str()));
+        .of_stop(|member| member.is_among(leaving) || drained.contains(&member.host.as_str()));
     (!loss.is_harmless()).then(|| format!(
         "Drained hosts count as stopped, and together with {} that would {loss}. Run `redoubtctl undrain {first}` first.",
         drained.join(", ")
     ))
-}
-
-fn with_fix(finding: &Finding) -> String {
-    format!("{} {}", finding.text, finding.fix)
-}
-
-fn is_among(member: &Member, members: &[&Member]) -> bool {
-    members.iter().any(|other| other.address == member.address)
 }

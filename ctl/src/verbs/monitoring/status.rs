@@ -33,7 +33,7 @@ pub struct Arguments {
 }
 
 pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
-    let deployment = inspect(ctl)?;
+    let deployment = ctl.inspected()?;
     if args.watch {
         return watch(ctl, deployment);
     }
@@ -44,7 +44,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
 pub fn demand_no_findings(ctl: &Ctl, patience: Duration) -> Result {
     let start = std::time::Instant::now();
     loop {
-        let deployment = inspect(ctl)?;
+        let deployment = ctl.inspected()?;
         if deployment.findings().is_empty() || start.elapsed() > patience.min(ctl.timeout) {
             return report(ctl, deployment, true);
         }
@@ -75,11 +75,6 @@ fn report(ctl: &Ctl, deployment: Deployment, is_strict: bool) -> Result {
     }
 }
 
-fn inspect(ctl: &Ctl) -> Result<Deployment> {
-    let mut deployment = ctl.survey()?;
-    ctl.inspect(&mut deployment).map(|()| deployment)
-}
-
 /// Shows one survey after the other, until nobody reads them.
 fn watch(ctl: &Ctl, first: Deployment) -> Result {
     let mut surveyed: Result<Deployment> = Ok(first);
@@ -101,7 +96,7 @@ fn watch(ctl: &Ctl, first: Deployment) -> Result {
             return Ok(());
         }
         std::thread::sleep(WATCH_PAUSE);
-        surveyed = inspect(ctl);
+        surveyed = ctl.inspected();
     }
 }
 
@@ -144,9 +139,9 @@ fn as_text(deployment: &Deployment, findings: &[Finding], in_full: bool) -> Stri
         Mode::Standalone => ">>> Master without Sentinels".to_owned(),
     }];
     let nodes = in_order(deployment).map(|node| node_row(deployment, node));
-    let sentinels = deployment.sentinels.iter().map(|sentinel| &sentinel.member);
-    let sentinels =
-        sentinels.map(|one| vec![one.to_string(), "sentinel".into(), reach(one).into(), one.version()]);
+    let sentinels = deployment
+        .sentinel_members()
+        .map(|one| vec![one.to_string(), "sentinel".into(), reach(one).into(), one.version()]);
     let headings = ["MEMBER", "ROLE", "STATE", "VERSION", "LAG", "KEYS", "MEMORY", "SLOTS"];
     let columns = if deployment.mode == Mode::Cluster { headings.len() } else { headings.len() - 1 };
     lines.push(table(&headings[..columns], nodes.chain(sentinels)));
@@ -223,7 +218,7 @@ fn as_json(deployment: &Deployment, findings: &[Finding]) -> [(&'static str, Val
             "slots": owns_slots.then(|| deployment.shards[node.shard].slots.ranges()),
         })
     };
-    let sentinels = deployment.sentinels.iter().map(|sentinel| &sentinel.member).map(|member| {
+    let sentinels = deployment.sentinel_members().map(|member| {
         json!({
             "address": member.to_string(),
             "host": member.host,

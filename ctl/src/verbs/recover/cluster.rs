@@ -49,7 +49,7 @@ pub fn still_heard(deployment: &Deployment, shards: &[usize]) -> Option<String> 
 
 /// Whether slots have no owner, as after a run that ended when it had forgotten their master.
 fn has_uncovered(deployment: &Deployment) -> bool {
-    deployment.findings().iter().any(|finding| finding.name == "slots-uncovered")
+    deployment.finding(&["slots-uncovered"]).is_some()
 }
 
 /// The slots of which no node has a copy.

@@ -14,7 +14,7 @@ use redoubt_admin::deployment::findings::Gravity;
 use redoubt_admin::deployment::{Absence, Deployment, Mode, Node};
 use redoubt_admin::link::{Link, text};
 use redoubt_admin::terminal::{joined, printable};
-use redoubt_admin::{Admin, Error, Result};
+use redoubt_admin::{Admin, Error, Result, printable_error};
 use serde_json::json;
 
 use crate::advice::wrapped;
@@ -103,8 +103,7 @@ fn lacks_replicas(deployment: &Deployment, master: &Node) -> bool {
 
 /// Says OK only if clients are served, and prints what is left to the operator.
 fn report(ctl: &Ctl, before: &Deployment, after: &Deployment) -> Result {
-    let masters: Vec<String> =
-        after.masters().filter(|it| after.serves(it)).map(|it| it.member.to_string()).collect();
+    let masters: Vec<String> = after.serving().map(|it| it.member.to_string()).collect();
     let outage = ctl.findings(after).into_iter().find(|finding| finding.gravity == Gravity::Outage);
     if outage.is_none() {
         ctl.out.say(wrapped("[OK]", &format!("Writes are taken again, by {}.", masters.join(", "))));
@@ -120,10 +119,7 @@ fn report(ctl: &Ctl, before: &Deployment, after: &Deployment) -> Result {
                  One step is left: give the agents the new list of Sentinels, as shown above."
                 .into())
         }
-        Some(found) => {
-            Err(printable(&format_args!("The recovery is complete, but: {} {}", found.text, found.fix))
-                .into())
-        }
+        Some(found) => Err(printable_error!("The recovery is complete, but: {found}")),
         None => Ok(()),
     }
 }
@@ -136,10 +132,7 @@ fn say_that_nothing_is_needed(ctl: &Ctl, deployment: &Deployment) -> Result {
     let mut trouble = deployment.trouble();
     ctl.aim(deployment, trouble.as_mut_slice());
     match trouble {
-        Some(found) => Err(Error::no(printable(&format_args!(
-            "Nothing has to be given up, but: {} {}",
-            found.text, found.fix
-        )))),
+        Some(found) => Err(Error::no(printable(&format_args!("Nothing has to be given up, but: {found}")))),
         None => {
             ctl.out.say("[OK] The deployment works, so there is nothing to recover.");
             Ok(())
@@ -180,7 +173,7 @@ fn ensure_offsets_known(deployment: &Deployment, shards: &[usize]) -> Result {
 fn show_copies(ctl: &Ctl, deployment: &Deployment, shards: &[usize]) {
     let (mut rows, mut records, mut undated) = (Vec::new(), Vec::new(), Vec::new());
     for &shard in shards {
-        let down = deployment.nodes.iter().filter(|node| node.shard == shard && !node.member.answers());
+        let down = deployment.nodes_of(shard).filter(|node| !node.member.answers());
         for (rank, node) in deployment.copies_of(shard).into_iter().chain(down).enumerate() {
             let holding = deployment.holding_of(node);
             let state = match (node.member.answers(), deployment.has_every_write(node), rank) {
@@ -228,7 +221,7 @@ fn show_copies(ctl: &Ctl, deployment: &Deployment, shards: &[usize]) {
 /// A sentence on the data that a shard would lose, and on whether waiting could save them.
 fn outlook(deployment: &Deployment, shard: usize) -> String {
     let master = &deployment.master_of(shard).member;
-    let down = deployment.nodes.iter().filter(|node| node.shard == shard && !node.member.answers());
+    let down = deployment.nodes_of(shard).filter(|node| !node.member.answers());
     let down = joined(down.map(|node| &node.member), ", ");
     let waiting = match down.is_empty() {
         true => "All its nodes run, so waiting saves nothing.".into(),

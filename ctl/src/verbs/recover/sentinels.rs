@@ -1,6 +1,6 @@
 //! The recovery under Sentinels. They go on watching the nodes that are down, so one that returns is made a replica.
 
-use redoubt_admin::deployment::{Deployment, Node, Sentinel, field, has_flag};
+use redoubt_admin::deployment::{Deployment, Node, Sentinel, describes, field, has_flag};
 use redoubt_admin::link::info::release;
 use redoubt_admin::terminal::{joined, printable};
 use redoubt_admin::{Error, Result};
@@ -11,21 +11,17 @@ use crate::advice::wrapped;
 use crate::ctl::Ctl;
 use crate::verbs::hosts::membership;
 
-fn answering(deployment: &Deployment) -> impl Iterator<Item = &Sentinel> {
-    deployment.sentinels.iter().filter(|sentinel| sentinel.member.answers())
-}
-
 /// Whether the Sentinels that answer are too few for a failover, or for a change of the record.
 fn lacks_voters(deployment: &Deployment) -> bool {
     let lacks_majority = |sentinel: &Sentinel| {
         let count = |name| field(&sentinel.insync, name).parse::<u64>().ok();
         count("sentinels-in-reach").zip(count("sentinels")).is_none_or(|(in_reach, all)| 2 * in_reach <= all)
     };
-    deployment.missing_quorum().is_some() || answering(deployment).all(lacks_majority)
+    deployment.missing_quorum().is_some() || deployment.answering_sentinels().all(lacks_majority)
 }
 
 fn quorum(deployment: &Deployment) -> u64 {
-    answering(deployment).count() as u64 / 2 + 1
+    deployment.answering_sentinels().count() as u64 / 2 + 1
 }
 
 fn gone(deployment: &Deployment) -> Vec<&Sentinel> {
@@ -38,7 +34,7 @@ pub fn new_list(deployment: &Deployment) -> Option<NewList> {
 }
 
 fn has_set(deployment: &Deployment) -> bool {
-    answering(deployment).any(|sentinel| !matches!(field(&sentinel.insync, "state"), "" | "off"))
+    deployment.answering_sentinels().any(Sentinel::has_set)
 }
 
 /// The node with the fullest copy among those that the Sentinels may promote.
@@ -48,10 +44,8 @@ fn successor(deployment: &Deployment) -> Option<&Node> {
 
 /// Fails if Sentinels that run do not reach each other. Each would give up the other, and together they may be a majority.
 pub fn demand_links(deployment: &Deployment) -> Result {
-    let apart = deployment.findings().into_iter().find(|finding| finding.name == "members-apart");
-    apart.map_or(Ok(()), |found| {
-        Err(Error::no(format_args!("{} {} If that cannot be mended, stop one side.", found.text, found.fix)))
-    })
+    let Some(found) = deployment.finding(&["members-apart"]) else { return Ok(()) };
+    Err(Error::no(format_args!("{found} If that cannot be mended, stop one side.")))
 }
 
 /// Fails if the Sentinels would pass over the fullest copy, which the new master would then overwrite.
@@ -93,7 +87,7 @@ pub fn plan(deployment: &Deployment) -> Vec<String> {
 
 pub fn recover(ctl: &Ctl, deployment: &Deployment) -> Result {
     let (name, gone) = (&deployment.name, gone(deployment));
-    for sentinel in answering(deployment).filter(|_| !gone.is_empty()) {
+    for sentinel in deployment.answering_sentinels().filter(|_| !gone.is_empty()) {
         ctl.out.say(format_args!(">>> Making Sentinel {} forget those that are down", sentinel.member));
         let link = ctl.connect_sentinel(&sentinel.member.address)?;
         if release(&sentinel.member.info.redoubt_version) < Some((0, 3)) {
@@ -119,7 +113,7 @@ pub fn recover(ctl: &Ctl, deployment: &Deployment) -> Result {
         }
     }
     if !gone.is_empty() || deployment.missing_quorum().is_some() {
-        membership::set_quorum(ctl, deployment, answering(deployment), quorum(deployment))?;
+        membership::set_quorum(ctl, deployment, deployment.answering_sentinels(), quorum(deployment))?;
     }
     if !has_set(deployment) {
         return Ok(());
@@ -127,7 +121,7 @@ pub fn recover(ctl: &Ctl, deployment: &Deployment) -> Result {
     ctl.out.say(">>> Beginning a new in-sync set");
     let is_done = |now: &Deployment| {
         takes_writes(now.master_of(0))
-            && answering(now).all(|sentinel| field(&sentinel.insync, "state") != "blocked")
+            && now.answering_sentinels().all(|sentinel| field(&sentinel.insync, "state") != "blocked")
     };
     insist(
         ctl,
@@ -138,10 +132,7 @@ pub fn recover(ctl: &Ctl, deployment: &Deployment) -> Result {
             // The Sentinel chooses by the same ranking, but only among the nodes that it reaches.
             if let Some(best) = successor(now) {
                 let mut known = [&leader.master].into_iter().chain(&leader.replicas);
-                if !known.any(|node| {
-                    redoubt_admin::deployment::describes(node, &best.member)
-                        && !has_flag(node, "disconnected")
-                }) {
+                if !known.any(|node| describes(node, &best.member) && !has_flag(node, "disconnected")) {
                     return Ok(Some(format!(
                         "Sentinel {} does not reach {}, which has the fullest copy.",
                         leader.member, best.member

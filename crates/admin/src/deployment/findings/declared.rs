@@ -6,7 +6,7 @@ use super::Gravity::Risk;
 use super::{Act, Fix, Found, listed};
 use crate::deployment::maintenance::CLUSTER_PAUSE;
 use crate::deployment::notes::SET_SIZE;
-use crate::deployment::{Deployment, Member, Node};
+use crate::deployment::{Deployment, Member, Node, by_value};
 use crate::link::info::Info;
 use crate::terminal::joined;
 
@@ -66,21 +66,17 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
 /// The settings in a list of INFO, without those that have findings of their own: a pause, a drain, a switchover, and
 /// the members with their majority, which `add`, `remove` and `recover` change.
 fn keys(deployment: &Deployment, member: &Member, list: &str) -> Vec<String> {
-    let node = || deployment.nodes.iter().find(|node| node.member.address == member.address);
+    let node = || deployment.node_at(&member.address);
     let is_maintenance = |key: &str| match key {
         CLUSTER_PAUSE => true,
         SET_SIZE => node().is_some_and(|node| deployment.size_before_raise(node.shard).is_some()),
         _ => OF_DRAIN.contains(&key) && node().is_some_and(Node::is_drained),
     };
     let majority = deployment.sentinels.len() as u64 / 2 + 1;
-    let has_majority = || {
-        deployment
-            .sentinels
-            .iter()
-            .any(|it| it.member.address == member.address && it.number("quorum") == majority)
-    };
+    let sentinel = deployment.sentinels.iter().find(|it| it.member.address == member.address);
+    let has_majority = sentinel.is_some_and(|it| it.number("quorum") == majority);
     let is_membership = |key: &str| {
-        key.starts_with("sentinel node ") || (key.starts_with("sentinel quorum ") && has_majority())
+        key.starts_with("sentinel node ") || (key.starts_with("sentinel quorum ") && has_majority)
     };
     let keys = list.split_terminator(',').filter(|key| !is_maintenance(key) && !is_membership(key));
     keys.map(String::from).collect()
@@ -88,8 +84,7 @@ fn keys(deployment: &Deployment, member: &Member, list: &str) -> Vec<String> {
 
 /// The members of which there is something to say, by what that is.
 fn by_text(deployment: &Deployment, text: impl Fn(&Member) -> String) -> BTreeMap<String, Vec<&Member>> {
-    let mut members = BTreeMap::<_, Vec<_>>::new();
-    deployment.members().for_each(|member| members.entry(text(member)).or_default().push(member));
+    let mut members = by_value(deployment.members().map(|member| (member, text(member))));
     members.remove("");
     members
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::Serialize;
 
 use crate::deployment::{Deployment, Member};
-use crate::terminal::joined;
+use crate::terminal::{joined, shell_word};
 
 /// What to do about a finding.
 #[derive(Clone, Debug, Serialize)]
@@ -40,7 +40,7 @@ impl Aim {
             }
             _ => return line.into(),
         };
-        at.iter().chain(&self.options).fold(line.into(), |line, word| format!("{line} {}", quoted(word)))
+        at.iter().chain(&self.options).fold(line.into(), |line, word| format!("{line} {}", shell_word(word)))
     }
 }
 
@@ -153,7 +153,7 @@ impl Fix {
 impl Act {
     /// The line to type, if the act is one.
     fn command(&self) -> Option<String> {
-        let line = |words: &[String]| joined(words.iter().map(|word| quoted(word)), " ");
+        let line = |words: &[String]| joined(words.iter().map(|word| shell_word(word)), " ");
         match self {
             Act::Run { words } => Some(format!("redoubtctl {}", line(words))),
             Act::Send { words, .. } => Some(line(words)),
@@ -192,15 +192,6 @@ impl<T: Into<String>> From<T> for Fix {
 impl fmt::Display for Fix {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
-    }
-}
-
-/// A word in the form in which it can be pasted into a shell.
-fn quoted(word: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:/=,+@".contains(&byte);
-    match !word.is_empty() && word.bytes().all(is_plain) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
     }
 }
 

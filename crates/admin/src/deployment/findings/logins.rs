@@ -6,10 +6,9 @@ use super::Gravity::Risk;
 use super::{Act, Fix, Found, listed};
 use crate::deployment::logins::LoginFlaw;
 use crate::deployment::{Deployment, Member};
-use crate::link::Address;
 
 pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
-    let at = |address: &Address| deployment.members().find(|member| member.address == *address);
+    let at = |address| deployment.member_at(address);
     let mut lacking = BTreeMap::<_, Vec<&Member>>::new();
     for flaw in &deployment.inspection.login_flaws {
         match flaw {

@@ -87,7 +87,7 @@ fn judge_versions(deployment: &Deployment, found: &mut Found) {
 
 /// Expiry times are absolute, so a successor whose clock is ahead deletes keys early.
 fn judge_clocks(deployment: &Deployment, found: &mut Found) {
-    let members = deployment.nodes.iter().map(|node| &node.member);
+    let members = deployment.node_members();
     let clocks = members.filter_map(|member| Some((member.clock_ahead_ms?, member)));
     let (earliest, latest) = (clocks.clone().min_by_key(|clock| clock.0), clocks.max_by_key(|clock| clock.0));
     if let Some(((early_ms, early), (late_ms, late))) = earliest.zip(latest)

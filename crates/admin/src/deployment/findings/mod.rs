@@ -61,6 +61,13 @@ pub struct Finding {
     shard: Option<usize>,
 }
 
+/// What is wrong, and then what to do.
+impl std::fmt::Display for Finding {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} {}", self.text, self.fix)
+    }
+}
+
 impl Finding {
     /// Whether no member may be removed while this lasts. Dead Sentinels may be the reason why no agent holds the virtual
     /// IP, so that outage does not count.
@@ -98,19 +105,24 @@ impl Deployment {
         found.0
     }
 
+    /// The gravest finding with one of these names.
+    pub fn finding(&self, names: &[&str]) -> Option<Finding> {
+        self.findings().into_iter().find(|finding| names.contains(&finding.name))
+    }
+
     /// A finding that makes a change of master or a restart lock a client or a replica out.
     pub fn login_trouble(&self) -> Option<Finding> {
-        self.findings().into_iter().find(|finding| {
-            matches!(
-                finding.name,
-                "user-missing" | "masterauth-wrong" | "sentinel-pass-wrong" | "right-missing"
-            )
-        })
+        self.finding(&["user-missing", "masterauth-wrong", "sentinel-pass-wrong", "right-missing"])
     }
 
     /// The gravest finding that is more than a risk. A deployment without one is *healthy*.
     pub fn trouble(&self) -> Option<Finding> {
-        self.findings().into_iter().find(|finding| finding.gravity < Gravity::Risk)
+        self.troubles().next()
+    }
+
+    /// All findings that are more than risks, the gravest first.
+    pub fn troubles(&self) -> impl Iterator<Item = Finding> + use<> {
+        self.findings().into_iter().filter(|finding| finding.gravity < Gravity::Risk)
     }
 }
 

@@ -182,10 +182,7 @@ fn judge_login(deployment: &Deployment, node: &Node, found: &mut Found) {
         let is_needless = has("nopass") && !password.is_empty() && node.setting("masteruser").is_empty();
         is_needless || other.member.takes_login(user, password) == Some(false)
     };
-    let others = deployment
-        .nodes
-        .iter()
-        .filter(|other| other.shard == node.shard && other.member.address != member.address);
+    let others = deployment.nodes_of(node.shard).filter(|other| other.member.address != member.address);
     let Some(other) = others.filter(refuses).max_by_key(|other| deployment.is_master(other)) else { return };
     let (login, name) = (
         if password.is_empty() { "lacks `masterauth`" } else { "has a `masterauth` that is wrong" },

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::Gravity::{Degraded, Outage, Risk};
 use super::{Act, Fix, Found, listed};
-use crate::deployment::{Deployment, Member, Mode, Node, Sentinel, describes, field, has_flag};
+use crate::deployment::{Deployment, Member, Mode, Sentinel, describes, field, has_flag};
 use crate::link::Fields;
 use crate::link::info::Health;
 use crate::terminal::joined;
@@ -28,8 +28,7 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
         found.add(Degraded, "no-sentinel", [master], text, fix);
     }
 
-    let answering: Vec<_> =
-        deployment.sentinels.iter().filter(|sentinel| sentinel.member.answers()).collect();
+    let answering: Vec<_> = deployment.answering_sentinels().collect();
     let members = || answering.iter().map(|sentinel| &sentinel.member);
     for sentinel in &answering {
         judge_state(sentinel, &deployment.master_of(0).member, found);
@@ -133,9 +132,8 @@ fn judge_reach(deployment: &Deployment, sentinel: &Sentinel, found: &mut Found) 
         [&sentinel.master].into_iter().chain(&sentinel.replicas).chain(&sentinel.peers).collect();
     // Sentinels do not list a replica of a replica, or one that asks to be left out.
     let is_hidden = |other: &Member| {
-        let is_it = |node: &&Node| node.member.address == other.address;
         other.info.replica_announced == Some(false)
-            || deployment.nodes.iter().find(is_it).is_some_and(|node| deployment.is_chained(node))
+            || deployment.node_at(&other.address).is_some_and(|node| deployment.is_chained(node))
     };
     let (mut unknown, mut unreached) = (Vec::<&Member>::new(), Vec::new());
     for other in

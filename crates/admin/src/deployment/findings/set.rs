@@ -6,7 +6,7 @@ use crate::deployment::{Deployment, Member, Mode, Node, field};
 use crate::link::Fields;
 
 pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
-    let masters = || deployment.masters().filter(|master| deployment.serves(master));
+    let masters = || deployment.serving();
     for master in masters() {
         let reports = deployment.set_reports(master.shard);
         if !reports.is_empty() {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Gravity::Risk;
 use super::{Act, Fix, Found, listed};
-use crate::deployment::{Deployment, Member};
+use crate::deployment::{Deployment, Member, by_value};
 use crate::terminal::joined;
 
 /// The directives whose change at a failover clients would notice, or that decide what survives a crash.
@@ -52,11 +52,7 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
         };
         let sides = values.iter().map(|(value, members)| format!("\"{value}\" on {}", listed(members)));
         let text = format!("A failover would change `{name}`: it is {}.", joined(sides, ", and "));
-        let has_master = |members: &[&Member]| {
-            deployment
-                .masters()
-                .any(|master| members.iter().any(|member| member.address == master.member.address))
-        };
+        let has_master = |members: &[&Member]| deployment.masters().any(|it| it.member.is_among(members));
         let fix = match values.iter().find(|(_, members)| has_master(members)) {
             Some((value, _)) if differs_between_shards(deployment, name) => {
                 let odd = values.iter().filter(|(other, _)| *other != value).flat_map(|(_, members)| members);
@@ -75,12 +71,8 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
         };
         found.add(Risk, "settings-differ", values.into_values().flatten(), text, fix);
     }
-    judge_users("A failover would change the user", deployment.nodes.iter().map(|node| &node.member), found);
-    judge_users(
-        "The Sentinels differ in the user",
-        deployment.sentinels.iter().map(|sentinel| &sentinel.member),
-        found,
-    );
+    judge_users("A failover would change the user", deployment.node_members(), found);
+    judge_users("The Sentinels differ in the user", deployment.sentinel_members(), found);
 }
 
 /// Whether the shards have their own values of a directive, so that one for all could evict keys or end persistence.
@@ -124,12 +116,6 @@ fn judge_users<'a>(opening: &str, members: impl Iterator<Item = &'a Member>, fou
         };
         found.add(Risk, finding, sides.into_values().flatten(), format!("{opening} {name}: {how}."), fix);
     }
-}
-
-fn by_value<'a, V: Ord>(values: impl IntoIterator<Item = (&'a Member, V)>) -> BTreeMap<V, Vec<&'a Member>> {
-    let mut members = BTreeMap::<V, Vec<&Member>>::new();
-    values.into_iter().for_each(|(member, value)| members.entry(value).or_default().push(member));
-    members
 }
 
 #[cfg(test)]

@@ -101,11 +101,10 @@ impl Site {
 
     /// The Sentinels whose quorum is below that of their file, each with the latter.
     pub fn low_quorums<'a>(&self, deployment: &'a Deployment) -> Vec<(&'a Sentinel, u64)> {
-        let with_wanted =
-            deployment.sentinels.iter().filter(|it| it.member.answers()).filter_map(|sentinel| {
-                let file = files::settings(self.wanted(self.place_of(&sentinel.member)?.0), SENTINEL);
-                Some((sentinel, file.value(Key::sentinel("monitor", &deployment.name))?.parse().ok()?))
-            });
+        let with_wanted = deployment.answering_sentinels().filter_map(|sentinel| {
+            let file = files::settings(self.wanted(self.place_of(&sentinel.member)?.0), SENTINEL);
+            Some((sentinel, file.value(Key::sentinel("monitor", &deployment.name))?.parse().ok()?))
+        });
         with_wanted.filter(|(sentinel, wanted)| sentinel.number("quorum") < *wanted).collect()
     }
 
@@ -174,9 +173,7 @@ impl Site {
     pub fn outsiders(&self, deployment: &Deployment) -> Vec<&Machine> {
         let with_role =
             deployment.nodes.iter().filter(|node| deployment.serves(node) || !node.acts_as_master());
-        let members = Vec::from_iter(
-            with_role.map(|node| &node.member).chain(deployment.sentinels.iter().map(|it| &it.member)),
-        );
+        let members = Vec::from_iter(with_role.map(|node| &node.member).chain(deployment.sentinel_members()));
         let is_in = |machine: &Machine, port| {
             members.iter().any(|it| {
                 it.answers() && it.host.parse() == Ok(machine.host.address) && it.address.port == port

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use redoubt_admin::terminal::printable;
-use redoubt_admin::{Result, error};
+use redoubt_admin::{Result, error, printable_error};
 
 use super::checks::{has_link, is_ours};
 use super::facts::Facts;
@@ -44,9 +44,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     folder.blueprint.check_names()?;
     folder.hosts.insert(args.hosts[0].clone(), all[0].files.clone());
     if let Some((name, _)) = args.hosts.iter().zip(&all).skip(1).find(|(_, facts)| !is_ours(&folder, facts)) {
-        return Err(
-            printable(&format!("{name} and {} belong to different deployments.", args.hosts[0])).into()
-        );
+        return Err(printable_error!("{name} and {} belong to different deployments.", args.hosts[0]));
     }
     folder.hosts.clear();
     folder.adopt(&found)?;

@@ -8,11 +8,11 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use redoubt_admin::pauses::Pauses;
-use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::terminal::{joined, printable, shell_word};
 use redoubt_admin::{Result, error};
 use redoubt_wire::quoting::split;
 
-use crate::folder::{SshFlag, shell_word};
+use crate::folder::SshFlag;
 
 const SCRIPT: &str = include_str!("host.sh");
 const AS_ROOT: &str = r#"sh -c 'if [ "$(id -u)" = 0 ]; then exec bash -s; else exec sudo -n bash -s; fi'"#;

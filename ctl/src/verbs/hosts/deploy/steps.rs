@@ -3,7 +3,7 @@
 use redoubt_admin::cluster::Verb;
 use redoubt_admin::deployment::{Deployment, Member};
 use redoubt_admin::terminal::{joined, printable};
-use redoubt_admin::{Result, error};
+use redoubt_admin::{Result, error, printable_error};
 use redoubt_wire::slots::SLOT_COUNT;
 
 use super::Run;
@@ -148,12 +148,12 @@ impl Run<'_> {
         if let Some(member) =
             after.members().find(|it| self.is_among(it, &readers) && plan::refuses_login(it))
         {
-            return Err(printable(&format!(
+            return Err(printable_error!(
                 "{member} refuses redoubtctl with its new files. Undo that edit in the folder, and use `redoubtctl password`."
-            )).into());
+            ));
         }
         match reloaded.find_map(|member| Some((member, plan::refusal(member)?))) {
-            Some((member, why)) => Err(printable(&format!("{member} refuses its new file: {why}")).into()),
+            Some((member, why)) => Err(printable_error!("{member} refuses its new file: {why}")),
             None => Ok(()),
         }
     }
@@ -171,7 +171,7 @@ impl Run<'_> {
                 .then(|| format!("No replica has replaced the master on {host}. See `redoubtctl status`."))
         })?;
         if masters(&now, true) {
-            drain::drain_host(ctl, &address)?;
+            drain::drain(ctl, &address)?;
         }
         Ok(now)
     }
@@ -210,7 +210,7 @@ impl Run<'_> {
         if blueprint.sentinels.is_none() || !blueprint.has_set() {
             let now = until_whole(ctl, &["second-master", "set-incomplete"], |_| None)?;
             for machine in site.outsiders(&now) {
-                add::host(ctl, &machine.host.address.to_string(), false)?;
+                add::run(ctl, &machine.host.address.to_string(), false)?;
             }
         }
         let outsider = |now: &Deployment| {

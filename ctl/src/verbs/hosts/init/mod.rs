@@ -10,13 +10,13 @@ use std::net::{IpAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
 use clap::value_parser;
-use redoubt_admin::terminal::joined;
+use redoubt_admin::terminal::{joined, shell_word};
 use redoubt_wire::directives::{memory, memory_text};
 use serde_json::json;
 
 use crate::ctl::Ctl;
 use crate::folder::blueprint::{self, AppendFsync, Blueprint, Host, Mode, Passwords, Sentinels, VirtualIp};
-use crate::folder::{self, Folder, Result, USUAL_FOLDER, files, new_authority, shell_word, texts};
+use crate::folder::{self, Folder, Result, USUAL_FOLDER, files, new_authority, texts};
 
 const NODE_PORT: u16 = 6379;
 const SENTINEL_PORT: u16 = 26379;

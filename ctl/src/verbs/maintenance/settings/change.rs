@@ -9,7 +9,7 @@ use redoubt_admin::terminal::{joined, printable};
 use redoubt_admin::{Error, Result, error};
 use redoubt_wire::resp::value::Value;
 
-use super::{Kind, warn, why_absent};
+use super::{Kind, why_absent};
 use crate::ctl::Ctl;
 
 // The flags that let a change of settings leave out members or their files.
@@ -57,7 +57,7 @@ pub fn reach<'a>(ctl: &Ctl, deployment: &'a Deployment, kind: Kind) -> Result<Ve
     // A node may lack the user or the password of the others, and the change may be what mends that.
     let connect = |member: &Member| match kind {
         Kind::Nodes => Link::open_if_allowed(&member.address, &[&ctl.login], ctl.tls.as_ref(), ctl.timeout),
-        Kind::Sentinels => ctl.link_to(deployment, member),
+        Kind::Sentinels => ctl.connect_sentinel(&member.address),
     };
     answering.map(|member| Ok(Reached { member, kind, link: connect(member)? })).collect()
 }
@@ -70,21 +70,18 @@ impl Gaps {
             return Err("The deployment has no Sentinels.".into());
         }
         let has_users_file = |member: &Member| {
-            let node = deployment.nodes.iter().find(|node| node.member.address == member.address);
+            let node = deployment.node_at(&member.address);
             saves == Saves::Users && node.is_some_and(|node| !node.setting("aclfile").is_empty())
         };
         let (mut down, mut unsaved) = (Vec::new(), Vec::new());
         for member in members {
             if let Some(why) = why_absent(member) {
-                warn(ctl, format!("{member} would keep what it has. {why}"));
+                ctl.out.warn(format!("{member} would keep what it has. {why}"));
                 down.push(member.to_string());
             } else if !has_file(member, kind) && !has_users_file(member) {
-                warn(
-                    ctl,
-                    format!(
-                        "{member} has no configuration file, and would lose the change at its next start."
-                    ),
-                );
+                ctl.out.warn(format!(
+                    "{member} has no configuration file, and would lose the change at its next start."
+                ));
                 unsaved.push(member.to_string());
             }
         }

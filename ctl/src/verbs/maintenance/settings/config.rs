@@ -9,13 +9,13 @@ use redoubt_admin::link::info::State;
 use redoubt_admin::link::{Fields, fields};
 use redoubt_admin::options::Target;
 use redoubt_admin::terminal::printable;
-use redoubt_admin::{Result, error};
+use redoubt_admin::{Result, error, printable_error};
 use redoubt_wire::directives::memory;
 use redoubt_wire::glob::glob_match;
 
 use super::change::{Gaps, Reached, Saves, Step, carry_out, reach, report, words};
 use super::logins::{self, Purpose, or_default};
-use super::{Kind, Row, declare, name_unknown, read_secret, rules, show, verdict, warn};
+use super::{Kind, Row, declare, name_unknown, read_secret, rules, show, verdict};
 use crate::ctl::Ctl;
 use crate::folder::key::{Key, is_secret};
 use crate::table::size;
@@ -256,9 +256,7 @@ fn set(ctl: &Ctl, deployment: &Deployment, args: &Set) -> Result {
         members.iter().map(|one| step(deployment, one, name, &value)).collect::<Result<Vec<_>>>()?;
     if let Some(step) = steps.iter().find(|step| kind == Kind::Nodes && step.undo.is_none()) {
         let member = step.on.member;
-        return Err(
-            printable(&format!("Node {member} ({}) has no directive `{name}`.", member.version())).into()
-        );
+        return Err(printable_error!("Node {member} ({}) has no directive `{name}`.", member.version()));
     }
     // While there is an in-sync set, replicas take its directives from the master alone. They only write their files.
     for step in steps.iter_mut().filter(|step| IN_SYNC.contains(&name) && !is_master(step.on.member)) {
@@ -269,16 +267,17 @@ fn set(ctl: &Ctl, deployment: &Deployment, args: &Set) -> Result {
         let used = |node: &Node| node.member.info.used_memory.unwrap_or(0);
         for master in deployment.masters().filter(|master| used(master) > limit) {
             let (member, used) = (&master.member, size(used(master)));
-            warn(ctl, format!("{member} uses {used}, and will at once evict keys or refuse writes."));
+            ctl.out.warn(format!("{member} uses {used}, and will at once evict keys or refuse writes."));
         }
     }
     if matches!(name, "down-after-milliseconds" | "cluster-node-timeout")
         && value.parse().is_ok_and(|ms: u64| ms < 500)
     {
-        warn(ctl, format!("`{name}` is in milliseconds. With {value}, a short stall causes a failover."));
+        ctl.out.warn(format!("`{name}` is in milliseconds. With {value}, a short stall causes a failover."));
     }
     if (name, value.as_str()) == ("target-sync-replicas", "0") && deployment.needs_sets_to_fail_over() {
-        warn(ctl, "Without in-sync sets, a cluster of fewer than three shards cannot fail over by itself.");
+        ctl.out
+            .warn("Without in-sync sets, a cluster of fewer than three shards cannot fail over by itself.");
     }
     let shown = if is_secret(name) && !value.is_empty() { "(secret)".into() } else { format!("{value:?}") };
     let plan = [
@@ -357,17 +356,15 @@ fn check_logins(ctl: &Ctl, deployment: &Deployment, name: &str, value: &str) -> 
         if name == password_name {
             // A Sentinel that cannot log in does not show its user. Any user's password may then be the right one.
             if logins.is_empty() && !users.values().any(|rules| rules::take(Some(rules), value)) {
-                return Err(
-                    printable(&format!("No user of {host} has that password. Nothing was changed.")).into()
-                );
+                return Err(printable_error!("No user of {host} has that password. Nothing was changed."));
             }
             let user_of = |named: &str| or_default(if value.is_empty() { "" } else { named });
             let mut named = logins.iter().map(|login| user_of(&login.named_user));
             if let Some(user) = named.find(|user| !rules::take(rules::of(host, user), value)) {
-                return Err(printable(&format!(
+                return Err(printable_error!(
                     "{host} does not take that password for the user {user}. Nothing was changed. To give a user a new \
                      password, use `redoubtctl password add`."
-                )).into());
+                ));
             }
             continue;
         }
@@ -379,10 +376,10 @@ fn check_logins(ctl: &Ctl, deployment: &Deployment, name: &str, value: &str) -> 
                 .as_ref()
                 .map_or(before.is_some_and(|it| rules::has(it, "nopass")), String::is_empty);
             if !sends_none && !login.survives(before, after) {
-                return Err(printable(&format!(
+                return Err(printable_error!(
                     "That would lock out {login}: the user {user} of {host} does not have its password. Nothing was \
                      changed. Give that user the password for the time of the change."
-                )).into());
+                ));
             }
         }
     }

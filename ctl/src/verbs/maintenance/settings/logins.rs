@@ -5,7 +5,7 @@
 
 use redoubt_admin::Result;
 use redoubt_admin::deployment::{Deployment, Member, field};
-use redoubt_admin::link::{Fields, fields, text};
+use redoubt_admin::link::fields;
 
 use super::change::Reached;
 use super::{Kind, rules};
@@ -136,7 +136,7 @@ pub fn on<'a>(deployment: &'a Deployment, hosts: &[Reached<'a>]) -> Result<Vec<L
             password: Some(password.into()),
         });
         if !deployment.sentinels.is_empty() {
-            clients.extend(clients_of(host)?);
+            clients.extend(host.link.clients()?);
         }
     }
     for sentinel in &deployment.sentinels {
@@ -158,7 +158,7 @@ pub fn on<'a>(deployment: &'a Deployment, hosts: &[Reached<'a>]) -> Result<Vec<L
 pub fn client_hosts(host: &Reached<'_>, user: &str) -> Result<Vec<String>> {
     let own_id = host.link.try_call("CLIENT ID")?.as_integer().map(|id| id.to_string());
     let mut hosts = Vec::new();
-    for client in clients_of(host)? {
+    for client in host.link.clients()? {
         let is_member =
             field(&client, "name").starts_with("sentinel-") || field(&client, "flags").contains(['S', 'M']);
         if field(&client, "user") == user && !is_member && client.get("id") != own_id.as_ref() {
@@ -166,14 +166,4 @@ pub fn client_hosts(host: &Reached<'_>, user: &str) -> Result<Vec<String>> {
         }
     }
     Ok(hosts)
-}
-
-/// The lines of CLIENT LIST.
-fn clients_of(host: &Reached<'_>) -> Result<Vec<Fields>> {
-    let client = |line: &str| {
-        let pairs = line.split(' ').filter_map(|pair| pair.split_once('='));
-        let wanted = pairs.filter(|(name, _)| ["id", "addr", "name", "user", "flags"].contains(name));
-        wanted.map(|(name, value)| (name.to_owned(), value.to_owned())).collect::<Fields>()
-    };
-    Ok(text(&host.link.call("CLIENT LIST")?).lines().map(client).collect())
 }

@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 use std::io::{IsTerminal, Read};
 use std::path::Path;
 
-use redoubt_admin::deployment::{Deployment, Member};
-use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::deployment::{Deployment, Member, by_value};
+use redoubt_admin::terminal::joined;
 use redoubt_admin::{Error, Result, error};
 use redoubt_wire::directives::decoded;
 use serde_json::json;
@@ -43,8 +43,8 @@ impl Kind {
 
     fn members(self, deployment: &Deployment) -> Vec<&Member> {
         match self {
-            Kind::Nodes => deployment.nodes.iter().map(|node| &node.member).collect(),
-            Kind::Sentinels => deployment.sentinels.iter().map(|sentinel| &sentinel.member).collect(),
+            Kind::Nodes => deployment.node_members().collect(),
+            Kind::Sentinels => deployment.sentinel_members().collect(),
         }
     }
 
@@ -65,9 +65,7 @@ struct Row<'a> {
 
 impl<'a> Row<'a> {
     fn new(kind: Kind, name: &str, found: impl IntoIterator<Item = (&'a Member, String)>) -> Row<'a> {
-        let mut values = BTreeMap::<_, Vec<_>>::new();
-        found.into_iter().for_each(|(member, value)| values.entry(value).or_default().push(member));
-        Row { kind, name: name.into(), values }
+        Row { kind, name: name.into(), values: by_value(found) }
     }
 
     fn differs(&self) -> bool {
@@ -105,13 +103,10 @@ fn show(ctl: &Ctl, deployment: &Deployment, field: &str, headings: [&str; 2], ro
 fn name_unknown(ctl: &Ctl, deployment: &Deployment, is_known: impl Fn(&Member) -> bool) -> usize {
     let unknown: Vec<&Member> = deployment.members().filter(|member| !is_known(member)).collect();
     for member in &unknown {
-        warn(
-            ctl,
-            format!(
-                "{member} is left out. {}",
-                why_absent(member).as_deref().unwrap_or("It refuses to tell.")
-            ),
-        );
+        ctl.out.warn(format!(
+            "{member} is left out. {}",
+            why_absent(member).as_deref().unwrap_or("It refuses to tell.")
+        ));
     }
     ctl.out.record("left_out", unknown.iter().map(ToString::to_string).collect::<Vec<_>>());
     unknown.len()
@@ -131,10 +126,6 @@ fn verdict(ctl: &Ctl, what: &str, differences: usize, left_out: usize) -> Result
 
 fn why_absent(member: &Member) -> Option<String> {
     member.absence.as_ref().map(|absence| absence.why().to_string())
-}
-
-fn warn(ctl: &Ctl, text: impl AsRef<str>) {
-    ctl.out.say(format_args!("[WARNING] {}", printable(text.as_ref())));
 }
 
 /// Reads a secret from a file, or else from standard input. At a terminal it is typed twice, unseen.

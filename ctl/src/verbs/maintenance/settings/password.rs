@@ -14,7 +14,7 @@ use redoubt_admin::deployment::{Deployment, Member, field, has_flag};
 use redoubt_admin::link::{self, Fields, Link, fields};
 use redoubt_admin::options::Target;
 use redoubt_admin::terminal::{joined, printable};
-use redoubt_admin::{Result, error};
+use redoubt_admin::{Result, error, printable_error};
 use redoubt_wire::directives::rewrite::{Wanted, rewritten};
 use redoubt_wire::directives::{self, Directive};
 use redoubt_wire::quoting::quote_always;
@@ -22,7 +22,7 @@ use redoubt_wire::replace::replace;
 
 use super::change::{Gaps, Reached, Saves, carry_out, reach, report, words};
 use super::logins::{self, DEFAULT_USER, Login, Purpose};
-use super::{Kind, config, declare, read_secret, rules, user, warn, why_absent};
+use super::{Kind, config, declare, read_secret, rules, user, why_absent};
 use crate::ctl::Ctl;
 use crate::folder::{Folder, SshFlag};
 
@@ -178,9 +178,7 @@ impl<'a> Rotation<'a> {
     fn add(&self, file: Option<OwnFile>) -> Result {
         let (ctl, user, hash) = (self.ctl, self.user, rules::hash(&self.password));
         if self.is_first() {
-            warn(
-                ctl,
-                format!(
+            ctl.out.warn(format!(
                     "The user {user} needs no password so far. New connections without one will be refused at once."
                 ),
             );
@@ -221,11 +219,11 @@ impl<'a> Rotation<'a> {
         if let Some((one, _)) =
             self.holders().find(|(_, rules)| rules::hashes(rules).next_back() != Some(&hash))
         {
-            return Err(printable(&format!(
+            return Err(printable_error!(
                 "On {} that is not the newest password of the user {user}. Give the one that is to stay, after \
                  `redoubtctl password add` has run to its end with it. Nothing was changed.",
                 one.member
-            )).into());
+            ));
         }
         user::warn_of_agents(ctl, self.deployment, self.holders().map(|(one, _)| one), user)?;
         let last = format!(
@@ -240,7 +238,7 @@ impl<'a> Rotation<'a> {
         for (one, _) in self.holders() {
             steps.push(user::step(one, user, Some(&["resetpass".into(), format!("#{hash}")]))?);
             // A node's `requirepass` would keep the old password in its file.
-            let node = self.deployment.nodes.iter().find(|node| node.member.address == one.member.address);
+            let node = self.deployment.node_at(&one.member.address);
             if user == DEFAULT_USER && node.is_some_and(|node| !node.setting("requirepass").is_empty()) {
                 steps.push(config::step(self.deployment, one, "requirepass", &self.password)?);
             }
@@ -321,9 +319,7 @@ impl<'a> Rotation<'a> {
             let since_ms = start.elapsed().as_millis();
             let ask = |what| sentinel.call(&words(["SENTINEL", what, &self.deployment.name]));
             let instances: Vec<Fields> = match purpose {
-                Purpose::Voting => {
-                    ask("SENTINELS")?.as_slice().unwrap_or_default().iter().map(fields).collect()
-                }
+                Purpose::Voting => link::records(&ask("SENTINELS")?),
                 _ => vec![fields(&ask("MASTER")?)],
             };
             let has_answered = |instance: &&Fields| {

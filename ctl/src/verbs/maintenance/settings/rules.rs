@@ -2,6 +2,7 @@
 
 use redoubt_admin::Result;
 use redoubt_admin::deployment::Member;
+use redoubt_admin::deployment::logins::takes;
 use redoubt_admin::terminal::joined;
 use redoubt_wire::acl::PasswordHash;
 
@@ -25,9 +26,7 @@ pub fn hash(password: &str) -> String {
 
 /// Whether the user exists, and this password logs in as it.
 pub fn take(rules: Option<&str>, password: &str) -> bool {
-    rules.is_some_and(|rules| {
-        has(rules, "on") && (has(rules, "nopass") || has(rules, &format!("#{}", hash(password))))
-    })
+    rules.is_some_and(|rules| takes(rules, password))
 }
 
 /// Whether every password that logged in `before` still does `after`.

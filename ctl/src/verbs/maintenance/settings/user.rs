@@ -13,12 +13,12 @@ use redoubt_admin::deployment::{Deployment, Member};
 use redoubt_admin::link::{Batch, text};
 use redoubt_admin::options::Target;
 use redoubt_admin::terminal::{joined, printable};
-use redoubt_admin::{Result, error};
+use redoubt_admin::{Result, error, printable_error};
 use redoubt_wire::resp::value::Value;
 
 use super::change::{Gaps, Reached, Saves, Step, carry_out, reach, report, words};
 use super::logins::{self, DEFAULT_USER, Login};
-use super::{Kind, Row, name_unknown, read_secret, rules, show, verdict, warn};
+use super::{Kind, Row, name_unknown, read_secret, rules, show, verdict};
 use crate::ctl::Ctl;
 
 const TRIAL_USER: &str = "redoubtctl-trial";
@@ -136,8 +136,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
             };
             let missing = || format!("{from} does not show a user {name}. See `redoubtctl user list`.");
             let rules = rules::anew(rules::of(source, name).ok_or_else(missing)?)?;
-            let is_sentinel = deployment.sentinels.iter().any(|one| one.member.address == source.address);
-            change(ctl, deployment, Kind::of_flag(is_sentinel), gaps, name, Some(&rules))
+            change(ctl, deployment, Kind::of_flag(source.is_sentinel()), gaps, name, Some(&rules))
         }
     }
 }
@@ -181,11 +180,10 @@ fn rows(deployment: &Deployment) -> Vec<Row<'_>> {
 /// The step that applies rules to a user, or without rules deletes it.
 pub(super) fn step<'a>(on: &'a Reached<'a>, name: &str, rules: Option<&[String]>) -> Result<Step<'a>> {
     if on.member.users.is_none() {
-        return Err(printable(&format!(
+        return Err(printable_error!(
             "{} refuses ACL LIST. Log in as a user with the right +acl.",
             on.member
-        ))
-        .into());
+        ));
     }
     let command = |rules: Option<&[String]>| match rules {
         Some(rules) => [&words(["ACL", "SETUSER", name])[..], rules].concat(),
@@ -212,7 +210,7 @@ fn change(
     let mut removed = rules.into_iter().flatten().filter_map(|rule| rule.strip_prefix('!'));
     if removed.any(|hash| !members.iter().any(|one| has(one.member, hash))) {
         let missing = printable(&format!("The user {name} does not have a password that is to be removed."));
-        warn(ctl, format!("{missing} An interrupted run may have left it in the members' files."));
+        ctl.out.warn(format!("{missing} An interrupted run may have left it in the members' files."));
         if !ctl.agree_to(&[format!(
             "Change no rule, and have {} {} write their files.",
             members.len(),
@@ -226,7 +224,7 @@ fn change(
         return Err(error!("{missing} No rule was changed, and the files now have the users as they run."));
     }
     if rules.is_none() && members.iter().all(|one| rules::of(one.member, name).is_none()) {
-        warn(ctl, format!("None of the {} runs with a user {name}.", kind.name()));
+        ctl.out.warn(format!("None of the {} runs with a user {name}.", kind.name()));
     }
     let mut logins = logins::on(deployment, &members)?;
     // A node alone has nobody to replicate with.
@@ -242,10 +240,9 @@ fn change(
         outcomes.extend(after.map(|rules| comparable_rules(&rules)));
     }
     if outcomes.len() > 1 {
-        warn(
-            ctl,
-            format!("The user {name} will differ between members. Begin with `reset`, or use `user copy`."),
-        );
+        ctl.out.warn(format!(
+            "The user {name} will differ between members. Begin with `reset`, or use `user copy`."
+        ));
     }
     if rules.is_none() {
         warn_of_agents(ctl, deployment, &members, name)?;
@@ -283,9 +280,7 @@ pub(super) fn warn_of_agents<'a, 'b: 'a>(
         hosts.extend(logins::client_hosts(one, name)?);
     }
     if !hosts.is_empty() {
-        warn(
-            ctl,
-            format!(
+        ctl.out.warn(format!(
                 "The user {name} is connected from {}. An agent that can no longer log in drops the virtual IP. First \
                  check vip-hook.yaml on each host.",
                 joined(&hosts, ", ")
@@ -316,11 +311,7 @@ fn try_out(
         Some(rules) => trial(on, name, rules, &needs).map(|(after, lost)| (Some(after), lost))?,
         None => (None, None),
     };
-    let own = if on.kind == Kind::Sentinels {
-        ctl.sentinel_login.as_ref().unwrap_or(&ctl.login)
-    } else {
-        &ctl.login
-    };
+    let own = if on.kind == Kind::Sentinels { ctl.login_on_sentinels() } else { &ctl.login };
     let own_password = own.password.as_deref().unwrap_or_default();
     let locked_out = match logins.iter().find(|login| !login.survives(before, after.as_deref())) {
         Some(login) => Some(login.to_string()),

@@ -128,7 +128,7 @@ pub fn gather(
 /// A sentence for each recent failover that may have lost acknowledged writes of an in-sync set, and for lost slots.
 pub fn possible_losses(ctl: &Ctl, deployment: &Deployment) -> Vec<String> {
     let mut masters = deployment.masters().map(|master| &master.member);
-    let sentinels = deployment.sentinels.iter().map(|sentinel| &sentinel.member);
+    let sentinels = deployment.sentinel_members();
     // Only the leader of a failover knows its cause: a Sentinel, or in a cluster the new master.
     let leaders: Vec<&Member> = match deployment.mode {
         Mode::Cluster => masters.filter(|master| master.is_redoubt()).collect(),
@@ -176,7 +176,7 @@ fn concerns(deployment: &Deployment, record: &Record) -> bool {
 
 /// The answer of each member, in their order. An error completes a sentence that begins with the member's address.
 fn ask_all<'a>(admin: &Admin, members: impl Iterator<Item = &'a Member>) -> Vec<Result<Answer>> {
-    let sentinel_login = admin.sentinel_login.as_ref().unwrap_or(&admin.login);
+    let sentinel_login = admin.login_on_sentinels();
     let login_on = |member: &Member| if member.is_sentinel() { sentinel_login } else { &admin.login };
     let members: Vec<(&Member, &Login)> = members.map(|member| (member, login_on(member))).collect();
     let (tls, timeout) = (admin.tls.as_ref(), admin.timeout);
