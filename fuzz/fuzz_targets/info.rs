@@ -9,7 +9,7 @@ use redoubt_sentinel::core::info::Info;
 fuzz_target!(|bytes: &[u8]| {
     let text = String::from_utf8_lossy(bytes);
     let _ = (Info::parse(&text), Status::parse(&text));
-    let info = redoubt_admin::link::info::Info(text.into());
-    let _ = (info.replicas().count(), info.other_databases(), info.sum("keys"), info.wants_set());
+    let info = redoubt_admin::link::info::Info::parse(&text);
+    let _ = (info.master(), info.total(|db| db.keys), info.wants_set());
     info.clock_ahead_ms(std::time::UNIX_EPOCH);
 });

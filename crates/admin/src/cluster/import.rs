@@ -36,12 +36,12 @@ pub(super) fn run(admin: &Admin, args: &Import) -> Result {
     let connect = || Link::open(&args.from, &login, tls, admin.timeout);
     let source = &connect()?;
     let info = source.info("INFO")?;
-    if info.get("cluster_enabled") == "1" {
+    if info.cluster_enabled {
         return Err(
             "The source node should not be a cluster node. `backup` and `restore` copy a cluster.".into()
         );
     }
-    if let Some((db, _)) = info.other_databases().first() {
+    if let Some((db, _)) = info.databases.range(1..).next() {
         out.say(format_args!("[WARNING] {} has keys in DB {db} too. Only DB 0 is imported.", args.from));
     }
     let total = source.count("DBSIZE")?;

@@ -361,11 +361,6 @@ impl Member {
         !self.info.redoubt_version.is_empty()
     }
 
-    /// The major and the minor number of a version in a node's INFO.
-    pub fn release(&self, field: &str) -> Option<(u32, u32)> {
-        crate::link::info::release(self.info.get(field))
-    }
-
     /// Whether the member answers as a Sentinel.
     pub fn is_sentinel(&self) -> bool {
         self.info.sentinel_masters.is_some()

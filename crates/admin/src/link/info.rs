@@ -89,8 +89,6 @@ record! {
         Health: cluster_state, sentinel_state_save_status;
         Option<u64>: sentinel_masters;
     } else {
-        /// The reply as it came.
-        pub text: String,
         /// The replicas of a master.
         pub replicas: Vec<Replica>,
         /// The databases that hold keys.
@@ -158,7 +156,6 @@ impl Info {
                 self.set(name, value);
             }
         }
-        self.text += text;
         self.has_keyspace |= text.contains("# Keyspace");
         self.insync = Status::parse(text).or(self.insync.take());
     }
@@ -249,56 +246,6 @@ impl<T: Field> Field for Option<T> {
     fn read(text: &str) -> Option<Self> {
         Some(T::read(text))
     }
-}
-
-/// Parses a reply, for the verbs that read it by names.
-#[allow(non_snake_case)]
-pub fn Info(text: String) -> Info {
-    Info::parse(&text)
-}
-
-/// The reply by names, for the verbs that transfer data.
-impl Info {
-    pub fn get(&self, name: &str) -> &str {
-        self.fields().find(|field| field.0 == name).unwrap_or_default().1
-    }
-
-    pub fn number(&self, name: &str) -> Option<u64> {
-        self.get(name).parse().ok()
-    }
-
-    pub fn fields(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.text.lines().filter_map(|line| line.split_once(':'))
-    }
-
-    pub fn mentions(&self, part: &str) -> bool {
-        self.text.contains(part)
-    }
-
-    pub fn replicas(&self) -> impl Iterator<Item = &str> {
-        self.numbered("slave").map(|(_, line)| line)
-    }
-
-    pub fn databases(&self) -> impl Iterator<Item = (u32, &str)> {
-        self.numbered("db")
-    }
-
-    pub fn sum(&self, figure: &str) -> u64 {
-        self.databases().filter_map(|(_, line)| part(line, figure).parse().ok()).fold(0, u64::saturating_add)
-    }
-
-    pub fn other_databases(&self) -> Vec<(u32, u64)> {
-        self.databases.range(1..).filter_map(|(number, db)| Some((*number, db.keys?))).collect()
-    }
-
-    fn numbered(&self, prefix: &'static str) -> impl Iterator<Item = (u32, &str)> {
-        self.fields().filter_map(move |(name, line)| Some((name.strip_prefix(prefix)?.parse().ok()?, line)))
-    }
-}
-
-/// One part of a value of the form `name=value,name=value`; empty if there is none.
-pub fn part<'a>(value: &'a str, name: &str) -> &'a str {
-    value.split(',').find_map(|part| part.strip_prefix(name)?.strip_prefix('=')).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ const MARK_BYTES: usize = 40;
 /// of a master that will send a stream too, as one before Redis 6.2 does.
 pub fn want_snapshot(link: &Link, info: &Info) -> Result<Value> {
     // For a reader of unknown version, Valkey 9 writes an older format, and fails at the first field that expires.
-    if let version @ [_, ..] = info.get("valkey_version").as_bytes() {
+    if let version @ [_, ..] = info.valkey_version.as_bytes() {
         link.try_words(&[b"REPLCONF", b"version", version])?;
     }
     link.try_call("REPLCONF rdb-only 1")

@@ -9,6 +9,7 @@ use redoubt_wire::slot_set::SlotSet;
 use super::contents::{Contents, Share};
 use super::target::key_in_slot;
 use crate::deployment::{Deployment, Node};
+use crate::link::info::release;
 use crate::link::{Address, Batch, Link, is_error, text};
 use crate::terminal::{joined, printable};
 use crate::{Result, error};
@@ -78,18 +79,18 @@ impl Fit<'_> {
         if !self.checks_memory || share.keys == 0 {
             return None;
         }
-        let number = |field| node.member.info.number(field).unwrap_or(0);
+        let info = &node.member.info;
         let per_key = if node.member.is_redoubt() { OWN_BYTES_PER_KEY } else { PEERS_BYTES_PER_KEY };
-        let backlog = number("repl_backlog_size").min(number("repl_backlog_histlen") + share.sent_bytes);
+        let backlog = info.repl_backlog_size.min(info.repl_backlog_histlen + share.sent_bytes);
         let taken = match self.empties {
-            true => number("used_memory_startup") + number("repl_backlog_active") * backlog,
-            false => number("used_memory"),
+            true => info.used_memory_startup + u64::from(info.repl_backlog_active) * backlog,
+            false => info.used_memory.unwrap_or(0),
         };
         let needed = share.memory_bytes.saturating_add(taken + share.keys * per_key);
         // A replica keeps all of its master's keys, whatever its own `maxmemory` is.
         let limits = [
-            (u64::from(is_master) * number("maxmemory"), "`maxmemory`"),
-            (number("total_system_memory"), "machine's memory"),
+            (u64::from(is_master) * info.maxmemory.unwrap_or(0), "`maxmemory`"),
+            (info.total_system_memory, "machine's memory"),
         ];
         let (limit, name) = limits.into_iter().find(|(limit, _)| (1..needed).contains(limit))?;
         let (needed, limit) = (HumanBytes(needed), HumanBytes(limit));
@@ -118,9 +119,9 @@ fn lacks_feature(node: &Node, contents: &Contents) -> Option<String> {
     if node.member.is_redoubt() {
         return None;
     }
-    let redis = node.member.release("redis_version")?;
+    let redis = release(&node.member.info.redis_version)?;
     let expires_fields =
-        node.member.release("valkey_version").map_or(redis >= (7, 4), |valkey| valkey >= (9, 0));
+        release(&node.member.info.valkey_version).map_or(redis >= (7, 4), |valkey| valkey >= (9, 0));
     let what = match &contents.expiring_hash {
         Some(key) if !expires_fields => format!("fields that expire, as '{}' has", key.escape_ascii()),
         _ if redis < (7, 0) && !contents.libraries.is_empty() => "functions".into(),

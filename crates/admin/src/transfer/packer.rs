@@ -18,6 +18,7 @@ use redoubt_wire::resp::double::DoubleText;
 
 use super::spool::{Extent, Reader, pieces};
 use crate::deployment::{Deployment, Node};
+use crate::link::info::release;
 use crate::{Error, Result};
 
 /// The most elements in one command.
@@ -46,17 +47,18 @@ pub struct Packer {
 impl Packer {
     /// A packer for values that every node reads, since a master passes a payload on to its replicas as it is.
     pub fn new(target: &Deployment) -> Packer {
-        let newest = |node: &Node| match node.member.release("redis_version") {
+        let newest = |node: &Node| match release(&node.member.info.redis_version) {
             _ if node.number("rdb-version") == u64::from(MIN_WRITE_VERSION) => MIN_WRITE_VERSION,
             _ if node.member.is_redoubt() => COMMON_VERSION,
             Some((..7, _)) => MIN_WRITE_VERSION,
             Some((7, ..2)) | None => DEFAULT_VERSION,
             Some(_) => COMMON_VERSION,
         };
-        let is_newest =
-            |node: &Node| !node.member.is_redoubt() && node.member.release("redis_version") >= Some((8, 8));
+        let is_newest = |node: &Node| {
+            !node.member.is_redoubt() && release(&node.member.info.redis_version) >= Some((8, 8))
+        };
         let peers = || target.masters().filter(|master| !master.member.is_redoubt());
-        let valkeys = peers().filter(|master| master.member.release("valkey_version").is_some()).count();
+        let valkeys = peers().filter(|master| release(&master.member.info.valkey_version).is_some()).count();
         let version = target.nodes.iter().map(newest).min().unwrap_or(DEFAULT_VERSION);
         Packer {
             reads_newest_streams: target.nodes.iter().filter(|node| node.member.answers()).all(is_newest),
@@ -72,8 +74,8 @@ impl Packer {
     pub(crate) fn for_restore(target: &Deployment) -> Packer {
         let keeps_producers = target.nodes.iter().filter(|node| node.member.answers()).all(|node| {
             !node.setting("stream-idmp-duration").is_empty()
-                || node.member.release("redoubt_version") >= Some((0, 3))
-                || (!node.member.is_redoubt() && node.member.release("redis_version") >= Some((8, 6)))
+                || release(&node.member.info.redoubt_version) >= Some((0, 3))
+                || (!node.member.is_redoubt() && release(&node.member.info.redis_version) >= Some((8, 6)))
         });
         Packer { keeps_producers, ..Packer::new(target) }
     }

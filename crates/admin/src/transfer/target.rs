@@ -15,7 +15,6 @@ use redoubt_wire::slots::{SLOT_COUNT, key_slot};
 use super::spool::{Extent, is_placeholder};
 use crate::deployment::side::Side;
 use crate::deployment::{Deployment, Mode};
-use crate::link::info::part;
 use crate::link::{Address, Link, strings, text};
 use crate::pauses::Backoff;
 use crate::terminal::joined;
@@ -366,8 +365,7 @@ impl<'a> Target<'a> {
         let mut lagging = Vec::new();
         for link in &self.links {
             let info = link.info("INFO replication")?;
-            let is_online = |line: &&str| part(line, "state") == "online" && part(line, "port") != "0";
-            let count = info.replicas().filter(is_online).count();
+            let count = info.replicas.iter().filter(|it| it.state == "online" && it.port != 0).count();
             if count > 0
                 && link.try_call(format!("WAIT {count} {limit_ms}"))?.as_integer() < Some(count as i64)
             {

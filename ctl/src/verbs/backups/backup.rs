@@ -115,7 +115,7 @@ fn demand_all_data(deployment: &Deployment) -> Result {
             (Some(Absence::Down(why) | Absence::Refused(why)), _) => why.clone(),
             (None, Some(replica)) => format!("It has lost data that {} still has.", replica.member).into(),
             (None, None) if !master.acts_as_master() => "It acts as a replica.".into(),
-            (None, None) if master.member.info.get("master_rejoin_guard") == "waiting" => {
+            (None, None) if master.member.info.master_rejoin_guard == "waiting" => {
                 "It was restarted, and a replica may hold more.".into()
             }
             (None, None) => continue,

@@ -229,8 +229,7 @@ fn serving(deployment: &Deployment) -> impl Iterator<Item = &Node> {
 }
 
 fn holds_data(deployment: &Deployment) -> bool {
-    let has_functions =
-        |master: &Node| master.member.info.number("number_of_libraries").is_some_and(|n| n > 0);
+    let has_functions = |master: &Node| master.member.info.number_of_libraries > 0;
     deployment.masters().any(|master| master.keys() > 0 || has_functions(master))
 }
 
@@ -239,7 +238,7 @@ fn survey_again(ctl: &Ctl, before: &Deployment) -> Result<Deployment> {
     let now = ctl.survey()?;
     demand_service(&now)?;
     let [then, found] = [before, &now].map(|deployment| {
-        let run_ids = deployment.masters().map(|master| master.member.info.get("run_id"));
+        let run_ids = deployment.masters().map(|master| &*master.member.info.run_id);
         run_ids.zip(deployment.shards.iter().map(|shard| shard.slots.ranges())).collect::<Vec<_>>()
     });
     if then == found {
@@ -351,9 +350,9 @@ fn empty(
     for (master, link) in masters {
         ctl.wait_for_work(|| {
             let info = link.info("INFO memory")?;
-            let is_freeing = info.number("lazyfree_pending_objects").is_some_and(|objects| objects > 0);
+            let is_freeing = info.lazyfree_pending_objects > 0;
             Ok(is_freeing.then(|| {
-                format!("{} frees its old keys, at {} bytes.", master.member, info.get("used_memory"))
+                format!("{} frees its old keys, at {} bytes.", master.member, info.used_memory.unwrap_or(0))
             }))
         })?;
     }
@@ -363,18 +362,22 @@ fn empty(
 
 /// Waits until a replica has all that its master has written so far.
 fn catch_up(ctl: &Ctl, replica: &Node, master: &Link) -> Result {
-    const PROGRESS: [&str; 3] = ["slave_repl_offset", "master_sync_read_bytes", "loading_loaded_bytes"];
     let (written, link) = (master.info("INFO replication")?, ctl.connect(&replica.member.address)?);
     ctl.wait_for_work(|| {
         let info = link.info("INFO")?;
-        if info.get("master_link_status") == "up"
-            && info.get("master_replid") == written.get("master_replid")
-            && info.number("slave_repl_offset") >= written.number("master_repl_offset")
+        if info.is_linked()
+            && info.master_replid == written.master_replid
+            && info.slave_repl_offset >= written.master_repl_offset
         {
             return Ok(None);
         }
-        let progress = joined(PROGRESS.map(|field| format!("{field}:{}", info.get(field))), " ");
-        let saved = master.info("INFO persistence")?.number("current_save_keys_processed").unwrap_or(0);
+        let progress = format!(
+            "slave_repl_offset:{} master_sync_read_bytes:{} loading_loaded_bytes:{}",
+            info.slave_repl_offset.unwrap_or(0),
+            info.master_sync_read_bytes,
+            info.loading_loaded_bytes
+        );
+        let saved = master.info("INFO persistence")?.current_save_keys_processed;
         Ok(Some(format!(
             "{} lacks keys of its master ({progress}, {saved} keys of a snapshot).",
             replica.member
@@ -391,7 +394,7 @@ fn count(
     args: &Arguments,
 ) -> Result {
     for master in serving(after) {
-        let evicted_by = |node: &Node| node.member.info.number("evicted_keys").unwrap_or(0);
+        let evicted_by = |node: &Node| node.member.info.evicted_keys;
         let evicted = evicted_by(master).saturating_sub(evicted_by(before.master_of(master.shard)));
         let has_mark =
             !args.merge && after.owner_of(marks::RESTORE).is_some_and(|it| it.shard == master.shard);

@@ -80,15 +80,15 @@ fn prepare(admin: &Admin, entry: &Entry) -> Result<Master> {
     // for it too.
     admin.wait_for_work(|| {
         let info = commands.info("INFO persistence")?;
-        let busy = info.get("rdb_bgsave_in_progress") == "1" || info.get("aof_rewrite_in_progress") == "1";
-        let key = info.get("current_save_keys_processed");
+        let busy = info.rdb_bgsave_in_progress || info.aof_rewrite_in_progress;
+        let key = info.current_save_keys_processed;
         Ok(busy.then(|| format!("{address} is busy with another snapshot, at key {key}.")))
     })?;
     let (snapshot, info) = (admin.connect(&address)?, commands.info("INFO")?);
     snapshot.accept(want_snapshot(&snapshot, &info)?)?;
     // With `capa eof` a node needs no disk for the snapshot, but first waits for `repl-diskless-sync-delay`. A cluster's
     // masters have to begin at once, since writes wait for them.
-    if info.get("cluster_enabled") != "1" {
+    if !info.cluster_enabled {
         snapshot.call("REPLCONF capa eof")?;
     }
     Ok(Master { commands, snapshot })
@@ -124,7 +124,7 @@ fn begin_snapshots(admin: &Admin, masters: &[Master], pause: Duration) -> Result
 fn cut(masters: &[Master], timeout: Duration) -> Result<bool> {
     let mut offsets = Vec::new();
     for master in masters {
-        offsets.push(master.commands.info("INFO replication")?.number("master_repl_offset").unwrap_or(0));
+        offsets.push(master.commands.info("INFO replication")?.master_repl_offset.unwrap_or(0));
         master.snapshot.send(&Batch::from_iter(["PSYNC ? -1"]))?;
     }
     let mut current = true;

@@ -134,7 +134,7 @@ pub fn remove_positions(job: &Move<'_>, target: &mut Target<'_>) -> Result {
     target.call_all(&jobs)?;
     if job.args.merge || job.args.abandon {
         let shards = layout::look(&job.to)?;
-        let databases = shards.iter().flat_map(|shard| shard.info.databases().map(|(db, _)| db));
+        let databases = shards.iter().flat_map(|shard| shard.info.databases.keys().copied());
         for db in databases.collect::<std::collections::BTreeSet<_>>() {
             let jobs: Vec<Job> = keys_of_cells(target, "keys").iter().map(|key| unlink(db, key)).collect();
             target.call_all(&jobs)?;

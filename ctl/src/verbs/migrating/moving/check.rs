@@ -6,8 +6,7 @@ use redoubt_admin::deployment::Mode;
 use redoubt_admin::deployment::maintenance::span;
 use redoubt_admin::deployment::marks;
 use redoubt_admin::deployment::side::Side;
-use redoubt_admin::link::info::CLOCK_TOLERANCE_MS;
-use redoubt_admin::link::info::part;
+use redoubt_admin::link::info::{CLOCK_TOLERANCE_MS, Role};
 use redoubt_admin::link::{Link, fields};
 use redoubt_admin::transfer::fit::{Fit, demand_none};
 use redoubt_admin::transfer::spool::{Command, Cursor};
@@ -41,14 +40,14 @@ pub const UNPROVEN: &str = "The source does not show `notify-keyspace-events`. W
 pub fn demand_faithful(target: &Target<'_>) -> Result {
     for link in &target.links {
         let (info, node) = (link.info("INFO")?, &link.address);
-        let policy = info.get("maxmemory_policy");
-        if info.number("maxmemory").is_some_and(|bytes| bytes > 0) && !["", "noeviction"].contains(&policy) {
+        let policy = &*info.maxmemory_policy;
+        if info.maxmemory.is_some_and(|bytes| bytes > 0) && !["", "noeviction"].contains(&policy) {
             return Err(Error::refused(format!(
                 "Node {node} may evict keys ({policy}), and later writes to them would then go wrong. Run `redoubtctl \
                  config set maxmemory-policy noeviction` for the time of the move."
             )));
         }
-        if info.get("role") == "slave" {
+        if info.role == Some(Role::Replica) {
             let why = format!("Node {node} of the target is a replica.");
             return Err(if target.is_alone {
                 Error::refused(why + " Name its master.")
@@ -62,7 +61,7 @@ pub fn demand_faithful(target: &Target<'_>) -> Result {
 
 /// Fails if the source is a replica, whose writes a cut-over cannot hold.
 pub fn demand_masters<'s>(source: impl IntoIterator<Item = &'s Shard>) -> Result {
-    source.into_iter().find(|shard| shard.info.get("role") != "master").map_or(Ok(()), |shard| {
+    source.into_iter().find(|shard| !shard.info.is_master()).map_or(Ok(()), |shard| {
         let node = &shard.link.address;
         Err(Error::refused(format!("Node {node} is a replica, and cannot hold writes. Name its master.")))
     })
@@ -108,7 +107,7 @@ pub fn demand_same_time(job: &Move<'_>, source: &[Shard]) -> Result {
 
 /// Fails if the user of the source may not do all that a cut-over does. A pause of no length holds no write.
 pub fn demand_rights_to_cut_over(side: &Side, source: &[Shard]) -> Result {
-    let mut masters = source.iter().filter(|shard| shard.info.get("role") == "master");
+    let mut masters = source.iter().filter(|shard| shard.info.is_master());
     let tried = masters.try_for_each(|shard| shard.link.call("CLIENT PAUSE 0 WRITE").map(drop));
     match tried.and_then(|()| side.survey()) {
         Err(error) if error.is_denied() => Err(Error::refused(
@@ -178,8 +177,7 @@ pub fn taken(db: u32, key: &[u8], fix: &str) -> Error {
 fn target_nodes(job: &Move<'_>) -> Result<Vec<Link>> {
     let mut seen = std::collections::BTreeSet::new();
     let members = job.target.nodes.iter().map(|node| &node.member).filter(|member| member.answers());
-    let versions = ["redis_version", "valkey_version", "redoubt_version"];
-    let kinds = members.filter(|member| seen.insert(versions.map(|field| member.info.get(field))));
+    let kinds = members.filter(|member| seen.insert(member.version()));
     kinds.map(|member| job.to.connect(&member.address)).collect()
 }
 
@@ -214,9 +212,8 @@ pub fn check_writes(job: &Move<'_>, lanes: &[Lane]) -> Result {
             continue;
         }
         demand_portable(&rules, lane)?;
-        for (field, figures) in lane.shard.link.info("INFO commandstats")?.fields() {
-            let name =
-                field.strip_prefix("cmdstat_").filter(|_| part(figures, "calls") != "0").unwrap_or("-");
+        let calls = lane.shard.link.info("INFO commandstats")?.calls;
+        for name in calls.iter().filter(|(_, calls)| **calls > 0).map(|(name, _)| name.as_str()) {
             let is_in = |list: &str| list.split(' ').any(|listed| listed == name);
             let is_write = known.get(name).is_some_and(|command| command.is_write) && !is_in(REWRITTEN);
             let why = match is_write && !offered.is_empty() && !offered.contains_key(name) {
@@ -229,7 +226,7 @@ pub fn check_writes(job: &Move<'_>, lanes: &[Lane]) -> Result {
             warnings.insert(format!("The source has run {}, {why}", name.to_uppercase()));
         }
         let info = &lane.shard.info;
-        if !info.get("min_slaves_good_slaves").is_empty() && info.get("redoubt_version").is_empty() {
+        if info.min_slaves_good_slaves.is_some() && info.redoubt_version.is_empty() {
             warnings.insert(
                 "The source counts the move for `min-replicas-to-write`. Raise that by one meanwhile.".into(),
             );

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use redoubt_admin::deployment::Mode;
 use redoubt_admin::interrupt;
+use redoubt_admin::link::info::Database;
 use redoubt_admin::link::{Link, strings, text};
 use redoubt_admin::terminal::joined;
 use redoubt_admin::transfer::spool::{Command, Cursor, Spool};
@@ -56,10 +57,12 @@ impl Restorer {
     /// and `due_ms`.
     fn new(job: &Move<'_>, times: impl FnOnce(u64) -> (i64, i64)) -> Result<Option<Restorer>> {
         let shards = layout::look(&job.to)?;
-        let sum = |figure| shards.iter().map(|shard| shard.info.sum(figure)).sum::<u64>();
-        let (has_fields, (from_ms, due_ms)) =
-            (sum("subexpiry") + sum("keys_with_volatile_items") > 0, times(sum("keys")));
-        Ok((has_fields || sum("expires") > 0).then_some(Restorer {
+        let sum = |figure: fn(&Database) -> Option<u64>| {
+            shards.iter().map(|shard| shard.info.total(figure)).sum::<u64>()
+        };
+        let has_fields = sum(|db| db.subexpiry.max(db.keys_with_volatile_items)) > 0;
+        let (from_ms, due_ms) = times(sum(|db| db.keys));
+        Ok((has_fields || sum(|db| db.expires) > 0).then_some(Restorer {
             from_ms,
             due_ms,
             has_fields,
@@ -324,7 +327,7 @@ impl Follower<'_> {
     fn source_nodes(&self) -> Result<Vec<Link>> {
         let deployment = self.from.survey()?;
         for shard in self.readers.iter().map(|reader| &reader.lane.shard) {
-            if !deployment.masters().any(|node| node.member.info.get("run_id") == shard.info.get("run_id")) {
+            if !deployment.masters().any(|node| node.member.info.run_id == shard.info.run_id) {
                 return Err(Error::passing(format!("Node {} is no master any more.", shard.link.address)));
             }
         }
@@ -385,8 +388,7 @@ impl Follower<'_> {
 
     /// Sentinels may have taken a master that holds writes for dead, and not all of them know of the failover yet.
     fn is_failing_over(&self, nodes: &[Link]) -> bool {
-        let is_master =
-            |link: &&Link| link.info("INFO replication").is_ok_and(|info| info.get("role") == "master");
+        let is_master = |link: &&Link| link.info("INFO replication").is_ok_and(|info| info.is_master());
         self.readers[0].lane.shard.mode == Mode::Sentinel && nodes.iter().filter(is_master).count() > 1
     }
 

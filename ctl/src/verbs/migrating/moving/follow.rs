@@ -162,7 +162,7 @@ impl Reader {
         if job.args.scan {
             return check::demand_events(shard).map(drop);
         }
-        self.goal = info.number("master_repl_offset").unwrap_or(0);
+        self.goal = info.master_repl_offset.unwrap_or(0);
         let arrived = tap.0.spool.range().end;
         self.stalled = match self.stalled {
             _ if arrived >= self.goal => None,
@@ -343,7 +343,7 @@ impl<'a> Follower<'a> {
                 lane.tap.0.state().asked += 1;
                 goals.push(None);
             } else {
-                goals.push(lane.shard.link.info("INFO replication")?.number("master_repl_offset"));
+                goals.push(lane.shard.link.info("INFO replication")?.master_repl_offset);
             }
         }
         let (mut read, mut since) = (Vec::new(), Instant::now());

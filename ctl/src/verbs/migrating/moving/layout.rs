@@ -39,11 +39,11 @@ pub fn look(side: &Side) -> Result<Vec<Shard>> {
 impl Shard {
     /// Fails if this INFO of the server shows that it no longer stands for its shard.
     pub fn demand_service(&self, info: &Info) -> Result {
-        let obstacle = if info.get("loading") == "1" {
+        let obstacle = if info.loading {
             "is loading its data"
-        } else if !info.get("shutdown_in_milliseconds").is_empty() {
+        } else if info.shutdown_in_milliseconds.is_some() {
             "is shutting down"
-        } else if self.mode != Mode::Standalone && info.get("role") != "master" {
+        } else if self.mode != Mode::Standalone && !info.is_master() {
             "is no master any more"
         } else {
             return Ok(());
@@ -75,7 +75,7 @@ impl Shard {
 
     /// Says so if the server has function libraries and does not list them, as when FUNCTION is renamed.
     pub fn hidden_libraries(&self) -> Result<Option<String>> {
-        let count = self.link.info("INFO memory")?.number("number_of_libraries").unwrap_or(0);
+        let count = self.link.info("INFO memory")?.number_of_libraries;
         let is_hidden = count > 0 && is_error(&self.link.try_call("FUNCTION LIST")?, "unknown command");
         Ok(is_hidden.then(|| {
             format!(

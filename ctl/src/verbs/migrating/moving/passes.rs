@@ -115,11 +115,8 @@ impl<'a> Passes<'a> {
     /// Checks a new move or recognises one that is under way, and shows the plan. Returns `false` in a dry run.
     fn begin_following(&mut self, target: &mut Target<'_>, source: &mut Source) -> Result<bool> {
         let (job, shards) = (self.job, layout::look(&source.side)?);
-        let is_target = |run_id| job.target.nodes.iter().any(|node| node.member.info.get("run_id") == run_id);
-        if shards
-            .iter()
-            .map(|shard| shard.info.get("run_id"))
-            .any(|run_id| !run_id.is_empty() && is_target(run_id))
+        let is_target = |run_id: &str| job.target.nodes.iter().any(|node| node.member.info.run_id == run_id);
+        if shards.iter().map(|shard| &shard.info.run_id).any(|run_id| !run_id.is_empty() && is_target(run_id))
         {
             return Err(Error::refused("FROM and TO are the same deployment."));
         }
@@ -137,8 +134,7 @@ impl<'a> Passes<'a> {
             job.say(format_args!("[WARNING] {}", missing?));
         }
         // Any of these shows later that a source is the same: the name that was given, a master, or a history.
-        let histories =
-            shards.iter().flat_map(|it| ["master_replid", "master_replid2"].map(|name| it.info.get(name)));
+        let histories = shards.iter().flat_map(|it| [&it.info.master_replid, &it.info.master_replid2]);
         let names =
             shards.iter().map(|shard| shard.link.address.to_string()).chain([source.side.name.clone()]);
         let names: BTreeSet<String> = names

@@ -93,13 +93,17 @@ impl Mark {
 impl Lineage {
     /// Reads INFO replication.
     pub fn of(info: &Info) -> Option<Lineage> {
-        let before = |name| info.number(name)?.checked_sub(1);
+        let before = |offset: Option<u64>| offset?.checked_sub(1);
+        let fork = info.second_repl_offset.and_then(|offset| offset.try_into().ok());
         Some(Lineage {
-            history: History::parse(info.get("master_replid"))?,
-            offset: info.number("master_repl_offset")?,
-            former: History::parse(info.get("master_replid2")).zip(before("second_repl_offset")),
-            backlog: before("repl_backlog_first_byte_offset")
-                .filter(|_| info.get("repl_backlog_active") == "1"),
+            history: History::parse(&info.master_replid)?,
+            offset: info.master_repl_offset?,
+            former: History::parse(&info.master_replid2).zip(before(fork)),
+            backlog: if info.repl_backlog_active {
+                before(info.repl_backlog_first_byte_offset)
+            } else {
+                None
+            },
         })
     }
 
@@ -214,7 +218,7 @@ mod tests {
 
     #[test]
     fn a_promoted_replica_continues_only_what_it_had_received() {
-        let lineage = Lineage::of(&Info(format!(
+        let lineage = Lineage::of(&Info::parse(&format!(
             "master_replid:{B}\nmaster_replid2:{A}\nmaster_repl_offset:900\nsecond_repl_offset:501\n\
              repl_backlog_active:1\nrepl_backlog_first_byte_offset:101\n"
         )))

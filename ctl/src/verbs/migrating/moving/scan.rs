@@ -76,8 +76,7 @@ impl Dumper {
     /// The calls of the commands that change keys without an event.
     fn flushes(&self) -> Result<String> {
         let info = self.link.info("INFO commandstats")?;
-        let calls =
-            |name| redoubt_admin::link::info::part(info.get(&format!("cmdstat_{name}")), "calls").to_owned();
+        let calls = |name: &str| info.calls.get(name).map(u64::to_string).unwrap_or_default();
         Ok(["flushall", "flushdb", "swapdb", "xcfgset", "xidmprecord"].map(calls).join(" "))
     }
 }
@@ -86,8 +85,8 @@ impl Dumper {
 pub fn snapshot(side: &Side, address: &Address, scope: &Scope, spool: &Spool, feed: &Feed) -> Result {
     let dumper = Dumper::open(side, address)?;
     let info = dumper.link.info("INFO")?;
-    spool.append(if info.get("valkey_version").is_empty() { b"REDIS0014" } else { b"VALKEY080" })?;
-    let databases = info.databases().map(|(db, _)| db);
+    spool.append(if info.valkey_version.is_empty() { b"REDIS0014" } else { b"VALKEY080" })?;
+    let databases = info.databases.keys().copied();
     let mut out = Vec::new();
     for db in databases.filter(|db| scope.target_db(*db).is_some()) {
         dumper.link.call(format!("SELECT {db}"))?;

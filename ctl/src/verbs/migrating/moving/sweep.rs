@@ -19,7 +19,9 @@ pub fn walk(job: &Move<'_>, slots: &SlotSet, mut visit: impl FnMut(u32, Vec<Vec<
         let before = left.len();
         for shard in layout::look(&job.to)? {
             let part = left.common(&shard.slots);
-            for (db, _) in shard.info.databases().filter(|(db, _)| job.scope.fills(*db) && !part.is_empty()) {
+            for db in
+                shard.info.databases.keys().copied().filter(|db| job.scope.fills(*db) && !part.is_empty())
+            {
                 // The databases come in order, and a user may lack the right to SELECT.
                 if db != 0 {
                     shard.link.call(format!("SELECT {db}"))?;

@@ -5,8 +5,8 @@
 
 use std::time::Instant;
 
-use redoubt_admin::link::info::{Info, part};
-use redoubt_admin::link::{Address, Link, text};
+use redoubt_admin::link::info::Info;
+use redoubt_admin::link::{Address, Link};
 use redoubt_admin::{Result, error};
 
 use super::moved;
@@ -33,8 +33,7 @@ impl Mark {
         let ask = |side: usize, address: &Address| {
             let link = sources[side].connect(address).ok()?;
             let info = replication(&link)?;
-            let (history, offset) =
-                (info.get("master_replid").to_owned(), info.number("master_repl_offset")?);
+            let (history, offset) = (info.master_replid.clone(), info.master_repl_offset?);
             Some(Server { side, link, history, offset })
         };
         let mut servers = Vec::new();
@@ -53,15 +52,14 @@ impl Mark {
         for server in &self.servers {
             let Some(info) = replication(&server.link) else { continue };
             let address = &server.link.address;
-            if info.get("master_link_status") == "up" {
+            if info.is_linked() {
                 let followed = self.servers.iter().filter(|it| it.side != server.side);
-                let mark =
-                    followed.filter(|it| it.history == info.get("master_replid")).map(|it| it.offset).max();
-                let applied = info.number("slave_repl_offset").unwrap_or(u64::MAX);
+                let mark = followed.filter(|it| it.history == info.master_replid).map(|it| it.offset).max();
+                let applied = info.slave_repl_offset.unwrap_or(u64::MAX);
                 behind.push((mark.unwrap_or(0).saturating_sub(applied), address.to_string()));
             }
             // A move follows as a replica without a port.
-            if info.replicas().any(|line| part(line, "port") == "0") {
+            if info.replicas.iter().any(|replica| replica.port == 0) {
                 let target = 1 - server.side;
                 if positions[target].is_none() {
                     let mode = pair.sources()[target].masters().mode;
@@ -89,5 +87,5 @@ impl Mark {
 }
 
 fn replication(link: &Link) -> Option<Info> {
-    link.call("INFO replication").ok().map(|reply| Info(text(&reply)))
+    link.info("INFO replication").ok()
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use redoubt_admin::deployment::Mode;
 use redoubt_admin::deployment::masters::Masters;
 use redoubt_admin::deployment::side::Side;
-use redoubt_admin::link::info::{Info, part};
+use redoubt_admin::link::info::{Health, Info};
 use redoubt_admin::link::{Address, Link, is_error, named, text};
 use redoubt_admin::pauses::Backoff;
 use redoubt_admin::{Result, error};
@@ -139,22 +139,23 @@ impl<'a> Source<'a> {
         for master in &self.masters().all {
             let (link, spares_keys) = self.open(&master.address)?;
             let reply = link.try_call("INFO")?;
-            let info = Info(if reply.error_text().is_none() { text(&reply) } else { String::new() });
+            let info =
+                if reply.error_text().is_none() { Info::parse(&text(&reply)) } else { Info::default() };
             facts.learn_commands(&link)?;
             facts.learn_databases(&link, &info)?;
             facts.retentions.insert(retention(&link)?);
             facts.servers.insert(master.address.to_string());
-            facts.servers.insert(match info.get("run_id") {
+            facts.servers.insert(match &*info.run_id {
                 "" => format!("{} {}", link.ip, link.address.port),
                 id => id.to_owned(),
             });
-            let (address, policy) = (&link.address, info.get("maxmemory_policy"));
+            let (address, policy) = (&link.address, &info.maxmemory_policy);
             if !spares_keys && (policy.is_empty() || policy.ends_with("lru") || policy.ends_with("lfu")) {
                 facts.warnings.push(format!(
                     "{address} refuses CLIENT NO-TOUCH, so for its eviction by LRU or LFU each key counts as used."
                 ));
             }
-            if info.get("master_link_status") == "down" {
+            if info.master_link_status == Health::Bad {
                 facts.warnings.push(format!("{address} is a replica whose link to its master is down."));
             }
         }
@@ -196,12 +197,12 @@ impl Facts {
             }
             self.expiring.extend(has_expiry.then_some(db));
         };
-        if info.get("loading") == "1" {
+        if info.loading {
             return Err(error!("{} is loading its data. Try again when it has finished.", link.address));
         }
-        if info.mentions("# Keyspace") {
-            for (db, line) in info.databases() {
-                add(db, part(line, "keys").parse().unwrap_or(1), part(line, "expires") != "0");
+        if info.has_keyspace {
+            for (number, db) in &info.databases {
+                add(*number, db.keys.unwrap_or(1), db.expires != Some(0));
             }
             return Ok(());
         }
