@@ -134,6 +134,9 @@ fn forget<'a>(ctl: &Ctl, node: &Node, gone: impl Iterator<Item = &'a &'a Node>) 
             let Err(why) = link.accept(link.try_call(format!("CLUSTER FORGET {id}"))?) else {
                 return Ok(None);
             };
+            if link.info("INFO persistence")?.loading {
+                return Ok(Some(why.to_string()));
+            }
             demand_disk(ctl, node)?;
             Ok(nodes::knows(&link, id)?.then(|| why.to_string()))
         })?;
