@@ -30,11 +30,15 @@ impl Scratch {
 
     /// A directory for one test under `root` (`env!("CARGO_TARGET_TMPDIR")`); stays, with
     /// its path on stderr, when the test panics.
+    ///
+    /// Tests put paths into configuration and commands without quotes. So if `root` has a blank, the directory is in the
+    /// system's folder for temporary files.
     pub fn for_test(root: &str) -> Result<Scratch> {
+        let root = if root.contains(' ') { std::env::temp_dir() } else { root.into() };
         let dir = tempfile::Builder::new()
             .prefix("lab-")
-            .tempdir_in(root)
-            .map_err(LabError::file("make a directory in", Path::new(root)))?;
+            .tempdir_in(&root)
+            .map_err(LabError::file("make a directory in", &root))?;
         Ok(Scratch { path: dir.path().to_path_buf(), dir: Some(dir), keep: false, keep_on_panic: true })
     }
 

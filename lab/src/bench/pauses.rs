@@ -182,15 +182,17 @@ fn serving_thread(pid: u32, mut turn: impl FnMut() -> Result<()>) -> Result<Thre
     let mut clocks = Vec::new();
     for entry in std::fs::read_dir(&tasks).map_err(LabError::io(format!("cannot list {tasks}")))? {
         let path = entry.map_err(LabError::io(format!("cannot list {tasks}")))?.path().join("schedstat");
-        let clock = ThreadClock(File::open(&path).map_err(LabError::file("read", &path))?);
-        clocks.push((clock.read()?, clock));
+        // A thread that ends meanwhile, here or below, is not the one that serves.
+        let Ok(clock) = File::open(&path).map(ThreadClock) else { continue };
+        clocks.extend(clock.read().map(|before| (before, clock)));
     }
     for _ in 0..TURNS_TO_FIND {
         turn()?;
     }
     let mut busiest = None;
     for (before, clock) in clocks {
-        let spent = clock.read()? - before;
+        let Ok(now) = clock.read() else { continue };
+        let spent = now - before;
         if busiest.as_ref().is_none_or(|(most, _)| spent > *most) {
             busiest = Some((spent, clock));
         }

@@ -128,6 +128,7 @@ mod tests {
         let resolver = Resolver::new(hang_or_answer, move |host, ip| drop(sender.send((host, ip))));
         resolver.look_up("no address".into());
         assert_eq!(answers.recv().unwrap(), ("no address".to_string(), None));
-        assert_eq!(look_up_all(&["localhost".into()], Duration::from_secs(30))["localhost"], "127.0.0.1");
+        // Only the system's resolver knows this short form. Unlike `localhost`, it needs no /etc/hosts.
+        assert_eq!(look_up_all(&["127.1".into()], Duration::from_secs(30))["127.1"], "127.0.0.1");
     }
 }

@@ -158,7 +158,8 @@ fn a_master_whose_name_has_no_address_yet_is_waited_for() {
     );
     let refused = ask(s.port, "SENTINEL MONITOR n no-such-host.invalid 6379 1").unwrap();
     assert_eq!(text(&refused), "ERR Invalid IP address or hostname specified");
-    assert!(matches!(ask(s.port, "SENTINEL MONITOR l localhost 1 1"), Some(Value::Simple(_))));
+    // Only the system's resolver knows this short form. Unlike `localhost`, it needs no /etc/hosts.
+    assert!(matches!(ask(s.port, "SENTINEL MONITOR l 127.1 1 1"), Some(Value::Simple(_))));
     let addr = ask(s.port, "SENTINEL GET-MASTER-ADDR-BY-NAME l").unwrap();
     assert_eq!(texts(&addr), ["127.0.0.1", "1"]);
 }

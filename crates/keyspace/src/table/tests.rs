@@ -177,6 +177,7 @@ fn scan_all(table: &Table) -> Vec<Vec<u8>> {
 
 proptest! {
     #[test]
+    #[ignore = "takes long: tests/run --full"]
     fn behaves_like_a_map(ops in prop::collection::vec(op(), 1..60)) {
         let (mut table, mut model) = (table(), Model::new());
         for op in &ops {
@@ -214,6 +215,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "takes long: tests/run --full"]
     fn walk_visits_each_object_once_by_its_position(
         ops in prop::collection::vec((op(), 0usize..60), 1..60),
         first in 0u32..3000,

@@ -110,6 +110,7 @@ fn faults_never_break_the_promise() {
 
 /// Without its mistake, a biased run has to pass like any other.
 #[test]
+#[ignore = "takes long: tests/run --full"]
 fn biased_faults_never_break_the_promise() {
     let seeds = Seeds::new("SHARDS", 0..3300, 11);
     seeds.run(|seed| {

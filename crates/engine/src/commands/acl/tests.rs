@@ -414,6 +414,7 @@ proptest! {
     /// A call that the user's rules deny never runs, and one that they allow is never denied; the
     /// same in a transaction.
     #[test]
+    #[ignore = "takes long: tests/run --full"]
     fn a_denied_command_never_runs(
         words in words(),
         more in 0..4usize,
@@ -453,6 +454,7 @@ proptest! {
     /// No call reveals or changes values at keys that the user may not touch. This test uses no key spec, so it checks
     /// the specs themselves.
     #[test]
+    #[ignore = "takes long: tests/run --full"]
     fn keys_out_of_reach_stay_so(words in words(), more in 0..4usize) {
         let (mut h, u) = with_user("+@all ~a*");
         some_data(&mut h);

@@ -75,6 +75,7 @@ fn meta() -> impl Strategy<Value = KeyMeta> {
 
 proptest! {
     #[test]
+    #[ignore = "takes long: tests/run --full"]
     fn files(
         keys in prop::collection::vec((text(), meta(), value()), 0..12),
         version in 9u32..=12,
@@ -101,6 +102,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "takes long: tests/run --full"]
     fn payloads(value in value(), version in 9u32..=12, compression: bool) {
         let payload = dump_payload((&value).into(), &EncodeOptions { version, compression });
         let read = parse_payload(&payload, &options()).expect("what we write is sound");
