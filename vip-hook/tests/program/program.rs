@@ -469,7 +469,8 @@ fn what_the_sentinels_say_is_held_against_the_configuration() {
     }
     assert_eq!(code(&output), 1);
     let text = std::fs::read_to_string(setup.file()).unwrap();
-    let twice = text.replace("sentinels: ['", &format!("sentinels: ['localhost:{port}', '"));
+    // The system's resolver takes 127.1 for 127.0.0.1. Unlike `localhost`, that needs no /etc/hosts.
+    let twice = text.replace("sentinels: ['", &format!("sentinels: ['127.1:{port}', '"));
     std::fs::write(setup.file(), twice).unwrap();
     let agent = setup.agent(
         "{\"reply\":\"status\",\"version\":\"0\",\"pid\":1,\"uptime-ms\":1,\"config\":\"x\",\"config-error\":null,\
@@ -481,7 +482,7 @@ fn what_the_sentinels_say_is_held_against_the_configuration() {
     agent.join().unwrap();
     let old = "the agent has seen epoch 4, and the Sentinels are at 3: were they set up anew?";
     assert!(stdout(&output).contains(old), "{}", stdout(&output));
-    let same = format!("localhost:{port} and 127.0.0.1:{port} are one and the same Sentinel");
+    let same = format!("127.1:{port} and 127.0.0.1:{port} are one and the same Sentinel");
     assert!(stdout(&output).contains(&same), "{}", stdout(&output));
     std::fs::write(setup.file(), text).unwrap();
     let output = setup.run(&["plan"]);
@@ -558,10 +559,10 @@ fn a_sentinel_that_is_listed_under_two_addresses_is_found() {
         "SENTINEL MYID" if knows.load(Ordering::SeqCst) => words("$4ed0c5d0f0a54f0a96f9d1a1b8cf34ad3a1a6a9c"),
         _ => None,
     });
-    let list = format!("sentinels: ['127.0.0.1:{port}', 'localhost:{port}']");
+    let list = format!("sentinels: ['127.0.0.1:{port}', '127.1:{port}']");
     let text = std::fs::read_to_string(setup.file()).unwrap();
     std::fs::write(setup.file(), text.replace("sentinels: ['127.0.0.1:1']", &list)).unwrap();
-    let says = format!("127.0.0.1:{port} and localhost:{port} are one and the same Sentinel");
+    let says = format!("127.0.0.1:{port} and 127.1:{port} are one and the same Sentinel");
     let output = setup.run(&["check"]);
     assert!(code(&output) == 1 && stdout(&output).contains(&says), "{}", stdout(&output));
     knows_its_name.store(false, Ordering::SeqCst);
