@@ -205,6 +205,18 @@ async fn large_values_and_fields_whose_time_has_passed_are_not_restored() {
 }
 
 #[tokio::test]
+async fn a_restore_fails_if_the_target_refuses_to_select_a_database() {
+    let scratch = scratch();
+    let source = alone(&scratch, "source", &node(), &[]).await;
+    tell(&source, "SELECT 1; SET one 1; SELECT 2; SET two 2; SAVE").await;
+    let (target, file) = (alone(&scratch, "target", &node(), &[]).await, source.dir().join("dump.rdb"));
+    // The check before a restore tries only the highest database.
+    tell(&target, "ACL SETUSER default -select +select|0 +select|2").await;
+    let line = format!("restore {} {} --yes --no-backup", target.addr(), file.display());
+    verb(&line).await.ends(1, &["refuses `SELECT 1`", "not complete"]);
+}
+
+#[tokio::test]
 async fn a_user_without_the_rights_for_pieces_is_warned_and_sends_whole_values() {
     let scratch = scratch();
     let (source, backup) = backed_up(&scratch, "PING").await;

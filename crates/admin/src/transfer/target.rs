@@ -233,14 +233,14 @@ impl Job {
         job
     }
 
-    /// The decisive reply, unless that is an error.
+    /// The decisive reply, unless any is an error. After a refused SELECT, commands succeed in the wrong database.
     pub fn accept(&self, answer: Answer) -> Result<Value> {
         match answer.error {
-            Some((index, error)) if answer.decisive.error_text().is_some() => Err(Error::refused(format!(
+            Some((index, error)) => Err(Error::refused(format!(
                 "The target refuses `{}`: {error}",
                 self.commands.describe(index)
             ))),
-            _ => Ok(answer.decisive),
+            None => Ok(answer.decisive),
         }
     }
 }
