@@ -390,11 +390,13 @@ fn release_and_maintenance_say_what_the_agent_says() {
     }
 }
 
-/// Mocks a node and a Sentinel in one, with `replies` giving the reply to each command. Returns the port.
+/// Mocks a node and a Sentinel in one, with `replies` giving the reply to each command. Returns its port, at
+/// both 127.0.0.1 and 127.0.0.2.
 fn play(replies: impl Fn(&str) -> Option<Vec<String>> + Send + Sync + 'static) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
-    std::thread::spawn(move || {
+    let replies = Arc::new(replies);
+    let serve = move |listener: TcpListener| {
         for stream in listener.incoming() {
             let mut stream = stream.unwrap();
             let mut requests = ValueReader::new(Limits::default());
@@ -419,7 +421,11 @@ fn play(replies: impl Fn(&str) -> Option<Vec<String>> + Send + Sync + 'static) -
                 stream.write_all(&reply).unwrap();
             }
         }
-    });
+    };
+    for listener in [listener, TcpListener::bind(("127.0.0.2", port)).unwrap()] {
+        let serve = serve.clone();
+        std::thread::spawn(move || serve(listener));
+    }
     port
 }
 
@@ -469,8 +475,7 @@ fn what_the_sentinels_say_is_held_against_the_configuration() {
     }
     assert_eq!(code(&output), 1);
     let text = std::fs::read_to_string(setup.file()).unwrap();
-    // The system's resolver takes 127.1 for 127.0.0.1. Unlike `localhost`, that needs no /etc/hosts.
-    let twice = text.replace("sentinels: ['", &format!("sentinels: ['127.1:{port}', '"));
+    let twice = text.replace("sentinels: ['", &format!("sentinels: ['127.0.0.2:{port}', '"));
     std::fs::write(setup.file(), twice).unwrap();
     let agent = setup.agent(
         "{\"reply\":\"status\",\"version\":\"0\",\"pid\":1,\"uptime-ms\":1,\"config\":\"x\",\"config-error\":null,\
@@ -482,7 +487,7 @@ fn what_the_sentinels_say_is_held_against_the_configuration() {
     agent.join().unwrap();
     let old = "the agent has seen epoch 4, and the Sentinels are at 3: were they set up anew?";
     assert!(stdout(&output).contains(old), "{}", stdout(&output));
-    let same = format!("127.1:{port} and 127.0.0.1:{port} are one and the same Sentinel");
+    let same = format!("127.0.0.2:{port} and 127.0.0.1:{port} are one and the same Sentinel");
     assert!(stdout(&output).contains(&same), "{}", stdout(&output));
     std::fs::write(setup.file(), text).unwrap();
     let output = setup.run(&["plan"]);
@@ -559,10 +564,10 @@ fn a_sentinel_that_is_listed_under_two_addresses_is_found() {
         "SENTINEL MYID" if knows.load(Ordering::SeqCst) => words("$4ed0c5d0f0a54f0a96f9d1a1b8cf34ad3a1a6a9c"),
         _ => None,
     });
-    let list = format!("sentinels: ['127.0.0.1:{port}', '127.1:{port}']");
+    let list = format!("sentinels: ['127.0.0.1:{port}', '127.0.0.2:{port}']");
     let text = std::fs::read_to_string(setup.file()).unwrap();
     std::fs::write(setup.file(), text.replace("sentinels: ['127.0.0.1:1']", &list)).unwrap();
-    let says = format!("127.0.0.1:{port} and 127.1:{port} are one and the same Sentinel");
+    let says = format!("127.0.0.1:{port} and 127.0.0.2:{port} are one and the same Sentinel");
     let output = setup.run(&["check"]);
     assert!(code(&output) == 1 && stdout(&output).contains(&says), "{}", stdout(&output));
     knows_its_name.store(false, Ordering::SeqCst);
