@@ -460,8 +460,8 @@ fn what_the_sentinels_say_is_held_against_the_configuration() {
     let text = stdout(&output);
     for word in [
         "refuses the subscription to its events, so that failovers are noticed by asking alone: ERR unknown command",
-        "the node listens on 127.0.0.1 alone, so that clients of 10.0.0.100 are refused",
-        "if it is a redoubt-node, bind 127.0.0.1 -10.0.0.100",
+        "the node listens on 127.0.0.1, 127.0.0.2 alone, so that clients of 10.0.0.100 are refused",
+        "if it is a redoubt-node, bind 127.0.0.1 127.0.0.2 -10.0.0.100",
         "lease-ms 400 and 50 ms of margin are not less than down-after-milliseconds 400 of Sentinel",
         "Set lease-ms to at most 349",
         "knows 3 Sentinels of this master, the configuration has 1",
