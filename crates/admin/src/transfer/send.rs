@@ -28,7 +28,7 @@ const TRANSACTION_BYTES: u64 = 64 << 10;
 const FOR_PIECES: &str = "EXISTS #,UNLINK #,RENAMENX # #,PEXPIREAT # 1,APPEND # a,RPUSH # a,SADD # a,ZADD # 1 a,HSET # a a,\
                           HDEL # a,XADD # 1 a a,XSETID # 1,XCLAIM # a a 0 1,XDEL # 1,XTRIM # MAXLEN 0";
 
-/// What becomes of a key that the target has already.
+/// The treatment of a key that the target has already.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Existing {
     /// The key keeps its value.
@@ -69,7 +69,7 @@ impl<'a> Sender<'a> {
     /// Writes all keys of a source, and returns [`Sender::kept`].
     pub fn send_all(mut self, admin: &Admin, source: &Source) -> Result<u64> {
         let (mut parts, bar) = (Vec::from_iter(&source.parts), source.progress(admin));
-        // Of a key that is in two parts, the first copy counts.
+        // If a key is in two parts, its first copy counts.
         if self.existing != Existing::Kept {
             parts.reverse();
         }

@@ -147,7 +147,7 @@ pub struct IncrementWriter {
     previous_bytes: Option<u64>,
 }
 
-/// What is on disk before a writer's first byte. The default stands for a first, empty increment.
+/// The file's state before a writer's first byte. The default stands for a first, empty increment.
 #[derive(Clone, Debug, Default)]
 pub struct Existing {
     /// The size of the file in bytes.

@@ -121,7 +121,7 @@ fn failed(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> AofErro
     move |source| AofError::File { doing, path, source }
 }
 
-/// What a load has found out about the increments of the append-only file.
+/// A load's findings about the increments of the append-only file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Replayed {
     /// The number of commands that failed, although they had not when they were written.

@@ -24,7 +24,7 @@ pub struct Damage {
     pub whole: PathBuf,
     /// The damaged file.
     pub file: PathBuf,
-    /// What is wrong with `file`.
+    /// The fault of `file`, in words.
     pub fault: String,
     /// The offset in `file` up to which the append-only file is sound; `None` if nothing can be loaded.
     pub sound_bytes: Option<u64>,

@@ -54,7 +54,7 @@ pub struct Mark {
     moved: Condvar,
 }
 
-/// What a mark of this boot and this folder says about the append-only file.
+/// The facts about the append-only file that a mark of this boot and this folder proves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Proof {
     /// The copy that the file is proven to hold.
