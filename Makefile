@@ -81,6 +81,7 @@ up: quick
 	@"$(TARGET)/debug/redoubt-lab" up --init --mode $(MODE) --console --restart-after-ms 15000
 
 .PHONY: screenshot
+screenshot: export PATH := $(PATH):$(shell realpath -m "$(TARGET)/peers/path")
 screenshot: quick
 	@{ command -v chromium && command -v redis-cli && test -d "$(TARGET)/npm/node_modules/playwright-core"; } >/dev/null || \
 	    { echo "make screenshot: needs chromium, redis-cli and playwright-core: run 'tests/setup --full' first" >&2; exit 1; }
