@@ -80,9 +80,9 @@ function readme(results, text) {
       "[writes lost](docs/figures.md#lost-writes) in random faults, with `appendfsync always` and a 1 s failover timeout",
       ...lost,
     ],
-    ["[outage](docs/figures.md#crashes) when the master's process is killed, under Sentinels", ...killed],
+    ["[outage](docs/figures.md#crashes) when the master's process is killed, under Sentinels (Redoubt and the peers in separate benchmarks)", ...killed],
     [
-      "[outage](docs/figures.md#outages) when the master is cut off from the network (one measurement)",
+      "[outage](docs/figures.md#outages) when the master's zone is cut off, with five hosts (one measurement)",
       ...cutOff.map((one) => `${number(faults.outage(one))} ms`),
     ],
     ["[requests a second](docs/figures.md#the-cost-of-the-in-sync-set) over TLS, with everything on one machine", ...rates(1)],
