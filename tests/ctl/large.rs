@@ -2,6 +2,7 @@
 //!
 //! A target's append-only file shows what it was sent, so nothing here depends on time.
 
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
 use redoubt_lab::client::{self, LONG_TIMEOUT};
@@ -220,10 +221,98 @@ async fn a_restore_fails_if_the_target_refuses_to_select_a_database() {
 async fn a_user_without_the_rights_for_pieces_is_warned_and_sends_whole_values() {
     let scratch = scratch();
     let (source, backup) = backed_up(&scratch, "PING").await;
-    let target = alone(&scratch, "target", &node(), &["user default on nopass ~* &* +@all -zadd"]).await;
-    let line = format!("restore {} {} --yes --no-backup", target.addr(), backup.display());
-    verb(&line).await.ends(0, &["Large values are sent whole", "'zadd'"]);
+    for lacking in ["zadd", "hpexpireat"] {
+        let user = format!("user default on nopass ~* &* +@all -{lacking}");
+        let target = alone(&scratch, lacking, &node(), &[&user]).await;
+        let line = format!("restore {} {} --yes --no-backup", target.addr(), backup.display());
+        verb(&line).await.ends(0, &["Large values are sent whole", &format!("'{lacking}'")]);
+        assert_equal(&source, &target, "").await;
+    }
+}
+
+/// Saves a server's snapshot, and restores it into a new node.
+async fn restored_from(scratch: &Scratch, source: &Server) -> Server {
+    tell(source, "SAVE").await;
+    let (target, file) = (alone(scratch, "target", &node(), &RECORDS).await, source.dir().join("dump.rdb"));
+    verb(&format!("restore {} {} --yes --no-backup", target.addr(), file.display())).await.ends(0, &[]);
+    target
+}
+
+#[tokio::test]
+async fn a_large_stream_of_rdb_version_9_keeps_the_lag_of_its_groups() {
+    let scratch = scratch();
+    let source = alone(&scratch, "source", &node(), &["rdb-version 9"]).await;
+    fill(&source, ELEMENTS, 10).await;
+    tell(&source, "DEL hash; XGROUP DESTROY stream g; XGROUP SETID stream h $").await;
+    let target = restored_from(&scratch, &source).await;
+    let groups: Vec<HashMap<String, redis::Value>> =
+        target.ask(&["XINFO", "GROUPS", "stream"]).await.unwrap();
+    assert_eq!(groups[0]["lag"], redis::Value::Int(0));
+}
+
+#[tokio::test]
+async fn very_many_consumers_go_in_pieces() {
+    let scratch = scratch();
+    let source = alone(&scratch, "source", &node(), &[]).await;
+    fill(&source, ELEMENTS, 10).await;
+    let add =
+        "for at = 1, 20000 do redis.call('XGROUP', 'CREATECONSUMER', 'stream', 'g', redis.sha1hex(at)) end";
+    source.ask::<()>(&["EVAL", add, "0"]).await.unwrap();
+    let target = restored_from(&scratch, &source).await;
+    assert_sent_in_pieces(&target).await;
     assert_equal(&source, &target, "").await;
+}
+
+#[tokio::test]
+async fn with_redis_server_a_large_stream_whose_last_id_has_moved_back_is_restored() {
+    // An ID that is still pending is not given out again.
+    for (pending, next) in [(1, "19999-1"), (20_000, "20000-1")] {
+        let scratch = scratch();
+        let source = alone(&scratch, "source", Path::new("redis-server"), &[]).await;
+        let add = "for at = 1, 20000 do redis.call('XADD', 'stream', at, 'word', redis.sha1hex(at)) end";
+        source.ask::<()>(&["EVAL", add, "0"]).await.unwrap();
+        let read = format!("XGROUP CREATE stream g 0; XREADGROUP GROUP g a COUNT {pending} STREAMS stream >");
+        tell(&source, &format!("{read}; XDEL stream 20000; XSETID stream 19999")).await;
+        let target = restored_from(&scratch, &source).await;
+        let id = next.replace("-1", "-*");
+        assert_eq!(target.ask::<String>(&["XADD", "stream", &id, "a", "b"]).await.unwrap(), next);
+    }
+}
+
+#[tokio::test]
+async fn with_peers_with_redis_server_redis_7_0_loads_the_append_only_file_of_a_restore() {
+    let scratch = scratch();
+    let source = alone(&scratch, "source", &installed("redis-8.8"), &[]).await;
+    tell(&source, "SADD set a b").await;
+    let mut target = restored_from(&scratch, &source).await;
+    target.terminate().await.unwrap();
+    let dir = format!("dir {}", target.dir().display());
+    let redis = alone(&scratch, "redis", Path::new("redis-server"), &[RECORDS[0], &dir]).await;
+    assert_eq!(redis.ask::<u8>(&["SCARD", "set"]).await.unwrap(), 2);
+}
+
+#[tokio::test]
+async fn a_restore_does_not_go_on_at_the_new_owner_of_a_slot() {
+    let shape = Shape { node_timeout_ms: 60_000, ..Shape::of(&node(), 1, 1) };
+    let cluster = Cluster::start(&shape.line("maxmemory 15mb"), scratch()).await.unwrap();
+    let source = alone(cluster.scratch(), "source", &node(), &[]).await;
+    tell(&source, "SETRANGE string 30000000 x").await;
+    let folder = cluster.scratch().path().join("backups");
+    let made = verb(&format!("backup {} {} --json", source.addr(), folder.display())).await;
+    let backup = made.ends(0, &[]).json()["backup"].as_str().unwrap().to_owned();
+    let (master, replica) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let fail_over = async {
+        // The restore waits for room in the middle of the value.
+        let is_full = async || {
+            let errors = master.info("errorstats").await.unwrap();
+            errors.contains_key("errorstat_EXECABORT").then_some(()).ok_or("it has room")
+        };
+        wait::until("the master is full", LIMIT, is_full).await.unwrap();
+        tell(replica, "CONFIG SET maxmemory 0; CLUSTER FAILOVER TAKEOVER").await;
+    };
+    let line = format!("cluster restore {} {backup} --yes --timeout 5m", master.addr());
+    tokio::join!(verb(&line), fail_over).0.ends(1, &["not complete"]);
+    assert_eq!(replica.ask::<u8>(&["EXISTS", "string"]).await.unwrap(), 0);
 }
 
 #[tokio::test]

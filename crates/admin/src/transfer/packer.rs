@@ -70,14 +70,17 @@ impl Packer {
         }
     }
 
-    /// Like [`Packer::new`], but the producers of streams are left out if a node would refuse them.
+    /// Like [`Packer::new`], but the producers of streams are left out if a node would refuse them. Payloads end up in
+    /// append-only files, so they also keep to each node's `rdb-version`.
     pub(crate) fn for_restore(target: &Deployment) -> Packer {
         let keeps_producers = target.nodes.iter().filter(|node| node.member.answers()).all(|node| {
             !node.setting("stream-idmp-duration").is_empty()
                 || release(&node.member.info.redoubt_version) >= Some((0, 3))
                 || (!node.member.is_redoubt() && release(&node.member.info.redis_version) >= Some((8, 6)))
         });
-        Packer { keeps_producers, ..Packer::new(target) }
+        let packer = Packer::new(target);
+        let settings = target.nodes.iter().filter_map(|node| node.setting("rdb-version").parse().ok());
+        Packer { keeps_producers, version: settings.fold(packer.version, u32::min), ..packer }
     }
 
     /// A packer for nodes that read this RDB version.
@@ -190,19 +193,18 @@ impl Packer {
     /// A large stream is restored with its groups and producers, and then gets its entries and its counters. If the groups
     /// are large too, they come without their pending entries, and claim each as it arrives.
     fn large_stream(&self, reader: &mut Reader, key: &Key, name: &[u8], emit: &mut Emit<'_>) -> Result {
-        let (bare, mut groups) = (reader.bare_stream(key)?, Vec::new());
+        let bare = reader.bare_stream(key)?;
+        let Value::Stream(stream) = self.decode(&key.name, &bare.value, reader.version)? else {
+            unreachable!("the type is that of a stream");
+        };
+        let (groups, mut pending) = (Vec::from_iter(stream.groups().iter().cloned()), Vec::new());
         if bare.value.len() as u64 <= PIECE_BYTES {
             self.whole(name, b"0", &bare.value, reader.version, emit)?;
         } else {
-            let mut value = self.decode(&key.name, &bare.value, reader.version)?;
-            if let Value::Stream(stream) = &mut value {
-                groups = take_pending(stream);
-            }
-            emit(&[b"RESTORE", name, b"0", &self.encode(&value, self.version)], &[])?;
+            self.without_pending(name, stream, &groups, emit)?;
+            pending.extend(groups.iter().flat_map(|group| group.pending().iter().map(move |it| (group, it))));
+            pending.sort_by_key(|(_, pending)| pending.id);
         }
-        let mut pending: Vec<_> =
-            groups.iter().flat_map(|group| group.pending().iter().map(move |it| (group, it))).collect();
-        pending.sort_by_key(|(_, pending)| pending.id);
         let (mut claims, mut is_empty) = (pending.chunk_by(|a, b| a.1.id == b.1.id).peekable(), true);
         pieces(reader, key, |piece, _| {
             let Value::Stream(piece) = piece else { return Ok(()) };
@@ -217,11 +219,48 @@ impl Packer {
             Ok(())
         })?;
         claims.try_for_each(|claims| claim_deleted(name, claims, is_empty, emit))?;
-        let (last, deleted) = (bare.last_id.text(), bare.max_deleted_id.text());
+        // Redis 7.0 lets the last ID move back over deleted entries, and no later server takes such counters.
+        let last_id = pending.last().map_or(bare.last_id, |(_, claimed)| claimed.id.max(bare.last_id));
+        let (last, deleted) = (last_id.text(), bare.max_deleted_id.min(last_id).text());
         let added = bare.entries_added.to_string();
         let words = [b"XSETID", name, &last, b"ENTRIESADDED", added.as_bytes(), b"MAXDELETEDID", &deleted];
         // The counters came with RDB version 10.
-        emit(if self.version < DEFAULT_VERSION { &words[..3] } else { &words }, &[])
+        let takes_counters = self.version >= DEFAULT_VERSION;
+        emit(if takes_counters { &words } else { &words[..3] }, &[])?;
+        if takes_counters && key.kind != kind::STREAM_LISTPACKS {
+            return Ok(());
+        }
+        // The target has guessed each group's counter from the empty stream. SETID makes it count again.
+        groups
+            .iter()
+            .try_for_each(|it| emit(&[b"XGROUP", b"SETID", name, it.name(), &it.last_id.text()], &[]))
+    }
+
+    /// Creates an empty stream with these groups, but nothing pending. Consumers beyond one command's elements follow singly.
+    fn without_pending(
+        &self,
+        name: &[u8],
+        mut stream: Box<Stream>,
+        groups: &[Group],
+        emit: &mut Emit<'_>,
+    ) -> Result {
+        let consumers = groups.iter().flat_map(|group| group.consumers().iter().map(move |it| (group, it)));
+        let later = Vec::from_iter(consumers.skip(ELEMENTS));
+        for group in groups {
+            if let Some((_, emptied)) = stream.with_group(group.name()) {
+                group.pending().iter().for_each(|pending| drop(emptied.acknowledge(pending.id)));
+            }
+        }
+        for (group, consumer) in &later {
+            if let Some((_, emptied)) = stream.with_group(group.name()) {
+                emptied.remove_consumer(consumer.name());
+            }
+        }
+        emit(&[b"RESTORE", name, b"0", &self.encode(&Value::Stream(stream), self.version)], &[])?;
+        for (group, consumer) in later {
+            emit(&[b"XGROUP", b"CREATECONSUMER", name, group.name(), consumer.name()], &[])?;
+        }
+        Ok(())
     }
 
     fn encode(&self, value: &Value, version: u32) -> Vec<u8> {
@@ -277,17 +316,6 @@ impl Packer {
 
 /// The groups in which one entry is pending.
 type Claims<'a> = [(&'a Group, &'a Pending)];
-
-/// Empties the pending lists of a stream, and returns its groups as they were.
-fn take_pending(stream: &mut Stream) -> Vec<Group> {
-    let groups: Vec<Group> = stream.groups().iter().cloned().collect();
-    for group in &groups {
-        if let Some((_, emptied)) = stream.with_group(group.name()) {
-            group.pending().iter().for_each(|pending| drop(emptied.acknowledge(pending.id)));
-        }
-    }
-    groups
-}
 
 fn add_entry(name: &[u8], entry: &StreamEntry<'_>, emit: &mut Emit<'_>) -> Result {
     let (id, words) = (entry.id.text(), entry.elements().map(Entry::to_bytes).collect::<Vec<_>>());

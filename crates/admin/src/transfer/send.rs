@@ -26,7 +26,8 @@ const ROUND_BYTES: u64 = 256 << 10;
 const TRANSACTION_BYTES: u64 = 64 << 10;
 /// The commands that large values take besides MULTI and EXEC. `#` stands for a key.
 const FOR_PIECES: &str = "EXISTS #,UNLINK #,RENAMENX # #,PEXPIREAT # 1,APPEND # a,RPUSH # a,SADD # a,ZADD # 1 a,HSET # a a,\
-                          HDEL # a,XADD # 1 a a,XSETID # 1,XCLAIM # a a 0 1,XDEL # 1,XTRIM # MAXLEN 0";
+                          HDEL # a,XADD # 1 a a,XSETID # 1,XCLAIM # a a 0 1,XDEL # 1,XTRIM # MAXLEN 0,\
+                          XGROUP SETID # a 1,XGROUP CREATECONSUMER # a a,HPEXPIREAT # 1 FIELDS 1 a";
 
 /// The treatment of a key that the target has already.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -221,6 +222,8 @@ pub fn takes_pieces(admin: &Admin, deployment: &Deployment) -> Result<bool> {
         if replies.iter().all(|reply| reply.error_text().is_none()) {
             replies = link.try_all(&FOR_PIECES.replace('#', &draft).split(',').collect())?;
         }
+        // A server whose fields cannot expire is sent no such hash.
+        replies.pop_if(|last| is_error(last, "unknown command") && is_error(last, "HPEXPIREAT"));
         if let Some(refusal) =
             replies.iter().find(|it| is_error(it, "NOPERM") || is_error(it, "unknown command"))
         {

@@ -64,6 +64,8 @@ pub struct Answer {
 pub struct Target<'a> {
     connect: Box<Connect<'a>>,
     timeout: Duration,
+    /// The sender notices if a slot's new owner lacks earlier writes, as one may after a failover.
+    follows_slots: bool,
     /// The target is a cluster.
     pub is_cluster: bool,
     /// The target is one server, which no other can replace.
@@ -262,10 +264,13 @@ impl<'a> Target<'a> {
         let connect = |address: &Address| {
             side.connect(address).and_then(|link| link.with_stream(|_| Ok(())).map(|()| link))
         };
-        Target::open(Box::new(connect), side.timeout, masters.mode, all)
+        Ok(Target {
+            follows_slots: true,
+            ..Target::open(Box::new(connect), side.timeout, masters.mode, all)?
+        })
     }
 
-    /// Connects to the masters that a survey has found.
+    /// Connects to the masters that a survey has found, and keeps to them.
     pub fn of(admin: &'a Admin, deployment: &Deployment) -> Result<Target<'a>> {
         let serving = deployment.masters().filter(|master| deployment.serves(master));
         let all = serving.map(|master| (&master.member.address, &deployment.shards[master.shard].slots));
@@ -287,7 +292,7 @@ impl<'a> Target<'a> {
             return Err(error!("Slot {slot} of the target has no owner. Run `redoubtctl cluster fix`."));
         }
         let (is_cluster, is_alone) = (mode == Mode::Cluster, mode == Mode::Standalone);
-        Ok(Target { connect, timeout, is_cluster, is_alone, links, owners })
+        Ok(Target { connect, timeout, follows_slots: false, is_cluster, is_alone, links, owners })
     }
 
     /// The index in `links` of the master that is taken for the owner of this key.
@@ -328,7 +333,7 @@ impl<'a> Target<'a> {
                     let error = answer.refusal().unwrap_or_default();
                     let code = error.split(' ').next().unwrap_or_default();
                     let said = || format!("Node {} of the target replies: {error}", self.links[node].address);
-                    if START_AGAIN.contains(&code) {
+                    if START_AGAIN.contains(&code) || (code == "MOVED" && !self.follows_slots) {
                         outcome = outcome.and_then(|()| Err(Error::passing(said())));
                     } else if TRY_AGAIN.contains(&code) && !answer.is_fenced {
                         obstacle = Some(said());
