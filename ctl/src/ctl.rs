@@ -12,6 +12,7 @@ use redoubt_admin::deployment::lease::{self, Lease};
 use redoubt_admin::deployment::survey::{Entry, survey};
 use redoubt_admin::deployment::{Deployment, Member};
 use redoubt_admin::options::{Options, Target};
+use redoubt_admin::transfer::joined_thread;
 use redoubt_admin::{Admin, Result, error};
 
 /// A survey asks every member several questions, so a wait does not repeat it more often than this.
@@ -191,4 +192,19 @@ impl Ctl {
     pub fn finish(self, result: Result) -> ExitCode {
         self.admin.out.finish(result)
     }
+}
+
+/// Does the same for each item, `at_once` of them side by side. Work for which no thread can be started waits for this one.
+pub fn side_by_side<T: Sync, R: Send>(items: &[T], at_once: usize, work: impl Fn(&T) -> R + Sync) -> Vec<R> {
+    let work = &work;
+    let run = |batch: &[T]| {
+        std::thread::scope(|scope| {
+            let start = |item| (item, std::thread::Builder::new().spawn_scoped(scope, move || work(item)));
+            let threads = Vec::from_iter(batch.iter().map(start));
+            Vec::from_iter(
+                threads.into_iter().map(|(item, it)| it.map_or_else(|_| work(item), joined_thread)),
+            )
+        })
+    };
+    items.chunks(at_once).flat_map(run).collect()
 }

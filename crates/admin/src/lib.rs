@@ -17,15 +17,15 @@ mod tenure;
 pub mod terminal;
 pub mod transfer;
 
+use std::io::Write;
 use std::time::{Duration, Instant};
 
 use access::Access;
 use deployment::survey::Entry;
 pub use error::{Error, Kind, Result};
-use link::{Address, Link, Login};
+use link::dialer::Dialer;
 use options::Options;
 use pauses::Pauses;
-use redoubt_net::tls::Certificates;
 use terminal::Terminal;
 
 /// The pauses between two polls while waiting for something.
@@ -33,36 +33,36 @@ const POLLS: Pauses = Pauses::growing(2, 100, 25);
 /// The number of open files needed: a backup of the largest cluster has two connections and a file for each master.
 pub const OPEN_FILES: u64 = 1 << 16;
 
-/// The state that all verbs share.
+/// The state that all verbs share. It dereferences to the [`Dialer`], which opens links.
 pub struct Admin {
     /// The terminal for output and prompts.
     pub out: Terminal,
-    /// The credentials for nodes.
-    pub login: Login,
-    /// The credentials for Sentinels, if they differ from those for nodes.
-    pub sentinel_login: Option<Login>,
-    /// The TLS certificates, if `--tls` is given.
-    pub tls: Option<Certificates>,
-    /// The timeout for a reply, and for anything else that makes no progress.
-    pub timeout: Duration,
+    /// The way to the members.
+    pub dialer: Dialer,
     /// With `--dry-run` a verb shows its plan and changes nothing.
     pub dry_run: bool,
     /// The members to ask for the others.
     pub entry: Entry,
 }
 
+impl std::ops::Deref for Admin {
+    type Target = Dialer;
+
+    fn deref(&self) -> &Dialer {
+        &self.dialer
+    }
+}
+
 impl Admin {
     /// The state of a verb with these options, which has no login and knows no member yet.
     pub fn new(options: &Options) -> Admin {
-        if !options.no_auth_warning {
-            terminal::warn_of_visible_password(options.pass.as_deref());
+        if options.has_typed_password() && !options.no_auth_warning {
+            let warning = "Warning: other users can see a password on the command line. Use REDISCLI_AUTH or --askpass.";
+            let _ = writeln!(std::io::stderr(), "{warning}");
         }
         Admin {
             out: Terminal::new(options.json, options.yes, options.verbose),
-            login: Login::default(),
-            sentinel_login: None,
-            tls: None,
-            timeout: Duration::from_millis(options.timeout_ms),
+            dialer: Dialer { timeout: Duration::from_millis(options.timeout_ms), ..Dialer::default() },
             dry_run: options.dry_run,
             entry: Entry { silence: Duration::from_millis(options.probe_timeout_ms), ..Entry::default() },
         }
@@ -70,38 +70,10 @@ impl Admin {
 
     /// Takes the addresses, logins and certificates of a deployment. With `ask`, the user types the password.
     pub fn enter(&mut self, access: Access, ask: bool) -> Result {
-        self.tls = access.tls.load()?;
-        self.login = self.out.login(access.login.user, access.login.password, ask)?;
-        let Login { user, password } = access.sentinel_login;
-        if user.is_some() || password.is_some() {
-            self.sentinel_login = Some(self.out.login(user, password, false)?);
-        }
+        self.dialer = Dialer::new(&access, &self.out, ask, self.timeout)?;
         self.entry.addresses = access.addresses;
         self.entry.master_name = access.master_name;
         Ok(())
-    }
-
-    /// Surveys the deployment of the member at `address`.
-    pub(crate) fn deployment_at(&self, address: &Address) -> Result<deployment::Deployment> {
-        deployment::survey::survey(
-            self,
-            &Entry { addresses: vec![address.clone()], skips_users: true, ..self.entry.clone() },
-        )
-    }
-
-    /// The credentials for Sentinels.
-    pub fn login_on_sentinels(&self) -> &Login {
-        self.sentinel_login.as_ref().unwrap_or(&self.login)
-    }
-
-    /// Connects to a Sentinel and logs in.
-    pub fn connect_sentinel(&self, address: &Address) -> Result<Link> {
-        Link::open_if_allowed(address, &[self.login_on_sentinels()], self.tls.as_ref(), self.timeout)
-    }
-
-    /// Connects to a node and logs in.
-    pub fn connect(&self, address: &Address) -> Result<Link> {
-        Link::open(address, &self.login, self.tls.as_ref(), self.timeout)
     }
 
     /// Whether this is a dry run, which ends before the verb's first change. If so, tells the user.

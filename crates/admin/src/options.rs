@@ -87,6 +87,13 @@ pub struct Options {
     pub tls: TlsFlags,
 }
 
+impl Options {
+    /// Whether the password stands on the command line, where other users of the machine can read it.
+    pub fn has_typed_password(&self) -> bool {
+        self.pass.is_some() && self.pass != std::env::var("REDISCLI_AUTH").ok()
+    }
+}
+
 /// Reads a host, a folder or a file. Such an argument follows ADDRESS, which may be left out, so a URL in its place means
 /// that the operator has forgotten it.
 pub fn no_url<T: From<String>>(word: &str) -> crate::Result<T> {

@@ -1,7 +1,9 @@
 //! Whether this process still holds the lease that it has taken. Prompts and long loops ask here.
 
-use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::Weak;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use crate::{Kind, Result};
 
@@ -12,18 +14,13 @@ pub static HELD: Mutex<Weak<Mutex<Tenure>>> = Mutex::new(Weak::new());
 
 /// Fails if this process has taken a lease, and another verb may have begun since. Verbs call it between their steps.
 pub fn check() -> Result {
-    let held = lock(&HELD).upgrade();
-    match held.is_some_and(|tenure| lock(&tenure).is_over(Instant::now())) {
-        true => {
-            Err("This command has stalled or was cut off, so another may have run meanwhile. Run it again."
-                .into())
-        }
-        false => Ok(()),
+    if HELD.lock().upgrade().is_some_and(|tenure| tenure.lock().is_over(Instant::now())) {
+        return Err(
+            "This command has stalled or was cut off, so another may have run meanwhile. Run it again."
+                .into(),
+        );
     }
-}
-
-pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    Ok(())
 }
 
 /// The holder's knowledge of whether its lease still holds.

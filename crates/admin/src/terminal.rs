@@ -25,15 +25,6 @@ pub struct Terminal {
     bar: RefCell<WeakProgressBar>,
 }
 
-/// Warns if a password came from the command line, where other users of the machine can read it.
-pub fn warn_of_visible_password(password: Option<&str>) {
-    if password.is_some() && password != std::env::var("REDISCLI_AUTH").ok().as_deref() {
-        let warning =
-            "Warning: other users can see a password on the command line. Use REDISCLI_AUTH or --askpass.";
-        let _ = writeln!(io::stderr(), "{warning}");
-    }
-}
-
 impl Terminal {
     /// Creates a terminal configured by the flags `--json`, `--yes` and `--verbose`.
     pub fn new(json: bool, yes: bool, verbose: bool) -> Terminal {

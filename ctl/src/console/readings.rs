@@ -51,7 +51,7 @@ pub fn follow(admin: &Admin, board: &Mutex<Board>) {
             if !board.lock().picture.deployment.member_at(address).is_some_and(Member::answers) {
                 continue;
             }
-            let open = || Link::open_if_allowed(address, &[&admin.login], admin.tls.as_ref(), admin.timeout);
+            let open = || admin.connect_node(address);
             if let Ok(link) = earlier.remove(address).map_or_else(open, Ok)
                 && let Ok(reading) = read(&link, node)
             {
@@ -119,7 +119,7 @@ mod tests {
         let (master, limit) = (std::net::TcpListener::bind("127.0.0.1:0").unwrap(), Duration::from_secs(60));
         let address: Address = master.local_addr().unwrap().to_string().parse().unwrap();
         let mut links =
-            [(address.clone(), Link::open_if_allowed(&address, &[], None, limit).unwrap())].into();
+            [(address.clone(), Link::open(&address, &Default::default(), None, limit).unwrap())].into();
         let mut is_survey_due = || drop_closed(&mut links, [&address].into_iter());
         assert!(!is_survey_due());
         drop(master.accept().unwrap());

@@ -72,10 +72,7 @@ fn spawn(
 ) -> Result<JoinHandle<()>> {
     let own = Admin {
         out: Terminal::new(admin.out.is_json(), false, false),
-        login: admin.login.clone(),
-        sentinel_login: admin.sentinel_login.clone(),
-        tls: admin.tls.clone(),
-        timeout: admin.entry.silence.max(REPLY_TIMEOUT),
+        dialer: admin.within(admin.entry.silence.max(REPLY_TIMEOUT)),
         entry: admin.entry.clone(),
         ..*admin
     };

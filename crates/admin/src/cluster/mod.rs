@@ -41,6 +41,7 @@ pub use args::{AFTER_HELP, Verb, flag_each_weight};
 
 use crate::access::Access;
 use crate::deployment::lease::Lease;
+use crate::deployment::survey::Entry;
 use crate::options::{Options, exit_with};
 use crate::{Admin, OPEN_FILES, Result};
 
@@ -94,7 +95,9 @@ fn lease_for(admin: &Admin, verb: &Verb) -> Result<Option<Lease>> {
             return Ok(None);
         }
     };
-    admin.deployment_at(&entry).map_or(Ok(None), |deployment| admin.lease(&deployment, name))
+    let entry = Entry { addresses: vec![entry], skips_users: true, ..admin.entry.clone() };
+    crate::deployment::survey::survey(admin, &entry)
+        .map_or(Ok(None), |deployment| admin.lease(&deployment, name))
 }
 
 impl Admin {

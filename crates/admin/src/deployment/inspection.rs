@@ -54,8 +54,9 @@ impl Admin {
     fn outsiders(&self, deployment: &Deployment) -> Result<(Vec<Address>, Vec<Address>)> {
         let is_member = |address: &&Address| deployment.members().any(|member| member.is_at(address));
         let mut jobs = Jobs::new(self.entry.silence);
+        let prober = Prober { dialer: self.within(self.entry.silence), skips_users: false };
         for address in self.entry.addresses.iter().filter(|address| !is_member(address)).cloned() {
-            let (prober, name) = (Prober::new(self, self.entry.silence), deployment.name.clone());
+            let (prober, name) = (prober.clone(), deployment.name.clone());
             jobs.start(move || {
                 let introduction = prober.introduce(&address, Some(&name)).ok()?;
                 let id = match &introduction {

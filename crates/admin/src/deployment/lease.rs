@@ -9,18 +9,19 @@
 //! A move may follow its source for days, outlasts failovers and reshards, and hands over to its
 //! own next run. So it excludes only the other verbs that write keys.
 
+use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use redoubt_net::tls::Certificates;
+use parking_lot::Mutex;
 
-use crate::deployment::{Deployment, field};
-use crate::link::{Address, Link, Login};
+use crate::deployment::{Deployment, Member, field};
+use crate::link::Link;
+use crate::link::dialer::Dialer;
 use crate::pauses::Pauses;
 pub use crate::tenure::check;
-use crate::tenure::{HELD, LIFETIME, Tenure, lock};
-use crate::terminal::{Terminal, printable};
+use crate::tenure::{HELD, LIFETIME, Tenure};
+use crate::terminal::printable;
 use crate::{Admin, Error, Result, error};
 
 /// The environment variable by which a verb passes its lease to the commands that it runs.
@@ -54,9 +55,8 @@ pub struct Lease {
 
 /// A member that keeps a lease.
 struct LeaseLink {
-    address: Address,
-    login: Login,
-    tls: Option<Certificates>,
+    member: Member,
+    dialer: Dialer,
     link: Option<Link>,
 }
 
@@ -65,9 +65,9 @@ impl LeaseLink {
     fn renew(&mut self, name: &str) -> Result<&Link> {
         let link = match self.link.take() {
             // A link would reconnect by itself, and hide the gap.
-            Some(link) if link.is_closed() => return Err(error!("{} closed the connection.", self.address)),
+            Some(link) if link.is_closed() => return Err(error!("{} closed the connection.", self.member)),
             Some(link) => link,
-            None => Link::open_if_allowed(&self.address, &[&self.login], self.tls.as_ref(), TIMEOUT)?,
+            None => self.dialer.connect_member(&self.member)?,
         };
         link.call(format!("CLIENT SETNAME {name}"))?;
         Ok(self.link.insert(link))
@@ -92,16 +92,11 @@ impl Admin {
     /// # Errors
     /// Another verb holds it.
     pub fn lease(&self, deployment: &Deployment, verb: &str) -> Result<Option<Lease>> {
-        self.lease_with(&self.out, deployment, verb)
+        self.lease_with(self, deployment, verb)
     }
 
-    /// Like [`Admin::lease`], with the warning on `out`.
-    pub(crate) fn lease_with(
-        &self,
-        out: &Terminal,
-        deployment: &Deployment,
-        verb: &str,
-    ) -> Result<Option<Lease>> {
+    /// Like [`Admin::lease`], for a deployment that has its own `dialer`.
+    pub fn lease_with(&self, dialer: &Dialer, deployment: &Deployment, verb: &str) -> Result<Option<Lease>> {
         let name = std::env::var(VARIABLE)
             .ok()
             .filter(|name| name.starts_with(PREFIX))
@@ -117,7 +112,7 @@ impl Admin {
             if attempt > 0 {
                 pauses.sleep();
             }
-            let mut keepers = self.keepers(deployment);
+            let mut keepers = keepers(dialer, deployment);
             let answers: Vec<_> = keepers.iter_mut().map(|keeper| keeper.rival(&name)).collect();
             if let Some(other) = answers.iter().flatten().flatten().next() {
                 rival.clone_from(other);
@@ -127,7 +122,7 @@ impl Admin {
             } else {
                 let why =
                     answers.into_iter().find_map(Result::err).map(|why| why.to_string()).unwrap_or_default();
-                out.warn(format!("Nothing keeps other commands from running at the same time. {why}"));
+                self.out.warn(format!("Nothing keeps other commands from running at the same time. {why}"));
                 return Ok(None);
             }
         }
@@ -136,22 +131,6 @@ impl Admin {
         let text =
             format!("`redoubtctl {verb}` is changing this deployment ({holder}). Wait for it, or end it.");
         Err(Error::from(printable(&text)).before_changes())
-    }
-
-    /// The first members that answer. Sentinels come first, since they have few clients to list.
-    fn keepers(&self, deployment: &Deployment) -> Vec<LeaseLink> {
-        let sentinel_login = self.login_on_sentinels();
-        let sentinels = deployment.sentinels.iter().map(|sentinel| (&sentinel.member, sentinel_login));
-        let members = sentinels.chain(deployment.nodes.iter().map(|node| (&node.member, &self.login)));
-        let answering = members.filter(|(member, _)| member.answers()).take(KEEPERS);
-        answering
-            .map(|(member, login)| LeaseLink {
-                address: member.address.clone(),
-                login: login.clone(),
-                tls: self.tls.clone(),
-                link: None,
-            })
-            .collect()
     }
 }
 
@@ -162,26 +141,34 @@ impl Lease {
         let outlasts_gaps = verb_and_holder(&name).is_some_and(|(verb, _)| verb == MOVE);
         let tenure =
             Arc::new(Mutex::new(Tenure { renewed_at: Instant::now(), is_lost: false, outlasts_gaps }));
-        *lock(&HELD) = Arc::downgrade(&tenure);
+        *HELD.lock() = Arc::downgrade(&tenure);
         let renew = move || {
             while ended.recv_timeout(RENEWAL) == Err(RecvTimeoutError::Timeout) {
                 let start = Instant::now();
-                if lock(&tenure).is_over(start) {
+                if tenure.lock().is_over(start) {
                     keepers.clear();
                 }
                 let had_gap =
-                    lock(&tenure).has_lapsed(start) || keepers.iter().all(|keeper| keeper.link.is_none());
+                    tenure.lock().has_lapsed(start) || keepers.iter().all(|keeper| keeper.link.is_none());
                 let ask = |keeper: &mut LeaseLink| {
                     if had_gap { keeper.rival(&name) } else { keeper.renew(&name).map(|_| None) }
                 };
                 let answers: Vec<_> = keepers.iter_mut().map(ask).collect();
                 drop_refusing(&mut keepers, &answers);
-                lock(&tenure).note(start, Instant::now(), &answers);
+                tenure.lock().note(start, Instant::now(), &answers);
             }
         };
         let thread = std::thread::Builder::new().spawn(renew);
         thread.map(|_| lease).map_err(|error| error!("Cannot start a thread: {error}. See `ulimit -u`."))
     }
+}
+
+/// The first members that answer. Sentinels come first, since they have few clients to list.
+fn keepers(dialer: &Dialer, deployment: &Deployment) -> Vec<LeaseLink> {
+    let members = deployment.sentinel_members().chain(deployment.node_members());
+    let keeper =
+        |member: &Member| LeaseLink { member: member.clone(), dialer: dialer.within(TIMEOUT), link: None };
+    members.filter(|member| member.answers()).take(KEEPERS).map(keeper).collect()
 }
 
 /// A member that has refused once would refuse, and log, each renewal.

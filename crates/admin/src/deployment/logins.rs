@@ -149,10 +149,8 @@ impl Admin {
         member: &Member,
         ask: impl FnOnce(&Link) -> Result<T> + Send + 'static,
     ) -> Result {
-        let login =
-            self.sentinel_login.as_ref().filter(|_| member.is_sentinel()).unwrap_or(&self.login).clone();
-        let (address, tls, timeout) = (member.address.clone(), self.tls.clone(), self.timeout);
-        jobs.start(move || ask(&Link::open_if_allowed(&address, &[&login], tls.as_ref(), timeout)?))
+        let (dialer, member) = (self.dialer.clone(), member.clone());
+        jobs.start(move || ask(&dialer.connect_member(&member)?))
     }
 }
 

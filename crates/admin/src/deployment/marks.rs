@@ -9,7 +9,7 @@ use redoubt_wire::resp::value::Value;
 use redoubt_wire::slots::key_slot;
 
 use crate::deployment::{Deployment, Node};
-use crate::link::{Link, text};
+use crate::link::text;
 use crate::terminal::printable;
 use crate::{Admin, Error, Result};
 
@@ -110,9 +110,8 @@ impl Admin {
         };
         let ask = |key: &str, line: String| -> Result<Option<String>> {
             let Some(master) = deployment.owner_of(key).filter(serves) else { return Ok(None) };
-            let (address, timeout) = (&master.member.address, self.timeout.min(TIMEOUT));
             let reply =
-                Link::open_if_allowed(address, &[&self.login], self.tls.as_ref(), timeout)?.call(line)?;
+                self.within(self.timeout.min(TIMEOUT)).connect_node(&master.member.address)?.call(line)?;
             Ok((reply != Value::Null).then(|| text(&reply).chars().take(LONGEST).collect()))
         };
         let (restore, moved) =

@@ -4,15 +4,15 @@ use std::time::{Duration, Instant, SystemTime};
 
 use redoubt_cluster::id::NodeId;
 use redoubt_cluster::nodes_conf::NodeLine;
-use redoubt_net::tls::Certificates;
 use redoubt_wire::resp::value::Value;
 
 use super::{Absence, ClusterView, Member, Node, Sentinel, field};
+use crate::link::dialer::Dialer;
 use crate::link::info::{Health, Info};
 use crate::link::nodes::{View, look};
-use crate::link::{Address, Batch, Fields, Link, Login, fields, is_error, migrations, records, text, users};
+use crate::link::{Address, Batch, Fields, Link, fields, is_error, migrations, records, text, users};
 use crate::terminal::joined;
-use crate::{Admin, Error, Result, error};
+use crate::{Error, Result, error};
 
 const HELLO_CHANNEL: &str = "__sentinel__:hello";
 /// A Sentinel says hello every two seconds.
@@ -23,13 +23,10 @@ const PEERS_PAUSE: Duration = Duration::from_millis(250);
 /// An agent counts as gone when it has not asked for this long.
 const AGENT_SILENCE_SECS: u64 = 5;
 
-/// The logins, certificates and timeout with which a survey's threads connect.
+/// The asker of a survey, of which each thread has a copy.
 #[derive(Clone)]
 pub(super) struct Prober {
-    login: Login,
-    sentinel_login: Login,
-    tls: Option<Certificates>,
-    timeout: Duration,
+    pub dialer: Dialer,
     pub skips_users: bool,
 }
 
@@ -46,19 +43,21 @@ pub(super) enum Introduction {
     },
 }
 
+impl Dialer {
+    /// Connects to a member that has answered a survey, with the login for its kind.
+    pub fn connect_member(&self, member: &Member) -> Result<Link> {
+        if member.is_sentinel() {
+            self.connect_sentinel(&member.address)
+        } else {
+            self.connect_node(&member.address)
+        }
+    }
+}
+
 impl Prober {
-    pub fn new(admin: &Admin, timeout: Duration) -> Prober {
-        let (login, sentinel_login) = (admin.login.clone(), admin.login_on_sentinels().clone());
-        Prober { login, sentinel_login, tls: admin.tls.clone(), timeout, skips_users: false }
-    }
-
-    fn open(&self, address: &Address, logins: &[&Login]) -> Result<Link> {
-        Link::open_if_allowed(address, logins, self.tls.as_ref(), self.timeout)
-    }
-
     /// Finds out what kind of member is at `address`. `name` chooses among a Sentinel's masters.
     pub fn introduce(&self, address: &Address, name: Option<&str>) -> Result<Introduction> {
-        let link = self.open(address, &[&self.login, &self.sentinel_login])?;
+        let link = self.dialer.connect_any(address)?;
         let info = link.info("INFO")?;
         if info.sentinel_masters.is_some() {
             return choose_master(&link, name).map(Introduction::Sentinel);
@@ -78,12 +77,12 @@ impl Prober {
 
     /// Waits on a node for a Sentinel's hello. Returns that Sentinel's address and its name for the master.
     pub fn hear_sentinel(&self, node: &Address, name: Option<&str>) -> Result<Option<(Address, String)>> {
-        let link = self.open(node, &[&self.login])?;
+        let link = self.dialer.connect_node(node)?;
         link.call(format!("SUBSCRIBE {HELLO_CHANNEL}")).map_err(|error| {
             error.reword(|why| format!("{why}. Without that channel, name a Sentinel and not a node."))
         })?;
         let start = Instant::now();
-        while start.elapsed() < HELLO_WAIT.max(self.timeout) {
+        while start.elapsed() < HELLO_WAIT.max(self.dialer.timeout) {
             let Ok(message) = link.with_stream(|stream| Ok(stream.receive()?)) else { break };
             let hello = message.as_slice().and_then(<[Value]>::last).map(text).unwrap_or_default();
             if let [host, port, _, _, master, _, _, _] = hello.split(',').collect::<Vec<_>>()[..]
@@ -96,19 +95,13 @@ impl Prober {
         Ok(None)
     }
 
-    /// Surveys a node outside of a cluster.
-    pub fn node(&self, address: &Address) -> Node {
-        self.ask_node(address, None).map_or_else(|why| absent_node(address, None, why), |(node, _)| node)
-    }
-
-    /// Surveys the node of a cluster that has to answer at the address. Returns it with all members that it knows.
-    pub fn cluster_node(&self, address: &Address, id: NodeId) -> (Node, View) {
-        self.ask_node(address, Some(id))
-            .unwrap_or_else(|why| (absent_node(address, Some(id), why), View::new()))
+    /// Surveys a node. In a cluster it has to have this `id`, and comes with all members that it knows.
+    pub fn node(&self, address: &Address, id: Option<NodeId>) -> (Node, View) {
+        self.ask_node(address, id).unwrap_or_else(|why| (absent_node(address, id, why), View::new()))
     }
 
     fn ask_node(&self, address: &Address, id: Option<NodeId>) -> Result<(Node, View)> {
-        let link = self.open(address, &[&self.login])?;
+        let link = self.dialer.connect_node(address)?;
         let member = member(&link, self.skips_users)?;
         let config = config(&link)?;
         // While Redis loads its files it answers no question about its cluster.
@@ -121,7 +114,7 @@ impl Prober {
     /// Surveys a Sentinel, about the master with this name.
     pub fn sentinel(&self, address: &Address, name: &str) -> Sentinel {
         let ask = || -> Result<Sentinel> {
-            let link = self.open(address, &[&self.sentinel_login])?;
+            let link = self.dialer.connect_sentinel(address)?;
             let member = member(&link, self.skips_users)?;
             let mut batch = Batch::default();
             for subcommand in ["MASTER", "REPLICAS", "SENTINELS", "INSYNC"] {
@@ -161,7 +154,7 @@ impl Prober {
 
     /// The run id of the node at an address.
     pub fn run_id(&self, address: &Address) -> Result<String> {
-        Ok(self.open(address, &[&self.login])?.info("INFO server")?.run_id)
+        Ok(self.dialer.connect_node(address)?.info("INFO server")?.run_id)
     }
 }
 

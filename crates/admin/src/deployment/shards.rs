@@ -39,7 +39,7 @@ pub(super) fn survey(
                 nodes.insert(id, without_address(id));
             } else {
                 nodes.insert(id, absent_node(&address, Some(id), is_silent(&address)));
-                jobs.start(move || (id, prober.cluster_node(&address, id)))?;
+                jobs.start(move || (id, prober.node(&address, Some(id))))?;
             }
             view.insert(id, seen);
         }

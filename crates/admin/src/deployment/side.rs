@@ -3,19 +3,18 @@
 //! A [`Side`] may be shared by threads. [`Side::masters`] is much lighter than a survey, and needs only the rights of an
 //! application: HELLO, and CLUSTER SLOTS or SENTINEL MASTERS.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use redoubt_net::tls::Certificates;
+use parking_lot::Mutex;
 
 use super::masters::Masters;
 use super::probe::choose_master;
 use super::survey::{Entry, survey};
 use super::{Deployment, Mode, address_in, field};
 use crate::access::Access;
-use crate::deployment::lease::Lease;
-use crate::link::{Address, Link, Login, fields, is_error, records, text};
-use crate::terminal::{Terminal, printable};
+use crate::link::dialer::Dialer;
+use crate::link::{Address, Link, fields, is_error, records, text};
+use crate::terminal::printable;
 use crate::{Admin, Error, Result, error};
 
 /// The longest wait for a member that is asked for the masters. Another member can say the same.
@@ -31,9 +30,8 @@ pub struct Side {
     pub timeout: Duration,
     /// The database that the URL names.
     pub database: Option<u32>,
-    login: Login,
-    sentinel_login: Login,
-    tls: Option<Certificates>,
+    /// The way to the members.
+    pub dialer: Dialer,
     known: Mutex<Known>,
 }
 
@@ -51,51 +49,22 @@ impl Side {
         if ask {
             admin.out.say(format_args!("Logging in to {name}."));
         }
-        let login = admin.out.login(access.login.user, access.login.password, ask)?;
-        let sentinel_login = match access.sentinel_login {
-            Login { user: None, password: None } => login.clone(),
-            Login { user, password } => admin.out.login(user, password, false)?,
-        };
+        let dialer = Dialer::new(&access, &admin.out, ask, admin.timeout)?;
         let entry =
             Entry { addresses: access.addresses, master_name: access.master_name, ..admin.entry.clone() };
-        let (tls, known) = (access.tls.load()?, Mutex::new(Known { entry, mode: None }));
-        Ok(Side {
-            name,
-            timeout: admin.timeout,
-            database: access.database,
-            login,
-            sentinel_login,
-            tls,
-            known,
-        })
+        let known = Mutex::new(Known { entry, mode: None });
+        Ok(Side { name, timeout: admin.timeout, database: access.database, dialer, known })
     }
 
     /// Connects to a node and logs in. A node that asks for no password is accepted too.
     pub fn connect(&self, address: &Address) -> Result<Link> {
-        Link::open_if_allowed(address, &[&self.login], self.tls.as_ref(), self.timeout)
+        self.dialer.connect_node(address)
     }
 
     /// Surveys all members. That needs the right to INFO, and takes up to two seconds if no Sentinel is known yet.
     pub fn survey(&self) -> Result<Deployment> {
-        let admin = self.admin();
-        survey(&admin, &admin.entry)
-    }
-
-    /// Takes the lease of this side's `deployment`, as [`Admin::lease`] does.
-    pub fn lease(&self, out: &Terminal, deployment: &Deployment, verb: &str) -> Result<Option<Lease>> {
-        self.admin().lease_with(out, deployment, verb)
-    }
-
-    fn admin(&self) -> Admin {
-        Admin {
-            out: Terminal::new(false, false, false),
-            login: self.login.clone(),
-            sentinel_login: Some(self.sentinel_login.clone()),
-            tls: self.tls.clone(),
-            timeout: self.timeout,
-            dry_run: false,
-            entry: self.known().entry.clone(),
-        }
+        let entry = self.known.lock().entry.clone();
+        survey(&self.dialer, &entry)
     }
 
     /// Asks one member where the masters are now. Each call begins with another member, so a caller that finds the
@@ -107,7 +76,7 @@ impl Side {
     /// # Errors
     /// No member that is known answers.
     pub fn masters(&self) -> Result<Masters> {
-        let addresses = self.known().entry.addresses.clone();
+        let addresses = self.known.lock().entry.addresses.clone();
         let mut errors = Vec::new();
         for (at, address) in addresses.iter().enumerate() {
             match self.ask(address) {
@@ -122,7 +91,7 @@ impl Side {
                     next.extend(addresses[..=at].iter().rev().cloned());
                     next.retain(|member| seen.insert(member.clone()));
                     next.truncate(if masters.mode == Mode::Standalone { 1 } else { MOST_ENTRIES });
-                    let mut known = self.known();
+                    let mut known = self.known.lock();
                     (known.entry.addresses, known.mode) = (next, Some(masters.mode));
                     return Ok(masters);
                 }
@@ -132,19 +101,15 @@ impl Side {
         Err(Error::all(errors.into_iter().take(5)))
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The masters as the member at `address` sees them, and further members that can be asked.
     fn ask(&self, address: &Address) -> Result<(Masters, Vec<Address>)> {
-        let earlier = self.known().mode;
-        let logins: &[&Login] = match earlier {
-            None => &[&self.login, &self.sentinel_login],
-            Some(Mode::Sentinel) => &[&self.sentinel_login],
-            Some(_) => &[&self.login],
+        let earlier = self.known.lock().mode;
+        let dialer = self.dialer.within(self.timeout.min(ASK_TIMEOUT));
+        let link = match earlier {
+            None => dialer.connect_any(address)?,
+            Some(Mode::Sentinel) => dialer.connect_sentinel(address)?,
+            Some(_) => dialer.connect_node(address)?,
         };
-        let link = Link::open_if_allowed(address, logins, self.tls.as_ref(), self.timeout.min(ASK_TIMEOUT))?;
         let (mode, is_master) = introduce(&link)?;
         match (earlier, mode) {
             (None | Some(Mode::Cluster), Mode::Cluster) => {
@@ -166,14 +131,14 @@ impl Side {
     }
 
     fn ask_sentinel(&self, link: &Link) -> Result<(Masters, Vec<Address>)> {
-        let (wanted, sentinel) = (self.known().entry.master_name.clone(), &link.address);
+        let (wanted, sentinel) = (self.known.lock().entry.master_name.clone(), &link.address);
         let name = choose_master(link, wanted.as_deref())?;
         // During a failover this reply names the promoted replica, while the list still has the old master.
         let reply = link.call_words(&[b"SENTINEL", b"GET-MASTER-ADDR-BY-NAME", name.as_bytes()])?;
         let address = text(&reply).replace('\n', ":").parse();
         let address = address.map_err(|_| format!("Sentinel {sentinel} knows no address of {name}."))?;
         let peers = records(&link.try_words(&[b"SENTINEL", b"SENTINELS", name.as_bytes()])?);
-        self.known().entry.master_name = Some(name);
+        self.known.lock().entry.master_name = Some(name);
         Ok((Masters::one(Mode::Sentinel, &address), peers.iter().filter_map(address_in).collect()))
     }
 
@@ -182,7 +147,7 @@ impl Side {
         let run_id = link.info("INFO server").ok()?.run_id;
         let deployment = self.survey().ok().filter(|it| it.mode == Mode::Sentinel)?;
         let master = Some(&deployment.master_of(0).member).filter(|it| it.info.run_id == run_id)?;
-        self.known().entry.master_name = Some(deployment.name.clone());
+        self.known.lock().entry.master_name = Some(deployment.name.clone());
         let sentinels = deployment.sentinels.iter().map(|sentinel| sentinel.member.address.clone());
         Some((Masters::one(Mode::Sentinel, &master.address), sentinels.collect()))
     }

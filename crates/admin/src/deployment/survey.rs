@@ -12,8 +12,9 @@ use super::parallel::Jobs;
 use super::probe::{HELLO_WAIT, Introduction, Prober, absent_node, absent_sentinel};
 use super::{Deployment, Mode, Node, Sentinel, Shard, VirtualIp, address_in, field, shards};
 use crate::link::Address;
+use crate::link::dialer::Dialer;
 use crate::link::info::Replica;
-use crate::{Admin, Error, Kind, Result, error};
+use crate::{Error, Kind, Result, error};
 
 /// The head start of an address over the next one, while no member has answered yet.
 const HEAD_START: Duration = Duration::from_millis(300);
@@ -39,9 +40,9 @@ pub struct Entry {
 ///
 /// # Errors
 /// None of the entry's addresses answers.
-pub fn survey(admin: &Admin, entry: &Entry) -> Result<Deployment> {
-    let mut prober = Prober::new(admin, (entry.silence * 4).max(FIRST_ANSWER * 4));
-    prober.skips_users = entry.skips_users;
+pub fn survey(dialer: &Dialer, entry: &Entry) -> Result<Deployment> {
+    let prober =
+        Prober { dialer: dialer.within(entry.silence.max(FIRST_ANSWER) * 4), skips_users: entry.skips_users };
     let (address, introduction) = enter(&prober, entry)?;
     let mut deployment = match introduction {
         Introduction::Cluster(id, view, _) => shards::survey(&prober, entry, &address, id, view)?,
@@ -126,7 +127,7 @@ struct Search {
     /// A member counts as absent from when it is asked until it answers.
     nodes: BTreeMap<Address, Node>,
     sentinels: BTreeMap<Address, Sentinel>,
-    virtual_ips: BTreeMap<Address, Result<String>>,
+    virtual_ips: BTreeMap<Address, VirtualIp>,
     /// The time that the first Sentinel gets to hear of the others, until it has had it.
     wait_for_peers: Option<Duration>,
 }
@@ -135,7 +136,7 @@ enum Answer {
     Node(Box<Node>),
     Sentinel(Box<Sentinel>),
     Hello(Result<Option<(Address, String)>>),
-    VirtualIp(Address, Result<String>),
+    VirtualIp(VirtualIp),
 }
 
 impl Search {
@@ -157,7 +158,7 @@ impl Search {
             return Ok(());
         }
         self.nodes.insert(address.clone(), absent_node(&address, None, is_silent(&address)));
-        self.start(move |prober| Answer::Node(Box::new(prober.node(&address))))
+        self.start(move |prober| Answer::Node(Box::new(prober.node(&address, None).0)))
     }
 
     fn ask_sentinel(&mut self, address: Address) -> Result {
@@ -173,8 +174,9 @@ impl Search {
         if self.virtual_ips.contains_key(&address) {
             return Ok(());
         }
-        self.virtual_ips.insert(address.clone(), Err(is_silent(&address)));
-        self.start(move |prober| Answer::VirtualIp(address.clone(), prober.run_id(&address)))
+        let silent = VirtualIp { address: address.clone(), run_id: Err(is_silent(&address)) };
+        self.virtual_ips.insert(address.clone(), silent);
+        self.start(move |prober| Answer::VirtualIp(VirtualIp { run_id: prober.run_id(&address), address }))
     }
 
     fn listen_on(&mut self, node: Address, name: Option<String>) -> Result {
@@ -195,7 +197,7 @@ impl Search {
             match answer {
                 Answer::Node(node) => self.take_node(*node)?,
                 Answer::Sentinel(sentinel) => self.take_sentinel(*sentinel)?,
-                Answer::VirtualIp(address, run_id) => drop(self.virtual_ips.insert(address, run_id)),
+                Answer::VirtualIp(found) => drop(self.virtual_ips.insert(found.address.clone(), found)),
                 Answer::Hello(heard) => {
                     if let Some((address, name)) = heard? {
                         self.name = name;
@@ -259,13 +261,9 @@ impl Search {
             name: self.name,
             nodes: without_aliases(nodes, |node| &node.member, rank),
             sentinels: without_aliases(sentinels, |one| &one.member, |address| peers.contains(address)),
+            virtual_ips: self.virtual_ips.into_values().collect(),
             shards: Vec::new(),
             inspection: Default::default(),
-            virtual_ips: self
-                .virtual_ips
-                .into_iter()
-                .map(|(address, run_id)| VirtualIp { address, run_id })
-                .collect(),
         };
         let master = find_master(&deployment)?;
         deployment.shards.push(Shard { master, slots: SlotSet::full() });

@@ -1,5 +1,6 @@
 //! A blocking connection to one server. Every error names the server.
 
+pub mod dialer;
 pub mod info;
 pub mod migrations;
 pub mod nodes;
@@ -153,38 +154,6 @@ struct Renewal {
 }
 
 impl Link {
-    /// Connects to a server whose password is not known for certain, and logs in with the first of `logins` that it
-    /// accepts. A server that asks for no password is accepted too. Of two logins, the second is that of the Sentinels.
-    pub fn open_if_allowed(
-        address: &Address,
-        logins: &[&Login],
-        tls: Option<&Certificates>,
-        timeout: Duration,
-    ) -> Result<Link> {
-        let link = Link::open(address, &Login::default(), tls, timeout)?;
-        let mut logins: Vec<&Login> =
-            logins.iter().copied().filter(|login| login.password.is_some()).collect();
-        logins.dedup_by(|one, other| one.words().eq(other.words()));
-        // A wrong password would go into the ACL LOG. Only a Sentinel knows this command, and neither kind logs its refusal.
-        if logins.len() > 1 && is_error(&link.try_call("SENTINEL MYID")?, "NOAUTH") {
-            logins.reverse();
-        }
-        let mut refusal = None;
-        for login in logins {
-            let reply = link.log_in(login)?;
-            if reply.error_text().is_none() {
-                return Ok(link);
-            }
-            refusal.get_or_insert(reply);
-        }
-        match refusal {
-            Some(refusal) if is_error(&link.try_call("PING")?, "NOAUTH") => {
-                link.accept(refusal).map(|_| link)
-            }
-            _ => Ok(link),
-        }
-    }
-
     /// Connects and logs in. `timeout` limits the wait for each reply.
     pub fn open(
         address: &Address,
@@ -281,15 +250,12 @@ impl Link {
 
     /// Runs all commands. Error replies are returned as values.
     pub fn try_all(&self, batch: &Batch) -> Result<Vec<Value>> {
-        let renewal = self.renewal.take();
-        renewal.as_ref().and_then(|renewal| self.renew_if_closed(renewal));
-        let receive = |stream: &mut Connection| (0..batch.count).map(|_| Ok(stream.receive()?)).collect();
-        let replies: Result<Vec<Value>> = self.send(batch).and_then(|()| self.with_stream(receive));
-        self.renewal.replace(renewal.filter(|_| !batch.leaves_state).map(|renewal| Renewal {
-            db: batch.selects.clone().or(renewal.db),
-            used_at: Instant::now(),
-            ..renewal
-        }));
+        let replies: Result<Vec<Value>> = self.with_renewed_stream(|stream| {
+            stream.write_all(&batch.bytes)?;
+            (0..batch.count).map(|_| Ok(stream.receive()?)).collect()
+        });
+        let renewal = self.renewal.take().filter(|_| !batch.leaves_state);
+        self.renewal.replace(renewal.map(|old| Renewal { db: batch.selects.clone().or(old.db), ..old }));
         if self.may_want_tls.take() && replies.is_err() && self.speaks_tls() {
             return Err(error!(
                 "Node {} speaks TLS on this port. Pass --tls and --cacert: see --help.",
@@ -341,7 +307,9 @@ impl Link {
     /// can still be replaced.
     pub fn with_renewed_stream<T>(&self, work: impl FnOnce(&mut Connection) -> io::Result<T>) -> Result<T> {
         let renewal = self.renewal.take();
-        renewal.as_ref().and_then(|renewal| self.renew_if_closed(renewal));
+        if let Some(renewal) = &renewal {
+            self.renew_if_closed(renewal);
+        }
         let done = self.with_stream(work)?;
         self.renewal.replace(renewal.map(|renewal| Renewal { used_at: Instant::now(), ..renewal }));
         Ok(done)

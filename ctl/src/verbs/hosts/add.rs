@@ -74,7 +74,7 @@ fn find(ctl: &Ctl, deployment: &Deployment, name: &str) -> Result<Vec<Newcomer>>
     };
     let (mut found, mut closed) = (Vec::new(), Vec::new());
     for address in addresses {
-        match open(ctl, &address) {
+        match ctl.connect_any(&address) {
             Ok(link) => {
                 let address = Address { host: link.ip.to_string(), port: address.port };
                 found.push(Newcomer { address, info: link.info("INFO")? });
@@ -100,11 +100,6 @@ fn find(ctl: &Ctl, deployment: &Deployment, name: &str) -> Result<Vec<Newcomer>>
         ));
     }
     Ok(found)
-}
-
-fn open(ctl: &Ctl, address: &Address) -> Result<Link> {
-    let logins: Vec<&Login> = [&ctl.login].into_iter().chain(&ctl.sentinel_login).collect();
-    Link::open_if_allowed(address, &logins, ctl.tls.as_ref(), ctl.timeout)
 }
 
 impl Newcomer {

@@ -104,11 +104,5 @@ impl Ssh {
 /// Does the same for several hosts side by side.
 pub fn for_each<T: Sync, R: Send>(hosts: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
     // By default an sshd, such as that of a jump host, refuses some logins when ten are under way.
-    let batches = hosts.chunks(8).map(|batch| {
-        std::thread::scope(|scope| {
-            let threads = Vec::from_iter(batch.iter().map(|host| scope.spawn(|| work(host))));
-            Vec::from_iter(threads.into_iter().map(|thread| thread.join().expect("no thread panics")))
-        })
-    });
-    batches.flatten().collect()
+    crate::ctl::side_by_side(hosts, 8, work)
 }

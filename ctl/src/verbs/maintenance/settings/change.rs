@@ -55,11 +55,7 @@ pub fn words<'a>(words: impl IntoIterator<Item = &'a str>) -> Vec<String> {
 pub fn reach<'a>(ctl: &Ctl, deployment: &'a Deployment, kind: Kind) -> Result<Vec<Reached<'a>>> {
     let answering = kind.members(deployment).into_iter().filter(|member| member.answers());
     // A node may lack the user or the password of the others, and the change may be what mends that.
-    let connect = |member: &Member| match kind {
-        Kind::Nodes => Link::open_if_allowed(&member.address, &[&ctl.login], ctl.tls.as_ref(), ctl.timeout),
-        Kind::Sentinels => ctl.connect_sentinel(&member.address),
-    };
-    answering.map(|member| Ok(Reached { member, kind, link: connect(member)? })).collect()
+    answering.map(|member| Ok(Reached { member, kind, link: ctl.connect_member(member)? })).collect()
 }
 
 impl Gaps {

@@ -311,7 +311,7 @@ fn try_out(
         Some(rules) => trial(on, name, rules, &needs).map(|(after, lost)| (Some(after), lost))?,
         None => (None, None),
     };
-    let own = if on.kind == Kind::Sentinels { ctl.login_on_sentinels() } else { &ctl.login };
+    let own = if on.kind == Kind::Sentinels { &ctl.sentinel_login } else { &ctl.login };
     let own_password = own.password.as_deref().unwrap_or_default();
     let locked_out = match logins.iter().find(|login| !login.survives(before, after.as_deref())) {
         Some(login) => Some(login.to_string()),

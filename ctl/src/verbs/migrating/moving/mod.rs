@@ -139,7 +139,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         args.filter.with_urls(args.into_db, if args.abandon { [None; 2] } else { urls })?;
     // The first answer also names the Sentinels, which spares the survey the wait for their hello.
     let target = to.masters().and_then(|_| to.survey())?;
-    let _lease = if ctl.dry_run { None } else { to.lease(&ctl.out, &target, "move")? };
+    let _lease = if ctl.dry_run { None } else { ctl.lease_with(&to.dialer, &target, "move")? };
     let (scope, packer) = (Scope { filter, into_db }, Packer::new(&target));
     let packer = if is_file { packer } else { packer.deferring(expiry::defer) };
     let job = &Move { ctl, args, scope, to, target, packer };

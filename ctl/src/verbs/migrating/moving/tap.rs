@@ -8,9 +8,10 @@
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read};
 use std::net::{Shutdown, TcpStream};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use redoubt_admin::deployment::side::Side;
 use redoubt_admin::link::sync::{place_of_snapshot, read_line, want_snapshot};
 use redoubt_admin::link::{Address, Batch, Link};
@@ -112,7 +113,7 @@ impl Drop for Tap {
 
 impl Feed {
     pub fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// The history and the offset at which the spool ends.

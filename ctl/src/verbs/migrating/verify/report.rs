@@ -112,7 +112,7 @@ impl Report {
                 }
                 self.take(ctl, event);
             }
-            thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+            redoubt_admin::transfer::joined_thread(thread)
         })
     }
 

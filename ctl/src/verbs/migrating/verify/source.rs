@@ -1,8 +1,9 @@
 //! One side of a comparison: its servers, what they hold, and which commands they allow.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use redoubt_admin::deployment::Mode;
 use redoubt_admin::deployment::masters::Masters;
 use redoubt_admin::deployment::side::Side;
@@ -62,27 +63,16 @@ impl<'a> Source<'a> {
         {
             return Err(error!("No node of {} has slot {slot}. See `redoubtctl cluster check`.", side.name));
         }
-        let masters = Mutex::new(masters.into());
-        Ok(Source {
-            name: side.name.clone(),
-            side,
-            is_fixed: false,
-            renumbered: None,
-            masters,
-            former: Mutex::default(),
-        })
+        Ok(Source::new(side.name.clone(), side, masters))
     }
 
     pub fn of_node(side: &'a Side, mode: Mode, address: &Address) -> Source<'a> {
-        let masters = Mutex::new(Masters::one(mode, address).into());
-        Source {
-            name: address.to_string(),
-            side,
-            is_fixed: true,
-            renumbered: None,
-            masters,
-            former: Mutex::default(),
-        }
+        Source { is_fixed: true, ..Source::new(address.to_string(), side, Masters::one(mode, address)) }
+    }
+
+    fn new(name: String, side: &'a Side, masters: Masters) -> Source<'a> {
+        let masters = Mutex::new(masters.into());
+        Source { name, side, is_fixed: false, renumbered: None, masters, former: Mutex::default() }
     }
 
     /// This side's number for a database of the comparison.
@@ -92,15 +82,15 @@ impl<'a> Source<'a> {
 
     /// The masters as they were last found.
     pub fn masters(&self) -> Arc<Masters> {
-        lock(&self.masters).clone()
+        self.masters.lock().clone()
     }
 
     /// Finds the masters again.
     pub fn refresh(&self) -> Result {
         if !self.is_fixed {
             let found = self.side.masters()?.into();
-            let before = std::mem::replace(&mut *lock(&self.masters), found);
-            lock(&self.former).extend(before.all.iter().map(|master| master.address.clone()));
+            let before = std::mem::replace(&mut *self.masters.lock(), found);
+            self.former.lock().extend(before.all.iter().map(|master| master.address.clone()));
         }
         Ok(())
     }
@@ -135,7 +125,7 @@ impl<'a> Source<'a> {
     /// Asks each master once. A server that cannot be reached now is an error.
     pub fn facts(&self) -> Result<Facts> {
         let mut facts = Facts { lacks_field_expiry: true, ..Facts::default() };
-        facts.servers.extend(lock(&self.former).iter().map(Address::to_string));
+        facts.servers.extend(self.former.lock().iter().map(Address::to_string));
         for master in &self.masters().all {
             let (link, spares_keys) = self.open(&master.address)?;
             let reply = link.try_call("INFO")?;
@@ -221,10 +211,6 @@ fn retention(link: &Link) -> Result<Retention> {
     let reply = link.try_call("CONFIG GET stream-idmp-*")?;
     let number = |name| parse_integer(bytes(named(&reply, name)));
     Ok(number("stream-idmp-duration").zip(number("stream-idmp-maxsize")).unwrap_or(DEFAULT_RETENTION))
-}
-
-pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Selects a database on a link that is still in database 0, or on its way up from there. Returns whether the server has that database.

@@ -5,10 +5,10 @@
 //! or gave slots away, so those slots are scanned again.
 
 use std::collections::HashSet;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use redoubt_admin::deployment::Mode;
 use redoubt_admin::deployment::masters::Masters;
 use redoubt_admin::link::nodes::settled_slots;
@@ -27,7 +27,7 @@ use super::reader::{Pair, Questions};
 use super::replies::{Keep, bytes, items};
 use super::report::{Event, Events, Subject};
 use super::settle::{Suspect, settle};
-use super::source::{Facts, Source, is_passing, lock, select};
+use super::source::{Facts, Source, is_passing, select};
 use super::walk::examine;
 use crate::transfer::filter::{Filter, is_position};
 
@@ -108,7 +108,7 @@ impl Sweep<'_> {
                 .filter(|slot| shared.balances[usize::from(*slot)].swap(0, Relaxed) != 0)
                 .collect();
             self.work_off(scans(Task::FindExtra, &uneven.common(&left[1])), &shared)?;
-            let broken = std::mem::take(&mut *lock(&shared.broken));
+            let broken = std::mem::take(&mut *shared.broken.lock());
             match broken.first() {
                 Some((_, error)) if shared.listed.load(Relaxed) == listed => backoff.pause(error)?,
                 _ => (scans_done, backoff) = (scans_done + 1, Backoff::new(self.sources[0].side.timeout)),
@@ -133,7 +133,7 @@ impl Sweep<'_> {
                     .send(Event::Unreadable(Subject::Slots(source.name.clone(), unsure.len()), why.into()));
             }
         }
-        let suspects = std::mem::take(&mut lock(&shared.suspects).0);
+        let suspects = std::mem::take(&mut shared.suspects.lock().0);
         settle(&mut Pair::new(self.sources, self.rules), suspects, self.events)
     }
 
@@ -150,7 +150,7 @@ impl Sweep<'_> {
         let queue = Mutex::new(scans.into_iter());
         let work = || -> Result {
             let mut pair = Pair::new(self.sources, self.rules);
-            let next = || lock(&queue).next();
+            let next = || queue.lock().next();
             while let Some(scan) = next() {
                 self.scan(&mut pair, scan, shared).inspect_err(|_| shared.has_failed.store(true, Relaxed))?;
             }
@@ -169,7 +169,7 @@ impl Sweep<'_> {
                 Ok(None) => break,
                 Ok(Some(replies)) => replies,
                 Err(error) => {
-                    lock(&shared.broken).push((scan, error.to_string()));
+                    shared.broken.lock().push((scan, error.to_string()));
                     break;
                 }
             };
@@ -259,7 +259,7 @@ impl Sweep<'_> {
 
     /// Adds suspects to those of all threads, and settles them all if they have become too many.
     fn keep(&self, pair: &mut Pair<'_>, suspects: Vec<Suspect>, shared: &Shared) -> Result {
-        let mut kept = lock(&shared.suspects);
+        let mut kept = shared.suspects.lock();
         kept.1 += suspects.iter().map(Suspect::memory).sum::<usize>();
         kept.0.extend(suspects);
         if kept.1 < SUSPECT_BYTES {

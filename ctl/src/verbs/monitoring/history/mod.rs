@@ -8,21 +8,20 @@ mod timeline;
 pub mod words;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use chrono::{DateTime, Local, SecondsFormat};
 use redoubt_admin::deployment::maintenance::span;
 use redoubt_admin::deployment::{Absence, Deployment, Member, Mode, field};
-use redoubt_admin::link::{Address, Link, Login, fields, is_error};
+use redoubt_admin::link::dialer::Dialer;
+use redoubt_admin::link::{Address, fields, is_error};
 use redoubt_admin::options::Target;
 use redoubt_admin::terminal::printable;
-use redoubt_admin::{Admin, Error, Result, error};
+use redoubt_admin::{Error, Result, error};
 use redoubt_history::{Cause, Event, Record, clipped, unix_ms};
-use redoubt_net::tls::Certificates;
 use serde_json::{Value, json};
 pub use timeline::Entry;
 
-use crate::ctl::Ctl;
+use crate::ctl::{Ctl, side_by_side};
 use crate::table::table;
 
 /// `status` tells of a possible loss for this long.
@@ -106,12 +105,13 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
 
 /// Asks all members for their records. Those that are `remembered` from the last call stand in for a member that is silent.
 pub fn gather(
-    admin: &Admin,
+    dialer: &Dialer,
     deployment: &Deployment,
     remembered: &mut BTreeMap<Address, Vec<Record>>,
 ) -> History {
     let (mut records, mut notes, mut earlier) = (Vec::new(), Vec::new(), std::mem::take(remembered));
-    for (Member { address, .. }, answer) in deployment.members().zip(ask_all(admin, deployment.members())) {
+    let members = Vec::from_iter(deployment.members());
+    for (Member { address, .. }, answer) in members.iter().zip(ask_all(dialer, &members)) {
         let (known, texts) = match answer {
             Ok(answer) => (Some(answer.records), answer.notes),
             Err(why) => (earlier.remove(address), vec![why.to_string()]),
@@ -135,7 +135,7 @@ pub fn possible_losses(ctl: &Ctl, deployment: &Deployment) -> Vec<String> {
         _ if masters.any(|master| master.info.wants_set()) => sentinels.collect(),
         _ => Vec::new(),
     };
-    let records = ask_all(ctl, leaders.into_iter()).into_iter().flatten().flat_map(|answer| answer.records);
+    let records = ask_all(ctl, &leaders).into_iter().flatten().flat_map(|answer| answer.records);
     records
         .filter(|record| concerns(deployment, record))
         .filter_map(|record| possible_loss(&record))
@@ -175,30 +175,11 @@ fn concerns(deployment: &Deployment, record: &Record) -> bool {
 }
 
 /// The answer of each member, in their order. An error completes a sentence that begins with the member's address.
-fn ask_all<'a>(admin: &Admin, members: impl Iterator<Item = &'a Member>) -> Vec<Result<Answer>> {
-    let sentinel_login = admin.login_on_sentinels();
-    let login_on = |member: &Member| if member.is_sentinel() { sentinel_login } else { &admin.login };
-    let members: Vec<(&Member, &Login)> = members.map(|member| (member, login_on(member))).collect();
-    let (tls, timeout) = (admin.tls.as_ref(), admin.timeout);
-    let ask_some = |some: &[(&Member, &Login)]| -> Vec<Result<Answer>> {
-        std::thread::scope(|scope| {
-            let threads: Vec<_> = some
-                .iter()
-                .map(|&(member, login)| {
-                    std::thread::Builder::new().spawn_scoped(scope, move || ask(member, login, tls, timeout))
-                })
-                .collect();
-            let answers = threads.into_iter().map(|thread| {
-                let thread = thread.map_err(|error| format!("was not asked: {error}. See `ulimit -u`."))?;
-                thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-            });
-            answers.collect()
-        })
-    };
-    members.chunks(AT_ONCE).flat_map(ask_some).collect()
+fn ask_all(dialer: &Dialer, members: &[&Member]) -> Vec<Result<Answer>> {
+    side_by_side(members, AT_ONCE, |member| ask(dialer, member))
 }
 
-fn ask(member: &Member, login: &Login, tls: Option<&Certificates>, timeout: Duration) -> Result<Answer> {
+fn ask(dialer: &Dialer, member: &Member) -> Result<Answer> {
     let missing = |why: &Error| error!("has not given its records. {why}");
     match &member.absence {
         Some(Absence::Down(why)) => return Err(error!("is down, so its records are missing. {why}")),
@@ -208,7 +189,7 @@ fn ask(member: &Member, login: &Login, tls: Option<&Certificates>, timeout: Dura
         }
         None => {}
     }
-    let link = Link::open_if_allowed(&member.address, &[login], tls, timeout).map_err(|why| missing(&why))?;
+    let link = dialer.connect_member(member).map_err(|why| missing(&why))?;
     let asked_ms = unix_ms();
     let command = if member.is_sentinel() { "SENTINEL HISTORY" } else { "HISTORY" };
     let reply = link.try_call(command).map_err(|why| missing(&why))?;
