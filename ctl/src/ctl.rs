@@ -12,6 +12,7 @@ use redoubt_admin::deployment::lease::{self, Lease};
 use redoubt_admin::deployment::survey::{Entry, survey};
 use redoubt_admin::deployment::{Deployment, Member};
 use redoubt_admin::options::{Options, Target};
+use redoubt_admin::terminal::printable;
 use redoubt_admin::transfer::joined_thread;
 use redoubt_admin::{Admin, Result, error};
 
@@ -44,15 +45,8 @@ impl Deref for Ctl {
 
 impl Ctl {
     pub fn new(options: Options) -> Ctl {
-        Ctl {
-            admin: Admin::new(&options),
-            options,
-            entry: RefCell::default(),
-            file: None,
-            has_address: false,
-            lease: None,
-            is_step: false,
-        }
+        let (admin, entry) = (Admin::new(&options), RefCell::default());
+        Ctl { admin, options, entry, file: None, has_address: false, lease: None, is_step: false }
     }
 
     /// Settles the addresses, logins and certificates with which the verb reaches `target`.
@@ -85,6 +79,11 @@ impl Ctl {
             self.lease = self.lease(&self.survey()?, verb)?;
         }
         Ok(self)
+    }
+
+    /// Like [`Ctl::alone`], unless this run has the lease already.
+    pub fn stay_alone(&mut self, verb: &str) -> Result {
+        self.alone_if(self.lease.is_none(), verb).map(drop)
     }
 
     /// Like [`Ctl::alone`], if the verb's arguments ask for a change.
@@ -158,8 +157,9 @@ impl Ctl {
         findings.iter_mut().for_each(|finding| finding.fix.aim(&aim));
     }
 
-    /// Prints a plan, and asks whether to carry it out. Returns `false` in a dry run.
+    /// Prints a plan, which may quote members, and asks whether to carry it out. Returns `false` in a dry run.
     pub fn agree_to(&self, steps: &[String]) -> Result<bool> {
+        let steps = Vec::from_iter(steps.iter().map(printable));
         if self.is_step {
             steps.iter().for_each(|step| self.out.say(format_args!("    {step}")));
             return lease::check().map(|()| true);
@@ -176,7 +176,10 @@ impl Ctl {
     }
 
     /// Surveys until `obstacle` returns `None`, and returns that survey. Gives up when one obstacle lasts for the timeout.
-    pub fn survey_until(&self, obstacle: impl Fn(&Deployment) -> Option<String>) -> Result<Deployment> {
+    pub fn survey_until(
+        &self,
+        mut obstacle: impl FnMut(&Deployment) -> Option<String>,
+    ) -> Result<Deployment> {
         let mut last = None;
         self.wait(|| {
             lease::check()?;
@@ -184,7 +187,10 @@ impl Ctl {
                 Ok(deployment) => obstacle(last.insert(deployment)),
                 Err(error) => Some(error.to_string()),
             };
-            Ok(found.inspect(|_| std::thread::sleep(SURVEY_PAUSE)))
+            if found.is_some() {
+                std::thread::sleep(SURVEY_PAUSE);
+            }
+            Ok(found)
         })?;
         last.ok_or_else(|| "The deployment was never surveyed.".into())
     }

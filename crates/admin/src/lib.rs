@@ -23,6 +23,7 @@ use std::time::{Duration, Instant};
 use access::Access;
 use deployment::survey::Entry;
 pub use error::{Error, Kind, Result};
+use link::Link;
 use link::dialer::Dialer;
 use options::Options;
 use pauses::Pauses;
@@ -94,6 +95,21 @@ impl Admin {
     /// if that stalls.
     pub fn wait_for_work(&self, obstacle: impl FnMut() -> Result<Option<String>>) -> Result {
         self.wait_at_most(Duration::MAX, obstacle)
+    }
+
+    /// Waits until the node at `link` has a copy of its master, or is a master itself.
+    pub fn until_copied(&self, link: &Link) -> Result {
+        let (address, bar) = (&link.address, self.out.progress(1, "copy"));
+        self.wait_for_work(|| {
+            let info = link.info("INFO")?;
+            let progress = format!(
+                "{} bytes received, {} loaded",
+                info.master_sync_read_bytes, info.loading_loaded_bytes
+            );
+            bar.set_message(progress.clone());
+            let waits = !info.is_master() && !info.is_linked();
+            Ok(waits.then(|| format!("{address} has no copy of its master yet ({progress}). See its log.")))
+        })
     }
 
     /// Like [`Admin::wait`], with `limit` for the whole wait.

@@ -1,4 +1,4 @@
-//! The growing pauses between the attempts of a verb.
+//! The growing pauses between the attempts of a verb, and the pace of its lines of progress.
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};
@@ -7,6 +7,8 @@ use crate::{Result, error};
 
 /// One attempt may take longer than a timeout, so a timeout ends a series only after this many pauses.
 const LEAST_PAUSES: u32 = 3;
+/// The time between two lines of progress.
+const REPORT_PERIOD: Duration = Duration::from_secs(5);
 
 /// A series of pauses that grow up to a limit.
 #[derive(Clone, Debug)]
@@ -35,6 +37,26 @@ impl Pauses {
     pub fn sleep(&mut self) {
         std::thread::sleep(self.next);
         self.next = (self.next * (100 + self.growth_percent) / 100).min(self.longest);
+    }
+}
+
+/// Says when the next line of progress is due.
+pub struct Ticker(Instant);
+
+impl Ticker {
+    /// A ticker whose first line is due after a period.
+    #[expect(clippy::new_without_default)]
+    pub fn new() -> Ticker {
+        Ticker(Instant::now())
+    }
+
+    /// Whether a period has passed. If so, the next one begins.
+    pub fn is_due(&mut self) -> bool {
+        let is_due = self.0.elapsed() >= REPORT_PERIOD;
+        if is_due {
+            self.0 = Instant::now();
+        }
+        is_due
     }
 }
 

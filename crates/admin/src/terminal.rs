@@ -167,7 +167,7 @@ impl Terminal {
     fn finish_on(self, stderr: bool, result: Result) -> ExitCode {
         self.record("ok", result.is_ok());
         if let Err(error) = &result {
-            let text = without_passwords(&error.to_string());
+            let text = joined(without_passwords(&error.to_string()).lines().map(printable), "\n");
             let mark = if matches!(error.kind(), Kind::No | Kind::Refused) { "***" } else { "[ERR]" };
             self.say_on(stderr, format_args!("{mark} {text}"));
             self.record("error", text);

@@ -14,11 +14,7 @@ pub fn write(share: &Path) -> ExitCode {
     let program = Cli::command();
     let written = redoubt_pages::write_completion(&program, share)
         .and_then(|()| redoubt_pages::write_manual(program, share));
-    written.map_or_else(
-        |error| {
-            eprintln!("redoubtctl: cannot write to {}: {error}", share.display());
-            ExitCode::FAILURE
-        },
-        |()| ExitCode::SUCCESS,
-    )
+    let Err(error) = written else { return ExitCode::SUCCESS };
+    eprintln!("redoubtctl: cannot write to {}: {error}", share.display());
+    ExitCode::FAILURE
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use redoubt_admin::deployment::findings::Finding;
 use redoubt_admin::deployment::loss::Loss;
-use redoubt_admin::deployment::{Deployment, Inspection};
+use redoubt_admin::deployment::{Deployment, ExtraChecks};
 use redoubt_admin::link::Address;
 use redoubt_admin::{Error, Result};
 use redoubt_history::unix_ms;
@@ -35,7 +35,7 @@ pub struct Board {
     /// `None` until the members have been asked for the first time.
     pub history: Option<History>,
     /// The answers that the next picture takes over.
-    pub inspection: Inspection,
+    pub inspection: ExtraChecks,
     pub readings: BTreeMap<Address, Reading>,
     pub graphs: Graphs,
 }
@@ -104,7 +104,7 @@ impl Board {
 impl Picture {
     /// Judges a survey that has just ended. As in `can-stop`, the verdicts on hosts take only the logins from
     /// the inspection.
-    pub fn of(mut deployment: Deployment, inspection: Inspection, silence: Duration) -> Picture {
+    pub fn of(mut deployment: Deployment, inspection: ExtraChecks, silence: Duration) -> Picture {
         deployment.inspection.login_flaws.clone_from(&inspection.login_flaws);
         let (taken_at, judge) = (Instant::now(), Judge::of(&deployment));
         let host = |name: &str| Host {

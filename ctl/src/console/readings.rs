@@ -89,11 +89,8 @@ fn read(link: &Link, node: &Node) -> Result<Reading> {
     let round_trip = asked_at.elapsed();
     let log = link.try_call(format!("SLOWLOG GET {MOST_SLOW}"))?;
     let slow = log.as_slice().map(|entries| entries.iter().take(MOST_SLOW).filter_map(slow).collect());
-    let mut exports = Vec::new();
-    if node.id.is_some() && node.acts_as_master() {
-        exports = migrations::list(link)?.unwrap_or_default();
-        exports.retain(|job| job.is_export() && !job.has_ended());
-    }
+    let may_export = node.id.is_some() && node.acts_as_master();
+    let exports = if may_export { migrations::running(link)? } else { Vec::new() };
     Ok(Reading { round_trip, slow, exports })
 }
 

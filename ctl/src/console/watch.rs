@@ -8,10 +8,9 @@ use std::thread::{JoinHandle, sleep};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use redoubt_admin::deployment::{Deployment, Inspection, Member};
+use redoubt_admin::deployment::{Deployment, ExtraChecks, Member};
 use redoubt_admin::terminal::Terminal;
 use redoubt_admin::{Admin, Error, Result, error};
-use redoubt_history::Event;
 
 use super::board::{Board, Picture};
 use super::readings;
@@ -35,7 +34,7 @@ pub fn first_picture(ctl: &Ctl) -> Result<Picture> {
     Ok(picture_of(ctl, deployment, inspection))
 }
 
-fn picture_of(ctl: &Ctl, deployment: Deployment, inspection: Inspection) -> Picture {
+fn picture_of(ctl: &Ctl, deployment: Deployment, inspection: ExtraChecks) -> Picture {
     let mut picture =
         Picture::of(deployment, inspection, Duration::from_millis(ctl.options.probe_timeout_ms));
     ctl.aim(&picture.deployment, &mut picture.findings);
@@ -125,8 +124,7 @@ fn keep_latest(entries: &mut Vec<Entry>) {
     let (mut failovers, mut others) = (0, 0);
     entries.reverse();
     entries.retain(|entry| {
-        let count =
-            if matches!(entry.record.event, Event::Failover(_)) { &mut failovers } else { &mut others };
+        let count = if entry.failover().is_some() { &mut failovers } else { &mut others };
         *count += 1;
         *count <= MOST_EVENTS
     });
@@ -135,6 +133,7 @@ fn keep_latest(entries: &mut Vec<Entry>) {
 
 #[cfg(test)]
 mod tests {
+    use redoubt_history::Event;
     use redoubt_history::Record;
 
     use super::*;

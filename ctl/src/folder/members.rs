@@ -3,11 +3,10 @@
 //! The operator may edit any host's files, so they are never written anew. Only their lists of members change, and a new
 //! host gets the settings in which all others agree.
 
-use super::Folder;
-use super::Result;
 use super::blueprint::Host;
 use super::files::{self, AGENT, APPLICATION, CTL, Files, SENTINEL};
 use super::key::Key;
+use super::{Folder, Result};
 
 /// The settings that say who the members are, or which of them this is.
 const OF_MEMBERS: [&str; 6] =

@@ -154,7 +154,7 @@ fn pass(options: &Options, layout: &Layout, api: &Api) -> Result<Option<String>>
         return Err("The surplus pods are leaving.".into());
     }
     demand_health(&deployment, &pods, layout)?;
-    ctl.alone_if(ctl.lease.is_none(), "kubernetes settle")?;
+    ctl.stay_alone("kubernetes settle")?;
     let is_master = |pod: &str| deployment.masters().any(|it| host_of(it) == layout.release.node(pod).host);
     if let Some(pod) = rollout::next(&pods, is_master) {
         api.delete(&pod.name, &pod.uid)?;

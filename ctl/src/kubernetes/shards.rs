@@ -99,7 +99,7 @@ pub fn join(ctl: &mut Ctl, layout: &Layout) -> Result {
         if node.has_role() || is_master || node.predecessor(&nodes).is_some() {
             continue;
         }
-        ctl.alone_if(ctl.lease.is_none(), "kubernetes settle")?;
+        ctl.stay_alone("kubernetes settle")?;
         // The volume may be that of a node which was taken out, and whose id the others refuse. One with keys refuses this.
         if node.is_alone() {
             node.link.call("CLUSTER RESET HARD")?;

@@ -6,8 +6,7 @@ use redoubt_admin::{Result, error};
 
 use crate::ctl::Ctl;
 use crate::folder::files::{self, APPLICATION, CA_CERTIFICATE, CA_KEY, CERTIFICATE, TRUSTED};
-use crate::folder::{self, Folder};
-use crate::folder::{USUAL_FOLDER, new_authority};
+use crate::folder::{self, Folder, USUAL_FOLDER, new_authority};
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
@@ -94,13 +93,12 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     if ctl.stops_here() {
         return Ok(());
     }
-    let of_hosts = folder
-        .hosts
-        .keys()
-        .flat_map(|host| [TRUSTED, CERTIFICATE, "tls/host.key"].map(|name| format!("{host}/{name}")));
-    folder.keep_copies(
-        of_hosts.chain([CA_KEY, CA_CERTIFICATE].map(String::from).into_iter().filter(|_| is_new)),
-    )?;
+    let paths = |host| [TRUSTED, CERTIFICATE, "tls/host.key"].map(|name| format!("{host}/{name}"));
+    let mut replaced = Vec::from_iter(folder.hosts.keys().flat_map(paths));
+    if is_new {
+        replaced.extend([CA_KEY, CA_CERTIFICATE].map(String::from));
+    }
+    folder.keep_copies(replaced)?;
     folder.raise_revision();
     folder.save()?;
     ctl.out.say(format_args!("[OK] The new files are in {}.", path.display()));

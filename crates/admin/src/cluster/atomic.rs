@@ -4,7 +4,7 @@ use redoubt_wire::slot_set::SlotSet;
 
 use super::survey::{Node, Survey};
 use crate::link::is_error;
-use crate::link::migrations::{Job, list, refusal};
+use crate::link::migrations::{Job, list, refusal, running};
 use crate::terminal::joined;
 use crate::{Admin, Result, error};
 
@@ -48,11 +48,6 @@ fn begin(admin: &Admin, source: &Node, line: &str) -> Result {
     source.link.call(line).map(drop)
 }
 
-/// The running migration jobs that move slots away from the node.
-pub(super) fn running(node: &Node) -> Result<Vec<Job>> {
-    Ok(exports(node)?.into_iter().flatten().filter(|job| !job.has_ended()).collect())
-}
-
 /// One message for each of the node's migration jobs that keeps slots from being served.
 pub(super) fn interrupted(survey: &Survey, node: &Node) -> Result<Vec<String>> {
     let lacks_target = |job: &Job| {
@@ -65,7 +60,7 @@ pub(super) fn interrupted(survey: &Survey, node: &Node) -> Result<Vec<String>> {
 
 /// Waits until the node's migration jobs have succeeded or failed. Returns whether there were any.
 pub(super) fn wait_for_all(admin: &Admin, survey: &Survey, node: &Node) -> Result<bool> {
-    let jobs = running(node)?;
+    let jobs = running(&node.link)?;
     for job in &jobs {
         admin.out.say(format_args!(">>> Waiting for {node}, which is moving {job}"));
         follow(

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use super::args::Backup;
-use super::check;
-use super::check::Demand;
+use super::check::{self, Demand};
 use super::survey::Survey;
 use crate::transfer::backup::take::{Order, take};
 use crate::transfer::backup::{Entry, TABLE, files_of, share_a_node, table_in};

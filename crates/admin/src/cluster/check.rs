@@ -15,6 +15,7 @@ use super::survey::{Node, Survey};
 use super::verdict::{self, Verdict};
 use crate::deployment::findings::{Finding, Gravity};
 use crate::deployment::replica::Flaw;
+use crate::link::migrations;
 use crate::link::nodes::ranges_text;
 use crate::terminal::{joined, printable};
 use crate::{Admin, Error, Result};
@@ -163,9 +164,9 @@ fn check_slots(
                 out.say(format_args!("[WARNING] Node {node} has slots in {state} state {slots}."));
             }
         }
-        atomic::running(node)?
-            .iter()
-            .for_each(|job| out.say(format_args!("*** Node {node} is moving {job}.")));
+        for job in migrations::running(&node.link)? {
+            out.say(format_args!("*** Node {node} is moving {job}."));
+        }
     }
     let open = survey.open_slots();
     if !open.is_empty() {

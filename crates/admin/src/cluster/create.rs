@@ -140,7 +140,9 @@ fn build(admin: &Admin, survey: &mut Survey, parts: &[Part]) -> Result {
     admin.out.say(">>> Sending CLUSTER MEET messages to join the cluster");
     admin.join(survey)?;
     for (node, part) in survey.nodes.iter().zip(parts) {
-        part.master.map_or(Ok(()), |master| node.replicate(master))?;
+        if let Some(master) = part.master {
+            node.replicate(master)?;
+        }
     }
     admin.settle(survey)?;
     admin.until_up(survey)?;

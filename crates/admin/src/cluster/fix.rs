@@ -66,8 +66,10 @@ pub(super) fn run(admin: &Admin, args: &Fix) -> Result {
     correct_views(admin, &survey)?;
     admin.settle(&mut survey)?;
     admin.until_up(&survey)?;
-    let unmet = check::first_unmet(admin, &mut survey, Demand::Service, args.check.search_owners)?;
-    unmet.map_or(Ok(()), |_| Err(check::please_fix("by hand: these are left")))
+    match check::first_unmet(admin, &mut survey, Demand::Service, args.check.search_owners)? {
+        Some(_) => Err(check::please_fix("by hand: these are left")),
+        None => Ok(()),
+    }
 }
 
 /// Waits for running atomic migrations: they end by themselves, with one owner.
@@ -162,8 +164,8 @@ fn claim(survey: &Survey, owner: &Node, slots: &SlotSet, scattered: &SlotSet) ->
         node.set_slots(&open, &format!("IMPORTING {id}"))?;
         node.set_slots(&open, &format!("NODE {id}"))?;
     }
-    let assigned: SlotSet =
-        owner.view.values().flat_map(|seen| &seen.ranges).flat_map(|&(first, last)| first..=last).collect();
+    let mut assigned = SlotSet::default();
+    owner.view.values().for_each(|seen| assigned.extend(&seen.slots()));
     let mut lines = vec!["MULTI".to_owned()];
     for (change, slots) in [("DELSLOTS", &assigned.common(slots)), ("ADDSLOTS", slots)] {
         lines.extend((!slots.is_empty()).then(|| format!("CLUSTER {change} {}", joined(slots.iter(), " "))));
@@ -190,17 +192,16 @@ pub(super) fn close_slots(
     slots: &SlotSet,
     choices: &Choices<'_>,
 ) -> Result {
-    let &Choices { keys, undo, ref merged } = choices;
     if !slots.is_empty() && !admin.dry_run {
         tell_owners(survey)?;
         survey.masters().try_for_each(|node| admin.until_serving(node))?;
     }
     // Set strays aside before any key moves: the number of keys that a node has received shows whether its strays are
     // current.
-    strays::set_aside(admin, survey, &slots.without(merged))?;
+    strays::set_aside(admin, survey, &slots.without(&choices.merged))?;
     for slot in slots.iter() {
         admin.out.say(format_args!(">>> Fixing open slot {slot}"));
-        Repair { admin, survey, keys, slot, undo }.run()?;
+        Repair { admin, survey, choices, slot }.run()?;
     }
     admin.out.record("closed", slots.ranges());
     survey.refresh()
@@ -250,9 +251,8 @@ fn correct_views(admin: &Admin, survey: &Survey) -> Result {
 struct Repair<'a> {
     admin: &'a Admin,
     survey: &'a Survey,
-    keys: &'a Keys,
+    choices: &'a Choices<'a>,
     slot: u16,
-    undo: bool,
 }
 
 impl Repair<'_> {
@@ -271,7 +271,7 @@ impl Repair<'_> {
             _ => None,
         };
         match agreed {
-            Some(_) if self.undo => {
+            Some(_) if self.choices.undo => {
                 out.say(format_args!(">>> Undoing the move: slot {slot} stays on {keeper}"))
             }
             Some(target) => {
@@ -296,7 +296,7 @@ impl Repair<'_> {
             }
         }
         match agreed {
-            Some(target) if self.undo => {
+            Some(target) if self.choices.undo => {
                 // If the keys cannot be moved back, reopen the slot so that clients are redirected to them again.
                 let reopen =
                     |error| keeper.set_slots(&[slot], &format!("MIGRATING {}", target.me.id)).and(Err(error));
@@ -305,7 +305,7 @@ impl Repair<'_> {
             Some(target) => {
                 bring_functions(self.admin, [keeper], target);
                 // Clients use the source's copy of a key as long as there is one, so that copy overwrites the target's.
-                let keys = Keys { replace: true, ..*self.keys };
+                let keys = Keys { replace: true, ..*self.choices.keys };
                 Carrier::between(self.admin, &keys, keeper, target)?.empty(&[slot]).map_err(|error| {
                     format!(
                         "{error}\nSlot {slot} stays open, and clients reach all its keys. Fix the cause and run this again, or \
@@ -330,7 +330,7 @@ impl Repair<'_> {
                 // MIGRATE works on an open slot, whichever node owns it.
                 let state = if node.me.slots.contains(self.slot) { "MIGRATING" } else { "IMPORTING" };
                 node.set_slots(&slots, &format!("{state} {id}"))?;
-                Carrier::between(self.admin, self.keys, node, keeper)?.empty(&slots)?;
+                Carrier::between(self.admin, self.choices.keys, node, keeper)?.empty(&slots)?;
             }
             tell_master(node, &slots, &format!("NODE {id}"))?;
             tell_master(node, &slots, "STABLE")?;

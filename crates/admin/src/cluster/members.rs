@@ -5,10 +5,10 @@ use redoubt_cluster::id::NodeId;
 use super::args::{AddNode, DelNode};
 use super::functions::Delivery;
 use super::survey::{Node, Survey, name_of};
-use super::{atomic, check, create};
+use super::{check, create};
 use crate::deployment::field;
 use crate::interrupt::Careful;
-use crate::link::{fields, is_error};
+use crate::link::{fields, is_error, migrations};
 use crate::{Admin, Result, error};
 
 pub(super) fn add(admin: &Admin, args: &AddNode) -> Result {
@@ -38,7 +38,9 @@ pub(super) fn add(admin: &Admin, args: &AddNode) -> Result {
     if admin.stops_here() {
         return Ok(());
     }
-    functions.map_or(Ok(()), |functions| functions.carry_out(admin))?;
+    if let Some(functions) = functions {
+        functions.carry_out(admin)?;
+    }
     out.say(format_args!(">>> Send CLUSTER MEET to node {new} to make it join the cluster."));
     let place = survey.nodes.len();
     survey.nodes.push(new);
@@ -107,7 +109,9 @@ pub(super) fn delete(admin: &Admin, args: &DelNode) -> Result {
             survey.nodes[at].refresh()?;
         }
     }
-    survey.get(id).map_or(Ok(()), |node| vacate_seats(admin, node))?;
+    if let Some(node) = survey.get(id) {
+        vacate_seats(admin, node)?;
+    }
     // A second run must be able to find what is left to do. So the node that the user named is handled last, and
     // otherwise the leaving node first: once it is forgotten, no node knows its address.
     let mut order: Vec<&Node> = survey.nodes.iter().collect();
@@ -185,7 +189,7 @@ fn refuse_to_lose_keys(survey: &Survey, id: NodeId) -> Result {
     for node in survey.masters() {
         holds_keys |= match node.me.id == id {
             true => !node.me.importing.is_empty() || node.link.count_keys()? > 0,
-            false => atomic::running(node)?.iter().any(|job| job.target() == id.as_str()),
+            false => migrations::running(&node.link)?.iter().any(|job| job.target() == id.as_str()),
         };
     }
     match holds_keys {

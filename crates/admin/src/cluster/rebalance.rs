@@ -88,7 +88,7 @@ fn spread(admin: &Admin, survey: &mut Survey) -> Result {
                     changed.push(replica);
                 }
             }
-            changed.into_iter().try_for_each(|replica| until_in_sync(admin, replica))?;
+            changed.into_iter().try_for_each(|replica| admin.until_copied(&replica.link))?;
             admin.settle(survey)?;
         } else if let Some(promotions) = layout.prefer(|node| members.contains(&node)).part_masters() {
             for replica in promotions {
@@ -96,7 +96,9 @@ fn spread(admin: &Admin, survey: &mut Survey) -> Result {
                     let former = survey.nodes[replica].me.master;
                     promote(admin, &mut survey.nodes[replica])?;
                     admin.settle(survey)?;
-                    former.and_then(|id| survey.get(id)).map_or(Ok(()), |node| until_in_sync(admin, node))?;
+                    if let Some(former) = former.and_then(|id| survey.get(id)) {
+                        admin.until_copied(&former.link)?;
+                    }
                 }
             }
         } else {
@@ -122,17 +124,8 @@ fn members_of_sets(survey: &Survey) -> Result<Vec<usize>> {
     Ok((0..survey.nodes.len()).filter(|node| ids.contains(survey.nodes[*node].me.id.as_str())).collect())
 }
 
-fn until_in_sync(admin: &Admin, replica: &Node) -> Result {
-    admin.wait_for_work(|| {
-        let info = replica.link.info("INFO")?;
-        let (received, loaded) = (info.master_sync_read_bytes, info.loading_loaded_bytes);
-        let waits = !info.is_linked();
-        Ok(waits.then(|| format!("{replica} has no copy of its master yet ({received} bytes received, {loaded} loaded). See its log.")))
-    })
-}
-
 fn promote(admin: &Admin, replica: &mut Node) -> Result {
-    until_in_sync(admin, replica)?;
+    admin.until_copied(&replica.link)?;
     replica.link.call("CLUSTER FAILOVER")?;
     admin.wait(|| {
         replica.refresh()?;

@@ -1,7 +1,6 @@
 //! `simulate`: estimates the cost of the cluster bus for a given cluster size. It needs no node.
 
-use redoubt_cluster::scale;
-use redoubt_cluster::scale::Figures;
+use redoubt_cluster::scale::{self, Figures};
 
 use super::args::Simulate;
 use crate::{Admin, Result};

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use redoubt_persist::rdb::{Head, KeyMeta, RdbWriter, ReadOptions, ValueLimits, WriteOptions, parse_payload};
 use redoubt_wire::slot_set::SlotSet;
@@ -17,6 +16,7 @@ use super::survey::{Node, Survey};
 use crate::link::nodes::ranges_text;
 use crate::link::{Batch, strings};
 use crate::transfer::backup::{Entry, Summary, cannot_write, partial, publish};
+use crate::transfer::now_ms;
 use crate::{Admin, Result};
 
 /// The number of keys that one round trip reads or deletes.
@@ -59,7 +59,7 @@ pub(super) fn set_aside(admin: &Admin, survey: &Survey, slots: &SlotSet) -> Resu
         return Ok(());
     }
     admin.out.confirm("Move these keys out of the cluster, into a backup? (type 'yes' to accept): ")?;
-    let directory = PathBuf::from(format!("stray-keys-{}", unix_ms()));
+    let directory = PathBuf::from(format!("stray-keys-{}", now_ms()));
     let directory = std::path::absolute(&directory).map_err(cannot_write(&directory))?;
     fs::create_dir(&directory).map_err(|error| {
         format!("{}. Run this in a directory where you may write.", cannot_write(&directory)(error))
@@ -151,7 +151,7 @@ impl<'a> Strays<'a> {
                     )
                 })?;
                 let expiry_ms =
-                    left_ms.as_integer().filter(|ms| *ms >= 0).map(|ms| unix_ms().saturating_add(ms));
+                    left_ms.as_integer().filter(|ms| *ms >= 0).map(|ms| now_ms().saturating_add(ms));
                 let meta = KeyMeta { expiry_ms, ..KeyMeta::default() };
                 writer.keys().value(Head::Key { key, meta }, (&value).into());
             }
@@ -183,8 +183,4 @@ fn asking(keys: &[Vec<u8>], commands: &[&[u8]]) -> Batch {
         }
     }
     batch
-}
-
-fn unix_ms() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
 }

@@ -14,7 +14,7 @@ use redoubt_wire::slot_set::SlotSet;
 use crate::deployment::{Deployment, probe, shards};
 use crate::link::info::Health;
 use crate::link::nodes::{Seen, look};
-use crate::link::{Address, Batch, Link, text};
+use crate::link::{Address, Batch, Link, items, text};
 use crate::{Admin, Result, error};
 
 /// A cluster node that answers our queries.
@@ -40,11 +40,6 @@ impl Node {
 
     pub fn is_master(&self) -> bool {
         !self.me.flags.any(Flags::REPLICA)
-    }
-
-    /// Whether the node answers CLUSTERDOWN.
-    pub fn is_down(&self) -> Result<bool> {
-        Ok(self.link.info("CLUSTER INFO")?.cluster_state != Health::Good)
     }
 
     /// The address at which this node reaches `other`. The user may have named `other` by an address that only works on
@@ -125,8 +120,7 @@ impl Node {
 
     /// The slots of `owner` that this node believes to be another node's, or unowned.
     pub fn unknown_slots(&self, owner: &Node) -> SlotSet {
-        let ranges = self.view.get(&owner.me.id).into_iter().flat_map(|seen| &seen.ranges);
-        owner.me.slots.without(&ranges.flat_map(|&(first, last)| first..=last).collect())
+        owner.me.slots.without(&self.view.get(&owner.me.id).map(Seen::slots).unwrap_or_default())
     }
 
     /// The error message for a node that cannot join a cluster because it is not empty.
@@ -199,14 +193,8 @@ impl Admin {
                     let why =
                         other.err().unwrap_or_else(|| format!("Another node answers at {address}.").into());
                     self.out.say(format_args!("*** Node {id} is left out. {why}"));
-                    absent.push(Absent {
-                        id,
-                        address,
-                        why,
-                        is_master: seen.master.is_none(),
-                        has_slots: false,
-                        successor: None,
-                    });
+                    let is_master = seen.master.is_none();
+                    absent.push(Absent { id, address, why, is_master, has_slots: false, successor: None });
                 }
             }
         }
@@ -217,8 +205,7 @@ impl Admin {
         for at in 0..survey.absent.len() {
             let id = survey.absent[at].id;
             // A node that imports a slot ignores its new owner, and so may name a master that was replaced.
-            let mut slots = survey.nodes[0].view[&id].ranges.iter().flat_map(|&(first, last)| first..=last);
-            survey.absent[at].has_slots = slots.any(|slot| uncovered.contains(slot));
+            survey.absent[at].has_slots = !survey.nodes[0].view[&id].slots().common(&uncovered).is_empty();
             if survey.is_target(id) {
                 survey.absent[at].successor = survey.find_successor(id)?;
             }
@@ -253,7 +240,8 @@ impl Admin {
 
     pub(super) fn until_serving(&self, node: &Node) -> Result {
         self.wait(|| {
-            Ok(node.is_down()?.then(|| format!("the cluster is down for {node}. See its CLUSTER NODES.")))
+            let is_down = node.link.info("CLUSTER INFO")?.cluster_state != Health::Good;
+            Ok(is_down.then(|| format!("the cluster is down for {node}. See its CLUSTER NODES.")))
         })
     }
 }
@@ -341,8 +329,7 @@ impl Survey {
     fn find_successor(&self, id: NodeId) -> Result<Option<NodeId>> {
         let entry = &self.nodes[0];
         let shards = entry.link.try_call("CLUSTER SHARDS")?;
-        let shard =
-            shards.as_slice().unwrap_or_default().iter().map(text).find(|shard| shard.contains(id.as_str()));
+        let shard = items(&shards).iter().map(text).find(|shard| shard.contains(id.as_str()));
         let is_in_shard = |node: &&Node| {
             entry.view[&id].master == Some(node.me.id)
                 || shard.as_ref().is_some_and(|shard| shard.contains(node.me.id.as_str()))

@@ -125,8 +125,7 @@ fn replica_line(Node { member, .. }: &Node, flaw: Flaw, findings: &[Finding]) ->
 /// The lines about the hosts and masters that a cluster cannot lose. `name` gives the name of a shard's master.
 pub(super) fn losses(deployment: &Deployment, name: impl Fn(usize) -> String) -> Vec<String> {
     let mut lines = host_risks(deployment, &name);
-    let (losses, owners) =
-        (deployment.losses(), deployment.masters().filter(|it| deployment.serves(it) && it.member.answers()));
+    let (losses, owners) = (deployment.losses(), deployment.serving().filter(|it| it.member.answers()));
     let (protected, alone): (Vec<_>, Vec<_>) =
         owners.map(|master| master.shard).partition(|shard| losses.has_successor(*shard));
     lines.extend((!alone.is_empty()).then(|| match protected.is_empty() {

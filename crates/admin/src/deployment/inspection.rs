@@ -14,7 +14,7 @@ use crate::{Admin, Result};
 
 /// The answers to those questions.
 #[derive(Clone, Debug, Default)]
-pub struct Inspection {
+pub struct ExtraChecks {
     /// The restore and the move that have not ended.
     pub unfinished: Unfinished,
     /// The reasons why members would refuse each other.
@@ -41,7 +41,7 @@ impl Admin {
     /// Fills in [`Deployment::inspection`].
     pub fn inspect(&self, deployment: &mut Deployment) -> Result {
         let (outsiders, strays) = self.outsiders(deployment)?;
-        deployment.inspection = Inspection {
+        deployment.inspection = ExtraChecks {
             unfinished: self.unfinished(deployment),
             login_flaws: self.login_flaws(deployment)?,
             outsiders,

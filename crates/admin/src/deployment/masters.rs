@@ -5,7 +5,7 @@ use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::SLOT_COUNT;
 
 use super::Mode;
-use crate::link::{Address, text};
+use crate::link::{Address, items, text};
 use crate::{Result, error};
 
 /// The servers that hold a deployment's data, as one member saw them at one moment.
@@ -57,7 +57,7 @@ impl Masters {
         };
         let slot = |value: &Value| u16::try_from(value.as_integer()?).ok().filter(|it| *it < SLOT_COUNT);
         let mut all: Vec<Master> = Vec::new();
-        for range in reply.as_slice().unwrap_or_default() {
+        for range in items(reply) {
             let read = || match range.as_slice()? {
                 [first, last, master, replicas @ ..] => {
                     Some((slot(first)?..=slot(last)?, node(master)?, replicas))

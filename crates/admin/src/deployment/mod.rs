@@ -28,7 +28,7 @@ mod testing;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use inspection::Inspection;
+pub use inspection::ExtraChecks;
 use redoubt_cluster::id::NodeId;
 use redoubt_cluster::nodes_conf::NodeLine;
 use redoubt_wire::slot_set::SlotSet;
@@ -65,7 +65,7 @@ pub struct Deployment {
     /// The addresses that `sentinel vip` names.
     pub virtual_ips: Vec<VirtualIp>,
     /// The facts that only [`Admin::inspect`](crate::Admin::inspect) gathers.
-    pub inspection: Inspection,
+    pub inspection: ExtraChecks,
 }
 
 /// The part of a survey that nodes and Sentinels have in common.
@@ -341,6 +341,11 @@ impl Member {
     /// Whether the member was surveyed.
     pub fn answers(&self) -> bool {
         self.absence.is_none()
+    }
+
+    /// Whether the member runs, and refuses the login or the questions.
+    pub fn refuses_login(&self) -> bool {
+        matches!(self.absence, Some(Absence::Refused(_)))
     }
 
     /// Whether another member means this one by this address, whose host it may write as a name or as an IP address.

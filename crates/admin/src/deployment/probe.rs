@@ -103,12 +103,16 @@ impl Prober {
     fn ask_node(&self, address: &Address, id: Option<NodeId>) -> Result<(Node, View)> {
         let link = self.dialer.connect_node(address)?;
         let member = member(&link, self.skips_users)?;
-        let config = config(&link)?;
+        let mut node = Node { member, shard: 0, id, config: config(&link)?, cluster: None };
         // While Redis loads its files it answers no question about its cluster.
-        let id_to_check = id.filter(|_| member.is_redoubt() || !member.info.loading);
-        let (cluster, view) =
-            id_to_check.map(|id| cluster_view(&link, id, &member.info)).transpose()?.unzip();
-        Ok((Node { member, shard: 0, id, config, cluster }, view.unwrap_or_default()))
+        let tells_cluster = node.member.is_redoubt() || !node.member.info.loading;
+        let (Some(id), true) = (id, tells_cluster) else { return Ok((node, View::new())) };
+        let (me, view) = look(&link)?;
+        if me.id != id {
+            return Err(error!("Another node answers at {address}: {} and not {id}.", me.id));
+        }
+        node.cluster = Some(own_view(&link, me, &view, &node.member.info)?);
+        Ok((node, view))
     }
 
     /// Surveys a Sentinel, about the master with this name.
@@ -124,12 +128,10 @@ impl Prober {
             let replies = link.try_all(&batch)?;
             let list = |at: usize| link.accept(replies[at].clone()).map(|reply| records(&reply));
             let master = fields(&link.accept(replies[0].clone())?);
+            let clients = if master.contains_key("vip") { link.clients().ok() } else { None };
             Ok(Sentinel {
                 member,
-                agents: master
-                    .contains_key("vip")
-                    .then(|| Some(agents(&link.clients().ok()?, name)))
-                    .flatten(),
+                agents: clients.map(|clients| agents(&clients, name)),
                 master,
                 replicas: list(1)?,
                 peers: list(2)?,
@@ -189,22 +191,12 @@ fn member(link: &Link, skips_users: bool) -> Result<Member> {
         link.try_all(&["INFO"].into_iter().chain((!skips_users).then_some("ACL LIST")).collect())?;
     let info = Info::parse(&text(&link.accept(replies[0].clone())?));
     Ok(Member {
-        address: link.address.clone(),
         host: link.ip.to_string(),
-        absence: None,
         clock_ahead_ms: info.clock_ahead_ms(asked_at),
         certified: link.certified(),
-        info,
         users: replies.get(1).and_then(users),
+        ..Member::new(link.address.clone(), info)
     })
-}
-
-fn cluster_view(link: &Link, id: NodeId, info: &Info) -> Result<(ClusterView, View)> {
-    let (me, view) = look(link)?;
-    if me.id != id {
-        return Err(error!("Another node answers at {}: {} and not {id}.", link.address, me.id));
-    }
-    Ok((own_view(link, me, &view, info)?, view))
 }
 
 fn own_view(link: &Link, me: NodeLine, view: &View, info: &Info) -> Result<ClusterView> {

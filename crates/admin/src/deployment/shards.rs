@@ -119,8 +119,7 @@ pub(crate) fn group(nodes: BTreeMap<NodeId, Node>, view: &View) -> Deployment {
     let (mut shards, mut shard_of) = (Vec::new(), BTreeMap::new());
     for (at, (id, node)) in nodes.iter().enumerate() {
         if masters.values().any(|master| master == id) {
-            let mut listed: SlotSet =
-                view[id].ranges.iter().flat_map(|&(first, last)| first..=last).collect();
+            let mut listed = view[id].slots();
             listed.extend(&inherited.remove(id).unwrap_or_default());
             let slots =
                 node.cluster.as_ref().map_or_else(|| listed.without(&claimed), |own| own.me.slots.clone());

@@ -76,6 +76,11 @@ pub fn list(link: &Link) -> Result<Option<Vec<Job>>> {
     Ok(reply.as_slice().map(|entries| entries.iter().map(fields).map(Job).collect()))
 }
 
+/// The running jobs that move slots away from the node.
+pub fn running(link: &Link) -> Result<Vec<Job>> {
+    Ok(list(link)?.into_iter().flatten().filter(|job| job.is_export() && !job.has_ended()).collect())
+}
+
 /// One message for each job that the node itself knows to be in doubt.
 pub(crate) fn in_doubt(link: &Link) -> Result<Vec<String>> {
     Ok(list(link)?.into_iter().flatten().filter(Job::is_in_doubt).map(|job| refusal(link, &job)).collect())

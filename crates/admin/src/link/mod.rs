@@ -408,18 +408,22 @@ pub fn text(reply: &Value) -> String {
     }
 }
 
+/// The elements of an array; none for any other reply.
+pub fn items(reply: &Value) -> &[Value] {
+    reply.as_slice().unwrap_or_default()
+}
+
 /// A map from field names to their values.
 pub type Fields = BTreeMap<String, String>;
 
 /// Reads a reply in which names and values alternate, such as that of CONFIG GET.
 pub fn fields(reply: &Value) -> Fields {
-    let pairs = reply.as_slice().unwrap_or_default().chunks_exact(2);
-    pairs.map(|pair| (text(&pair[0]), text(&pair[1]))).collect()
+    items(reply).chunks_exact(2).map(|pair| (text(&pair[0]), text(&pair[1]))).collect()
 }
 
 /// Reads a reply that is a list of such replies, such as that of SENTINEL REPLICAS.
 pub fn records(reply: &Value) -> Vec<Fields> {
-    reply.as_slice().unwrap_or_default().iter().map(fields).collect()
+    items(reply).iter().map(fields).collect()
 }
 
 /// Reads the reply of ACL LIST as users with their rules. `None` if it is an error.
@@ -434,13 +438,13 @@ pub fn users(reply: &Value) -> Option<Fields> {
 
 /// The value behind `name` in a reply in which names and values alternate, or else null.
 pub fn named<'v>(reply: &'v Value, name: &str) -> &'v Value {
-    let mut pairs = reply.as_slice().unwrap_or_default().as_chunks().0.iter();
+    let mut pairs = items(reply).as_chunks().0.iter();
     pairs.find(|[key, _]| key.as_bytes() == Some(name.as_bytes())).map_or(&Value::Null, |[_, value]| value)
 }
 
 /// The strings of an array reply.
 pub fn strings(reply: &Value) -> Vec<&[u8]> {
-    reply.as_slice().unwrap_or_default().iter().filter_map(Value::as_bytes).collect()
+    items(reply).iter().filter_map(Value::as_bytes).collect()
 }
 
 /// Whether the reply is an error that contains `part`.

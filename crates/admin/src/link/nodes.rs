@@ -26,6 +26,12 @@ pub(crate) struct Seen {
     pub is_heard: bool,
 }
 
+impl Seen {
+    pub fn slots(&self) -> SlotSet {
+        self.ranges.iter().flat_map(|&(first, last)| first..=last).collect()
+    }
+}
+
 /// Formats slots as in `[0-5460],[6000]`.
 pub fn ranges_text(slots: &SlotSet) -> String {
     let range =

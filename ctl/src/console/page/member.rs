@@ -1,10 +1,8 @@
 //! The page of one member: its findings, graphs and events, its slow commands, and the settings in which it differs.
 
-use std::collections::BTreeMap;
-
 use maud::{Markup, html};
 use redoubt_admin::deployment::maintenance::span;
-use redoubt_admin::deployment::{Deployment, Member};
+use redoubt_admin::deployment::{Deployment, Member, by_value};
 use redoubt_admin::link::Fields;
 
 use super::map::{Role, SENTINEL};
@@ -12,7 +10,7 @@ use super::parts::{clock, fact, member_link, micros, number};
 use super::{View, graphs, timeline, verdict};
 use crate::console::board::Board;
 use crate::folder::key::is_secret;
-use crate::verbs::maintenance::settings::config::is_shared;
+use crate::verbs::maintenance::settings::config::{is_shared, main_name};
 use crate::verbs::monitoring::status::{reach, state};
 
 /// The fields of SENTINEL MASTER that are settings, and that every Sentinel shows.
@@ -78,9 +76,7 @@ fn settings(deployment: &Deployment, member: &Member) -> Markup {
     let rows = all.iter().find(|(one, _)| one.address == member.address).map(|(_, own)| {
         let is_compared = |name: &str| match member.is_sentinel() {
             true => OF_SENTINELS.contains(&name),
-            false => {
-                is_shared(name) && main_name(name).is_none_or(|main| main == name || !own.contains_key(main))
-            }
+            false => is_shared(name) && (main_name(name) == name || !own.contains_key(main_name(name))),
         };
         own.iter()
             .filter(|(name, _)| is_compared(name))
@@ -95,20 +91,12 @@ fn settings(deployment: &Deployment, member: &Member) -> Markup {
     }
 }
 
-fn main_name(name: &str) -> Option<&'static str> {
-    redoubt_engine::config::row(name.as_bytes()).map(|row| row.name)
-}
-
 /// A row for each other value that a directive has among the members.
 fn differences(all: &[(&Member, &Fields)], name: &str, own: &str) -> Vec<Markup> {
-    let mut others = BTreeMap::<&str, Vec<&Member>>::new();
-    for (member, settings) in all {
-        if let Some(value) = settings.get(name).filter(|value| *value != own) {
-            others.entry(value).or_default().push(member);
-        }
-    }
+    let values = all.iter().filter_map(|(member, settings)| Some((*member, settings.get(name)?.as_str())));
+    let others = by_value(values.filter(|(_, value)| *value != own));
     // A directive that Redoubt does not know, such as a module's, may be a secret too.
-    let is_known = main_name(name).is_some() || OF_SENTINELS.contains(&name);
+    let is_known = redoubt_engine::config::row(name.as_bytes()).is_some() || OF_SENTINELS.contains(&name);
     let shown = |value: &str| match value {
         "" => html! { small { "empty" } },
         _ if is_secret(name) || !is_known => html! { small { "not shown" } },

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use redoubt_admin::deployment::{Absence, Deployment, Inspection, Member, Node, Sentinel, Shard, VirtualIp};
+use redoubt_admin::deployment::{Absence, Deployment, ExtraChecks, Member, Node, Sentinel, Shard, VirtualIp};
 use redoubt_admin::link::info::Info;
 use redoubt_admin::link::{Address, Fields};
 
@@ -32,7 +32,7 @@ fn cluster(hosts: usize, shards: usize, copies: usize) -> Deployment {
 }
 
 fn board(deployment: Deployment) -> Board {
-    Board::new(Picture::of(deployment, Inspection::default(), Duration::ZERO))
+    Board::new(Picture::of(deployment, ExtraChecks::default(), Duration::ZERO))
 }
 
 fn page(name: &str, board: &Board) -> String {

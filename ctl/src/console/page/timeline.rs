@@ -16,14 +16,14 @@ const FOLDED_MS: u64 = 60_000;
 /// The events that concern a view, the newest first.
 pub fn entries<'a>(board: &'a Board, view: &View) -> Vec<&'a Entry> {
     let concerns = |entry: &Entry, member: &String| {
-        subject(entry) == *member || matches!(&entry.record.event, Event::Failover(it) if it.from == *member)
+        subject(entry) == *member || entry.failover().is_some_and(|it| it.from == *member)
     };
     let all = board.history.iter().flat_map(|history| &history.entries).rev();
     all.filter(|entry| view.member.as_ref().is_none_or(|member| concerns(entry, member))).collect()
 }
 
 pub fn is_failover(entry: &Entry) -> bool {
-    matches!(entry.record.event, Event::Failover(_))
+    entry.failover().is_some()
 }
 
 pub fn title(entry: &Entry) -> &'static str {

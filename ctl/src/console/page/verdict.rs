@@ -3,7 +3,6 @@
 use maud::{Markup, Render, html};
 use redoubt_admin::deployment::findings::{Cause, Finding, Gravity, by_cause};
 use redoubt_admin::deployment::maintenance::span;
-use redoubt_history::Event;
 
 use super::parts::{Tone, command, counted, fact, number, prose};
 use crate::console::board::Board;
@@ -90,7 +89,7 @@ fn summary(board: &Board) -> Markup {
     let keys =
         serving.try_fold(0, |sum, master| master.member.answers().then(|| master.keys().saturating_add(sum)));
     let mut entries = board.history.iter().flat_map(|history| &history.entries);
-    let failover = entries.rfind(|entry| matches!(entry.record.event, Event::Failover(_)));
+    let failover = entries.rfind(|entry| entry.failover().is_some());
     html! {
         dl.facts {
             (fact("Members up", format!("{up} of {}", deployment.members().count())))

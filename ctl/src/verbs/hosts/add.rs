@@ -217,7 +217,7 @@ fn begin(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer], steps: Vec<
         let link = ctl.connect(&node.address)?;
         let names = joined(newcomer::lacking(&link, master)?.iter().map(|(name, _)| name), ", ");
         if !names.is_empty() {
-            plan.push(printable(&format!("Give {} these users of {master}: {names}.", node.address)));
+            plan.push(format!("Give {} these users of {master}: {names}.", node.address));
             links.push(link);
         }
     }
@@ -325,12 +325,8 @@ fn align(ctl: &Ctl, newcomer: &Newcomer, quorum: u64) -> Result {
         let wanted = field(&model.master, name);
         let is_known = own.member.is_redoubt() || own.master.contains_key(name);
         if is_known && wanted != field(&own.master, name) {
-            membership::set(
-                &link,
-                &deployment.name,
-                name,
-                if wanted.is_empty() { when_off } else { wanted },
-            )?;
+            let value = if wanted.is_empty() { when_off } else { wanted };
+            membership::set(&link, &deployment.name, name, value)?;
         }
     }
     // The new Sentinel's file may name nodes that the others were told to forget.
@@ -348,15 +344,7 @@ fn align(ctl: &Ctl, newcomer: &Newcomer, quorum: u64) -> Result {
 
 fn until_copied(ctl: &Ctl, address: &Address) -> Result {
     ctl.out.say(format_args!(">>> Waiting for {address} to copy its master"));
-    let (link, bar) = (ctl.connect(address)?, ctl.out.progress(1, "copy"));
-    ctl.wait_for_work(|| {
-        let info = link.info("INFO")?;
-        let progress =
-            format!("{} bytes received, {} loaded", info.master_sync_read_bytes, info.loading_loaded_bytes);
-        bar.set_message(progress.clone());
-        let waits = !info.is_master() && !info.is_linked();
-        Ok(waits.then(|| format!("{address} has no copy of its master yet ({progress}). See its log.")))
-    })
+    ctl.until_copied(&ctl.connect(address)?)
 }
 
 /// Returns `false` in a dry run.
@@ -375,12 +363,9 @@ fn join_cluster(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer], as_s
     if as_shard {
         let owner = newcomers.iter().find(|node| node.has_role(deployment) && node.info.is_master());
         // An earlier run may have ended before its new master got a slot.
-        let owner = owner.or_else(|| {
-            newcomers
-                .iter()
-                .find(|node| node.node_in(deployment).is_some_and(|known| deployment.is_master(known)))
-        });
-        let master = match owner {
+        let is_master =
+            |node: &&Newcomer| node.node_in(deployment).is_some_and(|it| deployment.is_master(it));
+        let master = match owner.or_else(|| newcomers.iter().find(is_master)) {
             Some(owner) => {
                 waiting.retain(|node| node.address != owner.address);
                 &owner.address

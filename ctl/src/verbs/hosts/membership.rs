@@ -5,16 +5,14 @@ use redoubt_admin::link::{Address, Link, fields, records};
 use redoubt_admin::terminal::{joined, printable};
 use redoubt_admin::{Result, error};
 
+use crate::advice::advice;
 use crate::ctl::Ctl;
 
 /// The quorum for a number of Sentinels that goes from `before` to `after`, given those that are there throughout.
 pub fn quorum(sentinels: &[&Sentinel], before: usize, after: usize) -> u64 {
     let answering = sentinels.iter().filter(|sentinel| sentinel.member.answers());
-    next_quorum(
-        &answering.map(|sentinel| sentinel.number("quorum")).collect::<Vec<_>>(),
-        before as u64,
-        after as u64,
-    )
+    let quorums = Vec::from_iter(answering.map(|sentinel| sentinel.number("quorum")));
+    next_quorum(&quorums, before as u64, after as u64)
 }
 
 /// A quorum that is the majority stays the majority. Any other is the operator's choice, and stays if it can be reached.
@@ -32,12 +30,8 @@ pub fn set_quorum<'a>(
     quorum: u64,
 ) -> Result {
     for sentinel in sentinels.filter(|sentinel| sentinel.number("quorum") != quorum) {
-        set(
-            &ctl.connect_sentinel(&sentinel.member.address)?,
-            &deployment.name,
-            "quorum",
-            &quorum.to_string(),
-        )?;
+        let link = ctl.connect_sentinel(&sentinel.member.address)?;
+        set(&link, &deployment.name, "quorum", &quorum.to_string())?;
     }
     Ok(())
 }
@@ -119,10 +113,7 @@ pub fn report(ctl: &Ctl, deployment: &Deployment, have_sentinels_changed: bool) 
         return;
     }
     let findings = ctl.findings(deployment);
-    crate::advice::advice(&findings, ctl.options.verbose)
-        .iter()
-        .flat_map(|text| text.lines())
-        .for_each(|line| ctl.out.say(line));
+    advice(&findings, ctl.options.verbose).join("\n").lines().for_each(|line| ctl.out.say(line));
     ctl.out.record("findings", findings);
     if have_sentinels_changed && !deployment.virtual_ips.is_empty() {
         let entries = deployment.sentinels.iter().map(|sentinel| match &sentinel.member.address {

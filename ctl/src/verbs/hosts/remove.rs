@@ -63,10 +63,7 @@ pub fn run(ctl: &Ctl, hosts: &str) -> Result {
     }
     if removal.leaving.is_empty() {
         ctl.out.record("removed", [""; 0]);
-        ctl.out.say(printable(&format_args!(
-            "[OK] No member knows {}. If something runs there, stop it.",
-            hosts
-        )));
+        ctl.out.say(printable(&format!("[OK] No member knows {hosts}. If something runs there, stop it.")));
         return Ok(());
     }
     removal.demand_safety(hosts)?;
@@ -125,8 +122,8 @@ impl<'a> Removal<'a> {
     }
 
     fn demand_safety(&self, name: &str) -> Result {
-        self.obstacle()
-            .map_or(Ok(()), |why| Err(Error::no(format_args!("{name} stays. {}", printable(&why)))))
+        let Some(why) = self.obstacle() else { return Ok(()) };
+        Err(Error::no(format_args!("{name} stays. {}", printable(&why))))
     }
 
     fn obstacle(&self) -> Option<String> {
@@ -245,7 +242,7 @@ impl<'a> Removal<'a> {
         for sentinel in self.sentinels(false) {
             steps.push(format!("Make Sentinel {} forget {}.", sentinel.member, joined(&self.leaving, ", ")));
         }
-        steps.iter().map(printable).collect()
+        steps
     }
 
     /// Makes all nodes of a cluster forget one.
@@ -318,10 +315,6 @@ fn shut_down(ctl: &Ctl, node: &Member) -> Result {
         link.accept(refusal)
             .map_err(|error| format!("{error}\nStop that node yourself, and run this again."))?;
     }
-    ctl.wait(|| {
-        Ok(ctl
-            .connect(&node.address)
-            .ok()
-            .map(|_| format!("{node} still runs. Stop it, and run this again.")))
-    })
+    let runs = || ctl.connect(&node.address).is_ok();
+    ctl.wait(|| Ok(runs().then(|| format!("{node} still runs. Stop it, and run this again."))))
 }

@@ -75,11 +75,9 @@ pub fn drain(ctl: &Ctl, host: &str) -> Result {
     let mut obstacle = None;
     // A timeout leaves the last obstacle as the answer.
     let _ = ctl.wait_at_most(TIME_TO_SETTLE, || {
-        obstacle = ctl
-            .survey()
-            .and_then(|now| ctl.with_logins(now))
-            .and_then(|now| Ok(can_stop::obstacle(&now, &now.named(host)?)))
-            .unwrap_or_else(|error| Some(error.to_string()));
+        let found = ctl.survey().and_then(|now| ctl.with_logins(now));
+        let found = found.and_then(|now| Ok(can_stop::obstacle(&now, &now.named(host)?)));
+        obstacle = found.unwrap_or_else(|error| Some(error.to_string()));
         Ok(obstacle.clone())
     });
     if obstacle.is_none() {
@@ -87,8 +85,8 @@ pub fn drain(ctl: &Ctl, host: &str) -> Result {
         obstacle = can_stop::obstacle_of_drains(&now, &now.named(host)?);
     }
     ctl.out.record("can_stop", obstacle.is_none());
-    obstacle
-        .map_or(Ok(()), |why| Err(Error::no(format_args!("{host} must not stop yet. {}", printable(&why)))))
+    let Some(why) = obstacle else { return Ok(()) };
+    Err(Error::no(format_args!("{host} must not stop yet. {}", printable(&why))))
 }
 
 pub fn undrain(ctl: &Ctl, host: &str) -> Result {
@@ -108,8 +106,8 @@ pub fn undrain(ctl: &Ctl, host: &str) -> Result {
 
 /// The master or the virtual IP that a host still has, if it has one.
 fn what_remains(deployment: &Deployment, host: &str) -> Option<String> {
-    let holders = || deployment.virtual_ips.iter().filter_map(|virtual_ip| deployment.holder_of(virtual_ip));
-    let holds_address = |node: &Node| holders().any(|holder| holder == node);
+    let holds_address =
+        |node: &Node| deployment.virtual_ips.iter().any(|ip| deployment.holder_of(ip) == Some(node));
     let remains = match deployment.nodes_named(host) {
         Ok(nodes) => nodes.into_iter().find(|node| deployment.serves(node) || holds_address(node))?,
         Err(why) => return Some(why.to_string()),
@@ -151,10 +149,7 @@ fn priority(present: u64, is_in_cluster: bool, drained: bool) -> u64 {
 
 impl Mark<'_> {
     fn step(&self) -> String {
-        printable(&format!(
-            "Set `{} {}` on {}, and in its file",
-            self.directive, self.value, self.node.member
-        ))
+        format!("Set `{} {}` on {}, and in its file", self.directive, self.value, self.node.member)
     }
 }
 

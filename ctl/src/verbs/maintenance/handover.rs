@@ -3,7 +3,6 @@
 //! The members do the work: the Sentinels in `SENTINEL FAILOVER … COORDINATED`, or the replica in `CLUSTER FAILOVER`.
 //! Either gives up within seconds and leaves the old master in place, so a failed attempt can be repeated.
 
-use std::cell::OnceCell;
 use std::time::{Duration, Instant};
 
 use redoubt_admin::deployment::notes::SET_SIZE;
@@ -79,18 +78,14 @@ pub fn successor<'a>(
     let stays = |node: &&Node| !leaving.contains(node);
     let replicas = deployment.replicas_of(master.shard).filter(stays);
     let rank = |node: &&Node| {
-        let hosts = deployment
-            .masters()
-            .map(|one| &one.member.host)
-            .chain(planned.iter().map(|one| &one.member.host));
-        let masters_beside = hosts.filter(|host| **host == node.member.host).count();
+        let masters = deployment.masters().chain(planned.iter().copied());
+        let masters_beside = masters.filter(|one| one.member.host == node.member.host).count();
         (!deployment.can_take_over(node), node.priority(), masters_beside, deployment.lag_of(node))
     };
     replicas.clone().filter(|node| objection(deployment, node).is_none()).min_by_key(rank).ok_or_else(|| {
-        let why = match joined(replicas.filter_map(|node| objection(deployment, node)), " ") {
-            why if why.is_empty() => "Give it one on another host, with `redoubtctl add`.".into(),
-            why => why,
-        };
+        let objections = joined(replicas.filter_map(|node| objection(deployment, node)), " ");
+        let advice = "Give it one on another host, with `redoubtctl add`.";
+        let why = if objections.is_empty() { advice } else { &objections };
         printable_error!("No replica can take over from {}. {why}", master.member)
     })
 }
@@ -103,7 +98,7 @@ pub fn step(deployment: &Deployment, successor: &Node) -> String {
         let size = usual_size(deployment, master);
         step += &format!(", with {SET_SIZE} raised from {size} meanwhile");
     }
-    printable(&step)
+    step
 }
 
 /// Makes the node at `to` the master of its shard, and waits until the deployment has settled. Returns the new master.
@@ -165,7 +160,7 @@ fn raised_sets(deployment: &Deployment) -> impl Iterator<Item = (&Address, u32)>
 /// The lines of a plan for [`lower_sets`].
 pub fn steps_to_lower_sets(deployment: &Deployment) -> impl Iterator<Item = String> {
     raised_sets(deployment).map(|(master, size)| {
-        printable(&format!("Set {SET_SIZE} of {master} back to {size}, as an interrupted run has not"))
+        format!("Set {SET_SIZE} of {master} back to {size}, as an interrupted run has not")
     })
 }
 
@@ -206,9 +201,9 @@ fn move_master(ctl: &Ctl, from: &Address, to: &Address, choice: Choice) -> Resul
         if attempt > 0 {
             pauses.sleep();
         }
-        let goal = OnceCell::new();
+        let mut goal = None;
         let mut deployment = ctl.survey_until(|now| {
-            why_busy(now).or_else(|| why_behind(now, to, &goal)).filter(|_| !has_moved(now))
+            why_busy(now).or_else(|| why_behind(now, to, &mut goal)).filter(|_| !has_moved(now))
         })?;
         if !has_moved(&deployment) {
             before = deployment.clone();
@@ -243,10 +238,10 @@ fn why_busy(deployment: &Deployment) -> Option<String> {
 
 /// Says so while a replica lacks what its master had at the first call, which sets `goal`. The master's clients would
 /// wait for all that it lacks at the handover.
-fn why_behind(deployment: &Deployment, replica: &Address, goal: &OnceCell<u64>) -> Option<String> {
+fn why_behind(deployment: &Deployment, replica: &Address, goal: &mut Option<u64>) -> Option<String> {
     let node = deployment.node_at(replica)?;
     let written = deployment.master_of(node.shard).member.info.master_repl_offset?;
-    let lacking = goal.get_or_init(|| written).saturating_sub(node.member.info.slave_repl_offset?);
+    let lacking = goal.get_or_insert(written).saturating_sub(node.member.info.slave_repl_offset?);
     (lacking > 0).then(|| format!("{replica} lacks {lacking} bytes of its master's writes."))
 }
 

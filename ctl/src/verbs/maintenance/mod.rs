@@ -10,19 +10,14 @@ pub mod restart;
 pub mod settings;
 pub mod switchover;
 
-use std::cell::{Cell, RefCell};
-use std::time::{Duration, Instant};
-
 use redoubt_admin::deployment::findings::Finding;
 use redoubt_admin::deployment::{Deployment, Member, Node};
 use redoubt_admin::link::Address;
+use redoubt_admin::pauses::Ticker;
 use redoubt_admin::terminal::printable;
 use redoubt_admin::{Result, printable_error};
 
 use crate::ctl::Ctl;
-
-/// The interval at which a wait says what it is waiting for.
-const REPORT_PAUSE: Duration = Duration::from_secs(5);
 
 /// Surveys until the deployment is whole, apart from findings with the `tolerated` names, and `obstacle` returns `None`.
 pub fn until_whole(
@@ -30,7 +25,7 @@ pub fn until_whole(
     tolerated: &[&str],
     obstacle: impl Fn(&Deployment) -> Option<String>,
 ) -> Result<Deployment> {
-    let (detail, reported_at) = (RefCell::new(String::new()), Cell::new(Instant::now()));
+    let (mut detail, mut ticker) = (String::new(), Ticker::new());
     let waited = ctl.survey_until(|deployment| {
         // A finding's text may count seconds, which would pass for progress. So only its name is compared.
         let (what, more) = match deployment.troubles().find(|finding| !tolerated.contains(&finding.name)) {
@@ -39,23 +34,20 @@ pub fn until_whole(
             }
             None => (obstacle(deployment)?, String::new()),
         };
-        if reported_at.get().elapsed() >= REPORT_PAUSE {
-            reported_at.set(Instant::now());
+        if ticker.is_due() {
             ctl.out.say(printable(&format!("    Waiting: {what}{more}")));
         }
-        detail.replace(more);
+        detail = more;
         Some(what)
     });
-    waited.map_err(|error| error.reword(|why| printable(&format_args!("{why}{}", detail.take()))))
+    waited.map_err(|error| error.reword(|why| printable(&format_args!("{why}{detail}"))))
 }
 
 /// How far the nodes have come that copy or load their data, as words to follow a finding's name.
 fn progress(deployment: &Deployment) -> String {
-    let infos = deployment.nodes.iter().map(|node| &node.member.info);
-    match infos
-        .flat_map(|info| [info.master_sync_read_bytes, info.loading_loaded_bytes])
-        .fold(0, u64::saturating_add)
-    {
+    let infos = deployment.node_members().map(|member| &member.info);
+    let counts = infos.flat_map(|info| [info.master_sync_read_bytes, info.loading_loaded_bytes]);
+    match counts.fold(0, u64::saturating_add) {
         0 => String::new(),
         bytes => format!(" ({bytes} bytes read)"),
     }

@@ -7,7 +7,7 @@ use redoubt_admin::deployment::maintenance::{CLUSTER_PAUSE, SENTINEL_PAUSE, span
 use redoubt_admin::deployment::{Deployment, Member, Mode, Node};
 use redoubt_admin::link::is_error;
 use redoubt_admin::options::Target;
-use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::terminal::joined;
 use redoubt_admin::{Error, Result};
 
 use super::set_and_keep;
@@ -84,7 +84,7 @@ fn deciders(deployment: &Deployment) -> Result<Vec<&Member>> {
 }
 
 fn step(deployment: &Deployment, what: &str) -> Result<String> {
-    Ok(printable(&format!("{what} on {}", joined(deciders(deployment)?, ", "))))
+    Ok(format!("{what} on {}", joined(deciders(deployment)?, ", ")))
 }
 
 /// A failover is all that keeps a replica of Redis or Valkey from copying a master that returns empty.

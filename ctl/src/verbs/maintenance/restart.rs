@@ -11,6 +11,7 @@ use redoubt_admin::deployment::{Deployment, Member, Mode, Node};
 use redoubt_admin::options::Target;
 use redoubt_admin::terminal::printable;
 use redoubt_admin::{Error, Result, printable_error};
+use redoubt_history::unix_ms;
 
 use super::command::{self, Template};
 use super::handover::{self, Choice};
@@ -43,7 +44,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         until_whole(ctl, &[], |_| None)
             .map_err(|why| Error::no(format_args!("Nothing was restarted. {why}")))?;
     }
-    let surveyed_at = unix_secs();
+    let surveyed_at = unix_ms() / 1000;
     let deployment = ctl.with_logins(until_whole(ctl, &[], |_| None)?)?;
     let mut steps = with_commands(&deployment, &args.command)?;
     steps.retain(|step| args.since.is_none_or(|since| !has_started_since(step.member, since, surveyed_at)));
@@ -54,22 +55,17 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     if !steps.is_empty() && !ctl.agree_to(&lines)? {
         return Ok(());
     }
-    let since = args.since.unwrap_or_else(|| unix_secs() + 1);
+    let since = args.since.unwrap_or_else(|| unix_ms() / 1000 + 1);
     let go_on = format!("To go on after an interruption, run this again with --since {since}.");
     ctl.out.record("since", since);
     ctl.out.say(&go_on);
     let (mut restarted, mut full_syncs) = (Vec::new(), 0);
-    let outcome = steps.iter().try_for_each(|step| {
-        let member = step.member;
-        ctl.out.say(printable(&format!(
-            ">>> Restarting {member} ({} of {})",
-            restarted.len() + 1,
-            steps.len()
-        )));
-        full_syncs += take(ctl, member, || command::run(ctl, &step.words))
-            .map_err(|why| format!("Stopped at {}. {why}\n{go_on}", printable(&member.to_string())))?;
+    let outcome = steps.iter().zip(1..).try_for_each(|(Step { member, words }, number)| -> Result {
+        ctl.out.say(printable(&format!(">>> Restarting {member} ({number} of {})", steps.len())));
+        full_syncs += take(ctl, member, || command::run(ctl, words))
+            .map_err(|why| format!("Stopped at {}. {why}\n{go_on}", printable(member)))?;
         restarted.push(member.to_string());
-        Ok::<_, String>(())
+        Ok(())
     });
     ctl.out.record("restarted", &restarted);
     ctl.out.record("full_syncs", full_syncs);
@@ -92,10 +88,6 @@ pub fn some(ctl: &Ctl, is_due: impl Fn(&Member) -> bool, restart: impl Fn(&Membe
             .map_err(|why| format!("Stopped at {}. {why}", printable(member)))?;
     }
     Ok(())
-}
-
-fn unix_secs() -> u64 {
-    redoubt_history::unix_ms() / 1000
 }
 
 /// Whether a member was certainly started at `since` or later. Its uptime may be up to a second too short.
@@ -138,7 +130,9 @@ fn check(deployment: &Deployment, member: &Member) -> Result<String> {
             format!("master {member}, which first hands its role over{back}")
         }
         _ => {
-            can_stop::obstacle(deployment, &[member]).map(refuse).map_or(Ok(()), Err)?;
+            if let Some(why) = can_stop::obstacle(deployment, &[member]) {
+                return Err(refuse(why));
+            }
             format!("{} {member}", if node.is_some() { "node" } else { "Sentinel" })
         }
     };
@@ -157,11 +151,8 @@ fn take(ctl: &Ctl, member: &Member, restart: impl FnOnce() -> Result) -> Result<
     let first = until_whole(ctl, &[], |_| None)?;
     let master = first.node_at(address).filter(|node| first.serves(node));
     if let Some(master) = master {
-        handover::hand_over(
-            ctl,
-            &handover::successor(&first, master, &[], &[])?.member.address,
-            Choice::Free,
-        )?;
+        let successor = handover::successor(&first, master, &[], &[])?;
+        handover::hand_over(ctl, &successor.member.address, Choice::Free)?;
     }
     let before = until_whole(ctl, &[], |now| match now.member_at(address) {
         None => Some("It is no longer a member.".into()),

@@ -28,7 +28,7 @@ pub fn to(ctl: &mut Ctl, node: &Node) -> Result {
 
 pub fn run(ctl: &mut Ctl, args: &Arguments) -> Result {
     let deployment = retry(ctl, |ctl| {
-        ctl.alone_if(ctl.lease.is_none(), "switchover")?;
+        ctl.stay_alone("switchover")?;
         ctl.with_logins(ctl.survey()?)
     })?;
     let master = |name| only(&deployment, name, "master", "--from", |node| deployment.is_master(node));

@@ -27,7 +27,9 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         return Err(Error::no(format_args!("{host} must not stop now. {}", printable(&why))));
     }
     ctl.out.say(format_args!("[OK] {host} may stop."));
-    crate::verbs::monitoring::status::other_masters(&deployment).inspect(|note| ctl.out.say(note));
+    if let Some(note) = super::status::other_masters(&deployment) {
+        ctl.out.say(note);
+    }
     let masters = deployment.masters().map(|master| &master.member);
     let masters: Vec<_> = masters.filter(|master| master.answers() && master.is_among(&leaving)).collect();
     if !masters.is_empty() {

@@ -65,10 +65,7 @@ fn report(ctl: &Ctl, deployment: Deployment, is_strict: bool) -> Result {
     match findings.first() {
         Some(worst) if worst.gravity == Gravity::Outage => Err(Error::no("Clients are refused.")),
         Some(_) if is_strict => Err(Error::no("There are findings (--strict).")),
-        _ if deployment
-            .masters()
-            .any(|master| matches!(master.member.absence, Some(Absence::Refused(_)))) =>
-        {
+        _ if deployment.masters().any(|master| master.member.refuses_login()) => {
             Err("A master refuses the login, so it is not known whether clients are served.".into())
         }
         _ => Ok(()),

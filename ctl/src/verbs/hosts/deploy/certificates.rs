@@ -46,11 +46,8 @@ impl Run<'_> {
             let (wanted, mut names) = (site.wanted(machine), site.differing(machine));
             names.retain(|name| name.starts_with("tls/") && *name != TRUSTED);
             self.enter(wanted, &all)?;
-            self.put(
-                machine,
-                &Vec::from_iter(names.into_iter().map(|name| (name, &*wanted[name]))),
-                &site.units(),
-            )?;
+            let files = Vec::from_iter(names.into_iter().map(|name| (name, &*wanted[name])));
+            self.put(machine, &files, &site.units())?;
             self.have_read(machine)?;
             self.until_shown(machine)?;
         }
@@ -70,10 +67,8 @@ impl Run<'_> {
 
     /// Makes a host's members read their certificates now, if the operator has told them to look rarely or never.
     fn have_read(&self, machine: &Machine) -> Result {
-        if !files::settings_of(&machine.facts.files, |_| true)
-            .iter()
-            .any(|it| it.has("tls-auto-reload-interval"))
-        {
+        let settings = files::settings_of(&machine.facts.files, |_| true);
+        if !settings.iter().any(|it| it.has("tls-auto-reload-interval")) {
             return Ok(());
         }
         self.until_each(machine, |link, unit| {

@@ -35,12 +35,8 @@ pub fn is_ours(folder: &Folder, facts: &Facts) -> bool {
     }
     let (blueprint, ctl) = (&folder.blueprint, facts.settings(CTL));
     let listed = Vec::from_iter(ctl.get("address").into_iter().flat_map(|line| line.words.clone()));
-    let common = blueprint
-        .hosts
-        .iter()
-        .cloned()
-        .chain(folder.ever.clone())
-        .filter(|host| listed.contains(&host.at(blueprint.entry_ports()[0])));
+    let known = blueprint.hosts.iter().chain(&folder.ever);
+    let common = known.filter(|host| listed.contains(&host.at(blueprint.entry_ports()[0])));
     let name = blueprint.sentinels.as_ref().map(|sentinels| sentinels.master_name.clone());
     BTreeSet::from_iter(common.map(|host| host.address)).len() >= 2 && ctl.value("master-name") == name
 }
@@ -119,11 +115,9 @@ impl Site {
             all.extend(own.into_iter().map(|why| format!("{} {why}", machine.host)));
         }
         let wanted = self.wanted(&self.machines[0]).get(TRUSTED);
-        for leaver in self
-            .leaving
-            .iter()
-            .filter(|it| it.trusted.is_some() && files::bundle(&it.trusted) != files::bundle(wanted))
-        {
+        let is_cut_off =
+            |it: &&Leaver| it.trusted.is_some() && files::bundle(&it.trusted) != files::bundle(wanted);
+        for leaver in self.leaving.iter().filter(is_cut_off) {
             all.push(format!(
                 "{} is to leave, and the change of the authority would cut it off while it works. Stop its services first.",
                 leaver.host

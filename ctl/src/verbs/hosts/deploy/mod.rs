@@ -24,8 +24,7 @@ use facts::Facts;
 use packages::Packages;
 use plan::{Leaver, Machine, Site, Step};
 use redoubt_admin::access::Access;
-use redoubt_admin::deployment::Deployment;
-use redoubt_admin::deployment::lease;
+use redoubt_admin::deployment::{Deployment, lease};
 use redoubt_admin::link::Address;
 use redoubt_admin::terminal::{joined, printable};
 use redoubt_admin::{Error, Result, error};
@@ -81,22 +80,19 @@ pub fn run(ctl: &mut Ctl, args: &Arguments) -> Result {
         run.ctl.out.say("[OK] The hosts match the folder.");
     } else if run.ctl.agree_to(&lines)? {
         run.ctl.begin_steps();
-        let adopted = site
-            .adopted
-            .iter()
-            .flat_map(|host| site.folder.hosts[host].keys().map(move |name| format!("{host}/{name}")));
-        site.folder.keep_copies(adopted)?;
+        let paths = |host| site.folder.hosts[host].keys().map(move |name| format!("{host}/{name}"));
+        site.folder.keep_copies(site.adopted.iter().flat_map(paths))?;
         if !site.adopted.is_empty() || !args.remove.is_empty() {
             site.folder.save()?;
         }
         for (at, (step, line)) in steps.iter().zip(&lines).enumerate() {
             run.ctl.out.say(format_args!(">>> Step {} of {}: {line}", at + 1, steps.len()));
-            lease::check().and_then(|()| run.take(step)).map_err(|why| {
-                error!(
-                    "{}\nRemove the cause, and run this again. It goes on where it has stopped.",
-                    ssh.hide(&why.to_string())
-                )
-            })?;
+            if let Err(why) = lease::check().and_then(|()| run.take(step)) {
+                let why = ssh.hide(&why.to_string());
+                return Err(error!(
+                    "{why}\nRemove the cause, and run this again. It goes on where it has stopped."
+                ));
+            }
         }
     }
     ctl.out.record("plan", lines);
@@ -225,15 +221,11 @@ impl Run<'_> {
             Err(why) if !why.is_denied() && may_be_cured() => return Ok(None),
             Err(why) => return Err(why.advise(fix)),
         };
-        let refusing = deployment.members().find(|member| plan::refuses_login(member));
+        let refusing = deployment.members().find(|member| member.refuses_login());
         let refusing = refusing.filter(|_| site.locked_machine(&deployment).is_none());
         refuse(refusing.map(|member| format!("{member} refuses the login. {fix}")))?;
         refuse(site.signs_of_age(&deployment))?;
-        self.hold_lease().map(|()| Some(deployment))
-    }
-
-    fn hold_lease(&mut self) -> Result {
-        self.ctl.alone_if(self.ctl.lease.is_none(), "deploy").map(drop)
+        self.ctl.stay_alone("deploy").map(|()| Some(deployment))
     }
 
     /// From now on, reaches the members with the folder's passwords, the certificate among `identity`, and these authorities.

@@ -3,7 +3,7 @@
 //! No run leaves a note of how far it came. Each step follows from a difference that the hosts or the members show, and
 //! ends that difference.
 
-use redoubt_admin::deployment::{Absence, Deployment, Member, Mode, Sentinel};
+use redoubt_admin::deployment::{Deployment, Member, Mode, Sentinel};
 use redoubt_admin::terminal::joined;
 
 use super::facts::Facts;
@@ -89,7 +89,7 @@ impl Site {
 
     /// The one host on which an edit has shut this tool out, if the folder has other files for it by now.
     pub fn locked_machine(&self, deployment: &Deployment) -> Option<&Machine> {
-        let refusing = Vec::from_iter(deployment.members().filter(|member| refuses_login(member)));
+        let refusing = Vec::from_iter(deployment.members().filter(|member| member.refuses_login()));
         let (machine, unit) = self.place_of(refusing.first()?)?;
         let is_alone = refusing.iter().all(|member| member.host == refusing[0].host);
         (is_alone
@@ -135,10 +135,8 @@ impl Site {
     }
 
     fn members(&self, is_meant: impl Fn(&Machine, &Unit) -> bool) -> Vec<(&Machine, Unit)> {
-        let all = self
-            .machines
-            .iter()
-            .flat_map(|machine| self.units().into_iter().map(move |unit| (machine, unit)));
+        let units_of = |machine| self.units().into_iter().map(move |unit| (machine, unit));
+        let all = self.machines.iter().flat_map(units_of);
         all.filter(|(machine, unit)| unit.port.is_some() && is_meant(machine, unit)).collect()
     }
 
@@ -365,10 +363,6 @@ impl Site {
         });
         if names.is_empty() { String::new() } else { format!("write {}, and ", joined(with_keys, ", ")) }
     }
-}
-
-pub fn refuses_login(member: &Member) -> bool {
-    matches!(member.absence, Some(Absence::Refused(_)))
 }
 
 pub fn awaits_restart(member: &Member) -> bool {

@@ -12,9 +12,7 @@ use super::ssh::for_each;
 use crate::folder::blueprint::Host;
 use crate::folder::files::{self, AGENT, CTL, SENTINEL};
 use crate::folder::key::SINCE_0_3;
-use crate::verbs::hosts::add;
-use crate::verbs::hosts::membership;
-use crate::verbs::hosts::remove;
+use crate::verbs::hosts::{add, membership, remove};
 use crate::verbs::maintenance::{drain, handover, restart, until_whole};
 
 impl Run<'_> {
@@ -31,12 +29,8 @@ impl Run<'_> {
                 let packages = site.packages.as_ref().expect("only packages are installed");
                 let install = |machine: &&Machine| {
                     let read = |name| packages.read(name, &machine.facts.architecture);
-                    ssh.run(
-                        &machine.host.name,
-                        &["install_packages"],
-                        &[&read("redoubtctl")?, &read("redoubt")?],
-                    )
-                    .map(drop)
+                    let (tool, programs) = (read("redoubtctl")?, read("redoubt")?);
+                    ssh.run(&machine.host.name, &["install_packages"], &[&tool, &programs]).map(drop)
                 };
                 for_each(machines, install).into_iter().collect()
             }
@@ -138,16 +132,14 @@ impl Run<'_> {
         let after = self.ctl.survey_until(|now| {
             let is_done = |old: &Member| {
                 now.members().filter(|new| new.address == old.address).any(|new| {
-                    new.answers() && count(new) != count(old) || old.answers() && plan::refuses_login(new)
+                    new.answers() && count(new) != count(old) || old.answers() && new.refuses_login()
                 })
             };
             let late = before.members().find(|old| self.is_among(old, &readers) && !is_done(old))?;
             Some(printable(&format!("{late} has not confirmed the reload. See its log.")))
         })?;
         let mut reloaded = after.members().filter(|member| self.is_among(member, &readers));
-        if let Some(member) =
-            after.members().find(|it| self.is_among(it, &readers) && plan::refuses_login(it))
-        {
+        if let Some(member) = reloaded.clone().find(|member| member.refuses_login()) {
             return Err(printable_error!(
                 "{member} refuses redoubtctl with its new files. Undo that edit in the folder, and use `redoubtctl password`."
             ));
@@ -162,9 +154,7 @@ impl Run<'_> {
     fn drain(&self, host: &Host) -> Result<Deployment> {
         let (ctl, address) = (&*self.ctl, host.address.to_string());
         let masters = |now: &Deployment, answers: bool| {
-            now.masters().any(|node| {
-                now.serves(node) && node.member.host == address && node.member.answers() == answers
-            })
+            now.serving().any(|node| node.member.host == address && node.member.answers() == answers)
         };
         let now = ctl.survey_until(|now| {
             masters(now, false)
@@ -201,7 +191,7 @@ impl Run<'_> {
     fn join(&mut self) -> Result {
         let (site, blueprint) = (self.site, &self.site.folder.blueprint);
         let now = self.ctl.survey_until(|_| None)?;
-        self.hold_lease()?;
+        self.ctl.stay_alone("deploy")?;
         let ctl = &*self.ctl;
         if blueprint.sentinels.is_none() {
             self.prepare_cluster(&now)?;

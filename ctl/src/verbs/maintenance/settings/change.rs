@@ -154,10 +154,10 @@ pub fn carry_out(
         }
         Ok::<(), Error>(())
     };
-    let Err(error) = attempt().map_err(|error| error.to_string()) else { return Ok(()) };
-    let hide = |text: &str| match secret.filter(|secret| !secret.is_empty()) {
-        Some(secret) => printable(&text.replace(&format!("'{secret}'"), "(secret)")),
-        None => printable(text),
+    let Err(error) = attempt() else { return Ok(()) };
+    let error = match secret.filter(|secret| !secret.is_empty()) {
+        Some(secret) => printable(&error.to_string().replace(&format!("'{secret}'"), "(secret)")),
+        None => printable(&error),
     };
     let mut stuck = Vec::new();
     for (at, step) in steps[..tried].iter().enumerate().rev() {
@@ -170,15 +170,13 @@ pub fn carry_out(
     }
     stuck.dedup();
     ctl.out.record("changed", &stuck);
-    Err(match stuck.is_empty() {
-        true => format!("{}\nThe change was taken back on all members.", hide(&error)).into(),
-        false => format!(
-            "{}\nThe change could not be taken back on {}. Remove the cause, and run this again.",
-            hide(&error),
-            printable(&joined(stuck, ", "))
-        )
-        .into(),
-    })
+    if stuck.is_empty() {
+        return Err(error!("{error}\nThe change was taken back on all members."));
+    }
+    let stuck = printable(&joined(stuck, ", "));
+    Err(error!(
+        "{error}\nThe change could not be taken back on {stuck}. Remove the cause, and run this again."
+    ))
 }
 
 /// Reports a change that was made.

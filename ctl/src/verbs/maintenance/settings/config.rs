@@ -10,6 +10,7 @@ use redoubt_admin::link::{Fields, fields};
 use redoubt_admin::options::Target;
 use redoubt_admin::terminal::printable;
 use redoubt_admin::{Result, error, printable_error};
+use redoubt_sentinel::core::options;
 use redoubt_wire::directives::memory;
 use redoubt_wire::glob::glob_match;
 
@@ -34,15 +35,6 @@ const OF_A_MASTER: [(&str, Option<&str>); 12] = [
     ("parallel-syncs", Some("")),
     ("quorum", Some("")),
     ("vip", Some("")),
-];
-/// The parameters of SENTINEL CONFIG that no node has.
-const OF_A_SENTINEL: [&str; 6] = [
-    "announce-hostnames",
-    "resolve-hostnames",
-    "sentinel-pass",
-    "sentinel-user",
-    "strict-trust",
-    "trust-secret",
 ];
 /// The directives that say who a member is. One value on all members would cut them off.
 const IDENTITY: [&str; 8] = [
@@ -112,9 +104,9 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         all.extend(node.config.clone().map(|settings| (Kind::Nodes, &node.member, settings)));
     }
     for one in reach(ctl, &deployment, Kind::Sentinels)? {
-        all.extend(
-            settings_of(&deployment, &one).ok().map(|settings| (Kind::Sentinels, one.member, settings)),
-        );
+        if let Ok(settings) = settings_of(&deployment, &one) {
+            all.push((Kind::Sentinels, one.member, settings));
+        }
     }
     let mut rows = rows(&all);
     rows.retain(|row| match pattern {
@@ -147,7 +139,7 @@ pub fn is_shared(name: &str) -> bool {
 }
 
 /// The name by which a node's directive is known, whichever of its aliases is given.
-fn main_name(name: &str) -> &str {
+pub fn main_name(name: &str) -> &str {
     redoubt_engine::config::row(name.as_bytes()).map_or(name, |row| row.name)
 }
 
@@ -211,14 +203,19 @@ pub(super) fn step<'a>(
     Ok(Step { on, command: command(value), undo, saves: Saves::Directives })
 }
 
+/// Whether this is a parameter of SENTINEL CONFIG that no node has.
+fn is_of_a_sentinel(name: &str) -> bool {
+    matches!(options::row(name), Some(options::Row { kind: options::Kind::Global(_), .. }))
+        && name != "loglevel"
+}
+
 fn is_of_a_master(name: &str) -> bool {
     OF_A_MASTER.iter().any(|(option, _)| *option == name)
 }
 
 fn set(ctl: &Ctl, deployment: &Deployment, args: &Set) -> Result {
     let typed = args.name.to_ascii_lowercase();
-    let kind =
-        Kind::of_flag(args.sentinels || is_of_a_master(&typed) || OF_A_SENTINEL.contains(&typed.as_str()));
+    let kind = Kind::of_flag(args.sentinels || is_of_a_master(&typed) || is_of_a_sentinel(&typed));
     let name = if kind == Kind::Nodes { main_name(&typed) } else { &typed };
     if name == "requirepass" {
         return Err(
@@ -300,7 +297,7 @@ fn set(ctl: &Ctl, deployment: &Deployment, args: &Set) -> Result {
     report(ctl, &format!("`{name}` is {shown}"), &members);
     let key = match kind {
         Kind::Sentinels if is_of_a_master(name) => Key::sentinel(name, &deployment.name),
-        Kind::Sentinels if OF_A_SENTINEL.contains(&name) => Key::sentinel(name, ""),
+        Kind::Sentinels if is_of_a_sentinel(name) => Key::sentinel(name, ""),
         _ => name.into(),
     };
     declare::keep(ctl, deployment, |folder| {

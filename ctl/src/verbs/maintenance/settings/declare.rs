@@ -30,13 +30,8 @@ pub(super) fn keep(ctl: &Ctl, deployment: &Deployment, edit: impl FnOnce(&mut Fo
     }
     let failed =
         |why: &dyn std::fmt::Display| error!("The members have the change, and the folder lacks it. {why}");
-    let folder = ctl
-        .file
-        .as_deref()
-        .and_then(Folder::around)
-        .map(|path| Folder::read(&path))
-        .transpose()
-        .map_err(|why| failed(&why))?;
+    let path = ctl.file.as_deref().and_then(Folder::around);
+    let folder = path.map(|path| Folder::read(&path)).transpose().map_err(|why| failed(&why))?;
     let is_ours = |folder: &Folder| {
         let blueprint = &folder.blueprint;
         blueprint.hosts.iter().any(|host| deployment.named(&host.at(blueprint.ports[0])).is_ok())

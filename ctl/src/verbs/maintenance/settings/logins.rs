@@ -127,14 +127,9 @@ pub fn on<'a>(deployment: &'a Deployment, hosts: &[Reached<'a>]) -> Result<Vec<L
             continue;
         }
         let settings = fields(&host.link.call("CONFIG GET master*")?);
-        let (named_user, password) =
-            (or_default(field(&settings, "masteruser")), field(&settings, "masterauth"));
-        logins.push(Login {
-            purpose: Purpose::Replication,
-            member,
-            named_user,
-            password: Some(password.into()),
-        });
+        let named_user = or_default(field(&settings, "masteruser"));
+        let password = Some(field(&settings, "masterauth").into());
+        logins.push(Login { purpose: Purpose::Replication, member, named_user, password });
         if !deployment.sentinels.is_empty() {
             clients.extend(host.link.clients()?);
         }
@@ -142,13 +137,8 @@ pub fn on<'a>(deployment: &'a Deployment, hosts: &[Reached<'a>]) -> Result<Vec<L
     for sentinel in &deployment.sentinels {
         let Some(name) = sentinel.id.get(..8).map(|id| format!("sentinel-{id}-")) else { continue };
         if let Some(client) = clients.iter().find(|client| field(client, "name").starts_with(&name)) {
-            let named_user = field(client, "user").into();
-            logins.push(Login {
-                purpose: Purpose::Watching,
-                member: &sentinel.member,
-                named_user,
-                password: None,
-            });
+            let (member, named_user) = (&sentinel.member, field(client, "user").into());
+            logins.push(Login { purpose: Purpose::Watching, member, named_user, password: None });
         }
     }
     Ok(logins)

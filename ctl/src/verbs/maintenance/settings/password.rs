@@ -138,17 +138,15 @@ impl<'a> Rotation<'a> {
             }
             members.extend(reached);
         }
-        let is_watching = |member: &Member| {
-            logins
-                .iter()
-                .any(|login| login.purpose == Purpose::Watching && login.member.address == member.address)
-        };
-        let unseen = deployment.sentinels.iter().find(|sentinel| !is_watching(&sentinel.member));
-        if let Some(sentinel) = unseen.filter(|_| kinds.contains(&Kind::Nodes)) {
+        let watchers = logins.iter().filter(|login| login.purpose == Purpose::Watching);
+        let watchers = Vec::from_iter(watchers.map(|login| login.member));
+        if kinds.contains(&Kind::Nodes)
+            && let Some(sentinel) =
+                deployment.sentinel_members().find(|sentinel| !sentinel.is_among(&watchers))
+        {
             return Err(error!(
-                "No node lists the Sentinel {} as a client, so its user is unknown. It needs a working `auth-pass`, \
-                 and the right +client|setname.",
-                sentinel.member
+                "No node lists the Sentinel {sentinel} as a client, so its user is unknown. It needs a working `auth-pass`, \
+                 and the right +client|setname."
             ));
         }
         logins.retain(|login| login.user() == user);
@@ -159,10 +157,14 @@ impl<'a> Rotation<'a> {
         Ok(Rotation { ctl, deployment, user, password, kinds, members, logins })
     }
 
-    /// The members on which the password changes, each with the user's rules.
+    /// The members on which the password changes.
+    fn holding(&self) -> impl Iterator<Item = &Reached<'a>> {
+        self.members.iter().filter(|one| self.kinds.contains(&one.kind))
+    }
+
+    /// Those members, each with the user's rules.
     fn holders(&self) -> impl Iterator<Item = (&Reached<'a>, &'a str)> {
-        let holders = self.members.iter().filter(|one| self.kinds.contains(&one.kind));
-        holders.map(|one| (one, rules::of(one.member, self.user).unwrap_or_default()))
+        self.holding().map(|one| (one, rules::of(one.member, self.user).unwrap_or_default()))
     }
 
     /// Whether the user needs no password on some member. There AUTH takes any password, but only with the user's name.
@@ -179,14 +181,13 @@ impl<'a> Rotation<'a> {
         let (ctl, user, hash) = (self.ctl, self.user, rules::hash(&self.password));
         if self.is_first() {
             ctl.out.warn(format!(
-                    "The user {user} needs no password so far. New connections without one will be refused at once."
-                ),
-            );
+                "The user {user} needs no password so far. New connections without one will be refused at once."
+            ));
         }
         let first =
             format!("Add the new password to the user {user} on {}, and in their files.", self.places());
         let mut plan = self.moves(file.as_ref());
-        plan.insert(if self.is_first() { plan.len() } else { 0 }, printable(&first));
+        plan.insert(if self.is_first() { plan.len() } else { 0 }, first);
         if !ctl.agree_to(&plan)? {
             return Ok(());
         }
@@ -204,7 +205,7 @@ impl<'a> Rotation<'a> {
         if !after_logins.is_empty() {
             carry_out(ctl, &after_logins, None, || self.try_password())?;
         }
-        report(ctl, &format!("The user {user} has the new password"), self.holders().map(|(one, _)| one));
+        report(ctl, &format!("The user {user} has the new password"), self.holding());
         self.declare()?;
         self.name_the_rest()?;
         if self.holders().any(|(_, rules)| rules::hashes(rules).any(|own| own != hash)) {
@@ -225,17 +226,17 @@ impl<'a> Rotation<'a> {
                 one.member
             ));
         }
-        user::warn_of_agents(ctl, self.deployment, self.holders().map(|(one, _)| one), user)?;
+        user::warn_of_agents(ctl, self.deployment, self.holding(), user)?;
         let last = format!(
             "Take all other passwords from the user {user} on {}, and in their files.",
             self.places()
         );
-        if !ctl.agree_to(&[self.moves(file.as_ref()), vec![printable(&last)]].concat())? {
+        if !ctl.agree_to(&[self.moves(file.as_ref()), vec![last]].concat())? {
             return Ok(());
         }
         self.move_logins(file)?;
         let mut steps = Vec::new();
-        for (one, _) in self.holders() {
+        for one in self.holding() {
             steps.push(user::step(one, user, Some(&["resetpass".into(), format!("#{hash}")]))?);
             // A node's `requirepass` would keep the old password in its file.
             let node = self.deployment.node_at(&one.member.address);
@@ -244,11 +245,7 @@ impl<'a> Rotation<'a> {
             }
         }
         carry_out(ctl, &steps, Some(&self.password), || self.try_password())?;
-        report(
-            ctl,
-            &format!("The user {user} has only the new password"),
-            self.holders().map(|(one, _)| one),
-        );
+        report(ctl, &format!("The user {user} has only the new password"), self.holding());
         ctl.out.say("*** Open connections stay. A client that still has the old password fails when it connects again.");
         self.declare()
     }
@@ -281,7 +278,7 @@ impl<'a> Rotation<'a> {
                 self.logins.iter().filter(|it| it.purpose == purpose).map(|it| it.member).collect();
             if !members.is_empty() {
                 let (name, members) = (purpose.directives()[1], joined(members, ", "));
-                steps.push(printable(&format!("Set `{name}` to the new password on {members}.")));
+                steps.push(format!("Set `{name}` to the new password on {members}."));
             }
         }
         steps.extend(file.map(|file| format!("Write the new password into {}.", file.path.display())));
@@ -326,15 +323,9 @@ impl<'a> Rotation<'a> {
                 let silence_ms = field(instance, "last-ok-ping-reply").parse().unwrap_or(u128::MAX);
                 silence_ms < since_ms && !has_flag(instance, "disconnected")
             };
-            let silent = instances.iter().find(|instance| !has_answered(instance));
-            Ok(silent.map(|it| {
-                printable(&format!(
-                    "{} has no answer from {}:{}.",
-                    sentinel.member,
-                    field(it, "ip"),
-                    field(it, "port")
-                ))
-            }))
+            let Some(silent) = instances.iter().find(|it| !has_answered(it)) else { return Ok(None) };
+            let (ip, port) = (field(silent, "ip"), field(silent, "port"));
+            Ok(Some(printable(&format!("{} has no answer from {ip}:{port}.", sentinel.member))))
         })
     }
 
@@ -389,7 +380,7 @@ impl<'a> Rotation<'a> {
     /// Says who else may have the old password.
     fn name_the_rest(&self) -> Result {
         let (mut hosts, out) = (BTreeSet::new(), &self.ctl.out);
-        for (one, _) in self.holders() {
+        for one in self.holding() {
             hosts.extend(logins::client_hosts(one, self.user)?);
         }
         let connected = if hosts.is_empty() {

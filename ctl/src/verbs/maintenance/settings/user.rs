@@ -204,6 +204,7 @@ fn change(
 ) -> Result {
     gaps.allow(ctl, deployment, kind, Saves::Users)?;
     let members = reach(ctl, deployment, kind)?;
+    let count = format!("{} {}", members.len(), kind.name());
     let has = |member: &Member, hash: &str| {
         rules::of(member, name).is_some_and(|it| rules::hashes(it).any(|own| own == hash))
     };
@@ -211,11 +212,7 @@ fn change(
     if removed.any(|hash| !members.iter().any(|one| has(one.member, hash))) {
         let missing = printable(&format!("The user {name} does not have a password that is to be removed."));
         ctl.out.warn(format!("{missing} An interrupted run may have left it in the members' files."));
-        if !ctl.agree_to(&[format!(
-            "Change no rule, and have {} {} write their files.",
-            members.len(),
-            kind.name()
-        )])? {
+        if !ctl.agree_to(&[format!("Change no rule, and have {count} write their files.")])? {
             return Err(missing.into());
         }
         let save =
@@ -247,7 +244,7 @@ fn change(
     if rules.is_none() {
         warn_of_agents(ctl, deployment, &members, name)?;
     }
-    let (count, mut seen) = (format!("{} {}", members.len(), kind.name()), Vec::new());
+    let mut seen = Vec::new();
     let first = match rules {
         Some(_) => {
             let outcomes = joined(outcomes.iter().map(|rules| rules::shown(rules, &mut seen)), "`, or `");
@@ -255,7 +252,7 @@ fn change(
         }
         None => format!("Delete the user {name} on {count}, and close its connections."),
     };
-    if !ctl.agree_to(&[printable(&first), "Have them write their files.".into()])? {
+    if !ctl.agree_to(&[first, "Have them write their files.".into()])? {
         return Ok(());
     }
     carry_out(ctl, &steps, None, || Ok(()))?;
@@ -281,11 +278,10 @@ pub(super) fn warn_of_agents<'a, 'b: 'a>(
     }
     if !hosts.is_empty() {
         ctl.out.warn(format!(
-                "The user {name} is connected from {}. An agent that can no longer log in drops the virtual IP. First \
-                 check vip-hook.yaml on each host.",
-                joined(&hosts, ", ")
-            ),
-        );
+            "The user {name} is connected from {}. An agent that can no longer log in drops the virtual IP. First \
+             check vip-hook.yaml on each host.",
+            joined(&hosts, ", ")
+        ));
     }
     Ok(())
 }

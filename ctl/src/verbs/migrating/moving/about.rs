@@ -14,10 +14,9 @@ use redoubt_admin::{Error, Result};
 use redoubt_engine::scripts::library_name;
 use redoubt_wire::resp::value::Value;
 
-use super::layout;
 use super::position::own_key;
 use super::writer::{Writer, keys_of_cells};
-use super::{Move, now_ms};
+use super::{Move, layout, now_ms};
 
 /// The version of all that a move stores in the target.
 const FORMAT: &str = "1";
@@ -90,10 +89,9 @@ impl About {
 
 impl Watched {
     pub fn read(target: &mut Target<'_>) -> Result<Watched> {
-        let key = MOVE;
-        target.call(&[b"WATCH", key.as_bytes()])?;
-        let link = target.owner_of(key.as_bytes());
-        let about = About::parse(&target.links[link].call_words(&[b"HGETALL", key.as_bytes()])?)?;
+        target.call(&[b"WATCH", MOVE.as_bytes()])?;
+        let link = target.owner_of(MOVE.as_bytes());
+        let about = About::parse(&target.links[link].call_words(&[b"HGETALL", MOVE.as_bytes()])?)?;
         Ok(Watched { about, link })
     }
 

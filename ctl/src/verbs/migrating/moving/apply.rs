@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 
+use redoubt_admin::link::items;
 use redoubt_admin::transfer::spool::{Command, Extent, Spool, is_placeholder};
 use redoubt_admin::transfer::target::Job;
 use redoubt_admin::{Error, Result};
@@ -141,8 +142,7 @@ impl Follower<'_> {
         let head = [b"HPEXPIRETIME", &*write.words[1], b"FIELDS", count.as_bytes()];
         let question: Vec<&[u8]> = head.into_iter().chain(fields.iter().map(|field| &**field)).collect();
         let times = self.writer.target.call_all(&[Job::of(write.db, &question)])?.remove(0);
-        let times: Vec<i64> =
-            times.as_slice().unwrap_or_default().iter().filter_map(Value::as_integer).collect();
+        let times: Vec<i64> = items(&times).iter().filter_map(Value::as_integer).collect();
         Ok(expiry::without_comparison(&write.words, &times).map(|words| Write { words, ..write }))
     }
 

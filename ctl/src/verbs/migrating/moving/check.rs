@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use redoubt_admin::deployment::Mode;
 use redoubt_admin::deployment::maintenance::span;
-use redoubt_admin::deployment::marks;
 use redoubt_admin::deployment::side::Side;
+use redoubt_admin::deployment::{Mode, marks};
 use redoubt_admin::link::info::{CLOCK_TOLERANCE_MS, Role};
 use redoubt_admin::link::{Link, fields};
 use redoubt_admin::transfer::fit::{Fit, demand_none};
@@ -61,10 +60,9 @@ pub fn demand_faithful(target: &Target<'_>) -> Result {
 
 /// Fails if the source is a replica, whose writes a cut-over cannot hold.
 pub fn demand_masters<'s>(source: impl IntoIterator<Item = &'s Shard>) -> Result {
-    source.into_iter().find(|shard| !shard.info.is_master()).map_or(Ok(()), |shard| {
-        let node = &shard.link.address;
-        Err(Error::refused(format!("Node {node} is a replica, and cannot hold writes. Name its master.")))
-    })
+    let Some(replica) = source.into_iter().find(|shard| !shard.info.is_master()) else { return Ok(()) };
+    let node = &replica.link.address;
+    Err(Error::refused(format!("Node {node} is a replica, and cannot hold writes. Name its master.")))
 }
 
 /// Fails if the source has only a part of its data, since a restore into it has not ended.
@@ -134,7 +132,10 @@ pub fn check(
     let shards = layout::look(&job.to)?;
     let mut reasons = fit.obstacles(&job.to.survey()?, |address| job.to.connect(address))?;
     let mut outcomes = Vec::from_iter(target_nodes(job)?.iter().map(|link| demand_commands(link, snapshots)));
-    outcomes.push(demand_room_for_names(job, target, snapshots));
+    outcomes.push(match job.args.merge {
+        true => snapshots.iter().try_for_each(|it| merge::demand_no_clash(job, target, it, &it.slots)),
+        false => demand_no_keys(job),
+    });
     for shard in &shards {
         let present = about::libraries_of([shard])?;
         let differs = |name: &&String| present.get(*name).is_some_and(|code| *code != libraries[*name]);
@@ -147,14 +148,6 @@ pub fn check(
         reasons.push(error.to_string());
     }
     demand_none(reasons).map_err(Error::refused)
-}
-
-/// Fails if the target has a key of the move's choice; with `--merge`, one that the source has too.
-fn demand_room_for_names(job: &Move<'_>, target: &mut Target<'_>, snapshots: &[Arc<Snapshot>]) -> Result {
-    match job.args.merge {
-        true => snapshots.iter().try_for_each(|it| merge::demand_no_clash(job, target, it, &it.slots)),
-        false => demand_no_keys(job),
-    }
 }
 
 /// Fails if the target has a key of the move's choice.

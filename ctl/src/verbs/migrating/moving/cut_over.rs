@@ -9,13 +9,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use redoubt_admin::deployment::Mode;
-use redoubt_admin::interrupt;
 use redoubt_admin::link::info::Database;
-use redoubt_admin::link::{Link, strings, text};
+use redoubt_admin::link::{Link, items, strings, text};
 use redoubt_admin::terminal::joined;
 use redoubt_admin::transfer::spool::{Command, Cursor, Spool};
 use redoubt_admin::transfer::target::Job;
-use redoubt_admin::{Error, Result};
+use redoubt_admin::{Error, Result, interrupt};
 use redoubt_wire::resp::number::parse_integer;
 use redoubt_wire::resp::value::encode_command;
 use redoubt_wire::slot_set::SlotSet;
@@ -62,12 +61,8 @@ impl Restorer {
         };
         let has_fields = sum(|db| db.subexpiry.max(db.keys_with_volatile_items)) > 0;
         let (from_ms, due_ms) = times(sum(|db| db.keys));
-        Ok((has_fields || sum(|db| db.expires) > 0).then_some(Restorer {
-            from_ms,
-            due_ms,
-            has_fields,
-            has_begun: false,
-        }))
+        let has_times = has_fields || sum(|db| db.expires) > 0;
+        Ok(has_times.then_some(Restorer { from_ms, due_ms, has_fields, has_begun: false }))
     }
 
     /// A restorer that leaves no time deferred.
@@ -131,7 +126,7 @@ impl Restorer {
             }
         }
         for ((key, names), times) in asked.into_iter().zip(writer.target.call_all(&jobs)?) {
-            for (name, time) in names.into_iter().zip(times.as_slice().unwrap_or_default()) {
+            for (name, time) in names.into_iter().zip(items(&times)) {
                 if !self.restore_one(writer, db, key, Some(name), time.as_integer())
                     && left.last() != Some(&key)
                 {
@@ -161,10 +156,9 @@ impl Restorer {
             self.due_ms = if due_ms > now_ms() { due_ms / DUE_STEP_MS * DUE_STEP_MS } else { 0 };
         }
         if !std::mem::replace(&mut self.has_begun, true) || is_nearer {
-            writer
-                .marks
-                .iter_mut()
-                .for_each(|it| it.due_ms = Some(it.due_ms.unwrap_or(i64::MAX).min(self.due_ms)));
+            for mark in &mut writer.marks {
+                mark.due_ms = Some(mark.due_ms.unwrap_or(i64::MAX).min(self.due_ms));
+            }
         }
         let (slot, at) = (key_slot(key), at_ms.to_string());
         match field {
@@ -393,7 +387,8 @@ impl Follower<'_> {
     }
 
     fn demand_all_slots(&self) -> Result {
-        self.missing_slots().iter().next().map_or(Ok(()), |slot| Err(Error::passing(unsettled(slot))))
+        let Some(slot) = self.missing_slots().iter().next() else { return Ok(()) };
+        Err(Error::passing(unsettled(slot)))
     }
 
     /// Restores the times of the keys that the spool lists, and of those that were written since.

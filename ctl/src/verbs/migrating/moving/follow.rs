@@ -10,10 +10,9 @@ use std::time::{Duration, Instant};
 use indicatif::{HumanCount, HumanDuration};
 use redoubt_admin::deployment::Mode;
 use redoubt_admin::deployment::side::Side;
-use redoubt_admin::interrupt;
 use redoubt_admin::link::Address;
 use redoubt_admin::transfer::spool::{Cursor, Spool};
-use redoubt_admin::{Error, Result};
+use redoubt_admin::{Error, Result, interrupt};
 use redoubt_wire::slot_set::SlotSet;
 
 use super::merge::{self, Keys};
@@ -104,12 +103,9 @@ pub fn copy(job: &Move<'_>, writer: &mut Writer<'_>, lanes: &[Lane], is_untouche
 /// Fails if a shard seems to have forgotten its data, as after a restart without files or from an old snapshot. The target may then have the last
 /// copy.
 fn demand_no_loss(job: &Move<'_>, writer: &mut Writer<'_>, lanes: &[Lane], lane: &Lane) -> Result {
-    let is_forgotten = |at: Point| !lanes.iter().any(|lane| lane.lineage.holds(at.history, at.offset));
-    let forgotten: SlotSet = lane
-        .stale
-        .iter()
-        .filter(|slot| writer.marks[usize::from(*slot)].at.is_some_and(is_forgotten))
-        .collect();
+    let is_unknown = |at: Point| !lanes.iter().any(|lane| lane.lineage.holds(at.history, at.offset));
+    let is_forgotten = |slot: &u16| writer.marks[usize::from(*slot)].at.is_some_and(is_unknown);
+    let forgotten: SlotSet = lane.stale.iter().filter(is_forgotten).collect();
     let Some((_, snapshot)) = lane.snapshot.as_ref().filter(|_| !job.args.allow_shrink) else {
         return Ok(());
     };
@@ -121,13 +117,6 @@ fn demand_no_loss(job: &Move<'_>, writer: &mut Writer<'_>, lanes: &[Lane], lane:
         ))),
         _ => Ok(()),
     }
-}
-
-fn addresses(side: &Side) -> Option<Vec<Address>> {
-    let mut addresses: Vec<Address> =
-        side.masters().ok()?.all.into_iter().map(|master| master.address).collect();
-    addresses.sort();
-    Some(addresses)
 }
 
 impl Reader {
@@ -185,11 +174,10 @@ impl<'a> Follower<'a> {
         writer: Writer<'a>,
         lanes: Vec<Lane>,
     ) -> Result<Follower<'a>> {
-        let catalog = lanes
-            .first()
-            .map(|lane| layout::Shard::catalog(&lane.shard.link))
-            .transpose()?
-            .unwrap_or_default();
+        let catalog = match lanes.first() {
+            Some(lane) => layout::Shard::catalog(&lane.shard.link)?,
+            None => Catalog::new(),
+        };
         let mut masters = [Vec::new(), Vec::new()];
         masters[0].extend(lanes.iter().map(|lane| lane.shard.link.address.clone()));
         masters[1].extend(writer.target.links.iter().map(|link| link.address.clone()));
@@ -305,9 +293,10 @@ impl<'a> Follower<'a> {
         for (side, known) in
             [self.from, &self.job.to].into_iter().zip(&self.masters).skip(usize::from(!is_whole))
         {
-            if let Some(new) = addresses(side).into_iter().flatten().find(|address| !known.contains(address))
+            if let Some(new) =
+                side.masters().iter().flat_map(|it| &it.all).find(|it| !known.contains(&it.address))
             {
-                return Err(Error::passing(format!("Node {new} has become a master.")));
+                return Err(Error::passing(format!("Node {} has become a master.", new.address)));
             }
         }
         if !is_whole && self.slots_changed.elapsed() >= RESHARD_PAUSE {

@@ -4,7 +4,7 @@ use redoubt_admin::deployment::Mode;
 use redoubt_admin::deployment::side::Side;
 use redoubt_admin::link::info::Info;
 use redoubt_admin::link::nodes::settled_slots;
-use redoubt_admin::link::{Link, is_error, named, text};
+use redoubt_admin::link::{Link, is_error, items, named, text};
 use redoubt_admin::{Error, Result};
 use redoubt_wire::slot_set::SlotSet;
 
@@ -62,9 +62,9 @@ impl Shard {
     /// The server's commands; none if it does not list them.
     pub fn catalog(link: &Link) -> Result<Catalog> {
         let reply = link.try_call("COMMAND")?;
-        let listed = reply.as_slice().unwrap_or_default().iter().filter_map(|command| {
+        let listed = items(&reply).iter().filter_map(|command| {
             let [name, _, flags, first, last, step, ..] = command.as_slice()? else { return None };
-            let has = |flag| flags.as_slice().unwrap_or_default().iter().any(|it| text(it) == flag);
+            let has = |flag| items(flags).iter().any(|it| text(it) == flag);
             // The plain range of a command with movable keys may miss some.
             let first = if has("movablekeys") { 0 } else { first.as_integer()? };
             let keys = [first, last.as_integer()?, step.as_integer()?];
@@ -94,6 +94,6 @@ impl Shard {
         }
         let reply = self.link.accept(reply)?;
         let code = |library| Some(named(library, "library_code").as_bytes()?.to_vec());
-        Ok(reply.as_slice().unwrap_or_default().iter().filter_map(code).collect())
+        Ok(items(&reply).iter().filter_map(code).collect())
     }
 }

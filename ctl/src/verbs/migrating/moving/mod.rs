@@ -36,13 +36,13 @@ mod writer;
 use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use clap::Args;
 use passes::Passes;
 use redoubt_admin::deployment::Deployment;
 use redoubt_admin::deployment::side::Side;
-use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::pauses::Ticker;
+use redoubt_admin::terminal::printable;
 use redoubt_admin::transfer::packer::Packer;
 use redoubt_admin::transfer::target::Patience;
 use redoubt_admin::transfer::{joined_thread, now_ms};
@@ -56,8 +56,6 @@ use crate::ctl::Ctl;
 use crate::transfer::filter::Filter;
 use crate::transfer::origin::Origin;
 use crate::transfer::sides;
-
-const REPORT_PERIOD: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
 #[command(after_help = sides::HELP)]
@@ -113,9 +111,6 @@ pub struct Move<'a> {
     packer: Packer,
 }
 
-/// Says when the next line of progress is due.
-struct Ticker(Instant);
-
 pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     let is_file = !args.from.starts_with('@') && Path::new(&args.from).exists();
     if is_file && (args.cut_over || args.scan || args.allow_shrink) {
@@ -156,8 +151,8 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         }
     };
     outcome.map_err(|why| {
-        let unchanged = if passes.has_begun() { "" } else { "\nNothing was changed." };
-        error!("{}{unchanged}", joined(why.to_string().lines().map(printable), "\n"))
+        let unchanged = if passes.about.is_some() { "" } else { "\nNothing was changed." };
+        error!("{why}{unchanged}")
     })
 }
 
@@ -184,20 +179,6 @@ impl Move<'_> {
 /// Whether the operator has to act after this error. After any other, a new pass may succeed.
 fn is_final(error: &Error) -> bool {
     error.is_denied() || *error.kind() == Kind::Refused
-}
-
-impl Ticker {
-    fn new() -> Ticker {
-        Ticker(Instant::now())
-    }
-
-    fn is_due(&mut self) -> bool {
-        let is_due = self.0.elapsed() >= REPORT_PERIOD;
-        if is_due {
-            self.0 = Instant::now();
-        }
-        is_due
-    }
 }
 
 fn rate(text: &str) -> Result<u64> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use indicatif::HumanCount;
 use redoubt_admin::deployment::marks::{HAS_PART_OF_A_RESTORE, first_name};
 use redoubt_admin::deployment::side::Side;
-use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::terminal::joined;
 use redoubt_admin::transfer::contents::Share;
 use redoubt_admin::transfer::target::Target;
 use redoubt_admin::{Error, Result};
@@ -28,8 +28,8 @@ const FRESH_STARTS: usize = 10;
 /// The state that a run keeps from one pass to the next.
 pub struct Passes<'a> {
     job: &'a Move<'a>,
-    /// This run's record of the move, once the operator has agreed to the plan.
-    about: Option<About>,
+    /// This run's record of the move, once the operator has agreed to the plan. Until then the target is unchanged.
+    pub about: Option<About>,
     /// The target has no key of the move yet.
     is_untouched: bool,
     /// The target has had this run's record.
@@ -50,11 +50,6 @@ impl<'a> Passes<'a> {
             has_caught_up: false,
             has_written: false,
         }
-    }
-
-    /// Whether the run may have changed the target.
-    pub fn has_begun(&self) -> bool {
-        self.about.is_some()
     }
 
     /// Runs passes until one succeeds, or has a fault that does not pass.
@@ -173,7 +168,7 @@ impl<'a> Passes<'a> {
             });
         }
         let others = names.iter().filter(|name| *name != from);
-        self.agree(about, &format!("{from} {}", joined(others, " ")), &steps)
+        self.agree(about, &format!("{from} {}", joined(others, " ")), &self.options(), &steps)
     }
 
     /// One pass of the move from a file.
@@ -193,7 +188,7 @@ impl<'a> Passes<'a> {
                 true => steps.insert(0, "Remove the keys that an interrupted run has written.".into()),
                 false => check::check(job, &mut target, snapshots, &libraries)?,
             }
-            if !self.agree(about, path, &steps)? {
+            if !self.agree(about, path, &self.options(), &steps)? {
                 return Ok(());
             }
         }
@@ -236,7 +231,7 @@ impl<'a> Passes<'a> {
                 ),
             ];
             let steps = Vec::from_iter(refusal::step(&about).into_iter().chain(steps));
-            if !self.agree_with(about.clone(), about.source(), about.options(), &steps)? {
+            if !self.agree(about.clone(), about.source(), about.options(), &steps)? {
                 return Ok(());
             }
         }
@@ -302,20 +297,9 @@ impl<'a> Passes<'a> {
         )
     }
 
-    fn agree(&mut self, about: About, source: &str, steps: &[String]) -> Result<bool> {
-        self.agree_with(about, source, &self.options(), steps)
-    }
-
     /// Shows the plan. If the operator agrees, this run becomes the owner of the move with its next claim.
-    fn agree_with(
-        &mut self,
-        mut about: About,
-        source: &str,
-        options: &str,
-        steps: &[String],
-    ) -> Result<bool> {
-        let steps: Vec<String> = steps.iter().map(printable).collect();
-        let agrees = self.job.ctl.agree_to(&steps).map_err(Error::refused)?;
+    fn agree(&mut self, mut about: About, source: &str, options: &str, steps: &[String]) -> Result<bool> {
+        let agrees = self.job.ctl.agree_to(steps).map_err(Error::refused)?;
         about.take_over(source, options);
         self.about = agrees.then_some(about);
         Ok(agrees)

@@ -20,7 +20,7 @@ use crate::transfer::filter::POSITION_PREFIX;
 pub const SLOTS: usize = SLOT_COUNT as usize;
 
 /// A replication id.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct History([u8; 40]);
 
 /// A place in a source's stream.
@@ -69,12 +69,6 @@ impl History {
 impl fmt::Display for History {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(str::from_utf8(&self.0).unwrap_or_default())
-    }
-}
-
-impl fmt::Debug for History {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
     }
 }
 

@@ -34,23 +34,17 @@ pub struct Source {
 }
 
 /// One shard of the source during one pass.
-pub struct Lane {
+pub struct Lane<T = Arc<Tap>> {
     pub shard: Shard,
     pub lineage: Lineage,
-    pub tap: Arc<Tap>,
+    pub tap: T,
     pub stale: SlotSet,
     /// The snapshot for the stale slots, if there are any.
     pub snapshot: Option<(Point, Arc<Snapshot>)>,
 }
 
 /// A lane that may still lack its tap and its snapshot.
-struct Draft {
-    shard: Shard,
-    lineage: Lineage,
-    tap: Option<Arc<Tap>>,
-    stale: SlotSet,
-    snapshot: Option<(Point, Arc<Snapshot>)>,
-}
+type Draft = Lane<Option<Arc<Tap>>>;
 
 /// The settings with which a thread takes the snapshot of a source master.
 #[derive(Clone, Copy)]

@@ -7,9 +7,8 @@ use redoubt_admin::Result;
 use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::key_slot;
 
-use super::layout;
 use super::writer::Writer;
-use super::{Move, Patience, merge};
+use super::{Move, Patience, layout, merge};
 
 /// Hands the target's keys of the move's choice in these slots to `visit`, a page at a time, with their database. A key
 /// may come twice, and a slot that changes its master meanwhile is walked again.

@@ -168,12 +168,10 @@ impl<'a> Writer<'a> {
     fn claim_cells(&mut self, cells: &[usize]) -> Result<Vec<Vec<u8>>> {
         let claim = |cell: &usize| {
             let (key, mut commands) = (self.cells[*cell].key.as_str(), Commands::default());
-            commands.push(&["MULTI"], &[]);
             commands.push(&["ZREMRANGEBYSCORE", key, "1", "1"], &[]);
             commands.push(&["ZADD", key, "1", &ticket(self.series, 0)], &[]);
             commands.push(&["ZRANGEBYSCORE", key, "0", "0"], &[]);
-            commands.push(&["EXEC"], &[]);
-            Job { slot: *cell as u16, decisive: commands.count - 1, commands }
+            Job::transaction(0, key.as_bytes(), commands)
         };
         let jobs: Vec<Job> = cells.iter().map(claim).collect();
         let replies = self.target.call_all(&jobs)?;
@@ -184,10 +182,10 @@ impl<'a> Writer<'a> {
             let cell = &mut self.cells[*cell];
             cell.ticket = Some(0);
             let members = reply.as_slice().and_then(|replies| replies.get(2));
-            members
-                .filter(|it| it.as_slice().is_some())
-                .map(|it| strings(it).concat())
-                .ok_or_else(|| damaged(cell))
+            match members {
+                Some(members @ Value::Array(_)) => Ok(strings(members).concat()),
+                _ => Err(damaged(cell)),
+            }
         });
         stored.collect()
     }
@@ -395,7 +393,8 @@ impl<'a> Writer<'a> {
         });
         let (cells, jobs): (Vec<usize>, Vec<Job>) = claimed.unzip();
         let lost = self.target.call_all(&jobs)?.iter().position(|score| score.as_bytes().is_none());
-        lost.map_or(Ok(()), |at| Err(self.changed(cells[at])))
+        let Some(at) = lost else { return Ok(()) };
+        Err(self.changed(cells[at]))
     }
 }
 

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use redoubt_admin::Result;
-use redoubt_admin::link::{Address, is_error, named, text};
+use redoubt_admin::link::{Address, is_error, items, named, text};
 use redoubt_admin::terminal::{joined, printable};
 
 use super::reader::Pair;
-use super::replies::{bytes, fingerprint, items};
+use super::replies::{bytes, fingerprint};
 use super::report::{Difference, Event, Events, Subject};
 use super::settle::Window;
 use super::source::{Source, is_passing};

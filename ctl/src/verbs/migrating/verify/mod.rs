@@ -36,6 +36,7 @@ use sweep::Sweep;
 use crate::ctl::Ctl;
 use crate::transfer::filter::Filter;
 use crate::transfer::sides;
+use crate::verbs::migrating::moving::expiry::true_time;
 
 /// The least slack where only the time that is left can be read, since two sides are read a moment apart.
 const RELATIVE_SLACK_MS: u64 = 1000;
@@ -97,14 +98,11 @@ pub struct Rules {
 impl Rules {
     fn new(args: &Arguments, facts: &[Facts; 2]) -> Rules {
         let has_expiry_times = !facts.iter().any(|facts| facts.lacks_expiry_times);
+        let least_slack_ms = if has_expiry_times { 0 } else { RELATIVE_SLACK_MS };
         Rules {
             settle: Duration::from_millis(args.settle_ms),
             rate: args.rate,
-            expiry_slack_ms: args.expiry_slack_ms.unwrap_or(0).max(if has_expiry_times {
-                0
-            } else {
-                RELATIVE_SLACK_MS
-            }),
+            expiry_slack_ms: args.expiry_slack_ms.unwrap_or(0).max(least_slack_ms),
             counts_deliveries: args.deliveries,
             counts_records: args.producers,
             usual_retentions: &facts[0].retentions | &facts[1].retentions,
@@ -118,9 +116,9 @@ impl Rules {
 
     /// The time at which something expires once a move has ended.
     fn undeferred(&self, at_ms: i64) -> i64 {
-        crate::verbs::migrating::moving::expiry::true_time(at_ms)
-            .inspect(|_| self.met_deferral.store(true, Relaxed))
-            .unwrap_or(at_ms)
+        let Some(true_ms) = true_time(at_ms) else { return at_ms };
+        self.met_deferral.store(true, Relaxed);
+        true_ms
     }
 
     fn expiry_command(&self) -> &'static [u8] {
@@ -136,13 +134,8 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
             let (filter, into_db) = args.filter.with_urls(args.into_db, [a.database, b.database])?;
             let mut sources = [Source::of_masters(&a)?, Source::of_masters(&b)?];
             sources[1].renumbered = filter.databases.first().copied().zip(into_db);
-            compare(
-                ctl,
-                &Arguments { filter, ..args.clone() },
-                sources.each_ref(),
-                &SlotSet::full(),
-                &mut report,
-            )
+            let args = &Arguments { filter, ..args.clone() };
+            compare(ctl, args, sources.each_ref(), &SlotSet::full(), &mut report)
         }
         (only, _) => {
             let side = sides::only(ctl, only.as_deref())?;
@@ -150,8 +143,6 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
             compare_replicas(ctl, &Arguments { filter, ..args.clone() }, &side, &mut report)
         }
     };
-    let result =
-        result.map_err(|error| error.reword(|why| why.lines().map(printable).collect::<Vec<_>>().join("\n")));
     if result.is_ok() && ctl.stops_here() {
         return Ok(());
     }
@@ -182,10 +173,8 @@ fn compare_replicas(ctl: &Ctl, args: &Arguments, side: &Side, report: &mut Repor
         }
         for replica in deployment.replicas_of(at).map(|node| &node.member) {
             if let Some(absence) = master.absence.as_ref().or(replica.absence.as_ref()) {
-                report.take(
-                    ctl,
-                    Event::Unreadable(Subject::Replica(replica.to_string()), printable(absence.why())),
-                );
+                let subject = Subject::Replica(replica.to_string());
+                report.take(ctl, Event::Unreadable(subject, printable(absence.why())));
                 continue;
             }
             let sources = [master, replica].map(|node| Source::of_node(side, deployment.mode, &node.address));
@@ -205,12 +194,8 @@ fn compare(
     let (facts, names) = ([sources[0].facts()?, sources[1].facts()?], sources.map(|it| it.name.as_str()));
     demand_distinct(&facts, names)?;
     let sizes = facts.each_ref().map(|facts| {
-        facts
-            .keys
-            .iter()
-            .filter(|(db, _)| args.filter.takes_database(**db))
-            .map(|(_, keys)| keys)
-            .sum::<u64>()
+        let chosen = facts.keys.iter().filter(|(db, _)| args.filter.takes_database(**db));
+        chosen.map(|(_, keys)| keys).sum::<u64>()
     });
     ctl.out.say(format_args!(
         ">>> Comparing {} ({} keys) with {} ({} keys)",
@@ -218,13 +203,12 @@ fn compare(
     ));
     let rules = &Rules::new(args, &facts);
     for warning in facts.iter().flat_map(|facts| &facts.warnings) {
-        ctl.out.say(format_args!("[WARNING] {warning}"));
+        ctl.out.warn(warning);
     }
     if !rules.has_expiry_times {
         let slack = rules.expiry_slack_ms;
-        ctl.out.say(format_args!(
-            "[WARNING] A server refuses PEXPIRETIME, so expiry times are compared within {slack} ms."
-        ));
+        ctl.out
+            .warn(format!("A server refuses PEXPIRETIME, so expiry times are compared within {slack} ms."));
     }
     if ctl.dry_run {
         return Ok(());

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 
 use redoubt_admin::Result;
 use redoubt_admin::deployment::Mode;
+use redoubt_admin::link::items;
 use redoubt_wire::slots::SLOT_COUNT;
 
 use super::reader::{Questions, Reader};
-use super::replies::{Keep, bytes, items};
-use crate::transfer::filter::POSITION_PREFIX;
-use crate::verbs::migrating::moving::position::{Mark, read_marks};
+use super::replies::{Keep, bytes};
+use crate::verbs::migrating::moving::position::{Mark, own_key, read_marks};
 
 /// For each replication id, the offset up to which a move has written that stream to the side of `reader`.
 pub fn positions(reader: &mut Reader<'_>, mode: Mode) -> Result<BTreeMap<String, u64>> {
     let mut questions = Questions::new(0);
-    let key = format!("{POSITION_PREFIX}{}", if mode == Mode::Cluster { "checkpoint" } else { "position" });
+    let key = own_key(if mode == Mode::Cluster { "checkpoint" } else { "position" }, None);
     // A checkpoint begins with four bytes for each slot.
     let (key, start) = (key.as_bytes(), (4 * usize::from(SLOT_COUNT)).to_string());
     match mode {

@@ -4,14 +4,14 @@
 //! that never stands still does not hide its neighbour that is wrong.
 
 use chrono::{DateTime, SecondsFormat};
-use redoubt_admin::link::{named, text};
+use redoubt_admin::link::{items, named, text};
+use redoubt_admin::transfer::now_ms;
 use redoubt_engine::commands::hyperloglog::registers_of;
-use redoubt_history::unix_ms;
 use redoubt_wire::resp::value::Value;
 
 use super::Rules;
 use super::reader::{Questions, push_both};
-use super::replies::{Keep, bytes, fingerprint, items};
+use super::replies::{Keep, bytes, fingerprint};
 use super::report::{Difference, shown};
 
 /// The id of an entry of a stream.
@@ -262,7 +262,7 @@ pub fn delivery(entry: &Value, rules: &Rules) -> Value {
 /// A key's expiry time in Unix ms; -1 if it has none, and -2 if the key does not exist.
 pub fn expiry_in(reply: &Value, rules: &Rules) -> i64 {
     match reply.as_integer().unwrap_or(-2) {
-        left @ 0.. if !rules.has_expiry_times => rules.undeferred(left.saturating_add(unix_ms() as i64)),
+        left @ 0.. if !rules.has_expiry_times => rules.undeferred(left.saturating_add(now_ms())),
         time => rules.undeferred(time),
     }
 }

@@ -45,12 +45,8 @@ impl Questions {
         let start = self.bytes.len();
         encode_command(&mut self.bytes, command);
         let has_several_keys = command[0] == b"EXISTS" && command.len() > 2;
-        self.all.push(Question {
-            bytes: start..self.bytes.len(),
-            slot: key_slot(key),
-            keep,
-            has_several_keys,
-        });
+        let (bytes, slot) = (start..self.bytes.len(), key_slot(key));
+        self.all.push(Question { bytes, slot, keep, has_several_keys });
     }
 }
 
@@ -184,7 +180,7 @@ impl Reader<'_> {
             let (mut again, mut trouble) = (Vec::new(), String::new());
             for sent in &all {
                 if let Err(error) = self.read(questions, sent, &mut replies) {
-                    sent.address.as_ref().and_then(|address| self.links.remove(address));
+                    self.links.retain(|address, _| sent.address.as_ref() != Some(address));
                     again.extend(sent.questions.iter().map(|&(at, _)| (at, None)));
                     trouble = error.to_string();
                     continue;

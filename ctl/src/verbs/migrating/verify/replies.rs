@@ -134,11 +134,6 @@ pub fn bytes(value: &Value) -> &[u8] {
     }
 }
 
-/// The elements of an array; none for any other reply.
-pub fn items(value: &Value) -> &[Value] {
-    value.as_slice().unwrap_or_default()
-}
-
 /// The first error among the replies that says nothing about the data. An error that only says that a key, a group or
 /// an expiry of fields does not exist, or that the key has another type by now, counts as an empty reply.
 pub fn refusal(replies: &[Value]) -> Option<String> {
@@ -152,6 +147,8 @@ pub fn refusal(replies: &[Value]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use redoubt_admin::link::items;
+
     use super::*;
 
     fn bulk(text: &str, keep: Keep) -> Value {

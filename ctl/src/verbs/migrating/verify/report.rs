@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::mpsc::{self, SyncSender};
-use std::time::{Duration, Instant};
 
+use redoubt_admin::pauses::Ticker;
 use redoubt_admin::terminal::joined;
 use redoubt_admin::{Error, Result, error};
 use redoubt_wire::quoting::quote;
@@ -21,8 +21,6 @@ const SHOWN_BYTES: usize = 512;
 const MOST_LISTED: usize = 10_000;
 /// SCAN may list a key twice. This many reported keys are remembered, so that they are not reported again.
 const MOST_REMEMBERED: usize = 400_000;
-/// The time between two lines of progress, where there is no bar.
-const PROGRESS_PERIOD: Duration = Duration::from_secs(10);
 
 /// One way in which a key or a library differs.
 #[derive(Debug)]
@@ -97,17 +95,15 @@ impl Report {
         (self.sides, self.reported) = (sides.map(String::from), HashSet::new());
         self.has_keys |= total > 0;
         let (sender, receiver) = mpsc::sync_channel(64);
-        let (bar, mut listed, mut last_line) =
-            (ctl.out.progress(total, "keys of both sides"), 0, Instant::now());
+        let (bar, mut listed, mut ticker) = (ctl.out.progress(total, "keys of both sides"), 0, Ticker::new());
         std::thread::scope(|scope| {
             let thread = scope.spawn(move || compare(&Events(sender)));
             for event in receiver {
                 if let Event::Listed { count, .. } = event {
                     listed += count;
                     bar.set_position(listed.min(total));
-                    if bar.is_hidden() && last_line.elapsed() > PROGRESS_PERIOD {
+                    if bar.is_hidden() && ticker.is_due() {
                         ctl.out.say(format_args!("{listed} of about {total} keys of both sides are done."));
-                        last_line = Instant::now();
                     }
                 }
                 self.take(ctl, event);
@@ -140,12 +136,8 @@ impl Report {
             }
             Event::Changing(subject) => {
                 self.changing += 1;
-                self.leave_unchecked(
-                    ctl,
-                    &subject,
-                    "changing",
-                    "it kept changing, and was never equal at a look",
-                );
+                let why = "it kept changing, and was never equal at a look";
+                self.leave_unchecked(ctl, &subject, "changing", why);
             }
             Event::Unreadable(subject, why) => {
                 self.unreadable += 1;

@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use redoubt_admin::Result;
-use redoubt_admin::link::named;
+use redoubt_admin::link::{items, named};
 use redoubt_wire::resp::value::Value;
 
 use super::Rules;
 use super::part::{Collection, Id, Part, ask_members, delivery, id_in, id_text, member_at};
 use super::reader::{Pair, Questions, push_both};
-use super::replies::{Keep, bytes, is_hashed, items, refusal, size};
+use super::replies::{Keep, bytes, is_hashed, refusal, size};
 use super::report::shown;
 
 /// The bytes that one pipeline is expected to bring from each side.

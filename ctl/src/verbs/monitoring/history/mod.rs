@@ -111,7 +111,8 @@ pub fn gather(
 ) -> History {
     let (mut records, mut notes, mut earlier) = (Vec::new(), Vec::new(), std::mem::take(remembered));
     let members = Vec::from_iter(deployment.members());
-    for (Member { address, .. }, answer) in members.iter().zip(ask_all(dialer, &members)) {
+    let answers = side_by_side(&members, AT_ONCE, |member| ask(dialer, member));
+    for (Member { address, .. }, answer) in members.iter().zip(answers) {
         let (known, texts) = match answer {
             Ok(answer) => (Some(answer.records), answer.notes),
             Err(why) => (earlier.remove(address), vec![why.to_string()]),
@@ -126,7 +127,7 @@ pub fn gather(
 }
 
 /// A sentence for each recent failover that may have lost acknowledged writes of an in-sync set, and for lost slots.
-pub fn possible_losses(ctl: &Ctl, deployment: &Deployment) -> Vec<String> {
+pub fn possible_losses(dialer: &Dialer, deployment: &Deployment) -> Vec<String> {
     let mut masters = deployment.masters().map(|master| &master.member);
     let sentinels = deployment.sentinel_members();
     // Only the leader of a failover knows its cause: a Sentinel, or in a cluster the new master.
@@ -135,11 +136,9 @@ pub fn possible_losses(ctl: &Ctl, deployment: &Deployment) -> Vec<String> {
         _ if masters.any(|master| master.info.wants_set()) => sentinels.collect(),
         _ => Vec::new(),
     };
-    let records = ask_all(ctl, &leaders).into_iter().flatten().flat_map(|answer| answer.records);
-    records
-        .filter(|record| concerns(deployment, record))
-        .filter_map(|record| possible_loss(&record))
-        .collect()
+    let answers = side_by_side(&leaders, AT_ONCE, |leader| ask(dialer, leader));
+    let records = answers.iter().flatten().flat_map(|answer| &answer.records);
+    records.filter(|record| concerns(deployment, record)).filter_map(possible_loss).collect()
 }
 
 /// The sentence of [`possible_losses`] for one record, if it tells of a recent loss.
@@ -174,11 +173,7 @@ fn concerns(deployment: &Deployment, record: &Record) -> bool {
     }
 }
 
-/// The answer of each member, in their order. An error completes a sentence that begins with the member's address.
-fn ask_all(dialer: &Dialer, members: &[&Member]) -> Vec<Result<Answer>> {
-    side_by_side(members, AT_ONCE, |member| ask(dialer, member))
-}
-
+/// One member's answer. An error completes a sentence that begins with the member's address.
 fn ask(dialer: &Dialer, member: &Member) -> Result<Answer> {
     let missing = |why: &Error| error!("has not given its records. {why}");
     match &member.absence {
@@ -238,7 +233,7 @@ pub fn local(time_ms: u64) -> DateTime<Local> {
 
 fn row(entry: &Entry) -> Vec<String> {
     let time = local(entry.record.time_ms).format("%F %T%.3f").to_string();
-    vec![time, words::name(&entry.record.event).into(), subject(entry), words::details(&entry.record.event)]
+    vec![time, words::name(&entry.record.event), subject(entry), words::details(&entry.record.event)]
 }
 
 fn as_json(entry: &Entry) -> Value {

@@ -20,7 +20,7 @@ impl Entry {
         self.seen_by.iter().any(|address| is_same(&address.to_string(), member))
     }
 
-    fn failover(&self) -> Option<&Failover> {
+    pub fn failover(&self) -> Option<&Failover> {
         if let Event::Failover(failover) = &self.record.event { Some(failover) } else { None }
     }
 }

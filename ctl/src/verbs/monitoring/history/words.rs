@@ -4,19 +4,8 @@ use redoubt_admin::terminal::joined;
 use redoubt_history::{Cause, Event, Failover, Lacked, LastRun, SyncReason};
 
 /// The event's name, as in its record.
-pub fn name(event: &Event) -> &'static str {
-    match event {
-        Event::Failover(_) => "failover",
-        Event::Start { .. } => "start",
-        Event::Stop => "stop",
-        Event::Stall { .. } => "stall",
-        Event::FullSync { .. } => "full-sync",
-        Event::Copied { .. } => "copied",
-        Event::Damaged { .. } => "damaged",
-        Event::Backup { .. } => "backup",
-        Event::SetRaised { .. } => "set-raised",
-        Event::SlotsLost { .. } => "slots-lost",
-    }
+pub fn name(event: &Event) -> String {
+    serde_json::json!(event)["event"].as_str().unwrap_or_default().into()
 }
 
 /// Describes an event in words.
