@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
+use redoubt_lab::binaries::find_in_path;
 use redoubt_lab::client::{self, LONG_TIMEOUT};
 use redoubt_lab::cluster::{Cluster, LIMIT, Shape};
 use redoubt_lab::scratch::Scratch;
@@ -230,6 +231,16 @@ async fn a_user_without_the_rights_for_pieces_is_warned_and_sends_whole_values()
     }
 }
 
+fn redis_7_0() -> PathBuf {
+    find_in_path("redis-server").expect("`tests/setup --full` installs redis-server")
+}
+
+/// Writes a stream with the IDs 1 to 20,000.
+async fn fill_stream(server: &Server) {
+    let add = "for at = 1, 20000 do redis.call('XADD', 'stream', at, 'word', redis.sha1hex(at)) end";
+    server.ask::<()>(&["EVAL", add, "0"]).await.unwrap();
+}
+
 /// Saves a server's snapshot, and restores it into a new node.
 async fn restored_from(scratch: &Scratch, source: &Server) -> Server {
     tell(source, "SAVE").await;
@@ -242,8 +253,8 @@ async fn restored_from(scratch: &Scratch, source: &Server) -> Server {
 async fn a_large_stream_of_rdb_version_9_keeps_the_lag_of_its_groups() {
     let scratch = scratch();
     let source = alone(&scratch, "source", &node(), &["rdb-version 9"]).await;
-    fill(&source, ELEMENTS, 10).await;
-    tell(&source, "DEL hash; XGROUP DESTROY stream g; XGROUP SETID stream h $").await;
+    fill_stream(&source).await;
+    tell(&source, "XGROUP CREATE stream g $").await;
     let target = restored_from(&scratch, &source).await;
     let groups: Vec<HashMap<String, redis::Value>> =
         target.ask(&["XINFO", "GROUPS", "stream"]).await.unwrap();
@@ -268,9 +279,8 @@ async fn with_redis_server_a_large_stream_whose_last_id_has_moved_back_is_restor
     // An ID that is still pending is not given out again.
     for (pending, next) in [(1, "19999-1"), (20_000, "20000-1")] {
         let scratch = scratch();
-        let source = alone(&scratch, "source", Path::new("redis-server"), &[]).await;
-        let add = "for at = 1, 20000 do redis.call('XADD', 'stream', at, 'word', redis.sha1hex(at)) end";
-        source.ask::<()>(&["EVAL", add, "0"]).await.unwrap();
+        let source = alone(&scratch, "source", &redis_7_0(), &[]).await;
+        fill_stream(&source).await;
         let read = format!("XGROUP CREATE stream g 0; XREADGROUP GROUP g a COUNT {pending} STREAMS stream >");
         tell(&source, &format!("{read}; XDEL stream 20000; XSETID stream 19999")).await;
         let target = restored_from(&scratch, &source).await;
@@ -287,7 +297,7 @@ async fn with_peers_with_redis_server_redis_7_0_loads_the_append_only_file_of_a_
     let mut target = restored_from(&scratch, &source).await;
     target.terminate().await.unwrap();
     let dir = format!("dir {}", target.dir().display());
-    let redis = alone(&scratch, "redis", Path::new("redis-server"), &[RECORDS[0], &dir]).await;
+    let redis = alone(&scratch, "redis", &redis_7_0(), &[RECORDS[0], &dir]).await;
     assert_eq!(redis.ask::<u8>(&["SCARD", "set"]).await.unwrap(), 2);
 }
 
