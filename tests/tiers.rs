@@ -87,7 +87,7 @@ async fn all_downloads_are_announced_before_the_first_begins() {
     let ran = run(&format!("tests/setup --full {TWO_NEEDS}"), stub).await.ends(1, "the first download");
     let (before, _) = ran.said.split_once("the first download").unwrap();
     assert!(before.contains("Valkey 9.1, from conda-forge") && before.contains("from PyPI"), "{before}");
-    assert_eq!(ran.calls_of(&INSTALLERS).len(), 2, "{:?}", ran.calls);
+    assert_eq!(ran.calls_of(&["peers", "python3"]).len(), 2, "{:?}", ran.calls);
 }
 
 #[tokio::test]
