@@ -90,6 +90,8 @@ pub(super) enum Mistake {
     RecoversWithoutAll,
     /// After a power cut any node goes on with its copy, whatever the others hold.
     RecoversWithAnyCopy,
+    /// A restarted master goes on, whatever the other members hold.
+    TrustsRestartedMaster,
     /// The target of a migration writes no snapshot. The simulator's model of its driver makes this mistake.
     #[cfg(test)]
     NoSnapshot,

@@ -1,4 +1,4 @@
-//! Which copy of the data is the fullest. ACCEPT-LOSS, the recovery after a power cut and `redoubtctl` all ask here.
+//! Which copy of the data is the fullest. The [planner](crate::plan) goes by this order when writes may be lost.
 //!
 //! Offsets of different histories say nothing about each other: a replaced master may have gone far beyond its
 //! successor with writes that nobody acknowledged. So copies are compared as Raft compares logs. A master begins each
@@ -53,11 +53,6 @@ impl Holding {
             is_restored: status.awaits_restore && is_named,
             may_differ,
         }
-    }
-
-    /// Whether this copy has data that `other` lacks, whatever their roles.
-    pub fn is_fuller_than(self, other: Holding) -> bool {
-        Holding::rank(&[other, self].map(|holding| Holding { is_master: false, ..holding }), None)[0] == 1
     }
 
     /// The indices of `holdings`, the fullest copy first. `record` is the epoch and the set of the newest known record.

@@ -12,12 +12,13 @@
 //! # The rules
 //!
 //! 1. A node takes a new copy id before it drops or replaces its data, and at each start, unless its disk has all that it ever
-//!    acknowledged. In the other case it ends the disk's claim to the old id before it writes any file.
+//!    acknowledged. The disk *claims* that, and the node judges the claim after the load: a wrong checksum, a command that fails,
+//!    or a file that ends too early refutes it. A node that starts as a new copy ends the claim before it writes any file.
 //! 2. Only an elected Sentinel changes the record, once in its epoch. A vote carries the voter's record, and the voter then refuses
 //!    records of older epochs.
 //! 3. A leader needs a majority of the Sentinels that the newest record among its votes names. It starts from that record.
 //! 4. It makes a copy of that set the master, with all or a part of the set. Or it gives the present master the set that this master
-//!    wishes for, if the master was told this very record.
+//!    wishes for, if the master was told this very record. [`plan`] makes the choice, in both modes.
 //! 5. A new master is asked first, by copy id, and acknowledges nobody once it has agreed. Next, a majority writes the record. Then
 //!    the master is told. Until then it answers nothing about keys and feeds no replica.
 //! 6. A reply about keys leaves when every copy that *counts* has acknowledged what the command saw: the copies of the set that the
@@ -31,14 +32,32 @@
 //! 10. Nothing else makes a master. Nodes refuse a plain `REPLICAOF NO ONE`, and masters that know an older epoch than they do.
 //!     A former master takes data only from a later epoch than its own.
 //!
-//! A person can give the promise up: by `ACCEPT-LOSS`, or by restoring a backup on the record's master. The next record then has one
-//! copy, which need not be of the set before.
-//!
 //! # Why no write is lost
 //!
 //! Let M acknowledge a write, and let N be told later that it is the master. Every record that names M has only copies that count at
 //! M (rules 4, 6, 7). What M was told is on a majority's disks, so N's leader started from that record or a newer one (2, 3, 5).
 //! So N counted at M and acknowledged the write. N has dropped nothing since, or its id would have changed (1).
+//!
+//! The last step trusts N's disk if N has restarted. Three things support it:
+//!
+//! - **Damage is a loss of memory.** A node that finds its files damaged is a new copy, so no record names it. It *heals*: it keeps
+//!   the files until a master serves, and then copies that master and joins by rule 7. A voter that finds its record damaged has
+//!   lost its seat, and counts towards no majority (3).
+//! - **A master that is alone in its set syncs before it replies**, if its directives say so. It therefore keeps its copy through
+//!   a power cut, and the crash of one host never takes the last member of a set.
+//! - **A member that is ahead of a restarted master takes over.** The argument does not need this. It covers a disk that has lost
+//!   its last writes together with every sign of them, provided that a healthy member is heard in time ([`plan`]).
+//!
+//! # When the promise is given up
+//!
+//! In three cases the next record has one copy, which need not be of the set before. The promise begins anew with that record.
+//!
+//! - A person orders `ACCEPT-LOSS`. The fullest copy in reach goes on ([`Holding`]).
+//! - A person restores a backup on the record's master.
+//! - With `recover-after-power-cut`, every member has lost its copy, and each one's node is back with the sound file of that copy.
+//!   The leader still has a majority, so it knows the newest set. Each of those files holds a beginning of what its member had, and
+//!   the fullest copy goes on. So a write is lost only if no member had synced it, and then nobody could have saved it by
+//!   waiting for a member.
 //!
 //! # One failover
 //!
@@ -58,6 +77,7 @@ mod master_state;
 mod member;
 mod mistakes;
 mod order;
+pub mod plan;
 pub mod record;
 mod refusal;
 mod sickness;

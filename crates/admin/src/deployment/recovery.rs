@@ -1,11 +1,13 @@
-//! Which shards cannot go on without a person, and with which copy of the data they would. No I/O.
+//! Which shards cannot go on without a person, and with which copy of the data they would. The [planner](plan) that
+//! the voters ask ranks the copies here too. No I/O.
 
-use redoubt_insync::{CopyId, Holding, Set};
+use redoubt_insync::plan::{self, Roster, View};
+use redoubt_insync::{CopyId, Holding};
 
 use super::replica::Flaw;
-use super::{Absence, Deployment, Mode, Node, field};
-use crate::link::Fields;
+use super::{Absence, Deployment, Member, Mode, Node, field};
 use crate::link::info::State;
+use crate::link::{Address, Fields};
 
 impl Deployment {
     /// The number of Sentinels that a failover needs, if fewer answer.
@@ -68,25 +70,20 @@ impl Deployment {
     /// The nodes of a shard that answer, the one with the fullest copy of the data first.
     pub fn copies_of(&self, shard: usize) -> Vec<&Node> {
         let mut nodes: Vec<&Node> = self.nodes_of(shard).filter(|node| node.member.answers()).collect();
-        let (ranked, holdings): (Vec<&Node>, Vec<Holding>) =
-            nodes.iter().filter_map(|node| Some((*node, self.holding_of(node)?))).unzip();
         // Redis and Valkey tell nothing but their offsets, which say nothing across the epochs of an in-sync set.
         nodes.sort_by_key(|node| std::cmp::Reverse(node.member.info.master_repl_offset));
-        if ranked.len() < nodes.len() && holdings.iter().all(|holding| holding.known_epoch == 0) {
-            return nodes;
+        let view = self.view(shard);
+        if view.nodes.len() == nodes.len() || view.nodes.iter().any(|node| node.holding.known_epoch > 0) {
+            let ranking = view.ranking();
+            let rank = |node: &Node| ranking.iter().position(|it| *it.key == node.member.address);
+            nodes.sort_by_key(|node| rank(node).unwrap_or(usize::MAX));
         }
-        nodes.retain(|node| self.holding_of(node).is_none());
-        let record = self.newest_set(shard);
-        let order = Holding::rank(&holdings, record.as_ref().map(|(epoch, set)| (*epoch, set)));
-        order.into_iter().map(|at| ranked[at]).chain(nodes).collect()
+        nodes
     }
 
-    /// Whether a node holds a copy that the newest record names, and so has every acknowledged write.
+    /// Whether a node is known to have every acknowledged write.
     pub fn has_every_write(&self, node: &Node) -> bool {
-        let others = self.copies_of(node.shard).into_iter().filter_map(|other| self.holding_of(other));
-        let newest = others.map(|holding| holding.known_epoch).max().unwrap_or(0);
-        let both = self.newest_set(node.shard).zip(self.holding_of(node));
-        both.is_some_and(|((epoch, set), holding)| epoch >= newest && set.contains(holding.copy))
+        self.view(node.shard).has_every_write(&node.member.address)
     }
 
     /// Whether a node has keys whose files did not tell their epoch, so that it ranks low although it may be the fullest.
@@ -112,9 +109,16 @@ impl Deployment {
         ))
     }
 
-    fn newest_set(&self, shard: usize) -> Option<(u64, Set)> {
-        let (epoch, copies) = self.newest_record(shard)?;
-        Some((epoch, copies.split(' ').filter_map(CopyId::parse).collect()))
+    /// The planner's view of a shard, with the nodes of Redoubt that answer.
+    fn view(&self, shard: usize) -> View<&Address> {
+        let (epoch, copies) = self.newest_record(shard).unwrap_or_default();
+        let copies = copies.split(' ').filter_map(CopyId::parse).collect();
+        let nodes = self.nodes_of(shard).filter(|node| node.member.answers()).filter_map(|node| {
+            let Member { address, info, .. } = &node.member;
+            let (is_healthy, may_lead) = (info.sickness.is_none(), info.slave_priority != Some(0));
+            Some(plan::Node { is_healthy, may_lead, ..plan::Node::new(address, self.holding_of(node)?) })
+        });
+        View::new(Roster { epoch, copies, ..Roster::default() }, nodes.collect())
     }
 
     /// The epoch and the copies of the newest record that a voter in reach has.

@@ -171,7 +171,7 @@ impl Cluster {
                 "Node {name} is in the in-sync set, and has every acknowledged write: let it take over"
             ));
         }
-        if let Some(node) = without_us.and_then(|record| self.node_with_fuller_copy(record)) {
+        if let Some(node) = without_us.and_then(|record| self.view(record, 0).fuller_than(self.me)) {
             let name = self.node_name(node);
             return Err(format!(
                 "Node {name} has a fuller copy, which would be overwritten: accept the loss there. To go on with this node's \

@@ -204,12 +204,7 @@ impl Cluster {
             loads: self.state.loading,
             asks_probe: is_own && self.insync.own.port_check.is_some_and(|check| check.asks()),
             probe: kept.probe.map(|(probe, _)| probe),
-            held: me.map(|me| Held {
-                copy: me.copy,
-                sealed_in: if me.is_sealed { me.terms.epoch } else { 0 },
-                awaits_restore: me.awaits_restore,
-                extent: Some(self.extent(me)),
-            }),
+            held: me.map(|me| self.held(me)),
             record: kept.record.clone(),
         };
         self.send(conn, Body::InSync(Box::new(note)));

@@ -25,13 +25,13 @@
 //! A first record needs every node of the shard, because each has to stop taking part in usual elections.
 //!
 //! `note` has the messages, `keeper` a node's records and promises, and `file` their stored form. `change` takes the steps
-//! above, `succession` says when a master is replaced and by whom, `seats` chooses the seats, `port` finds out whether a master's port is blocked, `fullest` recovers from a power cut, `roles` makes the bus follow the
-//! record, `commands` guards the operator's commands, and `show` explains.
+//! above, `succession` says when a master is replaced, `view` asks the planner by whom, and `seats` chooses the seats. `port`
+//! finds out whether a master's port is blocked, `roles` makes the bus follow the record, `commands` guards the operator's
+//! commands, and `show` explains.
 
 mod change;
 mod commands;
 mod file;
-mod fullest;
 mod keeper;
 mod note;
 mod plan;
@@ -40,6 +40,7 @@ mod roles;
 mod seats;
 mod show;
 mod succession;
+mod view;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,6 +50,7 @@ use keeper::Kept;
 pub use note::{Marks, Mode, Note, ShardRecord};
 #[cfg(test)]
 pub(crate) use note::{Verb, node_of, tests::sample as sample_note};
+use redoubt_insync::plan::Stopwatch;
 use redoubt_insync::{Order, Settings, State, Summary};
 
 use crate::id::NodeId;
@@ -120,8 +122,8 @@ struct Own {
     heard_end_at: Option<Ms>,
     /// The time at which an operator's ACCEPT-LOSS expires.
     accepts_loss_until: Option<Ms>,
-    /// The time since which all nodes of the record have been back from a power cut.
-    back_since: Option<Ms>,
+    /// The time for which the nodes that could go on have waited for absent ones.
+    stopwatch: Stopwatch,
     contest: roles::Contest,
     port_check: Option<port::PortCheck>,
     /// The earliest time for the next order to yield.
@@ -216,7 +218,7 @@ impl Cluster {
             self.take_summary();
             self.update_marks();
             self.check_own_port();
-            self.watch_for_return();
+            self.time_the_wait();
             self.change_record();
             // A change that has failed may have left this node as the record's master.
             self.check_own_port();

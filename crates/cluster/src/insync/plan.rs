@@ -1,7 +1,8 @@
 //! Planning the next record of this node's shard, from the newest record and the engine's report (rule 4).
 //!
 //! A node plans only records that name itself as the master. It makes the plan anew with every answer of an election,
-//! so the last plan starts from the newest record among the votes.
+//! so the last plan starts from the newest record among the votes. This file decides whether a change is due. The
+//! [planner](redoubt_insync::plan) chooses a new master and its set.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +20,7 @@ use crate::mistakes::Mistake;
 use crate::{Cluster, Ms};
 
 /// The way out of most obstacles, for their messages.
-const WAY_OUT: &str = "`redoubtctl recover`, or CLUSTER FAILOVER ACCEPT-LOSS on the node with the best data, goes on without them";
+pub(super) const WAY_OUT: &str = "`redoubtctl recover`, or CLUSTER FAILOVER ACCEPT-LOSS on the node with the best data, goes on without them";
 
 /// The purpose of a change of the record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,7 +134,10 @@ impl Cluster {
                 true => {
                     Ok(Some(Plan { set: base.set(), ..Plan::new(Purpose::Reappoint, me, base.settings) }))
                 }
-                false => self.if_fit(with_present(Purpose::Reappoint)),
+                false => {
+                    self.ensure_turn_of_restarted(base)?;
+                    self.if_fit(with_present(Purpose::Reappoint))
+                }
             };
         }
         if me.awaits_restore && base.master.addr == Some(self.id()) {
@@ -146,15 +150,7 @@ impl Cluster {
             if self.member_in_reach(base).is_some() {
                 return Ok(None);
             }
-            self.check_no_member_loads(base)?;
-            if let Some(planned) = self.plan_recovery(me, base) {
-                return planned.map(Some);
-            }
-            return Err(format!(
-                "no member of the set ({}) is in reach with the data that it had. {}. If the data are lost: {WAY_OUT}",
-                base.holders().map(|holder| self.holder_name(holder)).collect::<Vec<_>>().join(", "),
-                self.whom_to_start(base)
-            ));
+            return self.plan_recovery(me, base).map(Some);
         }
         let mut plan = with_present(Purpose::Replace(cause));
         // A node whose disk fails could not claim the slots, and would only keep another member from doing so.
@@ -165,6 +161,35 @@ impl Cluster {
             plan.set.0.insert(base.master.copy);
         }
         Ok(Some(plan))
+    }
+
+    /// Plans the record that goes on with this node's data after a power cut, while no member is in reach.
+    fn plan_recovery(&self, me: &Summary, base: &ShardRecord) -> Result<Plan, String> {
+        self.check_no_member_loads(base)?;
+        let view = self.view(base, 0);
+        if !self.config.recover_after_power_cut || !view.is_back_from_power_cut() {
+            return Err(self.explain(base, &view.lack_of_members()));
+        }
+        self.check_majority(base)?;
+        let best = view.recovery(self.waited_ms()).map_err(|obstacle| self.explain(base, &obstacle))?.master;
+        if best != self.me && !self.planted.is(Mistake::RecoversWithAnyCopy) {
+            return Err(format!(
+                "the set is back from a power cut, and {} is to go on with the fullest copy. If that lasts, ask it why: CLUSTER INSYNC",
+                self.node_name(best)
+            ));
+        }
+        // The files may have lost how a migration ended. Then the slots' owner is a matter for a person.
+        let is_replaced = base.master.addr != Some(self.id());
+        if self.slots_after_loss(Some(&base.slots), is_replaced) != *base.slots {
+            return Err(
+                "the set is back from a power cut, but slots of this shard were moving. Start the other \
+                shards, and run `redoubtctl recover`, or CLUSTER FAILOVER ACCEPT-LOSS on this node, which has the fullest copy"
+                    .into(),
+            );
+        }
+        let mut plan = Plan::new(Purpose::Replace(Cause::PowerCut), me, base.settings);
+        plan.required.insert(self.id());
+        Ok(plan)
     }
 
     /// The other nodes of the shard, if one of them has won a usual election just before it got the first record, and has
@@ -191,32 +216,16 @@ impl Cluster {
 
     /// Checks that no node of the set is still loading its files. Only then does it know whether it is a member.
     fn check_no_member_loads(&self, base: &ShardRecord) -> Result<(), String> {
-        self.check_none_loads(base.holders().filter_map(|holder| holder.addr))
+        let mut view = self.view(base, 0);
+        view.nodes.retain(|node| node.listed_copy.is_some());
+        view.ensure_loaded().map_err(|obstacle| self.explain(base, &obstacle))
     }
 
-    pub(super) fn check_none_loads(&self, nodes: impl Iterator<Item = NodeId>) -> Result<(), String> {
-        let loads = |id: &NodeId| self.insync.own.peers.get(id).is_some_and(|peer| peer.loads);
-        let mut loading = nodes.filter(loads).filter_map(|id| self.members.find(&id));
-        match loading.find(|key| self.is_in_reach(*key)) {
-            Some(key) => Err(format!(
-                "{} is loading its files, which may have every acknowledged write. Wait for it, or stop it",
-                self.node_name(key)
-            )),
-            None => Ok(()),
-        }
-    }
-
-    /// This node, and the replicas of the set that can continue from it. One that is ahead needs a full synchronisation.
+    /// This node, and the replicas of the set that can continue from it. A former master may be unable to follow.
     fn present_members(&self, me: &Summary, base: &ShardRecord, since: Ms) -> Set {
-        let follows = |(key, _): &(Key, CopyId)| {
-            self.members[*key].is_replica() && self.members[*key].offset <= self.offset
-        };
-        self.members_heard(base, since)
-            .into_iter()
-            .filter(follows)
-            .map(|(_, copy)| copy)
-            .chain([me.copy])
-            .collect()
+        let mut view = self.view(base, since);
+        view.nodes.retain(|node| !node.holding.is_master);
+        view.set_under(me.copy, self.offset.max(self.insync.loaded_offset))
     }
 
     /// Plans a change while this master serves under `base`, which is therefore on a majority's disks.

@@ -1,6 +1,6 @@
 //! The in-sync set for operators: the fields of CLUSTER INSYNC, and the log of what blocks a change.
 
-use redoubt_insync::record::{Holder, Seat};
+use redoubt_insync::record::Seat;
 
 use super::note::node_of;
 use crate::id::NodeId;
@@ -78,13 +78,6 @@ impl Cluster {
             format!("{}:{} ({})", node.ip, self.replication_port(node), node.id)
         } else {
             node.id.to_string()
-        }
-    }
-
-    pub(super) fn holder_name(&self, holder: &Holder<NodeId>) -> String {
-        match holder.addr {
-            Some(id) => self.members.find(&id).map_or(id.to_string(), |key| self.node_name(key)),
-            None => format!("copy {}", holder.copy),
         }
     }
 }

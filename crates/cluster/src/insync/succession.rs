@@ -5,18 +5,19 @@
 //!
 //! - It has been silent for the node timeout, or has failed (FAIL).
 //! - It has been sick for some seconds. Usually it has stepped down by then (`step_down`).
-//! - It has given up, because its port is blocked (`port`), because it has restarted without its copy, or because it
-//!   needs a new record and reaches too few seats.
+//! - It has given up, because its port is blocked (`port`), because it has restarted without its copy or behind
+//!   another member, or because it needs a new record and reaches too few seats.
 
 use redoubt_history::Cause;
 use redoubt_insync::State;
+use redoubt_insync::plan::PATIENCE_MS;
 use redoubt_insync::record::Holder;
 
 use super::change::STRAGGLERS_MS;
 use super::note::{Held, ShardRecord};
 use super::plan::{Plan, Purpose};
 use crate::id::NodeId;
-use crate::members::Node;
+use crate::members::{Key, Node};
 use crate::mistakes::Mistake;
 use crate::{Cluster, Ms};
 
@@ -59,13 +60,14 @@ impl Cluster {
             self.is_sick(self.me) && node.is_some_and(|node| node.standing.is_sick && node.is_up());
         let is_gone = self.misses_master(self.shard(), base) && !is_no_better;
         let has_lost_its_copy = held.is_some_and(|held| !is_same_copy(&held) && !held.awaits_restore);
-        if !is_gone && !has_lost_its_copy {
+        let has_restarted = has_lost_its_copy || self.is_called_by_restarted(base);
+        if !is_gone && !has_restarted {
             return Ok(None);
         }
         if self.config.replica_no_failover {
             return Err("cluster-replica-no-failover is set on this node".into());
         }
-        if has_lost_its_copy {
+        if has_restarted {
             return Ok(abrupt(Cause::Restarted));
         }
         if self.is_failover_paused() {
@@ -76,6 +78,43 @@ impl Cluster {
             return self.check_majority(base).map(|()| None);
         }
         Ok(abrupt(node.map_or(Cause::Down, Node::cause_of_failure)))
+    }
+
+    /// Whether the master of `base` has restarted, and asks to be replaced because this node is the better one.
+    fn is_called_by_restarted(&self, base: &ShardRecord) -> bool {
+        if self.own_kept().is_none_or(|kept| kept.given_up != Some(base.epoch)) {
+            return false;
+        }
+        let view = self.view(base, 0);
+        view.has_restarted_master() && view.successors().first().is_some_and(|best| best.key == self.me)
+    }
+
+    /// The member to which this node leaves its place, if it is the master of `base` and has restarted. It stops doing
+    /// so after a while, since that member may be unable to take over.
+    fn better_member(&self, base: &ShardRecord) -> Option<Key> {
+        if self.serves_set() || self.is_changing_record() || self.waited_ms() >= PATIENCE_MS {
+            return None;
+        }
+        let view = self.view(base, 0);
+        let best = view.successors().first()?.key;
+        (view.has_restarted_master() && best != self.me).then_some(best)
+    }
+
+    /// Fails while this restarted master of `base` waits for another member, or leaves its place to one.
+    pub(super) fn ensure_turn_of_restarted(&self, base: &ShardRecord) -> Result<(), String> {
+        self.check_majority(base)?;
+        if let Some(member) = self.better_member(base) {
+            return Err(format!(
+                "this master has restarted, and {} is to take over, since it is healthier or holds more. Otherwise this master goes on after {} s",
+                self.node_name(member),
+                PATIENCE_MS / 1000
+            ));
+        }
+        let view = self.view(base, 0);
+        match view.successor(self.waited_ms()) {
+            Err(obstacle) if view.has_restarted_master() => Err(self.explain(base, &obstacle)),
+            _ => Ok(()),
+        }
     }
 
     pub(super) fn misses_master(&self, shard: NodeId, record: &ShardRecord) -> bool {
@@ -121,6 +160,7 @@ impl Cluster {
             && self.summary().is_some_and(|me| me.copy != record.master.copy && !me.awaits_restore);
         self.is_port_blocked()
             || has_lost_its_copy
+            || self.better_member(record).is_some()
             || (is_stranded && !self.planted.is(Mistake::StrandedMasterStays))
     }
 
@@ -153,7 +193,9 @@ impl Cluster {
         if self.is_sick(self.me) && has_healthy_rival() && !self.planted.is(Mistake::ElectsSick) {
             return SICK_WAITS_MS;
         }
-        let rank = others.iter().filter(|(key, _)| self.merit(*key) < self.merit(self.me)).count();
+        let view = self.view(base, since);
+        let rivals = view.successors().into_iter().filter(|node| node.holding.copy != base.master.copy);
+        let rank = rivals.take_while(|node| node.key != self.me).count();
         rank as Ms * PER_RANK_MS + for_answers
     }
 }

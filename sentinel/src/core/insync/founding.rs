@@ -15,7 +15,7 @@
 use redoubt_insync::State;
 
 use super::nodes::Node;
-use super::plan::{Plan, Planned, Purpose, check_loaded};
+use super::plan::{Plan, Planned, Purpose};
 use crate::core::Core;
 use crate::core::link::LinkKey;
 use crate::core::mistakes::Mistake;
@@ -118,7 +118,7 @@ impl Core {
                 }
             }
         }
-        check_loaded(nodes)?;
+        self.ensure_loaded(m, nodes)?;
         let is_restore = |node: &Node<'_>| node.seen.status.awaits_restore;
         let keeper = nodes.iter().find(|node| !node.seen.is_blank && !is_restore(node));
         if let Some(node) = keeper.filter(|_| !self.planted.is(Mistake::FoundsOverData)) {

@@ -18,7 +18,7 @@
 //!
 //! `record` has the report, `peers` the messages between Sentinels, `seats` says which Sentinels count, and
 //! `nodes` what the nodes say. `stand` goes through the steps up to the reading, `lead` through the others. `objection`
-//! keeps a master from making itself irreplaceable, and `loss` plans the records that may lose writes. `follow` makes
+//! keeps a master from making itself irreplaceable, and `view` puts the reports before the planner. `follow` makes
 //! addresses and replicas follow the record, and `show` explains. `founding` chooses the first master of listed nodes.
 //!
 //! These elections share the master's `leader-epoch` with the ordinary ones, so no epoch has two leaders. The current epoch and the
@@ -27,7 +27,6 @@
 mod follow;
 mod founding;
 mod lead;
-mod loss;
 mod nodes;
 mod objection;
 mod peers;
@@ -36,10 +35,12 @@ mod record;
 mod seats;
 mod show;
 mod stand;
+mod view;
 
 pub use nodes::Seen;
 pub use record::Report;
 use redoubt_insync::CopyId;
+use redoubt_insync::plan::Stopwatch;
 pub use redoubt_insync::record::{Record, Seat};
 
 use self::stand::Phase;
@@ -73,8 +74,8 @@ pub struct InSync {
     yields: (u32, Ms),
     /// Our objection to the master's wish to drop a replica.
     objection: Option<objection::Objection>,
-    /// Since when all nodes of the record have been back from a power cut.
-    returned_at: Option<Ms>,
+    /// The time for which the nodes that could go on have waited for absent ones.
+    stopwatch: Stopwatch,
     /// The config epoch of the last failover that we led, and its cause.
     led: Option<(u64, Cause)>,
     /// The epoch in which a record's master was appointed (`appointed`), and when we first saw that master serve.

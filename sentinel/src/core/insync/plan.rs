@@ -1,11 +1,11 @@
 //! Planning the next in-sync record, from the newest record and the nodes' reports (rule 4).
 //!
 //! A plan is made twice: from old reports, to see whether an election is worthwhile, and from fresh reports once it is
-//! won.
+//! won. This file decides whether a change is due. The [planner](redoubt_insync::plan) chooses a new master and its set.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use redoubt_insync::plan::{self, Obstacle, Switchover, View};
 use redoubt_insync::record::{Holder, ack_timeout_ms};
 use redoubt_insync::{CopyId, Set, Settings, State};
 
@@ -14,7 +14,6 @@ use super::record::Located;
 use super::{Record, Seat};
 use crate::core::Core;
 use crate::core::link::LinkKey;
-use crate::core::mistakes::Mistake;
 use crate::core::model::Cause;
 use crate::core::timers::Ms;
 
@@ -68,6 +67,17 @@ impl Plan {
         }
     }
 
+    /// The planner's choice among `nodes`.
+    fn of(
+        purpose: Purpose,
+        choice: plan::Plan<LinkKey>,
+        nodes: &[Node<'_>],
+        settings: Settings,
+    ) -> Option<Plan> {
+        let master = nodes.iter().find(|node| node.key == choice.master)?;
+        Some(Plan { set: choice.set, ..Plan::new(purpose, master, settings) })
+    }
+
     /// Whether the master stays, and a replica of `base` leaves the set.
     pub fn drops_replica_of(&self, base: Option<&Record>) -> bool {
         let mut replicas = base.into_iter().flat_map(|base| &base.replicas);
@@ -75,29 +85,10 @@ impl Plan {
     }
 }
 
-fn copies(nodes: &[&Node<'_>]) -> Set {
-    nodes.iter().map(|node| node.copy()).collect()
-}
-
 /// Whether `node` is at the address of the record's master, with data that a person has chosen. A restored node
 /// elsewhere was replaced before the Sentinels saw it, and clients may have written to its successor since.
 fn is_restored(base: &Record, node: &Node<'_>) -> bool {
     node.seen.status.awaits_restore && base.master.is_at(node.addr)
-}
-
-/// Fails while a node is loading. Only afterwards does it report which copy it holds, which may be that of a member of
-/// the set.
-pub(super) fn check_loaded(nodes: &[Node<'_>]) -> Result<(), String> {
-    let loading: Vec<String> =
-        nodes.iter().filter(|node| node.is_loading).map(|node| node.addr.name(true)).collect();
-    if loading.is_empty() {
-        return Ok(());
-    }
-    Err(format!(
-        "{} {} loading, and may hold every acknowledged write: wait until that is over",
-        loading.join(", "),
-        if loading.len() == 1 { "is" } else { "are" }
-    ))
 }
 
 impl Core {
@@ -123,7 +114,7 @@ impl Core {
         let matters =
             |node: &&Node<'_>| in_force.is_none_or(|base| base.has(node.copy()) || is_restored(base, node));
         if let Some(node) = nodes.iter().filter(matters).find(|node| node.seen.knows_set_after(epoch)) {
-            check_loaded(nodes)?;
+            self.ensure_loaded(m, nodes)?;
             return Err(format!(
                 "{} knows a record of epoch {}, which this Sentinel lacks. Start the Sentinels that have it. If their files are lost: {}. For a fresh start, stop the nodes and remove their *.insync files",
                 node.addr.name(true),
@@ -135,50 +126,71 @@ impl Core {
             return self.plan_founding(m, nodes);
         }
         let Some(base) = in_force else { return self.plan_start(m, nodes, now) };
-        let is_member = |node: &Node<'_>| base.has(node.copy()) || self.planted.is(Mistake::PromotesOutsider);
-        let members: Vec<&Node<'_>> =
-            nodes.iter().filter(|node| !node.is_loading && is_member(node)).collect();
-        match members.iter().find(|node| node.copy() == base.master.copy && node.seen.serves_set()) {
-            Some(master) if master.seen.status.epoch != base.epoch => {
-                Ok(Some(Plan { set: base.set(), ..Plan::new(Purpose::Reappoint, master, base.settings) }))
-            }
-            Some(master) => {
-                let handover = self.plan_handover(m, base, master, &members, now);
-                Ok(handover.or_else(|| self.plan_amendment(m, base, master, nodes, now)))
-            }
-            None if self.has_returned(m, base, nodes)
-                && !nodes.iter().any(|node| is_restored(base, node)) =>
-            {
-                self.plan_recovery(m, base, nodes, now)
-            }
-            None => {
-                if let Some(node) = nodes.iter().find(|node| is_restored(base, node)) {
-                    if node.is_loading {
-                        return Err("the master is loading a backup: wait until that is over".into());
-                    }
-                    return Ok(Some(Plan::new(Purpose::Restore, node, base.settings)));
-                }
-                match self
-                    .why_replace(m, base, nodes, now)
-                    .or(order.filter(|cause| *cause == Cause::Operator))
-                {
-                    Some(cause) => self
-                        .plan_successor(m, base, nodes, &self.willing(m, &members, None), cause)
-                        .or_else(|why| check_loaded(nodes).and(Err(why))),
-                    None => Ok(None),
-                }
-            }
+        let serves = |node: &&Node<'_>| !node.is_loading && node.seen.serves_set();
+        let Some(master) = nodes.iter().filter(serves).find(|node| node.copy() == base.master.copy) else {
+            return self.plan_vacancy(m, base, nodes, now);
+        };
+        if master.seen.status.epoch != base.epoch {
+            return Ok(Some(Plan {
+                set: base.set(),
+                ..Plan::new(Purpose::Reappoint, master, base.settings)
+            }));
         }
+        let handover = self.plan_handover(m, base, master, nodes, now);
+        Ok(handover.or_else(|| self.plan_amendment(m, base, master, nodes, now)))
     }
 
-    /// Plans that a living master hands over, if it should and can. All members catch up with it first, so health and
-    /// priority decide, unless an operator has named the successor.
+    /// Plans a change while we do not see the master of `base` serve.
+    fn plan_vacancy(&self, m: usize, base: &Record, nodes: &[Node<'_>], now: Ms) -> Planned {
+        if let Some(node) = nodes.iter().find(|node| is_restored(base, node)) {
+            if node.is_loading {
+                return Err("the master is loading a backup: wait until that is over".into());
+            }
+            return Ok(Some(Plan::new(Purpose::Restore, node, base.settings)));
+        }
+        let (entry, mut view) = (&self.masters[m], self.view(m, Some(base), nodes));
+        let waited_ms = entry.insync.stopwatch.waited_ms(now);
+        let explain = |obstacle| {
+            // No wait ends without a majority.
+            let is_wait = matches!(obstacle, Obstacle::AwaitsMember { .. } | Obstacle::AwaitsSpare(_));
+            match self.check_majority(m, base, &self.seats_in_reach(m)) {
+                Err(why) if is_wait => why,
+                _ => self.explain(m, Some(base), &obstacle),
+            }
+        };
+        if entry.cfg.recover_after_power_cut && view.is_back_from_power_cut() {
+            let choice = view.recovery(waited_ms).map_err(explain)?;
+            return Ok(Plan::of(Purpose::Replace(Cause::PowerCut), choice, nodes, base.settings));
+        }
+        let order = entry.insync.order.map(|(cause, _)| cause).filter(|cause| *cause == Cause::Operator);
+        let Some(cause) = self.why_replace(m, base, nodes, now).or(order) else { return Ok(None) };
+        let unwilling = self.pass_over_unwilling(m, &mut view, None);
+        let mut choice = view.successor(waited_ms).map_err(explain)?;
+        choice.set.0.retain(|copy| !unwilling.contains(*copy));
+        let stays = nodes.iter().any(|node| node.key == choice.master && base.master.is_at(node.addr));
+        let purpose = if stays { Purpose::Reappoint } else { Purpose::Replace(cause) };
+        Ok(Plan::of(purpose, choice, nodes, base.settings))
+    }
+
+    /// Plans the change by which an operator gives up the writes that the reachable nodes lack.
+    fn plan_loss(&self, m: usize, base: Option<&Record>, nodes: &[Node<'_>]) -> Planned {
+        let view = self.view(m, base, nodes);
+        let choice = view.accepted_loss().map_err(|obstacle| self.explain(m, base, &obstacle))?;
+        let wished = nodes.iter().find_map(|node| Some(node.seen.status.wish.as_ref()?.settings));
+        let settings = base
+            .map(|base| base.settings)
+            .or(wished)
+            .unwrap_or(Settings { target: 1, ..Settings::default() });
+        Ok(Plan::of(Purpose::Replace(Cause::AcceptLoss), choice, nodes, settings))
+    }
+
+    /// Plans that a living master hands over, if it should and can.
     fn plan_handover(
         &self,
         m: usize,
         base: &Record,
         master: &Node<'_>,
-        members: &[&Node<'_>],
+        nodes: &[Node<'_>],
         now: Ms,
     ) -> Option<Plan> {
         let insync = &self.masters[m].insync;
@@ -192,41 +204,34 @@ impl Core {
         if master.seen.status.wish.is_some() || now < insync.yields.1 {
             return None;
         }
-        let named = self.masters[m].successor_named_for(cause);
-        // A successor that an operator has named gets its try even if it has disobeyed before.
-        let members = if named.is_some() { members.to_vec() } else { self.willing(m, members, Some(master)) };
-        let is_eligible = |node: &&&Node<'_>| {
-            !node.seen.is_master
-                && node.can_take_over()
-                && named.is_none_or(|named| named.same(node.addr))
-                && (node.is_healthy() || cause != Cause::Sick)
+        let mut view = self.view(m, Some(base), nodes);
+        let (to, unwilling) = match self.masters[m].successor_named_for(cause) {
+            // A successor that an operator has named gets its try even if it has disobeyed before.
+            Some(named) => (Some(nodes.iter().find(|node| named.same(node.addr))?.key), Set::default()),
+            None => (None, self.pass_over_unwilling(m, &mut view, Some(master.key))),
         };
-        let rank = |node: &&&Node<'_>| (!node.is_healthy(), node.seen.priority, Reverse(node.seen.offset));
-        let best = members.iter().filter(is_eligible).min_by_key(rank)?;
-        let mut set = copies(&members);
-        if cause.is_masters_own() {
-            // Drop the old master from the set: it is sick or about to exit, and replies would wait for it.
-            set.0.remove(&base.master.copy);
-        }
-        let yielder = Some((master.key, base.master.copy));
-        Some(Plan { set, yielder, ..Plan::new(Purpose::Replace(cause), best, base.settings) })
+        let terms =
+            Switchover { to, needs_health: cause == Cause::Sick, master_leaves: cause.is_masters_own() };
+        let mut choice = view.switchover(terms)?;
+        choice.set.0.retain(|copy| !unwilling.contains(*copy));
+        let plan = Plan::of(Purpose::Replace(cause), choice, nodes, base.settings)?;
+        Some(Plan { yielder: Some((master.key, base.master.copy)), ..plan })
     }
 
-    /// The members of the set that have not disobeyed an order. If that leaves no successor, the member that disobeyed
-    /// first gets another try.
-    fn willing<'a>(
-        &self,
-        m: usize,
-        members: &[&'a Node<'a>],
-        yielder: Option<&Node<'_>>,
-    ) -> Vec<&'a Node<'a>> {
+    /// Keeps the members that have disobeyed an order from taking over, and returns their copies. If that would leave
+    /// no successor, the member that disobeyed first gets another try.
+    fn pass_over_unwilling(&self, m: usize, view: &mut View<LinkKey>, yielder: Option<LinkKey>) -> Set {
+        let disobedient = &self.masters[m].insync.disobedient;
         let rank =
-            |node: &Node<'_>| self.masters[m].insync.disobedient.iter().position(|copy| *copy == node.copy());
-        let successors = members
-            .iter()
-            .filter(|node| node.seen.priority != 0 && yielder.is_none_or(|old| old.key != node.key));
-        let first = successors.map(|node| rank(node)).min().flatten();
-        members.iter().copied().filter(|node| rank(node) <= first).collect()
+            |node: &plan::Node<LinkKey>| disobedient.iter().position(|copy| *copy == node.holding.copy);
+        let successors = view.successors().into_iter().filter(|node| Some(node.key) != yielder);
+        let first = successors.map(rank).min().flatten();
+        let mut unwilling = Set::default();
+        for node in view.nodes.iter_mut().filter(|node| rank(node) > first) {
+            node.may_lead = false;
+            unwilling.0.insert(node.holding.copy);
+        }
+        unwilling
     }
 
     /// Plans a change while no record is in force: the master may want an in-sync set, or a node may have missed the
@@ -322,32 +327,5 @@ impl Core {
             }
         };
         ((is_down || self.has_refused_drop(m, now)) && !self.tilt.active()).then_some(Cause::Down)
-    }
-
-    /// Plans a failover to the healthy member with the highest offset, since a replica that is ahead of its master would need a
-    /// full sync.
-    fn plan_successor(
-        &self,
-        m: usize,
-        base: &Record,
-        nodes: &[Node<'_>],
-        members: &[&Node<'_>],
-        cause: Cause,
-    ) -> Planned {
-        let was_master = |node: &Node<'_>| node.copy() == base.master.copy;
-        let eligible = members.iter().filter(|node| node.seen.priority != 0 || was_master(node));
-        let Some(best) = eligible.min_by_key(|node| {
-            (!node.is_healthy(), Reverse(node.seen.offset), !was_master(node), node.seen.priority)
-        }) else {
-            let names: Vec<String> = base.holders().map(|holder| holder.name()).collect();
-            return Err(format!(
-                "no node of the in-sync set ({}) is in reach with the data that it had. {}. If the data are lost: {}",
-                names.join(", "),
-                self.whom_to_start(m, base, nodes),
-                self.way_out(m)
-            ));
-        };
-        let purpose = if base.master.is_at(best.addr) { Purpose::Reappoint } else { Purpose::Replace(cause) };
-        Ok(Some(Plan { set: copies(members), ..Plan::new(purpose, best, base.settings) }))
     }
 }

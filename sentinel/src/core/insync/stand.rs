@@ -162,7 +162,7 @@ impl Core {
         }
         due.passed(now, self.masters[m].insync.yields.1);
         self.seat(m);
-        self.note_return(m, now, due);
+        self.time_the_wait(m, now, due);
         let purpose = self.purpose_due(m, now);
         self.note_obstacle(m, purpose.as_ref().err(), now, due);
         let is_barred = self.leader_at_work(m, now).is_some_and(|(_, until)| !due.passed(now, until));

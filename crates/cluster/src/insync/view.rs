@@ -1,0 +1,152 @@
+//! The notes of a shard's nodes as the [planner](redoubt_insync::plan) takes them, and its answers in a cluster's terms.
+//!
+//! Each node asks the planner for itself, and acts only if the answer names it.
+
+use redoubt_insync::plan::{self, Names, Obstacle, Roster, View};
+use redoubt_insync::{CopyId, Holding, Summary};
+
+use super::note::{Extent, Held, ShardRecord};
+use super::plan::WAY_OUT;
+use crate::members::Key;
+use crate::mistakes::Mistake;
+use crate::{Cluster, Ms, Now};
+
+/// The names of a shard's nodes, and of the members of `record`.
+struct Naming<'a> {
+    cluster: &'a Cluster,
+    record: &'a ShardRecord,
+}
+
+impl Names<Key> for Naming<'_> {
+    const NO_MEMBER: &'static str = "no member of the set";
+    const BAR: &'static str = "cluster-replica-no-failover yes";
+
+    fn node(&self, key: Key) -> String {
+        self.cluster.node_name(key)
+    }
+
+    fn member(&self, copy: CopyId) -> String {
+        let holder = self.record.holders().find(|holder| holder.copy == copy);
+        match holder.and_then(|holder| holder.addr) {
+            Some(id) => self.cluster.members.find(&id).map_or(id.to_string(), |key| self.node(key)),
+            None => format!("copy {copy}"),
+        }
+    }
+
+    fn way_out(&self) -> String {
+        WAY_OUT.into()
+    }
+
+    fn recovers(&self) -> bool {
+        self.cluster.config.recover_after_power_cut
+    }
+}
+
+impl Cluster {
+    /// Sets the offset of the data that this replica has loaded from its files, or 0 once it follows its master. The bus
+    /// announces offset 0 for such data, since they may be of another history than the master's.
+    pub fn set_loaded_offset(&mut self, now: Now, offset: u64) {
+        self.look_at_clock(now);
+        self.insync.loaded_offset = offset;
+        self.note_own_data();
+        self.finish();
+    }
+
+    /// What this node holds, for its notes.
+    pub(super) fn held(&self, me: &Summary) -> Held {
+        Held {
+            copy: me.copy,
+            sealed_in: if me.is_sealed { me.terms.epoch } else { 0 },
+            awaits_restore: me.awaits_restore,
+            extent: Some(Extent {
+                known_epoch: me.terms.epoch,
+                data_epoch: me.data_epoch,
+                offset: self.offset.max(self.insync.loaded_offset),
+                serves_set: me.is_told(),
+            }),
+        }
+    }
+
+    /// The planner's view of `base`, with this node and those of its shard that have sent a note at or after `since`. All
+    /// nodes list them in the same order, that of their ids.
+    pub(super) fn view(&self, base: &ShardRecord, since: Ms) -> View<Key> {
+        let mut view = View::new(Roster::from(&base.set), Vec::new());
+        let mut shard: Vec<Key> = self.nodes_of(self.shard()).chain([self.me]).collect();
+        shard.sort_by_key(|key| self.members[*key].id);
+        for key in shard {
+            match self.report_of(key, base, since) {
+                Some(node) => view.nodes.push(node),
+                None => view.absent.push(key),
+            }
+        }
+        let mistakes = [
+            (Mistake::RecoversWithoutAll, plan::Mistake::RecoversTooEarly),
+            (Mistake::TrustsRestartedMaster, plan::Mistake::TrustsRestartedMaster),
+        ];
+        let planted = mistakes.into_iter().find(|(ours, _)| self.planted.is(*ours));
+        view.planted = redoubt_planted::Planted::new(planted.map(|(_, mistake)| mistake));
+        view
+    }
+
+    fn report_of(&self, key: Key, base: &ShardRecord, since: Ms) -> Option<plan::Node<Key>> {
+        let node = &self.members[key];
+        let (held, is_loading, priority) = if key == self.me {
+            (self.held(self.summary()?), self.state.loading, self.config.replica_priority)
+        } else {
+            let peer = self.insync.own.peers.get(&node.id).filter(|peer| peer.at >= since)?;
+            (peer.held?, peer.loads, node.priority)
+        };
+        if !self.is_in_reach(key) {
+            return None;
+        }
+        let is_at_masters_place = base.master.addr == Some(node.id);
+        // Versions before 0.3.0 do not say how far their data go, so only the record can vouch for them.
+        let extent = match held.extent {
+            Some(extent) => extent,
+            None if base.has(held.copy) || is_loading => Extent {
+                known_epoch: base.epoch,
+                data_epoch: base.epoch,
+                offset: 0,
+                serves_set: node.is_master(),
+            },
+            None => return None,
+        };
+        let holding = Holding {
+            copy: held.copy,
+            known_epoch: extent.known_epoch,
+            data_epoch: extent.data_epoch,
+            offset: extent.offset.max(node.offset),
+            is_master: node.is_master(),
+            serves_set: extent.serves_set,
+            is_restored: held.awaits_restore && is_at_masters_place,
+            may_differ: node.standing.may_differ,
+        };
+        Some(plan::Node {
+            key,
+            holding,
+            is_loading,
+            is_healthy: !self.is_sick(key) || self.planted.is(Mistake::ElectsSick),
+            may_lead: !node.no_failover || is_at_masters_place,
+            priority: priority.into(),
+            listed_copy: base.holders().find(|holder| holder.addr == Some(node.id)).map(|holder| holder.copy),
+        })
+    }
+
+    /// The text of an obstacle that the planner has met with `record`.
+    pub(super) fn explain(&self, record: &ShardRecord, obstacle: &Obstacle<Key>) -> String {
+        obstacle.describe(&Naming { cluster: self, record })
+    }
+
+    /// Measures for how long the nodes that could go on have waited for absent ones.
+    pub(super) fn time_the_wait(&mut self) {
+        let could_go_on = |base: &ShardRecord| !self.serves_set() && self.check_majority(base).is_ok();
+        let view = self.record().filter(|base| could_go_on(base)).map(|base| self.view(base, 0));
+        let Some(view) = view else { return self.insync.own.stopwatch = Default::default() };
+        let end = self.insync.own.stopwatch.observe(self.now.ms, &view, self.config.recover_after_power_cut);
+        self.tend_records_at(end.unwrap_or(Ms::MAX));
+    }
+
+    pub(super) fn waited_ms(&self) -> Ms {
+        self.insync.own.stopwatch.waited_ms(self.now.ms)
+    }
+}

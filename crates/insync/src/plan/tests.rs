@@ -1,0 +1,153 @@
+//! The planner's choices for a set of `a` and `b`, of which `a` was the master, and the spare `c`.
+
+use super::*;
+
+const T: Ms = 500;
+
+fn copy(key: char) -> CopyId {
+    CopyId(u64::from(key) << 32)
+}
+
+fn node(key: char, offset: u64) -> Node<char> {
+    let holding = Holding {
+        copy: copy(key),
+        known_epoch: 7,
+        data_epoch: 7,
+        offset,
+        is_master: key == 'a',
+        serves_set: false,
+        is_restored: false,
+        may_differ: false,
+    };
+    Node { listed_copy: (key != 'c').then_some(copy(key)), ..Node::new(key, holding) }
+}
+
+fn after_cut(key: char, offset: u64) -> Node<char> {
+    let mut node = node(key, offset);
+    node.holding.copy = copy(key).after_power_cut(CopyId(5));
+    node
+}
+
+fn sick(node: Node<char>) -> Node<char> {
+    Node { is_healthy: false, ..node }
+}
+
+fn loading(key: char) -> Node<char> {
+    let mut node = node(key, 0);
+    (node.is_loading, node.holding.copy) = (true, CopyId(1));
+    node
+}
+
+fn view(nodes: &[Node<char>]) -> View<char> {
+    let roster =
+        Roster { epoch: 7, copies: vec![copy('a'), copy('b')], unplaced: Set::default(), ack_timeout_ms: T };
+    let absent = "abc".chars().filter(|key| nodes.iter().all(|node| node.key != *key)).collect();
+    View { absent, ..View::new(roster, nodes.to_vec()) }
+}
+
+fn plan(master: char, set: &str) -> Plan<char> {
+    Plan { master, set: set.chars().map(copy).collect() }
+}
+
+fn master(planned: Result<Plan<char>, Obstacle<char>>) -> Result<char, Obstacle<char>> {
+    planned.map(|plan| plan.master)
+}
+
+#[test]
+fn a_member_that_is_ahead_of_a_restarted_master_takes_over_and_a_spare_never() {
+    assert_eq!(view(&[node('a', 90), node('b', 100), node('c', 200)]).successor(0), Ok(plan('b', "ab")));
+    assert_eq!(view(&[node('b', 100), node('a', 100), node('c', 200)]).successor(0), Ok(plan('a', "ab")));
+    let members = vec![copy('a'), copy('b')];
+    assert_eq!(view(&[node('c', 200)]).successor(0), Err(Obstacle::NoMember { members, awaited: vec![] }));
+}
+
+#[test]
+fn a_higher_offset_in_an_older_history_is_not_ahead() {
+    let mut diverged = node('b', 500);
+    diverged.holding.data_epoch = 6;
+    assert_eq!(view(&[node('a', 100), diverged]).successor(0), Ok(plan('a', "a")));
+}
+
+#[test]
+fn a_healthy_member_goes_before_a_sick_one_and_leaves_out_what_is_ahead_of_it() {
+    assert_eq!(view(&[sick(node('a', 100)), node('b', 100)]).successor(0), Ok(plan('b', "ab")));
+    assert_eq!(view(&[sick(node('a', 101)), node('b', 100)]).successor(0), Ok(plan('b', "b")));
+}
+
+#[test]
+fn a_restarted_master_waits_briefly_for_an_absent_member_and_longer_if_it_is_sick_or_that_loads() {
+    for (nodes, limit_ms) in [
+        (&[node('a', 100)][..], T),
+        (&[sick(node('a', 100))], PATIENCE_MS),
+        (&[node('a', 100), loading('b')], PATIENCE_MS),
+    ] {
+        let waits = Obstacle::AwaitsMember { copy: copy('b'), limit_ms };
+        assert_eq!(view(nodes).successor(limit_ms - 1), Err(waits));
+        assert_eq!(view(nodes).successor(limit_ms), Ok(plan('a', "a")));
+    }
+}
+
+#[test]
+fn nobody_waits_for_a_member_that_is_back_as_another_copy_or_for_an_absent_master() {
+    assert_eq!(view(&[node('a', 100), after_cut('b', 100)]).successor(0), Ok(plan('a', "a")));
+    assert_eq!(view(&[loading('a'), node('b', 100)]).successor(0), Ok(plan('b', "b")));
+}
+
+#[test]
+fn a_switchover_stays_within_the_set_and_a_sick_master_needs_a_healthy_successor() {
+    let terms = Switchover { to: None, needs_health: false, master_leaves: false };
+    let view = view(&[node('a', 100), sick(node('b', 90)), node('c', 100)]);
+    assert_eq!(view.switchover(terms), Some(plan('b', "ab")));
+    assert_eq!(view.switchover(Switchover { master_leaves: true, ..terms }), Some(plan('b', "b")));
+    assert_eq!(view.switchover(Switchover { needs_health: true, ..terms }), None);
+    assert_eq!(view.switchover(Switchover { to: Some('c'), ..terms }), None);
+}
+
+#[test]
+fn a_recovery_waits_for_members_for_ever_and_for_a_spare_a_while() {
+    let without_member = view(&[after_cut('a', 90), after_cut('c', 95)]).recovery(Ms::MAX);
+    assert!(matches!(without_member, Err(Obstacle::NoMember { awaited, .. }) if awaited == [copy('b')]));
+    let [a, b] = [after_cut('a', 90), after_cut('b', 95)];
+    assert_eq!(view(&[a, b]).recovery(PATIENCE_MS - 1), Err(Obstacle::AwaitsSpare('c')));
+    assert_eq!(master(view(&[a, b]).recovery(PATIENCE_MS)), Ok('b'));
+    assert_eq!(view(&[a, b, loading('c')]).recovery(Ms::MAX), Err(Obstacle::Loading(vec!['c'])));
+    assert_eq!(master(view(&[a, b, after_cut('c', 99)]).recovery(0)), Ok('c'));
+}
+
+#[test]
+fn a_clone_or_a_later_record_rules_a_recovery_out() {
+    let [a, b] = [after_cut('a', 90), after_cut('b', 95)];
+    let mut later = after_cut('c', 0);
+    later.holding.known_epoch = 8;
+    assert!(view(&[a, b]).is_back_from_power_cut());
+    assert!(!view(&[a, Node { listed_copy: None, ..b }]).is_back_from_power_cut());
+    assert!(!view(&[a, b, later]).is_back_from_power_cut());
+}
+
+#[test]
+fn only_a_person_passes_over_a_fuller_copy_that_may_not_lead() {
+    let with_spare = |offset| {
+        view(&[Node { may_lead: false, ..after_cut('c', offset) }, after_cut('a', 90), after_cut('b', 95)])
+    };
+    assert_eq!(master(with_spare(95).recovery(0)), Ok('b'));
+    assert_eq!(with_spare(96).recovery(0), Err(Obstacle::FullestMayNotLead('c')));
+    assert_eq!(master(with_spare(96).accepted_loss()), Ok('b'));
+}
+
+#[test]
+fn a_loss_is_not_accepted_while_a_node_loads_unless_a_member_is_there() {
+    assert_eq!(view(&[loading('a'), node('c', 99)]).accepted_loss(), Err(Obstacle::Loading(vec!['a'])));
+    assert_eq!(view(&[loading('a'), node('b', 90), node('c', 99)]).accepted_loss(), Ok(plan('b', "b")));
+}
+
+#[test]
+fn the_stopwatch_runs_only_while_the_shard_could_go_on() {
+    let (mut stopwatch, restarted) = (Stopwatch::default(), view(&[node('a', 100)]));
+    assert_eq!(stopwatch.observe(1000, &restarted, false), Some(1000 + T));
+    assert_eq!(stopwatch.observe(1000 + T, &restarted, false), Some(1000 + PATIENCE_MS));
+    assert_eq!(stopwatch.waited_ms(3000), 2000);
+    let returned = view(&[after_cut('a', 90), after_cut('b', 95)]);
+    assert_eq!((stopwatch.observe(3000, &returned, false), stopwatch.waited_ms(4000)), (None, 0));
+    stopwatch.observe(4000, &returned, true);
+    assert_eq!(stopwatch.waited_ms(4500), 500);
+}
