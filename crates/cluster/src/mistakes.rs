@@ -92,6 +92,8 @@ pub(super) enum Mistake {
     RecoversWithAnyCopy,
     /// A restarted master goes on, whatever the other members hold.
     TrustsRestartedMaster,
+    /// In-sync rule 9: a master that restarts right after its appointment no longer waits for its predecessor's lease.
+    OutlastsAtOnce,
     /// The target of a migration writes no snapshot. The simulator's model of its driver makes this mistake.
     #[cfg(test)]
     NoSnapshot,

@@ -28,7 +28,8 @@
 //!    copy is gone, or for which it has a better spare. The replica counts until the master is told.
 //! 9. A reply also needs a proof: every copy that counts has acknowledged something that entered the stream within the
 //!    master's *lease* before the command ran, or later. A new master answers nothing until that lease has passed since the old one
-//!    fed it last. The lease is 50 ms on a quick network, and at most 2 T.
+//!    fed it last. The lease is 50 ms on a quick network, and at most 2 T. The wait is spared if the old master says itself that
+//!    it no longer serves, and has outlasted the leases before its own.
 //! 10. Nothing else makes a master. Nodes refuse a plain `REPLICAOF NO ONE`, and masters that know an older epoch than they do.
 //!     A former master takes data only from a later epoch than its own.
 //!

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use rand::Rng;
 use redoubt_insync::record::{EPOCHS_WITHOUT_MAJORITY, HIGHEST_EPOCH, Holder, Record, Seat, ack_timeout_ms};
-use redoubt_insync::{CopyId, LONGEST_ACK_TIMEOUT_MS, Order, Step};
+use redoubt_insync::{CopyId, Order, Step};
 
 use redoubt_wire::slot_set::SlotSet;
 
@@ -79,7 +79,7 @@ pub(super) struct Draft {
     pub is_outsider: bool,
     /// The shard's slots are those that this master has now, not those of the record before.
     pub keeps_slots: bool,
-    hush_ms: Ms,
+    pub hush_ms: Ms,
 }
 
 /// The outcome of a step: whether another step may follow at once, or why the change fails.
@@ -314,10 +314,7 @@ impl Cluster {
             former_seats,
         };
         let is_first = plan.purpose == Purpose::Start;
-        let hush_ms = match base {
-            _ if is_first || plan.follows_yield => 0,
-            base => 2 * base.map_or(LONGEST_ACK_TIMEOUT_MS, |base| base.ack_timeout_ms),
-        };
+        let hush_ms = self.hush_ms(&plan);
         Some(Draft {
             plan,
             record: Arc::new(ShardRecord { set, slots, is_first }),

@@ -3,7 +3,10 @@
 //! ```text
 //! node <id of this node>
 //! shard <shard id> <seat> <promised> <told> [<shard's record>]
+//! #= outlasted <shard id> <epoch>
 //! ```
+//!
+//! The lines that begin with `#=` are notes, which earlier releases skip and drop.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -58,6 +61,9 @@ impl Records {
     pub fn parse(text: &str) -> Result<Records, String> {
         let (mut node, mut kept) = (None, BTreeMap::new());
         for (index, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
+            if let Some(note) = line.strip_prefix("#= ") {
+                take_note(&mut kept, note);
+            }
             let words: Vec<&str> =
                 line.split_whitespace().take_while(|word| !word.starts_with('#')).collect();
             let taken = match words[..] {
@@ -71,6 +77,15 @@ impl Records {
             taken.ok_or_else(|| format!("line {} is damaged", index + 1))?;
         }
         Ok(Records { node: node.ok_or("the line 'node' is missing")?, kept })
+    }
+}
+
+/// Applies a note to the entry of its shard. Notes of other kinds are skipped.
+fn take_note(kept: &mut BTreeMap<NodeId, Kept>, note: &str) {
+    let words: Vec<&str> = note.split_whitespace().collect();
+    let Some(entry) = words.get(1).and_then(|shard| kept.get_mut(&NodeId::from_word(shard)?)) else { return };
+    if let ["outlasted", _, epoch] = words[..] {
+        entry.outlasted = parse_epoch(epoch).unwrap_or(0);
     }
 }
 
@@ -121,10 +136,13 @@ impl Cluster {
             return self.tend_records_at(disk.retry_at);
         }
         let mut text = format!("{HEADING}\nnode {}\n", self.id());
-        for (shard, Kept { seat, promised, told, record, .. }) in &self.insync.kept {
+        for (shard, Kept { seat, promised, told, record, outlasted, .. }) in &self.insync.kept {
             let _ = write!(text, "shard {shard} {seat:016x} {promised} {told}");
             record.iter().for_each(|record| _ = write!(text, " {record}"));
             text.push('\n');
+            if *outlasted > 0 {
+                let _ = writeln!(text, "#= outlasted {shard} {outlasted}");
+            }
         }
         let disk = &mut self.insync.disk;
         (disk.dirty, disk.writing) = (false, Some(std::mem::take(&mut disk.grants)));

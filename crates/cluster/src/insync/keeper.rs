@@ -36,6 +36,8 @@ pub(crate) struct Kept {
     pub told: u64,
     /// The newest record that this node knows. It may never have reached a majority.
     pub record: Option<Arc<ShardRecord>>,
+    /// The last appointment under which this node has outlasted its predecessors (`hush`), or 0.
+    pub(super) outlasted: u64,
     /// Our last attempt to connect to the port of the record's master, and when it began or ended.
     pub(super) probe: Option<(Probe, Ms)>,
     /// The epoch of the record whose master has asked, in its last note, to be replaced.

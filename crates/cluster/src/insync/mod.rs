@@ -26,12 +26,13 @@
 //!
 //! `note` has the messages, `keeper` a node's records and promises, and `file` their stored form. `change` takes the steps
 //! above, `succession` says when a master is replaced, `view` asks the planner by whom, and `seats` chooses the seats. `port`
-//! finds out whether a master's port is blocked, `roles` makes the bus follow the record, `commands` guards the operator's
-//! commands, and `show` explains.
+//! finds out whether a master's port is blocked, `hush` says how long a new master waits, and `roles` makes the bus follow
+//! the record. `commands` guards the operator's commands, and `show` explains.
 
 mod change;
 mod commands;
 mod file;
+mod hush;
 mod keeper;
 mod note;
 mod plan;
@@ -116,6 +117,8 @@ struct Own {
     obstacle: Option<(String, Option<Ms>)>,
     /// The epoch in which this node was appointed as the master, or 0.
     appointed: u64,
+    /// This master's appointment, and the time at which it will have outlasted its predecessors.
+    outlasts: Option<(u64, Ms)>,
     /// The epoch in which the master that we follow was appointed.
     followed: u64,
     /// The time at which this master heard that another one has ended the set.
@@ -222,6 +225,7 @@ impl Cluster {
             self.change_record();
             // A change that has failed may have left this node as the record's master.
             self.check_own_port();
+            self.note_outlasting();
             self.follow_record();
             self.yield_if_due();
             self.update_marks();

@@ -57,6 +57,9 @@ impl Cluster {
         let Draft { record, plan, .. } = draft;
         let is_new = std::mem::replace(&mut self.insync.own.appointed, record.appointed) != record.appointed;
         self.insync.own.accepts_loss_until.take_if(|_| plan.purpose == Purpose::Replace(Cause::AcceptLoss));
+        if is_new {
+            self.begin_outlasting(draft);
+        }
         if !draft.keeps_slots {
             self.assign_duty(Duty::BeginTerm { is_outsider: draft.is_outsider });
             self.note_succession(draft);

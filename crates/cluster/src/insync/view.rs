@@ -58,6 +58,7 @@ impl Cluster {
             copy: me.copy,
             sealed_in: if me.is_sealed { me.terms.epoch } else { 0 },
             awaits_restore: me.awaits_restore,
+            has_vacated: self.has_vacated(me),
             extent: Some(Extent {
                 known_epoch: me.terms.epoch,
                 data_epoch: me.data_epoch,

@@ -358,3 +358,52 @@ fn replicas_that_have_swapped_addresses_find_each_other_in_time_for_a_failover()
         assert!(world.outage(5000).is_some(), "seed {seed}: {}", world.says(1, "why"));
     }
 }
+
+#[test]
+fn a_restarted_master_answers_at_once_unless_it_has_yet_to_outlast_its_predecessor() {
+    let mut world = World::in_service(28, Plan { node_timeout_ms: 3000, ..with_files(3, 1, true) });
+    world.kill(0, true);
+    assert!(world.outage(4000).is_some());
+    let restart = |world: &mut World| {
+        world.kill(3, true);
+        world.start(3);
+        world.outage(3000).unwrap()
+    };
+    assert!(restart(&mut world) > 1900);
+    world.wait(500);
+    for _ in 0..2 {
+        assert!(restart(&mut world) < 300);
+    }
+}
+
+#[test]
+fn a_member_that_is_ahead_of_its_restarted_master_takes_over_at_once_also_after_a_kill_of_all() {
+    for (masters, replicas, kills_all) in [(1, 2, false), (1, 2, true), (3, 1, false), (3, 1, true)] {
+        let mut world =
+            World::in_service(29, Plan { node_timeout_ms: 3000, ..with_files(masters, replicas, true) });
+        let (member, older) = (world.member_of_first_shard(), world.shards.stores[0].dataset.clone());
+        world.wait(1000);
+        let victims = if kills_all { world.hosts.len() } else { 1 };
+        (0..victims).for_each(|host| world.kill(host, true));
+        world.shards.stores[0].files.dataset = older;
+        (0..victims).for_each(|host| world.start(host));
+        assert!(world.outage(500).is_some(), "{masters} shards: {}", world.says(0, "why"));
+        assert_eq!((world.master_of(member), world.causes()), (Some(member), vec![Cause::Restarted]));
+        world.become_whole();
+    }
+}
+
+#[test]
+fn a_restarted_master_goes_on_if_the_member_that_is_ahead_does_not() {
+    let mut world = World::in_service(30, with_files(3, 1, true));
+    world.kill(0, true);
+    world.shards.stores[3].dataset.stream.grow();
+    world.shards.stores[3].dataset.stream.grow();
+    world.settle_engine(3);
+    world.hosts[3].bad_disk_until = FOR_EVER;
+    world.start(0);
+    world.wait(3000);
+    assert!(world.says(0, "why").contains("is to take over"), "{}", world.says(0, "why"));
+    assert!(world.outage(12_000).is_some(), "{}", world.says(0, "why"));
+    assert_eq!(world.master_of(0), Some(0));
+}
