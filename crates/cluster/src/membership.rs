@@ -46,6 +46,9 @@ impl Cluster {
         gossip: &[Gossip],
         extensions: &[Extension],
     ) {
+        if sender.is_none() && kind == Heartbeat::Ping {
+            self.warn_stranger(conn, header);
+        }
         if sender.is_none() && self.refuses_to_join(conn, header, kind, gossip) {
             return;
         }

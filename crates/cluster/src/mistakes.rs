@@ -94,6 +94,8 @@ pub(super) enum Mistake {
     TrustsRestartedMaster,
     /// In-sync rule 9: a master that restarts right after its appointment no longer waits for its predecessor's lease.
     OutlastsAtOnce,
+    /// A node does not tell those which it has forgotten that their shard has gone on without them.
+    IgnoresGivenUp,
     /// The target of a migration writes no snapshot. The simulator's model of its driver makes this mistake.
     #[cfg(test)]
     NoSnapshot,

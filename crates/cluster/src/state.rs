@@ -186,7 +186,7 @@ impl Cluster {
                 self.state.due = self.state.due.min(from);
             }
         }
-        ok &= !self.is_silent();
+        ok &= !self.is_silent() && !self.is_given_up();
         if let Some((_, until)) = self.dispute() {
             (ok, self.state.due) = (false, self.state.due.min(until));
         }

@@ -147,3 +147,30 @@ async fn a_replica_that_cannot_write_the_records_says_so_and_takes_over_once_it_
     std::fs::remove_dir(&records).unwrap();
     assert_eq!(value(replica, &key).await.as_deref(), Some("kept"));
 }
+
+#[tokio::test]
+async fn nodes_that_were_given_up_hear_of_that_from_the_survivor_and_take_no_write() {
+    let shape = Shape::of(&crate::node(), 1, 2).line(ON).line("appendonly yes").line("appendfsync always");
+    let (mut cluster, key) = (Cluster::start(&shape, crate::scratch()).await.unwrap(), key_in(0));
+    until_whole(&cluster).await;
+    let member = member(&cluster, 0).await;
+    let (given_up, survivor) = ([0, member], 3 - member);
+    let ids = [cluster.id(member).await.unwrap(), cluster.id(0).await.unwrap()];
+    given_up.iter().for_each(|node| cluster.nodes[*node].freeze().unwrap());
+    given_up.iter().for_each(|node| cluster.nodes[*node].kill().unwrap());
+    for words in [["FORGET", &ids[0]], ["FAILOVER", "ACCEPT-LOSS"], ["FORGET", &ids[1]]] {
+        let obeys = async || cluster.nodes[survivor].ask::<()>(&["CLUSTER", words[0], words[1]]).await;
+        wait::until(words[0], LIMIT, obeys).await.unwrap();
+    }
+    assert_eq!(value(&cluster.nodes[survivor], &key).await, None);
+
+    for node in given_up {
+        cluster.nodes[node].revive().await.unwrap();
+    }
+    for node in given_up.map(|node| &cluster.nodes[node]) {
+        until_file_has(node, "nodes.conf.insync", "#= given-up").await;
+        assert!(node.ask::<()>(&["SET", &key, "twice"]).await.is_err());
+        assert!(record(node).await["why"].contains("was given up"));
+    }
+    let () = cluster.nodes[survivor].ask(&["SET", &key, "once"]).await.unwrap();
+}

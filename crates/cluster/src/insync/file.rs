@@ -4,6 +4,7 @@
 //! node <id of this node>
 //! shard <shard id> <seat> <promised> <told> [<shard's record>]
 //! #= outlasted <shard id> <epoch>
+//! #= given-up <shard id>
 //! ```
 //!
 //! The lines that begin with `#=` are notes, which earlier releases skip and drop.
@@ -84,8 +85,10 @@ impl Records {
 fn take_note(kept: &mut BTreeMap<NodeId, Kept>, note: &str) {
     let words: Vec<&str> = note.split_whitespace().collect();
     let Some(entry) = words.get(1).and_then(|shard| kept.get_mut(&NodeId::from_word(shard)?)) else { return };
-    if let ["outlasted", _, epoch] = words[..] {
-        entry.outlasted = parse_epoch(epoch).unwrap_or(0);
+    match words[..] {
+        ["outlasted", _, epoch] => entry.outlasted = parse_epoch(epoch).unwrap_or(0),
+        ["given-up", _] => entry.is_given_up = true,
+        _ => {}
     }
 }
 
@@ -136,12 +139,15 @@ impl Cluster {
             return self.tend_records_at(disk.retry_at);
         }
         let mut text = format!("{HEADING}\nnode {}\n", self.id());
-        for (shard, Kept { seat, promised, told, record, outlasted, .. }) in &self.insync.kept {
+        for (shard, Kept { seat, promised, told, record, outlasted, is_given_up, .. }) in &self.insync.kept {
             let _ = write!(text, "shard {shard} {seat:016x} {promised} {told}");
             record.iter().for_each(|record| _ = write!(text, " {record}"));
             text.push('\n');
             if *outlasted > 0 {
                 let _ = writeln!(text, "#= outlasted {shard} {outlasted}");
+            }
+            if *is_given_up {
+                let _ = writeln!(text, "#= given-up {shard}");
             }
         }
         let disk = &mut self.insync.disk;

@@ -38,6 +38,8 @@ pub(crate) struct Kept {
     pub record: Option<Arc<ShardRecord>>,
     /// The last appointment under which this node has outlasted its predecessors (`hush`), or 0.
     pub(super) outlasted: u64,
+    /// The shard is ours, has gone on without this node, and has forgotten it (`given_up`).
+    pub(super) is_given_up: bool,
     /// Our last attempt to connect to the port of the record's master, and when it began or ended.
     pub(super) probe: Option<(Probe, Ms)>,
     /// The epoch of the record whose master has asked, in its last note, to be replaced.
@@ -129,6 +131,7 @@ impl Cluster {
 
     /// Handles a member's note.
     pub(crate) fn take_note(&mut self, sender: Key, note: &Note) {
+        self.heed_warning(sender, note);
         let names_us = note.record.as_ref().is_some_and(|record| record.seated().any(|id| id == self.id()));
         let concerns_us =
             note.shard == self.shard() || names_us || matches!(note.verb, Verb::Vote | Verb::Write);
@@ -189,12 +192,20 @@ impl Cluster {
     pub(super) fn send_note(&mut self, to: Key, shard: NodeId, verb: Verb, step: u64) -> bool {
         let node = &self.members[to];
         let conn = node.reachable().filter(|_| node.insync.speaks && to != self.me);
-        let (Some(conn), Some(kept)) = (conn, self.insync.kept.get(&shard)) else { return false };
+        let Some((conn, note)) = conn.zip(self.note_for(node.id, shard, verb, step)) else { return false };
+        self.send(conn, Body::InSync(Box::new(note)));
+        true
+    }
+
+    /// A note with our state for a shard, if we keep its record.
+    pub(super) fn note_for(&self, to: NodeId, shard: NodeId, verb: Verb, step: u64) -> Option<Note> {
+        let kept = self.insync.kept.get(&shard)?;
         let is_own = shard == self.shard();
         let me = self.summary().filter(|_| is_own);
-        let note = Note {
+        Some(Note {
             verb,
-            to: node.id,
+            to,
+            is_to_stranger: false,
             shard,
             step,
             epoch: self.insync.own.change.as_ref().filter(|_| is_own).map_or(0, |change| change.epoch),
@@ -208,9 +219,7 @@ impl Cluster {
             probe: kept.probe.map(|(probe, _)| probe),
             held: me.map(|me| self.held(me)),
             record: kept.record.clone(),
-        };
-        self.send(conn, Body::InSync(Box::new(note)));
-        true
+        })
     }
 
     /// Sends the notes that are due, and drops the records that have long been unneeded.

@@ -27,11 +27,12 @@
 //! `note` has the messages, `keeper` a node's records and promises, and `file` their stored form. `change` takes the steps
 //! above, `succession` says when a master is replaced, `view` asks the planner by whom, and `seats` chooses the seats. `port`
 //! finds out whether a master's port is blocked, `hush` says how long a new master waits, and `roles` makes the bus follow
-//! the record. `commands` guards the operator's commands, and `show` explains.
+//! the record. `given_up` stops nodes that a recovery has left behind, `commands` guards the operator's commands, and `show` explains.
 
 mod change;
 mod commands;
 mod file;
+mod given_up;
 mod hush;
 mod keeper;
 mod note;

@@ -123,6 +123,8 @@ pub struct Note {
     pub(crate) verb: Verb,
     /// The receiver. Another node may have its address by now.
     pub(crate) to: NodeId,
+    /// The sender does not know the receiver as a member of its cluster.
+    pub(crate) is_to_stranger: bool,
     pub(crate) shard: NodeId,
     /// A random number that ties an answer to its request.
     pub(crate) step: u64,
@@ -246,6 +248,7 @@ impl Note {
         Some(Note {
             verb: VERBS.iter().find(|(_, word)| *word == verb)?.0,
             to: NodeId::from_word(to)?,
+            is_to_stranger: has("stranger"),
             shard: NodeId::from_word(shard)?,
             step: step.parse().ok()?,
             epoch: parse_epoch(epoch)?,
@@ -276,6 +279,7 @@ impl fmt::Display for Note {
             ("loads", self.loads),
             ("restored", is_restored),
             ("vacated", held.is_some_and(|held| held.has_vacated)),
+            ("stranger", self.is_to_stranger),
             ("probe-me", self.asks_probe),
         ];
         let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag);
@@ -298,7 +302,7 @@ pub(crate) mod tests {
     pub fn sample() -> String {
         let [a, b] = ["a", "b"].map(|digit| digit.repeat(40));
         format!(
-            "WRITE {a} {b} 77 9 00000000000000ff 9 7 misses,loads,restored,vacated,probe-me,port-open,data:7:6:1234:1 000000000000000b/7 later 0-99,200-200 \
+            "WRITE {a} {b} 77 9 00000000000000ff 9 7 misses,loads,restored,vacated,stranger,probe-me,port-open,data:7:6:1234:1 000000000000000b/7 later 0-99,200-200 \
              9 7 0 1,0,0 500 000000000000000b@{b} 000000000000000a {a}/0000000000000001,{b}/0000000000000002 -"
         )
     }

@@ -10,6 +10,7 @@ use redoubt_history::Cause;
 use redoubt_insync::record::{Seat, ack_timeout_ms};
 use redoubt_insync::{CopyId, Set, Settings, State, Summary};
 
+use super::given_up::given_up_text;
 use super::note::{ShardRecord, node_of};
 use super::seats::FEWEST_SEATS;
 use super::succession::Vacancy;
@@ -87,6 +88,9 @@ impl Cluster {
         }
         if self.insync.own.accepts_loss_until.is_some() {
             return self.plan_loss(me).map(Some);
+        }
+        if let Some(record) = self.record().filter(|_| self.is_given_up()) {
+            return Err(given_up_text(record));
         }
         if self.has_set() && kept.told > kept.epoch() {
             return Err(format!(

@@ -59,6 +59,7 @@ impl Cluster {
         self.insync.own.accepts_loss_until.take_if(|_| plan.purpose == Purpose::Replace(Cause::AcceptLoss));
         if is_new {
             self.begin_outlasting(draft);
+            self.set_given_up(false);
         }
         if !draft.keeps_slots {
             self.assign_duty(Duty::BeginTerm { is_outsider: draft.is_outsider });
@@ -134,7 +135,7 @@ impl Cluster {
         let Some(master) = master.filter(|key| was_told && *key != self.me) else { return };
         let has_left_its_master = self.members[self.me].is_replica() && !self.disk.following;
         let is_candidate = has_left_its_master && self.insync.own.due_change.is_some();
-        if is_candidate || self.is_changing_record() {
+        if is_candidate || self.is_changing_record() || self.is_given_up() {
             return;
         }
         let own = &mut self.insync.own;
@@ -191,14 +192,19 @@ impl Cluster {
             (self.insync.own.contest.is_open, self.insync.dirty) = (true, true);
         }
         if self.insync.own.contest.pause(self.now.ms) >= DISPUTE_MS && !self.is_migrating() {
-            if self.dispute().is_none() {
-                self.log(Level::Warning, format!("This master stops serving: {}", self.dispute_text(of)));
-            }
-            self.insync.own.contest.rival =
-                Some((self.members[of].id, self.now.ms + self.config.node_timeout_ms));
-            self.state.dirty = true;
+            self.begin_dispute(of);
         }
         others
+    }
+
+    /// Stops this master for a node timeout, because `rival` holds some of its slots too.
+    pub(super) fn begin_dispute(&mut self, rival: Key) {
+        if self.dispute().is_none() {
+            self.log(Level::Warning, format!("This master stops serving: {}", self.dispute_text(rival)));
+        }
+        self.insync.own.contest.rival =
+            Some((self.members[rival].id, self.now.ms + self.config.node_timeout_ms));
+        self.state.dirty = true;
     }
 
     /// The master of another shard that holds some of our slots too, and the time at which that counts as over. Neither

@@ -180,6 +180,7 @@ impl Cluster {
         others.retain(|(_, copy)| *copy != base.master.copy);
         let expected = base.replicas.len().saturating_sub(usize::from(plan.purpose != Purpose::Reappoint));
         let for_answers = if others.len() < expected { STRAGGLERS_MS } else { 0 };
+        let for_answers = for_answers.max(self.delay_for_warnings(base));
         let is_chosen = match plan.purpose {
             Purpose::Replace(cause) => {
                 plan.follows_yield || matches!(cause, Cause::Forced | Cause::AcceptLoss | Cause::PowerCut)

@@ -22,6 +22,8 @@ const RECOVERY_MS: Ms = 40_000;
 
 /// The share of runs that end with faults that last (`service`).
 const LASTING_FAULTS: f64 = 0.5;
+/// The share of runs that end with hosts that are given up, if the cluster has one shard (`given_up`).
+const GIVEN_UP_HOSTS: f64 = 0.3;
 
 /// The result of a run with in-sync sets.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -58,6 +60,9 @@ impl World {
         let outage_ms =
             (is_biased || world.rng.random_bool(LASTING_FAULTS)).then(|| world.check_service()).flatten();
         recovery_ms = recovery_ms.max(world.recover());
+        if world.rng.random_bool(GIVEN_UP_HOSTS) {
+            world.check_given_up_hosts();
+        }
         let promise = &world.shards.promise;
         Outcome {
             broken: world.checks.broken.clone(),
@@ -99,6 +104,13 @@ impl World {
             self.repair();
         }
         self.now - from
+    }
+
+    /// Lets the last changes end. Returns whether the cluster is whole then, and the promise holds for all its keys.
+    pub(super) fn is_at_rest(&mut self) -> bool {
+        self.run_until(self.now + self.plan.node_timeout_ms, |_| false);
+        let is_running = self.checks.broken.is_none() && !self.shards.promise.is_over;
+        is_running && !self.sets().toggles && self.is_whole().is_ok()
     }
 
     /// Checks that all nodes name one master for each key, which has all its writes, and that all sets are complete.

@@ -3,7 +3,7 @@
 //!
 //! Clients read and write at every node that takes itself for a slot's master, and `promise` checks that all replies fit
 //! one history, and `votes` checks the seats. `store` is a node's engine, `links` its replication, and `jobs` its migrations. `faults` adds to the
-//! usual faults, `power` has power cuts, `service` checks that writes resume under faults that last, and `operator` changes the cluster and repairs what only a person may.
+//! usual faults, `power` has power cuts, `service` checks that writes resume under faults that last, `given_up` has hosts that return after a recovery, and `operator` changes the cluster and repairs what only a person may.
 //!
 //! ```text
 //! REDOUBT_SHARDS_SEED=17 cargo test -p redoubt-cluster shards::tests::faults -- --nocapture
@@ -12,6 +12,7 @@
 
 mod biases;
 mod faults;
+mod given_up;
 mod healing;
 mod jobs;
 mod links;
