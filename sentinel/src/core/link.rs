@@ -75,6 +75,8 @@ pub enum Pending {
     Ignored(&'static str),
     /// A PING that probes the process.
     Ping,
+    /// A PING that shows whether the connection carries large packets.
+    LargePing,
     /// SENTINEL MYID, to a peer that has shown a certificate.
     Id,
     /// The message that tells a node that it is supervised.
@@ -163,6 +165,8 @@ pub struct Link {
     pub seen: Option<Seen>,
     /// The number of the last in-sync survey (a round of INFO) that the node has answered on this connection.
     pub surveyed: u64,
+    /// Whether the node has answered a large PING on this connection, since it last had no wish for its in-sync set.
+    pub carries_large: bool,
     /// Set while the command connection waits for the answer to its challenge.
     pub handshake: Option<Handshake>,
     /// How the Sentinel on the command connection has proved itself.
@@ -195,6 +199,7 @@ impl Link {
             greeting: VecDeque::new(),
             seen: None,
             surveyed: 0,
+            carries_large: false,
             handshake: None,
             proof: None,
         }

@@ -118,7 +118,7 @@ impl Core {
     fn forget_pending(&mut self, key: LinkKey) {
         let Some(link) = self.links.get_mut(&key) else { return };
         let pending = std::mem::take(&mut link.pending);
-        (link.seen, link.surveyed) = (None, 0);
+        (link.seen, link.surveyed, link.carries_large) = (None, 0, false);
         (link.handshake, link.proof) = (None, None);
         for (id, target) in link.users.clone() {
             let Some(m) = self.index(id) else { continue };

@@ -152,10 +152,13 @@ impl Core {
         }
         let Some(pending) = link.pending.pop_front() else { return };
         let was_proven = link.proof.is_some();
+        // Any answer counts: a refusal has needed the whole PING too, and a sick master refuses every PING.
+        link.carries_large |= pending == Pending::LargePing;
         match pending {
             // The common case: a PONG that changes nothing.
             Pending::Ping if !self.pong(key, &value, now) => return,
             Pending::Ping => return self.evaluate_users_alone(key, now),
+            Pending::LargePing => return,
             Pending::Id => return self.id_answered(key, &value, now),
             Pending::Watch => return self.supervision_answered(key, &value, now),
             Pending::Order(name) => return self.order_answered(key, name, &value),

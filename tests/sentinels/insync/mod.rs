@@ -1,6 +1,7 @@
 //! The in-sync set and planned restarts, with real processes.
 
 mod deployed;
+mod large_packets;
 mod played;
 
 use std::time::Duration;

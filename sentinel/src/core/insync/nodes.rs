@@ -129,6 +129,7 @@ impl Core {
             } else if link.up().is_some()
                 && link.pending.iter().filter(|p| matches!(p, Pending::Info { .. })).count() < 2
             {
+                self.ping_large(m, key, &target);
                 self.ask_info(m, &target, false, now);
             }
         }
@@ -150,6 +151,7 @@ impl Core {
             was_loading,
         });
         let Some(status) = &info.insync else { return };
+        link.carries_large &= status.wish.is_some();
         let speaks_of_set = status.state != State::Off || status.wish.is_some();
         if speaks_of_set && !std::mem::replace(&mut self.masters[m].insync.is_concerned, true) {
             self.report_to_all(m);

@@ -5,6 +5,10 @@
 //! hears. So a leader consults the others before it runs for election to drop a replica, and needs a majority without
 //! objection. A Sentinel that has heard the wish from the master itself has reached it since the fault.
 //!
+//! A network that loses only large packets stalls the replication stream, and lets PING and a short INFO pass. So the wish
+//! counts only on a connection that has also carried a large PING and its echo. If that PING is lost, the connection stays
+//! silent behind it, and the master is soon taken for down.
+//!
 //! Only a Sentinel that could replace the master objects. If the drop has been refused for T, it does so without waiting
 //! for the quorum to see the master down. If that comes to nothing it gives in, since clients wait meanwhile.
 
@@ -15,11 +19,15 @@ use super::nodes::Node;
 use super::record::Located;
 use super::stand::{Phase, Stepped};
 use crate::core::Core;
+use crate::core::link::{LinkKey, Pending};
 use crate::core::mistakes::Mistake;
+use crate::core::model::Target;
 use crate::core::timers::{Due, LEADER_TIMEOUT_MS, Ms};
 
 /// How long we object on behalf of replicas that we do not reach.
 const RECONNECT_MS: Ms = 3000;
+/// The length of a large PING's argument, which is more than a jumbo frame holds.
+const LARGE_PING_BYTES: usize = 10_000;
 
 /// When we first and last objected to a drop from the present record.
 #[derive(Clone, Copy, Debug)]
@@ -36,6 +44,16 @@ impl Core {
         self.nodes(m, None, now)
             .iter()
             .any(|node| is_replica(node) && node.can_take_over() && node.is_healthy())
+    }
+
+    /// Sends a large PING on this link, if it leads to a master that has a replica to drop.
+    pub(super) fn ping_large(&mut self, m: usize, key: LinkKey, target: &Target) {
+        let (Some(record), Some(link)) = (self.masters[m].insync.in_force(), self.links.get(&key)) else {
+            return;
+        };
+        if record.master.is_at(&link.addr) && !record.replicas.is_empty() {
+            self.send_to(m, target, &["PING", &"x".repeat(LARGE_PING_BYTES)], Pending::LargePing);
+        }
     }
 
     /// Whether a drop may leave the set without a node that could serve.
@@ -56,7 +74,10 @@ impl Core {
             .replicas
             .iter()
             .filter(|holder| node_of(holder).map_or(!is_gone(holder), Node::can_take_over));
-        let master = node_of(&record.master).filter(|master| master.seen.status.epoch >= record.epoch);
+        let carries_large =
+            |node: &Node<'_>| self.links.get(&node.key).is_some_and(|link| link.carries_large);
+        let master = node_of(&record.master)
+            .filter(|master| master.seen.status.epoch >= record.epoch && carries_large(master));
         let drops = |wish: &&Wish| record.replicas.iter().any(|holder| !wish.set.contains(holder.copy));
         let wish = master.and_then(|master| master.seen.status.wish.as_ref()).filter(drops);
         // Without this wish we have no sign of the master since the fault, and then even a sick replica is worth keeping.
