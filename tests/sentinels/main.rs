@@ -16,5 +16,6 @@ mod last_copy;
 mod mixed_quorum;
 mod rejoin;
 mod rejoin_guard;
+mod restart_pause;
 mod tls;
 mod trust;
