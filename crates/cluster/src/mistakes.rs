@@ -96,6 +96,13 @@ pub(super) enum Mistake {
     OutlastsAtOnce,
     /// A node does not tell those which it has forgotten that their shard has gone on without them.
     IgnoresGivenUp,
+    /// In-sync rule 1: a node keeps its copy id although its data file is damaged. The simulator's model of the disk
+    /// makes this mistake.
+    #[cfg(test)]
+    TrustsDamagedFile,
+    /// In-sync rule 1: a node keeps its copy id although a sync has failed. The simulator's model makes this mistake.
+    #[cfg(test)]
+    ForgetsFailedSync,
     /// The target of a migration writes no snapshot. The simulator's model of its driver makes this mistake.
     #[cfg(test)]
     NoSnapshot,

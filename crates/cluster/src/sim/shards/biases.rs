@@ -56,6 +56,12 @@ pub(super) const OLD_MASTERS_CUT_OFF: Option<Bias> =
     bias(|_, sets| sets.long_leases > 0.0, World::fail_over_twice);
 pub(super) const QUICK_FAILOVERS: Option<Bias> =
     bias(|plan, sets| sets.long_leases > 0.0 && has_two_members(plan, sets), World::fail_over_twice);
+pub(super) const RESTARTED_SUCCESSORS: Option<Bias> = bias(
+    |plan, sets| any(plan, sets) && sets.long_leases > 0.0 && sets.with_file == 1.0,
+    World::restart_successor,
+);
+pub(super) const CALM_IN_ONE_SHARD: Option<Bias> =
+    bias(|plan, sets| any(plan, sets) && plan.masters == 1, |_, _| {});
 pub(super) const TAKEOVERS: Option<Bias> =
     bias(any, |world, host| world.take_over_lagging(host, Takeover::Alone));
 pub(super) const FORCED_SPARES: Option<Bias> =
@@ -111,6 +117,18 @@ impl World {
             self.net.routes.partition([master]);
             self.schedule(self.plan.faults_ms, Fault::Heal);
         }
+    }
+
+    /// Cuts a master off with its clients. A replica takes over, and restarts right afterwards.
+    fn restart_successor(&mut self, host: usize) {
+        let Some(master) = self.master_of(host).filter(|master| *master != host) else { return };
+        let long = 2 * self.plan.node_timeout_ms;
+        self.shards.stores[master].reads_until = self.now + long;
+        self.net.routes.partition([master]);
+        self.schedule(long, Fault::Heal);
+        self.tell_engine(host, 0, super::Event::Force);
+        let delay = self.rng.random_range(20..self.plan.node_timeout_ms / 4);
+        self.tell_engine(host, delay, super::Event::Restart);
     }
 
     /// Kills the members of a host's set, and leaves the spares.

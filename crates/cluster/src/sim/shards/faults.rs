@@ -6,6 +6,7 @@ use rand::Rng;
 use redoubt_insync::{State, Terms};
 
 use super::Event;
+use super::disks::DETECTED;
 use super::store::{Dataset, Store};
 use crate::id::NodeId;
 use crate::insync::ShardRecord;
@@ -22,6 +23,8 @@ const RECOVERY_MS: Ms = 40_000;
 
 /// The share of runs that end with faults that last (`service`).
 const LASTING_FAULTS: f64 = 0.5;
+/// The share of runs in which a whole cluster then gets a damaged disk (`disks`).
+const DAMAGED_DISKS: f64 = 0.4;
 /// The share of runs that end with hosts that are given up, if the cluster has one shard (`given_up`).
 const GIVEN_UP_HOSTS: f64 = 0.3;
 
@@ -60,6 +63,9 @@ impl World {
         let outage_ms =
             (is_biased || world.rng.random_bool(LASTING_FAULTS)).then(|| world.check_service()).flatten();
         recovery_ms = recovery_ms.max(world.recover());
+        if world.rng.random_bool(DAMAGED_DISKS) {
+            world.check_damaged_disk();
+        }
         if world.rng.random_bool(GIVEN_UP_HOSTS) {
             world.check_given_up_hosts();
         }
@@ -326,7 +332,7 @@ impl World {
         }
     }
 
-    /// Kills a node, and takes some or all of its files away.
+    /// Kills a node, and damages its files, or takes some or all of them away.
     fn lose_files(&mut self, host: usize) {
         let is_settled = |host: &usize| {
             self.bus(*host).and_then(|bus| bus.record()).is_some_and(|record| !record.is_first)
@@ -339,7 +345,12 @@ impl World {
         {
             return;
         }
+        let older = self.shards.stores[host].files.dataset.clone();
         self.kill_for_a_while(host);
+        if self.rng.random_bool(0.3) {
+            let damage = DETECTED[self.rng.random_range(0..DETECTED.len())];
+            return self.damage_files(host, damage, older);
+        }
         let (what, keys) = (self.rng.random_range(0..4), self.shards.keys.len());
         let files = &mut self.shards.stores[host].files;
         if what != 0 {

@@ -2,8 +2,10 @@
 //! the set and of migrations, in the place of the small one in `data`.
 //!
 //! Clients read and write at every node that takes itself for a slot's master, and `promise` checks that all replies fit
-//! one history, and `votes` checks the seats. `store` is a node's engine, `links` its replication, and `jobs` its migrations. `faults` adds to the
-//! usual faults, `power` has power cuts, `service` checks that writes resume under faults that last, `given_up` has hosts that return after a recovery, and `operator` changes the cluster and repairs what only a person may.
+//! one history, and `votes` checks the seats. `store` is a node's engine, `links` its replication, and `jobs` its migrations.
+//! `faults` adds to the usual faults, `power` has power cuts, `disks` damaged files, and `given_up` hosts that return after a
+//! recovery. `service` checks that writes resume under faults that last, and `operator` changes the cluster and repairs what
+//! only a person may.
 //!
 //! ```text
 //! REDOUBT_SHARDS_SEED=17 cargo test -p redoubt-cluster shards::tests::faults -- --nocapture
@@ -11,6 +13,7 @@
 //! ```
 
 mod biases;
+mod disks;
 mod faults;
 mod given_up;
 mod healing;
@@ -87,6 +90,8 @@ pub(super) enum Event {
     Command,
     /// A fault hits the host in the middle of a change.
     Ambush,
+    /// The host's node is killed, and started again at once.
+    Restart,
     /// An operator tells the host to take over without its master's consent.
     Force,
     /// A packet of replication arrives from a host, on a connection.
@@ -196,6 +201,10 @@ impl World {
             Event::Written { error } => return self.records_written(host, error),
             _ if self.bus(host).is_none() => return,
             Event::Ambush => return self.ambush(host),
+            Event::Restart => {
+                self.kill(host, true);
+                return self.start(host);
+            }
             _ if busy_until > self.now => return self.tell_engine(host, busy_until - self.now, event),
             Event::Orders => {}
             Event::Timer => self.shards.stores[host].timer_at = None,
