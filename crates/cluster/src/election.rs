@@ -108,7 +108,7 @@ impl Cluster {
             self.deferred_at = self.now.ms;
             self.wake_at(self.now.ms + DEFERRED_CHECK_MS);
         }
-        let is_unable = self.state.loading || self.state.shuts_down;
+        let is_unable = self.state.loading || self.is_leaving();
         if is_unable || !by_hand && (is_deferred || !self.may_stand(master)) {
             let obstacle = self.obstacle(master);
             if let Some(why) = obstacle.filter(|_| obstacle != self.election.obstacle) {

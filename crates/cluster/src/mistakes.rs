@@ -34,6 +34,12 @@ pub(super) enum Mistake {
     /// mistake.
     #[cfg(test)]
     CopyForgetful,
+    /// A master that was replaced copies its successor, although that has restarted empty. The simulator's model of
+    /// replication makes this mistake.
+    #[cfg(test)]
+    CopyEmptySuccessor,
+    /// A node that is shutting down stands for election.
+    StandsInShutdown,
     /// The source of a migration serves again when the handover's connection breaks.
     Guess,
     /// The target of a migration takes the slots after it has answered that it did not take them.

@@ -91,6 +91,11 @@ impl Cluster {
         self.finish();
     }
 
+    /// Whether this node must not become a master, because it is shutting down.
+    pub(super) fn is_leaving(&self) -> bool {
+        self.state.shuts_down && !self.planted.is(Mistake::StandsInShutdown)
+    }
+
     /// Records that the node has loaded its data, with keys in the slots `occupied`. A master's startup wait begins
     /// now. An occupied slot without an owner becomes ours. Returns [`Cluster::foreign_slots`].
     pub fn data_loaded(&mut self, now: Now, occupied: &SlotSet) -> SlotSet {

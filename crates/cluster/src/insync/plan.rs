@@ -156,6 +156,9 @@ impl Cluster {
             }
             return self.plan_recovery(me, base).map(Some);
         }
+        if self.is_leaving() {
+            return Err("this node is shutting down. SHUTDOWN ABORT lets it take over".into());
+        }
         let mut plan = with_present(Purpose::Replace(cause));
         // A node whose disk fails could not claim the slots, and would only keep another member from doing so.
         plan.required.insert(self.id());

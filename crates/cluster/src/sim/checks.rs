@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use redoubt_wire::slot_set::SlotSet;
 
-use super::data::Data;
 use super::host::Host;
 use super::machine::{Seen, View};
 use super::plan::Plan;
@@ -133,12 +132,13 @@ impl Checks {
         }
     }
 
-    /// Checks a replica that is about to replace its data by `theirs`, from the node `from`. No node may give up its
+    /// Checks a replica that is about to replace its data by those of `master`, the node `from`. No node may give up its
     /// data for a master that forgot them, or for a stranger, unless an operator said so; and in these runs none does.
-    pub(super) fn copies(&mut self, now: Ms, host: usize, replica: &Host, from: NodeId, theirs: &Data) {
-        let mut lost = replica.data.beyond(theirs);
+    pub(super) fn copies(&mut self, now: Ms, host: usize, replica: &Host, from: NodeId, master: &Host) {
+        let mut lost = replica.data.beyond(&master.data);
         let is_same_master = replica.data.source.is_some_and(|(source, _)| source == from);
-        let forgotten = self.forgotten.get(&from).filter(|_| is_same_master);
+        let is_empty_successor = replica.successor == Some(from) && master.started_empty;
+        let forgotten = self.forgotten.get(&from).filter(|_| is_same_master || is_empty_successor);
         if replica.following != Some(from) && lost.next().is_some() {
             self.break_rule(now, format!("host {host} gave up its data for a stranger"));
         } else if forgotten.is_some_and(|forgotten| lost.any(|key| forgotten.contains(&key))) {

@@ -2,7 +2,7 @@
 //!
 //! A master that serves writes a key at each tick. A replica connects to the address that the bus gave it, makes sure who answers
 //! there, and then has its master's data at each tick. It keeps its own against a master that has restarted with less, and tells the
-//! bus so. The model has no timeout for that hold: an election has to end it.
+//! bus so. A master that was replaced does the same against a successor that has restarted empty. The model has no timeout for that hold: an election has to end it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -120,7 +120,7 @@ impl World {
                 return;
             }
             if is_ours {
-                self.checks.copies(self.now, host, &self.hosts[host], id, &self.hosts[master].data);
+                self.checks.copies(self.now, host, &self.hosts[host], id, &self.hosts[master]);
             }
             self.checks.forgotten.remove(&self.id(host));
             self.set_hold(host, false);
@@ -128,6 +128,7 @@ impl World {
         let data = Data { source: Some((id, to.1)), ..self.hosts[master].data.clone() };
         let replica = &mut self.hosts[host];
         (replica.data, replica.master_heard_at) = (data, self.now);
+        (replica.successor, replica.started_empty) = (None, false);
         replica.upstream = Some(Upstream { in_sync: true, ..upstream });
         self.tell_progress(host);
     }
@@ -156,7 +157,11 @@ impl World {
         }
         let (ours, theirs) = (&self.hosts[host].data, &self.hosts[master]);
         let has_restarted = ours.source.is_some_and(|(source, life)| source == id && life != theirs.life);
-        let forgot = has_restarted && !ours.keys.is_empty() && !theirs.data.continues(ours);
+        let is_empty_successor = self.hosts[host].successor == Some(id)
+            && theirs.started_empty
+            && self.planted != Some(Mistake::CopyEmptySuccessor);
+        let forgot =
+            (has_restarted || is_empty_successor) && !ours.keys.is_empty() && !theirs.data.continues(ours);
         let holds = forgot
             && self.planted != Some(Mistake::CopyForgetful)
             && self.ask(host, |cluster, _| cluster.can_replace_master()) == Some(true);

@@ -17,6 +17,10 @@ pub(super) enum Fault {
     Kill { host: usize },
     /// A process is started again.
     Start { host: usize },
+    /// A node begins to shut down.
+    ShutDown { host: usize },
+    /// A process ends, and is soon started again without its data.
+    ReturnEmpty { host: usize },
     /// The host that runs on foreign files gets its own files back.
     Unmask,
     /// A script with a stale address sends one host a CLUSTER MEET for another.
@@ -77,6 +81,7 @@ impl World {
             let machine = &mut self.hosts[host];
             (machine.slow_disk_until, machine.bad_disk_until, machine.failing_syncs_until) = (0, 0, 0);
             machine.port_blocked_until = 0;
+            self.ask(host, |bus, now| bus.set_shutting_down(now, false));
             self.cure(host);
             self.start(host);
         }
@@ -88,7 +93,12 @@ impl World {
     pub(super) fn suffer(&mut self, fault: Fault) {
         match fault {
             // With `faults_ms` at 0, inject no new faults; scheduled recoveries still happen.
-            Fault::Any | Fault::Kill { .. } | Fault::Unmask | Fault::Meet { .. }
+            Fault::Any
+            | Fault::Kill { .. }
+            | Fault::ShutDown { .. }
+            | Fault::ReturnEmpty { .. }
+            | Fault::Unmask
+            | Fault::Meet { .. }
                 if self.plan.faults_ms == 0 => {}
             Fault::Any if self.plan.sets.is_some() => {
                 if !self.something_hits_a_shard() {
@@ -104,6 +114,8 @@ impl World {
             }
             Fault::Kill { host } => self.kill_for_a_while(host),
             Fault::Start { host } => self.start(host),
+            Fault::ShutDown { host } => self.shut_down(host),
+            Fault::ReturnEmpty { host } => self.return_empty(host),
             Fault::Unmask => self.unmask(),
             Fault::Meet { host, with } => {
                 // Only meet a host that serves slots from foreign files: a new, empty node would rightly be let in.

@@ -47,6 +47,10 @@ pub(super) struct Host {
     pub upstream: Option<Upstream>,
     /// The replica holds back: it keeps its data rather than copy a master that has lost them.
     pub holds: bool,
+    /// The node that has replaced this one as the master, until this one has copied it.
+    pub successor: Option<NodeId>,
+    /// The process has started as a master without keys.
+    pub started_empty: bool,
     pub failing_syncs_until: Ms,
     pub master_heard_at: Ms,
     pub following: Option<NodeId>,
@@ -76,6 +80,8 @@ impl Host {
             master_ip: Text::default(),
             upstream: None,
             holds: false,
+            successor: None,
+            started_empty: false,
             failing_syncs_until: 0,
             master_heard_at: 0,
             following: None,

@@ -15,7 +15,7 @@ use super::world::World;
 use crate::id::NodeId;
 use crate::message::Flags;
 use crate::nodes_conf::{NodeLine, NodesConf};
-use crate::{Command, SlotChange};
+use crate::{Command, SlotChange, Takeover};
 
 /// A slot that is migrating from the first shard to the second throughout a run.
 const OPEN_SLOT: u16 = 1;
@@ -68,7 +68,7 @@ impl World {
         let other = self.rng.random_range(0..self.hosts.len());
         let long = 4 * self.plan.node_timeout_ms;
         let may_pose = !self.hosts[host].classic && self.hosts.iter().all(|host| host.own.is_none());
-        match self.rng.random_range(0..10) {
+        match self.rng.random_range(0..12) {
             _ if self.hosts[host].own.is_some() || self.hosts[other].own.is_some() => return,
             0..=1 => self.lose_data(host, self.hosts[host].snapshot.clone()),
             2 => self.lose_data(host, Data::default()),
@@ -95,11 +95,54 @@ impl World {
                 return self.schedule(within, Fault::Kill { host });
             }
             8 => self.hosts[host].snapshot = self.hosts[host].data.clone(),
+            9 => return self.hand_over_and_stall(host),
+            10 => return self.lose_successor(host),
             _ => {
                 (self.hosts[host].failing_syncs_until, self.hosts[host].upstream) = (self.now + long, None);
             }
         }
         self.start_soon(host);
+    }
+
+    /// The host of the master that a host follows, if both run Redoubt.
+    fn followed_host(&self, host: usize) -> Option<usize> {
+        let master = self.hosts[host].following.and_then(|_| self.host_at(&self.hosts[host].master_ip))?;
+        (!self.hosts[host].classic && !self.hosts[master].classic).then_some(master)
+    }
+
+    /// Has a replica take over from a master that is about to shut down.
+    fn hand_over_and_stall(&mut self, host: usize) {
+        let Some(master) = self.followed_host(host) else { return };
+        if self.command(host, Command::Failover(Takeover::Agreed)).is_ok() {
+            self.schedule(self.plan.node_timeout_ms / 2, Fault::ShutDown { host: master });
+        }
+    }
+
+    /// Makes a node shut down slowly, while its master stands still.
+    pub(super) fn shut_down(&mut self, host: usize) {
+        let Some(master) = self.followed_host(host) else { return };
+        let timeout = self.plan.node_timeout_ms;
+        self.ask(host, |bus, now| bus.set_shutting_down(now, true));
+        self.note(host, "shuts down, and its master stands still");
+        self.hosts[master].stopped_until = self.now + 3 * timeout;
+        let delay = self.rng.random_range(timeout..3 * timeout);
+        self.schedule(delay, Fault::ReturnEmpty { host });
+    }
+
+    /// Makes a master stand still until its replica has taken over, and has lost its data.
+    fn lose_successor(&mut self, host: usize) {
+        let Some(master) = self.followed_host(host) else { return };
+        let timeout = self.plan.node_timeout_ms;
+        self.hosts[master].stopped_until = self.now + 4 * timeout;
+        self.note(master, "stands still");
+        self.schedule(3 * timeout, Fault::ReturnEmpty { host });
+    }
+
+    pub(super) fn return_empty(&mut self, host: usize) {
+        if self.hosts[host].own.is_none() {
+            self.lose_data(host, Data::default());
+            self.start_soon(host);
+        }
     }
 
     /// Restarts a host soon: most supervisors are quicker than the node timeout.

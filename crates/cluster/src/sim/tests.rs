@@ -27,11 +27,13 @@ const MISTAKES: [(Mistake, u64); 7] = [
 
 /// The mistakes that show only when nodes return changed: each with its first seed, and part of the text of the rule
 /// that it breaks.
-const MISTAKES_AT_RETURNS: [(Mistake, u64, &str); 5] = [
+const MISTAKES_AT_RETURNS: [(Mistake, u64, &str); 7] = [
     (Mistake::CopyStranger, 2, "for a stranger"),
-    (Mistake::NoAddressNoFailure, 35, "a stranger has its address"),
-    (Mistake::CopyForgetful, 0, "a master that forgot"),
-    (Mistake::ImportStrayKeys, 1, "that their owner has deleted"),
+    (Mistake::NoAddressNoFailure, 66, "a stranger has its address"),
+    (Mistake::CopyForgetful, 5, "a master that forgot"),
+    (Mistake::CopyEmptySuccessor, 5, "a master that forgot"),
+    (Mistake::StandsInShutdown, 2, "while it shuts down"),
+    (Mistake::ImportStrayKeys, 5, "that their owner has deleted"),
     (Mistake::OpenSlotsStay, 2, "the open slot leads"),
 ];
 

@@ -242,7 +242,10 @@ impl World {
             return self.drain(host);
         }
         self.drain(host);
-        if self.hosts[host].machine.as_ref().is_some_and(Machine::is_master) {
+        let node = &mut self.hosts[host];
+        let is_master = node.machine.as_ref().is_some_and(Machine::is_master);
+        (node.successor, node.started_empty) = (None, is_master && node.data.keys.is_empty());
+        if is_master {
             self.begin_history(host);
         }
         if self.plan.returns {
@@ -368,8 +371,10 @@ impl World {
             }
             Output::Follow { node, ip, .. } => {
                 let replica = &mut self.hosts[host];
-                if replica.following.replace(node) != Some(node) {
+                let before = replica.following.replace(node);
+                if before != Some(node) {
                     (replica.upstream, replica.holds) = (None, false);
+                    replica.successor = before.is_none().then_some(node);
                 }
                 // If the replica's data came from another master, forget their source: a newer epoch has decided
                 // against them.
@@ -417,6 +422,11 @@ impl World {
         let to = self.net.wires[&wire].ends[1 - side].host;
         if let Body::InSync(note) = &message.body {
             self.check_note(host, message.header.sender, note, to);
+        }
+        if let (Body::VoteRequest, Some(Machine::Ours(bus))) = (&message.body, &self.hosts[host].machine)
+            && bus.state.shuts_down
+        {
+            self.checks.break_rule(self.now, format!("host {host} stands for election while it shuts down"));
         }
         if self.hosts[host].own.is_none() && self.plan.sets.is_none() {
             self.checks.sent(self.now, &message, to, &self.hosts[host].file);

@@ -407,3 +407,13 @@ fn a_restarted_master_goes_on_if_the_member_that_is_ahead_does_not() {
     assert!(world.outage(12_000).is_some(), "{}", world.says(0, "why"));
     assert_eq!(world.master_of(0), Some(0));
 }
+
+#[test]
+fn a_member_that_shuts_down_does_not_replace_its_stalled_master() {
+    let mut world = World::in_service(31, plan(3, 1));
+    world.ask(3, |bus, now| bus.set_shutting_down(now, true));
+    world.hosts[0].stopped_until = world.now + FOR_EVER;
+    assert_eq!(world.outage(5000), None);
+    world.ask(3, |bus, now| bus.set_shutting_down(now, false));
+    assert!(world.outage(1000).is_some());
+}
