@@ -417,3 +417,19 @@ fn a_member_that_shuts_down_does_not_replace_its_stalled_master() {
     world.ask(3, |bus, now| bus.set_shutting_down(now, false));
     assert!(world.outage(1000).is_some());
 }
+
+#[test]
+fn a_master_whose_host_boots_long_before_the_others_still_gives_way_to_the_member_that_is_ahead() {
+    let mut world = World::in_service(32, with_files(1, 2, true));
+    let (member, older) = (world.member_of_first_shard(), world.shards.stores[0].dataset.clone());
+    world.wait(1000);
+    (0..3).for_each(|host| world.kill(host, true));
+    world.shards.stores[0].files.dataset = older;
+    world.start(0);
+    world.wait(20_000);
+    world.start(3 - member);
+    world.wait(200);
+    world.start(member);
+    assert!(world.outage(3000).is_some(), "{}", world.says(0, "why"));
+    assert_eq!(world.master_of(member), Some(member));
+}
