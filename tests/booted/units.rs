@@ -263,7 +263,7 @@ fn with_systemd_analyze_a_mistake_in_a_unit_would_be_found() {
     let scratch = scratch();
     let units = units(&scratch);
     for (name, right, wrong) in [
-        ("redoubt-node@6379.service", "RestartSec=10s", "RestartSec=soon"),
+        ("redoubt-node@6379.service", "RestartSec=1s", "RestartSec=soon"),
         ("redoubt-sentinel.service", "RestartSec=1s", "RestartSec=soon"),
         ("redoubt-vip-agent.service", "WatchdogSec=5s", "WatchdogSec=soon"),
         (SOCKET, "SocketMode=0660", "SocketMode=ours"),
