@@ -81,7 +81,7 @@ pub struct Shared {
     /// Notified when a pause ends early.
     pub unpaused: Notify,
     /// Wakes the task that drives replication.
-    pub replication: Notify,
+    pub replication: Arc<Notify>,
     /// Notified when a replica has acknowledged something, or the role has changed.
     pub acknowledged: Notify,
     /// Notified when a slot migration needs a driver.
@@ -212,7 +212,7 @@ impl Shared {
             service,
             control,
             unpaused: Notify::new(),
-            replication: Notify::new(),
+            replication: Arc::default(),
             acknowledged: Notify::new(),
             migration_begun: Notify::new(),
             aof,

@@ -28,15 +28,19 @@ const LINES: &str = "appendonly yes\nio-threads 3\nruntime-dir run\ntarget-sync-
 const FOLDER: &str = "appendonlydir";
 
 pub(crate) async fn deployment(replicas: usize, down_after_ms: u64) -> Deployment {
+    deployment_with(replicas, down_after_ms, "").await
+}
+
+pub(crate) async fn deployment_with(replicas: usize, down_after_ms: u64, lines: &str) -> Deployment {
     let shape = Shape { replicas, down_after_ms, ..Shape::usual(Binaries::locate(None, None).unwrap()) };
     let scratch = scratch();
     let disk = played_disk::location(&scratch);
-    let adapt = |_, node: ServerSpec| node.line(LINES).at(disk.clone());
+    let adapt = |_, node: ServerSpec| node.line(LINES).line(lines).at(disk.clone());
     Deployment::start_adapted(&shape, scratch, adapt, |_, sentinel| sentinel).await.unwrap()
 }
 
 /// The node's copy id, once it has loaded its files.
-async fn copy_of(node: &Server) -> CopyId {
+pub(crate) async fn copy_of(node: &Server) -> CopyId {
     let probe = async || {
         let info = node.info("everything").await.map_err(|error| error.to_string())?;
         CopyId::parse(&info["insync_copy"]).filter(|_| info["loading"] == "0").ok_or("it loads".to_owned())
@@ -48,7 +52,7 @@ async fn offset_of(node: &Server) -> u64 {
     node.info("replication").await.unwrap()["master_repl_offset"].parse().unwrap()
 }
 
-async fn set(master: &Server, key: &str) {
+pub(crate) async fn set(master: &Server, key: &str) {
     wait::until("a write is acknowledged", LIMIT, async || master.ask::<()>(&["SET", key, "1"]).await)
         .await
         .unwrap();
@@ -144,7 +148,7 @@ async fn a_master_that_is_killed_while_it_is_alone_returns_by_itself() {
     assert_eq!(master.ask::<u64>(&["DBSIZE"]).await.unwrap(), 2);
 }
 
-fn last_increment(dir: &Path) -> PathBuf {
+pub(crate) fn last_increment(dir: &Path) -> PathBuf {
     let manifest = fs::read_to_string(dir.join(FOLDER).join("appendonly.aof.manifest")).unwrap();
     dir.join(FOLDER).join(manifest.lines().last().unwrap().split(' ').nth(1).unwrap())
 }
@@ -191,7 +195,7 @@ async fn restart(node: &mut Server, change: impl FnOnce(&Server)) -> Returns {
 }
 
 /// Waits until the replica is in the set, and makes a write, which it has synced when this returns.
-async fn write_and_sync(master: &Server, replica: &Server) {
+pub(crate) async fn write_and_sync(master: &Server, replica: &Server) {
     let copy = copy_of(replica).await.to_string();
     let is_member = async || match master.info("replication").await {
         Ok(info) if info.get("insync_set").is_some_and(|set| set.contains(&copy)) => Ok(()),
@@ -261,6 +265,37 @@ async fn a_replica_that_has_acknowledged_more_than_its_disk_took_is_another_copy
         played_disk::end(node, "syncs-hang");
     };
     assert_ne!(restart(replica, repair).await, Returns::SameCopy);
+}
+
+#[tokio::test]
+async fn kills_of_all_lose_only_what_no_disk_of_the_set_has_taken() {
+    for do_both_stall in [false, true] {
+        let mut deployment = deployment(1, 60_000).await;
+        let [master, replica] = &mut deployment.nodes[..] else { unreachable!() };
+        write_and_sync(master, replica).await;
+        let (copy, other) = (copy_of(master).await, copy_of(replica).await);
+        let stalled = if do_both_stall { vec![&*replica, &*master] } else { vec![&*replica] };
+        for node in &stalled {
+            hang_sync(master, node).await;
+        }
+        stalled.iter().for_each(|node| played_disk::begin(node, "writes-hang"));
+        // As in Redis, a stalled disk does not hold the reply up.
+        set(master, "stalled").await;
+        deployment.sentinels.iter().for_each(|sentinel| sentinel.freeze().unwrap());
+        for node in [&mut *master, &mut *replica] {
+            node.kill().unwrap();
+            for fault in ["writes-hang", "syncs-hang"] {
+                let _ = fs::remove_file(node.dir().join(fault));
+            }
+        }
+        master.restart().await.unwrap();
+        replica.restart().await.unwrap();
+        assert_ne!(copy_of(replica).await, other);
+        // A set that may have lost a write does not hide that: none of its copies is left.
+        assert_eq!(copy_of(master).await != copy, do_both_stall);
+        let has_write = fs::read_to_string(last_increment(master.dir())).unwrap().contains("stalled");
+        assert_eq!(has_write, !do_both_stall);
+    }
 }
 
 #[tokio::test]

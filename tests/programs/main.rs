@@ -6,6 +6,7 @@ mod interpreters;
 mod repeats;
 
 mod acl;
+mod alone;
 mod aof_crash;
 mod aof_replicas;
 mod aof_with_redis_server;

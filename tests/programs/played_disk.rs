@@ -1,7 +1,8 @@
 //! A disk whose faults a test plays, by files in the node's folder. Otherwise its syncs take no time, so that a busy
-//! machine's disk has no say.
+//! machine's disk has no say. It notes how far each file is synced, so that a test can cut its power.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::process::Command;
 
 use redoubt_lab::scratch::Scratch;
@@ -10,6 +11,8 @@ use redoubt_lab::server::{Location, Server};
 /// The source of the library that is loaded into a node. It spares the log, which is standard output.
 const LIBRARY: &str = r#"
 #include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <unistd.h>
@@ -17,8 +20,15 @@ const LIBRARY: &str = r#"
 static int is_on(const char *fault) { return access(fault, F_OK) == 0; }
 
 int fsync(int fd) {
+    struct stat file;
+    char name[32];
+    if (fstat(fd, &file)) return -1;
     while (is_on("syncs-hang")) usleep(5000);
-    return 0;
+    snprintf(name, sizeof name, "synced/%lu", (unsigned long)file.st_ino);
+    int note = open(name, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+    if (note < 0) return 0;
+    syscall(SYS_write, note, &file.st_size, sizeof file.st_size);
+    return close(note);
 }
 
 int fdatasync(int fd) { return fsync(fd); }
@@ -45,6 +55,20 @@ pub(crate) fn location(scratch: &Scratch) -> Location {
 /// Begins the fault `syncs-hang`, `writes-hang` or `full`.
 pub(crate) fn begin(node: &Server, fault: &str) {
     fs::write(node.dir().join(fault), "").unwrap();
+}
+
+/// Begins to note the node's syncs, for [`cut_power`].
+pub(crate) fn note_syncs(node: &Server) {
+    fs::create_dir(node.dir().join("synced")).unwrap();
+}
+
+/// Kills the node, and takes its `runtime-dir` and all that it has not synced of its last increment.
+pub(crate) fn cut_power(node: &mut Server) {
+    node.kill().unwrap();
+    fs::remove_dir_all(node.dir().join("run")).unwrap();
+    let file = fs::File::options().write(true).open(crate::kills::last_increment(node.dir())).unwrap();
+    let note = fs::read(node.dir().join("synced").join(file.metadata().unwrap().ino().to_string())).unwrap();
+    file.set_len(u64::from_ne_bytes(note.try_into().unwrap())).unwrap();
 }
 
 /// Ends a fault.

@@ -135,7 +135,8 @@ impl Engine {
     /// Closes the connection of a refused client that should look up the master again. Returns the error that the
     /// client gets, if any.
     pub(super) fn send_away(&self, session: &mut Session, error: CommandError) -> Option<CommandError> {
-        session.close_asap |= [Refusal::Stalled, Refusal::ShardStalled].map(refused).contains(&error);
+        session.close_asap |=
+            [Refusal::Stalled, Refusal::ShardStalled, Refusal::DiskStalled].map(refused).contains(&error);
         // redis-py's client for clusters repeats a command after MASTERDOWN by itself.
         let lacks_set = [Refusal::Waiting, Refusal::Stalled].map(refused).contains(&error);
         if lacks_set && session.quits_on_errors() && !session.is_amid_writes() {

@@ -89,7 +89,7 @@ mod timeline;
 mod words;
 
 pub use holding::Holding;
-pub use member::{Facts, Link, Member, Output, Summary};
+pub use member::{Claim, Disk, Facts, Link, Member, Output, Summary};
 pub use mistakes::Mistake;
 pub use order::{Order, Step};
 pub use refusal::Refusal;

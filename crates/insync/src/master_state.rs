@@ -8,6 +8,21 @@ use crate::mistakes::{Mistake, Planted};
 use crate::timeline::Timeline;
 use crate::{Beat, CopyId, Facts, Ms, Output, Refusal, Set, Settings, Terms, Wish, Zone};
 
+/// What the master's own disk means for its replies.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OwnDisk {
+    /// No reply beyond this offset may leave.
+    pub limit: u64,
+    pub is_sick: bool,
+}
+
+/// What replies have waited for in vain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stall {
+    Replica,
+    Disk,
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct MasterState {
     me: CopyId,
@@ -18,10 +33,12 @@ pub(crate) struct MasterState {
     lease: Lease,
     /// The offset of the last [`Output::Kept`] since the last [`Output::Void`].
     pub kept: u64,
+    /// Like `kept`, but without regard to the disk.
+    confirmed: u64,
     /// No reply leaves before this time, since a former master may answer reads until then.
     pub waits_until: Ms,
     pub has_yielded: bool,
-    pub is_stalled: bool,
+    pub stall: Option<Stall>,
     /// See [`Member::use_long_lease`](crate::Member::use_long_lease).
     pub uses_long_lease: bool,
     /// When the next regular heartbeat is due; `None` if the stream does not have the new terms yet.
@@ -41,9 +58,10 @@ impl MasterState {
             timeline: Timeline::new(now, end),
             lease: Lease::default(),
             kept: 0,
+            confirmed: 0,
             waits_until,
             has_yielded: false,
-            is_stalled: false,
+            stall: None,
             uses_long_lease: false,
             beat_at: None,
             awaited: 0,
@@ -79,6 +97,7 @@ impl MasterState {
         facts: &Facts<'_>,
         target: u32,
         zone: Zone,
+        disk: OwnDisk,
         outputs: &mut VecDeque<Output>,
     ) {
         let Terms { ack_timeout_ms, settings, .. } = self.terms;
@@ -87,12 +106,16 @@ impl MasterState {
         self.followers.read(facts.links, zone, &self.timeline);
         self.followers.admit(target, &self.timeline, &self.terms);
         let held = self.held();
-        if held > self.kept && now >= self.waits_until {
+        if held > self.confirmed && now >= self.waits_until {
             self.lease.note_round_trip(self.timeline.age(now, held - 1));
-            self.kept = held;
-            outputs.push_back(Output::Kept(held));
+            self.confirmed = held;
         }
-        self.judge_stall(outputs);
+        let kept = held.min(disk.limit);
+        if kept > self.kept && now >= self.waits_until {
+            self.kept = kept;
+            outputs.push_back(Output::Kept(kept));
+        }
+        self.judge_stall(disk, outputs);
         self.beat_if_due(now, facts, held, outputs);
         self.check();
     }
@@ -154,25 +177,37 @@ impl MasterState {
         self.timeline.end.saturating_sub(self.held())
     }
 
-    fn judge_stall(&mut self, outputs: &mut VecDeque<Output>) {
-        let limit_ms = self.terms.ack_timeout_ms * if self.is_stalled { 1 } else { 2 };
-        let stalls = self.terms.settings.replies_wait()
-            && self.followers.lateness(&self.timeline, &self.terms) >= limit_ms;
-        match (std::mem::replace(&mut self.is_stalled, stalls), stalls) {
-            (false, true) => {
+    fn judge_stall(&mut self, disk: OwnDisk, outputs: &mut VecDeque<Output>) {
+        let limit_ms = self.terms.ack_timeout_ms * if self.stall.is_some() { 1 } else { 2 };
+        let stall = if !self.terms.settings.replies_wait() {
+            None
+        } else if disk.is_sick && self.timeline.lateness(disk.limit) >= limit_ms {
+            // A disk that is only slow is waited for, as with `appendfsync always`.
+            Some(Stall::Disk)
+        } else {
+            (self.followers.lateness(&self.timeline, &self.terms) >= limit_ms).then_some(Stall::Replica)
+        };
+        match (std::mem::replace(&mut self.stall, stall), stall) {
+            (None, Some(Stall::Disk)) => {
+                self.void(outputs);
+                outputs.push_back(Output::Warning(format!(
+                    "Replies have waited for the disk for {limit_ms} ms (sync-when-alone). Commands about keys are refused until the disk takes the changes, or a replica takes over."
+                )));
+            }
+            (None, Some(Stall::Replica)) => {
                 self.void(outputs);
                 let keeper = if self.terms.shard == 0 { "Sentinel" } else { "voter" };
                 outputs.push_back(Output::Warning(format!(
                     "A replica of the in-sync set has not acknowledged for {limit_ms} ms, and no {keeper} has changed the set. Commands about keys are refused until that replica or a majority of the {keeper}s is in reach."
                 )));
             }
-            (true, false) => outputs.push_back(Output::Notice("The in-sync set acknowledges again".into())),
+            (Some(_), None) => outputs.push_back(Output::Notice("The in-sync set acknowledges again".into())),
             _ => {}
         }
     }
 
     fn void(&mut self, outputs: &mut VecDeque<Output>) {
-        self.kept = 0;
+        (self.kept, self.confirmed) = (0, 0);
         outputs.push_back(Output::Void);
     }
 
@@ -181,9 +216,10 @@ impl MasterState {
         self.followers.is_joining()
     }
 
-    /// The in-sync record to request from the Sentinels, if the current one is not adequate.
-    pub fn wish(&self, settings: Settings, target: u32, paused: bool) -> Option<Wish> {
-        let is_content = settings == self.terms.settings
+    /// The in-sync record to request from the Sentinels, if the current one is not adequate, or another `is_due` anyway.
+    pub fn wish(&self, settings: Settings, target: u32, paused: bool, is_due: bool) -> Option<Wish> {
+        let is_content = !is_due
+            && settings == self.terms.settings
             && (paused || !self.has_yielded)
             && self.followers.is_settled(target, &self.timeline, &self.terms);
         // While a replica is joining, request nothing: one record can then both add it and remove another.

@@ -7,18 +7,21 @@
 //!   [`Output::Kept`] of that offset or a later one, even if that output came earlier. An [`Output::Void`] before that
 //!   makes it an error;
 //! - calls [`Member::update`] after everything that happens, and each [`Member::tick_ms`]; then it carries out the outputs;
+//! - passes the state of its file to [`Member::set_disk`], and follows [`Member::syncs`] and [`Member::wants_claim`];
 //! - on a replica, passes the master's terms to [`Member::greeted`] before it asks for data, passes each heartbeat to
 //!   [`Member::heard`], and sends [`Member::receipt`] whenever that changes.
 
+mod disk;
 mod driver;
 mod shard;
 
 use std::collections::VecDeque;
 
+pub use disk::{Claim, Disk};
 pub use driver::{Facts, Link, Output};
 pub use shard::Summary;
 
-use crate::master_state::MasterState;
+use crate::master_state::{MasterState, OwnDisk, Stall};
 use crate::mistakes::{Mistake, Planted};
 use crate::{
     Beat, CopyId, Ms, Order, Receipt, Refusal, Settings, Sickness, State, Status, Step, Terms, Wish, Zone,
@@ -68,6 +71,13 @@ pub struct Member {
     /// The epoch of the last heartbeat in the node's data; see [`Holding`](crate::Holding).
     data_epoch: u64,
     sickness: Option<Sickness>,
+    disk: Option<Disk>,
+    /// The offset from which on nothing is acknowledged before the disk has it.
+    syncs_from: Option<u64>,
+    /// At the last update, this master wanted a set without replicas.
+    wishes_to_be_alone: bool,
+    /// This master has asked for such a set since its last record, so a leader may be writing it.
+    has_asked_to_be_alone: bool,
     zone: Zone,
     paused: bool,
     hands_over_until: Option<Ms>,
@@ -81,6 +91,11 @@ pub struct Member {
 /// The reason to wake the Sentinels: the epoch of the known record, the requested record, and whether the master needs
 /// a successor.
 type Need = (u64, Option<Wish>, bool);
+
+/// Whether replies would wait for a set that has no replica.
+fn is_lonely(wish: &Wish) -> bool {
+    wish.set.replicas() == 0 && wish.settings.replies_wait()
+}
 
 impl Member {
     /// Creates the state of a starting node. `terms` are those that it has stored, or the default.
@@ -101,6 +116,10 @@ impl Member {
             heard_lease_ms: None,
             data_epoch: 0,
             sickness: None,
+            disk: None,
+            syncs_from: None,
+            wishes_to_be_alone: false,
+            has_asked_to_be_alone: false,
             zone: Zone::default(),
             paused: false,
             hands_over_until: None,
@@ -315,6 +334,7 @@ impl Member {
 
     /// The receipt that a replica which holds the stream up to `offset` adds to its acknowledgements.
     pub fn receipt(&self, offset: u64) -> Option<Receipt> {
+        let offset = offset.min(self.limit_of_disk());
         let receipt = Receipt { copy: self.copy, offset, is_sick: self.sickness.is_some(), zone: self.zone };
         (self.is_on() && matches!(self.role, Role::Replica)).then_some(receipt)
     }
@@ -397,6 +417,7 @@ impl Member {
         debug_assert!(terms.epoch > self.terms.epoch, "a master is told each record once, in order (rule 2)");
         (self.terms, self.is_unsure) = (terms, false);
         (self.served_epoch, self.data_epoch) = (terms.epoch, terms.epoch);
+        self.has_asked_to_be_alone = false;
         master_state.told(terms, set, &mut self.outputs);
         let (epoch, replicas) = (terms.epoch, master_state.replica_names().join(", "));
         let line = if !terms.settings.is_on() {
@@ -429,6 +450,9 @@ impl Member {
     /// Whether a command about keys may run.
     pub fn may_serve(&self) -> Result<(), Refusal> {
         match self.state() {
+            State::Stalled if self.master_state().is_some_and(|master| master.stall == Some(Stall::Disk)) => {
+                Err(Refusal::DiskStalled)
+            }
             State::Waiting if self.shard != 0 => Err(Refusal::ShardWaiting),
             State::Stalled if self.shard != 0 => Err(Refusal::ShardStalled),
             State::Waiting => Err(Refusal::Waiting),
@@ -468,14 +492,21 @@ impl Member {
         self.check();
         self.paused = facts.paused;
         self.note_feeding(now, facts.end);
+        self.note_syncing(facts.end);
         let target = self.target();
+        let disk = OwnDisk { limit: self.limit_of_disk(), is_sick: self.sickness.is_some() };
         if let Role::Serving(master_state) = &mut self.role {
-            master_state.update(now, facts, target, self.zone, &mut self.outputs);
+            master_state.update(now, facts, target, self.zone, disk, &mut self.outputs);
         }
+        self.wishes_to_be_alone = self.disk.is_some() && self.best_record().as_ref().is_some_and(is_lonely);
+        self.note_syncing(facts.end);
         if self.hands_over_until.take_if(|until| now >= *until).is_some() {
             self.outputs.push_back(Output::Warning("No Sentinel has moved the mastership in time".into()));
         }
         let need = (self.terms.epoch, self.wish(), self.needs_successor());
+        if self.wishes_to_be_alone && need.1.is_some() && self.is_serving() {
+            self.has_asked_to_be_alone = !self.planted.is(Mistake::ForgetsItsWish);
+        }
         let pause_ms = match &self.call {
             _ if need.1.is_none() && !need.2 && !self.is_waiting() => return self.call = None,
             Some((known, at, _)) if *known == need && now < *at => return,
@@ -527,9 +558,19 @@ impl Member {
         self.settings.replicas().max(floor).min(crate::MOST_REPLICAS)
     }
 
+    /// The record that this master asks for. Its last replica stays in the set until its disk can stand in for that.
     fn wish(&self) -> Option<Wish> {
+        let may_go_alone =
+            !self.is_serving() || self.is_ready_to_be_alone() || self.planted.is(Mistake::GoesAloneUnsynced);
+        self.best_record().filter(|wish| may_go_alone || !is_lonely(wish))
+    }
+
+    fn best_record(&self) -> Option<Wish> {
         match &self.role {
-            Role::Serving(master_state) => master_state.wish(self.settings, self.target(), self.paused),
+            Role::Serving(master_state) => {
+                // Only a later record ends the doubt whether a leader has taken up a wish to be alone.
+                master_state.wish(self.settings, self.target(), self.paused, self.has_asked_to_be_alone)
+            }
             Role::Plain | Role::Waiting if self.settings.is_on() && !self.is_on() => {
                 Some(Wish { set: [self.copy].into_iter().collect(), settings: self.settings })
             }
@@ -542,7 +583,7 @@ impl Member {
             Role::Replica if self.is_on() => State::Following,
             Role::Replica | Role::Plain => State::Off,
             Role::Waiting => State::Waiting,
-            Role::Serving(master_state) if master_state.is_stalled => State::Stalled,
+            Role::Serving(master_state) if master_state.stall.is_some() => State::Stalled,
             Role::Serving(_) => State::Serving,
         }
     }

@@ -9,6 +9,16 @@ pub enum Mistake {
     EndsClaimLate,
     /// Rule 1: the mark of a killed process still counts after a power cut.
     TrustsMarkOfEarlierBoot,
+    /// Rule 1: a master that is alone replies before its file is synced.
+    RepliesBeforeSync,
+    /// Rule 1: a master that is alone stops waiting for a disk that is sick.
+    GivesUpOnSickDisk,
+    /// Rule 1: the claim is written before the file has what was acknowledged earlier.
+    ClaimsBeforeSync,
+    /// Rule 1: replies stop waiting for syncs while the claim may still be on disk.
+    OutrunsItsClaim,
+    /// Rule 1: a master ends its claim when it withdraws its wish to be alone, which a leader may have taken up.
+    ForgetsItsWish,
     /// Rule 5: the node obeys an order that is addressed to another copy.
     ObeysForAnother,
     /// Rule 6: replies wait for a joining replica only once the master has received the new set.
@@ -19,6 +29,8 @@ pub enum Mistake {
     LeavesUntold,
     /// Rule 8: a replica whose link has closed gets as much time as one that is silent.
     WaitsForDeadReplica,
+    /// Rule 8: a master gives up its last replica before its own disk has everything.
+    GoesAloneUnsynced,
     /// Rule 8: a sick replica stays in the set beside a healthy spare.
     KeepsSickReplica,
     /// Rule 8: a spare in another zone is no better than a replica in the master's.

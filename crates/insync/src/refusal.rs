@@ -11,6 +11,8 @@ pub enum Refusal {
     ShardWaiting,
     /// As `Stalled`, in a cluster.
     ShardStalled,
+    /// Replies wait for the master's own disk, which is sick.
+    DiskStalled,
     /// The in-sync set has fewer replicas than `min-sync-replicas`.
     TooFewReplicas,
     /// A replica lags by more than `max-unacknowledged-ms`.
@@ -32,6 +34,9 @@ impl Refusal {
             }
             Refusal::ShardStalled => {
                 "MASTERDOWN This master reaches neither its in-sync set nor a majority of its voters, and may have been replaced. Ask another node for the slot's owner."
+            }
+            Refusal::DiskStalled => {
+                "MASTERDOWN This master has changes that its disk does not take, and may not rely on a replica (sync-when-alone). Repair its disk, or start a replica."
             }
             Refusal::TooFewReplicas => {
                 "NOREPLICAS The in-sync set has fewer replicas than min-sync-replicas. Start a replica, or lower that directive."

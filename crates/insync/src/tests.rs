@@ -1,5 +1,6 @@
 //! Tests of one node, with the test playing its replicas and the Sentinels. The lab's simulator runs whole deployments.
 
+mod disk;
 mod lease;
 mod replicas;
 
@@ -32,6 +33,7 @@ struct Stage {
     wakes: u32,
     /// The lease in the last heartbeat.
     lease_ms: Option<Ms>,
+    disk: Option<Disk>,
 }
 
 impl Stage {
@@ -48,6 +50,7 @@ impl Stage {
             voids: 0,
             wakes: 0,
             lease_ms: None,
+            disk: None,
         }
     }
 
@@ -61,6 +64,7 @@ impl Stage {
     }
 
     fn settle(&mut self) {
+        self.member.set_disk(self.disk, self.end);
         self.member.update(self.now, &Facts { end: self.end, paused: self.paused, links: &self.links });
         while let Some(output) = self.member.poll_output() {
             match output {

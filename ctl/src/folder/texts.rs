@@ -220,6 +220,10 @@ impl Writer<'_> {
                 "A killed node proves from this folder that its append-only file lacks nothing (docs/in-sync.md).",
                 [format!("runtime-dir /run/redoubt/node-{port}")],
             );
+            text.add(
+                "A master without an in-sync replica has each write on disk before it replies (docs/in-sync.md).",
+                ["sync-when-alone yes"],
+            );
             if blueprint.sentinels.is_none() {
                 text.add(RECOVERS, ["recover-after-power-cut yes"]);
             }

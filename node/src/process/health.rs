@@ -127,8 +127,8 @@ impl Watcher {
             write: shared.aof.writes.running(),
             sync: shared.aof.syncs.running(),
             start: engine.and_then(progress_of_start).filter(|_| used_us < PARSING_US),
-            replies_wait_for_sync: shared.aof.is_always(),
-            file_error: shared.aof.error(),
+            replies_wait_for_sync: shared.aof.syncs_at_once(),
+            file_error: shared.aof.obstacle(),
             save_fails: self.save_fails
                 || shared.cluster.as_ref().is_some_and(|bus| bus.records_fail.load(Relaxed)),
             is_loop_stuck: !runs_command && self.loops.iter().any(|(_, is_owed)| is_owed.load(Relaxed)),

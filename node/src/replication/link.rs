@@ -230,6 +230,9 @@ impl Driver {
 
     /// Carries out the link's outputs.
     fn carry_out(&mut self, core: &mut Core) {
+        if core.engine.replication.feed.insync.syncs() {
+            core.report_disk();
+        }
         let receipt = core.receipt();
         core.engine.replication.set_receipt(receipt);
         while let Some(output) = core.engine.replication.poll_output(None) {

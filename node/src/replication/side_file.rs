@@ -24,6 +24,7 @@ use redoubt_replication::retry::pause_ms;
 use redoubt_wire::input;
 use redoubt_wire::replace::replace;
 use redoubt_wire::warning;
+use tokio::sync::Notify;
 
 use crate::persistence::sync_beside;
 
@@ -62,6 +63,16 @@ struct Writer {
     written: Mutex<Written>,
 }
 
+/// How far the disk has come with a change.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Progress {
+    #[default]
+    Done,
+    Pending,
+    /// The last attempt has failed, so the file may have the change or not.
+    Failed,
+}
+
 #[derive(Clone, Debug, Default)]
 struct Wanted {
     contents: Option<Contents>,
@@ -70,6 +81,10 @@ struct Wanted {
     has_thread: bool,
     /// The last attempt to write or remove the file has failed.
     has_failed: bool,
+    /// The number of changes that were made with [`SideFile::set_awaited`], and the progress of the last.
+    awaited: (u64, Progress),
+    /// Notified when that progress changes.
+    waiter: Option<Arc<Notify>>,
 }
 
 #[derive(Debug, Default)]
@@ -106,6 +121,27 @@ impl SideFile {
             (wanted.contents, wanted.consequences) = (contents.cloned(), consequences);
             self.start_thread(&mut wanted);
         }
+    }
+
+    /// Like [`SideFile::set`], and notifies `waiter` whenever [`SideFile::progress`] changes.
+    pub(super) fn set_awaited(
+        &self,
+        contents: Option<Contents>,
+        consequences: Consequences,
+        waiter: &Arc<Notify>,
+    ) {
+        let mut wanted = self.0.wanted.lock();
+        (wanted.contents, wanted.consequences) = (contents, consequences);
+        (wanted.awaited, wanted.waiter) = ((wanted.awaited.0 + 1, Progress::Pending), Some(waiter.clone()));
+        self.start_thread(&mut wanted);
+        if !wanted.has_thread {
+            wanted.awaited.1 = Progress::Failed;
+        }
+    }
+
+    /// The progress of the last [`SideFile::set_awaited`]. Later contents count for it too.
+    pub(super) fn progress(&self) -> Progress {
+        self.0.wanted.lock().awaited.1
     }
 
     /// Like [`SideFile::set`], but blocks for the first attempt. Returns whether that has succeeded.
@@ -147,7 +183,7 @@ impl Writer {
             };
             failures = 0;
             let mut wanted = self.wanted.lock();
-            if wanted.contents == written {
+            if wanted.contents == written && wanted.awaited.1 == Progress::Done {
                 wanted.has_thread = false;
                 return;
             }
@@ -157,29 +193,42 @@ impl Writer {
     /// Brings the file to the contents that are wanted now, and returns them. A failure is logged.
     fn write(&self) -> Option<Option<Contents>> {
         let mut written = self.written.lock();
-        let Wanted { contents, consequences, .. } = self.wanted.lock().clone();
+        let Wanted { contents, consequences, awaited: (change, _), .. } = self.wanted.lock().clone();
+        let is_done = written.change_to(&contents, consequences).is_some();
+        let (mut wanted, progress) =
+            (self.wanted.lock(), if is_done { Progress::Done } else { Progress::Failed });
+        if wanted.awaited.0 == change && ![Progress::Done, progress].contains(&wanted.awaited.1) {
+            wanted.awaited.1 = progress;
+            wanted.waiter.iter().for_each(|waiter| waiter.notify_one());
+        }
+        is_done.then_some(contents)
+    }
+}
+
+impl Written {
+    fn change_to(&mut self, contents: &Option<Contents>, consequences: Consequences) -> Option<()> {
         let is_left = |old: &&Contents| contents.as_ref().is_none_or(|new| new.path != old.path);
-        if let Some(old) = written.contents.as_ref().filter(is_left) {
+        if let Some(old) = self.contents.as_ref().filter(is_left) {
             let warn = |error: &io::Error| {
                 warning!("Can't remove {}: {error}. {}", old.path.display(), consequences.unremoved);
             };
             let removed = remove(&old.path).inspect_err(warn);
             // A file that stays at a former path must not keep the new one from being written.
             if removed.is_ok() || contents.is_some() {
-                *written = Written::default();
+                *self = Written::default();
             }
             removed.ok()?;
         }
-        if let Some(new) = &contents {
-            let old = written.contents.as_ref().filter(|_| !written.has_failed);
+        if let Some(new) = contents {
+            let old = self.contents.as_ref().filter(|_| !self.has_failed);
             let result = if old == Some(new) { Ok(()) } else { put(old, new) };
-            *written = Written { contents: contents.clone(), has_failed: result.is_err() };
+            *self = Written { contents: contents.clone(), has_failed: result.is_err() };
             let warn = |error: &io::Error| {
                 warning!("Can't write {}: {error}. {}", new.path.display(), consequences.unwritten);
             };
             result.inspect_err(warn).ok()?;
         }
-        Some(contents)
+        Some(())
     }
 }
 

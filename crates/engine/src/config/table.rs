@@ -303,6 +303,8 @@ directives! {
     "min-sync-replicas" min_sync_replicas: u32 = 0, int(0, redoubt_insync::MOST_REPLICAS as _);
     /// If set, the master replies without waiting for its in-sync replicas, but refuses writes while they lag by more milliseconds than this. Redoubt's own.
     "max-unacknowledged-ms" max_unacknowledged_ms: u32 = 0, int(0, redoubt_insync::LONGEST_UNACKNOWLEDGED_MS as _);
+    /// A master that is alone in its in-sync set syncs its append-only file before it replies, so that a crash of its host loses no write. Redoubt's own.
+    "sync-when-alone" sync_when_alone: bool = false, YesNo;
     /// In a cluster, restores service after a power cut. Once all nodes of a shard's in-sync set are back with their data files, the node with the most data becomes master. Redoubt's own.
     "recover-after-power-cut" recover_after_power_cut: bool = false, YesNo;
     /// Order in which Sentinel promotes replicas, lowest first; 0 never.

@@ -208,6 +208,7 @@ const OTHER_VALUES: &[(&str, &str)] = &[
     ("target-sync-replicas", "2"),
     ("min-sync-replicas", "1"),
     ("max-unacknowledged-ms", "100"),
+    ("sync-when-alone", "yes"),
     ("recover-after-power-cut", "yes"),
     ("replica-priority", "0"),
     ("replica-announced", "no"),

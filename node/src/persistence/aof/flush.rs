@@ -1,4 +1,4 @@
-//! The write that comes before an acknowledgement, unless `appendfsync` is `always`.
+//! The write that comes before an acknowledgement, unless that waits for a sync.
 //!
 //! A thread that serves makes that write itself, for all connections that were ready with it. But during a sync a write
 //! may block until the sync ends, and with it the whole worker. So the *relay*, a thread of its own, writes then:
@@ -34,10 +34,10 @@ impl Aof {
         if !self.is_open() {
             return;
         }
-        let changed = self.changed.load(Ordering::Acquire);
+        let changed = self.unawaited(self.changed.load(Ordering::Acquire));
         let is_syncing = self.figures.syncing.load(Ordering::Acquire);
-        if self.is_always() {
-            // With `always`, replies wait for the file's thread to write and sync.
+        if self.syncs_at_once() {
+            // Replies wait for the file's thread to write and sync.
             self.wake();
         } else if changed.saturating_sub(self.written.load(Ordering::Relaxed)) > MOST_UNWRITTEN_BYTES {
             self.write_due(self.writer.lock());
@@ -66,7 +66,7 @@ impl Aof {
 
     /// Whether [`Aof::flush`] has to come before a reply that has seen the dataset as it is now.
     pub fn owes_flush(&self) -> bool {
-        self.mark.is_in_use() && !self.mark.covers(self.changed.load(Ordering::Acquire))
+        self.mark.is_in_use() && !self.mark.covers(self.unawaited(self.changed.load(Ordering::Acquire)))
     }
 
     #[cold]

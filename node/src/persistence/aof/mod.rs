@@ -9,6 +9,9 @@
 //!   an acknowledged write outlives the process (`flush.rs`), which the mark proves at the next start (`mark/`). The
 //!   thread syncs once a second.
 //!
+//! A master that is alone in its in-sync set may use the first way for a while (`sync-when-alone`). The set then holds its
+//! replies back, so that a write which fails is never acknowledged, and ends no process.
+//!
 //! The file changes only at *switches*: positions in the stream from which on another increment is written, or none. A rewrite
 //! and a stop set one under the engine's lock; the thread carries it out when all before it is on disk. Writes behind a switch
 //! wait for that. So do their replies: with `appendfsync no` at once, with `everysec` after two seconds.
@@ -103,7 +106,10 @@ pub struct Aof {
     has_second_copy: AtomicBool,
     /// Syncs are suspended for now (`no-appendfsync-on-rewrite`).
     spared: AtomicBool,
-    /// The link to the master acknowledges only data on disk, so it must be woken after each sync.
+    /// The stream position beyond which the in-sync set acknowledges only what is synced; `u64::MAX` if it does not wait
+    /// for syncs.
+    awaited_from: AtomicU64,
+    /// The in-sync set acknowledges only data on disk, so the task that drives replication must be woken after each sync.
     pub(crate) wakes_link: AtomicBool,
     /// The time since which writes have waited for a sync to end, in monotonic ms; 0 if none does.
     postponed_ms: AtomicU64,
@@ -157,6 +163,7 @@ impl Aof {
             stamps: AtomicBool::new(false),
             has_second_copy: AtomicBool::new(false),
             spared: AtomicBool::new(false),
+            awaited_from: AtomicU64::new(u64::MAX),
             wakes_link: AtomicBool::new(false),
             postponed_ms: AtomicU64::new(0),
             unsynced: AtomicBool::new(false),
@@ -170,9 +177,36 @@ impl Aof {
         }
     }
 
-    /// Whether replies wait for the file's syncs.
-    pub(crate) fn is_always(&self) -> bool {
+    fn is_always(&self) -> bool {
         self.policy.load(Ordering::Relaxed) == AppendFsync::Always as u8
+    }
+
+    fn is_awaited(&self) -> bool {
+        self.awaited_from.load(Ordering::Acquire) != u64::MAX
+    }
+
+    /// Whether replies wait for the file's syncs.
+    pub(crate) fn syncs_at_once(&self) -> bool {
+        self.is_always() || self.is_awaited()
+    }
+
+    /// Sets whether the in-sync set waits for syncs, at the stream position `end`. To be called under the engine's lock,
+    /// before the set releases any reply.
+    pub(crate) fn set_awaited(&self, is_awaited: bool, end: u64) {
+        if is_awaited == self.is_awaited() {
+            return;
+        }
+        self.awaited_from.store(if is_awaited { end } else { u64::MAX }, Ordering::Release);
+        if !is_awaited {
+            // Replies that have waited for the file may leave now, although it lacks their changes.
+            self.mark.run_ahead(self.changed.load(Ordering::Acquire));
+        }
+        self.wake();
+    }
+
+    /// The part of the stream up to `end` that may be acknowledged without a sync.
+    fn unawaited(&self, end: u64) -> u64 {
+        end.min(self.awaited_from.load(Ordering::Acquire))
     }
 
     /// Whether writes wait for a sync in progress. With `appendfsync no` they never do: an acknowledged write has been
@@ -186,8 +220,16 @@ impl Aof {
     }
 
     /// The number of the error that keeps the file from being written or synced; 0 for none.
-    pub(crate) fn error(&self) -> i32 {
+    fn error(&self) -> i32 {
         self.figures.error.load(Ordering::Relaxed)
+    }
+
+    /// Like [`Aof::error`]. But while the in-sync set waits for syncs, a failed one counts until there is a new base.
+    pub(crate) fn obstacle(&self) -> i32 {
+        match self.error() {
+            0 if self.is_awaited() && self.has_gaps() => libc::EIO,
+            error => error,
+        }
     }
 
     /// Whether the file may lack changes, since a write fails or a sync has failed.
@@ -233,8 +275,8 @@ impl Aof {
         self.written.store(writer.written(), Ordering::Relaxed);
         match result {
             Ok(()) => self.mark.advance(writer.written(), writer.read_place()),
-            // Nobody waits for a file that fails: the next writes are refused.
-            Err(_) => self.mark.run_ahead(end),
+            // Only the in-sync set waits for a file that fails. The next writes are refused.
+            Err(_) => self.mark.run_ahead(self.unawaited(end)),
         }
         if writer.written() == end {
             self.is_late.store(false, Ordering::Release);

@@ -331,6 +331,7 @@ impl super::Aof {
             self.set_error(&self.sync_error, None);
         }
         self.is_held(position, offset);
+        self.wake();
     }
 }
 

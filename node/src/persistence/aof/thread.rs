@@ -87,8 +87,12 @@ impl State {
         let at_switch = aof.is_at_switch(written, failed);
         let spared = aof.spared.load(Ordering::Relaxed);
         let each_second = aof.policy.load(Ordering::Relaxed) == AppendFsync::EverySec as u8;
-        let is_new = written > self.synced;
-        let due = !spared && (always || (each_second && self.last_sync.elapsed() >= SECOND));
+        let is_awaited = aof.is_awaited();
+        // Syncs that came between a failed one and the new base have not counted.
+        let is_uncounted =
+            is_awaited && !aof.has_gaps() && written > aof.figures.synced.load(Ordering::Acquire);
+        let is_new = written > self.synced || is_uncounted;
+        let due = is_awaited || (!spared && (always || (each_second && self.last_sync.elapsed() >= SECOND)));
         if !always || spared {
             // Unless every write is synced, written data count as durable. After a failed write nobody waits for the
             // disk: the next writes are refused.
@@ -99,7 +103,7 @@ impl State {
             aof.figures.syncing.store(true, Ordering::Release);
             let result = aof.syncs.during(|| file.sync_data());
             aof.figures.syncing.store(false, Ordering::Release);
-            if always {
+            if always || is_awaited {
                 let ms = self.last_sync.elapsed().as_millis() as u64;
                 aof.figures.longest_sync_ms.fetch_max(ms, Ordering::Relaxed);
             }

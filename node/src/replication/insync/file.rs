@@ -12,6 +12,7 @@
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use redoubt_engine::config::Config;
 use redoubt_history::Journal;
@@ -19,12 +20,13 @@ use redoubt_insync::{CopyId, Terms};
 use redoubt_wire::checksum::{self, Damage};
 use redoubt_wire::input;
 use redoubt_wire::replace::replace;
+use tokio::sync::Notify;
 
 use super::past::Past;
 use crate::persistence::healing::set_record_aside;
 use crate::persistence::load::Dataset;
 use crate::persistence::restore::fingerprint;
-use crate::replication::side_file::{Consequences, Contents, NOTE, SideFile, lines};
+use crate::replication::side_file::{Consequences, Contents, NOTE, Progress, SideFile, lines};
 
 const CONSEQUENCES: Consequences = Consequences {
     unwritten: "After a restart this node may not know its in-sync set. Fix the disk, and keep target-sync-replicas in the configuration.",
@@ -233,6 +235,8 @@ pub struct MemoryFile {
     /// The directives `dir` and `dbfilename` that the path was made of.
     place: (PathBuf, String),
     memory: Memory,
+    /// The claim that [`MemoryFile::set_claim_soon`] has written or removed last, unless a blocking write has followed.
+    changing: Option<Claim>,
     file: SideFile,
 }
 
@@ -241,27 +245,75 @@ impl MemoryFile {
     pub fn new(config: &Config, memory: Memory) -> MemoryFile {
         let file =
             if memory.terms.epoch == 0 { SideFile::default() } else { SideFile::found_at(path(config)) };
-        MemoryFile { place: (config.dir.clone(), config.dbfilename.clone()), memory, file }
+        MemoryFile { place: (config.dir.clone(), config.dbfilename.clone()), memory, changing: None, file }
+    }
+
+    /// Has a thread add or remove the claim that the growing append-only file holds `copy`, and notify `waiter`. Until
+    /// [`MemoryFile::state_of_claim`] shows it absent, the copy must acknowledge only what is synced. Does nothing, and
+    /// returns false, if the disk may have another claim.
+    pub fn set_claim_soon(
+        &mut self,
+        config: &Config,
+        copy: CopyId,
+        is_wanted: bool,
+        waiter: &Arc<Notify>,
+    ) -> bool {
+        let claim = (copy, Holder::AppendOnly);
+        self.changing.take_if(|_| self.file.progress() == Progress::Done);
+        if self.standing_claim().is_some_and(|other| other != claim)
+            || self.has_moved(config)
+            || !self.memory.terms.settings.is_on()
+        {
+            return false;
+        }
+        if self.memory.claim.is_some() != is_wanted {
+            (self.memory.claim, self.changing) = (is_wanted.then_some(claim), Some(claim));
+            self.file.set_awaited(self.memory.contents(config), CONSEQUENCES, waiter);
+        }
+        true
+    }
+
+    /// Whether the disk has a claim.
+    pub fn state_of_claim(&self) -> redoubt_insync::Claim {
+        use redoubt_insync::Claim::{Absent, Changing, Failed, Present};
+        match self.changing.map_or(Progress::Done, |_| self.file.progress()) {
+            Progress::Done if self.memory.claim.is_some() => Present,
+            Progress::Done => Absent,
+            Progress::Pending => Changing,
+            Progress::Failed => Failed,
+        }
+    }
+
+    /// The claim that the disk may have.
+    fn standing_claim(&self) -> Option<Claim> {
+        self.memory.claim.or_else(|| self.changing.filter(|_| self.file.progress() != Progress::Done))
+    }
+
+    fn has_moved(&self, config: &Config) -> bool {
+        (self.place.0.as_os_str(), &self.place.1) != (config.dir.as_os_str(), &config.dbfilename)
+    }
+
+    /// Has a thread write the terms and the notes, if they have changed. The claim stays.
+    pub fn set_notes(&mut self, config: &Config, terms: Terms, past: Option<&Past>) {
+        if (self.memory.terms, self.memory.past.as_ref()) != (terms, past) {
+            (self.memory.terms, self.memory.past) = (terms, past.cloned());
+            self.file.set(self.memory.contents(config).as_ref(), CONSEQUENCES);
+        }
     }
 
     /// Writes these contents to the file. That blocks only if the in-sync mode starts, a claim begins or ends, or the
     /// file moves. Returns false if a claim that ends may still be on disk.
     pub fn set(&mut self, config: &Config, terms: Terms, claim: Option<Claim>, past: Option<&Past>) -> bool {
         let mut is_true = true;
-        if (self.place.0.as_os_str(), &self.place.1) != (config.dir.as_os_str(), &config.dbfilename) {
+        if self.has_moved(config) {
             is_true = self.set_now(config, Memory::default());
             *self = MemoryFile::new(config, Memory::default());
         }
-        let before = &self.memory;
-        if (before.terms, before.claim, before.past.as_ref()) == (terms, claim, past) {
-            return is_true;
+        let begins_set = terms.settings.is_on() && !self.memory.terms.settings.is_on();
+        if begins_set || self.memory.claim != claim || self.standing_claim() != claim {
+            return self.set_now(config, Memory { terms, claim, past: past.cloned() }) && is_true;
         }
-        let memory = Memory { terms, claim, past: past.cloned() };
-        if (terms.settings.is_on() && !before.terms.settings.is_on()) || before.claim != claim {
-            return self.set_now(config, memory) && is_true;
-        }
-        self.file.set(memory.contents(config).as_ref(), CONSEQUENCES);
-        self.memory = memory;
+        self.set_notes(config, terms, past);
         is_true
     }
 
@@ -273,8 +325,8 @@ impl MemoryFile {
     /// Like [`MemoryFile::set`], but always blocks until the file is written.
     pub fn set_now(&mut self, config: &Config, memory: Memory) -> bool {
         let contents = memory.contents(config);
-        let ends_claim = self.memory.claim.is_some_and(|claim| memory.claim != Some(claim));
-        self.memory = memory;
+        let ends_claim = self.standing_claim().is_some_and(|claim| memory.claim != Some(claim));
+        (self.memory, self.changing) = (memory, None);
         if self.file.set_now(contents.clone(), CONSEQUENCES) || !ends_claim {
             return true;
         }

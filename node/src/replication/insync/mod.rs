@@ -23,9 +23,10 @@ use redoubt_engine::config::{AppendFsync, Config};
 use redoubt_engine::facts::{FileMode, ShutdownPhase};
 use redoubt_engine::insync::HELLO_CHANNEL;
 use redoubt_engine::load::Loading;
-use redoubt_insync::{Beat, CopyId, Output, Receipt, Settings, Sickness, WAKE};
+use redoubt_insync::{Beat, CopyId, Disk, Output, Receipt, Settings, Sickness, WAKE};
 use redoubt_wire::resp::value::encode_command;
 use redoubt_wire::{notice, warning};
+use tokio::sync::Notify;
 
 use crate::persistence::aof::Aof;
 use crate::shared::{Core, Shared};
@@ -71,13 +72,10 @@ impl Shared {
     #[inline(never)]
     pub(crate) fn settle_insync(&self, core: &mut Core) -> bool {
         core.engine.note_difference();
-        core.remember_insync(&self.aof);
-        self.aof
-            .wakes_link
-            .store(core.insync.durable_from.is_some() && !core.engine.is_master(), Ordering::Release);
+        core.remember_insync(&self.aof, &self.replication);
         let mut fed = false;
         core.engine.replication.feed.insync.set_zone(&core.engine.settings.config.availability_zone);
-        core.engine.replication.feed.update_insync((core.engine.driver.boot_ms)());
+        self.update_insync(core);
         while let Some(output) = core.engine.replication.feed.insync.poll_output() {
             if !matches!(output, Output::Kept(_)) {
                 // Wake the replication task: the in-sync state machine's timer may be due sooner now.
@@ -102,7 +100,8 @@ impl Shared {
                     let now_ms = engine.monotonic_ms();
                     engine.replication.feed.append_bare(now_ms, &encode_beat(beat));
                     engine.settle_stream();
-                    engine.replication.feed.update_insync((engine.driver.boot_ms)());
+                    core.report_disk();
+                    self.update_insync(core);
                     fed = true;
                 }
                 Output::Beat(_) => {}
@@ -126,11 +125,27 @@ impl Shared {
         fed
     }
 
+    /// Updates the state machine, and passes on to the files what it then asks of them.
+    fn update_insync(&self, core: &mut Core) {
+        let feed = &mut core.engine.replication.feed;
+        let wanted_claim = feed.insync.wants_claim();
+        feed.update_insync((core.engine.driver.boot_ms)());
+        if feed.insync.wants_claim() != wanted_claim {
+            core.remember_insync(&self.aof, &self.replication);
+        }
+        let feed = &core.engine.replication.feed;
+        let acknowledges_syncs = core.insync.durable_from.is_some() && !core.engine.is_master();
+        self.aof.wakes_link.store(acknowledges_syncs || feed.insync.syncs(), Ordering::Release);
+        self.aof.set_awaited(feed.insync.syncs(), feed.stream().end());
+    }
+
     /// Restores the in-sync state after the node has loaded its files.
     pub(crate) fn resume_insync(&self, recalled: Recalled) {
         let mut core = self.lock();
         core.recall_insync(recalled);
-        core.remember_insync(&self.aof);
+        core.remember_insync(&self.aof, &self.replication);
+        let feed = &core.engine.replication.feed;
+        self.aof.set_awaited(feed.insync.syncs(), feed.stream().end());
     }
 
     /// Writes the final in-sync state at exit. The data are in the append-only file if that is `synced`, and in the
@@ -142,13 +157,20 @@ impl Shared {
         core.insync.notes_sync_at_ms = 0;
         core.note_past(&self.aof);
         let (config, insync) = (&core.engine.settings.config, &core.engine.replication.feed.insync);
-        let holder = match synced && core.is_filed() {
-            true => Holder::closed(config),
-            false => Holder::snapshot(config).filter(|_| saved),
+        // A master that was alone has acknowledged nothing that its file lacks, so a full disk costs it no copy.
+        let stays_true = !synced && core.is_filed() && insync.wants_claim();
+        let holder = if stays_true {
+            Some(Holder::AppendOnly)
+        } else if synced && core.is_filed() {
+            Holder::closed(config)
+        } else {
+            Holder::snapshot(config).filter(|_| saved)
         };
         let claim = holder.filter(|_| insync.is_on()).map(|holder| (insync.copy(), holder));
         file.set_now(config, Memory { terms: insync.terms(), claim, past: core.insync.past.clone() });
-        self.aof.mark.erase();
+        if !stays_true {
+            self.aof.mark.erase();
+        }
     }
 
     /// The hold for an answer about keys that was made outside of a batch, and is complete now.
@@ -252,13 +274,33 @@ impl Core {
         }
     }
 
-    /// Keeps `dump.rdb.insync` and the mark up to date.
-    fn remember_insync(&mut self, aof: &Aof) {
+    /// Tells the state machine how far the append-only file is synced, if that may stand in for a replica. Returns
+    /// whether it may.
+    pub(super) fn report_disk(&mut self) -> bool {
+        let (config, feed) = (&self.engine.settings.config, &self.engine.replication.feed);
+        let stands_in = config.sync_when_alone
+            && !syncs_each_write(config)
+            && self.is_filed()
+            && feed.insync.terms().settings.replies_wait();
+        let end = feed.lineage().offset();
+        let disk = self.insync.file.as_ref().filter(|_| stands_in).map(|file| {
+            let position = self.engine.figures.facts.persistence.file.figures.synced.load(Ordering::Acquire);
+            // Positions and offsets grow alike. Heartbeats and messages behind the last change need no sync.
+            let reached = end.saturating_sub(feed.stream().end().saturating_sub(position));
+            let synced = if reached >= feed.lineage().changed_at() { end } else { reached };
+            Disk { synced, claim: file.state_of_claim() }
+        });
+        self.engine.replication.feed.insync.set_disk(disk, end);
+        disk.is_some()
+    }
+
+    /// Keeps `dump.rdb.insync` and the mark up to date. `waiter` is notified of a claim that changes in the background.
+    fn remember_insync(&mut self, aof: &Aof, waiter: &Arc<Notify>) {
         if self.insync.file.is_none() {
             return;
         }
         self.note_past(aof);
-        let is_filed = self.is_filed();
+        let (is_filed, disk_stands_in) = (self.is_filed(), self.report_disk());
         let InSync { file: Some(file), durable_from, admitted, past, .. } = &mut self.insync else { return };
         let (config, feed) = (&self.engine.settings.config, &mut self.engine.replication.feed);
         let facts = &self.engine.figures.facts.persistence.file;
@@ -267,7 +309,16 @@ impl Core {
         *durable_from = is_durable.then(|| durable_from.unwrap_or_else(|| feed.stream().end()));
         let has_all = durable_from.is_some_and(|from| facts.figures.synced.load(Ordering::Acquire) >= from);
         let claim = has_all.then_some((feed.insync.copy(), Holder::AppendOnly));
-        let is_true = file.set(config, feed.insync.terms(), claim, past.as_ref());
+        let is_true = if disk_stands_in
+            && file.set_claim_soon(config, feed.insync.copy(), feed.insync.wants_claim(), waiter)
+        {
+            file.set_notes(config, feed.insync.terms(), past.as_ref());
+            true
+        } else {
+            let claim =
+                claim.or(feed.insync.wants_claim().then_some((feed.insync.copy(), Holder::AppendOnly)));
+            file.set(config, feed.insync.terms(), claim, past.as_ref())
+        };
         if !is_true {
             // The claim could not be removed. It stays true if its copy acknowledges nothing more, so become a new
             // copy.
@@ -284,5 +335,8 @@ impl Core {
             *admitted = feed.insync.is_on().then(|| feed.insync.copy());
         }
         self.insync.awaits_disk = awaits_disk;
+        if disk_stands_in {
+            self.report_disk();
+        }
     }
 }

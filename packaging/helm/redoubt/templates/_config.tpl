@@ -42,6 +42,7 @@ client-output-buffer-limit replica {{ mul $share 2 | max 256 }}mb {{ max $share 
 reported-redis-version 7.4.0
 repl-diskless-sync-delay 0
 target-sync-replicas 1
+sync-when-alone yes
 {{- if eq .Values.mode "cluster" }}
 recover-after-power-cut yes
 cluster-enabled yes

@@ -68,6 +68,8 @@ fn each_flag_takes_its_lines_away() {
         ("--no-appendonly", "\nruntime-dir /run/redoubt/node-6379\n"),
         ("--no-appendonly", "\nsentinel recover-after-power-cut mymaster yes"),
         ("--no-in-sync", "\nsentinel recover-after-power-cut mymaster yes"),
+        ("--no-appendonly", "\nsync-when-alone yes\n"),
+        ("--no-in-sync", "\nsync-when-alone yes\n"),
         ("--no-maxmemory", "\nmaxmemory "),
         ("--no-in-sync", "\ntarget-sync-replicas 1"),
         ("--no-down-on-refused", "\nsentinel down-on-refused mymaster 50\n"),
