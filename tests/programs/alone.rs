@@ -66,7 +66,7 @@ async fn a_master_that_is_alone_loses_nothing_when_its_host_crashes() {
 
 #[tokio::test]
 async fn a_promoted_master_loses_nothing_when_its_host_crashes_too() {
-    let mut deployment = pair(1000).await;
+    let mut deployment = pair(3000).await;
     let [master, replica] = &mut deployment.nodes[..] else { unreachable!() };
     set(master, "before").await;
     master.kill().unwrap();
@@ -122,14 +122,41 @@ async fn a_master_that_is_alone_acknowledges_no_write_that_its_file_did_not_take
 }
 
 #[tokio::test]
-async fn a_replica_that_returns_replaces_a_master_whose_disk_filled_while_it_was_alone() {
+async fn a_replica_that_returns_replaces_a_master_whose_disk_hung_while_it_was_alone() {
     let mut deployment = pair(3000).await;
     let [master, replica] = &mut deployment.nodes[..] else { unreachable!() };
     replica.kill().unwrap();
     set(master, "alone").await;
-    played_disk::begin(master, "full");
-    assert!(client::ask::<()>(master.addr(), LIMIT, &["SET", "refused", "1"]).await.is_err());
+    played_disk::begin(master, "syncs-hang");
+    let reply = client::ask::<()>(master.addr(), LIMIT, &["SET", "refused", "1"]).await;
+    assert!(format!("{reply:?}").contains("UNCOMMITTED"), "{reply:?}");
     replica.restart().await.unwrap();
     set(replica, "replaced").await;
     assert_eq!(replica.ask::<u64>(&["EXISTS", "alone"]).await.unwrap(), 1);
+}
+
+#[tokio::test]
+async fn a_master_that_is_alone_refuses_commands_from_a_failed_sync_until_it_has_a_new_base() {
+    let mut deployment = pair(60_000).await;
+    let [master, replica] = &mut deployment.nodes[..] else { unreachable!() };
+    replica.kill().unwrap();
+    set(master, "alone").await;
+    // A snapshot that does not end keeps the rewrite waiting.
+    let () = master.ask(&["CONFIG", "SET", "rdb-key-save-delay", "1000000000"]).await.unwrap();
+    let () = master.ask(&["BGSAVE"]).await.unwrap();
+    played_disk::begin(master, "syncs-hang");
+    let mut writer = client::connect(master.addr(), LIMIT).await.unwrap();
+    let write = client::cmd(&["SET", "doubtful", "1"]);
+    let next_sync = async {
+        shows(master, "rdb_changes_since_last_save", "2").await;
+        played_disk::begin(master, "sync-fails-once");
+        played_disk::end(master, "syncs-hang");
+        crate::resync::logged(master, "Fail to fsync").await;
+        master.ask::<()>(&["PUBLISH", "any", "message"]).await.unwrap();
+    };
+    let (reply, ()) = tokio::join!(write.query_async::<()>(&mut writer), next_sync);
+    assert!(format!("{reply:?}").contains("UNCOMMITTED"), "{reply:?}");
+    let () = master.ask(&["CONFIG", "SET", "rdb-key-save-delay", "0"]).await.unwrap();
+    set(master, "rewritten").await;
+    has_keys(master, 3).await;
 }

@@ -24,6 +24,8 @@ int fsync(int fd) {
     char name[32];
     if (fstat(fd, &file)) return -1;
     while (is_on("syncs-hang")) usleep(5000);
+    if (S_ISREG(file.st_mode) && is_on("syncs-fail")) return errno = EIO, -1;
+    if ((fcntl(fd, F_GETFL) & O_APPEND) && unlink("sync-fails-once") == 0) return errno = EIO, -1;
     snprintf(name, sizeof name, "synced/%lu", (unsigned long)file.st_ino);
     int note = open(name, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
     if (note < 0) return 0;
@@ -52,7 +54,7 @@ pub(crate) fn location(scratch: &Scratch) -> Location {
     Location { prefix: vec![format!("LD_PRELOAD={}", library.display())], ..Location::default() }
 }
 
-/// Begins the fault `syncs-hang`, `writes-hang` or `full`.
+/// Begins the fault `syncs-hang`, `syncs-fail`, `sync-fails-once`, `writes-hang` or `full`.
 pub(crate) fn begin(node: &Server, fault: &str) {
     fs::write(node.dir().join(fault), "").unwrap();
 }

@@ -1,4 +1,4 @@
-//! A node whose disk hangs or is full says so, and answers as far as it safely can.
+//! A node whose disk hangs, fails or is full says so, and answers as far as it safely can.
 
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use redoubt_lab::scratch::Scratch;
 use redoubt_lab::server::{Server, ServerSpec};
 use redoubt_lab::wait;
 
+use crate::kills::last_increment;
 use crate::played_disk;
 use crate::resync::{logged, scratch};
 
@@ -38,6 +39,39 @@ async fn a_node_is_sick_for_as_long_as_its_disk_is_full() {
     logged(&node, "This node cannot do its job: its disk is full").await;
     played_disk::end(&node, "full");
     shows(&node, "sickness", "").await;
+}
+
+#[tokio::test]
+async fn a_failed_sync_is_remembered_until_a_new_base_is_written() {
+    for policy in ["always", "everysec", "at the start"] {
+        let scratch = scratch();
+        let mut node = node(&scratch).await;
+        let tainted = last_increment(node.dir());
+        if policy == "at the start" {
+            let () = node.ask(&["SET", "k", "v"]).await.unwrap();
+            node.kill().unwrap();
+            played_disk::begin(&node, "syncs-fail");
+            // The node may exit before or after it first answers.
+            let _ = node.restart().await;
+            logged(&node, "Can't create the append-only file").await;
+        } else {
+            let () = node.ask(&["CONFIG", "SET", "appendfsync", policy]).await.unwrap();
+            played_disk::begin(&node, "syncs-fail");
+            assert_eq!(node.ask::<()>(&["SET", "k", "v"]).await.is_err(), policy == "always");
+            logged(&node, "Input/output error").await;
+        }
+        node.kill().unwrap();
+        // The next sync succeeds, as it does when the kernel has given the pages up.
+        played_disk::end(&node, "syncs-fail");
+        node.restart().await.unwrap();
+        shows(&node, "loading", "0").await;
+        assert!(!tainted.exists(), "{policy}: {}", node.log());
+        let sound = last_increment(node.dir());
+        node.restart().await.unwrap();
+        shows(&node, "loading", "0").await;
+        assert_eq!(last_increment(node.dir()), sound, "{policy}");
+        assert_eq!(node.ask::<String>(&["GET", "k"]).await.unwrap(), "v", "{policy}");
+    }
 }
 
 #[tokio::test]

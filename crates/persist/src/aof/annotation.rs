@@ -3,6 +3,9 @@
 //! Redis writes `#TS:<Unix time>` if `aof-timestamp-enabled` is set, and skips all others. Redoubt also notes the
 //! commands' position in the replication history, so that a node that was restarted with this file can continue with a
 //! partial synchronisation. [`History`] tracks that position. Two more annotations let a reader find damage (`sum.rs`).
+//!
+//! `#UNSYNCED` follows a sync that has failed. The kernel reports that once, and then shows the pages that it could not
+//! write as if the disk had them. The annotation is in the same cache, so a reader that is shown such pages is warned.
 
 use redoubt_replication::lineage::{REPLID_LEN, ReplId};
 
@@ -18,6 +21,8 @@ pub enum Annotation {
     Sum(u32),
     /// The last increment before this one that is not empty has this many bytes.
     After(u64),
+    /// A sync has failed, so the disk may lack some of what comes before this line.
+    Unsynced,
     /// An annotation written by another program.
     Unknown,
 }
@@ -35,6 +40,8 @@ impl Annotation {
         } else if let Some(place) = line.strip_prefix(b"#REPL:") {
             // An unreadable position becomes "unknown", so that no partial sync continues from a wrong offset.
             Annotation::HistoryPoint(parse_place(place))
+        } else if line == b"#UNSYNCED" {
+            Annotation::Unsynced
         } else {
             Annotation::Unknown
         }
@@ -197,6 +204,7 @@ mod tests {
             ("#SUM:00c0ffee\r\n".into(), Annotation::Sum(0xc0_ffee)),
             ("#SUM:c0ffee\r\n".into(), Annotation::Unknown),
             ("#AFTER:5310\r\n".into(), Annotation::After(5310)),
+            ("#UNSYNCED\r\n".into(), Annotation::Unsynced),
             ("#TS:soon\n".into(), Annotation::Unknown),
             ("# a word of somebody\r\n".into(), Annotation::Unknown),
         ] {

@@ -118,6 +118,7 @@ impl Annotation {
             Annotation::Time(unix_s) => format!("#TS:{unix_s}\r\n"),
             Annotation::HistoryPoint(Some((replid, offset))) => format!("#REPL:{replid} {offset}\r\n"),
             Annotation::HistoryPoint(None) => "#REPL:?\r\n".into(),
+            Annotation::Unsynced => "#UNSYNCED\r\n".into(),
             Annotation::Unknown => return,
         };
         into.extend_from_slice(line.as_bytes());
@@ -310,6 +311,14 @@ impl IncrementWriter {
             self.text.tell(&mut self.buffer, Some(place));
         }
         self.put()
+    }
+
+    /// Annotates that a sync has failed. Returns whether the file has taken that.
+    pub fn note_failed_sync(&mut self) -> bool {
+        if self.between_units {
+            Annotation::Unsynced.write(&mut self.buffer);
+        }
+        self.between_units && self.put().is_ok()
     }
 
     /// Takes the buffer's new bytes into the sum, and appends that where an annotation may stand.

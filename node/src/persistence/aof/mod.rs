@@ -96,6 +96,8 @@ pub struct Aof {
     pub(crate) writes: Activity,
     /// The syncs of the file's thread.
     pub(crate) syncs: Activity,
+    /// Held during a sync, and until its result is recorded. Of two syncs at once, the system tells only one of a failure.
+    sync_turn: Mutex<()>,
     /// A rewrite has claimed the snapshot point, and has yet to be begun.
     rewrite: AtomicBool,
     /// The value of `appendfsync`, as its enum discriminant.
@@ -158,6 +160,7 @@ impl Aof {
             synced_place: Mutex::default(),
             writes: Activity::default(),
             syncs: Activity::default(),
+            sync_turn: Mutex::default(),
             rewrite: AtomicBool::new(false),
             policy: AtomicU8::new(AppendFsync::EverySec as u8),
             stamps: AtomicBool::new(false),

@@ -1,15 +1,18 @@
 //! The append-only file at the node's start, and at its end.
 
 use std::fs::{self, File};
+use std::io::Write;
+use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use redoubt_engine::facts::FileMode;
 use redoubt_persist::aof::writer::{Beginning, Existing, IncrementWriter};
-use redoubt_persist::aof::{Part, RunningSum};
+use redoubt_persist::aof::{Annotation, Part, RunningSum};
 use redoubt_wire::{notice, warning};
 
 use super::rewrite;
 use crate::clock;
+use crate::persistence::drop_cache;
 use crate::shared::Shared;
 
 impl Shared {
@@ -32,8 +35,20 @@ impl Shared {
         self.aof.mark.tie_to(folder.path());
         // Sync the increments: a killed node's writes may not be on disk yet, and from now on count as if they were.
         for path in folder.manifest().increments().iter().map(|part| folder.path_of(part)) {
-            let synced = File::open(&path).and_then(|file| file.sync_data());
-            synced.map_err(|error| format!("Fail to fsync the AOF file {}: {error}", path.display()))?;
+            let failed = |error| format!("Fail to fsync the AOF file {}: {error}", path.display());
+            let file = File::open(&path).map_err(failed)?;
+            if let Err(error) = file.sync_data() {
+                warning!("{}. What it held back may be lost, so the file will be rewritten.", failed(error));
+                if !folder
+                    .manifest()
+                    .increments()
+                    .last()
+                    .is_some_and(|last| note_failed_sync(&folder.path_of(last)))
+                {
+                    drop_cache(&file);
+                }
+                return self.begin_file_at_start();
+            }
         }
         let is_new = folder.manifest().increments().is_empty();
         let manifest = match is_new {
@@ -75,7 +90,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Creates the append-only file from the dataset, since there is none yet.
+    /// Creates the append-only file from the dataset, since there is none that can be continued.
     fn begin_file_at_start(&self) -> Result<(), String> {
         {
             let mut core = self.lock();
@@ -121,13 +136,14 @@ impl Shared {
                 }
                 (writer.file(), writer.written(), read_place, self.aof.has_failed())
             };
+            let _turn = self.aof.sync_turn.lock();
             match file.sync_data() {
                 Ok(()) => {
                     *self.aof.synced_place.lock() = read_place.filter(|_| !failed);
                     self.on_disk.raise(written);
                 }
                 Err(error) => {
-                    super::thread::sync_failed(self, written, &error, !ends && self.aof.is_always());
+                    super::thread::sync_failed(self, &file, written, &error, !ends && self.aof.is_always());
                     return false;
                 }
             }
@@ -138,4 +154,11 @@ impl Shared {
             self.aof.take_switch(&file, written, false);
         }
     }
+}
+
+/// Annotates the increment at `path`, which has no writer yet, with a failed sync. Returns whether it has taken that.
+fn note_failed_sync(path: &Path) -> bool {
+    let mut line = Vec::new();
+    Annotation::Unsynced.write(&mut line);
+    File::options().append(true).open(path).and_then(|mut file| file.write_all(&line)).is_ok()
 }

@@ -12,6 +12,7 @@ use redoubt_wire::{log, warning};
 
 use super::{Aof, FileSwitch, rewrite};
 use crate::fault::Vital;
+use crate::persistence::drop_cache;
 use crate::shared::Shared;
 
 /// The interval at which the file is synced with `appendfsync everysec`, and a failed write is retried.
@@ -99,6 +100,7 @@ impl State {
             shared.on_disk.raise(if failed { end } else { written });
         }
         if (is_new && due) || at_switch {
+            let _turn = aof.sync_turn.lock();
             self.last_sync = Instant::now();
             aof.figures.syncing.store(true, Ordering::Release);
             let result = aof.syncs.during(|| file.sync_data());
@@ -114,7 +116,7 @@ impl State {
                     *aof.synced_place.lock() = read_place.filter(|_| !failed);
                     synced(shared, written, place, self.last_sync.elapsed());
                 }
-                Err(error) => sync_failed(shared, written, &error, always),
+                Err(error) => sync_failed(shared, &file, written, &error, always),
             }
         }
         if at_switch {
@@ -147,9 +149,20 @@ fn synced(shared: &Shared, written: u64, place: Option<At>, took: Duration) {
     shared.on_disk.raise_and_gather(written, LONGEST_GATHERING.min(2 * took));
 }
 
-/// Handles a failed sync up to position `written`. The system reports that once, and no later sync writes those pages:
+/// Handles a failed sync of `file` up to position `written`. The system reports that once, and no later sync writes those pages:
 /// only a new base makes the file whole. It `is_fatal` if replies wait for the sync.
-pub(super) fn sync_failed(shared: &Shared, written: u64, error: &std::io::Error, is_fatal: bool) {
+pub(super) fn sync_failed(
+    shared: &Shared,
+    file: &File,
+    written: u64,
+    error: &std::io::Error,
+    is_fatal: bool,
+) {
+    // The next start has to know, since the cache still shows those pages. If it cannot be told, it gets to see the
+    // disk, where the checksums find what is missing.
+    if !shared.aof.writer.lock().as_mut().is_some_and(IncrementWriter::note_failed_sync) {
+        drop_cache(file);
+    }
     if is_fatal {
         let text = format!(
             "Can't persist AOF for fsync error when the AOF fsync policy is 'always': {error}. Exiting..."

@@ -140,6 +140,8 @@ struct Load<'s> {
     report: Report,
     delay: Delay,
     failures: u64,
+    /// A sync of the file has failed, so some of what was read may be only in the kernel's cache.
+    is_unsynced: bool,
     /// The dataset's position in the replication history, as far as it is known.
     place: Option<HistoryPoint>,
 }
@@ -211,6 +213,7 @@ impl Shared {
             report: Report::default(),
             delay: Delay::default(),
             failures: 0,
+            is_unsynced: false,
             place: None,
         };
         let mut result = Ok(());
@@ -222,6 +225,12 @@ impl Shared {
         self.end_progress();
         result?;
         self.aside.note_own(&load.folder.manifest_path());
+        if load.is_unsynced && at_start {
+            warning!(
+                "A sync of the append-only file has failed before this start, so the file will be rewritten"
+            );
+            self.lock().engine.figures.facts.persistence.file.stale = true;
+        }
         if load.failures > FAILURES_SHOWN {
             warning!("{} commands of the append-only file failed in all", load.failures);
         }
@@ -360,7 +369,10 @@ impl Load<'_> {
             let offset = scanner.offset_of_next();
             match scanner.next().map_err(Stop::Damage)? {
                 Step::Command => {}
-                Step::Annotation(_) => continue,
+                Step::Annotation(annotation) => {
+                    self.is_unsynced |= annotation == Annotation::Unsynced;
+                    continue;
+                }
                 Step::More => {
                     more = false;
                     break;
