@@ -77,6 +77,12 @@ pub(super) fn check(terminal: &mut Terminal<'_>, order: Order, path: &Path) -> R
         let previous_bytes = manifest.bytes_before(folder, part);
         Part { path: &path, name: &name, is_last: last == Some(part), previous_bytes }
             .check(terminal, order, kind)?;
+        if manifest.has_lost_its_end(folder, part) {
+            terminal.say(format_args!(
+                "AOF {name} ends before its checksum, so it lacks keys. Restore it from a backup. To go on without them, remove the words from 'sealed' on in its line of the manifest."
+            ));
+            return Err(Failed);
+        }
     }
     terminal.say("All AOF files and manifest are valid");
     Ok(())

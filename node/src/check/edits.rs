@@ -1,6 +1,6 @@
 //! `check-aof --accept-edits`: makes a node take an append-only file that a person has changed.
 //!
-//! The checksums are removed, and the node's next write covers the file with a new one. The places in the replication
+//! The checksums are removed, and the node's next write covers the file with a new one. A base gets that at once. The places in the replication
 //! history are removed too: the data are no longer those that other nodes have at these places, so nobody may continue
 //! from them, and the node is another copy.
 
@@ -10,7 +10,7 @@ use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
 
 use redoubt_persist::aof::scan::{Scanner, Step};
-use redoubt_persist::aof::{Annotation, lock};
+use redoubt_persist::aof::{Annotation, RunningSum, lock};
 use redoubt_wire::directives::declared::with_ending;
 use redoubt_wire::resp::value::encode_command;
 
@@ -22,14 +22,14 @@ pub(super) fn accept(path: &Path, start: u64) -> io::Result<()> {
     let path = &path.canonicalize()?;
     let mut file = File::open(path).and_then(lock)?;
     let temporary = with_ending(path, "accepted");
-    let replaced = write_copy(&mut file, start, &temporary)
+    let replaced = write_copy(&mut file, start, &temporary, path.to_string_lossy().ends_with(".base.aof"))
         .and_then(|()| insync::end_claims(path))
         .and_then(|()| fs::rename(&temporary, path));
     replaced.inspect_err(|_| drop(fs::remove_file(&temporary)))?;
     sync_beside(path)
 }
 
-fn write_copy(file: &mut File, start: u64, to: &Path) -> io::Result<()> {
+fn write_copy(file: &mut File, start: u64, to: &Path, is_base: bool) -> io::Result<()> {
     let (copy, found) = (File::create(to)?, file.metadata()?);
     // The node has to be able to append to the file, also if root runs the check.
     fchown(&copy, Some(found.uid()), Some(found.gid()))?;
@@ -40,7 +40,9 @@ fn write_copy(file: &mut File, start: u64, to: &Path) -> io::Result<()> {
     let mut scanner = Scanner::new(start, u64::MAX).without_checks();
     let mut record = Vec::new();
     Annotation::HistoryPoint(None).write(&mut record);
+    let mut sum = RunningSum::default();
     loop {
+        sum.add(&record);
         out.write_all(&record)?;
         record.clear();
         match scanner.next().map_err(io::Error::other)? {
@@ -50,6 +52,10 @@ fn write_copy(file: &mut File, start: u64, to: &Path) -> io::Result<()> {
             Step::More if scanner.read_from(file)? == 0 => break,
             Step::More => {}
         }
+    }
+    if is_base {
+        sum.write(&mut record);
+        out.write_all(&record)?;
     }
     out.flush()?;
     copy.sync_all()

@@ -295,8 +295,21 @@ fn a_manifest_that_is_lost_damaged_or_incomplete_is_rebuilt_after_a_question() {
         let (ok, said) = run(check_aof, &["--fix", name], "y\n");
         assert!(ok, "{said}");
         assert_says(&said, &["Successfully rebuilt the manifest", "All AOF files and manifest are valid"]);
-        assert_eq!(fs::read(&path).unwrap(), whole);
+        let parse = |text: &[u8]| redoubt_persist::aof::Manifest::parse("a", text).unwrap();
+        assert_eq!(parse(&fs::read(&path).unwrap()), parse(&whole));
     }
+}
+
+#[test]
+fn a_sealed_base_needs_its_last_checksum_and_gets_a_new_one_after_an_edit() {
+    let disk = Disk::new();
+    let base = disk.put("a.1.base.aof", &commands(&["SET a 1"]));
+    let manifest = disk.put("a.manifest", b"file a.1.base.aof seq 1 type b sealed yes\n");
+    let path = manifest.to_str().unwrap();
+    let (ok, said) = run(check_aof, &[path], "");
+    assert!(!ok && said.contains("ends before its checksum"), "{said}");
+    assert!(run(check_aof, &["--accept-edits", path], "").0 && run(check_aof, &[path], "").0);
+    assert!(fs::read_to_string(base).unwrap().contains("#SUM:"));
 }
 
 #[test]

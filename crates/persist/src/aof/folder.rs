@@ -350,6 +350,7 @@ fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::manifest::tests::words;
     use super::*;
 
     fn open(dir: &Path) -> Result<Folder, FolderError> {
@@ -422,7 +423,7 @@ mod tests {
         assert!(!old.exists());
         let base = folder.manifest().base().unwrap();
         assert_eq!(fs::read(folder.path_of(base)).unwrap(), b"old");
-        assert_eq!(folder.manifest().text(), "file appendonly.aof seq 1 type b\n");
+        assert_eq!(words(folder.manifest()), "file appendonly.aof seq 1 type b\n");
         // A single-file AOF that appears later must be left alone.
         fs::write(&old, "another").unwrap();
         assert!(!folder.take_over_single_file().unwrap());
@@ -439,7 +440,7 @@ mod tests {
         fs::write(dir.path().join("appendonlydir/appendonly.aof.1.base.rdb"), "half").unwrap();
         let mut folder = open(dir.path()).unwrap();
         folder.adopt_snapshot(&dump).unwrap();
-        assert_eq!(folder.manifest().text(), "file appendonly.aof.1.base.rdb seq 1 type b\n");
+        assert_eq!(words(folder.manifest()), "file appendonly.aof.1.base.rdb seq 1 type b\n");
         assert_eq!(fs::read(folder.path_of(folder.manifest().base().unwrap())).unwrap(), b"REDIS");
         assert!(dump.exists());
     }

@@ -4,6 +4,10 @@
 //! an increment, `h` for a file that a rewrite has replaced and that waits to be deleted. Lines that begin with `#`
 //! are comments, and pairs of words that this program does not know are skipped, so that later versions can add some.
 //!
+//! Redoubt adds two pairs, which Redis skips. `sum` ends each line with a checksum of its other values: one flipped bit
+//! turns an `i` into an `h`, and would get the increment deleted. A line without a sum is taken as it is, so people can
+//! still write one. `sealed yes` says that a base of commands ends with a checksum, so that a reader notices a lost end.
+//!
 //! A manifest is a value. A change makes a new one, which [`Folder::replace`](super::Folder::replace) puts into force:
 //!
 //! ```text
@@ -18,8 +22,11 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::Path;
 
+use redoubt_wire::checksum;
 use redoubt_wire::directives::decoded;
 use redoubt_wire::quoting::{quote, split};
+
+use super::sum::ends_with_sum;
 
 /// Longest line of a manifest in bytes, as in Redis.
 const LINE_MAX: usize = 1024;
@@ -31,6 +38,18 @@ pub struct Part {
     pub name: OsString,
     /// The file's sequence number among the files of its kind, counted from 1.
     pub seq: u64,
+}
+
+impl Part {
+    /// The file's line in a manifest, without the checksum.
+    fn line(&self, letter: char, is_sealed: bool) -> String {
+        let sealed = if is_sealed { " sealed yes" } else { "" };
+        format!("file {} seq {} type {letter}{sealed}", quote(self.name.as_bytes()), self.seq)
+    }
+}
+
+fn sum_of(line: &str) -> String {
+    format!("{:08x}", checksum::of(line.as_bytes()) as u32)
 }
 
 /// The format of a base file.
@@ -54,6 +73,7 @@ pub struct Manifest {
     /// The prefix of new files' names (`appendfilename`).
     stem: String,
     base: Option<Part>,
+    is_base_sealed: bool,
     increments: Vec<Part>,
     history: Vec<Part>,
     /// The highest sequence numbers given to files so far.
@@ -80,6 +100,8 @@ pub enum ManifestError {
 }
 
 const BAD_FORMAT: &str = "Invalid AOF manifest file format";
+const WRONG_SUM: &str =
+    "Wrong checksum in the AOF manifest; if you have edited the line, remove 'sum' and its value";
 
 impl Manifest {
     /// An empty manifest. The names of new files will begin with `stem`.
@@ -87,6 +109,7 @@ impl Manifest {
         Manifest {
             stem: stem.into(),
             base: None,
+            is_base_sealed: false,
             increments: Vec::new(),
             history: Vec::new(),
             last_base: 0,
@@ -133,6 +156,7 @@ impl Manifest {
             return Err(BAD_FORMAT);
         }
         let (mut name, mut seq, mut kind) = (None, None, None);
+        let (mut is_sealed, mut sum) = (false, None);
         for pair in words.chunks_exact(2) {
             let value = &pair[1];
             match &*pair[0].to_ascii_lowercase() {
@@ -140,16 +164,21 @@ impl Manifest {
                 b"file" => name = Some(OsString::from_vec(value.clone())),
                 b"seq" => seq = std::str::from_utf8(value).ok().and_then(|digits| digits.parse::<i64>().ok()),
                 b"type" => kind = value.first().copied(),
+                b"sealed" => is_sealed = value == b"yes",
+                b"sum" => sum = Some(value),
                 _ => {}
             }
         }
         let (Some(name), Some(seq @ 1..), Some(kind)) = (name, seq, kind) else { return Err(BAD_FORMAT) };
         let part = Part { name, seq: seq as u64 };
+        if sum.is_some_and(|sum| *sum != sum_of(&part.line(kind.into(), is_sealed)).as_bytes()) {
+            return Err(WRONG_SUM);
+        }
         match kind {
             b'b' if self.base.is_some() => return Err("Found duplicate base file information"),
             b'b' => {
                 self.last_base = self.last_base.max(part.seq);
-                self.base = Some(part);
+                (self.base, self.is_base_sealed) = (Some(part), is_sealed);
             }
             b'i' if self.increments.last().is_some_and(|last| part.seq <= last.seq) => {
                 return Err("Found a non-monotonic sequence number");
@@ -175,8 +204,9 @@ impl Manifest {
     pub fn text(&self) -> String {
         let mut text = String::new();
         let parts = |parts: &[Part], letter: char, text: &mut String| {
-            for Part { name, seq } in parts {
-                text.push_str(&format!("file {} seq {seq} type {letter}\n", quote(name.as_bytes())));
+            for part in parts {
+                let line = part.line(letter, letter == 'b' && self.is_base_sealed);
+                text.push_str(&format!("{line} sum {}\n", sum_of(&line)));
             }
         };
         parts(self.base.as_slice(), 'b', &mut text);
@@ -202,6 +232,13 @@ impl Manifest {
     /// The base file: the dataset that the increments change.
     pub fn base(&self) -> Option<&Part> {
         self.base.as_ref()
+    }
+
+    /// Whether `part` in `folder` is a sealed base that no longer ends with a checksum.
+    pub fn has_lost_its_end(&self, folder: &Path, part: &Part) -> bool {
+        self.is_base_sealed
+            && self.base() == Some(part)
+            && ends_with_sum(&folder.join(&part.name)).is_ok_and(|ends| !ends)
     }
 
     /// The files of commands, in the order in which they are read. New commands go to the end of the last one.
@@ -234,7 +271,7 @@ impl Manifest {
     #[must_use]
     pub fn with_new_base(&self, format: BaseFormat, following: usize) -> Manifest {
         let mut new = self.clone();
-        new.last_base += 1;
+        (new.last_base, new.is_base_sealed) = (new.last_base + 1, false);
         let seq = new.last_base;
         let ending = match format {
             BaseFormat::Rdb => "rdb",
@@ -246,6 +283,13 @@ impl Manifest {
         let old = increments.chain(new.base.replace(Part { name, seq }));
         new.history.splice(0..0, old);
         new
+    }
+
+    /// This manifest, with the note that its base ends with a checksum if that is a file of commands.
+    #[must_use]
+    pub fn sealed(self) -> Manifest {
+        let is_base_sealed = self.base().is_some_and(|base| !is_named_as_snapshot(Path::new(&base.name)));
+        Manifest { is_base_sealed, ..self }
     }
 
     /// A manifest with `stem` as the base and nothing else, used to adopt the single file of Redis before version 7.
@@ -284,7 +328,7 @@ pub fn manifest_name(stem: &str) -> OsString {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use proptest::prelude::*;
 
     use super::*;
@@ -295,6 +339,11 @@ mod tests {
         Manifest::parse(STEM, text.as_bytes()).map_err(|error| error.to_string())
     }
 
+    /// The manifest's text without its checksums.
+    pub(in crate::aof) fn words(manifest: &Manifest) -> String {
+        manifest.text().lines().flat_map(|line| [line.rsplit_once(" sum ").unwrap().0, "\n"]).collect()
+    }
+
     fn names(parts: &[Part]) -> Vec<&str> {
         parts.iter().map(|part| part.name.to_str().expect("ASCII")).collect()
     }
@@ -303,20 +352,36 @@ mod tests {
     fn a_rewrite_changes_base_and_increments_as_redis_names_them() {
         let first = Manifest::new(STEM).with_new_base(BaseFormat::Rdb, 0).with_new_increment();
         assert_eq!(
-            first.text(),
+            words(&first),
             "file appendonly.aof.1.base.rdb seq 1 type b\nfile appendonly.aof.1.incr.aof seq 1 type i\n"
         );
         let begun = first.with_new_increment();
         assert_eq!(names(begun.increments()), ["appendonly.aof.1.incr.aof", "appendonly.aof.2.incr.aof"]);
         let done = begun.with_new_base(BaseFormat::Commands, 1);
         assert_eq!(
-            done.text(),
+            words(&done),
             "file appendonly.aof.2.base.aof seq 2 type b\n\
              file appendonly.aof.1.incr.aof seq 1 type h\n\
              file appendonly.aof.1.base.rdb seq 1 type h\n\
              file appendonly.aof.2.incr.aof seq 2 type i\n"
         );
         assert_eq!(Manifest::parse(STEM, done.text().as_bytes()).unwrap(), done);
+    }
+
+    #[test]
+    fn no_flipped_bit_changes_what_a_line_says() {
+        let begun =
+            Manifest::new(STEM).with_new_base(BaseFormat::Rdb, 0).with_new_increment().with_new_increment();
+        let text = begun.with_new_base(BaseFormat::Commands, 1).sealed().text();
+        assert_eq!(parse(&text).unwrap().text(), text);
+        for (at, bit) in (0..text.len()).flat_map(|at| (0..8).map(move |bit| (at, bit))) {
+            let mut flipped = text.clone().into_bytes();
+            flipped[at] ^= 1 << bit;
+            // A flipped line end may hide a line. The folder then has a file that the manifest does not name.
+            let Ok(read) = Manifest::parse(STEM, &flipped) else { continue };
+            assert!(read.text().lines().all(|line| text.contains(line)), "bit {bit} of byte {at}");
+        }
+        assert!(parse(&text.replace("type i", "type h")).unwrap_err().starts_with("Wrong checksum"));
     }
 
     #[test]
@@ -335,7 +400,7 @@ mod tests {
         let manifest = parse(text).unwrap();
         assert_eq!(manifest.base().unwrap().name, "a b\n.1.base.rdb");
         assert_eq!(names(manifest.increments()), ["x", "y"]);
-        assert!(manifest.text().starts_with("file \"a b\\n.1.base.rdb\" seq 1 type b\n"));
+        assert!(words(&manifest).starts_with("file \"a b\\n.1.base.rdb\" seq 1 type b\n"));
     }
 
     #[test]

@@ -13,9 +13,12 @@
 //! torn their write, or a program without sums has appended them. The next sum covers them too.
 //!
 //! No sum can show that a file has lost its end. For all increments but the last, `#AFTER` does. For the last one, the
-//! node has to know from elsewhere how far it was written.
+//! node has to know from elsewhere how far it was written. A base has its only sum at its end, which the manifest says.
 
+use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
 
 use crc_fast::{CrcAlgorithm, Digest};
 
@@ -66,6 +69,14 @@ impl RunningSum {
     pub(super) fn value(&self) -> u32 {
         self.0.finalize() as u32
     }
+}
+
+/// Whether the last line of the file at `path` is a sum.
+pub(super) fn ends_with_sum(path: &Path) -> io::Result<bool> {
+    let (file, mut line) = (File::open(path)?, [0; "#SUM:8f2c01d7\r\n".len()]);
+    let Some(at) = file.metadata()?.len().checked_sub(line.len() as u64) else { return Ok(false) };
+    file.read_exact_at(&mut line, at)?;
+    Ok(matches!(Annotation::parse(&line), Annotation::Sum(_)))
 }
 
 #[cfg(test)]

@@ -280,7 +280,7 @@ fn replace(
     following: usize,
 ) -> Result<(), Failed> {
     let base = write_base(shared, config, cancel, folder.path(), cut.format, cut.snapshot)?;
-    let manifest = folder.manifest().with_new_base(cut.format, following);
+    let manifest = folder.manifest().with_new_base(cut.format, following).sealed();
     let name = manifest.base().map(|part| part.name.to_string_lossy().into_owned()).unwrap_or_default();
     folder.announce(&manifest)?;
     let bytes = base.finish(&name)?;
@@ -299,7 +299,7 @@ fn replace_all(
     temporary: &Path,
 ) -> Result<(), Failed> {
     let base = write_base(shared, config, cancel, folder.path(), cut.format, cut.snapshot)?;
-    let manifest = folder.manifest().with_new_increment().with_new_base(cut.format, 1);
+    let manifest = folder.manifest().with_new_increment().with_new_base(cut.format, 1).sealed();
     let name = manifest.base().map(|part| part.name.to_string_lossy().into_owned()).unwrap_or_default();
     folder.announce(&manifest)?;
     let bytes = base.finish(&name)?;

@@ -339,6 +339,10 @@ impl Load<'_> {
         self.place = scanner.place();
         let path = path.to_path_buf();
         match ending {
+            Ending::Whole if self.folder.manifest().has_lost_its_end(self.folder.path(), part) => {
+                let damage = Damage { offset: whole, what: "the base ends before its checksum".into() };
+                Err(AofError::Damaged { path, damage, proven: 0, is_last: false, manifest })
+            }
             Ending::Whole => Ok(()),
             Ending::Damaged(damage) => {
                 Err(AofError::Damaged { path, damage, proven: scanner.proven(), is_last, manifest })
