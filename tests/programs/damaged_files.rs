@@ -49,7 +49,7 @@ fn increment(node: &Server) -> PathBuf {
     folder.join(manifest.lines().last().unwrap().split(' ').nth(1).unwrap())
 }
 
-fn change(path: &Path, how: impl FnOnce(&mut Vec<u8>)) {
+pub(crate) fn change(path: &Path, how: impl FnOnce(&mut Vec<u8>)) {
     let mut bytes = fs::read(path).unwrap();
     how(&mut bytes);
     fs::write(path, bytes).unwrap();
@@ -60,7 +60,7 @@ async fn copy_of(node: &Server) -> String {
     node.info("replication").await.unwrap().remove("insync_copy").unwrap()
 }
 
-async fn has_recorded_damage(node: &Server, file: &str) {
+pub(crate) async fn has_recorded_damage(node: &Server, file: &str) {
     let event = format!(r#""event":"damaged","file":"{file}"#);
     let read = || fs::read_to_string(node.dir().join("dump.rdb.history")).unwrap_or_default();
     wait::until(&event, LIMIT, async || read().find(&event).ok_or_else(read)).await.unwrap();
@@ -138,7 +138,7 @@ fn zero_sector(node: &Server) {
 }
 
 /// The entries of `folder` that have `word` in their names.
-fn named(folder: &Path, word: &str) -> Vec<PathBuf> {
+pub(crate) fn named(folder: &Path, word: &str) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).unwrap().map(Result::unwrap);
     entries
         .filter(|entry| entry.file_name().to_string_lossy().contains(word))

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 pub use aof::{AofError, Replayed, truncate};
-pub use damage::Damage;
+pub use damage::{Damage, Trailer};
 use redoubt_engine::config::Config;
 use redoubt_engine::facts::LoadProgress;
 use redoubt_engine::load::Loaded;

@@ -354,6 +354,7 @@ async fn run(
     let port = if listeners.tcp.addresses().is_empty() { 0 } else { config.shown_port() };
     notice!("Running mode={}, port={port}.", if config.cluster_enabled { "cluster" } else { "standalone" });
     let journal = history::open(&config);
+    declared.iter().for_each(|(declared, _)| declared.report_damage(&journal));
     let member = match config.cluster_enabled {
         true => Some(cluster::open(&mut config, &certificates, &journal).await?),
         false => None,

@@ -89,26 +89,58 @@ fn is_of_disk(error: &io::Error) -> bool {
 /// What is wrong with a snapshot whose load has failed with `error`. One flipped bit can look like a type of a later
 /// version, so the checksum decides.
 fn fault_of_snapshot(path: &Path, error: &RdbError) -> Option<String> {
-    match (has_right_checksum(path), error) {
-        (Ok(true), _) => None,
-        (Ok(false), RdbError::Signature) => Some("it does not begin as a snapshot does".into()),
-        (Ok(false), RdbError::ShortRead { offset, .. }) => Some(format!("it is cut off at offset {offset}")),
-        (Ok(false), _) => Some("its checksum is wrong".into()),
+    match (Trailer::of_file(path), error) {
+        (Ok(Trailer::Right), _) => None,
+        (Ok(_), RdbError::Signature) => Some("it does not begin as a snapshot does".into()),
+        (Ok(_), RdbError::ShortRead { offset, .. }) => Some(format!("it is cut off at offset {offset}")),
+        (Ok(_), _) => Some("its checksum is wrong".into()),
         (Err(error), _) => is_of_disk(&error).then(|| error.to_string()),
     }
 }
 
-fn has_right_checksum(snapshot: &Path) -> io::Result<bool> {
-    let mut file = File::open(snapshot)?;
-    let Some(length) = file.metadata()?.len().checked_sub(8) else { return Ok(false) };
-    let (mut body, mut crc, mut chunk) = ((&mut file).take(length), Crc64::default(), vec![0; 1 << 16]);
-    while let read @ 1.. = body.read(&mut chunk)? {
-        crc.update(&chunk[..read]);
+/// What the checksum at the end of a snapshot says of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Trailer {
+    /// The snapshot is as it was written.
+    Right,
+    /// The snapshot ends as one does that was written with `rdbchecksum no`.
+    Absent,
+    /// The snapshot is damaged.
+    Wrong,
+}
+
+impl Trailer {
+    /// Reads the snapshot at `path`. Blocks.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn of_file(path: &Path) -> io::Result<Trailer> {
+        let file = File::open(path)?;
+        Trailer::of(&file, file.metadata()?.len())
     }
-    let mut stored = [0; 8];
-    file.read_exact(&mut stored)?;
-    // Zeros have the checksum zero.
-    Ok(crc.value() != 0 && crc.value() == u64::from_le_bytes(stored))
+
+    /// Reads a snapshot of `length` bytes.
+    ///
+    /// # Errors
+    /// The error of `snapshot`.
+    pub fn of(mut snapshot: impl Read, length: u64) -> io::Result<Trailer> {
+        const END: u8 = 0xff;
+        let Some(length) = length.checked_sub(8) else { return Ok(Trailer::Wrong) };
+        let (mut body, mut crc, mut chunk) =
+            ((&mut snapshot).take(length), Crc64::default(), vec![0; 1 << 16]);
+        let (mut last, mut stored) = (0, [0; 8]);
+        while let read @ 1.. = body.read(&mut chunk)? {
+            crc.update(&chunk[..read]);
+            last = chunk[read - 1];
+        }
+        snapshot.read_exact(&mut stored)?;
+        Ok(match u64::from_le_bytes(stored) {
+            // Zeros have the checksum zero.
+            0 if last == END => Trailer::Absent,
+            stored @ 1.. if stored == crc.value() => Trailer::Right,
+            _ => Trailer::Wrong,
+        })
+    }
 }
 
 /// Whether one of the sectors with the offsets `from` to `to` has only zeros from `from` on.

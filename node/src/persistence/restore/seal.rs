@@ -21,6 +21,7 @@ use redoubt_wire::replace::replace;
 use redoubt_wire::{checksum, input, warning};
 
 use crate::clock;
+use crate::persistence::load::Trailer;
 use crate::persistence::save::rdb_file;
 use crate::shared::Core;
 
@@ -57,11 +58,19 @@ pub(super) fn is_intact(config: &Config) -> bool {
     read(config).is_some_and(|seal| seal.snapshot == fingerprint(config))
 }
 
-/// Whether the snapshot was put there after the node's shutdown. A seal that is missing or damaged proves nothing.
+/// Whether a sound snapshot was put there after the node's shutdown. A seal that is missing or damaged proves nothing.
 pub(super) fn is_broken(config: &Config) -> bool {
     let Some(seal) = read(config) else { return false };
-    fingerprint(config).is_some_and(|found| Some(found) != seal.snapshot)
-        && creation_time(&rdb_file(config)).is_some_and(|time| time <= seal.time)
+    let Some((length, _)) = fingerprint(config).filter(|found| Some(*found) != seal.snapshot) else {
+        return false;
+    };
+    // The node's own snapshot looks like another one too, once its end is damaged.
+    let is_sound = || match Trailer::of_file(&rdb_file(config)) {
+        Ok(Trailer::Right) => true,
+        Ok(Trailer::Absent) => seal.snapshot.is_none_or(|(own, _)| own != length),
+        Ok(Trailer::Wrong) | Err(_) => false,
+    };
+    creation_time(&rdb_file(config)).is_some_and(|time| time <= seal.time) && is_sound()
 }
 
 /// The creation time that the snapshot at `path` records, as a Unix time in seconds.

@@ -29,9 +29,10 @@ impl Disk {
         path
     }
 
-    /// Writes a snapshot that says it was made at the Unix time 100. `checksum` distinguishes it from others.
-    fn put_snapshot(&self, checksum: u8) -> PathBuf {
-        self.put("dump.rdb", [&b"REDIS0010\xfa\x05ctime\x03100\xff"[..], &[checksum; 8]].concat())
+    /// Writes a snapshot that says it was made at the Unix time 100. `value` distinguishes it from others.
+    fn put_snapshot(&self, value: u8) -> PathBuf {
+        let body = [&b"REDIS0010\xfa\x05ctime\x03100\x00\x01k\x01"[..], &[value, 0xff]].concat();
+        self.put("dump.rdb", [&body[..], &redoubt_persist::rdb::crc64(&body).to_le_bytes()].concat())
     }
 
     fn put_append_only_file(&self) -> PathBuf {
@@ -159,6 +160,22 @@ fn only_an_older_snapshot_beside_a_whole_seal_counts_as_swapped() {
     disk.put("dump.rdb.seal", STORED_SEAL);
     disk.restores_once(false, Dataset::Snapshot);
     assert_eq!(Seal::parse(STORED_SEAL).unwrap().text(), STORED_SEAL);
+}
+
+#[test]
+fn a_snapshot_whose_end_is_damaged_does_not_count_as_swapped() {
+    let disk = Disk::new(false);
+    let sound = fs::read(disk.put_snapshot(1)).unwrap();
+    disk.seal(100);
+    for bytes in 1..=10 {
+        let start = &sound[..sound.len() - bytes];
+        for damaged in [start, &[start, &vec![0; bytes]].concat()] {
+            disk.put("dump.rdb", damaged);
+            assert_eq!(disk.start(false), None, "{}", damaged.escape_ascii());
+        }
+    }
+    disk.put("dump.rdb", [&b"REDIS0010\xfa\x05ctime\x0299\xff"[..], &[0; 8]].concat());
+    assert_eq!(disk.start(false), Some(Dataset::Snapshot), "a backup needs no checksum");
 }
 
 #[test]

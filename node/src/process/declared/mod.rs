@@ -15,15 +15,17 @@ use std::path::{Path, PathBuf};
 use parking_lot::Mutex;
 use redoubt_engine::acl::CATALOG;
 use redoubt_engine::config::{Config, key_of};
+use redoubt_history::{Event, Journal};
 use redoubt_insync::Settings;
 use redoubt_wire::acl::Users;
 use redoubt_wire::directives::declared::{
     EXPORT, Ledger, Store, Stored, Wait, directives_of, refuse_stray_state,
 };
 use redoubt_wire::directives::{ConfigError, Directive, Sources, Values};
-use redoubt_wire::warning;
+use redoubt_wire::{checksum, input, warning};
 
 use super::{acl, start};
+use crate::persistence::healing::rename_damaged;
 use crate::shared::{Core, Shared};
 
 /// The driver's part of `config-read-only`. The engine has the ledger, since INFO shows it.
@@ -31,6 +33,8 @@ use crate::shared::{Core, Shared};
 pub(crate) struct Declared {
     store: Store,
     sources: Sources,
+    /// The damage for which the start has set the state file aside.
+    damage: Option<checksum::Damage>,
     /// Never held during a write, or while the engine's lock is taken.
     state: Mutex<State>,
 }
@@ -105,10 +109,16 @@ impl Setup {
             return refuse_stray_state(&path(&self.config)).map(|()| None);
         }
         refuse_other_state(&path(&self.config))?;
-        let (store, stored) = Store::open(path(&self.config))?;
+        let (path, mut damage) = (path(&self.config), None);
+        let (store, stored) = Store::open(path.clone()).or_else(|error| {
+            // Only a node that waits for an in-sync set is told its role. Any other might come back as a second master.
+            let found = input::read(&path).ok().filter(|_| self.config.insync().is_on());
+            damage = Some(found.and_then(|bytes| checksum::check(&bytes).err()).ok_or(error)?);
+            rename_damaged(&path).and_then(|()| Store::open(path.clone()))
+        })?;
         let (state, ledger) = self.overlay(&store, stored)?;
         self.warnings.extend(store.write_at_start(&ledger.text(state.lines()))?);
-        Ok(Some((Declared { store, sources, state: state.into() }, ledger)))
+        Ok(Some((Declared { store, sources, damage, state: state.into() }, ledger)))
     }
 
     /// `--export-state`. Returns what to tell the operator.
@@ -186,6 +196,14 @@ impl Declared {
             core.ledger().text(state.lines())
         };
         self.store.write(&text).inspect_err(|error| warning!("{error}"))
+    }
+
+    /// Reports a state file that the start has found damaged.
+    pub(super) fn report_damage(&self, history: &Journal) {
+        if let Some(damage) = self.damage {
+            let action = "starts with the settings and users of its configuration, and is told its role";
+            history.add(Event::report_damage(&self.store.path, damage, action));
+        }
     }
 
     /// Notes that the system has not allowed as many clients as are declared, so that the lower number is not kept.
