@@ -42,6 +42,7 @@ use crate::fault::Vital;
 use crate::persistence::aof::Aof;
 use crate::persistence::aside::Aside;
 use crate::persistence::healing;
+use crate::persistence::reread::SmallFiles;
 use crate::persistence::snapshot_point::SnapshotPoints;
 use crate::persistence::watermark::Watermark;
 use crate::process::declared::Declared;
@@ -94,6 +95,8 @@ pub struct Shared {
     pub aside: Aside,
     /// The damaged files that are not set aside yet.
     pub(crate) damaged: healing::Kept,
+    /// The writers of small files that last as long as the node.
+    pub(crate) small_files: Mutex<Vec<Arc<dyn SmallFiles>>>,
     /// The bus, in cluster mode.
     pub cluster: Option<Arc<ClusterBus>>,
     /// The stream position up to which the append-only file is as durable as `appendfsync` asks for.
@@ -219,6 +222,7 @@ impl Shared {
             health: Health::default(),
             aside: Aside::default(),
             damaged: healing::Kept::default(),
+            small_files: Mutex::default(),
             cluster: None,
             on_disk: Watermark::default(),
             owners: Arc::new(Semaphore::new(MOST_OWNERS)),

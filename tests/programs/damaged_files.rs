@@ -289,3 +289,60 @@ async fn a_flipped_bit_in_a_record_is_recognised_and_the_shard_serves() {
         wait::until("the last slots are served", LIMIT, set).await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn a_running_node_replaces_its_clusters_files_and_a_folder_that_is_gone() {
+    let mut cluster = shard("reread-files-interval 1\nsave \"\"").await;
+    let node = &cluster.nodes[0];
+    let copy = copy_of(node).await;
+    for name in ["nodes.conf", "nodes.conf.insync"] {
+        // A write of the node's own may mend the file before a pass sees it.
+        let is_found = async || {
+            let kept = named(node.dir(), &format!("{name}.damaged-")).pop();
+            if kept.is_none() {
+                let _ = fs::remove_file(node.dir().join(name));
+            }
+            kept.ok_or("not yet")
+        };
+        wait::calmly_until("the loss is found", LIMIT, is_found).await.unwrap();
+    }
+    fs::remove_dir_all(node.dir().join("appendonlydir")).unwrap();
+    has_recorded_damage(node, "appendonly.aof.1.base.rdb").await;
+    shows(node, "aof_rewrites", "2").await;
+    shows(node, "aof_rewrite_in_progress", "0").await;
+    let is_back = async || {
+        fs::metadata(node.dir().join("nodes.conf")).and(fs::metadata(node.dir().join("nodes.conf.insync")))
+    };
+    wait::until("the files are back", LIMIT, is_back).await.unwrap();
+    stop_all(&mut cluster, false).await;
+    start_all(&mut cluster).await;
+    assert_eq!(copy_of(&cluster.nodes[0]).await, copy);
+    serves_all(&cluster).await;
+}
+
+#[tokio::test]
+async fn rereading_takes_no_rewrite_or_growing_file_for_damage() {
+    let cluster = shard("reread-files-interval 1\nsave 1 1\nauto-aof-rewrite-min-size 4kb").await;
+    let began = std::time::Instant::now();
+    while began.elapsed() < Duration::from_secs(5) {
+        write_keys(&cluster.nodes[0]).await;
+    }
+    for node in &cluster.nodes {
+        assert_eq!(node.info("persistence").await.unwrap()["damage_last_time"], "0", "{}", node.log());
+    }
+}
+
+#[tokio::test]
+async fn an_edit_under_a_running_node_costs_none_of_the_files_that_it_was_meant_for() {
+    let cluster = shard("reread-files-interval 1").await;
+    let (node, folder) = (&cluster.nodes[0], cluster.nodes[0].dir().join("appendonlydir"));
+    let () = node.ask(&["BGREWRITEAOF"]).await.unwrap();
+    shows(node, "aof_rewrite_in_progress", "0").await;
+    let () = node.ask(&["FLUSHALL"]).await.unwrap();
+    let (mut edited, increment, copy) = (contents(&folder), increment(node), node.dir().join("edited"));
+    edited.insert(increment.file_name().unwrap().into(), Vec::new());
+    fs::write(&copy, "").and_then(|()| fs::rename(&copy, &increment)).unwrap();
+    let is_rewritten = async || if increment.exists() { Err("not yet") } else { Ok(()) };
+    wait::until("the file is rewritten", LIMIT, is_rewritten).await.unwrap();
+    assert!(contents(&named(node.dir(), "appendonlydir.damaged-")[0]) == edited);
+}

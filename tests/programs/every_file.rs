@@ -9,8 +9,8 @@ use redoubt_lab::deployment::Deployment;
 use redoubt_lab::server::Server;
 use redoubt_lab::wait;
 
-use crate::damaged_files::{change, named};
-use crate::kills::{deployment_with, last_increment};
+use crate::damaged_files::{change, has_recorded_damage, named};
+use crate::kills::{copy_of, deployment_with, last_increment};
 use crate::sick_disk::shows;
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -159,4 +159,62 @@ async fn a_member_heals_its_records() {
 #[tokio::test]
 async fn a_member_does_without_its_other_files() {
     heal_at_the_start("", &["dump.rdb", "dump.rdb.lineage", "dump.rdb.history"]).await;
+}
+
+/// Damages these files of a running replica in each way, and requires it to replace them without leaving the set.
+async fn heal_while_running(lines: &str, words: &[&str]) {
+    let mut pair = Pair::start(&format!("reread-files-interval 1\n{lines}")).await;
+    let at = 1 - pair.write().await;
+    let copy = copy_of(&pair.deployment.nodes[at]).await;
+    let () = pair.deployment.nodes[at].ask(&["SAVE"]).await.unwrap();
+    let cases = words.iter().flat_map(|word| DAMAGES.map(|damage| (*word, damage)));
+    for (count, (word, (how, damage))) in (1..).zip(cases) {
+        println!("{word} with {how}");
+        pair.write().await;
+        let node = &pair.deployment.nodes[at];
+        let path = file(node, word);
+        damage(&path);
+        let damaged = fs::read(&path).ok();
+        shows(node, "damaged_files", &count.to_string()).await;
+        has_recorded_damage(node, &path.file_name().unwrap().to_string_lossy()).await;
+        let is_replaced = async || {
+            let is_new = if [".incr.", ".base."].contains(&word) {
+                let manifest = fs::read_to_string(path.with_file_name("appendonly.aof.manifest")).unwrap();
+                !manifest.contains(&*path.file_name().unwrap().to_string_lossy())
+            } else {
+                fs::read(&path).is_ok_and(|found| Some(found) != damaged)
+            };
+            if is_new { Ok(()) } else { Err("it is as it was") }
+        };
+        wait::until("the file is replaced", LIMIT, is_replaced).await.unwrap();
+    }
+    let node = &mut pair.deployment.nodes[at];
+    node.terminate().await.unwrap();
+    let before = node.log().len();
+    node.restart().await.unwrap();
+    assert_eq!(copy_of(node).await, copy);
+    assert!(!node.log()[before..].contains("damaged"), "{}", node.log());
+    assert_eq!(named(node.dir(), ".damaged-").len(), words.len() * DAMAGES.len());
+    pair.check("after the restart").await;
+    shows(&pair.deployment.nodes[1 - at], "damage_last_time", "0").await;
+}
+
+#[tokio::test]
+async fn a_running_node_replaces_any_part_of_its_append_only_file() {
+    heal_while_running("", &[".manifest", ".incr.", ".base."]).await;
+}
+
+#[tokio::test]
+async fn a_running_node_replaces_a_base_of_commands() {
+    heal_while_running("aof-use-rdb-preamble no", &[".base."]).await;
+}
+
+#[tokio::test]
+async fn a_running_node_replaces_its_other_files() {
+    // Without syncs the notes in `dump.rdb.insync` stand still, and no write of the node's own mends them.
+    heal_while_running(
+        "appendfsync no",
+        &["dump.rdb", "dump.rdb.insync", "dump.rdb.state", "dump.rdb.replica", "dump.rdb.lineage"],
+    )
+    .await;
 }

@@ -18,6 +18,39 @@ pub fn set_aside(path: &Path) -> io::Result<PathBuf> {
     sync_folder(path).map(|()| aside)
 }
 
+/// Gives a damaged file a second name in `folder` before it is replaced, or all files of a damaged folder. An empty file
+/// stands for one that is missing.
+///
+/// # Errors
+/// The system's error.
+pub fn keep(path: &Path, folder: &Path) -> io::Result<()> {
+    let kept = free_name(&folder.join(path.file_name().unwrap_or_default()));
+    if path.is_dir() {
+        fs::create_dir(&kept)?;
+        let filled = fs::read_dir(path).and_then(|mut entries| {
+            entries.try_for_each(|entry| {
+                entry.and_then(|entry| link(&entry.path(), &kept.join(entry.file_name())))
+            })
+        });
+        // A part of the files would be mistaken for all.
+        filled
+            .and_then(|()| fs::File::open(&kept)?.sync_all())
+            .inspect_err(|_| drop(fs::remove_dir_all(&kept)))?;
+    } else {
+        link(path, &kept)?;
+    }
+    sync_folder(&kept)
+}
+
+fn link(path: &Path, kept: &Path) -> io::Result<()> {
+    match fs::hard_link(path, kept) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => fs::write(kept, ""),
+        Err(_) if path.is_dir() => Ok(()),
+        Err(_) => fs::copy(path, kept).and_then(|_| fs::File::open(kept)?.sync_all()),
+        linked => linked,
+    }
+}
+
 /// The number of damaged files and folders that are kept in `folder`; 0 if it cannot be read.
 pub fn count(folder: &Path) -> usize {
     let is_damaged =

@@ -4,23 +4,28 @@
 //! found, or is empty as Redis leaves it before its first write, makes a new node. `nodes.conf` has no checksum,
 //! since people edit it and Redis allows no comment there. But it has to end with its last line.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use parking_lot::Mutex;
 use redoubt_cluster::insync::Records;
 use redoubt_cluster::nodes_conf::NodesConf;
 use redoubt_history::Journal;
 use redoubt_wire::replace::{recover, refuse_devices, replace};
-use redoubt_wire::{checksum, input};
+use redoubt_wire::{checksum, input, warning};
 
 use crate::persistence::healing::set_record_aside;
+use crate::persistence::reread::{Pass, SmallFiles};
 
 #[derive(Debug)]
 pub(super) struct NodesFile {
     path: PathBuf,
     /// The lock is on a separate file: one on `nodes.conf` itself would be lost with the first replacement.
     _lock: File,
+    /// The text that each of the two files is known to have. Locked during a write.
+    texts: Mutex<BTreeMap<PathBuf, String>>,
 }
 
 impl NodesFile {
@@ -39,7 +44,7 @@ impl NodesFile {
         refuse_devices(&path).map_err(unreadable)?;
         let lock = lock(&path)?;
         recover(&path).map_err(unreadable)?;
-        let file = NodesFile { path, _lock: lock };
+        let file = NodesFile { path, _lock: lock, texts: Mutex::default() };
         let bytes = match input::read(&file.path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok((file, None)),
             other => other.map_err(unreadable)?,
@@ -62,7 +67,7 @@ impl NodesFile {
 
     /// Replaces the text of `nodes.conf`; it is on disk when this returns.
     pub fn write(&self, text: &str) -> Result<(), String> {
-        write(&self.path, text)
+        self.put(self.path.clone(), text.into())
     }
 
     /// Reads the in-sync records. Only a node that has had to do with an in-sync set has the file. A voter whose
@@ -74,7 +79,11 @@ impl NodesFile {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error.to_string()),
             Ok(bytes) => match checksum::check(&bytes) {
-                Ok(_) => Records::parse(&String::from_utf8_lossy(&bytes)).map(Some),
+                Ok(_) => {
+                    let records = Records::parse(&String::from_utf8_lossy(&bytes));
+                    self.texts.lock().extend(String::from_utf8(bytes).ok().map(|text| (path.clone(), text)));
+                    records.map(Some)
+                }
                 Err(damage) => {
                     return set_record_aside(&path, damage, "gives up its votes", history).map(|()| None);
                 }
@@ -90,13 +99,36 @@ impl NodesFile {
 
     /// Replaces the text of `nodes.conf.insync`; it is on disk when this returns.
     pub fn write_records(&self, text: &str) -> Result<(), String> {
-        write(&self.records_path(), &checksum::add(text))
+        self.put(self.records_path(), checksum::add(text))
+    }
+
+    fn put(&self, path: PathBuf, text: String) -> Result<(), String> {
+        let mut texts = self.texts.lock();
+        texts.remove(&path);
+        write(&path, &text)?;
+        texts.insert(path, text);
+        Ok(())
     }
 
     fn records_path(&self) -> PathBuf {
         let mut path = self.path.clone().into_os_string();
         path.push(".insync");
         path.into()
+    }
+}
+
+impl SmallFiles for NodesFile {
+    fn reread(&self, pass: &mut Pass<'_>) {
+        // A report takes the engine's lock, and votes must not wait for that.
+        let known = self.texts.lock().clone();
+        for (path, text) in known {
+            if pass.finds_other_than(&path, &text, || self.texts.lock().get(&path) == Some(&text))
+                && let texts = self.texts.lock()
+                && let Some(Err(error)) = texts.get(&path).map(|text| write(&path, text))
+            {
+                warning!("Can't write {error}. Fix the disk.");
+            }
+        }
     }
 }
 

@@ -39,6 +39,7 @@ const WHILE_PAUSED: Duration = Duration::from_millis(100);
 pub struct Opened {
     /// The cluster bus.
     pub bus: Arc<ClusterBus>,
+    file: Arc<NodesFile>,
     go: mpsc::Sender<Arc<ClusterBus>>,
 }
 
@@ -69,7 +70,8 @@ pub async fn open(
     let (disk, writes) = mpsc::channel();
     let bus = ClusterBus::new(config, (conf, records), runtime, certificates, disk, history);
     bus.listen(config)?;
-    let writer = bus.clone();
+    let (writer, file) = (bus.clone(), Arc::new(file));
+    let opened = Opened { bus, file: file.clone(), go };
     spawn("cluster-file", move || {
         for write in writes {
             match write {
@@ -82,17 +84,18 @@ pub async fn open(
             }
         }
     })?;
-    let saved = bus.saved().await;
+    let saved = opened.bus.saved().await;
     saved.map_err(|error| {
         format!("Fatal: can't update cluster config file: {error}. Check that its folder is writable.")
     })?;
-    Ok(Opened { bus, go })
+    Ok(opened)
 }
 
 impl Opened {
     /// Makes the engine a member, before it loads its files. A replica contacts the other nodes at once. A master stays
     /// silent until it has loaded, so that a replica takes over if that takes long.
     pub fn join(&self, shared: &Arc<Shared>) {
+        shared.small_files.lock().push(self.file.clone());
         let engine = &mut shared.lock().engine;
         engine.join_cluster(self.bus.clone());
         if !engine.is_master() {

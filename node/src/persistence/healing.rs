@@ -89,7 +89,8 @@ impl Shared {
     pub(crate) fn count_damaged_files(&self, folder: &Path) {
         let figures = self.lock().engine.figures.facts.persistence.aside.clone();
         let (kept, folder) = (self.damaged.0.clone(), folder.to_path_buf());
-        if count(&kept, &folder, &figures) > 0 {
+        let is_watched = figures.lock().damaged > 0;
+        if count(&kept, &folder, &figures) > 0 && !is_watched {
             // INFO runs under the engine's lock, and must not wait for a disk. Without the thread it keeps this number.
             let _ = std::thread::Builder::new().name("damage-watch".into()).spawn(move || {
                 while count(&kept, &folder, &figures) > 0 {

@@ -1,4 +1,4 @@
-//! The node's files: saving, loading, the append-only file, restores, healing, and the data that are set aside.
+//! The node's files: saving, loading, the append-only file, restores, healing, rereading, and the data that are set aside.
 //!
 //! The formats are in `redoubt-persist`. This module decides when files are read and written, and on which thread.
 
@@ -9,6 +9,7 @@ pub mod leftovers;
 pub mod load;
 pub mod pace;
 pub(crate) mod reload;
+pub(crate) mod reread;
 pub mod restore;
 pub mod save;
 pub mod snapshot_point;

@@ -15,6 +15,7 @@ use super::defrag::Defragmenter;
 use super::facts::EngineRates;
 use crate::clock;
 use crate::fault::Vital;
+use crate::persistence::reread::Rereader;
 use crate::shared::{Core, Shared};
 
 /// The longest time slice under the lock, in ns.
@@ -33,6 +34,7 @@ pub async fn run(shared: Arc<Shared>, mut alarm: Alarm) {
     let mut rates = EngineRates::default();
     let mut checked_second = 0;
     let mut defragmenter = Defragmenter::default();
+    let mut rereader = Rereader::new();
     loop {
         let hz = u64::from(shared.lock().engine.settings.config.hz.max(1));
         alarm.tick(Duration::from_millis(1000 / hz)).await;
@@ -58,6 +60,7 @@ pub async fn run(shared: Arc<Shared>, mut alarm: Alarm) {
             core.engine.driver.courier.iter().for_each(|courier| courier.close_idle());
             rates.sample(&mut core, clock::monotonic_ms());
             shared.rewrite_if_due(&mut core, now_ms);
+            rereader.run_if_due(&shared, core.engine.settings.config.reread_files_interval_secs);
             let _ = shared.deliver(&mut core);
             core.engine.figures.stats.cycles.record_timer(clock::monotonic_ns() - start_ns);
             (Shared::save_point_due(&core, now_ms), core.engine.settings.config.activedefrag)

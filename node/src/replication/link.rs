@@ -119,6 +119,10 @@ impl Command {
 impl Driver {
     fn new(shared: Arc<Shared>) -> Driver {
         let replica_file = ReplicaFile::new(&shared.lock().engine);
+        let lineage_file = SideFile::default();
+        for file in [&lineage_file, &replica_file.file] {
+            shared.small_files.lock().push(Arc::new(file.clone()));
+        }
         Driver {
             shared,
             first: Connection::default(),
@@ -137,7 +141,7 @@ impl Driver {
             ahead: Pipeline::new(),
             held: None,
             reply: Reply::new(Protocol::Resp2),
-            lineage_file: SideFile::default(),
+            lineage_file,
             replica_file,
             told: Told::default(),
         }

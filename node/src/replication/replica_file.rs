@@ -113,7 +113,7 @@ pub fn recall(engine: &mut Engine) {
 /// Keeps `dump.rdb.replica` in step with the node.
 #[derive(Debug)]
 pub(super) struct ReplicaFile {
-    file: SideFile,
+    pub(super) file: SideFile,
     /// The record that was last handed to `file`, and the directives `dir` and `dbfilename` that its path was made of.
     wanted: (Record, PathBuf, String),
     contents: Option<Contents>,

@@ -26,6 +26,7 @@ use redoubt_wire::replace::replace;
 use redoubt_wire::warning;
 use tokio::sync::Notify;
 
+use crate::persistence::reread::{Pass, SmallFiles};
 use crate::persistence::sync_beside;
 
 /// The first word of a line that older versions skip as a comment.
@@ -53,7 +54,7 @@ pub(super) struct Consequences {
 }
 
 /// The writer of one side file.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct SideFile(Arc<Writer>);
 
 #[derive(Debug, Default)]
@@ -90,8 +91,9 @@ struct Wanted {
 #[derive(Debug, Default)]
 struct Written {
     contents: Option<Contents>,
-    /// The last write has failed, so the file may have any text.
+    /// The last write has failed, or the file is damaged, so it may have any text.
     has_failed: bool,
+    attempts: u64,
 }
 
 impl SideFile {
@@ -100,7 +102,7 @@ impl SideFile {
         let text = input::read(&path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
         let contents = text.ok().map(|text| Contents { path, text });
         let wanted = Wanted { contents: contents.clone(), ..Wanted::default() }.into();
-        SideFile(Arc::new(Writer { wanted, written: Written { contents, has_failed: false }.into() }))
+        SideFile(Arc::new(Writer { wanted, written: Written { contents, ..Written::default() }.into() }))
     }
 
     /// Whether the file exists, or is being written.
@@ -169,6 +171,24 @@ impl SideFile {
     }
 }
 
+impl SmallFiles for SideFile {
+    fn reread(&self, pass: &mut Pass<'_>) {
+        // A report takes the engine's lock, under which others wait for this file. So it is judged without a lock, and
+        // the verdict counts if no write has begun meanwhile.
+        let state = || {
+            let written = self.0.written.lock();
+            (written.attempts, written.contents.clone().filter(|_| !written.has_failed))
+        };
+        let (attempts, Some(Contents { path, text })) = state() else { return };
+        if pass.finds_other_than(&path, &text, || state().0 == attempts) {
+            self.0.written.lock().has_failed = true;
+            if self.0.write().is_none() {
+                self.start_thread(&mut self.0.wanted.lock());
+            }
+        }
+    }
+}
+
 impl Writer {
     /// Writes until the file is as wanted, or its owner is gone.
     fn catch_up(self: Arc<Self>) {
@@ -207,6 +227,7 @@ impl Writer {
 
 impl Written {
     fn change_to(&mut self, contents: &Option<Contents>, consequences: Consequences) -> Option<()> {
+        self.attempts += 1;
         let is_left = |old: &&Contents| contents.as_ref().is_none_or(|new| new.path != old.path);
         if let Some(old) = self.contents.as_ref().filter(is_left) {
             let warn = |error: &io::Error| {
@@ -215,14 +236,14 @@ impl Written {
             let removed = remove(&old.path).inspect_err(warn);
             // A file that stays at a former path must not keep the new one from being written.
             if removed.is_ok() || contents.is_some() {
-                *self = Written::default();
+                (self.contents, self.has_failed) = (None, false);
             }
             removed.ok()?;
         }
         if let Some(new) = contents {
             let old = self.contents.as_ref().filter(|_| !self.has_failed);
             let result = if old == Some(new) { Ok(()) } else { put(old, new) };
-            *self = Written { contents: contents.clone(), has_failed: result.is_err() };
+            (self.contents, self.has_failed) = (contents.clone(), result.is_err());
             let warn = |error: &io::Error| {
                 warning!("Can't write {}: {error}. {}", new.path.display(), consequences.unwritten);
             };

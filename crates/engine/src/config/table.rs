@@ -274,6 +274,8 @@ directives! {
     "auto-aof-rewrite-percentage" auto_aof_rewrite_percentage: u32 = 100, int(0, INT_MAX);
     /// Size below which the append-only file is never rewritten by itself.
     "auto-aof-rewrite-min-size" auto_aof_rewrite_min_size: u64 = 64 * MIB, mem(0, LONG_MAX);
+    /// Seconds between two passes in which the node rereads its files, and replaces a damaged one from memory; 0 for none. Redoubt's own.
+    "reread-files-interval" reread_files_interval_secs: u32 = 600, int(0, INT_MAX);
     /// Loads an append-only file whose last command is cut off, without that command.
     "aof-load-truncated" aof_load_truncated: bool = true, YesNo;
     /// Begins a rewritten append-only file with a snapshot instead of commands.

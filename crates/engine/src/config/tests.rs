@@ -195,6 +195,7 @@ const OTHER_VALUES: &[(&str, &str)] = &[
     ("no-appendfsync-on-rewrite", "yes"),
     ("auto-aof-rewrite-percentage", "50"),
     ("auto-aof-rewrite-min-size", "1mb"),
+    ("reread-files-interval", "60"),
     ("aof-load-truncated", "no"),
     ("aof-use-rdb-preamble", "no"),
     ("aof-timestamp-enabled", "yes"),

@@ -18,7 +18,7 @@ use crate::rdb::{is_being_written, temporary_name};
 const MANIFEST_MAX_BYTES: u64 = 16 << 20;
 
 /// The AOF folder, and the manifest that is in force.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Folder {
     path: PathBuf,
     /// The prefix of the files' names (`appendfilename`).

@@ -35,14 +35,15 @@ impl Aof {
             return;
         }
         let changed = self.unawaited(self.changed.load(Ordering::Acquire));
-        let is_syncing = self.figures.syncing.load(Ordering::Acquire);
+        let is_busy =
+            self.figures.syncing.load(Ordering::Acquire) || self.is_being_read.load(Ordering::Acquire);
         if self.syncs_at_once() {
             // Replies wait for the file's thread to write and sync.
             self.wake();
         } else if changed.saturating_sub(self.written.load(Ordering::Relaxed)) > MOST_UNWRITTEN_BYTES {
             self.write_due(self.writer.lock());
         } else if self.mark.is_in_use() {
-            let may_block = is_syncing || self.is_late.load(Ordering::Acquire);
+            let may_block = is_busy || self.is_late.load(Ordering::Acquire);
             // Wait for another thread's write too. If that hangs, its worker reads no acknowledgements, and a node that
             // went on would drop a healthy replica as being behind.
             if may_block {
@@ -51,7 +52,7 @@ impl Aof {
             } else {
                 self.write_due(self.writer.lock());
             }
-        } else if !is_syncing || !self.may_postpone() {
+        } else if !is_busy || !self.may_postpone() {
             self.write_due(self.writer.lock());
         } else if !self.postpones() {
             match self.has_second_copy.load(Ordering::Relaxed) {

@@ -27,6 +27,7 @@ mod flush;
 mod mark;
 #[cfg(test)]
 mod moments_tests;
+mod reread;
 mod rewrite;
 mod start;
 #[cfg(test)]
@@ -47,7 +48,7 @@ use redoubt_engine::config::{AppendFsync, Config};
 use redoubt_engine::facts::{FileFigures, FileMode, Purpose};
 use redoubt_engine::load::Loading;
 use redoubt_persist::aof::writer::{At, Beginning, IncrementWriter};
-use redoubt_persist::aof::{FolderError, manifest_name};
+use redoubt_persist::aof::{Folder, FolderError, manifest_name};
 use redoubt_replication::lineage::ReplId;
 use redoubt_wire::{notice, warning};
 pub use thread::start as start_thread;
@@ -68,6 +69,8 @@ pub struct Aof {
     writer: Mutex<Option<IncrementWriter>>,
     /// The folder of the file that is written.
     folder: Mutex<PathBuf>,
+    /// The manifest that the node has loaded or written last. A rewrite holds this lock, and takes the engine's within it.
+    in_force: Mutex<Option<Folder>>,
     /// Notified when the writer has been closed.
     closed: Condvar,
     /// Whether there is a writer, readable without its lock.
@@ -98,6 +101,8 @@ pub struct Aof {
     pub(crate) syncs: Activity,
     /// Held during a sync, and until its result is recorded. Of two syncs at once, the system tells only one of a failure.
     sync_turn: Mutex<()>,
+    /// A pass over the files is reading the current increment (`reread.rs`).
+    is_being_read: AtomicBool,
     /// A rewrite has claimed the snapshot point, and has yet to be begun.
     rewrite: AtomicBool,
     /// The value of `appendfsync`, as its enum discriminant.
@@ -145,6 +150,7 @@ impl Aof {
         Aof {
             writer: Mutex::default(),
             folder: Mutex::default(),
+            in_force: Mutex::default(),
             closed: Condvar::new(),
             open: AtomicBool::new(false),
             switches: Mutex::default(),
@@ -161,6 +167,7 @@ impl Aof {
             writes: Activity::default(),
             syncs: Activity::default(),
             sync_turn: Mutex::default(),
+            is_being_read: AtomicBool::new(false),
             rewrite: AtomicBool::new(false),
             policy: AtomicU8::new(AppendFsync::EverySec as u8),
             stamps: AtomicBool::new(false),

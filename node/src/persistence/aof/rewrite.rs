@@ -131,6 +131,7 @@ fn rewrite(shared: &Shared, config: &Config, mode: FileMode, cancel: &Cancel) ->
     // Wait until given-up data are set aside: until then, the files that this rewrite replaces are their only copy on
     // disk.
     shared.prepare_to_replace_files();
+    let mut in_force = shared.aof.in_force.lock();
     let mut folder = config.aof_folder()?;
     folder.create()?;
     if mode == FileMode::On && folder.manifest().is_empty() {
@@ -143,8 +144,12 @@ fn rewrite(shared: &Shared, config: &Config, mode: FileMode, cancel: &Cancel) ->
         return Err(Failed::Cancelled);
     }
     shared.aside.clear_folder(config, &folder, mode == FileMode::On);
+    let found = folder.clone();
     let result = write_files(shared, config, mode, cancel, &mut folder);
     shared.aside.note_own(&folder.manifest_path());
+    if folder != found {
+        *in_force = Some(folder);
+    }
     result
 }
 

@@ -72,6 +72,7 @@ impl Shared {
         // The file's size after the last rewrite is not known any more; using the base's size may bring the next
         // rewrite early.
         let base = folder.manifest().base().map_or(0, bytes);
+        *self.aof.in_force.lock() = Some(folder.clone());
         let mut core = self.lock();
         core.engine.settle_stream();
         // The database that the existing file has selected last is not known.

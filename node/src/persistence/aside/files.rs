@@ -89,6 +89,11 @@ impl Aside {
         self.known.lock().files.clear();
     }
 
+    /// Whether the node has loaded or written a file at `path`, whatever has become of it.
+    pub fn was_own(&self, path: &Path) -> bool {
+        self.known.lock().files.contains_key(path)
+    }
+
     fn is_foreign(&self, path: &Path) -> bool {
         Identity::of(path).is_some_and(|found| self.known.lock().files.get(path) != Some(&found))
     }

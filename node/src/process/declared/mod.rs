@@ -26,6 +26,7 @@ use redoubt_wire::{checksum, input, warning};
 
 use super::{acl, start};
 use crate::persistence::healing::rename_damaged;
+use crate::persistence::reread::{Pass, fault_of_small_file};
 use crate::shared::{Core, Shared};
 
 /// The driver's part of `config-read-only`. The engine has the ledger, since INFO shows it.
@@ -204,6 +205,19 @@ impl Declared {
             let action = "starts with the settings and users of its configuration, and is told its role";
             history.add(Event::report_damage(&self.store.path, damage, action));
         }
+    }
+
+    /// Checks the state file, and writes it again if it is damaged. Blocks.
+    pub(crate) fn reread(&self, shared: &Shared, pass: &mut Pass<'_>) {
+        let turn = shared.rewriting.lock();
+        let Some(fault) = fault_of_small_file(&self.store.path, |bytes| checksum::check(bytes).is_ok())
+        else {
+            return;
+        };
+        pass.report(&self.store.path, fault);
+        drop(turn);
+        // A failure is logged, and the next pass tries again.
+        let _ = self.save(shared, |_, _| {});
     }
 
     /// Notes that the system has not allowed as many clients as are declared, so that the lower number is not kept.

@@ -237,7 +237,7 @@ pub struct MemoryFile {
     memory: Memory,
     /// The claim that [`MemoryFile::set_claim_soon`] has written or removed last, unless a blocking write has followed.
     changing: Option<Claim>,
-    file: SideFile,
+    pub(super) file: SideFile,
 }
 
 impl MemoryFile {

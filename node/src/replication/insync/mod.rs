@@ -29,6 +29,7 @@ use redoubt_wire::{notice, warning};
 use tokio::sync::Notify;
 
 use crate::persistence::aof::Aof;
+use crate::persistence::reread::SmallFiles;
 use crate::shared::{Core, Shared};
 
 /// The interval at which the node notes how far its append-only file is synced, in ms.
@@ -51,6 +52,13 @@ pub struct InSync {
     past: Option<Past>,
     /// The time at which the notes next take in how far the append-only file is synced.
     notes_sync_at_ms: u64,
+}
+
+impl InSync {
+    /// The present writer of `dump.rdb.insync`.
+    pub(crate) fn small_file(&self) -> Option<Arc<dyn SmallFiles>> {
+        Some(Arc::new(self.file.as_ref()?.file.clone()))
+    }
 }
 
 /// Whether the directives promise that the disk has every write before it is acknowledged.

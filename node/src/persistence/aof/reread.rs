@@ -1,0 +1,139 @@
+//! The append-only file's part in a pass over the node's files (`persistence/reread/`).
+//!
+//! The parts are read without a lock, while the last one grows. A rewrite may delete them meanwhile, so a fault counts
+//! only if the same manifest is still in force afterwards.
+
+use std::fs::{File, Metadata};
+use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+
+use redoubt_engine::facts::FileMode;
+use redoubt_persist::aof::scan::{Ending, Scanner, Step};
+use redoubt_persist::aof::{Folder, Manifest, Part, is_named_as_snapshot};
+use redoubt_wire::warning;
+
+use super::Aof;
+use crate::persistence::reread::{Pass, SlowFile, fault_behind, fault_of_small_file, fault_of_snapshot};
+use crate::shared::Shared;
+
+/// The increment that is being written, and the number of bytes that it was given.
+type Growing = (Metadata, u64);
+
+impl Shared {
+    /// Checks the manifest and the parts, and has them written again if one is damaged. Blocks.
+    pub(crate) fn reread_append_only_file(&self, pass: &mut Pass<'_>) {
+        let Some((folder, growing, argument_max)) = self.mend_manifest(pass) else { return };
+        let manifest = folder.manifest();
+        for part in manifest.parts() {
+            let growing = (manifest.increments().last() == Some(part)).then_some(&growing);
+            let Some(fault) = fault_of_part(&self.aof, &folder, part, growing, argument_max) else {
+                continue;
+            };
+            let in_force = self.aof.in_force.lock();
+            if in_force.as_ref() == Some(&folder)
+                && self.is_file_settled()
+                && pass.report_part(folder.path(), &folder.path_of(part), fault)
+            {
+                self.lock().engine.figures.facts.persistence.file.rewrite_waits = true;
+            }
+            // The rewrite replaces the other parts too.
+            return;
+        }
+    }
+
+    /// Whether the file holds the dataset, and is not about to be replaced anyway.
+    fn is_file_settled(&self) -> bool {
+        let core = self.lock();
+        let file = &core.engine.figures.facts.persistence.file;
+        file.mode == FileMode::On && !file.stale && self.aof.next_switch.load(Ordering::Acquire) == u64::MAX
+    }
+
+    /// Writes the manifest again if it is damaged. Returns what is needed to read the parts, unless they are changing.
+    fn mend_manifest(&self, pass: &mut Pass<'_>) -> Option<(Folder, Growing, u64)> {
+        let mut in_force = self.aof.in_force.lock();
+        let folder = in_force.as_mut().filter(|_| self.is_file_settled())?;
+        let (manifest, path) = (folder.manifest().clone(), folder.manifest_path());
+        let is_same =
+            |bytes: &[u8]| Manifest::parse("", bytes).is_ok_and(|found| found.text() == manifest.text());
+        if let Some(fault) = fault_of_small_file(&path, is_same) {
+            if !pass.report_part(folder.path(), &path, fault) {
+                return None;
+            }
+            folder.replace(manifest).inspect_err(|error| warning!("{error}")).ok()?;
+            self.aside.note_own(&path);
+            // The folder may be a new one too.
+            self.aof.mark.tie_to(folder.path());
+        }
+        let (file, size) = {
+            // After a write that has failed, the file may end within a command.
+            let slot = self.aof.writer.lock();
+            slot.as_ref().filter(|_| !self.aof.has_failed()).map(|writer| (writer.file(), writer.size()))?
+        };
+        let argument_max = self.lock().engine.settings.config.proto_max_bulk_len;
+        Some((folder.clone(), (file.metadata().ok()?, size), argument_max))
+    }
+}
+
+fn fault_of_part(
+    aof: &Aof,
+    folder: &Folder,
+    part: &Part,
+    growing: Option<&Growing>,
+    argument_max: u64,
+) -> Option<String> {
+    let (path, manifest) = (folder.path_of(part), folder.manifest());
+    if is_named_as_snapshot(&path) {
+        return fault_of_snapshot(&path);
+    }
+    if manifest.has_lost_its_end(folder.path(), part) {
+        return Some("it ends before its checksum".into());
+    }
+    let scanner = Scanner::new(0, argument_max).behind(manifest.bytes_before(folder.path(), part));
+    fault_of_commands(aof, &path, scanner, growing).unwrap_or_else(|error| fault_behind(&error))
+}
+
+fn fault_of_commands(
+    aof: &Aof,
+    path: &Path,
+    mut scanner: Scanner,
+    growing: Option<&Growing>,
+) -> io::Result<Option<String>> {
+    let found = path.metadata()?;
+    match growing {
+        Some((written, _)) if written.ino() != found.ino() => {
+            return Ok(Some("another file has its name".into()));
+        }
+        Some((_, size)) if found.len() < *size => return Ok(Some("it is cut short".into())),
+        // The single file of Redis 6 may begin with a snapshot, whose end only a load finds.
+        None if begins_with_snapshot(path)? => return Ok(None),
+        _ => {}
+    }
+    // An append waits for a read of its file, as it may for a sync.
+    let announce = |is_reading| {
+        aof.is_being_read.store(is_reading && growing.is_some(), Ordering::Release);
+        if !is_reading && aof.postponed_ms.load(Ordering::Acquire) != 0 {
+            aof.wake();
+        }
+    };
+    let mut file =
+        SlowFile::open(path)?.announced_to(&announce).take(growing.map_or(u64::MAX, |(_, size)| *size));
+    loop {
+        match scanner.next() {
+            Err(damage) => return Ok(Some(damage.to_string())),
+            Ok(Step::More) if scanner.read_from(&mut file)? == 0 => break,
+            Ok(_) => {}
+        }
+    }
+    Ok(match scanner.ending() {
+        Ending::Whole => None,
+        _ => Some(format!("it is cut off after offset {}", scanner.whole())),
+    })
+}
+
+fn begins_with_snapshot(path: &Path) -> io::Result<bool> {
+    let mut beginning = Vec::new();
+    File::open(path)?.take(5).read_to_end(&mut beginning)?;
+    Ok(beginning == b"REDIS")
+}
