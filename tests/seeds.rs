@@ -23,6 +23,7 @@ const MIXED: Runs = Runs { short: 5, long: 225 };
 const OUTAGES: Runs = Runs { short: 1, long: 28 };
 const IN_SYNC: Runs = Runs { short: 5, long: 40 };
 const SICK: Runs = Runs { short: 10, long: 300 };
+const BAD_DISKS: Runs = Runs { short: 10, long: 300 };
 const BOUNDED: Runs = Runs { short: 4, long: 20 };
 /// The number of runs within which a planted mistake has to be found.
 const TO_FIND: u64 = 150;
@@ -63,11 +64,11 @@ fn outages(part: u64) {
 }
 
 macro_rules! in_parts {
-    ($name:ident, $run:ident: $($part:ident = $number:literal),+) => {
+    ($name:ident, $run:ident: $($part:ident = $argument:expr),+) => {
         mod $name {
             $(#[test]
             fn $part() {
-                super::$run($number);
+                super::$run($argument);
             })+
         }
     };
@@ -90,6 +91,14 @@ fn storms_lose_no_more_than_the_bound_allows() {
 #[test]
 fn an_in_sync_set_goes_on_serving_whatever_else_is_sick() {
     sound(Scenario::SickHosts, 0, SICK, 1);
+}
+
+#[test]
+fn one_bad_disk_costs_no_write_and_needs_no_operator() {
+    let runs = short_or_long(BAD_DISKS.short, BAD_DISKS.long);
+    let campaign = Campaign { scenario: Some(Scenario::BadDisks), ..Campaign::new(0, runs) };
+    let violations = run_campaign(&campaign, &|_| {}).violations;
+    assert!(violations.is_empty(), "{violations:?}");
 }
 
 #[test]
@@ -193,6 +202,22 @@ fn a_mark_that_outlives_a_power_cut_is_found() {
     let rule = found_in(Scenario::SickHosts, 0, Flaw::Node(Mistake::TrustsMarkOfEarlierBoot));
     assert!(matches!(rule, Rule::Fresh | Rule::Kept), "{rule:?}");
 }
+
+fn trusts_disk(mistake: Mistake) {
+    let rule = found_in(Scenario::BadDisks, 0, Flaw::Node(mistake));
+    assert!(matches!(rule, Rule::Kept | Rule::Fresh), "{rule:?}");
+}
+
+in_parts!(too_much_trust_in_a_disk_is_found, trusts_disk:
+    replies_before_sync = super::Mistake::RepliesBeforeSync,
+    gives_up_on_sick_disk = super::Mistake::GivesUpOnSickDisk,
+    claims_before_sync = super::Mistake::ClaimsBeforeSync,
+    outruns_its_claim = super::Mistake::OutrunsItsClaim,
+    goes_alone_unsynced = super::Mistake::GoesAloneUnsynced,
+    forgets_its_wish = super::Mistake::ForgetsItsWish,
+    forgets_failed_sync = super::Mistake::ForgetsFailedSync,
+    trusts_damaged_file = super::Mistake::TrustsDamagedFile
+);
 
 #[test]
 fn a_poor_choice_of_replicas_is_found() {

@@ -9,6 +9,10 @@ pub enum Mistake {
     EndsClaimLate,
     /// Rule 1: the mark of a killed process still counts after a power cut.
     TrustsMarkOfEarlierBoot,
+    /// Rule 1: a node whose file is damaged stays the same copy.
+    TrustsDamagedFile,
+    /// Rule 1: a restarted node continues a file whose sync has failed.
+    ForgetsFailedSync,
     /// Rule 1: a master that is alone replies before its file is synced.
     RepliesBeforeSync,
     /// Rule 1: a master that is alone stops waiting for a disk that is sick.

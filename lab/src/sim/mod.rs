@@ -11,6 +11,7 @@
 //! [`files`] has what a node finds when it starts, and `last_copy` what its replicas make of that. [`insync`] has nodes with data and clients, for the in-sync set.
 
 pub mod agents;
+mod bad_disks;
 pub mod brain;
 pub mod campaign;
 pub mod checks;

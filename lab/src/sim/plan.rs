@@ -35,11 +35,13 @@ pub enum Scenario {
     SickHosts,
     /// Members whose files name no role lose their volumes, at last all but one
     LostVolumes,
+    /// Damaged files, full disks, failed syncs and crashes of a master that is alone
+    BadDisks,
 }
 
 impl Scenario {
     /// All scenarios.
-    pub const ALL: [Scenario; 7] = [
+    pub const ALL: [Scenario; 8] = [
         Scenario::Storm,
         Scenario::Mixed,
         Scenario::Outage,
@@ -47,6 +49,7 @@ impl Scenario {
         Scenario::BoundedLoss,
         Scenario::SickHosts,
         Scenario::LostVolumes,
+        Scenario::BadDisks,
     ];
 
     /// The scenario of a seed if none was asked for; mostly `Storm`.
@@ -128,6 +131,8 @@ pub struct Plan {
     pub insync: Option<Settings>,
     /// `recover-after-power-cut` of the master.
     pub recovers: bool,
+    /// `sync-when-alone` of the nodes.
+    pub syncs_alone: bool,
     /// The nodes of an in-sync set that use a lease of 2 T and name none, as versions before 0.3.0 do.
     pub old_nodes: Vec<usize>,
     /// The nodes take turns at this many availability zones; 0 for none.
@@ -166,6 +171,7 @@ impl Plan {
             planted: Planted::default(),
             insync: None,
             recovers: false,
+            syncs_alone: false,
             old_nodes: Vec::new(),
             zones: 0,
         }
@@ -218,7 +224,11 @@ impl Plan {
         plan.rounds = if outage { rng.random_range(3..8) } else { rng.random_range(10..60) };
         if matches!(
             scenario,
-            Scenario::InSync | Scenario::BoundedLoss | Scenario::SickHosts | Scenario::LostVolumes
+            Scenario::InSync
+                | Scenario::BoundedLoss
+                | Scenario::SickHosts
+                | Scenario::LostVolumes
+                | Scenario::BadDisks
         ) {
             let (target, min) = (rng.random_range(1..=3), u32::from(rng.random_ratio(1, 5)));
             let max_unacknowledged_ms =
@@ -231,7 +241,7 @@ impl Plan {
             if rng.random_ratio(1, 3) {
                 plan.old_nodes = (0..plan.nodes()).filter(|_| rng.random()).collect();
             }
-            if scenario == Scenario::SickHosts {
+            if matches!(scenario, Scenario::SickHosts | Scenario::BadDisks) {
                 // The rule on service holds as far as these settings allow.
                 plan.insync = Some(Settings { target, min: 0, max_unacknowledged_ms });
                 plan.quorum = plan.quorum.min(count as u32 / 2 + 1);
@@ -246,6 +256,7 @@ impl Plan {
             plan.redis_nodes = (0..plan.nodes()).filter(|_| rng.random()).collect();
         }
         plan.hold_timeout_ms /= scale;
+        plan.syncs_alone = scenario == Scenario::BadDisks || (scenario == Scenario::InSync && rng.random());
         plan
     }
 

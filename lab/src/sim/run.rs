@@ -82,6 +82,9 @@ fn story(world: &mut World, scenario: Scenario) -> Us {
     }
     world.start();
     settle(world);
+    if scenario == Scenario::BadDisks {
+        return super::bad_disks::story(world);
+    }
     if scenario == Scenario::SickHosts {
         let mut sick_hosts = SickHosts::new(world);
         let mut slowest = await_agreement(world);

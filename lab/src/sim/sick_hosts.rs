@@ -190,7 +190,7 @@ impl SickHosts {
     }
 }
 
-fn master_of(world: &World) -> Option<usize> {
+pub(super) fn master_of(world: &World) -> Option<usize> {
     world.stores.iter().position(|store| store.member.is_serving())
 }
 
@@ -213,7 +213,7 @@ fn expect_service(world: &mut World, voters: &[Host], since: Us, failovers: u64)
 }
 
 /// Ends all faults.
-fn mend(world: &mut World) {
+pub(super) fn mend(world: &mut World) {
     world.trace(|_| "all is mended".into());
     world.partition(&[]);
     world.rejecting.clear();

@@ -6,7 +6,7 @@
 use rand::Rng;
 use redoubt_insync::{Link, Receipt, Terms};
 
-use super::{Entry, Store};
+use super::{Entry, File, Store};
 use crate::sim::node::Life;
 use crate::sim::time::{MS, SECOND, Us};
 use crate::sim::world::{Event, World};
@@ -187,7 +187,7 @@ impl World {
         self.stores[n].member.set_data_epoch(0);
         self.stores[n].recalled = None;
         self.stores[n].log.clear();
-        self.stores[n].synced = 0;
+        (self.stores[n].synced, self.stores[n].file) = (0, File::default());
         self.trace(|w| format!("{} drops its data for copy {}", w.node_name(n), w.stores[n].member.copy()));
         self.check_members();
     }

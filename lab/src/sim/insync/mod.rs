@@ -5,12 +5,14 @@
 //! Clients try every node that takes itself for a master, whatever the Sentinels say.
 
 mod choice;
+mod file;
 mod links;
 mod power_cut;
 mod promise;
 
 use std::collections::{BTreeMap, VecDeque};
 
+pub use file::File;
 pub use promise::Promise;
 use rand::Rng;
 use redoubt_insync::{
@@ -40,6 +42,8 @@ pub enum Disk {
     Whole,
     /// The append-only file without the writes that had not been synced.
     PowerCut,
+    /// An append-only file whose checksums prove only a part of it.
+    Damaged,
     /// An old snapshot.
     Older,
     /// Only the node's configuration.
@@ -63,8 +67,10 @@ pub struct Store {
     pub lacks_backlog: bool,
     /// The trouble with the node's host, which outlasts its process. A sick master takes no writes.
     pub sickness: Option<Sickness>,
+    /// The syncs and the claim of the append-only file.
+    pub file: File,
     log: Vec<Entry>,
-    /// The length of the log at the node's last start, which no further power cut takes away.
+    /// The length of the log at the node's last start or sync, which no further power cut takes away.
     synced: usize,
     /// The copy id that the node takes once it has loaded its files. Until then it uses a new id.
     recalled: Option<CopyId>,
@@ -123,6 +129,7 @@ impl World {
                 disk: Disk::Empty,
                 lacks_backlog: false,
                 sickness: None,
+                file: File::default(),
                 log: Vec::new(),
                 synced: 0,
                 recalled: None,
@@ -163,10 +170,17 @@ impl World {
                 let keeps_id = self.plan.planted.is(Flaw::Node(Mistake::TrustsMarkOfEarlierBoot));
                 (if keeps_id { claim } else { claim.after_power_cut(suffix) }, store.member.terms(), synced)
             }
+            Disk::Damaged => {
+                let keeps_id = self.plan.planted.is(Flaw::Node(Mistake::TrustsDamagedFile));
+                let proven = self.rng.random_range(0..=store.log.len());
+                (if keeps_id { claim } else { fresh }, store.member.terms(), proven)
+            }
             Disk::Older | Disk::Backup => (fresh, store.member.terms(), store.log.len() / 2),
             Disk::Moved => (fresh, store.member.terms(), 0),
             Disk::Empty => (fresh, Terms::default(), 0),
         };
+        let (copy, length) = self.recall_file(n, disk, (copy, length));
+        let store = &mut self.stores[n];
         let ends_claim_late = disk == Disk::Moved && self.plan.planted.is(Flaw::Node(Mistake::EndsClaimLate));
         store.false_claim = ends_claim_late.then_some(claim);
         // With the planted mistake of never changing its copy id, a node uses the old id even while it loads.
@@ -319,11 +333,13 @@ impl World {
     }
 
     fn update_member(&mut self, n: usize) {
+        self.drive_file(n);
         let (now, paused, store) =
             (self.node_ms(n), self.now < self.nodes[n].paused_until, &mut self.stores[n]);
         let links: Vec<Link<'_>> = store.feeds.values().filter_map(links::Feed::link).collect();
         store.member.set_sickness(store.sickness);
         store.member.update(now, &Facts { end: store.log.len() as u64, paused, links: &links });
+        self.drive_file(n);
     }
 
     fn release(&mut self, n: usize) {
