@@ -345,3 +345,28 @@ async fn a_replica_that_takes_over_right_after_its_restart_needs_to_send_no_full
     master.follows(replica, LIMIT).await.unwrap();
     assert_eq!(replica.info("stats").await.unwrap()["sync_full"], "0", "{}", replica.log());
 }
+
+#[tokio::test]
+async fn a_set_that_is_destroyed_takes_only_the_writes_along_that_its_spare_lacks() {
+    let mut deployment = deployment(2, 3000).await;
+    let [master, first, second] = &mut deployment.nodes[..] else { unreachable!() };
+    shows(master, "insync_replicas", "1").await;
+    let members = master.info("replication").await.unwrap().remove("insync_set").unwrap();
+    let is_first_in = members.contains(&copy_of(first).await.to_string());
+    let (member, spare) = if is_first_in { (first, second) } else { (second, first) };
+    set(master, "received").await;
+    spare.catches_up(master, LIMIT).await.unwrap();
+    spare.terminate().await.unwrap();
+    set(master, "missed").await;
+    master.kill().unwrap();
+    member.kill().unwrap();
+    spare.restart().await.unwrap();
+    let takes_over = async || {
+        // An attempt that is refused or under way is made again.
+        let _ = deployment.sentinels[0].ask::<()>(&["SENTINEL", "FAILOVER", "mymaster", "ACCEPT-LOSS"]).await;
+        spare.ask::<()>(&["SET", "later", "1"]).await
+    };
+    wait::calmly_until("the spare takes over", LIMIT, takes_over).await.unwrap();
+    let values = async || spare.ask::<Vec<Option<u8>>>(&["MGET", "received", "missed"]).await;
+    assert_eq!(wait::until("the spare serves", LIMIT, values).await.unwrap(), [Some(1), None]);
+}
