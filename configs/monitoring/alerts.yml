@@ -83,6 +83,13 @@ groups:
           summary: "{{ $labels.instance }} cannot write its data to disk"
           description: "Check the room on the disk and the rights of the folder. The log has the error."
 
+      - alert: RedoubtFilesDamaged
+        expr: redoubt_damaged_files > 0 or time() - redoubt_damage_last_timestamp_seconds < 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has found its files damaged"
+          description: "Check its disk, which may need replacing. Once the node has healed, delete *.damaged-* in its folder. The alert then ends with CONFIG RESETSTAT, or a day after the damage."
+
       - alert: RedoubtDataSetAside
         expr: time() - redoubt_aside_timestamp_seconds < 86400
         labels: {severity: warning}

@@ -55,6 +55,8 @@ impl Cycles {
 /// All counters of INFO.
 #[derive(Clone, Debug, Default)]
 pub struct Stats {
+    /// The Unix time in ms of the last CONFIG RESETSTAT, or 0. INFO no longer tells of damage before it.
+    pub(crate) reset_at_ms: u64,
     /// The number of commands executed.
     pub commands: u64,
     /// The event loop figures: batches and rounds of the timer.

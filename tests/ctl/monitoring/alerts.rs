@@ -153,6 +153,8 @@ impl Site {
             .unwrap();
         std::fs::write(folder.join("agent/vip-hook.yaml"), "masters: none").unwrap();
         self.agent.signal(Signal::SIGHUP).unwrap();
+        std::fs::write(self.spare.dir().join("dump.rdb.replica"), "").unwrap();
+        self.spare.restart().await.unwrap();
         say(&self.spare, "SET last copy").await;
         say(&nodes[2], "CONFIG SET replica-read-only no").await;
         say(&nodes[2], "SET own key").await;
@@ -162,6 +164,7 @@ impl Site {
             ("RedoubtCertificateExpires", &self.of_lone),
             ("RedoubtAgentConfigRefused", &self.of_agent),
             ("RedoubtReplicaMayDiffer", &self.of_nodes[2]),
+            ("RedoubtFilesDamaged", &self.of_nodes[3]),
         ] {
             self.prometheus.fires(alert, Some(port)).await;
         }

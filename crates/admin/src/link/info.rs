@@ -63,6 +63,7 @@ record! {
         Option<u64>: rdb_last_load_keys_loaded, backup_last_time;
         u32: backup_max_age;
         String: aside_file;
+        u64: damaged_files, damage_last_time;
         // Replication, as a master.
         Option<Role>: role;
         String: master_replid, master_replid2, master_failover_state, master_rejoin_guard;

@@ -225,9 +225,9 @@ fn persistence(cx: &Cx<'_>, out: &mut Lines) {
     }
     let aside = p.aside.lock();
     let kept = aside.file.clone().unwrap_or_default();
-    let damage_secs = cx
-        .history()
-        .latest(|record| matches!(record.event, Event::Damaged { .. }).then_some(record.time_ms / 1000));
+    let damage_ms =
+        cx.history().latest(|record| matches!(record.event, Event::Damaged { .. }).then_some(record.time_ms));
+    let damage_ms = damage_ms.filter(|time_ms| *time_ms > cx.stats().reset_at_ms);
     out.fields(&[
         ("aside_in_progress", &u8::from(aside.in_progress)),
         ("aside_last_status", &status(aside.failed)),
@@ -235,7 +235,7 @@ fn persistence(cx: &Cx<'_>, out: &mut Lines) {
         ("aside_time", &kept.time_s),
         ("aside_size", &kept.bytes),
         ("damaged_files", &aside.damaged),
-        ("damage_last_time", &damage_secs.unwrap_or(0)),
+        ("damage_last_time", &(damage_ms.unwrap_or(0) / 1000)),
     ]);
     notes(cx, out);
     if let Some(loading) = &p.loading {

@@ -6,6 +6,7 @@
 mod agents;
 mod causes;
 mod cluster;
+mod damage;
 mod declared;
 mod fix;
 mod kinds;
@@ -81,6 +82,7 @@ impl Deployment {
     pub fn findings(&self) -> Vec<Finding> {
         let mut found = Found::default();
         members::judge(self, &mut found);
+        damage::judge(self, &mut found);
         replication::judge(self, &mut found);
         sentinels::judge(self, &mut found);
         set::judge(self, &mut found);

@@ -138,6 +138,7 @@ impl Cx<'_> {
     /// Sets all statistics to zero.
     pub(crate) fn reset_stats(&mut self) {
         self.engine.figures.stats.reset();
+        self.engine.figures.stats.reset_at_ms = self.now_ms() as u64;
         self.engine.replication.feed.reset_stats();
         if let Some(member) = &mut self.engine.cluster {
             member.stats = Default::default();
