@@ -3,7 +3,9 @@
 //! The replication state machine is part of the engine, since commands read and change it (REPLICAOF, PSYNC, WAIT,
 //! INFO) in the middle of batches and transactions. The driver takes the machine's I/O requests after each batch.
 
+use redoubt_keyspace::Keyspace;
 use redoubt_replication::backlog::OutputLimit;
+use redoubt_replication::counts::KeyCounts;
 use redoubt_replication::failover::{FailoverRequest, FailoverStep};
 use redoubt_replication::feed::FeedConfig;
 use redoubt_replication::hold::Standing;
@@ -61,6 +63,28 @@ impl Engine {
         self.effects.set_offset(offset);
         self.effects.set_own(!is_master);
         self.effects.set_wanted(wanted);
+    }
+
+    /// Puts this master's counts of keys into the stream, if they are due. Returns whether it did. To be called after
+    /// [`Engine::settle_stream`].
+    #[inline]
+    pub fn append_key_counts(&mut self) -> bool {
+        let is_due = self.replication.feed.are_counts_due() && self.dataset.loading == Loading::No;
+        if is_due {
+            debug_assert!(self.effects.is_empty(), "the counts would be ahead of the stream");
+            let now_ms = self.monotonic_ms();
+            self.replication.feed.append_counts(now_ms, key_counts(&self.dataset.keyspace));
+            self.settle_stream();
+        }
+        is_due
+    }
+
+    /// Compares this replica's counts of keys with those in a REPLCONF of its master, if that has any.
+    pub(crate) fn compare_key_counts(&mut self, args: &[&[u8]]) {
+        // DEBUG RELOAD holds back only the master's writes.
+        if self.dataset.loading == Loading::No {
+            self.replication.compare_counts(args, || key_counts(&self.dataset.keyspace));
+        }
     }
 
     fn settle_role(&mut self) {
@@ -305,6 +329,11 @@ impl Engine {
     fn link_config(&self, host: &str, port: u16) -> LinkConfig {
         link(&self.settings.config, host, port, self.loads_diskless())
     }
+}
+
+/// The counts include keys that have expired or that a migration hides: a replica has those too.
+fn key_counts(keyspace: &Keyspace) -> KeyCounts {
+    KeyCounts::of((0..keyspace.databases()).map(|db| keyspace.table(db).len()))
 }
 
 /// The replication settings with which a node starts.

@@ -63,6 +63,9 @@ impl Feed {
                 self.outputs.push_back(FeedOutput::Send { replica: id, bytes });
                 self.outputs.push_back(FeedOutput::StartStream { replica: id, reader });
                 self.refresh_good_replicas(now_ms);
+                if self.insync.is_on() {
+                    self.request_counts();
+                }
                 return Ok(id);
             }
             self.stats.partial_err += u64::from(!replid.starts_with(b"?"));

@@ -50,6 +50,7 @@ impl Feed {
         } else if now_ms >= self.next_ping {
             self.next_ping = now_ms + self.config.ping_period_ms;
             self.outputs.push_back(FeedOutput::Append(PING));
+            self.request_counts();
         }
     }
 

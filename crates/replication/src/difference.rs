@@ -1,13 +1,14 @@
 //! Tracks whether a replica's data may differ from its master's at the same offset.
 //!
 //! A replica differs once a client has written to it, it has evicted a key, or a command of its master has failed on
-//! it. Only a full synchronisation ends that. Until then it vouches for nothing in an in-sync set and ranks last in
-//! every failover. If it is promoted anyway, it begins an unrelated history, so that no node continues from it as if
-//! they held the same data.
+//! it, or it has other numbers of keys (`counts.rs`). Only a full synchronisation ends that. Until then it vouches for
+//! nothing in an in-sync set and ranks last in every failover. If it is promoted anyway, it begins an unrelated
+//! history, so that no node continues from it as if they held the same data.
 
 use redoubt_wire::log::Level;
 
 use super::feed::Upstream;
+use super::mistakes::Mistake;
 use super::role::Replication;
 
 impl Replication {
@@ -47,9 +48,10 @@ impl Replication {
     pub fn note_difference(&mut self, now_ms: u64, changes_itself: bool) {
         let Some(link) = &self.link else { return };
         let has_failed = link.failed_commands() > 0;
+        let awaits_operator = self.has_other_counts && !self.planted.is(Mistake::CopiesForCounts);
         if has_failed || (changes_itself && self.feed.insync.is_on()) {
             self.note_own_change();
-        } else if self.may_differ && !changes_itself {
+        } else if self.may_differ && !changes_itself && !awaits_operator {
             link.want_copy();
             if self.feed.insync.is_on() && self.feed.upstream == Upstream::Up {
                 let text = "This replica may have changed its own data. It copies its master's anew, so that it can join the in-sync set.";

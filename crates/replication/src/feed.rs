@@ -225,6 +225,7 @@ pub struct Feed {
     /// The next effect must be preceded by SELECT.
     pub(super) select_needed: bool,
     pub(super) ack_wanted: bool,
+    pub(super) counting: super::counts::Counting,
     /// The stream's offset after the last GETACK.
     pub(super) getack_end: u64,
     pub(super) good_replicas: usize,
@@ -259,6 +260,7 @@ impl Feed {
             snapshot: super::schedule::Snapshot::default(),
             select_needed: true,
             ack_wanted: false,
+            counting: Default::default(),
             getack_end: 0,
             good_replicas: 0,
             no_replicas_since: now_ms,

@@ -50,6 +50,7 @@ impl Replication {
             failed_commands: link.failed_commands(),
             hold: self.hold(),
             may_differ: self.may_differ(),
+            has_other_counts: self.has_other_counts,
             ahead_bytes: self.ahead_bytes,
         }
     }

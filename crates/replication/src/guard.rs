@@ -21,7 +21,7 @@ const MOST_AHEAD: usize = 64;
 #[derive(Debug)]
 pub(super) struct Guard {
     /// The id of this run of the node.
-    run: ReplId,
+    pub(super) run: ReplId,
     /// When the node began to serve; set while it is the master only because it was started as one.
     started_ms: Option<u64>,
     /// When an operator or a supervisor last decided the node's role. Also `None` until the next timeout has given that

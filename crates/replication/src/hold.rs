@@ -25,6 +25,7 @@ use redoubt_wire::log::Level;
 use super::introduction::Introduction;
 use super::lineage::ReplId;
 use super::link::{Queued, ReplicaLink, State, Step};
+use super::mistakes::Mistake;
 use super::role::Replication;
 
 /// How long an answer on the cluster bus proves which node is at the master's address, in ms. It covers the longest
@@ -214,7 +215,8 @@ impl Replication {
     pub fn gives_up_history(&self) -> bool {
         let Some(link) = self.link() else { return false };
         let introduced = link.introduction.iter().flat_map(Introduction::histories);
-        !self.feed.lineage.is_within(introduced.chain(link.offered()))
+        let may_have_more = self.has_other_counts && !self.planted.is(Mistake::DropsOtherCounts);
+        may_have_more || !self.feed.lineage.is_within(introduced.chain(link.offered()))
     }
 
     /// Whether [`Replication::refuses_snapshot`] must be called before the incoming snapshot is loaded.

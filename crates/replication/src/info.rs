@@ -115,6 +115,8 @@ pub struct UpstreamInfo {
     pub hold: Option<Hold>,
     /// The replica's data may differ from the master's.
     pub may_differ: bool,
+    /// The replica had other numbers of keys than the master at the same offset.
+    pub has_other_counts: bool,
     /// The number of stream bytes that this replica buffers until its full synchronisation ends.
     pub ahead_bytes: u64,
 }
@@ -252,6 +254,9 @@ impl UpstreamInfo {
         if self.may_differ {
             field("replica_may_differ", &1);
         }
+        if self.has_other_counts {
+            field("replica_keys_differ", &1);
+        }
         if self.failed_commands > 0 {
             field("master_failed_commands", &self.failed_commands);
         }
@@ -370,6 +375,7 @@ mod tests {
             failed_commands: 0,
             hold: None,
             may_differ: false,
+            has_other_counts: false,
             ahead_bytes: 0,
         };
         let mut text = String::new();

@@ -14,6 +14,8 @@
 //! - **A command wrote something.** Ask `feed.take_select_needed()` before encoding an effect; `feed.append` the
 //!   batch's bytes, and wake the writers of the replicas' sockets. The offset that it returns is what WAIT compares
 //!   with `feed.count_acks`.
+//! - **Counts of keys.** `feed.append_counts` whenever `feed.are_counts_due`; on a replica, `compare_counts` with each
+//!   REPLCONF of the stream.
 //! - **A connection becomes a replica.** Its REPLCONF goes to [`options::ReplicaOptions`], its SYNC or
 //!   PSYNC to `feed.handle_sync` (first to `take_over` if it ends in FAILOVER), which gives it a
 //!   [`feed::ReplicaId`]; then ACKs to `feed.handle_ack`, blank lines to `feed.handle_newline`, and
@@ -60,6 +62,7 @@ mod acks;
 mod attach;
 pub mod backlog;
 mod channels;
+pub mod counts;
 mod cron;
 mod difference;
 pub mod failover;
@@ -80,6 +83,7 @@ pub mod link;
 #[cfg(test)]
 mod link_tests;
 pub mod master_stream;
+mod mistakes;
 pub mod options;
 pub mod payload;
 pub mod retry;

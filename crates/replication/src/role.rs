@@ -76,12 +76,15 @@ pub struct Replication {
     receipt: Option<Receipt>,
     /// This node's data may differ from its master's, until the next full sync.
     pub(super) may_differ: bool,
+    /// The master's counts of keys have shown the difference, so it is not known which side is right.
+    pub(super) has_other_counts: bool,
     /// The files that the node started with were written while it differed from its master.
     pub(super) files_differ: bool,
     /// A key of the snapshot that is being loaded was left out.
     pub(super) load_is_incomplete: bool,
     pub(super) copying: Option<Copying>,
     pub(super) failover: Option<Failover>,
+    pub(super) planted: super::mistakes::Planted,
     start: Start,
 }
 
@@ -160,11 +163,13 @@ impl Replication {
             fsynced: None,
             receipt: None,
             may_differ: false,
+            has_other_counts: false,
             files_differ: false,
             load_is_incomplete: false,
             custody: Custody::default(),
             copying: None,
             failover: None,
+            planted: Default::default(),
             start: Start::Over,
         };
         if replication.link.is_some() {
@@ -292,7 +297,7 @@ impl Replication {
         self.told();
         let differs = self.may_differ();
         let Some(link) = self.link.take() else { return false };
-        self.may_differ = false;
+        (self.may_differ, self.has_other_counts) = (false, false);
         self.forget_other_master();
         let continues = self.part(link) && !differs;
         let feed = &mut self.feed;
@@ -451,7 +456,7 @@ impl Replication {
         if let Some(link) = &mut self.link {
             link.history_dropped();
         }
-        self.may_differ = false;
+        (self.may_differ, self.has_other_counts) = (false, false);
         self.feed.drop_history(now_ms);
     }
 

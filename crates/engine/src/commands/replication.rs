@@ -207,6 +207,7 @@ fn replconf(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let follows_terms = cx.replication().link().is_none_or(|link| link.heeds_beats());
     if cx.session.class == Class::Master {
         cx.take_records(args);
+        cx.compare_key_counts(args);
         if let Some(terms) = values("getack").find_map(Terms::parse).filter(|_| follows_terms) {
             let lease_ms = values("lease").find_map(|ms| ms.parse().ok());
             cx.replication_mut().feed.insync.heard(Beat { terms, lease_ms });

@@ -267,6 +267,7 @@ const OWN_SAME: &[&str] = &[
     "slave_read_repl_offset",
     "replica_announced",
     "replica_may_differ",
+    "replica_keys_differ",
     "min_slaves_good_slaves",
     "insync_epoch",
     "insync_promised",

@@ -5,6 +5,7 @@
 //! every offset of its history; every replica is checked against these records at every unit it applies. A run is fixed
 //! by its seed.
 
+mod differences;
 mod node;
 mod returns;
 mod schedules;
@@ -118,6 +119,8 @@ struct World {
     one_writer: bool,
     /// All writes, in the order in which masters accepted them.
     written: DataSet,
+    /// Whether a test changes keys without telling their node, so that a replica may find other counts.
+    has_damage: bool,
 }
 
 impl World {
@@ -138,6 +141,7 @@ impl World {
             introduces: true,
             one_writer: false,
             written: DataSet::default(),
+            has_damage: false,
         };
         for who in 0..world.nodes.len() {
             world.note(who);

@@ -11,6 +11,7 @@ use redoubt_wire::resp::request::{Limits, Parsed, RequestParser};
 
 use super::{ConnId, Dialect, World};
 use crate::backlog::Reader;
+use crate::counts::KeyCounts;
 use crate::failover::{FailoverRequest, FailoverStep};
 use crate::feed::{FeedConfig, FeedOutput, ReplicaId, SnapshotTarget, SyncRequest};
 use crate::info::LinkState;
@@ -23,10 +24,17 @@ use crate::second::Channel;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct DataSet {
     pub(super) digest: u64,
+    /// The number of keys in each database. Each write makes a key.
+    pub(super) keys: [u16; 3],
 }
 
 impl DataSet {
+    fn counts(self) -> KeyCounts {
+        KeyCounts::of(self.keys.into_iter().map(usize::from))
+    }
+
     fn apply(&mut self, db: u32, value: &[u8]) {
+        self.keys[db as usize] += 1;
         // Fold the database and the value into the digest with FNV-1a.
         let bytes = db.to_le_bytes().into_iter().chain(value.iter().copied());
         self.digest = bytes.fold(self.digest ^ 0xcbf2_9ce4_8422_2325, |hash, byte| {
@@ -63,6 +71,8 @@ struct Loading {
 pub(super) struct Node {
     pub(super) repl: Replication,
     pub(super) data: DataSet,
+    /// The data that the node has last set aside for a snapshot.
+    pub(super) aside: Option<DataSet>,
     /// Clients' writes are held back (FAILOVER).
     pub(super) paused: bool,
     /// Makes snapshots and loads fail.
@@ -94,6 +104,7 @@ impl Node {
         Node {
             repl,
             data: DataSet::default(),
+            aside: None,
             paused: false,
             broken_disk: false,
             log: Vec::new(),
@@ -142,10 +153,11 @@ impl Node {
         }
     }
 
-    /// Builds a snapshot: database, digest, and filler that looks like the beginning of an end mark.
+    /// Builds a snapshot: database, digest, counts of keys, and filler that looks like the beginning of an end mark.
     fn snapshot(&mut self, mark: Option<&[u8]>) -> Vec<u8> {
         let db = if self.is_master() { self.selected_db.unwrap_or(0) } else { self.repl.stream_db() };
         let mut payload = [&db.to_le_bytes()[..], &self.data.digest.to_le_bytes()].concat();
+        payload.extend(self.data.keys.into_iter().flat_map(u16::to_le_bytes));
         for _ in 0..self.rng.random_range(0..20) {
             let len = self.rng.random_range(0..40);
             payload.extend_from_slice(mark.map_or(&[b'.'; 40][..len], |mark| &mark[..len]));
@@ -282,6 +294,9 @@ impl World {
             let node = &mut self.nodes[who];
             if let Some(output) = node.repl.feed.poll_output() {
                 self.carry_out(who, output);
+            } else if node.repl.feed.are_counts_due() && !node.paused {
+                node.repl.feed.append_counts(self.now, node.data.counts());
+                self.note(who);
             } else if let Some(output) = node.repl.poll_output(None) {
                 self.carry_out_link(who, output);
             } else if let Some(step) = {

@@ -103,7 +103,8 @@ impl World {
     }
 }
 
-const ANOTHER_NODES: Files = Files { data: DataSet { digest: 7 }, place: Some((ReplId::NONE, 1 << 40)) };
+const ANOTHER_NODES: Files =
+    Files { data: DataSet { digest: 7, keys: [7, 0, 0] }, place: Some((ReplId::NONE, 1 << 40)) };
 
 #[test]
 fn a_master_that_returns_with_less_yields_to_its_replica() {

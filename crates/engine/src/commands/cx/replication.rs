@@ -166,6 +166,11 @@ impl Cx<'_> {
         self.engine.take_records(args);
     }
 
+    /// Compares this replica's counts of keys with those in a REPLCONF of its master.
+    pub(crate) fn compare_key_counts(&mut self, args: &[&[u8]]) {
+        self.engine.compare_key_counts(args);
+    }
+
     /// The state of this node's atomic slot migrations.
     pub(crate) fn resharding(&self) -> &Resharding {
         &self.engine.resharding

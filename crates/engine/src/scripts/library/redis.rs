@@ -179,7 +179,11 @@ fn set_reach(lua: &mut Stack<'_>, host: &mut Host<'_>) -> Result<usize, Raise> {
     let wrong =
         Raise::Reply("ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.");
     let (.., reach) = REACHES.iter().find(|(_, number, _)| lua.number(1) == Some(*number)).ok_or(wrong)?;
-    host.job.run()?.engine.effects.reach = *reach;
+    let engine = &mut host.job.run()?.engine;
+    engine.effects.reach = *reach;
+    if *reach != Reach::All && engine.is_master() {
+        engine.replication.feed.note_hidden_writes();
+    }
     Ok(0)
 }
 

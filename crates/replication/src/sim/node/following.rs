@@ -89,6 +89,9 @@ impl World {
                     }
                     let ends_at = now + node.rng.random_range(0..3_000);
                     node.loading.as_mut().expect("a load has started").ends_at = Some(ends_at);
+                    if node.repl.gives_up_history() {
+                        node.aside = Some(node.data);
+                    }
                     node.repl.load_starting(now, true);
                 }
                 MasterEvent::Stream => self.apply_stream(who),
@@ -111,7 +114,10 @@ impl World {
                 node.queued.push(write);
             }
             let ends_unit = command.ends_unit;
+            let args = Vec::from_iter(command.args.iter().map(|arg| arg.to_vec()));
             drop(command);
+            node.repl.compare_counts(&Vec::from_iter(args.iter().map(Vec::as_slice)), || node.data.counts());
+            assert!(self.has_damage || !node.repl.has_other_counts(), "node {who} raises a false alarm");
             if ends_unit {
                 for (db, value) in std::mem::take(&mut node.queued) {
                     node.data.apply(db, &value);
@@ -127,7 +133,7 @@ impl World {
         let now = self.now;
         let Some(loading) = self.nodes[who].loading.take() else { return };
         let node = &mut self.nodes[who];
-        if node.broken_disk || loading.payload.len() < 12 {
+        if node.broken_disk || loading.payload.len() < 18 {
             node.data = DataSet::default();
             return node.repl.handle(now, Input::LoadFailed);
         }
@@ -135,7 +141,9 @@ impl World {
         let db = u32::from_le_bytes(db.try_into().expect("four bytes"));
         let digest = u64::from_le_bytes(digest[..8].try_into().expect("eight bytes"));
         if node.repl.load_succeeded(now, db) {
-            node.data.digest = digest;
+            let keys =
+                [12, 14, 16].map(|at| u16::from_le_bytes([loading.payload[at], loading.payload[at + 1]]));
+            node.data = DataSet { digest, keys };
             let lineage = node.repl.feed.lineage();
             self.truth.check(who, lineage.replid(), lineage.offset(), digest);
             self.take_master_input(who);
