@@ -88,6 +88,7 @@ impl Shared {
         if !core.engine.replication.feed.insync.is_idle() {
             fed |= self.settle_insync(core);
         }
+        fed |= core.engine.append_key_counts();
         core.tell_busy();
         let mut changed = false;
         while let Some(output) = core.engine.replication.feed.poll_output() {

@@ -296,6 +296,7 @@ impl Driver {
             }
             Some(Event::Killed) => {
                 self.close(core);
+                core.engine.replication.note_link_killed();
                 core.engine.replication.handle(now_ms, Input::Closed("Connection closed by CLIENT KILL"));
             }
         }
@@ -468,7 +469,7 @@ impl Driver {
             let name = String::from_utf8_lossy(name).into_owned();
             let is_unknown = error.starts_with("ERR unknown");
             if let Some(link) = core.engine.replication.link() {
-                link.note_failed_command(!is_unknown);
+                link.note_failed_command(!is_unknown && !core.engine.replication.has_other_counts());
             }
             let mend = match is_unknown {
                 true => {

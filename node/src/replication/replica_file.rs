@@ -4,6 +4,8 @@
 //! sentinels                      a redoubt-sentinel watches it
 //! master 10.0.0.1:6379 <run>     whose data it holds (a node id in a cluster), and which run of that master it followed
 //! may-differ                     its files may hold other data than the master had at their offset
+//! other-counts                   it had other numbers of keys than the master, which may be the one that is wrong
+//! hidden-writes                  a script has used `redis.set_repl`; a master keeps this line too
 //! ```
 //!
 //! The first two let it hold back against a master that lost data in a restart (`crates/replication/src/hold.rs`). They
@@ -42,6 +44,8 @@ struct Record {
     has_sentinels: bool,
     followed: Option<Followed>,
     may_differ: bool,
+    has_other_counts: bool,
+    has_hidden_writes: bool,
 }
 
 impl Record {
@@ -56,6 +60,8 @@ impl Record {
                     record.followed = Some(Followed { name: name.into(), run });
                 }
                 ["may-differ"] => record.may_differ = true,
+                ["other-counts"] => record.has_other_counts = true,
+                ["hidden-writes"] => record.has_hidden_writes = true,
                 _ => {}
             }
         }
@@ -73,6 +79,12 @@ impl Record {
         }
         if self.may_differ {
             text += "may-differ\n";
+        }
+        if self.has_other_counts {
+            text += "other-counts\n";
+        }
+        if self.has_hidden_writes {
+            text += "hidden-writes\n";
         }
         text
     }
@@ -108,6 +120,12 @@ pub fn recall(engine: &mut Engine) {
     if record.may_differ {
         engine.replication.recall_difference();
     }
+    if record.has_other_counts {
+        engine.replication.note_other_counts();
+    }
+    if record.has_hidden_writes {
+        engine.replication.feed.recall_hidden_writes();
+    }
 }
 
 /// Keeps `dump.rdb.replica` in step with the node.
@@ -141,12 +159,21 @@ impl ReplicaFile {
         let has_sentinels = is_kept && replication.has_sentinels();
         let followed = replication.followed().filter(|_| is_kept && replication.is_supervised());
         let may_differ = self.files_differ(engine);
+        let has_other_counts = replication.has_other_counts();
+        let has_hidden_writes = replication.feed.has_hidden_writes() && keeps_files(config);
         let (last, dir, name) = &self.wanted;
-        if (last.has_sentinels, last.followed.as_ref(), last.may_differ)
-            != (has_sentinels, followed, may_differ)
+        if (last.has_sentinels, last.followed.as_ref(), last.may_differ, last.has_other_counts)
+            != (has_sentinels, followed, may_differ, has_other_counts)
+            || last.has_hidden_writes != has_hidden_writes
             || (dir.as_os_str(), name) != (config.dir.as_os_str(), &config.dbfilename)
         {
-            let record = Record { has_sentinels, followed: followed.cloned(), may_differ };
+            let record = Record {
+                has_sentinels,
+                followed: followed.cloned(),
+                may_differ,
+                has_other_counts,
+                has_hidden_writes,
+            };
             self.contents = (record != Record::default())
                 .then(|| Contents { path: path(config), text: checksum::add(&record.text()) });
             self.wanted = (record, config.dir.clone(), config.dbfilename.clone());
