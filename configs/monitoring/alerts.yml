@@ -57,12 +57,19 @@ groups:
           description: "A failover to it would lose these writes. Check its processor and the network."
 
       - alert: RedoubtReplicaMayDiffer
-        expr: redoubt_replica_may_differ == 1
+        expr: redoubt_replica_may_differ == 1 unless redoubt_replica_keys_differ == 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "The data of the replica {{ $labels.instance }} may differ from those of its master"
           description: "It was writable, has evicted keys, or has failed a command. It ranks last in a failover until its next full synchronisation."
+
+      - alert: RedoubtReplicaKeysDiffer
+        expr: redoubt_replica_keys_differ == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The replica {{ $labels.instance }} had other numbers of keys than its master at the same offset"
+          description: "One of them has wrong data, and both keep theirs. The replica ranks last in a failover. redoubtctl status has the fix."
 
       - alert: RedoubtInSyncSetEmpty
         expr: redoubt_insync_replicas == 0

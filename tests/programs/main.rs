@@ -19,6 +19,7 @@ mod damaged_files;
 mod defrag;
 mod demoted;
 mod difference;
+mod differences;
 mod every_file;
 mod handover;
 mod interop_replication;

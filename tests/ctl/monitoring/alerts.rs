@@ -76,7 +76,11 @@ impl Site {
         );
         let deployment = deployment.await.unwrap();
         let scratch = deployment.scratch();
-        let spare = ServerSpec::with_file("spare", &node(), &["save 3600 1", "repl-diskless-sync-delay 0"]);
+        let spare = ServerSpec::with_file(
+            "spare",
+            &node(),
+            &["save 3600 1", "repl-diskless-sync-delay 0", "enable-debug-command yes"],
+        );
         let spare = spare.line(http_port(&of_nodes[3])).start(scratch).await.unwrap();
 
         let (authority, tls) = (Authority::new("monitoring").unwrap(), scratch.subdir("tls").unwrap());
@@ -170,7 +174,7 @@ impl Site {
         }
 
         std::fs::write(folder.join("tls/lone.crt"), "no certificate").unwrap();
-        let lines = ["save \"\"", "repl-diskless-sync-delay 0"];
+        let lines = ["save \"\"", "repl-diskless-sync-delay 0", "repl-ping-replica-period 1"];
         let other = ServerSpec::with_file("other", &node(), &lines);
         let other = other.start(self.deployment.scratch()).await.unwrap();
         say(&self.spare, &format!("REPLICAOF 127.0.0.1 {}", other.port())).await;
@@ -180,6 +184,8 @@ impl Site {
         self.prometheus.fires("RedoubtDataSetAside", Some(&self.of_nodes[3])).await;
 
         self.spare.follows(&other, LIMIT).await.unwrap();
+        say(&self.spare, "DEBUG POPULATE 1").await;
+        self.prometheus.fires("RedoubtReplicaKeysDiffer", Some(&self.of_nodes[3])).await;
         say(&self.spare, "REPLICAOF NO ONE").await;
         say(&other, &format!("REPLICAOF 127.0.0.1 {}", self.spare.port())).await;
         other.follows(&self.spare, LIMIT).await.unwrap();

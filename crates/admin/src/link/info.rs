@@ -77,7 +77,7 @@ record! {
         Health: master_link_status;
         Option<u64>: master_link_down_since_seconds, slave_repl_offset, slave_priority;
         u64: master_sync_read_bytes, master_failed_commands;
-        bool: master_sync_in_progress, replica_may_differ;
+        bool: master_sync_in_progress, replica_may_differ, replica_keys_differ;
         Option<bool>: replica_announced;
         // The in-sync set.
         Option<State>: insync_state;

@@ -1,7 +1,7 @@
 //! Findings about masters that refuse clients, and replicas that could not replace them.
 
 use super::Gravity::{Degraded, Outage, Risk};
-use super::{Act, Fix, Found};
+use super::{Act, Fix, Found, listed};
 use crate::deployment::logins::user_of;
 use crate::deployment::replica::Flaw;
 use crate::deployment::{Deployment, Mode, Node, field};
@@ -16,6 +16,7 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
         for replica in deployment.replicas_of(at).filter(|node| node.member.answers()) {
             judge_replica(deployment, replica, found);
         }
+        judge_key_counts(deployment, at, found);
     }
     for node in deployment.nodes.iter().filter(|node| node.config.is_some()) {
         judge_login(deployment, node, found);
@@ -70,6 +71,29 @@ fn judge_master(master: &Node, found: &mut Found) {
             ),
         );
     }
+}
+
+/// Reports the replicas of a shard that had other numbers of keys than their master. Each may be the one that is right,
+/// so the fix replaces the data of one at a time.
+fn judge_key_counts(deployment: &Deployment, shard: usize, found: &mut Found) {
+    let replicas =
+        || deployment.replicas_of(shard).map(|node| &node.member).filter(|member| member.answers());
+    let differing = Vec::from_iter(replicas().filter(|member| member.info.replica_keys_differ));
+    let (Some(first), master) = (differing.first(), &deployment.master_of(shard).member) else { return };
+    let mut text = format!(
+        "{} had other numbers of keys than the master {master} at the same offset.",
+        listed(&differing)
+    );
+    let mut then = String::from(
+        ". That replica then copies the master. With persistence it first sets its own data aside, from which \
+         `redoubtctl restore FILE --merge` can bring back missing keys.",
+    );
+    if differing.len() == replicas().count() {
+        text += " No replica agrees with the master, so it may be the one that is wrong.";
+        then += " If the master is wrong, stop it instead, and run `redoubtctl recover` unless a failover follows.";
+    }
+    let fix = Fix::of("If the master is right, run", Act::send(first, "CLIENT KILL TYPE master"), &then);
+    found.add(Risk, "replica-differs", differing, text, fix);
 }
 
 /// Whether a cluster node serves as a master, and reaches most voters of its own record.
@@ -145,6 +169,7 @@ fn judge_replica(deployment: &Deployment, replica: &Node, found: &mut Found) {
         Flaw::HoldsBack => {
             (Degraded, "replica-holds-back", "It may hold the last copy: see docs/last-copy.md.".into())
         }
+        Flaw::Differs | Flaw::NeverStands if info.replica_keys_differ => return,
         Flaw::Differs => {
             let fix =
                 "Remove the cause that its log names. Then stop it, move its data files away, and start it.";
