@@ -1,9 +1,10 @@
-/* A disk that hangs or is read-only, for the servers of one host, and a record of what they have synced.
+/* A disk that hangs, is read-only or fails to sync, for the servers of one host, and a record of what they have synced.
  *
  * The lab compiles this and preloads it, since a real disk cannot be made to fail without root. $REDOUBT_LAB_DISK names a
  * file with a `struct state`, which the lab changes while the servers run. Only files on that device are affected, so the
  * log and /run stay well. $REDOUBT_LAB_SYNCED names a folder. It gets a file for each inode that is synced, with the
- * length that is now safe from a power cut. Nothing here allocates. */
+ * length that is now safe from a power cut. A second file, NAME.failed, lists the stretches whose sync has failed. As in
+ * Linux, reads still find them in the cache, and no later sync writes them. Nothing here allocates. */
 #define _GNU_SOURCE
 #include <errno.h>
 #include <limits.h>
@@ -19,7 +20,7 @@
 #include <sys/uio.h>
 #include <unistd.h>
 
-enum health { WELL, HANGS, READ_ONLY };
+enum health { WELL, HANGS, READ_ONLY, FAILS_TO_SYNC };
 
 static const volatile struct state {
     uint64_t health;
@@ -66,19 +67,43 @@ static int refuses_path(const char *path) {
     return stat(folder, &about) == 0 && refuses(&about);
 }
 
-static int sync_by(long call, int file) {
-    struct stat about;
-    if (fstat(file, &about) != 0 || refuses_file(file) || syscall(call, file) != 0) return -1;
-    if (synced_folder < 0 || !S_ISREG(about.st_mode)) return 0;
-    char name[48];
-    snprintf(name, sizeof name, "%ju-%ju", (uintmax_t)about.st_dev, (uintmax_t)about.st_ino);
-    uint64_t length = about.st_size;
-    int record = syscall(SYS_openat, synced_folder, name, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
-    /* A sync that is not recorded has failed: the lab would drop what it wrote. */
+static int open_record(const struct stat *about, const char *ending, int flags) {
+    char name[64];
+    snprintf(name, sizeof name, "%ju-%ju%s", (uintmax_t)about->st_dev, (uintmax_t)about->st_ino, ending);
+    return syscall(SYS_openat, synced_folder, name, flags | O_CLOEXEC, 0600);
+}
+
+static int write_record(int record, const uint64_t *numbers, size_t count) {
     if (record < 0) return -1;
-    ssize_t written = syscall(SYS_write, record, &length, sizeof length);
+    ssize_t written = syscall(SYS_write, record, numbers, count * sizeof *numbers);
     close(record);
     return written < 0 ? -1 : 0;
+}
+
+/* Notes that the bytes of a file since its last sync will never reach the disk. */
+static void record_failure(const struct stat *about) {
+    uint64_t stretch[2] = {0, about->st_size};
+    int synced = open_record(about, "", O_RDONLY);
+    if (synced >= 0) {
+        syscall(SYS_read, synced, stretch, sizeof *stretch);
+        close(synced);
+    }
+    write_record(open_record(about, ".failed", O_WRONLY | O_CREAT | O_APPEND), stretch, 2);
+}
+
+static int sync_by(long call, int file) {
+    struct stat about;
+    if (fstat(file, &about) != 0 || refuses_file(file)) return -1;
+    int is_recorded = synced_folder >= 0 && S_ISREG(about.st_mode);
+    if (disk && disk->health == FAILS_TO_SYNC && about.st_dev == disk->device) {
+        if (is_recorded) record_failure(&about);
+        errno = EIO;
+        return -1;
+    }
+    if (syscall(call, file) != 0) return -1;
+    uint64_t length = about.st_size;
+    /* A sync that is not recorded has failed: the lab would drop what it wrote. */
+    return is_recorded ? write_record(open_record(&about, "", O_WRONLY | O_CREAT), &length, 1) : 0;
 }
 
 int fsync(int file) { return sync_by(SYS_fsync, file); }

@@ -1,4 +1,4 @@
-//! Faults of a host's storage: a disk that is full, hangs or is read-only, a lost volume, and a power cut.
+//! Faults of a host's storage: a disk that is full, hangs, is read-only or fails to sync, a lost volume, and a power cut.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};
@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use nix::sys::statvfs::statvfs;
 use rand::Rng;
 
+use super::damage::zero;
 use super::hosts::{DISK, Hosts, mount, overwrite};
 use crate::error::{LabError, Result};
 use crate::server::Server;
@@ -24,6 +25,7 @@ pub enum Health {
     Well,
     Hangs,
     ReadOnly,
+    FailsToSync,
 }
 
 impl Hosts {
@@ -56,8 +58,8 @@ impl Hosts {
         files.iter().try_for_each(|file| fs::remove_file(file).map_err(LabError::file("remove", file)))
     }
 
-    /// Cuts each append-only file below `folder` at a random place behind what was synced. Returns the bytes that are
-    /// gone.
+    /// Cuts each append-only file below `folder` at a random place behind what was synced, and zeroes what a failed
+    /// sync did not write. Returns the bytes that are gone.
     pub fn lose_unsynced(&self, folder: &Path, random: &mut impl Rng) -> Result<u64> {
         let mut lost = 0;
         for path in files_under(folder)?.iter().filter(|path| path.to_string_lossy().ends_with(".incr.aof")) {
@@ -71,10 +73,30 @@ impl Hosts {
             cut.map_err(LabError::file("cut", path))?;
             // The remaining bytes are on the disk, and survive the next power cut.
             overwrite(&record, &kept.to_ne_bytes())?;
-            lost += about.len() - kept;
+            lost += about.len() - kept + zero_unwritten(path, kept, &record.with_extension("failed"))?;
         }
         Ok(lost)
     }
+}
+
+/// Zeroes the stretches of a file of `length` bytes that `record` lists, and removes that. Returns their bytes.
+fn zero_unwritten(path: &Path, length: u64, record: &Path) -> Result<u64> {
+    let Ok(bytes) = fs::read(record) else { return Ok(0) };
+    let ends = Vec::from_iter(bytes.as_chunks().0.iter().map(|end| u64::from_ne_bytes(*end).min(length)));
+    let file = File::options().write(true).open(path).map_err(LabError::file("open", path))?;
+    let (mut zeroed, mut reached) = (0, 0);
+    for &[from, to] in ends.as_chunks().0 {
+        // Syncs that fail in a row begin at the same place.
+        let from = from.max(reached);
+        zero(&file, from, to).map_err(LabError::file("zero", path))?;
+        (zeroed, reached) = (zeroed + to.saturating_sub(from), reached.max(to));
+    }
+    fs::remove_file(record).map_err(LabError::file("remove", record)).map(|()| zeroed)
+}
+
+/// Whether the lab has put this file into a server's folder.
+pub(super) fn is_of_lab(path: &Path) -> bool {
+    ["log", "log.pipe", "server.conf"].iter().any(|name| path.ends_with(name))
 }
 
 /// Removes all that a node has written. Its configuration and its log are not on its volume.
@@ -82,7 +104,7 @@ pub(super) fn empty_volume(node: &Server) -> Result<()> {
     let disk = node.dir().join(DISK);
     let volume = if disk.is_dir() { &disk } else { node.dir() };
     for path in entries(volume)? {
-        if !["log", "log.pipe", "server.conf"].iter().any(|name| path.ends_with(name)) {
+        if !is_of_lab(&path) {
             let removed = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
             removed.map_err(LabError::file("remove", &path))?;
         }

@@ -286,6 +286,7 @@ impl<'a> Injector<'a> {
         let Active { fault, seats, hosts, region: FaultRegion { victims, .. }, storm, .. } = active;
         match fault.action {
             Action::Kill | Action::KillSome => self.kill(victims)?,
+            Action::Damage => self.damage(fault, victims, hosts, random)?,
             Action::KillHost | Action::PowerCut => {
                 self.kill(victims)?;
                 self.stage.agents.retain(|host, _| !hosts.contains(host));
@@ -309,6 +310,7 @@ impl<'a> Injector<'a> {
             Action::DiskFull => hosts.iter().try_for_each(|host| self.stage.hosts.fill_disk(*host))?,
             Action::DiskHangs => self.set_disks(hosts, Health::Hangs)?,
             Action::DiskReadOnly => self.set_disks(hosts, Health::ReadOnly)?,
+            Action::SyncFails => self.set_disks(hosts, Health::FailsToSync)?,
             Action::BlockLog => named(self.stage, victims).try_for_each(|server| server.block_log(true))?,
             Action::ClockJump => self.set_clocks(seats, fault.by_ms())?,
             Action::Storm => {
@@ -360,6 +362,7 @@ impl<'a> Injector<'a> {
             | Action::Hang
             | Action::Stop
             | Action::Restart
+            | Action::Damage
             | Action::LoseVolume => self.revive(victims).await?,
             Action::KillHost | Action::PowerCut => {
                 if fault.action == Action::PowerCut {
@@ -384,7 +387,9 @@ impl<'a> Injector<'a> {
                 hosts.iter().try_for_each(|host| self.stage.hosts.net()?.throttle(*host, None))?
             }
             Action::DiskFull => hosts.iter().try_for_each(|host| self.stage.hosts.free_disk(*host))?,
-            Action::DiskHangs | Action::DiskReadOnly => self.set_disks(&hosts, Health::Well)?,
+            Action::DiskHangs | Action::DiskReadOnly | Action::SyncFails => {
+                self.set_disks(&hosts, Health::Well)?
+            }
             Action::BlockLog => named(self.stage, victims).try_for_each(|server| server.block_log(false))?,
             Action::ClockJump => self.set_clocks(&seats, 0)?,
             Action::Storm => drop(storm),

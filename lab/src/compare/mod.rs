@@ -6,6 +6,7 @@
 mod aim;
 mod checks;
 mod cost;
+pub mod damage;
 pub mod disks;
 mod events;
 pub(crate) mod faults;
@@ -16,6 +17,7 @@ pub mod passes;
 mod processes;
 mod reshard;
 pub mod results;
+pub mod rig;
 pub mod round;
 pub(crate) mod runner;
 pub mod scenario;

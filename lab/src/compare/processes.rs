@@ -1,4 +1,4 @@
-//! The faults that end programs: kills, stops, restarts, lost volumes and power cuts.
+//! The faults that end programs: kills, stops, restarts, lost volumes, damaged files and power cuts.
 
 use std::os::unix::process::ExitStatusExt;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use nix::sys::signal::Signal;
 use rand::Rng;
 use rand::seq::SliceRandom;
 
+use super::damage::Harm;
 use super::disks::empty_volume;
 use super::faults::{Injector, Step, is_among, named};
 use super::results::Mode;
@@ -164,6 +165,29 @@ impl Injector<'_> {
             }
             node.kill()?;
             empty_volume(node)?;
+        }
+        Ok(())
+    }
+
+    /// Kills the servers of hosts, and damages one file on each host.
+    pub fn damage(
+        &mut self,
+        fault: &Fault,
+        victims: &[String],
+        hosts: &[usize],
+        random: &mut impl Rng,
+    ) -> Result<()> {
+        self.kill(victims)?;
+        for host in hosts {
+            let harm = fault.how.unwrap_or_else(|| Harm::ALL[random.random_range(0..Harm::ALL.len())]);
+            let (seats, ending) = (self.stage.seats_on(&[*host]), fault.file.as_deref().unwrap_or_default());
+            let servers =
+                self.stage.servers().filter(|(seat, _)| seats.contains(seat)).map(|(_, server)| server);
+            let text = match harm.strike(servers, ending, random)? {
+                Some(damaged) => format!("{}: {}", damaged.server, damaged.text),
+                None => format!("host {} has no file *{ending} to damage", host + 1),
+            };
+            self.note(text);
         }
         Ok(())
     }

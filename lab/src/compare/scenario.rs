@@ -409,6 +409,8 @@ impl Scenario {
     pub fn needs_hosts(&self) -> bool {
         self.host_names
             || self.memory_disks
+            // A flipped bit can turn a stored address into that of another machine.
+            || self.has(Action::Damage)
             || self.modes.iter().any(|mode| self.has_virtual_address(*mode))
             || self.has_any(&[&Action::ON_LINKS[..], &Action::ON_FIREWALLS, &Action::ON_DISKS].concat())
     }

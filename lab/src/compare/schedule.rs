@@ -7,6 +7,7 @@ use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::checks::{HOUR_MS, within};
+use super::damage::Harm;
 use super::scenario::{Scenario, Span, spelled};
 
 /// The action that a fault performs.
@@ -22,6 +23,7 @@ pub enum Action {
     FailOver,
     RollingRestart,
     LoseVolume,
+    Damage,
     KillHost,
     KillAgent,
     HangAgent,
@@ -37,6 +39,7 @@ pub enum Action {
     DiskFull,
     DiskHangs,
     DiskReadOnly,
+    SyncFails,
     BlockLog,
     ClockJump,
     Storm,
@@ -48,15 +51,17 @@ impl Action {
     pub const ON_LINKS: [Action; 5] =
         [Action::PowerCut, Action::Partition, Action::CutOutgoing, Action::CutIncoming, Action::SlowLink];
     pub const ON_FIREWALLS: [Action; 3] = [Action::Reject, Action::BlockPort, Action::LoseLargePackets];
-    pub const ON_DISKS: [Action; 3] = [Action::DiskFull, Action::DiskHangs, Action::DiskReadOnly];
+    pub const ON_DISKS: [Action; 4] =
+        [Action::DiskFull, Action::DiskHangs, Action::DiskReadOnly, Action::SyncFails];
     /// The actions for which the servers run with `disk.c`.
-    pub const ON_SYSTEM_CALLS: [Action; 3] = [Action::DiskHangs, Action::DiskReadOnly, Action::Blackout];
+    pub const ON_SYSTEM_CALLS: [Action; 4] =
+        [Action::DiskHangs, Action::DiskReadOnly, Action::SyncFails, Action::Blackout];
     pub const ON_AGENTS: [Action; 2] = [Action::KillAgent, Action::HangAgent];
 
     /// Whether the action hits all servers of a host, and so can hit a host that has no node.
     pub fn hits_whole_host(self) -> bool {
         use Action::*;
-        let on_programs = [KillSome, RollingRestart, KillHost, Blackout, BlockLog, ClockJump];
+        let on_programs = [KillSome, RollingRestart, KillHost, Damage, Blackout, BlockLog, ClockJump];
         [&on_programs[..], &Action::ON_LINKS, &[Reject, LoseLargePackets]].concat().contains(&self)
     }
 }
@@ -107,6 +112,9 @@ pub struct Fault {
     pub idle: Option<bool>,
     port: Option<Port>,
     again: Option<u64>,
+    /// The end of the name of the file to damage.
+    pub file: Option<String>,
+    pub how: Option<Harm>,
     /// The start is put off by a random time up to this.
     #[serde(default)]
     pub jitter_ms: u64,
@@ -145,6 +153,8 @@ impl Fault {
             idle: None,
             port: None,
             again: None,
+            file: None,
+            how: None,
             jitter_ms: 0,
             until_served: false,
             is_drawn: false,
@@ -190,6 +200,8 @@ impl Fault {
             ("idle", self.idle.is_some(), Action::RollingRestart),
             ("port", self.port.is_some(), Action::BlockPort),
             ("again", self.again.is_some(), Action::Blackout),
+            ("file", self.file.is_some(), Action::Damage),
+            ("how", self.how.is_some(), Action::Damage),
         ] {
             if given && action != self.action {
                 return Err(format!("{key}: only `do: {}` takes it", spelled(action)));
@@ -214,7 +226,8 @@ impl Fault {
 
 impl Random {
     pub fn check(&self, duration_ms: u64) -> Result<(), String> {
-        let runs_alone = |action: &&Action| matches!(action, Action::RollingRestart | Action::Blackout);
+        let runs_alone =
+            |action: &&Action| matches!(action, Action::RollingRestart | Action::Damage | Action::Blackout);
         if let Some(action) = self.actions.iter().find(runs_alone).map(spelled) {
             return Err(format!("random.do: `{action}` cannot be drawn at random; list it under `faults`"));
         }

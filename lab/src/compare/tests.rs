@@ -51,6 +51,8 @@ fn a_mistake_is_named_with_its_place() {
         (&fault("target: master, for-ms: 9000"), "raise duration-ms"),
         (&fault("target: master, for-ms: 1, kbit: 9"), "faults[0].kbit: only `do: slow-link`"),
         (&fault("target: master, for-ms: 1, times: 2"), "only `do: rolling-restart`"),
+        (&fault("target: master, for-ms: 1, how: empty"), "only `do: damage`"),
+        (&fault("target: master, for-ms: 1, how: burn"), "expected one of `flip-bit`"),
         ("random: {do: rolling-restart, every-ms: 100, for-ms: 100}", "cannot be drawn at random"),
         ("{Repeat: '2', load: {rate: fast}}", "load.rate: invalid type"),
         ("init-options: --no-tls", "add `init: true`"),
