@@ -9,6 +9,7 @@ mod backup;
 mod bench_move;
 mod check_config;
 mod console;
+mod disks;
 mod from_redis;
 mod hosts;
 mod large;
