@@ -479,6 +479,7 @@ async fn with_our_sentinel_the_advice_on_other_numbers_of_keys_brings_back_what_
     assert!(differs["text"].as_str().unwrap().contains("other numbers of keys"), "{differs}");
     ctl(&["switchover", "--yes", "--to", &replica.addr().to_string()]).await.ends(3, &["cannot take over"]);
 
+    ctl(&["history"]).await.ends(0, &["keys-differ", "had 5 keys where its master"]);
     obey(&differs).await;
     let aside = finding(&ctl, "data-set-aside").await;
     let file = aside["acts"][0]["file"].as_str().unwrap();

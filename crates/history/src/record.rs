@@ -73,6 +73,15 @@ pub enum Event {
         /// What the member did about it, such as "starts as a new copy".
         action: String,
     },
+    /// This replica had other numbers of keys than its master at the same offset.
+    KeysDiffer {
+        /// The master's address.
+        master: String,
+        /// This node's keys in all databases.
+        keys: u64,
+        /// The master's. They equal `keys` if some are only in other databases.
+        master_keys: u64,
+    },
     /// A note of `redoubtctl`: it has written and checked a backup of this node's deployment.
     Backup {
         /// The age from which the backup is too old; 0 for none.
@@ -214,7 +223,9 @@ impl Record {
     pub fn new(time_ms: u64, mut event: Event) -> Record {
         let texts = match &mut event {
             Event::Failover(failover) => vec![&mut failover.master, &mut failover.from, &mut failover.to],
-            Event::FullSync { replica: text, .. } | Event::Copied { master: text, .. } => vec![text],
+            Event::FullSync { replica: text, .. }
+            | Event::Copied { master: text, .. }
+            | Event::KeysDiffer { master: text, .. } => vec![text],
             Event::Damaged { file, fault, action } => vec![file, fault, action],
             Event::Start { .. }
             | Event::Stop

@@ -29,7 +29,7 @@ fn kind(record: &Record) -> Kind {
         Event::Failover(_) | Event::SlotsLost { .. } => Kind::Failover,
         Event::Start { .. } | Event::Stop => Kind::Run,
         Event::Stall { .. } => Kind::Stall,
-        Event::FullSync { .. } | Event::Copied { .. } => Kind::Sync,
+        Event::FullSync { .. } | Event::Copied { .. } | Event::KeysDiffer { .. } => Kind::Sync,
         Event::Damaged { .. } => Kind::Damage,
         Event::Backup { .. } => Kind::Backup,
         Event::SetRaised { .. } => Kind::SetRaised,

@@ -19,9 +19,10 @@
 //! - The replica follows another replica, whose own changes it may have copied. So counts name the run of their master.
 //! - A script has used `redis.set_repl`. Every node that hears of it remembers that, also in a file, and passes it on.
 
+use redoubt_history::Event;
 use redoubt_wire::log::Level;
 
-use super::feed::Feed;
+use super::feed::{Feed, FeedOutput};
 use super::link::command;
 use super::mistakes::Mistake;
 use super::role::Replication;
@@ -138,6 +139,7 @@ impl Replication {
         self.feed.log(Level::Warning, format!(
             "This replica differs from its master: at offset {offset} it has {keys} keys, and {master} has {master_keys}{spread}. Either may be wrong, so both keep their data. CLIENT KILL TYPE master makes this replica set its data aside and copy the master's."
         ));
+        self.feed.outputs.push_back(FeedOutput::Record(Event::KeysDiffer { master, keys, master_keys }));
         self.note_other_counts();
     }
 

@@ -35,6 +35,7 @@ pub fn title(entry: &Entry) -> &'static str {
         Event::Stop => "Stop",
         Event::Stall { .. } => "Stall",
         Event::Damaged { .. } => "Damaged file",
+        Event::KeysDiffer { .. } => "Other keys than the master",
         Event::SlotsLost { .. } => "Loss of a shard",
         Event::Backup { .. } => "Backup",
         Event::SetRaised { .. } => "Size of the in-sync set",

@@ -21,6 +21,10 @@ pub fn details(event: &Event) -> String {
             format!("started version {version} {after}")
         }
         Event::Damaged { file, fault, action } => format!("found {file} damaged ({fault}), and {action}"),
+        Event::KeysDiffer { master, keys, master_keys } => {
+            let spread = if keys == master_keys { " in other databases" } else { "" };
+            format!("had {keys} keys where its master {master} had {master_keys}{spread}")
+        }
         Event::Backup { .. } => "was told of the latest backup".into(),
         Event::SetRaised { from, to } if from == to => {
             format!("was told that target-sync-replicas stays at {from}")
