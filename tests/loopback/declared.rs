@@ -274,6 +274,35 @@ async fn no_start_goes_past_a_state_that_is_in_use_damaged_or_not_asked_for() {
 }
 
 #[tokio::test]
+async fn a_sentinel_that_lists_its_nodes_sets_a_damaged_state_aside_and_tells_of_it() {
+    let declared = format!("{MONITOR}\nsentinel node m 127.0.0.1 1");
+    let mut member = Member::start(SENTINEL, &declared, &[]).await;
+    let id = async |member: &Member| member.server.ask::<String>(&["SENTINEL", "MYID"]).await.unwrap();
+    let (before, folder) = (id(&member).await, member.server.dir().to_owned());
+    member.server.kill().unwrap();
+    let text = fs::read_to_string(folder.join("sentinel.state")).unwrap().replace("epoch 0", "epoch 8");
+    fs::write(folder.join("sentinel.state"), &text).unwrap();
+
+    write(&member.scratch, "declared.conf", &format!("{declared}\nsentinel myid {before}"));
+    member.run(&member.file, &[], 1, "its checksum is wrong");
+    member.restart(&declared).await;
+    assert_ne!(id(&member).await, before);
+    assert_eq!(member.field("damaged_files").await, "1");
+    let is_recorded = async || {
+        let history = fs::read_to_string(folder.join("sentinel.state.history")).unwrap_or_default();
+        history.find("its checksum is wrong").ok_or(history)
+    };
+    wait::until("the history has the damage", LIMIT, is_recorded).await.unwrap();
+
+    let mut files = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path());
+    let kept = files.find(|path| path.to_string_lossy().contains("sentinel.state.damaged-")).unwrap();
+    assert_eq!(fs::read_to_string(&kept).unwrap(), text);
+    fs::remove_file(kept).unwrap();
+    let is_over = async || (member.field("damaged_files").await == "0").then_some(()).ok_or("not yet");
+    wait::until("the report ends", LIMIT, is_over).await.unwrap();
+}
+
+#[tokio::test]
 async fn the_stored_states_load_and_go_into_a_file_of_any_syntax() {
     let node = (
         NODE,

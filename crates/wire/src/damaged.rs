@@ -18,6 +18,16 @@ pub fn set_aside(path: &Path) -> io::Result<PathBuf> {
     sync_folder(path).map(|()| aside)
 }
 
+/// Like [`set_aside`], for a start that cannot go on otherwise.
+///
+/// # Errors
+/// A message for the operator.
+pub fn rename(path: &Path) -> Result<(), String> {
+    set_aside(path)
+        .map(drop)
+        .map_err(|error| format!("Can't rename the damaged {}: {error}. Move it away.", path.display()))
+}
+
 /// Gives a damaged file a second name in `folder` before it is replaced, or all files of a damaged folder. An empty file
 /// stands for one that is missing.
 ///

@@ -112,17 +112,7 @@ pub fn set_record_aside(
     history: &Journal,
 ) -> Result<(), String> {
     history.add(Event::report_damage(path, damage, action));
-    rename_damaged(path)
-}
-
-/// Renames a damaged file to `NAME.damaged-TIME`.
-///
-/// # Errors
-/// The file cannot be renamed.
-pub fn rename_damaged(path: &Path) -> Result<(), String> {
-    damaged::set_aside(path)
-        .map(drop)
-        .map_err(|error| format!("Can't rename the damaged {}: {error}. Move it away.", path.display()))
+    damaged::rename(path)
 }
 
 fn count(kept: &Mutex<Option<PathBuf>>, folder: &Path, figures: &Mutex<AsideFigures>) -> usize {

@@ -22,10 +22,9 @@ use redoubt_wire::directives::declared::{
     EXPORT, Ledger, Store, Stored, Wait, directives_of, refuse_stray_state,
 };
 use redoubt_wire::directives::{ConfigError, Directive, Sources, Values};
-use redoubt_wire::{checksum, input, warning};
+use redoubt_wire::{checksum, warning};
 
 use super::{acl, start};
-use crate::persistence::healing::rename_damaged;
 use crate::persistence::reread::{Pass, fault_of_small_file};
 use crate::shared::{Core, Shared};
 
@@ -34,8 +33,6 @@ use crate::shared::{Core, Shared};
 pub(crate) struct Declared {
     store: Store,
     sources: Sources,
-    /// The damage for which the start has set the state file aside.
-    damage: Option<checksum::Damage>,
     /// Never held during a write, or while the engine's lock is taken.
     state: Mutex<State>,
 }
@@ -110,16 +107,11 @@ impl Setup {
             return refuse_stray_state(&path(&self.config)).map(|()| None);
         }
         refuse_other_state(&path(&self.config))?;
-        let (path, mut damage) = (path(&self.config), None);
-        let (store, stored) = Store::open(path.clone()).or_else(|error| {
-            // Only a node that waits for an in-sync set is told its role. Any other might come back as a second master.
-            let found = input::read(&path).ok().filter(|_| self.config.insync().is_on());
-            damage = Some(found.and_then(|bytes| checksum::check(&bytes).err()).ok_or(error)?);
-            rename_damaged(&path).and_then(|()| Store::open(path.clone()))
-        })?;
+        // Only a node that waits for an in-sync set is told its role. Any other might come back as a second master.
+        let (store, stored) = Store::open(path(&self.config), self.config.insync().is_on())?;
         let (state, ledger) = self.overlay(&store, stored)?;
         self.warnings.extend(store.write_at_start(&ledger.text(state.lines()))?);
-        Ok(Some((Declared { store, sources, damage, state: state.into() }, ledger)))
+        Ok(Some((Declared { store, sources, state: state.into() }, ledger)))
     }
 
     /// `--export-state`. Returns what to tell the operator.
@@ -201,7 +193,7 @@ impl Declared {
 
     /// Reports a state file that the start has found damaged.
     pub(super) fn report_damage(&self, history: &Journal) {
-        if let Some(damage) = self.damage {
+        if let Some(damage) = self.store.damage {
             let action = "starts with the settings and users of its configuration, and is told its role";
             history.add(Event::report_damage(&self.store.path, damage, action));
         }

@@ -5,6 +5,7 @@
 //! rest of the program sees only those. Such lines in the declaration count until the state knows their master, which is
 //! how a classic file's votes and records are imported.
 
+mod damage;
 mod reload;
 
 use std::collections::BTreeSet;
@@ -37,6 +38,7 @@ pub(crate) struct Declared {
     dormant: Vec<Directive>,
     /// The signals that no finished reload has answered. A reload is under way while there are any.
     signals: u32,
+    damaged_files: damage::DamagedFiles,
 }
 
 /// The operator's directives, and what they come to without the state.
@@ -128,6 +130,16 @@ pub(crate) fn path() -> PathBuf {
     std::path::absolute(STATE_FILE).unwrap_or_else(|_| STATE_FILE.into())
 }
 
+/// Whether the Sentinel can do without its state. It needs the list of nodes to find their master. And the votes in a file
+/// that was classic once must not count again.
+fn can_start_anew(declared: &[Directive]) -> bool {
+    let has = |option: &str| {
+        let is_option = |word: &Vec<u8>| word.eq_ignore_ascii_case(option.as_bytes());
+        declared.iter().any(|line| line.name == "sentinel" && line.args.first().is_some_and(is_option))
+    };
+    has("node") && !has("myid")
+}
+
 /// Adds the state to the declared `directives`. Returns the ledger, and a line for the log.
 fn overlay(
     directives: &mut Vec<Directive>,
@@ -145,19 +157,20 @@ impl Declared {
         directives: &mut Vec<Directive>,
         sources: Sources,
     ) -> Result<(Declared, Option<String>), String> {
-        let (store, stored) = Store::open(path())?;
+        let (store, stored) = Store::open(path(), can_start_anew(directives))?;
         let mut dormant = stored.state.clone();
         let (ledger, note) = overlay(directives, stored)?;
         dormant.retain(|line| quorum_key_of(line).is_some_and(|key| ledger.wanted(&key).is_empty()));
-        Ok((Declared { store, ledger, sources, dormant, signals: 0 }, note))
+        let damaged_files = damage::DamagedFiles::default();
+        Ok((Declared { store, ledger, sources, dormant, signals: 0, damaged_files }, note))
     }
 
     /// Writes the state among `directives`, once they are known to be valid. The first start also takes over the files
     /// beside the configuration `file`. Returns warnings.
     pub(crate) fn begin(&self, directives: &[Directive], file: &Path) -> Result<Vec<String>, String> {
         let state = directives.iter().filter(|line| key_of(line).is_some_and(|key| is_state(&key)));
-        let mut warnings =
-            if self.store.is_new { copy_side_files(file, &self.store.path) } else { Vec::new() };
+        let is_first = self.store.is_new && self.store.damage.is_none();
+        let mut warnings = if is_first { copy_side_files(file, &self.store.path) } else { Vec::new() };
         warnings.extend(
             self.store
                 .write_at_start(&self.ledger.text(state.chain(&self.dormant).map(Directive::to_line)))?,
@@ -224,10 +237,11 @@ impl Driver {
         Some(ledger.text(state_among(lines).chain(dormant.iter().map(Directive::to_line))))
     }
 
-    /// The fields of INFO that compare the declared values with the running ones.
+    /// The fields of INFO that compare the declared values with the running ones, and that count damaged state files.
     pub(super) fn declared_info(&self) -> Option<String> {
-        let ledger = &self.declared.as_ref()?.ledger;
-        Some(ledger.info(self.running(ledger), self.acl.users()))
+        let Declared { ledger, damaged_files, .. } = self.declared.as_ref()?;
+        let settings = ledger.info(self.running(ledger), self.acl.users());
+        Some(format!("{settings}damaged_files:{}\r\n", damaged_files.count()))
     }
 }
 

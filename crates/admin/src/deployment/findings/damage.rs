@@ -1,4 +1,4 @@
-//! The finding about a node that has found its files damaged. The node heals by itself, but its disk may fail again.
+//! The finding about a member that has found its files damaged. The member heals by itself, but its disk may fail again.
 
 use super::Gravity::Risk;
 use super::{Act, Fix, Found};
@@ -9,6 +9,14 @@ use crate::deployment::maintenance::span;
 const REPORTED_SECS: u64 = 86_400;
 
 pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
+    for member in deployment.sentinel_members().filter(|member| member.info.damaged_files > 0) {
+        let text = format!("Sentinel {member} found its state damaged, so its disk may need replacing.");
+        let fix = format!(
+            "Check the disk of {}, and replace it if it fails. Then delete `*.damaged-*` in the Sentinel's `dir`.",
+            member.host
+        );
+        found.add(Risk, "files-damaged", [member], text, Fix::new(fix, [Act::repair(member)]));
+    }
     for member in deployment.node_members() {
         let (info, host) = (&member.info, &member.host);
         // Both times are by the node's clock.

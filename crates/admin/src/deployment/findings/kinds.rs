@@ -23,7 +23,7 @@ const IN_BOTH_MODES: &[Kind] = &[
     ("master-refuses", &[Outage], "A master refuses writes, for example because it reaches too few replicas or [voters](concepts.md#glossary)."),
     ("node-sick", &[Outage, Degraded], "A node runs, but [its disk is unusable or its worker threads are stuck](in-sync.md#a-sick-node)."),
     ("disk-fails", &[Outage, Degraded], "A snapshot, the append-only file or a Sentinel's file cannot be written."),
-    ("files-damaged", &[Risk], "A node has [found its files damaged](troubleshooting.md#a-disk-may-need-replacing), so its disk may need replacing."),
+    ("files-damaged", &[Risk], "A member has [found its files damaged](troubleshooting.md#a-disk-may-need-replacing), so its disk may need replacing."),
     ("memory-full", &[Outage], "A master that cannot evict is over its `maxmemory`."),
     ("memory-near-limit", &[Risk], "A master that cannot evict is at 90% of `maxmemory`."),
     ("clients-near-limit", &[Outage, Risk], "A member has reached 90% of `maxclients`. At 100% on a master, this is an outage."),

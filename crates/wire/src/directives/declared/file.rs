@@ -89,15 +89,17 @@ pub struct Store {
     pub path: PathBuf,
     /// Whether there was no such file yet.
     pub is_new: bool,
+    /// The damage for which the former file was set aside.
+    pub damage: Option<checksum::Damage>,
     _lock: File,
 }
 
 impl Store {
-    /// Locks and reads the state file at `path`.
+    /// Locks and reads the state file at `path`. If the member `can_start_anew`, a damaged file is set aside.
     ///
     /// # Errors
     /// Another process has the file, its folder cannot be written, or it is damaged.
-    pub fn open(path: PathBuf) -> Result<(Store, Stored), String> {
+    pub fn open(path: PathBuf, can_start_anew: bool) -> Result<(Store, Stored), String> {
         let lock = File::options().create(true).append(true).open(with_ending(&path, "lock"));
         let lock = lock.map_err(|error| unwritable(&path, &error))?;
         // A file system without locks is no reason not to start.
@@ -108,8 +110,15 @@ impl Store {
             ));
         }
         recover(&path).map_err(|error| unwritable(&path, &error))?;
+        let damage = match crate::input::read(&path) {
+            Ok(bytes) if can_start_anew => checksum::check(&bytes).err(),
+            _ => None,
+        };
+        if damage.is_some() {
+            crate::damaged::rename(&path)?;
+        }
         let stored = Stored::read(&path)?;
-        Ok((Store { path, is_new: stored.is_none(), _lock: lock }, stored.unwrap_or_default()))
+        Ok((Store { path, is_new: stored.is_none(), damage, _lock: lock }, stored.unwrap_or_default()))
     }
 
     /// Like [`Store::open`], but the file has to exist.
@@ -123,7 +132,7 @@ impl Store {
                 path.display()
             ));
         }
-        Store::open(path)
+        Store::open(path, false)
     }
 
     /// Replaces the file's text, unless it has this one.
