@@ -106,7 +106,7 @@ async fn a_master_that_returns_empty_at_once_is_replaced_by_its_member() {
 }
 
 #[tokio::test]
-async fn a_member_that_has_lost_nodes_conf_is_another_copy() {
+async fn a_member_that_has_lost_both_files_of_its_cluster_is_another_copy() {
     let mut cluster = with_sets(1, 2).await;
     let member = member(&cluster, 0).await;
     let node = &mut cluster.nodes[member];
@@ -115,7 +115,9 @@ async fn a_member_that_has_lost_nodes_conf_is_another_copy() {
     let () = node.ask(&["CONFIG", "SET", "save", "3600 1"]).await.unwrap();
     node.terminate().await.unwrap();
     assert!(std::fs::read_to_string(node.dir().join("dump.rdb.insync")).unwrap().contains(&before));
-    std::fs::remove_file(node.dir().join("nodes.conf")).unwrap();
+    for name in ["nodes.conf", "nodes.conf.insync"] {
+        std::fs::remove_file(node.dir().join(name)).unwrap();
+    }
     node.revive().await.unwrap();
     wait::until("the node has loaded", LIMIT, async || node.ask::<()>(&["PING"]).await).await.unwrap();
     assert_ne!(copy(node).await, before);

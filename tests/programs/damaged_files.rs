@@ -291,6 +291,23 @@ async fn a_flipped_bit_in_a_record_is_recognised_and_the_shard_serves() {
 }
 
 #[tokio::test]
+async fn a_master_with_a_damaged_nodes_conf_keeps_its_id_and_its_slots() {
+    let mut cluster = shard("save \"\"").await;
+    let id = async |node: &Server| node.ask::<String>(&["CLUSTER", "MYID"]).await.unwrap();
+    let (before, path) = (id(&cluster.nodes[0]).await, cluster.nodes[0].dir().join("nodes.conf"));
+    for (count, (how, damage)) in (1..).zip(crate::every_file::DAMAGES) {
+        stop_all(&mut cluster, false).await;
+        damage(&path);
+        start_all(&mut cluster).await;
+        serves_all(&cluster).await;
+        assert_eq!(id(&cluster.nodes[0]).await, before, "{how}");
+        shows(&cluster.nodes[0], "damaged_files", &count.to_string()).await;
+        shows(&cluster.nodes[cluster.owner(0).await.unwrap()], "insync_replicas", "2").await;
+    }
+    has_recorded_damage(&cluster.nodes[0], "nodes.conf").await;
+}
+
+#[tokio::test]
 async fn a_running_node_replaces_its_clusters_files_and_a_folder_that_is_gone() {
     let mut cluster = shard("reread-files-interval 1\nsave \"\"").await;
     let node = &cluster.nodes[0];

@@ -17,9 +17,9 @@ const LIMIT: Duration = Duration::from_secs(60);
 const LINES: &str = "config-read-only yes\nsync-when-alone yes\nmaster-rejoin-guard yes\nsave 3600 1\nrepl-diskless-sync-delay 0";
 const VALUE: &str = "balance=1000, and enough text for the files to have a few blocks";
 
-type Damage = (&'static str, fn(&Path));
+pub(crate) type Damage = (&'static str, fn(&Path));
 
-const DAMAGES: [Damage; 5] = [
+pub(crate) const DAMAGES: [Damage; 5] = [
     ("a flipped bit", |path| {
         change(path, |bytes| {
             // In a manifest, this makes history of an increment.

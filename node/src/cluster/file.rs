@@ -1,21 +1,23 @@
 //! `nodes.conf` on disk, and `nodes.conf.insync` beside it: locked by one node, and each replaced as a whole.
 //!
 //! A node that mistakes an unreadable file for none takes a new id, and its cluster loses a member. So only a file that is not
-//! found, or is empty as Redis leaves it before its first write, makes a new node. `nodes.conf` has no checksum,
-//! since people edit it and Redis allows no comment there. But it has to end with its last line.
+//! found, or is empty as Redis leaves it before its first write, makes a new node. A node that has `nodes.conf.insync` goes
+//! on with the [`copy`] in that file if `nodes.conf` is damaged.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
 use redoubt_cluster::insync::Records;
 use redoubt_cluster::nodes_conf::NodesConf;
-use redoubt_history::Journal;
+use redoubt_history::{Event, Journal};
+use redoubt_wire::checksum::{self, Checked};
 use redoubt_wire::replace::{recover, refuse_devices, replace};
-use redoubt_wire::{checksum, input, warning};
+use redoubt_wire::{damaged, input, warning};
 
+use super::copy;
 use crate::persistence::healing::set_record_aside;
 use crate::persistence::reread::{Pass, SmallFiles};
 
@@ -24,50 +26,37 @@ pub(super) struct NodesFile {
     path: PathBuf,
     /// The lock is on a separate file: one on `nodes.conf` itself would be lost with the first replacement.
     _lock: File,
-    /// The text that each of the two files is known to have. Locked during a write.
+    /// The text that each of the two files is known to have. A file has none while it is replaced.
     texts: Mutex<BTreeMap<PathBuf, String>>,
+    parts: Mutex<Parts>,
+}
+
+/// The parts of `nodes.conf.insync`.
+#[derive(Debug, Default)]
+struct Parts {
+    /// `None` if the node has no such file.
+    records: Option<String>,
+    /// The latest text of `nodes.conf`; before the first write, its copy. It is empty if no checksum vouches for that.
+    nodes: String,
+}
+
+impl Parts {
+    fn text(&self) -> Option<String> {
+        Some(checksum::add(&copy::join(self.records.as_ref()?, &self.nodes)))
+    }
 }
 
 impl NodesFile {
-    /// Locks the file and reads it.
-    /// `tls` is `tls-cluster`, which says what kind the one port in an old file is.
-    pub fn open(named: &Path, tls: bool) -> Result<(NodesFile, Option<NodesConf>), String> {
-        let unreadable = |error: std::io::Error| {
-            format!(
-                "Loading the cluster node config from {}: {error}. Correct the file, or the directive 'cluster-config-file'.",
-                named.display()
-            )
-        };
+    /// Locks the file.
+    pub fn open(named: &Path) -> Result<NodesFile, String> {
+        let unreadable = |error| unreadable(named, &error);
         // Replace the target of a symbolic link, not the link. A dangling link may be a volume that is not mounted.
         let path =
             if named.is_symlink() { fs::canonicalize(named).map_err(unreadable)? } else { named.into() };
         refuse_devices(&path).map_err(unreadable)?;
         let lock = lock(&path)?;
         recover(&path).map_err(unreadable)?;
-        let file = NodesFile { path, _lock: lock, texts: Mutex::default() };
-        let bytes = match input::read(&file.path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok((file, None)),
-            other => other.map_err(unreadable)?,
-        };
-        // A node that has records has written `nodes.conf` before.
-        if bytes.is_empty() && !file.records_path().exists() {
-            return Ok((file, None));
-        }
-        // Redis takes a node's name in any encoding. Elsewhere in the file, the parser refuses bytes that are not
-        // UTF-8.
-        let text = String::from_utf8_lossy(&bytes);
-        let conf = NodesConf::parse_file(text.trim_start_matches('\u{feff}'), tls).map_err(|error| {
-            format!(
-                "{error}. Correct {}, or remove it to start as a new node that knows no cluster.",
-                file.path.display()
-            )
-        })?;
-        Ok((file, Some(conf)))
-    }
-
-    /// Replaces the text of `nodes.conf`; it is on disk when this returns.
-    pub fn write(&self, text: &str) -> Result<(), String> {
-        self.put(self.path.clone(), text.into())
+        Ok(NodesFile { path, _lock: lock, texts: Mutex::default(), parts: Mutex::default() })
     }
 
     /// Reads the in-sync records. Only a node that has had to do with an in-sync set has the file. A voter whose
@@ -79,10 +68,12 @@ impl NodesFile {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error.to_string()),
             Ok(bytes) => match checksum::check(&bytes) {
-                Ok(_) => {
-                    let records = Records::parse(&String::from_utf8_lossy(&bytes));
-                    self.texts.lock().extend(String::from_utf8(bytes).ok().map(|text| (path.clone(), text)));
-                    records.map(Some)
+                Ok(checked) => {
+                    let text = String::from_utf8_lossy(&bytes);
+                    let (records, copy) = copy::split(&text);
+                    let nodes = if checked == Checked::Sound { copy } else { String::new() };
+                    *self.parts.lock() = Parts { records: Some(records), nodes };
+                    Records::parse(&text).map(Some)
                 }
                 Err(damage) => {
                     return set_record_aside(&path, damage, "gives up its votes", history).map(|()| None);
@@ -97,16 +88,86 @@ impl NodesFile {
         })
     }
 
-    /// Replaces the text of `nodes.conf.insync`; it is on disk when this returns.
-    pub fn write_records(&self, text: &str) -> Result<(), String> {
-        self.put(self.records_path(), checksum::add(text))
+    /// Reads `nodes.conf`, after the records. `tls` is `tls-cluster`, which says what kind the one port in an old file is.
+    /// A missing file is damage only if the node still `has_data`: people remove both to make a node new.
+    pub fn read_nodes(
+        &self,
+        tls: bool,
+        has_data: bool,
+        history: &Journal,
+    ) -> Result<Option<NodesConf>, String> {
+        // Redis takes a node's name in any encoding. Elsewhere in the file, the parser refuses bytes that are not UTF-8.
+        let parse = |bytes: &[u8]| {
+            NodesConf::parse_file(String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}'), tls)
+        };
+        let found = match input::read(&self.path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
+            other => Some(other.map_err(|error| unreadable(&self.path, &error))?),
+        };
+        let copy = self.parts.lock().nodes.clone();
+        if let Ok(conf) = parse(copy.as_bytes()) {
+            let fault = match &found {
+                None => has_data.then(|| "it is missing".into()),
+                Some(bytes) => copy::fault_of(bytes, &copy).map(String::from).or_else(|| {
+                    parse(bytes).err().map(|error| format!("line {} is not understood", error.line))
+                }),
+            };
+            if let Some(fault) = fault {
+                self.keep_damaged(&fault, history)?;
+                return Ok(Some(conf));
+            }
+        }
+        // A node that has records has written `nodes.conf` before.
+        let Some(bytes) = found.filter(|bytes| !bytes.is_empty() || self.records_path().exists()) else {
+            return Ok(None);
+        };
+        parse(&bytes).map(Some).map_err(|error| {
+            format!(
+                "{error}. Correct {}, or remove it to start as a new node that knows no cluster.",
+                self.path.display()
+            )
+        })
     }
 
-    fn put(&self, path: PathBuf, text: String) -> Result<(), String> {
-        let mut texts = self.texts.lock();
-        texts.remove(&path);
-        write(&path, &text)?;
-        texts.insert(path, text);
+    /// Reports that `nodes.conf` is damaged, and keeps it under a second name until the start replaces it.
+    fn keep_damaged(&self, fault: &str, history: &Journal) -> Result<(), String> {
+        let records = self.records_path();
+        let action = format!("takes its id and its cluster from {}", records.display());
+        history.add(Event::report_damage(&self.path, fault, &action));
+        damaged::keep(&self.path, self.path.parent().unwrap_or(Path::new("."))).map_err(|error| {
+            format!("Can't keep the damaged {}: {error}. Make room in its folder.", self.path.display())
+        })
+    }
+
+    /// Replaces the text of `nodes.conf`; it is on disk when this returns. The copy is written at the same time, so that it
+    /// adds no sync to a failover.
+    pub fn write(&self, text: &str) -> Result<(), String> {
+        self.parts.lock().nodes = text.into();
+        let Some(with_copy) = self.parts.lock().text() else { return self.put(&self.path, text) };
+        let put_copy = || self.put(&self.records_path(), &with_copy);
+        std::thread::scope(|scope| {
+            let thread =
+                std::thread::Builder::new().name("cluster-copy".into()).spawn_scoped(scope, put_copy);
+            self.put(&self.path, text)?;
+            // The node can do without the copy, and the next write tries again.
+            if let Err(error) = thread.ok().and_then(|thread| thread.join().ok()).unwrap_or_else(put_copy) {
+                warning!("Can't write {error}. Fix the disk.");
+            }
+            Ok(())
+        })
+    }
+
+    /// Replaces the records in `nodes.conf.insync`; they are on disk when this returns.
+    pub fn write_records(&self, records: &str) -> Result<(), String> {
+        self.parts.lock().records = Some(records.into());
+        let text = self.parts.lock().text().unwrap_or_default();
+        self.put(&self.records_path(), &text)
+    }
+
+    fn put(&self, path: &Path, text: &str) -> Result<(), String> {
+        self.texts.lock().remove(path);
+        write(path, text)?;
+        self.texts.lock().insert(path.into(), text.into());
         Ok(())
     }
 
@@ -115,6 +176,13 @@ impl NodesFile {
         path.push(".insync");
         path.into()
     }
+}
+
+fn unreadable(path: &Path, error: &io::Error) -> String {
+    format!(
+        "Loading the cluster node config from {}: {error}. Correct the file, or the directive 'cluster-config-file'.",
+        path.display()
+    )
 }
 
 impl SmallFiles for NodesFile {
@@ -157,89 +225,5 @@ fn lock(path: &Path) -> Result<File, String> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const STORED: &str = include_str!("../../tests/stored/30b9606/nodes.conf");
-
-    #[test]
-    fn a_stored_file_opens_whole_and_for_one_node_only() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("nodes.conf");
-        fs::write(&path, STORED).unwrap();
-        let (file, conf) = NodesFile::open(&path, false).unwrap();
-        assert_eq!(
-            conf.unwrap().to_text(),
-            STORED.replace(" connected", " disconnected"),
-            "all but the links"
-        );
-        file.write(STORED).unwrap();
-        assert!(NodesFile::open(&path, false).unwrap_err().contains("already used by a different"));
-    }
-
-    #[test]
-    fn stored_records_open_also_as_an_editor_leaves_them_and_damaged_ones_do_not() {
-        const RECORDS: &str = include_str!("../../tests/stored/a518c4f/nodes.conf.insync");
-        let dir = tempfile::tempdir().unwrap();
-        let (file, _) = NodesFile::open(&dir.path().join("nodes.conf"), false).unwrap();
-        assert_eq!(file.read_records(&Journal::default()), Ok(None));
-        let read = |text: &str| write(&file.records_path(), text).and(file.read_records(&Journal::default()));
-        let records = read(RECORDS).unwrap();
-        assert_eq!(read(&format!("\u{feff}{}", RECORDS.replace('\n', " # x\r\n"))).unwrap(), records);
-        assert!(read(&RECORDS[..400]).unwrap_err().contains("nodes.conf.insync: line 3 is damaged"));
-        assert!(read("# A heading.\n").unwrap_err().contains("'node' is missing"));
-
-        let conf = NodesConf::parse(include_str!("../../tests/stored/a518c4f/nodes.conf"), false).unwrap();
-        let now = redoubt_cluster::Now::default();
-        let mut cluster = redoubt_cluster::Cluster::new(Default::default(), Some(conf), 0, now);
-        cluster.load_records(now, records.unwrap());
-        let fields = std::collections::BTreeMap::from_iter(cluster.describe_insync());
-        let shown = ["epoch", "slots", "copies", "patience-ms"].map(|name| &*fields[name]);
-        assert_eq!(shown, ["4", "0-16383", "3dada31414275250 f625f19895eb31a3", "1000"]);
-        assert_eq!(fields["seats"].split(' ').count(), 3);
-    }
-
-    #[test]
-    fn damaged_records_are_set_aside() {
-        const RECORDS: &str = include_str!("../../tests/stored/sums/nodes.conf.insync");
-        let dir = tempfile::tempdir().unwrap();
-        let (file, _) = NodesFile::open(&dir.path().join("nodes.conf"), false).unwrap();
-        file.write_records(RECORDS.split_once('\n').unwrap().1).unwrap();
-        assert_eq!(fs::read_to_string(file.records_path()).unwrap(), RECORDS);
-        assert!(file.read_records(&Journal::default()).unwrap().is_some());
-        for text in [&RECORDS.replace("0-16383", "0-12383"), &RECORDS[..RECORDS.len() - 2], ""] {
-            fs::write(file.records_path(), text).unwrap();
-            assert_eq!(file.read_records(&Journal::default()), Ok(None));
-        }
-        assert_eq!(redoubt_wire::damaged::count(dir.path()), 3);
-    }
-
-    #[test]
-    fn a_file_that_is_cut_off_anywhere_is_refused() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("nodes.conf");
-        fs::write(dir.path().join("nodes.conf.insync"), "").unwrap();
-        for end in 0..STORED.trim_end().len() {
-            fs::write(&path, &STORED[..end]).unwrap();
-            assert!(NodesFile::open(&path, false).is_err(), "{end}");
-        }
-    }
-
-    #[test]
-    fn only_a_missing_or_empty_file_makes_a_new_node() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = |name: &str| dir.path().join(name);
-        for (name, text) in [("empty", &b""[..]), ("cut", &STORED.as_bytes()[..60]), ("binary", b"\xff\0")] {
-            fs::write(path(name), text).unwrap();
-        }
-        fs::create_dir(path("folder")).unwrap();
-        std::os::unix::fs::symlink(path("unmounted"), path("link")).unwrap();
-        for name in ["missing", "empty"] {
-            assert!(NodesFile::open(&path(name), false).unwrap().1.is_none(), "{name}");
-        }
-        for name in ["cut", "binary", "folder", "link"] {
-            let error = NodesFile::open(&path(name), false).unwrap_err();
-            assert!(error.contains(path(name).to_str().unwrap()), "{error}");
-        }
-    }
-}
+#[path = "file_tests.rs"]
+mod tests;

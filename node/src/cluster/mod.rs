@@ -5,6 +5,7 @@
 //! disk is slow or hangs. A task of the control thread brings the machine's orders to an engine that no client wakes.
 
 mod bus;
+mod copy;
 mod file;
 mod link;
 pub mod migrate;
@@ -52,8 +53,11 @@ pub async fn open(
 ) -> Result<Opened, String> {
     config.bus_port()?;
     let path = config.dir.join(&config.cluster_config_file);
-    let (file, conf) = NodesFile::open(&path, config.tls_cluster)?;
+    let file = NodesFile::open(&path)?;
     let records = file.read_records(history)?;
+    let has_data =
+        [&config.dbfilename, &config.appenddirname].iter().any(|name| config.dir.join(name).exists());
+    let conf = file.read_nodes(config.tls_cluster, has_data, history)?;
     config.replicaof = conf.as_ref().and_then(|conf| master_in(conf, config.tls_replication));
     let (go, begins) = mpsc::channel();
     let (made, runtime) = tokio::sync::oneshot::channel();

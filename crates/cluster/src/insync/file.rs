@@ -178,3 +178,16 @@ impl Cluster {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_notes_are_read() {
+        let stored = include_str!("../../../../node/tests/stored/copies/nodes.conf.insync");
+        let given_up = "#= given-up ed0f28e2f42ae70e0d9b0d9ac878925de2667291\n";
+        let (_, kept) = Records::parse(&format!("{stored}{given_up}")).unwrap().kept.pop_first().unwrap();
+        assert_eq!((kept.outlasted, kept.is_given_up), (1, true));
+    }
+}

@@ -377,6 +377,13 @@ async fn a_first_file_with_checksums_opens_whole() {
 }
 
 #[tokio::test]
+async fn a_first_file_with_checksums_in_its_manifest_and_a_failed_sync_opens_whole() {
+    let disk = Disk::new();
+    disk.copy_stored("copies");
+    assert_eq!(disk.start().unwrap().run("GET greeting"), "$5\r\nhello\r\n");
+}
+
+#[tokio::test]
 async fn a_changed_command_or_a_shortened_earlier_increment_ends_the_start() {
     type Change = fn(&str) -> String;
     let changes: [(Change, &str); 5] = [
