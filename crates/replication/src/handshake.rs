@@ -96,9 +96,15 @@ impl ReplicaLink {
     fn handle_pong(&mut self, now_ms: u64, line: &[u8]) {
         self.retry.saw_master_down.get_or_insert(false);
         // Continue after a `maxclients` error too: the master keeps reserved connections, and grants one when it sees
-        // REPLCONF.
-        let accepted: [&[u8]; 5] =
-            [b"+", b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted", b"-ERR max number of clients"];
+        // REPLCONF. And after MISCONF: a master whose disk fails needs a replica more than ever.
+        let accepted: [&[u8]; 6] = [
+            b"+",
+            b"-NOAUTH",
+            b"-NOPERM",
+            b"-ERR operation not permitted",
+            b"-ERR max number of clients",
+            b"-MISCONF",
+        ];
         if !accepted.iter().any(|start| line.starts_with(start)) {
             let text = String::from_utf8_lossy(line);
             self.log(Level::Warning, format!("Error reply to PING from master: '{text}'"));

@@ -92,6 +92,15 @@ impl Bench {
 }
 
 #[test]
+fn the_handshake_goes_on_with_a_master_whose_disk_fails() {
+    let mut bench = Bench::new(true, |_| {});
+    bench.link.connected(1);
+    assert_eq!(bench.outputs(), ["Connect", "PING"]);
+    bench.receive(2, "-MISCONF Errors writing to the AOF file: No space left on device\r\n");
+    assert_eq!(bench.outputs()[0], "REPLCONF listening-port 6380");
+}
+
+#[test]
 fn the_handshake_says_who_we_are() {
     let mut bench = Bench::new(true, |config| {
         config.user = Some("repl".into());
