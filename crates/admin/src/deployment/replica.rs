@@ -47,6 +47,9 @@ impl Flaw {
     /// The flaw in words, to follow the replica's name.
     pub fn describe(self, replica: &Info) -> String {
         match (self, replica.master_link_down_since_seconds) {
+            (Flaw::Differs, _) if replica.replica_keys_differ => {
+                "has other numbers of keys than its master".into()
+            }
             (Flaw::Differs, _) => {
                 "may hold other data than its master: it was writable, evicted keys, or failed a command"
                     .into()

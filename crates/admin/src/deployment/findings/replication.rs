@@ -42,6 +42,12 @@ fn judge_master(master: &Node, found: &mut Found) {
             "its clients are paused".into(),
             Fix::of("If no failover is running, run", Act::send(member, "CLIENT UNPAUSE"), "."),
         )
+    } else if info.awaits_set() && info.sickness.is_some() && info.insync_replicas == Some(0) {
+        let fix = "Repair its disk, or start a replica, which then takes over.";
+        (
+            "it is alone in its in-sync set, and its disk takes no writes".into(),
+            Fix::new(fix, [Act::repair(member)]),
+        )
     } else if info.awaits_set() {
         let (voters, command) =
             if master.cluster.is_some() { ("of its voters", "CLUSTER") } else { ("Sentinels", "SENTINEL") };

@@ -47,6 +47,20 @@ fn a_sick_disk_comes_before_the_recovery_that_needs_it() {
 }
 
 #[test]
+fn a_lone_master_that_waits_for_its_disk_is_not_said_to_miss_its_voters() {
+    let mut deployment = under_sentinels("abc", "abc");
+    deployment.nodes[0].member.info.read("\ninsync_state:stalled\ninsync_replicas:0\nsickness:disk-full");
+    assert_eq!(acts_of(&deployment, "master-refuses"), [Act::Repair { host: "a".into() }]);
+}
+
+#[test]
+fn a_sentinel_that_keeps_a_damaged_state_is_reported() {
+    let mut deployment = under_sentinels("ab", "abc");
+    deployment.sentinels[2].member.info.read("\ndamaged_files:1");
+    assert_eq!(acts_of(&deployment, "files-damaged"), [Act::Repair { host: "c".into() }]);
+}
+
+#[test]
 fn all_dead_nodes_are_removed_at_once_and_only_while_service_works() {
     let mut deployment = cluster(&["abc"]);
     deployment.nodes[1..].iter_mut().for_each(|node| stop(&mut node.member));
