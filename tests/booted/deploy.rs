@@ -59,6 +59,10 @@ in_both_modes!(
     upgrade
 );
 in_both_modes!(
+    with_booted_systemd_and_with_dpkg_and_with_sshd_and_with_released_the_last_release_comes_and_goes,
+    last_release
+);
+in_both_modes!(
     with_booted_systemd_and_with_dpkg_and_with_sshd_and_with_ansible_a_second_run_is_idle,
     playbook
 );
@@ -325,17 +329,38 @@ async fn kills(mode: &'static str) {
     life.site.matches().await;
 }
 
+/// Makes the packages of the release whose programs are in this folder beside ours. They go to `target/debian/old`.
+fn pack_release(life: &Life, folder: &str) {
+    // A release packs nothing without a lab, so it gets ours. No host installs it.
+    let pack = r#"git -C "$0" archive "$(cat "$1/../$2/commit")" | tar -x
+        mkdir released; ln -s "$1/../$2"/redoubt* "$1/redoubt-lab" released
+        make deb BUILD=released PACKAGES=../packages/old COMPRESSION=-Znone"#;
+    let mut make = Command::new("sh");
+    make.args(["-ec", pack]).arg(sources()).arg(programs()).arg(folder);
+    let made = make.current_dir(life.site.scratch.subdir("old").unwrap()).output().unwrap();
+    assert!(made.status.success(), "{made:?}");
+}
+
+/// The programs of release 0.3 refuse a directive that `init` writes.
+async fn last_release(mode: &'static str) {
+    let mut life = Life::before(mode, 3).await;
+    pack_release(&life, "released");
+    life.site.desk(&format!("{}; {DEPLOY}/old | grep 'lacks sync-when-alone'", init(mode))).await;
+    let version = env!("CARGO_PKG_VERSION");
+    for (what, packages, version) in
+        [("the upgrade", "", version), ("the way back", "/old", "0.3.0"), ("the upgrade again", "", version)]
+    {
+        let said = life.change(what, &format!("{DEPLOY}{packages}")).await;
+        assert!(said.matches(&format!("is back, and runs Redoubt {version}")).count() >= 6, "{said}");
+        life.site.desk(&format!("{DEPLOY}{packages} | grep 'hosts match'")).await;
+    }
+    life.all_nodes_have("sync-when-alone", "yes").await;
+}
+
 /// A deployment that release 0.2 has set up, and that commands have changed since.
 async fn released(mode: &'static str) -> Life {
     let mut life = Life::before(mode, 3).await;
-    // That release packs nothing without a lab, so it gets ours. No host installs it.
-    let pack = r#"git -C "$0" archive "$(cat "$1/../released/commit")" | tar -x
-        mkdir released; ln -s "$1"/../released/redoubt* "$1/redoubt-lab" released
-        make deb BUILD=released PACKAGES=../packages/old COMPRESSION=-Znone"#;
-    let mut make = Command::new("sh");
-    make.args(["-ec", pack]).arg(sources()).arg(programs());
-    let made = make.current_dir(life.site.scratch.subdir("old").unwrap()).output().unwrap();
-    assert!(made.status.success(), "{made:?}");
+    pack_release(&life, "released/second");
     for terminal in &mut life.site.terminals {
         terminal.run("dpkg -i /usr/local/src/packages/old/redoubt{,ctl}_*.deb").await;
     }

@@ -27,9 +27,9 @@ fn current() -> PathBuf {
 }
 
 /// For each release, the folders of an upgrade from it and of the way back.
-fn up_and_back() -> [[PathBuf; 3]; 2] {
+fn up_and_back() -> [[PathBuf; 3]; 3] {
     let last = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("released");
-    [last.join("first"), last].map(|folder| {
+    [last.join("first"), last.join("second"), last].map(|folder| {
         assert!(folder.join(PROGRAMS[0]).exists(), "run tests/released, which fills {}", folder.display());
         [folder.clone(), current(), folder]
     })
@@ -227,8 +227,9 @@ async fn with_released_programs_a_cluster_goes_up_and_back() {
 #[ignore = "needs the programs that tests/released builds"]
 async fn with_released_programs_a_cluster_with_sets_goes_up_and_back() {
     // The clusters of the first release have no sets.
-    let [_, last] = up_and_back();
-    roll_cluster(&last, 1).await;
+    for folders in &up_and_back()[1..] {
+        roll_cluster(folders, 1).await;
+    }
 }
 
 #[tokio::test]

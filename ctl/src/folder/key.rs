@@ -80,6 +80,10 @@ impl Key {
     pub fn is_since_0_3(&self) -> bool {
         SINCE_0_3.contains(&&*self.name)
     }
+
+    pub fn is_since_0_4(&self) -> bool {
+        config::row(self.name.as_bytes()).is_some_and(|row| row.is_since_0_4())
+    }
 }
 
 /// Reads a key as members write it.

@@ -9,7 +9,7 @@ use super::blueprint::{AppendFsync, Blueprint, Host, Sentinels, VirtualIp};
 use super::files::{AGENT, CA_CERTIFICATE, CTL, Files, PEER_NAME, SENTINEL, node};
 
 const TLS_FOLDER: &str = "/etc/redoubt/tls";
-/// The time after which a master's host that refuses connections counts as down. systemd restarts a node much later.
+/// The time after which a master's host that refuses connections counts as down. systemd restarts a node after a second at least.
 const DOWN_ON_REFUSED_MS: u64 = 50;
 /// From version 8 on, libraries expect the modules for search and JSON, which Redoubt does not have.
 const REPORTED_VERSION: &str = "7.4.0";

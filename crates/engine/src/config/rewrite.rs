@@ -67,8 +67,16 @@ fn is_known(name: &[u8]) -> bool {
 impl Row {
     /// Whether the directive has to leave a file that release 0.2 is to read.
     pub fn is_since_0_3(&self) -> bool {
-        let released = [include_str!("tests/released/0.1.txt"), include_str!("tests/released/0.2.txt")];
-        let mut names = released.into_iter().flat_map(str::split_whitespace);
+        self.is_newer_than(&[include_str!("tests/released/0.1.txt"), include_str!("tests/released/0.2.txt")])
+    }
+
+    /// Whether the directive has to leave a file that release 0.3 is to read.
+    pub fn is_since_0_4(&self) -> bool {
+        self.is_since_0_3() && self.is_newer_than(&[include_str!("tests/released/0.3.txt")])
+    }
+
+    fn is_newer_than(&self, released: &[&str]) -> bool {
+        let mut names = released.iter().flat_map(|names| names.split_whitespace());
         matches!(self.standing, Standing::Live(_)) && !names.any(|name| name == self.name)
     }
 }

@@ -6,6 +6,7 @@
 mod certificates;
 mod checks;
 mod facts;
+mod older;
 mod packages;
 mod plan;
 pub mod rebuild;
@@ -149,8 +150,18 @@ fn look(ctl: &Ctl, ssh: &Ssh, args: &Arguments) -> Result<Site> {
             facts.as_ref().filter(|it| !it.running.is_empty()).and_then(|it| it.files.get(TRUSTED).cloned());
         Leaver { host: host.clone(), is_in_reach: facts.is_some(), may_have_data, trusted }
     });
-    let mut site = Site { folder, packages, machines, leaving, adopted: Vec::new() };
+    let mut site = Site {
+        folder,
+        packages,
+        machines,
+        leaving,
+        adopted: Vec::new(),
+        for_older_programs: BTreeMap::new(),
+    };
     site.adopt()?;
+    if let Some(warning) = site.fit_files_to_programs() {
+        ctl.out.say(warning);
+    }
     refuse(site.objections()).map(|()| site)
 }
 

@@ -3,6 +3,8 @@
 //! No run leaves a note of how far it came. Each step follows from a difference that the hosts or the members show, and
 //! ends that difference.
 
+use std::collections::BTreeMap;
+
 use redoubt_admin::deployment::{Deployment, Member, Mode, Sentinel};
 use redoubt_admin::terminal::joined;
 
@@ -23,6 +25,8 @@ pub struct Site {
     pub leaving: Vec<Leaver>,
     /// The hosts whose settings go into the folder, since one side has classic files.
     pub adopted: Vec<String>,
+    /// The files for each host whose programs would refuse those in the folder (`older`).
+    pub for_older_programs: BTreeMap<String, Files>,
 }
 
 pub struct Machine {
@@ -79,7 +83,8 @@ impl Machine {
 
 impl Site {
     pub fn wanted(&self, machine: &Machine) -> &Files {
-        &self.folder.hosts[&machine.host.name]
+        let name = &machine.host.name;
+        self.for_older_programs.get(name).unwrap_or_else(|| &self.folder.hosts[name])
     }
 
     /// Whether no host has data, so that a deployment is founded.
@@ -229,6 +234,7 @@ impl Site {
             |host: &Host| Vec::from_iter(members().filter(|member| member.host.parse() == Ok(host.address)));
         let (new, old): (Vec<_>, Vec<_>) = self.machines.iter().partition(|machine| machine.facts.is_blank());
         let mut steps = Vec::from_iter((!self.adopted.is_empty()).then_some(Step::Adopt));
+        let mut before_install = Vec::new();
         steps.push(self.install());
         if old.iter().any(|machine| self.differing(machine).iter().any(|name| name.starts_with("tls/"))) {
             steps.push(Step::Certificates);
@@ -237,6 +243,16 @@ impl Site {
         for machine in old {
             let mut names = self.differing(machine);
             names.retain(|name| !name.starts_with("tls/"));
+            // Once the older programs are installed, a member that crashes has to find a file that they can read.
+            let too_new = Vec::from_iter(names.extract_if(.., |name| self.is_too_new(machine, name)));
+            if !too_new.is_empty() {
+                let is_started = self.is_started(machine);
+                before_install.push(if is_started {
+                    Step::Reload(machine, too_new)
+                } else {
+                    Step::Start(machine, too_new)
+                });
+            }
             if !self.is_started(machine) {
                 // The new files may be what a member needs in order to start. A classic one has to give up its state first.
                 let units = self.units();
@@ -255,6 +271,7 @@ impl Site {
                 reloads.push(Step::Reload(machine, names));
             }
         }
+        steps.splice(0..0, before_install);
         // Dead members hold up every other change. Those that work stay until their successors do.
         let works = |leaver: &&Leaver| {
             let members = on(&leaver.host);

@@ -10,11 +10,17 @@ fn site(flags: &str) -> Site {
     let scratch = tempfile::tempdir().unwrap();
     init(scratch.path(), &format!("--mode {flags} --memory 1gb --out @ 10.0.0.1 10.0.0.2 10.0.0.3")).unwrap();
     let folder = Folder::read(scratch.path()).unwrap();
-    let mut site =
-        Site { folder, packages: None, machines: Vec::new(), leaving: Vec::new(), adopted: Vec::new() };
+    let mut site = Site {
+        folder,
+        packages: None,
+        machines: Vec::new(),
+        leaving: Vec::new(),
+        adopted: Vec::new(),
+        for_older_programs: BTreeMap::new(),
+    };
     for host in site.folder.blueprint.hosts.clone() {
         let facts = Facts {
-            version: "0.3.0".into(),
+            version: "0.4.0".into(),
             has_data: true,
             running: site.units().into_iter().map(|unit| (unit.name, false)).collect(),
             enabled: site.units().into_iter().map(|unit| unit.name).collect(),
@@ -198,13 +204,43 @@ fn the_files_of_a_host_show_all_choices_of_init() {
 
 #[test]
 fn the_way_back_takes_out_all_directives_that_the_manual_names() {
-    let rows =
-        include_str!("../../../../../docs/maintenance.md").lines().filter(|line| line.starts_with("| 0.3 |"));
+    let rows = include_str!("../../../../../docs/maintenance.md")
+        .lines()
+        .filter(|line| line.starts_with("| 0.3 |") || line.starts_with("| 0.4 |"));
     for name in
         rows.flat_map(|row| row.split('`').skip(1).step_by(2)).filter(|name| *name != "config-read-only")
     {
         assert!(crate::folder::key::SINCE_0_3.contains(&name), "{name}");
     }
+}
+
+#[test]
+fn hosts_lose_the_newer_directives_before_they_go_back_to_0_3_and_get_them_after_an_upgrade() {
+    let packages = |version: &str| {
+        Some(Packages { folder: PathBuf::new(), version: version.into(), architectures: Default::default() })
+    };
+    let mut site = Site { packages: packages("0.3.0"), ..site("sentinel") };
+    assert!(site.fit_files_to_programs().unwrap().contains("lacks sync-when-alone."));
+    assert!(site.folder.hosts["10.0.0.1"][NODE].contains("sync-when-alone yes"));
+    let back = plan(&site);
+    assert!(back.rfind("(sync-when-alone), and reload").unwrap() < back.find("Install").unwrap(), "{back}");
+
+    for machine in &mut site.machines {
+        machine.facts.files = site.for_older_programs[&machine.host.name].clone();
+        machine.facts.version = "0.3.0".into();
+        assert!(
+            !machine.facts.text(NODE).contains("sync-when")
+                && !machine.facts.text(NODE).contains("on disk before")
+        );
+    }
+    (site.packages, site.for_older_programs) = (None, BTreeMap::new());
+    assert!(site.fit_files_to_programs().is_some());
+    assert!(!plan(&site).contains("write"), "{}", plan(&site));
+
+    (site.packages, site.for_older_programs) = (packages("0.4.0"), BTreeMap::new());
+    assert_eq!(site.fit_files_to_programs(), None);
+    let forward = plan(&site);
+    assert!(forward.find("Restart").unwrap() < forward.find("(sync-when-alone)").unwrap(), "{forward}");
 }
 
 /// A folder of `init` that stays on disk.
