@@ -43,6 +43,10 @@ pub(super) const EVEN: Option<Bias> = None;
 pub(super) const CALM: Option<Bias> = bias(any, |_, _| {});
 pub(super) const CALM_WITH_TWO_MEMBERS: Option<Bias> = bias(has_two_members, |_, _| {});
 pub(super) const CALM_IN_ZONES: Option<Bias> = bias(|plan, _| plan.zones >= 3 && plan.masters > 1, |_, _| {});
+pub(super) const CALM_WITH_SYNCS: Option<Bias> = bias(
+    |plan, sets| any(plan, sets) && sets.syncs_alone && sets.with_file == 1.0 && sets.durable == 0.0,
+    |_, _| {},
+);
 pub(super) const BESIDE_REDIS: Option<Bias> =
     bias(|plan, sets| plan.classic > 0 && sets.settings.is_on(), |_, _| {});
 pub(super) const FULL_SYNCS: Option<Bias> = bias(any, World::force_full_sync);

@@ -66,6 +66,9 @@ impl World {
         if world.rng.random_bool(DAMAGED_DISKS) {
             world.check_damaged_disk();
         }
+        if world.sets().syncs_alone {
+            world.check_lone_master();
+        }
         if world.rng.random_bool(GIVEN_UP_HOSTS) {
             world.check_given_up_hosts();
         }

@@ -3,7 +3,8 @@
 //!
 //! Clients read and write at every node that takes itself for a slot's master, and `promise` checks that all replies fit
 //! one history, and `votes` checks the seats. `store` is a node's engine, `links` its replication, and `jobs` its migrations.
-//! `faults` adds to the usual faults, `power` has power cuts, `disks` damaged files, and `given_up` hosts that return after a
+//! `faults` adds to the usual faults, `power` has power cuts, `disks` damaged files, `alone` masters
+//! without a replica, and `given_up` hosts that return after a
 //! recovery. `service` checks that writes resume under faults that last, and `operator` changes the cluster and repairs what
 //! only a person may.
 //!
@@ -12,6 +13,7 @@
 //! REDOUBT_SHARDS_SEEDS=100000 cargo test --release -p redoubt-cluster shards::tests::faults -- --nocapture
 //! ```
 
+mod alone;
 mod biases;
 mod disks;
 mod faults;
@@ -58,6 +60,8 @@ pub(crate) struct Sets {
     pub with_file: f64,
     /// `recover-after-power-cut`.
     pub recovers: bool,
+    /// `sync-when-alone`.
+    pub syncs_alone: bool,
     /// The share of starts after which a node uses and heeds only the long lease, as versions before 0.3.0 do.
     pub long_leases: f64,
     /// The share of faults that may take the memory of a set's last member.
@@ -139,6 +143,7 @@ impl Plan {
                 durable,
                 with_file: [0.0, 0.5, 1.0, 1.0][rng.random_range(0..4)],
                 recovers: !toggles && rng.random_bool(0.7),
+                syncs_alone: seed % 2 == 1,
                 long_leases: [0.0, 0.0, 0.5][rng.random_range(0..3)],
                 reckless: 0.1,
                 bias: None,
@@ -234,7 +239,7 @@ impl World {
                 self.tend_links(host);
                 self.sync_file_by_chance(host);
                 self.run_command(host);
-                if self.shards.stores[host].master.is_none() {
+                if self.shards.stores[host].master.is_none() || self.shards.stores[host].member.syncs() {
                     self.settle_engine(host);
                 }
             }

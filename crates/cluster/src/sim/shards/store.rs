@@ -10,6 +10,7 @@ use redoubt_insync::{
 use redoubt_wire::slot_set::SlotSet;
 
 use super::Event;
+use super::alone::Syncs;
 use super::jobs::Jobs;
 use super::links::{Feed, Uplink};
 use super::promise::{Chain, Reply};
@@ -42,6 +43,8 @@ pub(super) struct Files {
     /// The two facts of `dump.rdb.insync`.
     pub terms: Terms,
     pub claim: Option<CopyId>,
+    /// The claim that a master has written in order to be alone. It becomes `claim` when the node ends.
+    pub claim_alone: Option<CopyId>,
     /// The copy that `dataset` is the append-only file of, if that file is sound.
     pub file_of: Option<CopyId>,
     /// `nodes.conf.insync`, and a write of it that is in progress.
@@ -58,6 +61,7 @@ pub(super) struct Store {
     pub is_durable: bool,
     /// The node writes everything to an append-only file before it acknowledges, but syncs only now and then.
     pub has_file: bool,
+    pub syncs: Syncs,
     /// When the timer of `member` fires.
     pub timer_at: Option<Ms>,
     pub member: Member,
@@ -117,6 +121,7 @@ impl Store {
             files,
             is_durable,
             has_file,
+            syncs: Syncs::default(),
             timer_at: None,
             master: None,
             uplink: Uplink::default(),
@@ -171,6 +176,7 @@ impl World {
         let Files { directives, terms, claim, file_of, .. } = store.files;
         let copy = claim.or(file_of.map(|former| former.after_power_cut(fresh))).unwrap_or(fresh);
         store.files.file_of = file_of.map(|_| copy);
+        store.files.claim_alone.take_if(|claimed| *claimed != copy);
         store.member = Member::new(self.now, copy, is_master, directives, terms);
         store.member.set_data_epoch(store.dataset.beat.terms.epoch);
         store.member.set_zone(&self.plan.zone(host));
@@ -224,6 +230,7 @@ impl World {
             files.file_of = has_file.then(|| store.member.copy());
             files.claim = store.member.is_on().then(|| store.member.copy());
         }
+        store.leave_claim(reached_disk && !is_ill);
     }
 
     /// Takes those outputs of a host's bus that concern the engine or its files, and returns the others.
@@ -419,7 +426,8 @@ impl World {
         let store = &mut self.shards.stores[host];
         store.member.replace_copy(copy);
         store.member.set_data_epoch(0);
-        store.dataset = Dataset::empty(keys);
+        (store.dataset, store.syncs, store.files.claim_alone) =
+            (Dataset::empty(keys), Syncs::default(), None);
         let had_records = !store.jobs.migrations.records().is_empty();
         store.jobs.migrations.load(Vec::new());
         if had_records {
@@ -540,12 +548,14 @@ impl World {
     }
 
     fn update_member(&mut self, host: usize) {
+        self.drive_file(host);
         let Store { member, feeds, dataset, paused_until, .. } = &mut self.shards.stores[host];
         let links: Vec<_> = feeds.values().filter_map(Feed::link).collect();
         member.update(
             self.now,
             &Facts { end: dataset.offset(), paused: *paused_until > self.now, links: &links },
         );
+        self.drive_file(host);
     }
 
     pub(super) fn trace_engine(&self, host: usize, text: impl FnOnce() -> String) {

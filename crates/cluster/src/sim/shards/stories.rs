@@ -16,6 +16,7 @@ pub(super) fn plan(masters: usize, replicas: usize) -> Plan {
         durable: 0.0,
         with_file: 0.0,
         recovers: false,
+        syncs_alone: false,
         long_leases: 0.0,
         reckless: 1.0,
         bias: None,

@@ -20,7 +20,7 @@ use Planted::{Bus, Member};
 /// A mistake for each of the ten rules, and for each way in which a cluster could go around the record. Each has a part of
 /// the text of the rule that it breaks, the runs in which to look, and the seed to try first, which saves time as long as
 /// that seed still finds the mistake.
-const MISTAKES: [(&str, Planted, &str, Option<Bias>, u64); 38] = [
+const MISTAKES: [(&str, Planted, &str, Option<Bias>, u64); 41] = [
     ("rule 1", Member(OfMember::KeepsItsId), "acknowledged write", FULL_SYNCS, 52),
     ("rule 2", Bus(Mistake::ConfirmsOlderRecord), "below its promise", EVEN, 110),
     ("rule 2", Bus(Mistake::GrantBeforeDisk), "not on its disk", EVEN, 0),
@@ -58,6 +58,9 @@ const MISTAKES: [(&str, Planted, &str, Option<Bias>, u64); 38] = [
     ("a silent loss", Bus(Mistake::TrustsRestartedMaster), "acknowledged write", CALM, 118),
     ("a damaged file", Bus(Mistake::TrustsDamagedFile), "acknowledged write", CALM, 16),
     ("a failed sync", Bus(Mistake::ForgetsFailedSync), "acknowledged write", CALM, 143),
+    ("a lone master", Member(OfMember::RepliesBeforeSync), "acknowledged write", CALM_WITH_SYNCS, 0),
+    ("a lone master", Member(OfMember::GoesAloneUnsynced), "has led to a loss", CALM_WITH_SYNCS, 0),
+    ("a lone master", Member(OfMember::OutrunsItsClaim), "acknowledged write", CALM_WITH_SYNCS, 0),
     ("a recovery", Bus(Mistake::IgnoresGivenUp), "was given up", CALM_IN_ONE_SHARD, 6),
 ];
 
