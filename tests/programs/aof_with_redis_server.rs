@@ -43,10 +43,10 @@ async fn rewrite(server: &Server) {
 
 /// Runs servers one after the other on one folder. Each adds writes to what the earlier servers left, and the next has
 /// to find all of them.
-async fn relay(lines: &[&str]) {
+async fn relay(other: &Path, lines: &[&str]) {
     let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let mut before = dataset::Contents::new();
-    for (turn, program) in [redis(), ours(), redis(), ours(), redis()].iter().enumerate() {
+    for (turn, program) in [other, &ours(), other, &ours(), other].iter().enumerate() {
         let mut server = start(&scratch, &format!("server-{turn}"), program, lines).await;
         let found = dataset::contents(server.addr()).await.unwrap();
         assert_eq!(dataset::difference(&before, &found), None, "turn {turn}");
@@ -65,12 +65,57 @@ async fn relay(lines: &[&str]) {
 
 #[tokio::test]
 async fn files_with_a_snapshot_as_their_base() {
-    relay(&[]).await;
+    relay(&redis(), &[]).await;
 }
 
 #[tokio::test]
 async fn files_of_commands_alone_with_times() {
-    relay(&["aof-use-rdb-preamble no", "aof-timestamp-enabled yes"]).await;
+    relay(&redis(), &["aof-use-rdb-preamble no", "aof-timestamp-enabled yes"]).await;
+}
+
+/// Lets `other` load the files that our node has written, and append to them. Our node then loads them again.
+async fn append_with(other: &Path) {
+    for lines in [&[][..], &["aof-use-rdb-preamble no"]] {
+        let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let mut before = dataset::Contents::new();
+        for (turn, program) in [&ours(), other, &ours(), other, &ours()].into_iter().enumerate() {
+            let mut server = start(&scratch, &format!("server-{turn}"), program, lines).await;
+            let found = dataset::contents(server.addr()).await.unwrap();
+            assert_eq!(dataset::difference(&before, &found), None, "{}, turn {turn}", other.display());
+            assert!(!server.log().contains("damaged"), "{}", server.log());
+            if turn == 0 {
+                dataset::fill(server.addr()).await.unwrap();
+                rewrite(&server).await;
+            }
+            dataset::churn(server.addr(), 1_000, turn as u64).await.unwrap();
+            before = dataset::contents(server.addr()).await.unwrap();
+            server.terminate().await.unwrap();
+        }
+    }
+}
+
+/// A program that `tests/peers` or `tests/released` has put into the target folder.
+fn installed(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap().join(path)
+}
+
+#[tokio::test]
+async fn with_peers_the_newest_servers_append_to_files_with_checksums() {
+    append_with(&installed("peers/redis-8.8")).await;
+    append_with(&installed("peers/valkey-9.1")).await;
+}
+
+#[tokio::test]
+#[ignore = "needs the servers of tests/peers --older"]
+async fn with_older_peers_redis_7_2_appends_to_files_with_checksums() {
+    append_with(&installed("peers/redis-7.2")).await;
+}
+
+#[tokio::test]
+#[ignore = "needs the programs that tests/released builds"]
+async fn with_released_the_last_release_appends_to_files_with_checksums() {
+    append_with(&installed("released/redoubt-node")).await;
+    relay(&installed("released/redoubt-node"), &[]).await;
 }
 
 #[tokio::test]
