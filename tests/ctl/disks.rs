@@ -299,6 +299,37 @@ impl Site {
         }
         self.check_copies().await
     }
+
+    /// Kills the replicas of a master, and cuts the power of its host right after writes that it has acknowledged alone.
+    async fn lone_round(&mut self, seed: u64) -> Outcome {
+        let random = &mut StdRng::seed_from_u64(seed);
+        self.write().await?;
+        self.check_copies().await?;
+        let (tag, mut shard) = (*TAGS.choose(random).unwrap(), Vec::new());
+        for node in self.running() {
+            shard.extend(self.read(node, tag).await.ok().map(|(is_master, ..)| (node, is_master)));
+        }
+        let master = shard.iter().find(|(_, is_master)| *is_master).ok_or("the shard has no master")?.0;
+        shard
+            .iter()
+            .filter(|(node, _)| *node != master)
+            .try_for_each(|(node, _)| self.rig.kill_node(*node))?;
+        for _ in 0..random.random_range(1..=20) {
+            self.write().await?;
+        }
+        let (info,): (String,) = self.send(master, redis::pipe().cmd("INFO").arg("replication")).await?;
+        if !info.contains("insync_replicas:0") {
+            return Err(format!("{master} is not alone").into());
+        }
+        let has_master = |host: &usize| self.rig.servers_on(&[*host]).any(|server| server.addr() == master);
+        let host = Rig::HOSTS.into_iter().find(has_master).unwrap();
+        self.rig.end(&[host], End::PowerCut, random).await?;
+        self.story += &format!("{master} was alone when host {host} lost its power; ");
+        self.rig.boot(&Rig::HOSTS).await?;
+        self.check_reads().await?;
+        self.healthy(&["data-set-aside"]).await?;
+        self.check_copies().await
+    }
 }
 
 fn in_own_network(test: &str, body: impl AsyncFnOnce()) {
@@ -379,6 +410,23 @@ fn with_netns_and_with_our_sentinel_a_power_cut_is_not_taken_for_damage() {
 fn with_netns_a_power_cut_is_not_taken_for_damage_in_three_shards() {
     in_own_network("with_netns_a_power_cut_is_not_taken_for_damage_in_three_shards", async || {
         play_power_cuts(Mode::Cluster).await;
+    });
+}
+
+#[test]
+fn with_netns_and_with_our_sentinel_the_crash_of_a_lone_masters_host_loses_nothing() {
+    in_own_network(
+        "with_netns_and_with_our_sentinel_the_crash_of_a_lone_masters_host_loses_nothing",
+        async || {
+            play(Mode::Sentinel, count("REDOUBT_LONE_CRASHES", 2, 25), Site::lone_round).await;
+        },
+    );
+}
+
+#[test]
+fn with_netns_the_crash_of_a_lone_masters_host_costs_three_shards_nothing() {
+    in_own_network("with_netns_the_crash_of_a_lone_masters_host_costs_three_shards_nothing", async || {
+        play(Mode::Cluster, count("REDOUBT_LONE_CRASHES", 2, 25), Site::lone_round).await;
     });
 }
 

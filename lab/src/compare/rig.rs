@@ -1,6 +1,7 @@
 //! The deployment that `redoubtctl init` writes, on three hosts of the loopback, for a test that ends and starts hosts
 //! by itself.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -65,7 +66,9 @@ impl Rig {
         if end == End::Stop {
             return try_join_all(self.servers_mut(hosts).map(Server::terminate)).await.map(|_| 0);
         }
-        self.servers_on(hosts).try_for_each(|server| server.running()?.signal(Signal::SIGKILL))?;
+        self.servers_on(hosts)
+            .filter(|server| server.is_up())
+            .try_for_each(|server| server.running()?.signal(Signal::SIGKILL))?;
         self.servers_mut(hosts).try_for_each(Server::kill)?;
         if end == End::Kill {
             return Ok(0);
@@ -74,9 +77,16 @@ impl Rig {
         self.servers_on(hosts).map(|server| self.0.hosts.lose_unsynced(server.dir(), random)).sum()
     }
 
-    /// Starts the programs of these hosts, and waits until they answer.
+    /// Kills the node at this address, and leaves the rest of its host running.
+    pub fn kill_node(&mut self, node: SocketAddr) -> Result<()> {
+        let mut found = self.0.servers_mut().filter(|(_, server)| server.addr() == node);
+        found.try_for_each(|(_, server)| server.kill())
+    }
+
+    /// Starts those programs of these hosts that do not run, and waits until they answer.
     pub async fn boot(&mut self, hosts: &[usize]) -> Result<()> {
-        join_all(self.servers_mut(hosts).map(Server::revive)).await.into_iter().collect()
+        let ended = self.servers_mut(hosts).filter(|server| !server.is_up());
+        join_all(ended.map(Server::revive)).await.into_iter().collect()
     }
 
     fn servers_mut(&mut self, hosts: &[usize]) -> impl Iterator<Item = &mut Server> + use<'_> {
