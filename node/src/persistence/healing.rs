@@ -11,6 +11,7 @@
 //! The node still knows its set, so it never passes for a blank one that could found a deployment. A node without a set
 //! has nobody who vouches for other data, and does not start.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -18,6 +19,7 @@ use parking_lot::Mutex;
 use redoubt_engine::config::Config;
 use redoubt_engine::facts::AsideFigures;
 use redoubt_history::{Event, Journal};
+use redoubt_persist::aof::{lock, start_of_torn_write};
 use redoubt_replication::info::LinkState;
 use redoubt_wire::{checksum, damaged, warning};
 
@@ -99,6 +101,27 @@ impl Shared {
             });
         }
     }
+}
+
+/// Cuts off a write that a crash has torn, so that the node loads nothing that no sum proves. The load reports whatever
+/// keeps this from reading the files. Blocks.
+///
+/// # Errors
+/// The file cannot be truncated.
+pub fn cut_off_torn_write(config: &Config) -> Result<(), AofError> {
+    let Ok(folder) = config.aof_folder() else { return Ok(()) };
+    let mut increments = folder.manifest().increments().iter().map(|part| folder.path_of(part));
+    let Some(path) = increments.rfind(|path| !path.metadata().is_ok_and(|file| file.len() == 0)) else {
+        return Ok(());
+    };
+    // Another node may be writing the file.
+    let Ok(_locked) = File::open(&path).and_then(lock) else { return Ok(()) };
+    let Ok(Some(bytes)) = start_of_torn_write(&path) else { return Ok(()) };
+    warning!(
+        "The AOF file {} ends with a write that lacks its checksum, as a crash leaves it",
+        path.display()
+    );
+    truncate(&path, bytes)
 }
 
 /// Renames a damaged record, and reports that. The node then does what it would do without the file, which is `action`.

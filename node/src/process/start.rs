@@ -32,6 +32,7 @@ use crate::clock;
 use crate::connection::busy_script::ScriptHost;
 use crate::connection::listener;
 use crate::connection::worker::Workers;
+use crate::persistence::healing;
 use crate::persistence::load::{Damage, Dataset, Replayed};
 use crate::persistence::restore::Restore;
 use crate::persistence::{aof, leftovers, restore};
@@ -256,6 +257,8 @@ struct Stored {
     insync: insync::Memory,
     /// The id of the in-sync copy that the files hold.
     copy: Option<redoubt_insync::CopyId>,
+    /// The append-only file is that of a member which has crashed.
+    may_be_torn: bool,
 }
 
 impl Stored {
@@ -267,7 +270,8 @@ impl Stored {
         let lineage = config.master_rejoin_guard && replication::lineage_file::exists(config)?;
         let insync = insync::Memory::read(config)?;
         let copy = insync.copy_in(dataset, config).filter(|_| restore.is_none());
-        Ok(Stored { dataset, restore, lineage, insync, copy })
+        let may_be_torn = dataset == Dataset::AppendOnly && restore.is_none() && insync.has_crashed();
+        Ok(Stored { dataset, restore, lineage, insync, copy, may_be_torn })
     }
 
     /// Makes the changes on disk that are needed before the node loads or writes its data.
@@ -291,6 +295,9 @@ impl Stored {
             shared.find_aside();
             return restore::end_declarations(config, false)
                 .and_then(|()| identify(Replayed::default(), None));
+        }
+        if self.may_be_torn && config.aof_load_truncated {
+            healing::cut_off_torn_write(config).map_err(|error| error.to_string())?;
         }
         let loaded = shared.load_dataset(self.dataset);
         let may_heal = self.restore.is_none() && shared.lock().engine.replication.feed.insync.is_on();

@@ -20,6 +20,7 @@ mod manifest;
 pub mod scan;
 mod strays;
 mod sum;
+mod torn;
 pub mod writer;
 
 pub use annotation::{Annotation, HistoryPoint};
@@ -27,3 +28,4 @@ pub use folder::{Folder, FolderError, lock};
 pub use manifest::{BaseFormat, Manifest, ManifestError, Part, is_named_as_snapshot, manifest_name};
 pub use strays::{Kind, Stray};
 pub use sum::RunningSum;
+pub use torn::start_of_torn_write;

@@ -9,8 +9,8 @@
 //! ```
 //!
 //! Each sum covers the whole file so far, annotations included. So the next sum notices a damaged one, and a file stays
-//! valid wherever a crash or another program cuts it. Commands after the last sum are taken as they are: a crash has
-//! torn their write, or a program without sums has appended them. The next sum covers them too.
+//! valid wherever a crash or another program cuts it. Commands after the last sum are taken as they are: a program
+//! without sums has appended them, or a crash has torn their write (`torn.rs`). The next sum covers them too.
 //!
 //! No sum can show that a file has lost its end. For all increments but the last, `#AFTER` does. For the last one, the
 //! node has to know from elsewhere how far it was written. A base has its only sum at its end, which the manifest says.

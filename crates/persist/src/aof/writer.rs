@@ -36,6 +36,9 @@ struct Text {
     is_doubtful: bool,
     /// The time of the last timestamp annotation, in seconds.
     noted_s: i64,
+    /// The place in the buffer behind the last SELECT that stands between two units. It gets a sum of its own, so that a
+    /// torn write does not look like another program's (`torn.rs`).
+    select_end: Option<usize>,
 }
 
 impl Text {
@@ -58,6 +61,7 @@ impl Text {
     }
 
     fn add(&mut self, into: &mut Vec<u8>, piece: &Piece<'_>) {
+        let mut has_selected = piece.from.is_some() && piece.from != self.db;
         if let Some(db) = piece.from {
             self.select(into, db);
         }
@@ -69,15 +73,19 @@ impl Text {
         let loses_place = piece.selects_again && self.told.is_some();
         self.is_doubtful |= loses_place;
         let mut rest = piece.bytes;
-        // Tell the position right behind the SELECT. A file that a power cut ends within the unit would have none, and
-        // so rank below every other copy.
-        if loses_place
-            && !piece.continues
+        if !piece.continues
             && let Some((select, unit)) = split_select(rest)
         {
             self.count(into, select);
-            self.tell(into, self.told);
-            rest = unit;
+            // Tell the position right behind the SELECT. A file that a power cut ends within the unit would have none,
+            // and so rank below every other copy.
+            if loses_place {
+                self.tell(into, self.told);
+            }
+            (rest, has_selected) = (unit, true);
+        }
+        if has_selected && !piece.continues {
+            self.select_end = Some(into.len());
         }
         self.count(into, rest);
     }
@@ -276,8 +284,11 @@ impl IncrementWriter {
     pub fn write(&mut self, until: u64, now_s: Option<i64>) -> io::Result<()> {
         loop {
             self.put()?;
-            self.written = self.reader.position();
-            if self.written >= until {
+            // Nothing may be acknowledged before a sum covers it.
+            if self.between_units {
+                self.written = self.reader.position();
+            }
+            if self.reader.position() >= until {
                 return Ok(());
             }
             let (buffer, text) = (&mut self.buffer, &mut self.text);
@@ -323,6 +334,13 @@ impl IncrementWriter {
 
     /// Takes the buffer's new bytes into the sum, and appends that where an annotation may stand.
     fn add_sum(&mut self) {
+        if let Some(at) = self.text.select_end.take() {
+            let rest = self.buffer.split_off(at);
+            self.sum.add(&self.buffer[self.summed..]);
+            self.sum.write(&mut self.buffer);
+            (self.summed, self.owes_sum) = (self.buffer.len(), false);
+            self.buffer.extend(rest);
+        }
         self.owes_sum |= self.summed < self.buffer.len();
         self.sum.add(&self.buffer[self.summed..]);
         if self.between_units && std::mem::take(&mut self.owes_sum) {

@@ -55,8 +55,8 @@ fn a_file_without_replicas_holds_only_the_commands_and_their_sum() {
     append(&stage.stream, Audience::Replicas, 0, "ping ");
     append(&stage.stream, Audience::All, 2, "*2 ");
     stage.write(None);
-    assert_eq!(stage.text("1"), "*2 $6 SELECT $1 0 *1 *2 $6 SELECT $1 2 *2 #SUM ");
-    assert_eq!(stage.writer.size(), 67);
+    assert_eq!(stage.text("1"), "*2 $6 SELECT $1 0 *1 *2 $6 SELECT $1 2 #SUM *2 #SUM ");
+    assert_eq!(stage.writer.size(), 82);
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn the_place_is_noted_again_after_a_select_that_a_reader_may_take_for_another_pr
     stage.write(None);
     assert_eq!(
         stage.text("1"),
-        "#REPL:? *2 $6 SELECT $1 0 #REPL:A 100 #SUM *2 $6 SELECT $1 0 #REPL:A 123 *1 $1 x *1 $1 y #SUM "
+        "#REPL:? *2 $6 SELECT $1 0 #REPL:A 100 #SUM *2 $6 SELECT $1 0 #REPL:A 123 #SUM *1 $1 x *1 $1 y #SUM "
     );
 }
 
@@ -104,7 +104,7 @@ fn a_file_that_ends_within_a_new_masters_first_write_still_tells_its_place() {
     stage.stream.append(unit.as_bytes(), &[Stretch { part: again, end: unit.len() }]);
     stage.write(None);
     let bytes = std::fs::read(stage.dir.path().join("1")).expect("it is there");
-    for (missing, offset) in [(0, 134), (15, 134), (16, 123), (26, 123), (27, 100), (78, 100), (79, 100)] {
+    for (missing, offset) in [(0, 134), (15, 134), (16, 123), (41, 123), (42, 100), (93, 100), (94, 100)] {
         let mut scanner = Scanner::new(0, 0);
         scanner.feed(&bytes[..bytes.len() - missing]);
         while !matches!(scanner.next().expect("it is not damaged"), Step::More) {}
@@ -119,7 +119,7 @@ fn times_stand_between_units_once_a_second() {
         append(&stage.stream, Audience::All, 0, text);
         stage.write(Some(now_s));
     }
-    assert_eq!(stage.text("1"), "#TS:5 *2 $6 SELECT $1 0 a #SUM b #SUM #TS:7 c #SUM ");
+    assert_eq!(stage.text("1"), "#TS:5 *2 $6 SELECT $1 0 #SUM a #SUM b #SUM #TS:7 c #SUM ");
 }
 
 #[test]
@@ -131,8 +131,8 @@ fn another_file_begins_with_its_database_and_place() {
     stage.writer.change_file(Stage::file(&stage.dir, "2"), beginning);
     append(&stage.stream, Audience::All, 3, "two ");
     stage.write(None);
-    assert_eq!(stage.text("1"), "*2 $6 SELECT $1 3 #REPL:A 100 one #SUM ");
-    assert_eq!(stage.text("2"), "#AFTER:94 #REPL:? *2 $6 SELECT $1 3 #REPL:A 104 #SUM two #SUM ");
+    assert_eq!(stage.text("1"), "*2 $6 SELECT $1 3 #REPL:A 100 #SUM one #SUM ");
+    assert_eq!(stage.text("2"), "#AFTER:109 #REPL:? *2 $6 SELECT $1 3 #REPL:A 104 #SUM two #SUM ");
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn a_file_that_takes_nothing_gets_it_all_later() {
     assert_eq!((stage.writer.written(), stage.writer.size()), (0, 0));
     stage.writer.exchange_file(good);
     stage.write(None);
-    assert_eq!(stage.text("1"), "*2 $6 SELECT $1 0 one #SUM two #SUM ");
+    assert_eq!(stage.text("1"), "*2 $6 SELECT $1 0 #SUM one #SUM two #SUM ");
 }
 
 #[test]

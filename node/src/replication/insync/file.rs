@@ -134,6 +134,11 @@ impl Memory {
         (found == Some(claimed)).then_some(copy)
     }
 
+    /// Whether the node had an in-sync set, and has ended without a shutdown.
+    pub fn has_crashed(&self) -> bool {
+        self.terms.settings.is_on() && matches!(self.claim, None | Some((_, Holder::AppendOnly)))
+    }
+
     /// Ends the claim when the node starts as a new copy. To be called before it writes any file, which the next start
     /// could take for the claimed one.
     ///
