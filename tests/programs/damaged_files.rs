@@ -119,6 +119,8 @@ async fn a_command_that_fails_in_the_load_ends_the_claim() {
     let replica = &mut cluster.nodes[1];
     let copy = copy_of(replica).await;
     replica.kill().unwrap();
+    // Without the SELECT, this would be a torn write.
+    change(&increment(replica), |bytes| bytes.extend(b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n"));
     change(&increment(replica), |bytes| bytes.extend(b"*2\r\n$4\r\nINCR\r\n$4\r\n{a}0\r\n"));
     replica.restart().await.unwrap();
     assert_ne!(copy_of(replica).await, copy);
@@ -268,6 +270,38 @@ async fn a_hole_in_what_was_never_synced_is_no_damage_after_a_power_cut() {
     assert!(!node.log().contains("damaged"), "{}", node.log());
     assert_eq!(named(node.dir(), "appendonlydir.unloaded-").len(), 1);
     takes_over_with_all(&cluster, 1).await;
+}
+
+#[tokio::test]
+async fn a_wrong_byte_in_a_write_that_a_power_cut_has_torn_is_never_served() {
+    let mut cluster = shard("appendfsync no").await;
+    let node = &mut cluster.nodes[1];
+    node.kill().unwrap();
+    fs::remove_dir_all(node.dir().join("run")).unwrap();
+    change(&increment(node), |bytes| {
+        let at = memchr::memmem::rfind(bytes, VALUE.as_bytes()).unwrap();
+        bytes[at] ^= 1;
+        bytes.truncate(at + VALUE.len() + "\r\n#S".len());
+    });
+    node.restart().await.unwrap();
+    takes_over_with_all(&cluster, 1).await;
+    assert!(!cluster.nodes[1].log().contains("damaged"), "{}", cluster.nodes[1].log());
+}
+
+#[tokio::test]
+async fn a_master_that_shuts_down_keeps_its_last_replica() {
+    let shape = Shape::of(&Binaries::locate(None, None).unwrap().node, 3, 1).line(LINES);
+    let mut cluster = Cluster::start(&shape.line("shutdown-on-sigterm failover"), scratch()).await.unwrap();
+    shows(&cluster.nodes[0], "insync_replicas", "1").await;
+    // The master waits for this successor for longer than its set would.
+    cluster.nodes[3].freeze().unwrap();
+    cluster.nodes[0].terminate().await.unwrap();
+    let log = cluster.nodes[0].log();
+    let (_, shutdown) = log.split_once("User requested shutdown").unwrap();
+    assert!(
+        shutdown.contains("without a failover") && !shutdown.contains("is alone in the in-sync set"),
+        "{log}"
+    );
 }
 
 #[tokio::test]

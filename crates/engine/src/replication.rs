@@ -54,6 +54,7 @@ impl Engine {
         let paused = self.writes_paused();
         let feed = &mut self.replication.feed;
         feed.set_paused(paused);
+        feed.insync.set_shutting_down(self.figures.facts.process.shutdown.is_some());
         if feed.take_select_needed() {
             self.effects.forget_selected();
         }

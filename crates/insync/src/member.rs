@@ -80,6 +80,7 @@ pub struct Member {
     has_asked_to_be_alone: bool,
     zone: Zone,
     paused: bool,
+    is_shutting_down: bool,
     hands_over_until: Option<Ms>,
     /// The pending wake-up call to the Sentinels: its reason, when it is repeated, and the delay after that.
     call: Option<(Need, Ms, Ms)>,
@@ -122,6 +123,7 @@ impl Member {
             has_asked_to_be_alone: false,
             zone: Zone::default(),
             paused: false,
+            is_shutting_down: false,
             hands_over_until: None,
             call: None,
             outputs: VecDeque::new(),
@@ -487,6 +489,11 @@ impl Member {
         }
     }
 
+    /// Reports whether the node is shutting down.
+    pub fn set_shutting_down(&mut self, is_shutting_down: bool) {
+        self.is_shutting_down = is_shutting_down;
+    }
+
     /// Updates the state machine with the current time and replication state.
     pub fn update(&mut self, now: Ms, facts: &Facts<'_>) {
         self.check();
@@ -559,9 +566,11 @@ impl Member {
     }
 
     /// The record that this master asks for. Its last replica stays in the set until its disk can stand in for that.
+    /// It also stays while the master shuts down: when all nodes stop, the set then does not depend on one disk.
     fn wish(&self) -> Option<Wish> {
-        let may_go_alone =
-            !self.is_serving() || self.is_ready_to_be_alone() || self.planted.is(Mistake::GoesAloneUnsynced);
+        let is_ready = self.is_ready_to_be_alone() || self.planted.is(Mistake::GoesAloneUnsynced);
+        let stays_up = !self.is_shutting_down || self.planted.is(Mistake::ShutsDownAlone);
+        let may_go_alone = !self.is_serving() || (is_ready && stays_up);
         self.best_record().filter(|wish| may_go_alone || !is_lonely(wish))
     }
 

@@ -35,6 +35,8 @@ pub enum Mistake {
     WaitsForDeadReplica,
     /// Rule 8: a master gives up its last replica before its own disk has everything.
     GoesAloneUnsynced,
+    /// Rule 8: a master gives up its last replica although it is shutting down.
+    ShutsDownAlone,
     /// Rule 8: a sick replica stays in the set beside a healthy spare.
     KeepsSickReplica,
     /// Rule 8: a spare in another zone is no better than a replica in the master's.

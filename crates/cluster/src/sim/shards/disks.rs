@@ -50,12 +50,25 @@ impl World {
         let (losses, later) = (self.shards.promise.losses, self.rng.random_range(50..500));
         self.run_until(self.now + later, |_| false);
 
+        // Packets that an earlier fault has held up may have broken the links meanwhile.
+        let is_changing = self.shards.stores[host].member.summary().wish.is_some();
+        if !self.is_ill(host) && (is_changing || self.is_last_member(host)) {
+            return;
+        }
+
         let mut others = self.shard_hosts(host);
         others.retain(|other| *other != host);
         let outlives_kill =
             |other: &usize| self.shards.stores[*other].has_file || self.shards.stores[*other].is_durable;
         if !others.iter().all(outlives_kill) || self.rng.random() {
             others.clear();
+        }
+        if !is_silent && self.master_of(host) == Some(host) && self.rng.random() {
+            // All nodes shut down, and this one takes longest.
+            self.shards.stores[host].member.set_shutting_down(true);
+            others.iter().for_each(|other| self.kill(*other, true));
+            let lingers = self.rng.random_range(0..self.plan.node_timeout_ms);
+            self.run_until(self.now + lingers, |_| false);
         }
         let (newest, has_power) = (self.shards.stores[host].dataset.clone(), self.rng.random());
         let (copy, is_trusted) = (self.shards.stores[host].member.copy(), self.trusts(damage));

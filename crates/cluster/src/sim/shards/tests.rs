@@ -53,15 +53,15 @@ const MISTAKES: [(&str, Planted, &str, Option<Bias>, u64); 41] = [
     ("rule 9", Member(OfMember::AssumesShortLease), "acknowledged write", OLD_MASTERS_CUT_OFF, 23),
     ("rule 9", Member(OfMember::HidesItsWait), "acknowledged write", QUICK_FAILOVERS, 4794),
     ("a power cut", Bus(Mistake::RecoversWithoutAll), "without a member's file", POWER_CUTS, 40),
-    ("a power cut", Bus(Mistake::RecoversWithAnyCopy), "recovers with less", POWER_CUTS, 31),
-    ("rule 9", Bus(Mistake::OutlastsAtOnce), "acknowledged write", RESTARTED_SUCCESSORS, 503),
+    ("a power cut", Bus(Mistake::RecoversWithAnyCopy), "recovers with less", POWER_CUTS, 55),
+    ("rule 9", Bus(Mistake::OutlastsAtOnce), "acknowledged write", RESTARTED_SUCCESSORS, 801),
     ("a silent loss", Bus(Mistake::TrustsRestartedMaster), "acknowledged write", CALM, 118),
     ("a damaged file", Bus(Mistake::TrustsDamagedFile), "acknowledged write", CALM, 16),
     ("a failed sync", Bus(Mistake::ForgetsFailedSync), "acknowledged write", CALM, 143),
-    ("a lone master", Member(OfMember::RepliesBeforeSync), "acknowledged write", CALM_WITH_SYNCS, 0),
-    ("a lone master", Member(OfMember::GoesAloneUnsynced), "has led to a loss", CALM_WITH_SYNCS, 0),
-    ("a lone master", Member(OfMember::OutrunsItsClaim), "acknowledged write", CALM_WITH_SYNCS, 0),
-    ("a recovery", Bus(Mistake::IgnoresGivenUp), "was given up", CALM_IN_ONE_SHARD, 6),
+    ("a lone master", Member(OfMember::RepliesBeforeSync), "acknowledged write", CALM_WITH_SYNCS, 15),
+    ("a lone master", Member(OfMember::GoesAloneUnsynced), "has led to a loss", CALM_WITH_SYNCS, 5071),
+    ("a shutdown", Member(OfMember::ShutsDownAlone), "has led to a loss", CALM, 91),
+    ("a recovery", Bus(Mistake::IgnoresGivenUp), "was given up", CALM_IN_ONE_SHARD, 19),
 ];
 
 /// The plan of a seed with a bias, unless it does not fit.
