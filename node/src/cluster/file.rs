@@ -19,7 +19,7 @@ use redoubt_wire::{damaged, input, warning};
 
 use super::copy;
 use crate::persistence::healing::set_record_aside;
-use crate::persistence::reread::{Pass, SmallFiles};
+use crate::persistence::reread::{Pass, SmallFiles, fault_behind};
 
 #[derive(Debug)]
 pub(super) struct NodesFile {
@@ -100,15 +100,13 @@ impl NodesFile {
         let parse = |bytes: &[u8]| {
             NodesConf::parse_file(String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}'), tls)
         };
-        let found = match input::read(&self.path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => None,
-            other => Some(other.map_err(|error| unreadable(&self.path, &error))?),
-        };
+        let found = input::read(&self.path);
         let copy = self.parts.lock().nodes.clone();
         if let Ok(conf) = parse(copy.as_bytes()) {
             let fault = match &found {
-                None => has_data.then(|| "it is missing".into()),
-                Some(bytes) => copy::fault_of(bytes, &copy).map(String::from).or_else(|| {
+                Err(error) if error.kind() == ErrorKind::NotFound && !has_data => None,
+                Err(error) => fault_behind(error),
+                Ok(bytes) => copy::fault_of(bytes, &copy).map(String::from).or_else(|| {
                     parse(bytes).err().map(|error| format!("line {} is not understood", error.line))
                 }),
             };
@@ -117,10 +115,14 @@ impl NodesFile {
                 return Ok(Some(conf));
             }
         }
-        // A node that has records has written `nodes.conf` before.
-        let Some(bytes) = found.filter(|bytes| !bytes.is_empty() || self.records_path().exists()) else {
-            return Ok(None);
+        let bytes = match found {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            other => other.map_err(|error| unreadable(&self.path, &error))?,
         };
+        // A node that has records has written `nodes.conf` before.
+        if bytes.is_empty() && !self.records_path().exists() {
+            return Ok(None);
+        }
         parse(&bytes).map(Some).map_err(|error| {
             format!(
                 "{error}. Correct {}, or remove it to start as a new node that knows no cluster.",
@@ -149,11 +151,7 @@ impl NodesFile {
             let thread =
                 std::thread::Builder::new().name("cluster-copy".into()).spawn_scoped(scope, put_copy);
             self.put(&self.path, text)?;
-            // The node can do without the copy, and the next write tries again.
-            if let Err(error) = thread.ok().and_then(|thread| thread.join().ok()).unwrap_or_else(put_copy) {
-                warning!("Can't write {error}. Fix the disk.");
-            }
-            Ok(())
+            thread.ok().and_then(|thread| thread.join().ok()).unwrap_or_else(put_copy)
         })
     }
 
