@@ -74,7 +74,7 @@ impl Core {
     fn twin_text(&self, host: &str, port: u16) -> String {
         format!(
             "The Sentinel at {host} port {port} has our id {}, so neither counts the other: stop one of the two, remove \
-             the line 'sentinel myid' from its configuration file (from sentinel.state with config-read-only), and start it again",
+             the line 'sentinel myid' from its configuration file (from sentinel.state with config-read-only, along with its line '#= sum'), and start it again",
             self.id
         )
     }

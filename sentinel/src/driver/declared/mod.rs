@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use redoubt_wire::acl::Users;
+use redoubt_wire::damaged;
 use redoubt_wire::directives::declared::{Ledger, Store, Stored, with_ending};
 use redoubt_wire::directives::{ConfigError, Directive, Sources, Values};
 
@@ -169,7 +170,7 @@ impl Declared {
     /// beside the configuration `file`. Returns warnings.
     pub(crate) fn begin(&self, directives: &[Directive], file: &Path) -> Result<Vec<String>, String> {
         let state = directives.iter().filter(|line| key_of(line).is_some_and(|key| is_state(&key)));
-        let is_first = self.store.is_new && self.store.damage.is_none();
+        let is_first = self.store.is_new && damaged::count(Path::new(".")) == 0;
         let mut warnings = if is_first { copy_side_files(file, &self.store.path) } else { Vec::new() };
         warnings.extend(
             self.store

@@ -69,7 +69,7 @@ fn judge_ids(answering: &[&Sentinel], found: &mut Found) {
         let twins = Vec::from_iter(answering.iter().filter(|one| one.id == *id).map(|one| &one.member));
         if twins.len() > 1 {
             let text = format!("The Sentinels {} have the same id, and so only one vote.", listed(&twins));
-            let fix = "Stop the one whose file is a copy, remove `sentinel myid` from that file (from sentinel.state with `config-read-only`), and start it.";
+            let fix = "Stop the one whose file is a copy, remove `sentinel myid` from that file (from sentinel.state with `config-read-only`, along with its line `#= sum`), and start it.";
             found.add(Degraded, "sentinel-id-shared", twins, text, fix);
         }
     }
