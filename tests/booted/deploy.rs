@@ -355,6 +355,8 @@ async fn last_release(mode: &'static str) {
         life.site.desk(&format!("{DEPLOY}{packages} | grep 'hosts match'")).await;
     }
     life.all_nodes_have("sync-when-alone", "yes").await;
+    life.site.desk("redoubtctl -y config set reread-files-interval 60").await;
+    life.site.refuses(&format!("{DEPLOY}/old"), "release 0.3 would not start").await;
 }
 
 /// A deployment that release 0.2 has set up, and that commands have changed since.

@@ -236,6 +236,7 @@ impl Run<'_> {
         let refusing = refusing.filter(|_| site.locked_machine(&deployment).is_none());
         refuse(refusing.map(|member| format!("{member} refuses the login. {fix}")))?;
         refuse(site.signs_of_age(&deployment))?;
+        refuse(site.settings_too_new(&deployment))?;
         self.ctl.stay_alone("deploy").map(|()| Some(deployment))
     }
 

@@ -4,10 +4,12 @@
 
 use std::collections::BTreeSet;
 
+use redoubt_admin::deployment::Deployment;
 use redoubt_admin::terminal::joined;
 
 use super::plan::{Machine, Site};
-use crate::folder::files;
+use crate::folder::files::{self, Files};
+use crate::folder::key::Key;
 
 impl Site {
     /// Takes the newer directives out of the files for such hosts. Returns a warning if there are any.
@@ -19,16 +21,15 @@ impl Site {
                 continue;
             }
             let mut own = self.folder.hosts[&machine.host.name].clone();
-            for name in Vec::from_iter(own.keys().filter(|name| files::is_server(name)).cloned()) {
-                let before = own[&name].clone();
-                files::edit(&mut own, &name, |file| {
-                    let newer = Vec::from_iter(
-                        file.iter().map(|(key, _)| key.clone()).filter(|key| key.is_since_0_4()),
-                    );
-                    newer.iter().for_each(|key| file.replace(key, []));
-                    file.drop_emptied_paragraphs(&before);
-                    left_out.extend(newer);
-                });
+            for name in Vec::from_iter(own.keys().cloned()) {
+                let (before, newer) = (own[&name].clone(), newer_keys(&own, &name));
+                if !newer.is_empty() {
+                    files::edit(&mut own, &name, |file| {
+                        newer.iter().for_each(|key| file.replace(key, []));
+                        file.drop_emptied_paragraphs(&before);
+                    });
+                }
+                left_out.extend(newer);
             }
             self.for_older_programs.insert(machine.host.name.clone(), own);
         }
@@ -43,7 +44,29 @@ impl Site {
     /// Whether a file on a host has a directive that the host's programs are not to know.
     pub fn is_too_new(&self, machine: &Machine, name: &str) -> bool {
         self.for_older_programs.contains_key(&machine.host.name)
-            && files::is_server(name)
-            && machine.facts.settings(name).iter().any(|(key, _)| key.is_since_0_4())
+            && !newer_keys(&machine.facts.files, name).is_empty()
     }
+
+    /// Objections to settings that commands have changed. A member may keep those in its state, where no file of the
+    /// folder reaches them.
+    pub fn settings_too_new(&self, deployment: &Deployment) -> Vec<String> {
+        let mut all = Vec::new();
+        for member in deployment.members() {
+            if self
+                .place_of(member)
+                .is_some_and(|(it, _)| self.for_older_programs.contains_key(&it.host.name))
+            {
+                let differing = member.info.config_differs.split(',').map(Key::from);
+                all.extend(differing.filter(Key::is_since_0_4).map(|key| {
+                    format!("A command has changed {key} on {member}, and release 0.3 would not start with that. Write the value into the folder, and deploy it with the present release first.")
+                }));
+            }
+        }
+        all
+    }
+}
+
+/// The settings in a file that release 0.3 lacks. Any file may be included by a member's.
+fn newer_keys(own: &Files, name: &str) -> Vec<Key> {
+    files::settings(own, name).iter().map(|(key, _)| key.clone()).filter(Key::is_since_0_4).collect()
 }

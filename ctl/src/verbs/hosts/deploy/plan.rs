@@ -156,7 +156,11 @@ impl Site {
         match machine.facts.running.get(unit) {
             Some(is_replaced) => *is_replaced || self.lacks_packages(machine),
             // On the way back, services start before the installation.
-            None => self.goes_back() && self.units().iter().any(|known| known.name == unit),
+            None => {
+                let loses_lines = machine.facts.files.keys().any(|name| self.is_too_new(machine, name));
+                let starts_early = self.goes_back() || (loses_lines && self.lacks_packages(machine));
+                starts_early && self.units().iter().any(|known| known.name == unit)
+            }
         }
     }
 

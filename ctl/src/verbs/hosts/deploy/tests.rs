@@ -220,10 +220,19 @@ fn hosts_lose_the_newer_directives_before_they_go_back_to_0_3_and_get_them_after
         Some(Packages { folder: PathBuf::new(), version: version.into(), architectures: Default::default() })
     };
     let mut site = Site { packages: packages("0.3.0"), ..site("sentinel") };
-    assert!(site.fit_files_to_programs().unwrap().contains("lacks sync-when-alone."));
+    for own in [site.folder.hosts.get_mut("10.0.0.2").unwrap(), &mut site.machines[1].facts.files] {
+        own.insert("included.conf".into(), "hz 20\nreread-files-interval 60\n".into());
+    }
+    site.machines[2].facts.running.remove("redoubt-node@6379");
+    assert!(
+        site.fit_files_to_programs().unwrap().contains("lacks reread-files-interval and sync-when-alone.")
+    );
+    assert_eq!(site.for_older_programs["10.0.0.2"]["included.conf"], "hz 20\n");
     assert!(site.folder.hosts["10.0.0.1"][NODE].contains("sync-when-alone yes"));
     let back = plan(&site);
-    assert!(back.rfind("(sync-when-alone), and reload").unwrap() < back.find("Install").unwrap(), "{back}");
+    assert!(back.rfind("write").unwrap() < back.find("Install").unwrap(), "{back}");
+    assert!(back.lines().any(|line| line.starts_with("Restart") && line.contains("10.0.0.3:6379")), "{back}");
+    site.machines[2].facts.running.insert("redoubt-node@6379".into(), false);
 
     for machine in &mut site.machines {
         machine.facts.files = site.for_older_programs[&machine.host.name].clone();
