@@ -13,6 +13,7 @@ use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_insync::Sickness;
 
+use super::brain::Brain;
 use super::checks::Rule;
 use super::insync::Disk;
 use super::net::Host;
@@ -56,13 +57,19 @@ impl SickHosts {
         let Some(&member) = world.members().choose(&mut self.rng) else { return };
         let spared = [voters.clone(), vec![world.host_of_node(member)]].concat();
         world.trace(|_| format!("lasting faults spare the hosts {spared:?}"));
+        let misses_master = |s: &Host| matches!(&world.sentinels[*s].brain, Some(Brain::Redoubt(core)) if core.status().contains("down"));
+        let is_still_cut_off = voters.iter().any(misses_master);
         for _ in 0..self.rng.random_range(1..=4) {
             self.lasting_fault(world, &spared);
         }
         let (since, failovers) = (world.now, world.checks.failovers);
         // Replies that were on their way when the faults began prove nothing.
         world.run(2 * world.plan.down_after_ms * MS);
-        expect_service(world, &voters, since, failovers);
+        // A Sentinel that has yet to reconnect after the last round has no route to the master, and may replace it.
+        let is_replaced = !world.stores[member].member.is_serving() && world.checks.failovers > failovers;
+        if !(is_still_cut_off && is_replaced) {
+            expect_service(world, &voters, since, failovers);
+        }
     }
 
     fn lasting_fault(&mut self, world: &mut World, spared: &[Host]) {
