@@ -303,6 +303,24 @@ async fn a_sentinel_that_lists_its_nodes_sets_a_damaged_state_aside_and_tells_of
 }
 
 #[tokio::test]
+#[ignore = "waits for half a minute: tests/run --full"]
+async fn a_running_sentinel_replaces_a_damaged_state_and_stays_the_same_voter() {
+    let mut member = Member::start(SENTINEL, MONITOR, &[]).await;
+    let id = async |member: &Member| member.server.ask::<String>(&["SENTINEL", "MYID"]).await.unwrap();
+    let (before, path) = (id(&member).await, member.server.dir().join("sentinel.state"));
+    let is_replaced = async || {
+        if member.field("damaged_files").await == "0" {
+            // A write of the Sentinel's own may mend the file before it is reread.
+            fs::write(&path, "").unwrap();
+        }
+        fs::read_to_string(&path).unwrap().find(&before).ok_or("not yet")
+    };
+    wait::calmly_until("the state is written again", 2 * LIMIT, is_replaced).await.unwrap();
+    member.restart(MONITOR).await;
+    assert_eq!((id(&member).await, &*member.field("damaged_files").await), (before, "1"));
+}
+
+#[tokio::test]
 async fn the_stored_states_load_and_go_into_a_file_of_any_syntax() {
     let node = (
         NODE,

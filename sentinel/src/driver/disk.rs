@@ -11,7 +11,7 @@ use super::state_file::{Saved, StateFile};
 use super::{Event, Events};
 
 /// The interval between checks of the disk.
-const INTERVAL: Duration = Duration::from_secs(30);
+pub(super) const INTERVAL: Duration = Duration::from_secs(30);
 
 /// The disk's known state, and what has been logged about it.
 #[derive(Debug, Default)]

@@ -179,7 +179,7 @@ impl Driver {
     /// Runs until told to stop. Returns the exit code.
     pub(crate) async fn run(mut self, mut queue: UnboundedReceiver<Event>, mut alarm: Alarm) -> i32 {
         self.history = Journal::open(self.state_file.path(), true);
-        self.report_damage();
+        self.watch_for_damage();
         self.carry_out();
         self.service.ready(&self.core.status());
         tokio::spawn(disk::watch(self.state_file.clone(), self.events.clone()));

@@ -1,4 +1,4 @@
-//! Tells of a state file that the start has found damaged, until the operator has deleted it.
+//! Finds damage to the state file while the Sentinel runs, and tells of damaged files until the operator has deleted them.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,14 +7,15 @@ use std::thread;
 use std::time::Duration;
 
 use redoubt_history::Event;
-use redoubt_wire::damaged;
+use redoubt_wire::{damaged, log};
 
 use crate::driver::Driver;
+use crate::driver::disk::INTERVAL;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The number of damaged files in the Sentinel's folder.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct DamagedFiles(Arc<AtomicUsize>);
 
 impl DamagedFiles {
@@ -30,7 +31,8 @@ impl DamagedFiles {
             count.store(found, Ordering::Relaxed);
             found > 0
         };
-        if has_any() {
+        let is_watched = self.count() > 0;
+        if has_any() && !is_watched {
             // Without the thread, INFO keeps this number.
             let _ = thread::Builder::new().name("damage-watch".into()).spawn(move || {
                 while has_any() {
@@ -42,13 +44,43 @@ impl DamagedFiles {
 }
 
 impl Driver {
-    pub(in crate::driver) fn report_damage(&self) {
+    /// Reports the damage that the start has found, and begins to look for more.
+    pub(in crate::driver) fn watch_for_damage(&self) {
         let Some(declared) = &self.declared else { return };
         let path = &declared.store.path;
         if let Some(damage) = declared.store.damage {
             let action = "starts as a new voter, with the settings and users of its configuration";
             self.history.add(Event::report_damage(path, damage, action));
         }
-        declared.damaged_files.watch(path.parent().unwrap_or(Path::new("/")));
+        declared.damaged_files.watch(folder_of(path));
+        let (file, damaged_files) = (self.state_file.clone(), declared.damaged_files.clone());
+        let (history, events) = (self.history.clone(), self.events.clone());
+        let reread = move || {
+            let mut was_damaged = false;
+            loop {
+                thread::sleep(INTERVAL);
+                let fault = file.fault();
+                // A file that could not be replaced since the last look is not reported again.
+                if let Some(fault) = fault.as_ref().filter(|_| !was_damaged) {
+                    history.add(Event::report_damage(file.path(), fault, "writes it again from memory"));
+                    if let Err(error) = damaged::keep(file.path(), folder_of(file.path())) {
+                        log::warning!("Can't keep the damaged {}: {error}", file.path().display());
+                    }
+                    damaged_files.watch(folder_of(file.path()));
+                }
+                was_damaged = fault.is_some();
+                if let Some(fault) = fault {
+                    // The loop saves the state, and tries again until that succeeds.
+                    let _ = events.send(crate::driver::Event::DiskTried(Err(fault)));
+                }
+            }
+        };
+        if let Err(error) = thread::Builder::new().name("reread".into()).spawn(reread) {
+            log::warning!("Can't start the thread that rereads {}: {error}", path.display());
+        }
     }
+}
+
+fn folder_of(path: &Path) -> &Path {
+    path.parent().unwrap_or(Path::new("/"))
 }
