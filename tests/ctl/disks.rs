@@ -602,7 +602,7 @@ fn with_netns_and_with_our_sentinel_all_copies_are_damaged_and_recover_says_what
         assert!((3 * BATCH * TAGS.len()..4 * BATCH * TAGS.len()).contains(&saved), "{plan}");
         assert!(files(&site, "appendonlydir") == damaged, "a file has changed before anybody decided");
 
-        site.ctl(&["recover", "--yes"]).await.ends(0, &["Writes are taken again"]);
+        site.ctl(&["recover", "--yes"]).await.ends(0, &["have damaged files", "Writes are taken again"]);
         assert_eq!(site.rig.nodes()[1].ask::<usize>(&["DBSIZE"]).await.unwrap(), saved);
         site.written = 3 * BATCH;
         site.check_reads().await.unwrap();

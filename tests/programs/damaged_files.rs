@@ -255,6 +255,24 @@ async fn with_all_copies_damaged_the_files_stay_until_a_person_accepts_the_loss(
 }
 
 #[tokio::test]
+async fn nodes_whose_append_only_files_are_all_unreadable_offer_their_snapshots() {
+    let mut cluster = shard("save \"\"").await;
+    for node in &cluster.nodes {
+        let () = node.ask(&["SAVE"]).await.unwrap();
+    }
+    stop_all(&mut cluster, false).await;
+    for (node, word) in cluster.nodes.iter().zip([".manifest", ".base.", ".base."]) {
+        change(&named(&node.dir().join("appendonlydir"), word)[0], |bytes| bytes[20] ^= 1);
+    }
+    start_all(&mut cluster).await;
+    let best = &cluster.nodes[1];
+    let accepts = async || best.ask::<()>(&["CLUSTER", "FAILOVER", "ACCEPT-LOSS"]).await;
+    wait::until("the loss is accepted", LIMIT, accepts).await.unwrap();
+    shows(best, "insync_replicas", "2").await;
+    serves_all(&cluster).await;
+}
+
+#[tokio::test]
 async fn a_hole_in_what_was_never_synced_is_no_damage_after_a_power_cut() {
     let mut cluster = shard("appendfsync no").await;
     let node = &mut cluster.nodes[1];

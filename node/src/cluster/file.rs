@@ -125,7 +125,7 @@ impl NodesFile {
         }
         parse(&bytes).map(Some).map_err(|error| {
             format!(
-                "{error}. Correct {}, or remove it to start as a new node that knows no cluster.",
+                "{error}. Correct {}, or remove it to start as a new node that knows no cluster. If other nodes have its data, move all its files away, and run `redoubtctl add`.",
                 self.path.display()
             )
         })

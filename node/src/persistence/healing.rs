@@ -19,12 +19,13 @@ use parking_lot::Mutex;
 use redoubt_engine::config::Config;
 use redoubt_engine::facts::AsideFigures;
 use redoubt_history::{Event, Journal};
-use redoubt_persist::aof::{lock, start_of_torn_write};
+use redoubt_persist::aof::{Folder, lock, start_of_torn_write};
 use redoubt_replication::info::LinkState;
 use redoubt_wire::{checksum, damaged, warning};
 
 use super::aside::{LOOK_EVERY, keep_files};
 use super::load::{AofError, Damage, Replayed, truncate};
+use super::save::rdb_file;
 use crate::shared::{Core, Shared};
 
 /// The damaged snapshot or folder that still has its own name, if there is one.
@@ -32,15 +33,31 @@ use crate::shared::{Core, Shared};
 pub struct Kept(Arc<Mutex<Option<PathBuf>>>);
 
 impl Shared {
-    /// Replaces the dataset of a load that has met `damage` with the part of the files before that. Blocks.
-    pub(crate) fn load_sound_part(&self, damage: &Damage) -> Replayed {
+    /// Replaces the dataset of a load that has met `damage` with the part of the files before that. If an append-only file
+    /// has no such part, the snapshot is the best that the node has. Blocks.
+    pub(crate) fn load_sound_part(&self, config: &Config, damage: &Damage) -> Replayed {
         let drop_dataset = || {
             let mut core = self.lock();
             core.engine.flush_all();
             let _ = self.deliver(&mut core);
         };
         drop_dataset();
-        let Some(bytes) = damage.sound_bytes else { return Replayed::default() };
+        let is_base =
+            |folder: Folder| folder.manifest().base().is_some_and(|base| folder.path_of(base) == damage.file);
+        let Some(bytes) = damage.sound_bytes.filter(|_| !config.aof_folder().is_ok_and(is_base)) else {
+            let snapshot = rdb_file(config);
+            if damage.file != snapshot && snapshot.exists() {
+                warning!(
+                    "Nothing of the append-only file can be loaded, so {} is loaded instead",
+                    snapshot.display()
+                );
+                if let Err(error) = self.load_file(true) {
+                    warning!("The snapshot cannot be loaded either: {error}");
+                    drop_dataset();
+                }
+            }
+            return Replayed::default();
+        };
         self.load_append_only_file_up_to(&damage.file, bytes).unwrap_or_else(|error| {
             warning!("The part before the damage cannot be loaded either: {error}");
             drop_dataset();

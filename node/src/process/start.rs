@@ -304,7 +304,7 @@ impl Stored {
         if let (Err(error), true) = (&loaded, may_heal)
             && let Some(damage) = Damage::behind(error, config)
         {
-            let recalled = identify(shared.load_sound_part(&damage), Some(&damage))?;
+            let recalled = identify(shared.load_sound_part(config, &damage), Some(&damage))?;
             if recalled.has_its_file() && config.aof_load_truncated {
                 shared.cut_off_hole(config, &damage).map_err(|error| error.to_string())?;
                 shared.open_file_at_start()?;

@@ -206,6 +206,15 @@ fn show_copies(ctl: &Ctl, deployment: &Deployment, shards: &[usize]) {
         );
         ctl.out.say(wrapped("[WARNING]", &text));
     }
+    let copies = shards.iter().flat_map(|shard| deployment.copies_of(*shard));
+    let damaged = joined(copies.map(|node| &node.member).filter(|it| it.info.damaged_files > 0), ", ");
+    if !damaged.is_empty() {
+        let text = format!(
+            "These nodes have damaged files, which may hold many more keys than they have loaded: {damaged}. The files are \
+             kept. To save more of them first, see \"A data file is damaged\" in docs/troubleshooting.md."
+        );
+        ctl.out.say(wrapped("[WARNING]", &text));
+    }
     let down = joined(deployment.down(), ", ");
     if !down.is_empty() {
         ctl.out.say(wrapped(
