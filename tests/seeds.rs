@@ -233,7 +233,7 @@ fn a_poor_choice_of_replicas_is_found() {
 #[test]
 fn lost_volumes_heal_and_never_found_a_second_deployment() {
     let campaign =
-        Campaign { scenario: Some(Scenario::LostVolumes), ..Campaign::new(0, short_or_long(10, 200)) };
+        Campaign { scenario: Some(Scenario::LostVolumes), ..Campaign::new(0, short_or_long(10, 500)) };
     let violations = run_campaign(&campaign, &|_| {}).violations;
     assert!(violations.is_empty(), "{violations:?}");
 }

@@ -429,6 +429,9 @@ impl World {
         let seen = &mut self.checks.seen[s][m];
         let asked_for = seen.asked_for;
         seen.leads_in = Some(epoch);
+        if self.plan.lets_minority_elect {
+            return;
+        }
         self.checks.elections += 1;
         let all = self.sentinels.len();
         let needed = (all / 2 + 1).max(self.plan.quorum as usize);

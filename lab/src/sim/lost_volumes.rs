@@ -21,6 +21,7 @@ use super::world::World;
 pub(super) fn story(world: &mut World) -> Us {
     (world.plan.introduced, world.plan.rejoin_guard) = (false, false);
     world.plan.quorum = world.plan.quorum.min(world.sentinels.len() as u32 / 2 + 1);
+    world.plan.lets_minority_elect = world.plan.quorum <= world.sentinels.len() as u32 / 2;
     let hosts = Vec::from_iter(0..world.sentinels.len() + world.nodes.len());
     world.replace_volumes(&hosts);
     let mut slowest = await_agreement(world);

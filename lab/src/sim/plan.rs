@@ -105,6 +105,8 @@ pub struct Plan {
     pub timers: Timers,
     /// Whether the Sentinels know each other and the replicas from the start.
     pub introduced: bool,
+    /// New Sentinels that have not met the others can make a quorum, and so hold an election among themselves.
+    pub lets_minority_elect: bool,
     /// Whether nodes use host names, which must be resolved.
     pub hostnames: bool,
     /// Whether the Sentinels, which must all be of this project, have `strict-trust` and a secret.
@@ -158,6 +160,7 @@ impl Plan {
             parallel_syncs: 1,
             timers: Timers::default(),
             introduced: false,
+            lets_minority_elect: false,
             hostnames: false,
             strict_trust: false,
             delay: (100, 2 * MS),

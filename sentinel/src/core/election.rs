@@ -277,6 +277,10 @@ impl Core {
 
     /// Continues our candidacy in the newer epoch that has voided its previous epoch.
     fn stand_again(&mut self, m: usize, now: Ms) {
+        if self.has_set(m) {
+            // The nodes have told of an in-sync set meanwhile, so we could not even vote for ourselves.
+            return self.withdraw(m);
+        }
         let epoch = self.epoch_to_stand_in(m, true, now);
         let Some(f) = self.masters[m].failover.as_mut() else { return };
         f.epoch = epoch;

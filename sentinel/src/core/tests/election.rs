@@ -1,5 +1,6 @@
 //! Agreement and election, vote by vote.
 
+use redoubt_insync::{CopyId, Member, Settings, Terms};
 use redoubt_wire::resp::value::Value;
 
 use super::solo::{OWN_ID, REDOUBT_NODE, Solo, master_info, node, peer, peer_id};
@@ -239,6 +240,24 @@ fn a_denial_with_a_newer_epoch_is_adopted_and_asked_again() {
     solo.elect(2, 10);
     solo.run_to("+elected-leader");
     assert_eq!(solo.count("-failover-abort-not-elected"), 0, "one candidacy all the way");
+}
+
+#[test]
+fn a_candidate_that_has_learned_of_an_in_sync_set_does_not_run_again() {
+    let lines = [0, 1, 2].map(|n| format!("node m {} 6379", node(n)));
+    let mut solo = standing(&lines.each_ref().map(String::as_str));
+    let settings = Settings { target: 1, ..Settings::default() };
+    let waits = Member::new(0, CopyId(1), true, settings, Terms::default()).status();
+    solo.infos.insert(node(1), format!("{}{waits}", master_info(1, 0)));
+    solo.reset(&node(1));
+    solo.run(500);
+    assert_eq!(solo.count("-failover-abort-not-elected"), 0);
+    for n in 0..2 {
+        solo.answers.insert(peer(n), (1, peer_id(4), 9));
+    }
+    solo.answer_all();
+    assert!(votes_asked(&solo, 0).iter().all(|(_, epoch)| *epoch == 1));
+    assert_eq!(solo.count("-failover-abort-not-elected"), 1);
 }
 
 #[test]
