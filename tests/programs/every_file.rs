@@ -157,6 +157,22 @@ async fn a_member_heals_its_records() {
 }
 
 #[tokio::test]
+async fn a_member_heals_when_all_its_files_are_empty() {
+    let mut pair = Pair::start("").await;
+    let at = pair.end_sentinels().await;
+    let Deployment { nodes, sentinels, .. } = &mut pair.deployment;
+    nodes.iter_mut().for_each(|node| node.kill().unwrap());
+    let dir = nodes[at].dir();
+    for path in [named(dir, "dump.rdb"), named(&dir.join("appendonlydir"), "appendonly")].concat() {
+        change(&path, Vec::clear);
+    }
+    for member in nodes.iter_mut().chain(sentinels) {
+        member.restart().await.unwrap();
+    }
+    pair.check("all files are empty").await;
+}
+
+#[tokio::test]
 async fn a_member_does_without_its_other_files() {
     heal_at_the_start("", &["dump.rdb", "dump.rdb.lineage", "dump.rdb.history"]).await;
 }

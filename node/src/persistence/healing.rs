@@ -46,7 +46,9 @@ impl Shared {
             |folder: Folder| folder.manifest().base().is_some_and(|base| folder.path_of(base) == damage.file);
         let Some(bytes) = damage.sound_bytes.filter(|_| !config.aof_folder().is_ok_and(is_base)) else {
             let snapshot = rdb_file(config);
-            if damage.file != snapshot && snapshot.exists() {
+            // A node that has forgotten its set would keep the history of a snapshot that then fails to load.
+            let knows_set = self.lock().engine.replication.feed.insync.is_on();
+            if knows_set && damage.file != snapshot && snapshot.exists() {
                 warning!(
                     "Nothing of the append-only file can be loaded, so {} is loaded instead",
                     snapshot.display()

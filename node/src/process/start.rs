@@ -300,7 +300,9 @@ impl Stored {
             healing::cut_off_torn_write(config).map_err(|error| error.to_string())?;
         }
         let loaded = shared.load_dataset(self.dataset);
-        let may_heal = self.restore.is_none() && shared.lock().engine.replication.feed.insync.is_on();
+        let has_set = shared.lock().engine.replication.feed.insync.is_on()
+            || (self.dataset == Dataset::AppendOnly && insync::Memory::was_set_aside(config));
+        let may_heal = self.restore.is_none() && has_set;
         if let (Err(error), true) = (&loaded, may_heal)
             && let Some(damage) = Damage::behind(error, config)
         {

@@ -108,6 +108,13 @@ impl Memory {
         }
     }
 
+    /// Whether the node is meant for a set, and keeps a damaged `dump.rdb.insync`, which shows that it had one.
+    pub fn was_set_aside(config: &Config) -> bool {
+        let start = format!("{}.insync.damaged-", config.dbfilename);
+        let mut files = config.dir.read_dir().into_iter().flatten().flatten();
+        config.insync().is_on() && files.any(|file| file.file_name().to_string_lossy().starts_with(&start))
+    }
+
     /// Checks and parses the bytes of the file.
     fn from_file(bytes: &[u8]) -> Result<Memory, String> {
         let sound = match checksum::check(bytes) {
