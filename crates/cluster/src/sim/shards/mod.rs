@@ -32,7 +32,7 @@ mod votes;
 
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
-use redoubt_insync::Settings;
+use redoubt_insync::{CopyId, Settings};
 use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::SLOT_COUNT;
 
@@ -79,6 +79,8 @@ pub(super) struct Shards {
     keys: Vec<SlotSet>,
     promise: Promise,
     votes: votes::Votes,
+    /// The copies as which nodes have started after a power cut, with their files.
+    returned_files: Vec<CopyId>,
     /// The last number given to a connection or a request.
     numbers: u64,
 }

@@ -53,7 +53,12 @@ impl World {
     /// Checks a host that is about to go on from `base` by itself after a power cut.
     pub(super) fn check_recovery(&mut self, host: usize, base: &ShardRecord) {
         let Some(others) = self.hosts_with_files(base) else {
-            return self.checks.break_rule(self.now, format!("host {host} recovers without a member's file"));
+            // A member may lose its volume after it has told what its file holds.
+            let was_back = |copy| self.shards.returned_files.iter().any(|file| file.has_file_of(copy));
+            if !base.holders().all(|holder| was_back(holder.copy)) {
+                self.checks.break_rule(self.now, format!("host {host} recovers without a member's file"));
+            }
+            return;
         };
         let value = |host: usize, key: usize| &self.shards.stores[host].dataset.values[key];
         let kept = |host, key| self.shards.promise.kept_writes(key, value(host, key));

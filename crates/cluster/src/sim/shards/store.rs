@@ -176,6 +176,7 @@ impl World {
         let Files { directives, terms, claim, file_of, .. } = store.files;
         let copy = claim.or(file_of.map(|former| former.after_power_cut(fresh))).unwrap_or(fresh);
         store.files.file_of = file_of.map(|_| copy);
+        self.shards.returned_files.extend(file_of.filter(|_| claim.is_none()).map(|_| copy));
         store.files.claim_alone.take_if(|claimed| *claimed != copy);
         store.member = Member::new(self.now, copy, is_master, directives, terms);
         store.member.set_data_epoch(store.dataset.beat.terms.epoch);
