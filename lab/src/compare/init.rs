@@ -184,6 +184,8 @@ impl Installer<'_> {
             lines.iter_mut().filter(|line| line.starts_with("user ")).for_each(give_all_rights);
         }
         let writable = format!("/proc/self/fd/{}/{unit}.conf", self.folders[host].as_raw_fd());
+        // An older release lacks directives too.
+        let must_know_all = is_ours(program) && program.parent() == self.ctl.parent();
         loop {
             let text: String = lines.iter().chain(&added).map(|line| format!("{line}\n")).collect();
             fs::write(&writable, text).map_err(LabError::file("write", &file))?;
@@ -192,8 +194,8 @@ impl Installer<'_> {
                 .start(self.scratch)
                 .await
             {
-                Err(LabError::Start { log, .. })
-                    if !is_ours(program) && leave_out_refused(&mut lines, &log) => {}
+                Err(LabError::Start { log, .. }) if !must_know_all && leave_out_refused(&mut lines, &log) => {
+                }
                 started => return started,
             }
         }
@@ -301,7 +303,12 @@ fn leave_out_refused(lines: &mut [String], log: &Path) -> bool {
         Vec::from_iter(said.lines().filter_map(|line| line.split_once(">>> '")?.1.strip_suffix('\'')));
     let words = |line: &str| split(line.as_bytes()).ok();
     let mut has_changed = false;
-    for line in lines.iter_mut().filter(|line| refused.iter().any(|quoted| words(quoted) == words(line))) {
+    // Redoubt quotes only the name of an unknown directive.
+    let is_meant = |quoted: &str, line: &str| match quoted.strip_suffix("...") {
+        Some(name) => line.starts_with(name),
+        None => words(quoted) == words(line),
+    };
+    for line in lines.iter_mut().filter(|line| refused.iter().any(|quoted| is_meant(quoted, line))) {
         *line = format!("# Unknown to this program: {line}");
         has_changed = true;
     }
