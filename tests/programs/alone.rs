@@ -1,6 +1,7 @@
 //! A master that is alone in its in-sync set, with `sync-when-alone`: its disk has all that it acknowledges.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 use redoubt_lab::binaries::Binaries;
@@ -20,7 +21,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 async fn pair(down_after_ms: u64) -> Deployment {
     let deployment =
         deployment_with(1, down_after_ms, "sync-when-alone yes\nappendfsync no\nsave \"\"").await;
-    deployment.nodes.iter().for_each(played_disk::note_syncs);
+    deployment.nodes.iter().for_each(note_syncs);
     shows(&deployment.nodes[0], "insync_replicas", "1").await;
     deployment
 }
@@ -38,6 +39,20 @@ async fn has_keys(node: &Server, count: usize) {
     assert_eq!(wait::until("the node serves", LIMIT, size).await.unwrap(), count);
 }
 
+/// Begins to note the node's syncs, for [`cut_power`].
+fn note_syncs(node: &Server) {
+    fs::create_dir(node.dir().join("synced")).unwrap();
+}
+
+/// Kills the node, and takes its `runtime-dir` and all that it has not synced of its last increment.
+fn cut_power(node: &mut Server) {
+    node.kill().unwrap();
+    fs::remove_dir_all(node.dir().join("run")).unwrap();
+    let file = fs::File::options().write(true).open(crate::kills::last_increment(node.dir())).unwrap();
+    let note = fs::read(node.dir().join("synced").join(file.metadata().unwrap().ino().to_string())).unwrap();
+    file.set_len(u64::from_ne_bytes(note.try_into().unwrap())).unwrap();
+}
+
 #[tokio::test]
 async fn a_master_that_is_alone_loses_nothing_when_its_host_crashes() {
     let mut deployment = pair(60_000).await;
@@ -52,7 +67,7 @@ async fn a_master_that_is_alone_loses_nothing_when_its_host_crashes() {
         for number in 0..round {
             set(master, &format!("alone {round} {number}")).await;
         }
-        played_disk::cut_power(master);
+        cut_power(master);
         master.restart().await.unwrap();
         assert_eq!(copy_of(master).await, copy);
         has_keys(master, [1, 3, 6][round]).await;
@@ -71,7 +86,7 @@ async fn a_promoted_master_loses_nothing_when_its_host_crashes_too() {
     set(master, "before").await;
     master.kill().unwrap();
     set(replica, "promoted").await;
-    played_disk::cut_power(replica);
+    cut_power(replica);
     replica.restart().await.unwrap();
     set(replica, "restarted").await;
     has_keys(replica, 3).await;

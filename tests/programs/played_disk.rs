@@ -2,7 +2,6 @@
 //! machine's disk has no say. It notes how far each file is synced, so that a test can cut its power.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::process::Command;
 
 use redoubt_lab::scratch::Scratch;
@@ -57,20 +56,6 @@ pub(crate) fn location(scratch: &Scratch) -> Location {
 /// Begins the fault `syncs-hang`, `syncs-fail`, `sync-fails-once`, `writes-hang` or `full`.
 pub(crate) fn begin(node: &Server, fault: &str) {
     fs::write(node.dir().join(fault), "").unwrap();
-}
-
-/// Begins to note the node's syncs, for [`cut_power`].
-pub(crate) fn note_syncs(node: &Server) {
-    fs::create_dir(node.dir().join("synced")).unwrap();
-}
-
-/// Kills the node, and takes its `runtime-dir` and all that it has not synced of its last increment.
-pub(crate) fn cut_power(node: &mut Server) {
-    node.kill().unwrap();
-    fs::remove_dir_all(node.dir().join("run")).unwrap();
-    let file = fs::File::options().write(true).open(crate::kills::last_increment(node.dir())).unwrap();
-    let note = fs::read(node.dir().join("synced").join(file.metadata().unwrap().ino().to_string())).unwrap();
-    file.set_len(u64::from_ne_bytes(note.try_into().unwrap())).unwrap();
 }
 
 /// Ends a fault.
