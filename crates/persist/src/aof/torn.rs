@@ -5,12 +5,13 @@
 //! release has appended since. Every program selects a database before its first command, so those include a SELECT.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use memchr::memmem;
 
+use super::scan::{Ending, Scanner, Step};
 use super::{Annotation, RunningSum};
 
 /// The shape of a sum's line, in which `_` stands for a digit.
@@ -45,11 +46,29 @@ pub fn start_of_torn_write(path: &Path) -> io::Result<Option<u64>> {
         if let Some((at, sum)) = last_sum {
             // The line may be a part of a value, and the load has to see any damage before it.
             let at = from + at as u64;
-            return Ok((RunningSum::of(file.take(at))?.value() == sum).then_some(at + SUM.len() as u64));
+            let start = at + SUM.len() as u64;
+            let is_torn = RunningSum::of((&file).take(at))?.value() == sum && is_cut_off(&file, start)?;
+            return Ok(is_torn.then_some(start));
         }
         end = from;
     }
     Ok(None)
+}
+
+/// Whether the file has only commands from `start` on, and perhaps zeros behind them. Other bytes may be damage that
+/// hides later sums.
+fn is_cut_off(mut file: &File, start: u64) -> io::Result<bool> {
+    file.seek(SeekFrom::Start(start))?;
+    let mut scanner = Scanner::new(start, file.metadata()?.len());
+    loop {
+        match scanner.next() {
+            Ok(Step::More) if scanner.read_from(&mut file)? == 0 => {
+                return Ok(!matches!(scanner.ending(), Ending::Damaged(_)));
+            }
+            Ok(_) => {}
+            Err(damage) => return scanner.rest_is_blank(damage.offset, &mut file),
+        }
+    }
 }
 
 /// Whether a line is a sum, or was one before a byte of it was damaged.
@@ -96,6 +115,7 @@ mod tests {
         let (sound, many) = (summed(FIRST), SET.repeat(5000));
         for text in [
             format!("{FIRST}{many}"),
+            format!("{sound}{SET}what a bad sector returns"),
             format!("{sound}{FIRST}{many}"),
             format!("{sound}{SET}{FIRST}{many}"),
             format!("{sound}{FIRST}*2\r\n$3\r\nDEL\r\n$13\r\n#SUM:01234567\r\n{SET}"),
