@@ -166,7 +166,11 @@ async fn a_member_heals_when_all_its_files_are_empty() {
     for path in [named(dir, "dump.rdb"), named(&dir.join("appendonlydir"), "appendonly")].concat() {
         change(&path, Vec::clear);
     }
-    for member in nodes.iter_mut().chain(sentinels) {
+    nodes[at].restart().await.unwrap();
+    shows(&nodes[at], "loading", "0").await;
+    let info = nodes[at].info("replication").await.unwrap();
+    assert!(info.get("insync_blank").is_none_or(|blank| blank == "0"), "it could found a deployment");
+    for member in [&mut nodes[1 - at]].into_iter().chain(sentinels) {
         member.restart().await.unwrap();
     }
     pair.check("all files are empty").await;

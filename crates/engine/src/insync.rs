@@ -58,7 +58,8 @@ impl Engine {
     pub(crate) fn is_blank(&self) -> bool {
         let awaits_set = self.settings.config.insync().is_on() && !self.replication.feed.insync.is_on();
         let has_loaded = !self.replication.is_starting() && self.dataset.loading == super::load::Loading::No;
-        self.cluster.is_none() && awaits_set && has_loaded && !self.has_data()
+        let has_damaged_files = self.figures.facts.persistence.aside.lock().damaged > 0;
+        self.cluster.is_none() && awaits_set && has_loaded && !self.has_data() && !has_damaged_files
     }
 
     /// The last gate, on a master that has an in-sync set or waits for one.
