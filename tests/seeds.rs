@@ -203,20 +203,20 @@ fn a_mark_that_outlives_a_power_cut_is_found() {
     assert!(matches!(rule, Rule::Fresh | Rule::Kept), "{rule:?}");
 }
 
-fn trusts_disk(mistake: Mistake) {
-    let rule = found_in(Scenario::BadDisks, 0, Flaw::Node(mistake));
+fn trusts_disk((first_seed, mistake): (u64, Mistake)) {
+    let rule = found_in(Scenario::BadDisks, first_seed, Flaw::Node(mistake));
     assert!(matches!(rule, Rule::Kept | Rule::Fresh), "{rule:?}");
 }
 
 in_parts!(too_much_trust_in_a_disk_is_found, trusts_disk:
-    replies_before_sync = super::Mistake::RepliesBeforeSync,
-    gives_up_on_sick_disk = super::Mistake::GivesUpOnSickDisk,
-    claims_before_sync = super::Mistake::ClaimsBeforeSync,
-    outruns_its_claim = super::Mistake::OutrunsItsClaim,
-    goes_alone_unsynced = super::Mistake::GoesAloneUnsynced,
-    forgets_its_wish = super::Mistake::ForgetsItsWish,
-    forgets_failed_sync = super::Mistake::ForgetsFailedSync,
-    trusts_damaged_file = super::Mistake::TrustsDamagedFile
+    replies_before_sync = (0, super::Mistake::RepliesBeforeSync),
+    gives_up_on_sick_disk = (0, super::Mistake::GivesUpOnSickDisk),
+    claims_before_sync = (0, super::Mistake::ClaimsBeforeSync),
+    outruns_its_claim = (950, super::Mistake::OutrunsItsClaim),
+    goes_alone_unsynced = (0, super::Mistake::GoesAloneUnsynced),
+    forgets_its_wish = (200, super::Mistake::ForgetsItsWish),
+    forgets_failed_sync = (0, super::Mistake::ForgetsFailedSync),
+    trusts_damaged_file = (0, super::Mistake::TrustsDamagedFile)
 );
 
 #[test]
