@@ -594,7 +594,12 @@ fn with_netns_and_with_our_sentinel_all_copies_are_damaged_and_recover_says_what
         site.rig.boot(&Rig::HOSTS).await.unwrap();
         finding(async |words| site.ctl(words).await, "set-blocked").await;
 
-        let plan = site.ctl(&["recover", "--dry-run", "--json"]).await.ends(0, &[]).json();
+        let plans = async || match site.ctl(&["recover", "--dry-run", "--json"]).await {
+            run if run.err.contains("cannot vote with") => Err(run.err),
+            run => Ok(run),
+        };
+        let plan =
+            wait::calmly_until("the Sentinels have met", LIMIT, plans).await.unwrap().ends(0, &[]).json();
         let best = &plan["copies"][0];
         assert_eq!(best["node"], site.rig.nodes()[1].addr().to_string(), "{plan}");
         assert_eq!(best["copy"], "the fullest in reach", "{plan}");
