@@ -119,7 +119,12 @@ impl World {
     pub(super) fn is_at_rest(&mut self) -> bool {
         self.run_until(self.now + self.plan.node_timeout_ms, |_| false);
         let is_running = self.checks.broken.is_none() && !self.shards.promise.is_over;
-        is_running && !self.sets().toggles && self.is_whole().is_ok()
+        let is_at_rest = is_running && !self.sets().toggles && self.is_whole().is_ok();
+        if is_at_rest {
+            // A choice that has come to nothing must not make a later failover pass for an accepted loss.
+            self.shards.promise.chosen.clear();
+        }
+        is_at_rest
     }
 
     /// Checks that all nodes name one master for each key, which has all its writes, and that all sets are complete.
