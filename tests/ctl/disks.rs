@@ -40,7 +40,7 @@ const TAGS: [&str; 3] = ["{b}", "{c}", "{a}"];
 const BATCH: usize = 12;
 /// After so many rounds a deployment is replaced, since each round reads all keys.
 const ROUNDS_OF_A_SITE: usize = 15;
-/// What follows a damage, and whether on all hosts.
+/// The ways in which programs end in a round of damage, each with whether all hosts end.
 const ENDS: [(End, bool); 5] =
     [(End::Stop, false), (End::Kill, false), (End::PowerCut, false), (End::Stop, true), (End::Kill, true)];
 /// The rounds that run unless `REDOUBT_DISK_ROUNDS` asks for random ones.
@@ -57,7 +57,7 @@ struct Site {
     /// The number of keys of each tag.
     written: usize,
     links: HashMap<SocketAddr, MultiplexedConnection>,
-    /// What the present round has done, for the report of a failure.
+    /// The steps of the present round, for the report of a failure.
     story: String,
     scratch: Scratch,
 }

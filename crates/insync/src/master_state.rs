@@ -8,7 +8,7 @@ use crate::mistakes::{Mistake, Planted};
 use crate::timeline::Timeline;
 use crate::{Beat, CopyId, Facts, Ms, Output, Refusal, Set, Settings, Terms, Wish, Zone};
 
-/// What the master's own disk means for its replies.
+/// The limit that the master's own disk puts on its replies.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OwnDisk {
     /// No reply beyond this offset may leave.
@@ -16,7 +16,7 @@ pub(crate) struct OwnDisk {
     pub is_sick: bool,
 }
 
-/// What replies have waited for in vain.
+/// The reason why a master's replies are stalled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stall {
     Replica,

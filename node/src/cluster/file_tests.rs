@@ -1,3 +1,5 @@
+//! Stored, edited and damaged forms of `nodes.conf` and `nodes.conf.insync`.
+
 use super::*;
 
 const STORED: &str = include_str!("../../tests/stored/30b9606/nodes.conf");

@@ -84,7 +84,7 @@ impl Cluster {
     }
 }
 
-/// What a node that was given up tells its operator. `record` is that of the survivors.
+/// The message for the operator of a node that was given up. `record` is that of the survivors.
 pub(super) fn given_up_text(record: &ShardRecord) -> String {
     format!(
         "this node was given up, and its shard has gone on under the record of epoch {}. Its files may have writes that \

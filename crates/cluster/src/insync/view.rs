@@ -52,7 +52,7 @@ impl Cluster {
         self.finish();
     }
 
-    /// What this node holds, for its notes.
+    /// The description of this node's data that goes into its notes.
     pub(super) fn held(&self, me: &Summary) -> Held {
         Held {
             copy: me.copy,

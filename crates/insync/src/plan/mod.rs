@@ -56,7 +56,7 @@ pub struct Roster {
 #[derive(Clone, Copy, Debug)]
 pub struct Node<K> {
     pub key: K,
-    /// What the node holds. This is not final while it loads.
+    /// The node's copy and its extent, which are not final while the node loads.
     pub holding: Holding,
     pub is_loading: bool,
     pub is_healthy: bool,
@@ -68,7 +68,7 @@ pub struct Node<K> {
     pub listed_copy: Option<CopyId>,
 }
 
-/// What is known of one shard. Of nodes that are equal in everything else, the first is chosen.
+/// The planner's knowledge of one shard. Of nodes that are equal in everything else, the first is chosen.
 #[derive(Clone, Debug)]
 pub struct View<K> {
     pub roster: Roster,

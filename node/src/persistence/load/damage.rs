@@ -98,7 +98,7 @@ fn fault_of_snapshot(path: &Path, error: &RdbError) -> Option<String> {
     }
 }
 
-/// What the checksum at the end of a snapshot says of it.
+/// The result of checking the checksum at the end of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trailer {
     /// The snapshot is as it was written.

@@ -163,7 +163,7 @@ impl Pass<'_> {
     }
 }
 
-/// What is wrong with the small file at `path`, unless it `is_sound`. Blocks.
+/// The fault of the small file at `path`, unless it `is_sound`. Blocks.
 pub(crate) fn fault_of_small_file(path: &Path, is_sound: impl FnOnce(&[u8]) -> bool) -> Option<String> {
     match File::open(path).inspect(drop_cache).and_then(|_| input::read(path)) {
         Ok(bytes) => (!is_sound(&bytes)).then(|| "it is not as this node wrote it".into()),
@@ -183,7 +183,7 @@ pub(crate) fn fault_behind(error: &io::Error) -> Option<String> {
     }
 }
 
-/// What is wrong with the snapshot at `path`, if anything. Blocks.
+/// The fault of the snapshot at `path`, if it has one. Blocks.
 pub(crate) fn fault_of_snapshot(path: &Path) -> Option<String> {
     match SlowFile::open(path)
         .and_then(|file| Ok((file.length()?, file)))

@@ -93,7 +93,7 @@ impl StateFile {
         Ok(saved)
     }
 
-    /// What is wrong with a file that holds only the state, as the disk has it.
+    /// Reads `sentinel.state` from the disk, past the kernel's cache, and returns its fault if it has one.
     pub(crate) fn fault(&self) -> Option<String> {
         let _turn = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let drop_cache =

@@ -11,7 +11,7 @@ use crate::sim::faults::Fault;
 use crate::sim::sickness::{FOR_EVER, Kind};
 use crate::sim::world::World;
 
-/// What a node finds at its start.
+/// A kind of damage that a node's files have at its start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Damage {
     /// A checksum of the append-only file is wrong. The node loads what precedes it, as a new copy.
