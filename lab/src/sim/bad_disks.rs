@@ -73,6 +73,7 @@ impl BadDisks {
         (0..world.nodes.len()).filter(|n| are_all_down || *n == victim).for_each(|n| world.kill_node(n));
         world.trace(|w| format!("the files of {} are damaged", w.node_name(victim)));
         world.stores[victim].disk = Disk::Damaged;
+        world.promise.dropped.push(world.stores[victim].copy());
         if self.rng.random() && world.all_count() {
             // A Sentinel that cannot prove its record has lost its memory.
             let s = self.rng.random_range(0..world.sentinels.len());

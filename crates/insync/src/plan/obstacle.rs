@@ -56,7 +56,7 @@ impl<K: Copy> Obstacle<K> {
                     "Bring one back, and wait while it answers LOADING".into()
                 } else {
                     format!(
-                        "Bring back {} with the files from before the power cut, and service returns by itself",
+                        "If {} can come back with sound files from before the power cut, service returns by itself",
                         list(awaited).join(" and ")
                     )
                 };

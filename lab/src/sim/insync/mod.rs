@@ -96,7 +96,7 @@ impl Store {
     }
 
     /// The id of the copy that the node holds, even while it is loading and does not know that id yet.
-    fn copy(&self) -> CopyId {
+    pub(super) fn copy(&self) -> CopyId {
         self.recalled.unwrap_or(self.member.copy())
     }
 

@@ -25,7 +25,7 @@ pub struct Promise {
     pub is_waived: bool,
     /// The nodes whose clients do not write.
     pub only_reads: Vec<usize>,
-    /// The copies that were dropped for a full sync.
+    /// The copies whose files were replaced by a full sync, or damaged.
     pub dropped: Vec<CopyId>,
     /// The time of the last acknowledged write.
     pub written_at: Us,
@@ -234,7 +234,8 @@ impl World {
         self.members().iter().any(is_elsewhere) || !(0..self.nodes.len()).any(|other| is_elsewhere(&other))
     }
 
-    /// Whether a person has to decide, because a member has replaced its file by a full sync.
+    /// Whether a person has to decide, because a member's file was replaced by a full sync or damaged, and then the
+    /// other members lost their power before the record had dropped it.
     pub(in crate::sim) fn lacks_a_dropped_file(&self) -> bool {
         let names_one = |record: &Record| self.promise.dropped.iter().any(|copy| record.has(*copy));
         self.needs_rescue() && self.promise.newest().is_some_and(names_one)
