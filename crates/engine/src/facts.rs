@@ -177,7 +177,7 @@ pub struct AsideFigures {
     /// The one set-aside file that is kept.
     pub file: Option<AsideFile>,
     /// The number of damaged files and folders that the node keeps.
-    pub damaged: usize,
+    pub damaged: redoubt_wire::damaged::Tally,
 }
 
 /// A snapshot of data that were set aside.

@@ -58,7 +58,7 @@ impl Engine {
     pub(crate) fn is_blank(&self) -> bool {
         let awaits_set = self.settings.config.insync().is_on() && !self.replication.feed.insync.is_on();
         let has_loaded = !self.replication.is_starting() && self.dataset.loading == super::load::Loading::No;
-        let has_damaged_files = self.figures.facts.persistence.aside.lock().damaged > 0;
+        let has_damaged_files = self.figures.facts.persistence.aside.lock().damaged.get() > 0;
         self.cluster.is_none() && awaits_set && has_loaded && !self.has_data() && !has_damaged_files
     }
 

@@ -2,11 +2,70 @@
 //! entries in its folder until a person has looked at the disk and removed them.
 
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
-use std::{fs, io};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{fs, io, thread};
+
+use nix::errno::Errno;
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
 use crate::directives::declared::with_ending;
+use crate::input;
 use crate::replace::sync_folder;
+
+/// The interval at which a [`Tally`] counts again.
+const COUNT_EVERY: Duration = Duration::from_secs(1);
+
+/// The number of a member's damaged files, for INFO, which must not wait for a disk.
+#[derive(Clone, Debug, Default)]
+pub struct Tally(Arc<AtomicUsize>);
+
+impl Tally {
+    /// The result of the last count.
+    pub fn get(&self) -> usize {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    /// Calls `count` now, and then on a thread for as long as it finds any files.
+    pub fn watch(&self, count: impl Fn() -> usize + Send + 'static) {
+        let tally = self.0.clone();
+        let found = count();
+        if tally.swap(found, Ordering::Relaxed) == 0 && found > 0 {
+            // Without the thread, INFO keeps this number.
+            let _ = thread::Builder::new().name("damage-watch".into()).spawn(move || {
+                let mut found = found;
+                while found > 0 {
+                    thread::sleep(COUNT_EVERY);
+                    found = count();
+                    tally.store(found, Ordering::Relaxed);
+                }
+            });
+        }
+    }
+}
+
+/// Drops the pages of `file` that the kernel takes for written, so that the next read shows what the disk has.
+pub fn drop_cache(file: &fs::File) {
+    // This is only advice, which a file system without a cache may refuse.
+    let _ = posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+}
+
+/// Reads the small file at `path` past the kernel's cache, and returns its fault unless it `is_sound`. Blocks.
+pub fn fault_of_small_file(path: &Path, is_sound: impl FnOnce(&[u8]) -> bool) -> Option<String> {
+    match fs::File::open(path).inspect(drop_cache).and_then(|_| input::read(path)) {
+        Ok(bytes) => (!is_sound(&bytes)).then(|| "it is not as it was written".into()),
+        Err(error) => fault_behind(&error),
+    }
+}
+
+/// The damage that a failed read shows. Other errors, such as a lack of descriptors, say nothing about the file.
+pub fn fault_behind(error: &io::Error) -> Option<String> {
+    match error.kind() {
+        io::ErrorKind::NotFound => Some("it is missing".into()),
+        _ => (error.raw_os_error() == Some(Errno::EIO as i32)).then(|| error.to_string()),
+    }
+}
 
 /// Renames a damaged file or folder, and returns its new path. The new name is on disk when this returns.
 ///

@@ -19,7 +19,7 @@ use redoubt_wire::{damaged, input, warning};
 
 use super::copy;
 use crate::persistence::healing::set_record_aside;
-use crate::persistence::reread::{Pass, SmallFiles, fault_behind};
+use crate::persistence::reread::{Pass, SmallFiles};
 
 #[derive(Debug)]
 pub(super) struct NodesFile {
@@ -105,7 +105,7 @@ impl NodesFile {
         if let Ok(conf) = parse(copy.as_bytes()) {
             let fault = match &found {
                 Err(error) if error.kind() == ErrorKind::NotFound && !has_data => None,
-                Err(error) => fault_behind(error),
+                Err(error) => damaged::fault_behind(error),
                 Ok(bytes) => copy::fault_of(bytes, &copy).map(String::from).or_else(|| {
                     parse(bytes).err().map(|error| format!("line {} is not understood", error.line))
                 }),

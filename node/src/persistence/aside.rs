@@ -5,11 +5,13 @@
 //!   has the last state, whatever the node's own files hold. Those are not replaced before it is complete. One
 //!   generation is kept. The node's own files come first: data that would take the room for those are not kept.
 //! - *Files* that the node has neither loaded nor written get a second name before they are replaced (`aside/files.rs`).
+//! - *Ends* that the node cuts off its append-only file are copied first (`aside/ends.rs`).
 //!
 //! A failure here is logged and stops nothing: a replica that cannot follow its master is no help either.
 //!
 //! [`Engine::give_up_data`]: redoubt_engine::Engine::give_up_data
 
+mod ends;
 mod files;
 #[cfg(test)]
 mod tests;
@@ -20,6 +22,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+pub use ends::keep_end;
 pub use files::{is_newer, keep_files};
 use parking_lot::{Condvar, Mutex};
 use redoubt_engine::config::Config;
@@ -35,7 +38,7 @@ use crate::fault::Vital;
 use crate::shared::{Core, Shared};
 
 /// The interval at which the node checks whether the set-aside file that INFO shows still exists.
-pub(super) const LOOK_EVERY: Duration = Duration::from_secs(1);
+const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The driver's state for data that are being set aside, and its record of its own files.
 #[derive(Debug, Default)]

@@ -17,13 +17,12 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use redoubt_engine::config::Config;
-use redoubt_engine::facts::AsideFigures;
 use redoubt_history::{Event, Journal};
 use redoubt_persist::aof::{Folder, lock, start_of_torn_write};
 use redoubt_replication::info::LinkState;
 use redoubt_wire::{checksum, damaged, warning};
 
-use super::aside::{LOOK_EVERY, keep_files};
+use super::aside::{keep_end, keep_files};
 use super::load::{AofError, Damage, Replayed, truncate};
 use super::save::rdb_file;
 use crate::shared::{Core, Shared};
@@ -108,17 +107,13 @@ impl Shared {
 
     /// Makes INFO count the damaged files in `folder`, until somebody has removed them all. Blocks.
     pub(crate) fn count_damaged_files(&self, folder: &Path) {
-        let figures = self.lock().engine.figures.facts.persistence.aside.clone();
+        let tally = self.lock().engine.figures.facts.persistence.aside.lock().damaged.clone();
         let (kept, folder) = (self.damaged.0.clone(), folder.to_path_buf());
-        let is_watched = figures.lock().damaged > 0;
-        if count(&kept, &folder, &figures) > 0 && !is_watched {
-            // INFO runs under the engine's lock, and must not wait for a disk. Without the thread it keeps this number.
-            let _ = std::thread::Builder::new().name("damage-watch".into()).spawn(move || {
-                while count(&kept, &folder, &figures) > 0 {
-                    std::thread::sleep(LOOK_EVERY);
-                }
-            });
-        }
+        tally.watch(move || {
+            // Hold the lock while the folder is read, so that files are counted once while they are renamed.
+            let kept = kept.lock();
+            usize::from(kept.is_some()) + damaged::count(&folder)
+        });
     }
 }
 
@@ -140,6 +135,10 @@ pub fn cut_off_torn_write(config: &Config) -> Result<(), AofError> {
         "The AOF file {} ends with a write that lacks its checksum, as a crash leaves it",
         path.display()
     );
+    // The write was acknowledged after all if a disk has zeroed its sum. Without room for a copy, the node still starts.
+    if let Err(error) = keep_end(config, &path, bytes) {
+        warning!("Can't keep a copy of that write: {error}");
+    }
     truncate(&path, bytes)
 }
 
@@ -155,14 +154,6 @@ pub fn set_record_aside(
 ) -> Result<(), String> {
     history.add(Event::report_damage(path, damage, action));
     damaged::rename(path)
-}
-
-fn count(kept: &Mutex<Option<PathBuf>>, folder: &Path, figures: &Mutex<AsideFigures>) -> usize {
-    // Hold the lock while the folder is read, so that files are counted once while they are renamed.
-    let kept = kept.lock();
-    let count = usize::from(kept.is_some()) + damaged::count(folder);
-    figures.lock().damaged = count;
-    count
 }
 
 impl Core {

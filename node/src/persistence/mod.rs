@@ -19,14 +19,6 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
-
-/// Drops the pages of `file` that the kernel takes for written, so that the next read shows what the disk has.
-pub(crate) fn drop_cache(file: &File) {
-    // This is only advice, which a file system without a cache may refuse.
-    let _ = posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
-}
-
 /// Syncs the folder that contains `path`.
 pub(crate) fn sync_beside(path: &Path) -> io::Result<()> {
     File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()

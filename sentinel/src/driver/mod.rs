@@ -78,6 +78,8 @@ pub(crate) enum Event {
     Saved(u64, Result<Saved, String>),
     /// The result of a disk check: whether the disk is full except for the reserve, or why the state cannot be saved.
     DiskTried(Result<bool, String>),
+    /// The state file is damaged or missing, and has to be written again.
+    StateDamaged,
     /// A change of the ports or of TLS has been tried.
     ChangeTried(Box<reconfigure::Tried>),
     /// A link's connection is of the kind (plain or TLS) that is no longer wanted, and has to be made again.
@@ -255,7 +257,7 @@ impl Driver {
                 self.core.handle(now, Input::Persisted { seq, result: result.map(drop) });
             }
             Event::DiskTried(Ok(full)) => self.disk.found(&self.state_file, full),
-            Event::DiskTried(Err(_)) => self.core.try_to_save(now),
+            Event::DiskTried(Err(_)) | Event::StateDamaged => self.core.try_to_save(now),
             Event::ChangeTried(tried) => self.change_tried(*tried, now),
             Event::Redial(conn) => {
                 self.links.close(conn);

@@ -234,7 +234,7 @@ fn persistence(cx: &Cx<'_>, out: &mut Lines) {
         ("aside_file", &kept.path.display()),
         ("aside_time", &kept.time_s),
         ("aside_size", &kept.bytes),
-        ("damaged_files", &aside.damaged),
+        ("damaged_files", &aside.damaged.get()),
         ("damage_last_time", &(damage_ms.unwrap_or(0) / 1000)),
     ]);
     notes(cx, out);

@@ -28,7 +28,7 @@ use redoubt_wire::resp::number::parse_integer;
 use smallvec::SmallVec;
 
 use super::annotation::{Annotation, History, HistoryPoint};
-use super::sum::RunningSum;
+use super::sum::{RunningSum, last_sum};
 
 /// The number of bytes read at a time.
 const CHUNK_BYTES: u64 = 256 * 1024;
@@ -102,6 +102,8 @@ pub struct Scanner {
     /// Where in `buf` the bytes begin that `sum` lacks.
     summed: usize,
     proven: u64,
+    /// A later sum has shown that the file is right up to this offset.
+    checked: u64,
     /// The size of the increment before this file, if there is one.
     previous_bytes: Option<u64>,
     checks: bool,
@@ -127,6 +129,7 @@ impl Scanner {
             sum: RunningSum::default(),
             summed: 0,
             proven: offset,
+            checked: offset,
             previous_bytes: None,
             checks: true,
         }
@@ -158,6 +161,7 @@ impl Scanner {
     pub fn feed(&mut self, bytes: &[u8]) {
         self.make_room();
         self.buf.extend_from_slice(bytes);
+        self.check_ahead();
     }
 
     /// Adds the next bytes of `source`. Returns their number, which is 0 at its end.
@@ -166,7 +170,24 @@ impl Scanner {
     /// Returns any error from reading `source`.
     pub fn read_from(&mut self, source: &mut impl Read) -> io::Result<usize> {
         self.make_room();
-        source.by_ref().take(CHUNK_BYTES).read_to_end(&mut self.buf)
+        let read = source.by_ref().take(CHUNK_BYTES).read_to_end(&mut self.buf)?;
+        self.check_ahead();
+        Ok(read)
+    }
+
+    /// Checks the last sum in the buffer. It covers all earlier ones, which then need no check of their own. That halves
+    /// the cost of a file in which each command has a sum.
+    fn check_ahead(&mut self) {
+        // The buffer holds more than two chunks only within one large command.
+        if !self.checks || self.buf.len() > 2 * CHUNK_BYTES as usize {
+            return;
+        }
+        let Some((at, written)) = last_sum(&self.buf) else { return };
+        let mut sum = self.sum.clone();
+        sum.add(&self.buf[..at]);
+        if sum.value() == written {
+            self.checked = self.base + at as u64;
+        }
     }
 
     /// Drops the records that are already processed.
@@ -208,6 +229,13 @@ impl Scanner {
     /// The offset up to which checksums have proven the file to be as it was written.
     pub fn proven(&self) -> u64 {
         self.proven
+    }
+
+    /// The sum of all records that were read, for a writer that continues the file behind them.
+    pub fn sum(&self) -> RunningSum {
+        let mut sum = self.sum.clone();
+        sum.add(&self.buf[self.summed..(self.offset_of_next() - self.base) as usize]);
+        sum
     }
 
     /// Whether the scanner is between a MULTI and its EXEC.
@@ -290,12 +318,14 @@ impl Scanner {
     }
 
     fn check_sum(&mut self, written: u32) -> Result<(), Damage> {
-        self.sum.add(&self.buf[self.summed..self.start]);
-        self.summed = self.start;
-        if self.sum.value() != written {
-            self.whole = self.proven;
-            let what = format!("the checksum is wrong for the bytes from offset {} to here", self.proven);
-            return Err(self.damage(0, what));
+        if self.offset() >= self.checked {
+            self.sum.add(&self.buf[self.summed..self.start]);
+            self.summed = self.start;
+            if self.sum.value() != written {
+                self.whole = self.proven;
+                let what = format!("the checksum is wrong for the bytes from offset {} to here", self.proven);
+                return Err(self.damage(0, what));
+            }
         }
         if !self.in_transaction {
             self.proven = self.offset() + self.pos as u64;

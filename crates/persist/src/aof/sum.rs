@@ -21,11 +21,14 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use crc_fast::{CrcAlgorithm, Digest};
+use memchr::memmem;
 
 use super::Annotation;
 
 /// The number of bytes read at a time.
 const CHUNK_BYTES: usize = 256 * 1024;
+/// The length of a sum's line.
+const LINE_BYTES: usize = "#SUM:8f2c01d7\r\n".len();
 
 /// The checksum of a file's bytes so far.
 #[derive(Clone, Debug)]
@@ -71,9 +74,20 @@ impl RunningSum {
     }
 }
 
+/// The offset and the value of the last line in `bytes` that is a sum. It may be a part of a command's value.
+pub(super) fn last_sum(bytes: &[u8]) -> Option<(usize, u32)> {
+    memmem::rfind_iter(bytes, b"#SUM:").find_map(|at| {
+        let line = bytes.get(at..at + LINE_BYTES).filter(|line| line.ends_with(b"\r\n"))?;
+        match Annotation::parse(line) {
+            Annotation::Sum(sum) => Some((at, sum)),
+            _ => None,
+        }
+    })
+}
+
 /// Whether the last line of the file at `path` is a sum.
 pub(super) fn ends_with_sum(path: &Path) -> io::Result<bool> {
-    let (file, mut line) = (File::open(path)?, [0; "#SUM:8f2c01d7\r\n".len()]);
+    let (file, mut line) = (File::open(path)?, [0; LINE_BYTES]);
     let Some(at) = file.metadata()?.len().checked_sub(line.len() as u64) else { return Ok(false) };
     file.read_exact_at(&mut line, at)?;
     Ok(matches!(Annotation::parse(&line), Annotation::Sum(_)))

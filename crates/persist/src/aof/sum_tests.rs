@@ -79,6 +79,22 @@ fn no_flipped_bit_changes_a_command_unnoticed() {
 }
 
 #[test]
+fn a_file_that_is_read_at_once_is_judged_as_one_that_is_read_in_pieces() {
+    let file = continued(continued(Vec::new()));
+    for at in 0..=file.len() {
+        let mut flipped = file.clone();
+        flipped.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= 1);
+        let mut scanner = Scanner::new(0, 0);
+        scanner.feed(&flipped);
+        let ((_, at_once, fed), (_, in_pieces, other)) = (scan(scanner, &[]), scan_alone(&flipped));
+        assert_eq!((&at_once, fed.proven()), (&in_pieces, other.proven()), "byte {at}");
+        if at_once == Ok(Ending::Whole) {
+            assert_eq!(fed.sum().value(), RunningSum::of(&flipped[..]).unwrap().value(), "byte {at}");
+        }
+    }
+}
+
+#[test]
 fn a_wrong_sum_leaves_only_the_proven_part_whole() {
     let mut file = continued(Vec::new());
     let second_write = memchr::memmem::find(&file, b"*1\r\n$5\r\nMULTI").unwrap() as u64;

@@ -12,7 +12,7 @@ use std::path::Path;
 use memchr::memmem;
 
 use super::scan::{Ending, Scanner, Step};
-use super::{Annotation, RunningSum};
+use super::sum::{RunningSum, last_sum};
 
 /// The shape of a sum's line, in which `_` stands for a digit.
 const SUM: &[u8] = b"#SUM:________\r\n";
@@ -35,11 +35,7 @@ pub fn start_of_torn_write(path: &Path) -> io::Result<Option<u64>> {
         if end == length && block.last_chunk::<{ SUM.len() }>().is_some_and(|line| looks_like_sum(line)) {
             return Ok(None);
         }
-        let sum_at = |at: usize| match Annotation::parse(block.get(at..at + SUM.len())?) {
-            Annotation::Sum(sum) if block[..at + SUM.len()].ends_with(b"\r\n") => Some((at, sum)),
-            _ => None,
-        };
-        let last_sum = memmem::rfind_iter(&block, b"#SUM:").find_map(sum_at);
+        let last_sum = last_sum(&block);
         if memmem::find(&block[last_sum.map_or(0, |(at, _)| at)..], SELECT).is_some() {
             return Ok(None);
         }

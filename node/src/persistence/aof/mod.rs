@@ -71,6 +71,7 @@ pub struct Aof {
     folder: Mutex<PathBuf>,
     /// The manifest that the node has loaded or written last. A rewrite holds this lock, and takes the engine's within it.
     in_force: Mutex<Option<Folder>>,
+    loaded: Mutex<Option<start::Loaded>>,
     /// Notified when the writer has been closed.
     closed: Condvar,
     /// Whether there is a writer, readable without its lock.
@@ -151,6 +152,7 @@ impl Aof {
             writer: Mutex::default(),
             folder: Mutex::default(),
             in_force: Mutex::default(),
+            loaded: Mutex::default(),
             closed: Condvar::new(),
             open: AtomicBool::new(false),
             switches: Mutex::default(),

@@ -12,10 +12,11 @@ use std::sync::atomic::Ordering;
 use redoubt_engine::facts::FileMode;
 use redoubt_persist::aof::scan::{Ending, Scanner, Step};
 use redoubt_persist::aof::{Folder, Manifest, Part, is_named_as_snapshot};
+use redoubt_wire::damaged::{fault_behind, fault_of_small_file};
 use redoubt_wire::warning;
 
 use super::Aof;
-use crate::persistence::reread::{Pass, SlowFile, fault_behind, fault_of_small_file, fault_of_snapshot};
+use crate::persistence::reread::{Pass, SlowFile, fault_of_snapshot};
 use crate::shared::Shared;
 
 /// The increment that is being written, and the number of bytes that it was given.

@@ -1,19 +1,41 @@
 //! The append-only file at the node's start, and at its end.
 
 use std::fs::{self, File};
-use std::io::Write;
-use std::path::Path;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
 use redoubt_engine::facts::FileMode;
 use redoubt_persist::aof::writer::{Beginning, Existing, IncrementWriter};
 use redoubt_persist::aof::{Annotation, Part, RunningSum};
+use redoubt_wire::damaged::drop_cache;
 use redoubt_wire::{notice, warning};
 
-use super::rewrite;
+use super::{Aof, rewrite};
 use crate::clock;
-use crate::persistence::drop_cache;
 use crate::shared::Shared;
+
+/// The file that a load has read last, and its sum.
+#[derive(Debug)]
+pub(super) struct Loaded {
+    path: PathBuf,
+    bytes: u64,
+    sum: RunningSum,
+}
+
+impl Aof {
+    /// Notes the sum of a file that was loaded, so that its writer need not read it again.
+    pub fn note_loaded(&self, path: PathBuf, bytes: u64, sum: RunningSum) {
+        *self.loaded.lock() = Some(Loaded { path, bytes, sum });
+    }
+
+    fn sum_of(&self, path: &Path, bytes: u64) -> io::Result<RunningSum> {
+        match self.loaded.lock().take() {
+            Some(loaded) if loaded.path == path && loaded.bytes == bytes => Ok(loaded.sum),
+            _ => File::open(path).and_then(RunningSum::of),
+        }
+    }
+}
 
 impl Shared {
     /// Continues the append-only file, if the configuration asks for one. To be called when the dataset is loaded and
@@ -60,7 +82,7 @@ impl Shared {
         let failed = |error| format!("Can't open the append-only file {name}: {error}");
         let file = folder.append_to(&part).map_err(|error| error.to_string())?;
         let size = file.metadata().map_err(failed)?.len();
-        let sum = File::open(folder.path_of(&part)).and_then(RunningSum::of).map_err(failed)?;
+        let sum = self.aof.sum_of(&folder.path_of(&part), size).map_err(failed)?;
         let existing = Existing { size, sum, previous_bytes: manifest.bytes_before(folder.path(), &part) };
         if is_new {
             folder.replace(manifest).map_err(|error| error.to_string())?;

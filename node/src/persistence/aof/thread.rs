@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use redoubt_engine::config::AppendFsync;
 use redoubt_persist::aof::writer::{At, IncrementWriter};
+use redoubt_wire::damaged::drop_cache;
 use redoubt_wire::{log, warning};
 
 use super::{Aof, FileSwitch, rewrite};
 use crate::fault::Vital;
-use crate::persistence::drop_cache;
 use crate::shared::Shared;
 
 /// The interval at which the file is synced with `appendfsync everysec`, and a failed write is retried.

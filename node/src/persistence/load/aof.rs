@@ -343,7 +343,12 @@ impl Load<'_> {
                 let damage = Damage { offset: whole, what: "the base ends before its checksum".into() };
                 Err(AofError::Damaged { path, damage, proven: 0, is_last: false, manifest })
             }
-            Ending::Whole => Ok(()),
+            Ending::Whole => {
+                if start == 0 {
+                    self.shared.aof.note_loaded(path, whole, scanner.sum());
+                }
+                Ok(())
+            }
             Ending::Damaged(damage) => {
                 Err(AofError::Damaged { path, damage, proven: scanner.proven(), is_last, manifest })
             }

@@ -18,8 +18,6 @@ mod slow_file;
 
 use std::collections::HashSet;
 use std::fmt::{Debug, Display};
-use std::fs::File;
-use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,10 +25,10 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use redoubt_history::Event;
-use redoubt_wire::{damaged, input, warning};
+use redoubt_wire::damaged::{self, fault_behind, fault_of_small_file};
+use redoubt_wire::warning;
 pub(crate) use slow_file::SlowFile;
 
-use super::drop_cache;
 use super::load::Trailer;
 use super::save::rdb_file;
 use crate::shared::Shared;
@@ -163,24 +161,8 @@ impl Pass<'_> {
     }
 }
 
-/// The fault of the small file at `path`, unless it `is_sound`. Blocks.
-pub(crate) fn fault_of_small_file(path: &Path, is_sound: impl FnOnce(&[u8]) -> bool) -> Option<String> {
-    match File::open(path).inspect(drop_cache).and_then(|_| input::read(path)) {
-        Ok(bytes) => (!is_sound(&bytes)).then(|| "it is not as this node wrote it".into()),
-        Err(error) => fault_behind(&error),
-    }
-}
-
 fn inode_of(path: &Path) -> Option<u64> {
     path.metadata().ok().map(|found| found.ino())
-}
-
-/// The damage that a failed read shows. Other errors, such as a lack of descriptors, say nothing about the file.
-pub(crate) fn fault_behind(error: &io::Error) -> Option<String> {
-    match error.kind() {
-        ErrorKind::NotFound => Some("it is missing".into()),
-        _ => (error.raw_os_error() == Some(libc::EIO)).then(|| error.to_string()),
-    }
 }
 
 /// The fault of the snapshot at `path`, if it has one. Blocks.

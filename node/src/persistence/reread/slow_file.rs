@@ -10,7 +10,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::persistence::drop_cache;
+use redoubt_wire::damaged::drop_cache;
 
 /// The size of one read. An append to the file may have to wait for it.
 const CHUNK_BYTES: usize = 128 << 10;

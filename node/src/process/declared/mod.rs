@@ -25,7 +25,7 @@ use redoubt_wire::directives::{ConfigError, Directive, Sources, Values};
 use redoubt_wire::{checksum, warning};
 
 use super::{acl, start};
-use crate::persistence::reread::{Pass, fault_of_small_file};
+use crate::persistence::reread::Pass;
 use crate::shared::{Core, Shared};
 
 /// The driver's part of `config-read-only`. The engine has the ledger, since INFO shows it.
@@ -202,8 +202,9 @@ impl Declared {
     /// Checks the state file, and writes it again if it is damaged. Blocks.
     pub(crate) fn reread(&self, shared: &Shared, pass: &mut Pass<'_>) {
         let turn = shared.rewriting.lock();
-        let Some(fault) = fault_of_small_file(&self.store.path, |bytes| checksum::check(bytes).is_ok())
-        else {
+        let Some(fault) = redoubt_wire::damaged::fault_of_small_file(&self.store.path, |bytes| {
+            checksum::check(bytes).is_ok()
+        }) else {
             return;
         };
         pass.report(&self.store.path, fault);

@@ -39,7 +39,7 @@ pub(crate) struct Declared {
     dormant: Vec<Directive>,
     /// The signals that no finished reload has answered. A reload is under way while there are any.
     signals: u32,
-    damaged_files: damage::DamagedFiles,
+    damaged_files: damaged::Tally,
 }
 
 /// The operator's directives, and what they come to without the state.
@@ -162,7 +162,7 @@ impl Declared {
         let mut dormant = stored.state.clone();
         let (ledger, note) = overlay(directives, stored)?;
         dormant.retain(|line| quorum_key_of(line).is_some_and(|key| ledger.wanted(&key).is_empty()));
-        let damaged_files = damage::DamagedFiles::default();
+        let damaged_files = damaged::Tally::default();
         Ok((Declared { store, ledger, sources, dormant, signals: 0, damaged_files }, note))
     }
 
@@ -242,7 +242,7 @@ impl Driver {
     pub(super) fn declared_info(&self) -> Option<String> {
         let Declared { ledger, damaged_files, .. } = self.declared.as_ref()?;
         let settings = ledger.info(self.running(ledger), self.acl.users());
-        Some(format!("{settings}damaged_files:{}\r\n", damaged_files.count()))
+        Some(format!("{settings}damaged_files:{}\r\n", damaged_files.get()))
     }
 }
 

@@ -21,10 +21,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 pub(crate) use included::Included;
 pub(crate) use leftovers::clear_leftovers;
 use merge::rewritten;
-use nix::errno::Errno;
-use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use redoubt_wire::replace::{Replaced, replace};
-use redoubt_wire::{checksum, input};
+use redoubt_wire::{checksum, damaged};
 pub(crate) use scripts::ScriptsFile;
 
 use crate::core::StateLine;
@@ -96,14 +94,7 @@ impl StateFile {
     /// Reads `sentinel.state` from the disk, past the kernel's cache, and returns its fault if it has one.
     pub(crate) fn fault(&self) -> Option<String> {
         let _turn = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
-        let drop_cache =
-            |file: &fs::File| _ = posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
-        match fs::File::open(&self.path).inspect(drop_cache).and_then(|_| input::read(&self.path)) {
-            Ok(bytes) => checksum::check(&bytes).err().map(|damage| damage.to_string()),
-            Err(error) if error.kind() == ErrorKind::NotFound => Some("it is missing".into()),
-            // Other errors, such as a lack of descriptors, say nothing about the file.
-            Err(error) => (error.raw_os_error() == Some(Errno::EIO as i32)).then(|| error.to_string()),
-        }
+        damaged::fault_of_small_file(&self.path, |bytes| checksum::check(bytes).is_ok())
     }
 
     /// Writes beside the file, to find out whether the next state could be saved. Returns whether the disk is full

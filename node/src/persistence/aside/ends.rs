@@ -1,0 +1,70 @@
+//! Copies of the ends that a node cuts off its append-only file.
+//!
+//! No client was told of the writes in such an end, so it needs no person, and nothing reports it. The copy is for the
+//! rare case in which that reasoning fails, such as a disk that has lost a synced block. It is named
+//! `appendonly.aof.cut-UNIXMILLISECONDS`, and a node keeps the newest [`KEPT_ENDS`].
+
+use std::fs::{self, File};
+use std::io::{self, Seek, SeekFrom};
+use std::path::{Path, PathBuf};
+
+use redoubt_engine::config::Config;
+use redoubt_wire::notice;
+
+use crate::clock;
+use crate::persistence::sync_beside;
+
+/// The number of ends that a node keeps.
+const KEPT_ENDS: usize = 10;
+
+/// Copies the increment at `path` from the offset `from` on into the node's folder, and syncs the copy. Blocks.
+///
+/// # Errors
+/// The system's error. No part of the copy is left then.
+pub fn keep_end(config: &Config, path: &Path, from: u64) -> io::Result<()> {
+    let prefix = format!("{}.cut-", config.appendfilename);
+    let earlier = kept_ends(&config.dir, &prefix)?;
+    // The names keep their order even if the clock has gone back.
+    let time = earlier.last().map_or(0, |(time, _)| time + 1).max(clock::unix_ms().unsigned_abs());
+    let kept = config.dir.join(format!("{prefix}{time}"));
+    let mut source = File::open(path)?;
+    source.seek(SeekFrom::Start(from))?;
+    let mut copy = File::create_new(&kept)?;
+    let bytes = io::copy(&mut source, &mut copy)
+        .and_then(|bytes| copy.sync_all().and_then(|()| sync_beside(&kept)).map(|()| bytes))
+        .inspect_err(|_| drop(fs::remove_file(&kept)))?;
+    notice!("The last {bytes} bytes of {} are kept as {}", path.display(), kept.display());
+    for (_, oldest) in earlier.iter().rev().skip(KEPT_ENDS - 1) {
+        // A copy that cannot be removed only takes room.
+        let _ = fs::remove_file(oldest);
+    }
+    Ok(())
+}
+
+/// The times and paths of the kept ends, the oldest first.
+fn kept_ends(folder: &Path, prefix: &str) -> io::Result<Vec<(u64, PathBuf)>> {
+    let time_of = |entry: &fs::DirEntry| entry.file_name().to_str()?.strip_prefix(prefix)?.parse().ok();
+    let entries = fs::read_dir(folder)?.flatten();
+    let mut ends: Vec<_> = entries.filter_map(|entry| Some((time_of(&entry)?, entry.path()))).collect();
+    ends.sort();
+    Ok(ends)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_newest_ends_are_kept() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = Config { dir: folder.path().to_path_buf(), ..Config::default() };
+        let increment = folder.path().join("increment");
+        for round in 0..KEPT_ENDS + 2 {
+            fs::write(&increment, format!("sound{round}")).unwrap();
+            keep_end(&config, &increment, 5).unwrap();
+        }
+        let ends = kept_ends(folder.path(), "appendonly.aof.cut-").unwrap();
+        let texts = Vec::from_iter(ends.iter().map(|(_, path)| fs::read_to_string(path).unwrap()));
+        assert_eq!(texts, Vec::from_iter((2..KEPT_ENDS + 2).map(|round| round.to_string())));
+    }
+}
