@@ -125,7 +125,10 @@ impl Cluster {
             } else if let Some(required) = self.bound_without_consent(base).filter(|_| is_named) {
                 return Ok(Some(Plan { required, ..Plan::new(Purpose::Reappoint, me, base.settings) }));
             } else if is_named {
-                return self.plan_start(me, me.wish.as_ref().map_or(base.settings, |wish| wish.settings));
+                // A set does not end during a migration.
+                let may_end = !(self.is_migrating() && me.is_told());
+                let wish = me.wish.as_ref().filter(|wish| wish.settings.is_on() || may_end);
+                return self.plan_start(me, wish.map_or(base.settings, |wish| wish.settings));
             }
         }
         let with_present = |purpose| Plan {
@@ -325,7 +328,8 @@ impl Cluster {
                 seats.len()
             ));
         }
-        if self.is_migrating() {
+        // A master that was told a set holds its migrations until the record is known to be written.
+        if self.is_migrating() && !me.is_told() {
             return Err(match me.state {
                 State::Waiting => {
                     "this master has restarted in a migration, which cannot end while it waits for a first \

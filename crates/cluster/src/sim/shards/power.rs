@@ -74,7 +74,15 @@ impl World {
     pub(super) fn host_with_fullest_copy(&self, hosts: &[usize]) -> Option<usize> {
         let holding = |host: &usize| {
             let store = &self.shards.stores[*host];
-            Holding::of(&store.member.status(), store.dataset.offset(), store.master.is_none(), false, true)
+            let is_named =
+                self.newest_record(*host).is_none_or(|record| record.master.addr == Some(self.id(*host)));
+            Holding::of(
+                &store.member.status(),
+                store.dataset.offset(),
+                store.master.is_none(),
+                false,
+                is_named,
+            )
         };
         Holding::rank(&hosts.iter().map(holding).collect::<Vec<_>>(), None).first().map(|at| hosts[*at])
     }
