@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redoubt_net::alarm::Alarm;
-use redoubt_net::listen::MOST_HANDSHAKES;
+use redoubt_net::listen::{MOST_HANDSHAKES, MOST_SLOW};
 use redoubt_net::tls::{Certificates, Checked};
 use redoubt_wire::directives::check::Check;
 use redoubt_wire::directives::declared::{EXPORT, is_on, read_passwords, refuse_stray_state};
@@ -292,7 +292,7 @@ fn files_for(settings: &Settings, masters: usize) -> usize {
     let clients = settings.maxclients;
     let own = OWN + PER_MASTER * masters as u64 + settings.maxclients_reserved as u64;
     // A tls-port may be set later, so the file descriptors for handshakes are requested in any case.
-    let limit = redoubt_net::open_files::raise_to(clients as u64 + own + MOST_HANDSHAKES);
+    let limit = redoubt_net::open_files::raise_to(clients as u64 + own + MOST_HANDSHAKES + MOST_SLOW);
     let own = if settings.network.tls_port == 0 { own } else { own + MOST_HANDSHAKES };
     let possible = (limit - own.min(limit / 2)) as usize;
     if possible < clients {

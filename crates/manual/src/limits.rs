@@ -23,7 +23,7 @@ const LIMITS: &[[&str; 4]] = &[
     ["node, Sentinel", "a command before the login", "{UNAUTHENTICATED_MAX_MULTIBULK} arguments of {UNAUTHENTICATED_MAX_BULK_LEN bytes}", REQUESTS],
     ["node, Sentinel", "an inline command", "{max_inline bytes}", REQUESTS],
     ["node, Sentinel", "`*` wildcards in a glob pattern", "{MAX_STARS}. A pattern with more wildcards matches nothing.", "crates/wire/src/glob.rs"],
-    ["node, Sentinel", "TLS handshakes at once", "{MOST_HANDSHAKES}", "crates/net/src/listen/handshakes.rs"],
+    ["node, Sentinel", "TLS handshakes at once", "{MOST_HANDSHAKES}, and {MOST_SLOW} more that wait for a slow client", "crates/net/src/listen/handshakes.rs"],
     ["node, Sentinel", "included files", "{MOST_FILES} files, nested {MAX_DEPTH} deep", "crates/wire/src/directives/include.rs"],
     ["node, Sentinel", "a password file", "{MOST_BYTES bytes}", "crates/wire/src/directives/declared/passwords.rs"],
     ["Sentinel", "a command", "{max_multibulk} arguments of {max_bulk_len bytes}", "sentinel/src/driver/server.rs"],

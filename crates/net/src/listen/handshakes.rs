@@ -3,8 +3,13 @@
 //! A handshake takes about a millisecond of processor time, a hundred times a command. On its own thread, a storm of
 //! them delays no reply and no heartbeat. Each has a deadline, and the number of concurrent ones is limited; the other
 //! connections wait in the kernel.
+//!
+//! A client that opens thousands of connections at once is slow to go on with each. To close such a handshake would waste
+//! its work on both sides, and the client would only begin again. So one that was answered leaves its slot to the next
+//! connection, and waits among the *slow* ones, for as long as the program has descriptors to spare.
 
 use std::io::{self, ErrorKind};
+use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,12 +26,14 @@ use crate::tls::session::Session;
 use crate::tls::{Audience, Certificates, HANDSHAKE_RECORD, failure};
 
 /// The timeout for a whole TLS handshake.
-const DEADLINE: Duration = Duration::from_secs(10);
+const DEADLINE: Duration = Duration::from_secs(30);
 /// The time after which a silent peer loses its handshake slot, if others wait for one. On a port for both TLS and
 /// plain connections, it then counts as plain.
 const SILENCE: Duration = Duration::from_secs(2);
 /// The maximum number of concurrent TLS handshakes.
 pub const MOST_HANDSHAKES: u64 = 512;
+/// The maximum number of further handshakes that wait for a slow peer.
+pub const MOST_SLOW: u64 = 8192;
 
 /// A handle to the thread for TLS handshakes. Dropping it ends the thread.
 #[derive(Debug)]
@@ -47,6 +54,7 @@ impl Handshakes {
             runtime: handle,
             places: Arc::new(Places {
                 free: Arc::new(Semaphore::new((open_files::limit() / 8).clamp(4, MOST_HANDSHAKES) as usize)),
+                slow: Arc::new(Semaphore::new(MOST_SLOW as usize)),
                 waiting: watch::Sender::new(0),
             }),
             certificates,
@@ -87,6 +95,7 @@ impl Handshakes {
 #[derive(Debug)]
 struct Places {
     free: Arc<Semaphore>,
+    slow: Arc<Semaphore>,
     /// The number of connections that wait for a handshake slot.
     waiting: watch::Sender<usize>,
 }
@@ -138,12 +147,24 @@ impl Handshake<'_> {
                 "it does not speak TLS, and this port takes nothing else. Turn TLS on there",
             ));
         }
-        let mut session = begin()?;
+        let (mut session, mut is_slow) = (begin()?, false);
         while let Some(interest) = advance(&mut session, socket)? {
-            self.unless_displaced(socket.ready(interest)).await?;
+            if is_slow {
+                socket.ready(interest).await?;
+            } else if let Err(error) = self.unless_displaced(socket.ready(interest)).await {
+                let place = session.has_answered().then(|| self.place_among_slow()).flatten();
+                self.place = Some(place.ok_or(error)?);
+                is_slow = true;
+            }
         }
         session.check_resumed()?;
         Ok(Some(session))
+    }
+
+    /// A slot among the slow handshakes. The system gives out the lowest descriptor, so a high one shows that few are left.
+    fn place_among_slow(&self) -> Option<OwnedSemaphorePermit> {
+        let has_room = (self.socket.as_raw_fd() as u64) < open_files::limit() / 4 * 3;
+        if has_room { self.places.slow.clone().try_acquire_owned().ok() } else { None }
     }
 
     /// Waits for the peer, unless it stays silent while others wait for its handshake slot.

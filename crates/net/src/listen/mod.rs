@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
-pub use handshakes::MOST_HANDSHAKES;
+pub use handshakes::{MOST_HANDSHAKES, MOST_SLOW};
 pub use ports::{Accepted, Ports, Takes};
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::{TcpListener, UnixListener};

@@ -101,6 +101,32 @@ async fn silent_connections_give_way_to_a_client_and_are_closed() {
 }
 
 #[tokio::test]
+async fn clients_that_are_slow_to_end_their_handshakes_give_way_and_still_connect() {
+    crate::open_files::raise_to(8 * MOST_HANDSHAKES);
+    let (mut ports, certificates, mut accepted) = ports();
+    ports.listen(&words(&["127.0.0.1"]), &[(0, Takes::Tls)], 1024).unwrap();
+    let connect = || Box::pin(dial::to_any([ports.addresses()[0]], None, Some(&certificates)));
+    let mut slow = Vec::new();
+    for _ in 0..MOST_HANDSHAKES {
+        // The first poll connects, and the second sends the greeting. Nothing reads the answer for now.
+        let mut client = connect();
+        for _ in 0..2 {
+            let polled = std::future::poll_fn(|cx| std::task::Poll::Ready(client.as_mut().poll(cx))).await;
+            assert!(polled.is_pending());
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        slow.push(client);
+    }
+    let mut clients = vec![connect().await.unwrap()];
+    for client in slow {
+        clients.push(client.await.unwrap());
+    }
+    for _ in &clients {
+        assert!(tokio::time::timeout(Duration::from_secs(20), accepted.recv()).await.unwrap().is_some());
+    }
+}
+
+#[tokio::test]
 async fn another_thread_and_the_task_continue_each_others_writes() {
     let (mut ports, certificates, mut accepted) = ports();
     ports.listen(&words(&["127.0.0.1"]), &[(0, Takes::Tls)], 8).unwrap();

@@ -171,6 +171,11 @@ impl Session {
         matches!(self.failure, Some(rustls::Error::AlertReceived(_)))
     }
 
+    /// Whether the peer's whole greeting has come, and was accepted.
+    pub fn has_answered(&self) -> bool {
+        self.connection.negotiated_cipher_suite().is_some()
+    }
+
     /// Whether a read may yield something although the socket is empty.
     #[cfg(feature = "tokio")]
     pub fn may_hold_input(&self) -> bool {
