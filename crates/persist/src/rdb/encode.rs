@@ -19,6 +19,10 @@ use super::{
 
 /// Strings up to this length are not worth compressing (the limit Redis uses).
 const SHORTEST_COMPRESSED: usize = 21;
+/// Strings below this length count as short. Attempts to compress tokens and digests would take half of a snapshot's time.
+const SHORT_BYTES: usize = 256;
+/// After this many short strings in a row that have not shrunk, only every eighth is tried, until one does.
+const MISSES: u64 = 256;
 
 /// The marker byte before an eight-byte length.
 const LENGTH_64: u8 = 0x81;
@@ -82,6 +86,8 @@ pub struct Encoder {
     /// A payload may take a newer version for the idempotent producers of a stream.
     pub(super) keeps_producers: bool,
     pub(super) compressor: Option<Compressor>,
+    /// The short strings since the last that was compressed.
+    misses: u64,
     /// The length of the buffer beyond which strings are left out.
     pub(super) most_bytes: usize,
     /// A string was left out, so the buffer is of no use.
@@ -99,6 +105,7 @@ impl Encoder {
             for_valkey,
             keeps_producers: !for_valkey,
             compressor: options.compression.then(Compressor::new),
+            misses: 0,
             most_bytes: usize::MAX,
             is_cut: false,
         }
@@ -225,12 +232,16 @@ impl Encoder {
         if !self.fits(text.len()) {
             return;
         }
-        if text.len() >= SHORTEST_COMPRESSED
+        let is_short = (SHORTEST_COMPRESSED..SHORT_BYTES).contains(&text.len());
+        self.misses += u64::from(is_short);
+        if (text.len() >= SHORT_BYTES
+            || (is_short && (self.misses <= MISSES || self.misses.is_multiple_of(8))))
             && let Some(mut compressor) = self.compressor.take()
         {
             let done = compressor.compress(text).map(|packed| self.compressed(packed, text.len()));
             self.compressor = Some(compressor);
             if done.is_some() {
+                self.misses = if is_short { 0 } else { self.misses };
                 return;
             }
         }
@@ -328,5 +339,18 @@ mod tests {
         let mut plain = Encoder::new(&EncodeOptions { compression: false, ..Default::default() });
         plain.text(&[b'a'; 21]);
         assert_eq!(plain.out.len(), 22);
+    }
+
+    #[test]
+    fn short_strings_that_do_not_shrink_are_seldom_tried_until_one_does() {
+        let mut encoder = Encoder::new(&EncodeOptions::default());
+        let mut shrinks = |text: &[u8]| {
+            encoder.out.clear();
+            encoder.text(text);
+            encoder.out.len() < text.len()
+        };
+        assert!((0..MISSES).all(|_| !shrinks(b"abcdefghijklmnopqrstuvwxyz")));
+        assert!(shrinks(&[b'a'; SHORT_BYTES]) && !shrinks(&[b'a'; 100]));
+        assert!((0..8).any(|_| shrinks(&[b'a'; 100])) && shrinks(&[b'a'; 100]));
     }
 }
