@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use super::error::RdbError;
 
 /// With incremental syncing, how many bytes may wait in the page cache.
-const SYNC_EVERY_BYTES: u64 = 4 << 20;
+pub const SYNC_EVERY_BYTES: u64 = 4 << 20;
 
 /// Options for writing an RDB file to disk.
 #[derive(Debug, Clone)]

@@ -43,7 +43,7 @@ pub use dump::{
 };
 pub use encode::{EncodeOptions, Encoder, Head, KeyMeta};
 pub use error::{InKey, RdbError};
-pub use file::{FileOptions, RdbFileWriter, is_being_written, temporary_name};
+pub use file::{FileOptions, RdbFileWriter, SYNC_EVERY_BYTES, is_being_written, temporary_name};
 pub use load::{Progress, RdbLoader};
 pub use read::{Checksum, HEADER_BYTES, Item, RdbKey, RdbReader, ReadOptions, Step, check_header};
 pub use values::ValueLimits;

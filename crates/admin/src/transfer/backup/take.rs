@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
+use redoubt_persist::rdb::SYNC_EVERY_BYTES;
 use redoubt_persist::rdb::{Checksum, outline};
 
 use super::{Entry, Summary, cannot_write, files_of, partial, publish};
@@ -20,6 +21,9 @@ use crate::transfer::joined_thread;
 use crate::transfer::source::Source;
 use crate::transfer::spool::{Cursor, Spool};
 use crate::{Admin, Result};
+
+/// The longest wait for a moment at which no master takes another snapshot.
+const LONGEST_WAIT: Duration = Duration::from_secs(3600);
 
 /// The backup to take.
 pub struct Order<'a> {
@@ -48,8 +52,10 @@ pub fn take(
     let Order { table, directory, pause, name } = order;
     let files = files_of(table, directory);
     fs::create_dir_all(directory).map_err(cannot_write(directory))?;
-    let masters = table.iter().filter(|entry| entry.is_master()).map(|entry| prepare(admin, entry));
+    let masters = table.iter().filter(|entry| entry.is_master()).map(|entry| admin.connect(&entry.address()));
     let masters = masters.collect::<Result<Vec<_>>>()?;
+    await_idle(admin, &masters)?;
+    let masters = masters.into_iter().map(|commands| prepare(admin, commands)).collect::<Result<Vec<_>>>()?;
     begin_snapshots(admin, &masters, pause)?;
     if !have_same_masters(table, &table_now()?) {
         return Err("Slots or roles changed while the snapshots began. Run this again when the reshard or failover is over.".into());
@@ -72,19 +78,26 @@ fn have_same_masters(before: &[Entry], now: &[Entry]) -> bool {
     before == now
 }
 
-/// Connects to a master, and returns when it is ready to begin a snapshot.
-fn prepare(admin: &Admin, entry: &Entry) -> Result<Master> {
-    let address = entry.address();
-    let commands = admin.connect(&address)?;
-    // A node takes one snapshot at a time. Wait for a running one before pausing writes, so that clients do not wait
-    // for it too.
-    admin.wait_for_work(|| {
-        let info = commands.info("INFO persistence")?;
-        let busy = info.rdb_bgsave_in_progress || info.aof_rewrite_in_progress;
-        let key = info.current_save_keys_processed;
-        Ok(busy.then(|| format!("{address} is busy with another snapshot, at key {key}.")))
-    })?;
-    let (snapshot, info) = (admin.connect(&address)?, commands.info("INFO")?);
+/// Waits until no master is busy with a snapshot, since a node takes one at a time. Otherwise the writes of all shards
+/// would wait for that one too.
+fn await_idle(admin: &Admin, masters: &[Link]) -> Result {
+    admin.wait_at_most(LONGEST_WAIT, || {
+        // Ask all, since a node's `timeout` closes a connection that stays idle.
+        let infos =
+            masters.iter().map(|master| master.info("INFO persistence")).collect::<Result<Vec<_>>>()?;
+        for (master, info) in masters.iter().zip(infos) {
+            if info.rdb_bgsave_in_progress || info.aof_rewrite_in_progress {
+                let (address, key) = (&master.address, info.current_save_keys_processed);
+                return Ok(Some(format!("{address} is busy with another snapshot, at key {key}.")));
+            }
+        }
+        Ok(None)
+    })
+}
+
+/// Opens the connection on which a master is asked for its snapshot.
+fn prepare(admin: &Admin, commands: Link) -> Result<Master> {
+    let (snapshot, info) = (admin.connect(&commands.address)?, commands.info("INFO")?);
     snapshot.accept(want_snapshot(&snapshot, &info)?)?;
     // With `capa eof` a node needs no disk for the snapshot, but first waits for `repl-diskless-sync-delay`. A cluster's
     // masters have to begin at once, since writes wait for them.
@@ -153,10 +166,18 @@ fn download_all(admin: &Admin, masters: Vec<Master>, files: &[PathBuf]) -> Resul
 
 fn download(link: &Link, path: &Path, bar: &ProgressBar) -> Result {
     let mut file = File::create(path).map_err(cannot_write(path))?;
+    let mut unsynced = 0;
     let write = |chunk: &[u8]| {
         bar.inc(chunk.len() as u64);
         bar.set_length(bar.position().max(bar.length().unwrap_or(0)));
-        file.write_all(chunk).map_err(cannot_write(path))
+        file.write_all(chunk).map_err(cannot_write(path))?;
+        // One sync of the whole file would hold up a node that shares the disk.
+        unsynced += chunk.len() as u64;
+        if unsynced >= SYNC_EVERY_BYTES {
+            unsynced = 0;
+            file.sync_data().map_err(cannot_write(path))?;
+        }
+        Ok(())
     };
     sync::download(link, |size| bar.inc_length(size), write)?;
     file.sync_all().map_err(cannot_write(path))
