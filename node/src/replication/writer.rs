@@ -12,8 +12,9 @@
 //! Several batches in one round of a worker's loop share one write: each first lets the other ready connections
 //! execute, and the first to continue afterwards writes for all.
 //!
-//! A spare of an in-sync set is the exception, since no reply waits for it. While writes come in quick succession, its
-//! own task sends it what has gathered every two milliseconds. That saves both nodes most of their wake-ups.
+//! A spare of an in-sync set is the exception, since no reply waits for it. Under sustained load, its own task sends it
+//! what has gathered every two milliseconds. That saves both nodes most of their wake-ups. A burst of a few writes reaches
+//! it at once, since their client may read from it next.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -37,6 +38,8 @@ const QUEUE_BYTES: usize = 512 * 1024;
 
 /// The time for which the stream gathers before it is sent to a busy master's spare.
 const GATHERING: Duration = Duration::from_millis(2);
+/// The time for which writes have to come in quick succession before the stream gathers.
+const SUSTAINED: Duration = Duration::from_millis(20);
 
 /// The output side of one replica's connection.
 #[derive(Debug, Default)]
@@ -62,8 +65,8 @@ struct State {
     /// Bytes written since the connection became a replica's.
     written: u64,
     is_spare: bool,
-    /// The time of the last write to a spare.
-    fed_at: Option<Instant>,
+    /// The first and the last time of the writes to a spare that have followed each other quickly.
+    busy: Option<(Instant, Instant)>,
     /// The stream gathers for a spare, until the replica's own task finds that no more of it comes.
     gathers: bool,
     gathering_ends: Option<Pin<Box<Sleep>>>,
@@ -150,7 +153,7 @@ impl State {
         self.socket = Some(socket).filter(|_| !self.closed);
     }
 
-    /// Like [`State::flush`], but leaves a spare to its own task from the second write in quick succession on.
+    /// Like [`State::flush`], but leaves a spare to its own task under sustained load.
     fn flush_or_gather(&mut self) {
         if self.is_spare && self.gathers {
             return;
@@ -159,7 +162,8 @@ impl State {
         self.flush(TURN_BYTES);
         if self.is_spare && self.written > before {
             let now = Instant::now();
-            self.gathers = self.fed_at.replace(now).is_some_and(|last| now - last < GATHERING);
+            let since = self.busy.filter(|(_, last)| now - *last < GATHERING).map_or(now, |(first, _)| first);
+            (self.busy, self.gathers) = (Some((since, now)), now - since >= SUSTAINED);
             if self.gathers {
                 self.wake();
             }
@@ -375,8 +379,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_spare_gets_writes_in_quick_succession_together_and_a_member_at_once() {
-        let (ours, _theirs) = pair();
+    async fn a_spare_gets_a_burst_at_once_and_sustained_writes_together_and_a_member_all_at_once() {
+        let (ours, mut theirs) = pair();
+        std::thread::spawn(move || io::copy(&mut theirs, &mut io::sink()));
         let (writer, backlog) = (ReplicaWriter::default(), Backlog::new(0, 1 << 20));
         writer.join(sender(ours));
         writer.start_stream(backlog.reader(0).expect("the beginning is held"));
@@ -386,14 +391,21 @@ mod tests {
             writer.written() == backlog.end()
         };
         writer.set_spare(true);
-        assert!(is_sent(), "the first write waits for nothing");
-        while is_sent() {}
+        assert!(is_sent() && is_sent() && is_sent(), "a burst waits for nothing");
+        let gather = || {
+            while !writer.state.lock().gathers {
+                is_sent();
+                std::thread::sleep(GATHERING / 10);
+            }
+            assert!(!is_sent());
+        };
+        gather();
         poll_fn(|cx| {
             assert!(writer.poll(&mut tokio::io::sink(), cx).is_pending());
             if writer.written() == backlog.end() { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
-        while is_sent() {}
+        gather();
         writer.set_spare(false);
         assert!(is_sent() && is_sent());
     }
