@@ -173,7 +173,15 @@ impl Writer<'_> {
                 &format!("A power cut costs this node {cost} (docs/backups.md)."),
                 ["appendonly yes", &format!("appendfsync {fsync}")],
             );
+            text.add(
+                "The append-only file has the data, so the node takes no snapshots. Without that file, set save points.",
+                [r#"save """#],
+            );
         }
+        text.add(
+            "With huge pages, the kernel ends a killed node ten times sooner, and its successor can take over (docs/in-sync.md).",
+            ["disable-thp no"],
+        );
         if let Some(limit) = blueprint.maxmemory {
             text.add(
                 "Beyond this limit writes are refused. For a cache, choose the policy allkeys-lru.",

@@ -71,6 +71,8 @@ Files of an installation:
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     let args: Vec<OsString> = args.collect();
     if args.iter().any(|a| a == "--sentinel") || names_a_sentinel(std::env::args_os().next()) {
+        // This program's allocator asks for huge pages, of which a Sentinel's few megabytes gain nothing.
+        let _ = nix::sys::prctl::set_thp_disable(true);
         return redoubt_sentinel::run(args);
     }
     match args.first().and_then(|a| a.to_str()) {

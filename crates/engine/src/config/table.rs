@@ -185,7 +185,8 @@ directives! {
     "runtime-dir" [IMMUTABLE] runtime_dir: Option<PathBuf> = None, Text;
     /// With `yes`, the node reloads its configuration file on SIGHUP and never writes that file. The node saves its role and run-time changes in `dir`. Redoubt's own.
     "config-read-only" [IMMUTABLE] config_read_only: bool = false, YesNo;
-    /// Keeps transparent huge pages away from this process: clearing one at its first touch stalls a command.
+    /// Keeps transparent huge pages away from this process. With them it holds some megabytes more, but ends much sooner
+    /// when it is killed.
     "disable-thp" [IMMUTABLE] disable_thp: bool = true, YesNo;
     /// Who supervises the process and is told when it is ready: upstart, systemd, auto, no.
     "supervised" [IMMUTABLE] supervised: Supervision = Supervision::No, OneOf;

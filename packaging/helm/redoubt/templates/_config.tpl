@@ -34,6 +34,10 @@ shutdown-on-sigterm failover
 include /etc/redoubt/node-members.conf
 appendonly yes
 appendfsync everysec
+{{- if not (regexMatch "(?im)^\\s*appendonly\\s+[\"']?no" .Values.nodeConfig) }}
+save ""
+{{- end }}
+disable-thp no
 maxmemory {{ int .Values.maxmemoryMb }}mb
 maxmemory-policy noeviction
 lua-memory-limit {{ max $share 16 }}mb
