@@ -279,6 +279,9 @@ impl Engine {
 
     #[inline]
     fn tell_of(&mut self, db: usize, key: &[u8], class: KeyspaceEvents, event: &str) {
+        if self.changes.is_on() {
+            self.changes.note(key);
+        }
         if !self.clients.watch.is_empty() {
             self.tell_of_change(db, key, !matches!(event, "expired" | "hexpired" | "evicted"));
         }
@@ -304,7 +307,10 @@ impl Engine {
     ) {
         self.running.effects_seen += 1;
         if !self.running.applying {
+            // The commit that goes with this effect names the key.
+            let has_unnamed = self.effects.has_unnamed;
             append(&mut self.effects, db, args);
+            self.effects.has_unnamed = has_unnamed;
             self.export_effect(db, args);
             if !self.settings.config.replica_read_only {
                 self.replication.note_own_change();

@@ -311,6 +311,7 @@ impl Engine {
                 Unblock::Timeout => {
                     // A null reply also reveals something about the keys, so it too waits for the in-sync set.
                     self.running.saw_keys |= self.replication.feed.insync.replies_wait();
+                    self.changes.see_all();
                     reply.null_array();
                 }
             }

@@ -34,6 +34,8 @@ pub enum Reach {
 pub struct Effects {
     /// The recipients of the effects that are appended now.
     pub reach: Reach,
+    /// An effect was appended for which no commit has named a key (`changes.rs`).
+    pub(crate) has_unnamed: bool,
     bytes: Vec<u8>,
     /// The position in `bytes` at which the open unit starts, and the number of effects that it holds.
     unit_start: usize,
@@ -101,6 +103,7 @@ impl Effects {
     /// Appends one effect on database `db`.
     #[inline]
     pub fn append(&mut self, db: usize, args: &[&[u8]]) {
+        self.has_unnamed = true;
         if self.reach == Reach::All { self.add(db, args) } else { self.add_for_some(db, args) }
     }
 

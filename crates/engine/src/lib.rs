@@ -23,6 +23,7 @@ pub mod access;
 pub mod acl;
 pub mod admission;
 pub mod blocking;
+pub mod changes;
 pub mod clients;
 pub mod cluster;
 pub mod commands;
@@ -115,6 +116,8 @@ pub struct Engine {
     pub cluster: Option<Box<cluster::Member>>,
     /// The effects of commands, for replicas and the append-only file.
     pub effects: Effects,
+    /// Where in the stream the keys have changed last.
+    pub changes: changes::Changes,
     /// The Lua scripts and functions.
     pub scripts: scripts::Scripts,
     /// The node's role: master or replica.
@@ -160,6 +163,7 @@ impl Engine {
             driver: Driver { boot_ms: || 0, memory_used: || 0, ticks, courier: None },
             cluster: None,
             effects: Effects::default(),
+            changes: changes::Changes::default(),
             scripts: scripts::Scripts::default(),
             role,
             replication,

@@ -14,6 +14,7 @@ impl Engine {
 
     /// Counts a change that triggers neither WATCH nor an event, such as the read state of consumer groups.
     pub fn commit_unseen(&mut self) {
+        self.changes.note_unnamed();
         self.running.commits += 1;
         self.figures.stats.dirty += 1;
     }

@@ -64,6 +64,7 @@ impl Engine {
         self.effects.set_offset(offset);
         self.effects.set_own(!is_master);
         self.effects.set_wanted(wanted);
+        self.settle_changes();
     }
 
     /// Puts this master's counts of keys into the stream, if they are due. Returns whether it did. To be called after

@@ -3,8 +3,8 @@
 //! A master names its lease in each heartbeat. The replica that succeeds it waits that long, counted from the last byte
 //! that it received. The master itself uses nine tenths, which covers clocks that run at different speeds.
 //!
-//! - A reply waits until the set has the stream as the command saw it, and so every heartbeat before the command. A
-//!   lease can therefore change with any heartbeat: no reply leaves under a longer one than the whole set has heard.
+//! - A reply waits at least until the set has the last heartbeat that has lengthened the lease. A lease can therefore
+//!   change with any heartbeat: no reply leaves under a longer one than the whole set has heard.
 //! - A master that still waits out its predecessor names at least the rest of that wait, so its successor covers both.
 //! - An announcement holds for one connection, and only in the process that heard it. Behind a master that names no
 //!   lease, the wait is 2 T.
@@ -32,6 +32,11 @@ impl Lease {
     /// Records how long the set took to acknowledge some bytes.
     pub fn note_round_trip(&mut self, ms: Ms) {
         self.round_trip_ms = self.round_trip_ms.min(ms);
+    }
+
+    /// The lease that this master uses.
+    pub fn length_ms(&self) -> Ms {
+        self.length_ms
     }
 
     fn wanted_ms(&self, ack_timeout_ms: Ms) -> Ms {

@@ -22,7 +22,7 @@
 //! 5. A new master is asked first, by copy id, and acknowledges nobody once it has agreed. Next, a majority writes the record. Then
 //!    the master is told. Until then it answers nothing about keys and feeds no replica.
 //! 6. A reply about keys leaves when every copy that *counts* has acknowledged what the command saw: the copies of the set that the
-//!    master was told last, and all that it has wished for since.
+//!    master was told last, and all that it has wished for since. A plain read has seen only the last changes of its own keys.
 //! 7. A replica that joins counts at once. The master wishes for it when it has all that the stream held at that moment.
 //! 8. The master wishes for a set without a replica that leaves something unacknowledged for T, whose link stays closed or whose
 //!    copy is gone, or for which it has a better spare. The replica counts until the master is told. A master that is
@@ -33,12 +33,16 @@
 //!    it no longer serves, and has outlasted the leases before its own.
 //! 10. Nothing else makes a master. Nodes refuse a plain `REPLICAOF NO ONE`, and masters that know an older epoch than they do.
 //!     A former master takes data only from a later epoch than its own.
+//! 11. A node drops writes that its master lacks, without asking a person, only if no record since the last one in its data has
+//!     given the promise up ([`Lossless`]). It takes a new copy id for that (rule 1).
 //!
 //! # Why no write is lost
 //!
 //! Let M acknowledge a write, and let N be told later that it is the master. Every record that names M has only copies that count at
 //! M (rules 4, 6, 7). What M was told is on a majority's disks, so N's leader started from that record or a newer one (2, 3, 5).
 //! So N counted at M and acknowledged the write. N has dropped nothing since, or its id would have changed (1).
+//!
+//! So a write that N lacks was never acknowledged, if each master since its epoch came from the set before. That is rule 11.
 //!
 //! The last step trusts N's disk if N has restarted. Three things support it:
 //!
@@ -75,6 +79,7 @@
 mod followers;
 mod holding;
 mod lease;
+mod lossless;
 mod master_state;
 mod member;
 mod mistakes;
@@ -90,6 +95,7 @@ mod timeline;
 mod words;
 
 pub use holding::Holding;
+pub use lossless::Lossless;
 pub use member::{Claim, Disk, Facts, Link, Member, Output, Summary};
 pub use mistakes::Mistake;
 pub use order::{Order, Step};

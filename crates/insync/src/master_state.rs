@@ -45,6 +45,10 @@ pub(crate) struct MasterState {
     beat_at: Option<Ms>,
     /// The stream offset that a waiting reply needs.
     awaited: u64,
+    /// An offset within the last heartbeat that has lengthened the lease, or brought new terms.
+    lease_from: u64,
+    /// The offset from which replies wait although the record allows a bounded loss, since that is to end.
+    waits_from: Option<u64>,
     planted: Planted,
 }
 
@@ -65,6 +69,8 @@ impl MasterState {
             uses_long_lease: false,
             beat_at: None,
             awaited: 0,
+            lease_from: u64::MAX,
+            waits_from: None,
             planted,
         }
     }
@@ -77,6 +83,19 @@ impl MasterState {
         }
         self.followers.told(set, &self.timeline);
         (self.terms, self.set, self.has_yielded, self.beat_at) = (terms, set.clone(), false, None);
+        self.waits_from = None;
+    }
+
+    /// Makes replies wait from `end` on, ahead of the record that says so. The members of that record then have all
+    /// acknowledged writes, as rule 11 assumes.
+    pub fn end_bounded_loss(&mut self, end: u64) {
+        if !self.replies_wait() {
+            self.waits_from = Some(end);
+        }
+    }
+
+    pub fn replies_wait(&self) -> bool {
+        self.terms.settings.replies_wait() || self.waits_from.is_some()
     }
 
     /// Makes replies wait for the copies in `set` until the master receives its next record.
@@ -136,10 +155,14 @@ impl MasterState {
         }
         let waits_ms =
             if self.planted.is(Mistake::HidesItsWait) { 0 } else { self.waits_until.saturating_sub(now) };
+        let former_length_ms = self.lease.length_ms();
         let mut lease_ms = Some(self.lease.announce(ack_timeout_ms, waits_ms));
         if self.uses_long_lease {
             self.lease.take_longest(ack_timeout_ms);
             lease_ms = None;
+        }
+        if self.beat_at.is_none() || self.lease.length_ms() > former_length_ms {
+            self.lease_from = facts.end + 1;
         }
         if is_regular {
             self.lease.age(ack_timeout_ms);
@@ -179,7 +202,7 @@ impl MasterState {
 
     fn judge_stall(&mut self, disk: OwnDisk, outputs: &mut VecDeque<Output>) {
         let limit_ms = self.terms.ack_timeout_ms * if self.stall.is_some() { 1 } else { 2 };
-        let stall = if !self.terms.settings.replies_wait() {
+        let stall = if !self.replies_wait() {
             None
         } else if disk.is_sick && self.timeline.lateness(disk.limit) >= limit_ms {
             // A disk that is only slow is waited for, as with `appendfsync always`.
@@ -218,6 +241,11 @@ impl MasterState {
 
     /// The in-sync record to request from the Sentinels, if the current one is not adequate, or another `is_due` anyway.
     pub fn wish(&self, settings: Settings, target: u32, paused: bool, is_due: bool) -> Option<Wish> {
+        // Ask to end bounded loss only when the set has caught up. If it is no longer to end, only a record stops the waiting.
+        let is_due = is_due || (self.waits_from.is_some() && !settings.replies_wait());
+        let has_caught_up =
+            self.terms.settings.replies_wait() || self.waits_from.is_some_and(|from| self.held() >= from);
+        let settings = if settings.replies_wait() && !has_caught_up { self.terms.settings } else { settings };
         let is_content = !is_due
             && settings == self.terms.settings
             && (paused || !self.has_yielded)
@@ -244,15 +272,27 @@ impl MasterState {
         }
     }
 
-    pub fn place_of_reply(&mut self, now: Ms, end: u64) -> u64 {
+    /// A read needs no more of the stream than its keys' changes, the lease in force, and a proof (rule 9). Whatever the
+    /// set has acknowledged last is usually all three.
+    pub fn place_of_read(&mut self, now: Ms, end: u64, changed_at: u64) -> u64 {
+        let changed_at = if self.planted.is(Mistake::ReadsUnacknowledged) { 0 } else { changed_at };
+        let place = changed_at.max(self.lease_from).max(self.kept);
+        if place < end && self.is_proof(now, place) { place } else { self.place_of_reply(now, end) }
+    }
+
+    /// Whether the set's acknowledgement of `place` proves that this node is the master `now`.
+    fn is_proof(&self, now: Ms, place: u64) -> bool {
         let is_alone = self.followers.held(&self.timeline, &self.terms).is_none();
         let is_recent = |written: Ms| self.lease.covers(now.saturating_sub(written));
-        let is_proven = is_alone
-            || (!self.has_yielded && self.timeline.written_after(end).is_some_and(is_recent))
-            || self.planted.is(Mistake::ReadsWithoutProof);
+        is_alone
+            || (!self.has_yielded && self.timeline.written_after(place).is_some_and(is_recent))
+            || self.planted.is(Mistake::ReadsWithoutProof)
+    }
+
+    pub fn place_of_reply(&mut self, now: Ms, end: u64) -> u64 {
         // If the bytes that the reply waits for are too old to be a proof (rule 9), it waits for later ones. It must
         // not pass as acknowledged at offset 0 either.
-        let place = end + u64::from(!is_proven || end == 0);
+        let place = end + u64::from(!self.is_proof(now, end) || end == 0);
         self.awaited = self.awaited.max(place);
         place
     }

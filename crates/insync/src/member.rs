@@ -3,8 +3,8 @@
 //! The machine does no I/O and reads no clock. Its driver:
 //!
 //! - asks [`Member::may_serve`] before a command about keys, and [`Member::may_write`] too before a write;
-//! - if [`Member::replies_wait`], asks [`Member::place_of_reply`] after the command. The reply is sent once there is an
-//!   [`Output::Kept`] of that offset or a later one, even if that output came earlier. An [`Output::Void`] before that
+//! - if [`Member::replies_wait`], asks [`Member::place_of_reply`] or [`Member::place_of_read`] after the command. The reply
+//!   is sent once there is an [`Output::Kept`] of that offset or a later one, even if that output came earlier. An [`Output::Void`] before that
 //!   makes it an error;
 //! - calls [`Member::update`] after everything that happens, and each [`Member::tick_ms`]; then it carries out the outputs;
 //! - passes the state of its file to [`Member::set_disk`], and follows [`Member::syncs`] and [`Member::wants_claim`];
@@ -14,6 +14,7 @@
 mod disk;
 mod driver;
 mod shard;
+mod tail;
 
 use std::collections::VecDeque;
 
@@ -24,7 +25,8 @@ pub use shard::Summary;
 use crate::master_state::{MasterState, OwnDisk, Stall};
 use crate::mistakes::{Mistake, Planted};
 use crate::{
-    Beat, CopyId, Ms, Order, Receipt, Refusal, Settings, Sickness, State, Status, Step, Terms, Wish, Zone,
+    Beat, CopyId, Lossless, Ms, Order, Receipt, Refusal, Settings, Sickness, State, Status, Step, Terms,
+    Wish, Zone,
 };
 
 /// The initial and the maximum delay between two wake-up calls to the Sentinels.
@@ -70,6 +72,7 @@ pub struct Member {
     heard_lease_ms: Option<Ms>,
     /// The epoch of the last heartbeat in the node's data; see [`Holding`](crate::Holding).
     data_epoch: u64,
+    lossless: Option<Lossless>,
     sickness: Option<Sickness>,
     disk: Option<Disk>,
     /// The offset from which on nothing is acknowledged before the disk has it.
@@ -116,6 +119,7 @@ impl Member {
             fed: (0, now),
             heard_lease_ms: None,
             data_epoch: 0,
+            lossless: None,
             sickness: None,
             disk: None,
             syncs_from: None,
@@ -137,6 +141,7 @@ impl Member {
     }
 
     /// Makes a simulated node behave like versions before 0.3.0, which use a lease of 2 T, name none, and heed none.
+    /// Nor do they know which records have lost nothing.
     pub fn use_long_lease(&mut self) {
         self.uses_long_lease = true;
     }
@@ -214,6 +219,11 @@ impl Member {
         self.is_on() && self.master_state().is_none_or(|master_state| master_state.set.replicas() > 0)
     }
 
+    /// Whether this master's set has fewer replicas than it should.
+    pub fn lacks_replicas(&self) -> bool {
+        self.master_state().is_some_and(|master| master.set.replicas() < self.terms.settings.replicas())
+    }
+
     /// Whether commands about keys need any in-sync check at all.
     #[inline]
     pub fn guards_keys(&self) -> bool {
@@ -278,7 +288,7 @@ impl Member {
     pub fn forget(&mut self, copy: CopyId) {
         self.replace_copy(copy);
         (self.terms, self.promised, self.served_epoch, self.data_epoch) = (Terms::default(), 0, 0, 0);
-        self.awaits_restore = false;
+        (self.awaits_restore, self.lossless) = (false, None);
         self.adopt(Settings::default());
         self.configure(Settings::default());
     }
@@ -374,7 +384,7 @@ impl Member {
             (Step::Ask(set), Role::Serving(master_state)) => master_state.name(set),
             (Step::Ask(set), Role::Plain) if set.replicas() == 0 => self.agreed = Some(epoch),
             (Step::Ask(_), _) => (self.role, self.agreed) = (Role::Waiting, Some(epoch)),
-            (&Step::Tell { ref set, settings, ack_timeout_ms, hush_ms }, role) => {
+            (&Step::Tell { ref set, settings, ack_timeout_ms, hush_ms, lossless_since }, role) => {
                 if !matches!(role, Role::Serving(_)) {
                     if self.agreed != Some(epoch) {
                         return Err(format!("this node has not agreed to be the master in epoch {epoch}"));
@@ -382,6 +392,7 @@ impl Member {
                     self.begin_serving(now, end, hush_ms, settings);
                 }
                 self.take_record(Terms { epoch, ack_timeout_ms, settings, shard: self.shard }, set);
+                self.note_losses(epoch, lossless_since);
             }
         }
         self.promised = epoch;
@@ -471,7 +482,7 @@ impl Member {
 
     /// Whether the reply to a command about keys that runs now must wait for the in-sync set's acknowledgement.
     pub fn replies_wait(&self) -> bool {
-        self.master_state().is_some() && self.terms.settings.replies_wait()
+        self.master_state().is_some_and(MasterState::replies_wait)
     }
 
     /// The offset that must be acknowledged for a reply that has seen the stream up to `end`. The clock must be read
@@ -479,6 +490,14 @@ impl Member {
     pub fn place_of_reply(&mut self, now: Ms, end: u64) -> u64 {
         match &mut self.role {
             Role::Serving(master_state) => master_state.place_of_reply(now, end),
+            _ => u64::MAX,
+        }
+    }
+
+    /// Like [`Member::place_of_reply`], for a plain read of keys whose last changes end at `changed_at`.
+    pub fn place_of_read(&mut self, now: Ms, end: u64, changed_at: u64) -> u64 {
+        match &mut self.role {
+            Role::Serving(master_state) => master_state.place_of_read(now, end, changed_at),
             _ => u64::MAX,
         }
     }
@@ -503,6 +522,9 @@ impl Member {
         let target = self.target();
         let disk = OwnDisk { limit: self.limit_of_disk(), is_sick: self.sickness.is_some() };
         if let Role::Serving(master_state) = &mut self.role {
+            if self.settings.replies_wait() {
+                master_state.end_bounded_loss(facts.end);
+            }
             master_state.update(now, facts, target, self.zone, disk, &mut self.outputs);
         }
         self.wishes_to_be_alone = self.disk.is_some() && self.best_record().as_ref().is_some_and(is_lonely);
@@ -605,6 +627,8 @@ impl Member {
             epoch: self.terms.epoch,
             data_epoch: self.data_epoch,
             promised: self.promised.max(self.terms.epoch),
+            lossless_since: (self.promised.max(self.terms.epoch) > 0 && !self.uses_long_lease)
+                .then(|| self.lossless.map_or(0, |lossless| lossless.since)),
             set: self.master_state().map(|master_state| master_state.set.clone()),
             unacknowledged_bytes: self.master_state().map_or(0, MasterState::unacknowledged_bytes),
             wish: self.wish(),

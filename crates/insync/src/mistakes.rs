@@ -27,6 +27,8 @@ pub enum Mistake {
     ObeysForAnother,
     /// Rule 6: replies wait for a joining replica only once the master has received the new set.
     NewcomerCountsLate,
+    /// Rule 6: a plain read does not wait for the changes of its own keys.
+    ReadsUnacknowledged,
     /// Rule 7: the master asks to add a replica that still lacks data.
     WishesTooEarly,
     /// Rule 8: replies stop waiting for a silent replica before the master has received a set without it.
@@ -51,6 +53,8 @@ pub enum Mistake {
     HidesItsWait,
     /// Rule 10: a master that has just started serves before it has received its in-sync set.
     ServesUntold,
+    /// Rule 11: a master says that nothing was lost, although its leader has not said so.
+    OverlooksLoss,
     /// A node that moves to another shard keeps the terms and the copy id that it had in the old one.
     KeepsOldShard,
 }

@@ -41,20 +41,23 @@ pub enum Step {
         /// previous record. The node waits for its last master's lease instead, if it has heard one. 0 if no other master
         /// can have a proof.
         hush_ms: Ms,
+        /// The result of [`Record::lossless_since`](crate::record::Record::lossless_since) for the record before. Only a node
+        /// that reports [`Status::lossless_since`](crate::Status::lossless_since) takes an order that has this word.
+        lossless_since: Option<u64>,
     },
 }
 
 impl Order {
     /// Parses an order. The order's set must contain the copy that it addresses.
     pub fn parse(text: &str) -> Option<Order> {
-        let words: Vec<&str> = text.splitn(8, ' ').collect();
+        let words: Vec<&str> = text.splitn(9, ' ').collect();
         let [epoch, copy, rest @ ..] = &words[..] else { return None };
         let (epoch, copy) = (epoch.parse().ok().filter(|epoch| *epoch > 0)?, CopyId::parse(copy)?);
         let set_of = |word| Set::parse(word).filter(|set| set.contains(copy));
         let step = match *rest {
             ["yield"] => Step::Yield,
             ["ask", set] => Step::Ask(set_of(set)?),
-            ["tell", set, settings, timeout, hush] => Step::Tell {
+            ["tell", set, settings, timeout, hush, ref since @ ..] => Step::Tell {
                 set: set_of(set)?,
                 settings: Settings::parse(settings)?,
                 ack_timeout_ms: timeout
@@ -62,6 +65,11 @@ impl Order {
                     .ok()
                     .filter(|ms| (1..=LONGEST_ACK_TIMEOUT_MS).contains(ms))?,
                 hush_ms: hush.parse().ok().filter(|ms| *ms <= 2 * LONGEST_ACK_TIMEOUT_MS)?,
+                lossless_since: match since {
+                    [] => None,
+                    [since] => Some(since.parse().ok().filter(|since| (1..epoch).contains(since))?),
+                    _ => return None,
+                },
             },
             _ => return None,
         };
@@ -75,8 +83,9 @@ impl fmt::Display for Order {
         match &self.step {
             Step::Yield => f.write_str("yield"),
             Step::Ask(set) => write!(f, "ask {set}"),
-            Step::Tell { set, settings, ack_timeout_ms, hush_ms } => {
-                write!(f, "tell {set} {settings} {ack_timeout_ms} {hush_ms}")
+            Step::Tell { set, settings, ack_timeout_ms, hush_ms, lossless_since } => {
+                write!(f, "tell {set} {settings} {ack_timeout_ms} {hush_ms}")?;
+                lossless_since.iter().try_for_each(|since| write!(f, " {since}"))
             }
         }
     }

@@ -21,6 +21,11 @@ pub const HIGHEST_EPOCH: u64 = 1 << 62;
 /// meanwhile. If they return, the highest epoch wins, and that has to be the one which clients have written to since.
 pub const EPOCHS_WITHOUT_MAJORITY: u64 = 1_000_000;
 
+/// Whether such a leap may lie between two epochs. The earlier may be one that those voters have reached meanwhile.
+pub(crate) fn has_leapt(from: u64, to: u64) -> bool {
+    to - from >= EPOCHS_WITHOUT_MAJORITY / 2
+}
+
 /// The identity of a Sentinel or a cluster's node that keeps a record. One that has lost its file has lost its promises,
 /// and this identity with them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -137,6 +142,14 @@ impl<A: Address> Record<A> {
     /// Whether `copy` is a member of the set.
     pub fn has(&self, copy: CopyId) -> bool {
         self.holders().any(|holder| holder.copy == copy)
+    }
+
+    /// The epoch since which no acknowledged write is lost, if a leader with a majority makes `master` the master of the
+    /// next record. `None` if that may lose some.
+    pub fn lossless_since(&self, master: CopyId) -> Option<u64> {
+        // A master that accepts a loss while it serves stays appointed, and only the leap of the epoch tells of that.
+        let since = if has_leapt(self.appointed, self.epoch) { self.epoch } else { self.appointed };
+        (self.has(master) && self.settings.replies_wait() && since > 0).then_some(since)
     }
 
     /// Whether `seats` are a majority of the record's seats, and of its former seats if it has some.

@@ -59,6 +59,8 @@ pub struct Status {
     pub data_epoch: u64,
     /// `insync_promised`: the node refuses orders of lower epochs.
     pub promised: u64,
+    /// `insync_lossless_since`: the epoch since which the node knows of no lost write, or 0. Versions before 0.4.0 lack it.
+    pub lossless_since: Option<u64>,
     /// `insync_set`: the in-sync set, on a master that serves or is stalled.
     pub set: Option<Set>,
     /// `insync_unacknowledged_bytes`: the bytes still lacked by the slowest copy that replies wait for.
@@ -94,6 +96,7 @@ impl Status {
             data_epoch: field("insync_data_epoch")
                 .map_or(number("insync_epoch"), |word| word.parse().ok())?,
             promised: number("insync_promised")?,
+            lossless_since: field("insync_lossless_since").and_then(|word| word.parse().ok()),
             set: field("insync_set").and_then(Set::parse),
             unacknowledged_bytes: number("insync_unacknowledged_bytes")?,
             wish: wish(),
@@ -110,6 +113,9 @@ impl fmt::Display for Status {
         if self.promised > 0 {
             write!(f, "insync_epoch:{}\r\ninsync_promised:{}\r\n", self.epoch, self.promised)?;
             write!(f, "insync_data_epoch:{}\r\n", self.data_epoch)?;
+        }
+        if let Some(since) = self.lossless_since {
+            write!(f, "insync_lossless_since:{since}\r\n")?;
         }
         if let Some(set) = &self.set {
             write!(f, "insync_set:{set}\r\ninsync_replicas:{}\r\n", set.replicas())?;

@@ -2,7 +2,9 @@
 
 mod disk;
 mod lease;
+mod reads;
 mod replicas;
+mod tail;
 
 use super::*;
 
@@ -92,7 +94,13 @@ impl Stage {
     fn tell(&mut self, epoch: u64, copies: &[CopyId], hush_ms: Ms) -> Result<(), String> {
         self.order(
             epoch,
-            Step::Tell { set: set(copies), settings: self.settings, ack_timeout_ms: T, hush_ms },
+            Step::Tell {
+                set: set(copies),
+                settings: self.settings,
+                ack_timeout_ms: T,
+                hush_ms,
+                lossless_since: None,
+            },
         )
     }
 

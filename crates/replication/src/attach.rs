@@ -47,6 +47,21 @@ impl Feed {
                 );
                 return Err("ERR value is not an integer or out of range".into());
             };
+            let is_node = replica.options.wants_introduction && !replica.options.is_observer;
+            let recalled = if is_node { self.try_refill(replid, offset) } else { None };
+            let (before_backlog, offset) = match recalled {
+                Some((pieces, start)) => {
+                    let (name, bytes) = (replica.name(), start + 1 - offset);
+                    self.log(
+                        Level::Notice,
+                        format!("Replica {name} gets {bytes} bytes from before this node's restart"),
+                    );
+                    (pieces, start + 1)
+                }
+                None => (Vec::new(), offset),
+            };
+            let current = self.lineage.replid();
+            let replid = if before_backlog.is_empty() { replid } else { current.as_str().as_bytes() };
             if let Some(reader) = self.try_partial(&replica.name(), replid, offset) {
                 self.stats.partial_ok += 1;
                 self.next_id += 1;
@@ -60,7 +75,8 @@ impl Feed {
                 replica.probe = Some(reader.probe());
                 self.join(now_ms, id, replica);
                 self.redeem_ticket(id);
-                self.outputs.push_back(FeedOutput::Send { replica: id, bytes });
+                let pieces = std::iter::once(bytes).chain(before_backlog);
+                self.outputs.extend(pieces.map(|bytes| FeedOutput::Send { replica: id, bytes }));
                 self.outputs.push_back(FeedOutput::StartStream { replica: id, reader });
                 self.refresh_good_replicas(now_ms);
                 if self.insync.is_on() {
@@ -116,6 +132,15 @@ impl Feed {
             return Ok(());
         };
         Err(text.into())
+    }
+
+    /// What a replica that asks for `offset` lacks before the backlog, if the node recalls that, and where that ends.
+    fn try_refill(&self, id: &[u8], offset: i64) -> Option<(Vec<Vec<u8>>, i64)> {
+        if self.lineage.can_continue(id, offset, self.backlog.as_deref()) != Err(Mismatch::NotInBacklog) {
+            return None;
+        }
+        let (pieces, end) = self.recall_from(u64::try_from(offset).ok()?.checked_sub(1)?)?;
+        Some((pieces, i64::try_from(end).ok()?))
     }
 
     pub(super) fn try_partial(&mut self, name: &str, id: &[u8], offset: i64) -> Option<Reader> {

@@ -35,6 +35,7 @@ impl Feed {
             self.check_output_limits(now_ms, end);
         }
         self.expire_backlog(now_ms);
+        self.trim_refill();
         self.refresh_good_replicas(now_ms);
     }
 

@@ -26,8 +26,9 @@ pub(super) use replica::{Replica, State};
 use super::acks::GETACK;
 use super::backlog::{Backlog, OutputLimit, Reader};
 use super::guard::Guard;
-use super::lineage::{Lineage, REPLID_LEN};
+use super::lineage::{Lineage, REPLID_LEN, ReplId};
 use super::options::ReplicaOptions;
+use super::refill::Refill;
 use crate::stream::{Audience, FileReader, Name, Part, Stream, Stretch};
 
 /// The directives that concern feeding replicas.
@@ -211,6 +212,8 @@ pub struct Feed {
     /// The replication history that the stream was last told its bytes belong to.
     named: Option<Name>,
     pub(super) backlog: Option<Arc<Backlog>>,
+    /// The stream before the backlog, on a node that has restarted.
+    pub(super) refill: Option<Refill>,
     pub(super) upstream: Upstream,
     /// A FAILOVER is handing the master role over to a replica.
     pub(super) failing_over: bool,
@@ -250,6 +253,7 @@ impl Feed {
             filed: false,
             named: None,
             backlog: None,
+            refill: None,
             upstream: Upstream::None,
             failing_over: false,
             paused: false,
@@ -355,6 +359,11 @@ impl Feed {
         }
     }
 
+    /// Adds the [`Lineage::formers`] of the history in which the loaded files end.
+    pub fn recall_formers(&mut self, formers: &[(ReplId, u64)]) {
+        self.lineage.recall_formers(formers);
+    }
+
     /// Gives our history a new id, so that no replica can continue it (DEBUG CHANGE-REPL-ID).
     pub fn renew_history(&mut self) {
         self.lineage.renew(&mut self.rng);
@@ -442,7 +451,7 @@ impl Feed {
         self.renew_copy();
         self.insync.set_data_epoch(0);
         self.disconnect_replicas(now_ms);
-        self.backlog = None;
+        (self.backlog, self.refill) = (None, None);
     }
 
     /// Notes that there are no replicas from now on, which starts the backlog's time to live.

@@ -210,13 +210,14 @@ impl Replication {
         self.link().is_some_and(|link| link.introduction.is_some())
     }
 
-    /// Whether the incoming snapshot may lack changes that this node holds. Valid from `StartLoad` until the load
-    /// begins.
+    /// Whether the incoming snapshot may lack changes that this node holds, and that a client may know of. Valid from
+    /// `StartLoad` until the load begins.
     pub fn gives_up_history(&self) -> bool {
         let Some(link) = self.link() else { return false };
-        let introduced = link.introduction.iter().flat_map(Introduction::histories);
+        let introduced = link.introduction.iter().flat_map(Introduction::all_histories);
         let may_have_more = self.has_other_counts && !self.planted.is(Mistake::DropsOtherCounts);
-        may_have_more || !self.feed.lineage.is_within(introduced.chain(link.offered()))
+        let is_within = self.feed.lineage.is_within(introduced.chain(link.offered()));
+        may_have_more || !(is_within || self.has_unacknowledged_tail())
     }
 
     /// Whether [`Replication::refuses_snapshot`] must be called before the incoming snapshot is loaded.

@@ -8,10 +8,18 @@
 //!
 //! A master whose role a person or a supervisor has decided says `confirmed=<ms>` instead of `started` and `empty`.
 //!
+//! A node with an in-sync set adds what a replica needs in order to go back to a fork (`fork.rs`):
+//!
+//! ```text
+//! earlier=<id>:<offset>,<id>:<offset> continues=<offset> lossless=<epoch>-<epoch> waiting=1
+//! ```
+//!
 //! Redis and Valkey ignore the capability and send no introduction. Unknown fields are skipped, so later versions may
 //! add some.
 
 use std::fmt;
+
+use redoubt_insync::Lossless;
 
 use super::lineage::ReplId;
 use super::second::parse_place;
@@ -32,6 +40,14 @@ pub struct Introduction {
     pub started: Option<Started>,
     /// The time since the master was promoted or confirmed, in ms.
     pub confirmed_age_ms: Option<u64>,
+    /// The histories before `former`, each with the offset at which the master left it.
+    pub earlier: Vec<(ReplId, u64)>,
+    /// The lowest offset from which a node of the in-sync set can continue now.
+    pub continues_from: Option<u64>,
+    /// The records whose acknowledged writes the master has.
+    pub lossless: Option<Lossless>,
+    /// The master waits to be told its in-sync set.
+    pub is_waiting: bool,
 }
 
 /// The facts about the start of a master that no operator or supervisor has confirmed since.
@@ -47,21 +63,34 @@ impl Introduction {
     /// Parses a master's introduction from the text after `+OK `.
     pub fn parse(text: &str) -> Option<Introduction> {
         let field = |name: &str| text.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
-        let place = |name| field(name)?.split_once(':').and_then(|(id, offset)| parse_place(id, offset));
+        let place = |word: &str| word.split_once(':').and_then(|(id, offset)| parse_place(id, offset));
         let age_ms = |name| field(name)?.parse().ok();
         Some(Introduction {
-            current: place("replid")?,
-            former: place("replid2"),
+            current: field("replid").and_then(place)?,
+            former: field("replid2").and_then(place),
             node: field("node").map(str::to_owned),
             run: field("run").and_then(|run| ReplId::parse(run.as_bytes())),
             started: age_ms("started").map(|age_ms| Started { age_ms, empty: field("empty") == Some("1") }),
             confirmed_age_ms: age_ms("confirmed"),
+            earlier: field("earlier")
+                .into_iter()
+                .flat_map(|list| list.split(','))
+                .filter_map(place)
+                .collect(),
+            continues_from: field("continues").and_then(|offset| offset.parse().ok()),
+            lossless: field("lossless").and_then(Lossless::parse),
+            is_waiting: field("waiting") == Some("1"),
         })
     }
 
     /// The replication histories that the master holds, each with the offset up to which it holds it.
     pub fn histories(&self) -> impl Iterator<Item = (ReplId, u64)> {
         std::iter::once(self.current).chain(self.former)
+    }
+
+    /// Like [`Introduction::histories`], with the earlier ones.
+    pub fn all_histories(&self) -> impl Iterator<Item = (ReplId, u64)> {
+        self.histories().chain(self.earlier.iter().copied())
     }
 }
 
@@ -78,6 +107,18 @@ impl fmt::Display for Introduction {
         }
         if let Some(age_ms) = self.confirmed_age_ms {
             write!(f, " confirmed={age_ms}")?;
+        }
+        for (index, (replid, offset)) in self.earlier.iter().enumerate() {
+            write!(f, "{}{replid}:{offset}", if index == 0 { " earlier=" } else { "," })?;
+        }
+        if let Some(offset) = self.continues_from {
+            write!(f, " continues={offset}")?;
+        }
+        if let Some(lossless) = self.lossless {
+            write!(f, " lossless={lossless}")?;
+        }
+        if self.is_waiting {
+            f.write_str(" waiting=1")?;
         }
         match self.started {
             Some(Started { age_ms, empty }) => write!(f, " started={age_ms} empty={}", u8::from(empty)),
@@ -100,12 +141,20 @@ mod tests {
             run: None,
             started: None,
             confirmed_age_ms: None,
+            earlier: Vec::new(),
+            continues_from: None,
+            lossless: None,
+            is_waiting: false,
         };
         let long = Introduction {
             former: Some((id(b'b'), 5)),
             node: Some("c".repeat(40)),
             run: Some(id(b'd')),
             started: Some(Started { age_ms: 12, empty: true }),
+            earlier: vec![(id(b'e'), 2), (id(b'f'), 3)],
+            continues_from: Some(0),
+            lossless: Some(Lossless { since: 4, until: 9 }),
+            is_waiting: true,
             ..short.clone()
         };
         let confirmed = Introduction { started: None, confirmed_age_ms: Some(3), ..long.clone() };

@@ -35,6 +35,7 @@
 //!   offered again after loading. On `Stream`: `next_command`, execute, and `finish_unit` if it ends a
 //!   unit, until there is no command. A link that breaks inside MULTI voids what was queued.
 //!   While `wants_standing`, `set_standing` comes before the bytes: the replica may decide to keep its data (`hold.rs`).
+//! - **A fork.** After bytes from the master, `take_fork` may ask the driver to go back in the history (`fork.rs`).
 //! - **A second connection.** After `ConnectSecond` the bytes to hand in are those of the connection that
 //!   `link.listens_to()` names, which may change with any call. `Close` ends both.
 //! - **Loading.** `load_starting` when the old data go (at `StartLoad` if parsed from the socket, at
@@ -70,6 +71,7 @@ pub mod feed;
 #[cfg(test)]
 mod feed_tests;
 mod figures;
+pub mod fork;
 mod guard;
 mod handshake;
 mod history;
@@ -86,6 +88,7 @@ pub mod master_stream;
 mod mistakes;
 pub mod options;
 pub mod payload;
+pub mod refill;
 pub mod retry;
 pub mod role;
 mod schedule;

@@ -185,12 +185,47 @@ impl Lineage {
     /// The bytes of the stream, up to the last change, that a node lacks which holds each of `histories` up to its
     /// offset. `None` if none of them is ours.
     pub fn bytes_beyond(&self, histories: impl Iterator<Item = (ReplId, u64)>) -> Option<u64> {
+        self.last_common_point(histories).map(|(_, end)| self.changed_at.saturating_sub(end))
+    }
+
+    /// The last point that this node shares with one which holds each of `histories` up to its offset.
+    pub fn last_common_point(&self, histories: impl Iterator<Item = (ReplId, u64)>) -> Option<(ReplId, u64)> {
         let own_end = |replid| {
             let former = self.earlier.iter().chain(&self.second).rfind(|(former, _)| *former == replid);
             if replid == self.replid { Some(self.offset) } else { former.map(|(_, limit)| limit - 1) }
         };
-        let common_end = histories.filter_map(|(replid, end)| Some(own_end(replid)?.min(end))).max()?;
-        Some(self.changed_at.saturating_sub(common_end))
+        let points = histories.filter_map(|(replid, end)| Some((replid, own_end(replid)?.min(end))));
+        points.max_by_key(|(replid, end)| (*end, *replid == self.replid))
+    }
+
+    /// The former replication ids, each with the offset at which this node left that history, the oldest first.
+    pub fn formers(&self) -> impl Iterator<Item = (ReplId, u64)> {
+        self.earlier.iter().chain(&self.second).map(|(replid, limit)| (*replid, limit - 1))
+    }
+
+    /// Adds the [`formers`](Lineage::formers) that the node knew before its restart, when it wrote its files.
+    pub fn recall_formers(&mut self, formers: &[(ReplId, u64)]) {
+        self.earlier.splice(..0, formers.iter().map(|(replid, end)| (*replid, end.saturating_add(1))));
+    }
+
+    /// Goes back to `offset` in the history `replid`, and forgets the later histories. Returns false if that is not one of
+    /// ours.
+    pub fn go_back(&mut self, replid: ReplId, offset: u64) -> bool {
+        if !self.knows(replid) {
+            return false;
+        }
+        while self.replid != replid
+            && let Some((former, _)) = self.second.take().or_else(|| self.earlier.pop())
+        {
+            (self.replid, self.inherited) = (former, None);
+        }
+        // A history that was renamed beyond `offset` is ours only up to there.
+        self.earlier
+            .iter_mut()
+            .chain(&mut self.second)
+            .for_each(|(_, limit)| *limit = (*limit).min(offset + 1));
+        (self.offset, self.changed_at, self.told) = (offset, self.changed_at.min(offset), true);
+        true
     }
 
     /// Starts a new replication history on promotion, which shares everything up to the current offset with the old

@@ -23,6 +23,8 @@ use super::link::{LinkConfig, LinkOutput, ReplicaLink, State, Step, TICK_MS};
 
 /// The retry delay after the first failure, in milliseconds.
 const FIRST_MS: u64 = 1_000;
+/// The shortest delay before a master that waits for its in-sync set is asked again, in milliseconds.
+const SOONEST_MS: u64 = 25;
 /// The longest retry delay, in milliseconds.
 const LONGEST_MS: u64 = 60_000;
 /// The longest delay between two attempts that find the master gone or refusing, in milliseconds.
@@ -61,13 +63,15 @@ pub(super) struct Retry {
     took_snapshot: bool,
     /// The time since which every attempt has found the master gone or refusing.
     astray_since: Option<u64>,
+    /// The time at which the master was first found waiting for its in-sync set.
+    awaited_since: Option<u64>,
 }
 
 impl Retry {
     /// Records that the link is up.
     pub(super) fn link_up(&mut self, now_ms: u64, took_snapshot: bool) {
         self.failed_syncs = 0;
-        self.astray_since = None;
+        (self.astray_since, self.awaited_since) = (None, None);
         self.saw_master_down = None;
         self.up_since = now_ms;
         self.took_snapshot = took_snapshot;
@@ -94,6 +98,12 @@ impl Retry {
     pub(super) fn got_nowhere(&mut self, now_ms: u64) -> u64 {
         let since = *self.astray_since.get_or_insert(now_ms);
         ((now_ms - since) / 20).clamp(TICK_MS, LONGEST_ATTEMPT_MS)
+    }
+
+    /// Like [`Retry::got_nowhere`], for a master that waits for its in-sync set. That usually takes milliseconds.
+    fn found_master_waiting(&mut self, now_ms: u64) -> u64 {
+        let since = *self.awaited_since.get_or_insert(now_ms);
+        (now_ms - since).clamp(SOONEST_MS, self.got_nowhere(now_ms))
     }
 
     /// Records that a granted snapshot did not become our dataset. Returns the delay before the next attempt, in
@@ -133,7 +143,10 @@ impl ReplicaLink {
     pub(super) fn retry_later(&mut self, now_ms: u64) {
         self.put(LinkOutput::Close);
         self.line.clear();
-        let pause_ms = self.retry.got_nowhere(now_ms);
+        let pause_ms = match self.introduction.as_ref().is_some_and(|master| master.is_waiting) {
+            true => self.retry.found_master_waiting(now_ms),
+            false => self.retry.got_nowhere(now_ms),
+        };
         self.state = State::Connect { retry_at: now_ms + pause_ms };
     }
 

@@ -14,6 +14,7 @@ use redoubt_wire::log::Level;
 
 use super::failover::{DIFFERS, Failover};
 use super::feed::{Feed, FeedConfig, Upstream};
+use super::fork::Forks;
 use super::history::Copying;
 use super::hold::Custody;
 use super::info::LinkState;
@@ -64,6 +65,7 @@ pub struct Replication {
     pub ahead_bytes: u64,
     pub(super) link: Option<ReplicaLink>,
     pub(super) custody: Custody,
+    pub(super) forks: Forks,
     /// The remaining outputs of a link that was given up.
     parting: VecDeque<LinkOutput>,
     pub(super) stream: StreamReader,
@@ -167,6 +169,7 @@ impl Replication {
             files_differ: false,
             load_is_incomplete: false,
             custody: Custody::default(),
+            forks: Forks::default(),
             copying: None,
             failover: None,
             planted: Default::default(),
@@ -239,7 +242,10 @@ impl Replication {
                 );
                 // A master's stream selects its database after every change of master. If we revert to the previous
                 // history instead, its stream continues where we left it.
-                if !self.feed.lineage.take_back() {
+                // So it does if we have changed nothing, and go back to that history later.
+                let lineage = &mut self.feed.lineage;
+                let has_changed = lineage.former().is_none_or(|(_, end)| end < lineage.changed_at());
+                if !lineage.take_back() && has_changed {
                     self.stream = StreamReader::default();
                 }
                 self.feed.confirm("it follows another master");
@@ -402,7 +408,11 @@ impl Replication {
     pub fn handle_master_bytes<'i>(&mut self, now_ms: u64, input: &mut &'i [u8]) -> Option<MasterEvent<'i>> {
         let link = self.link.as_mut()?;
         let event = link.handle_bytes(now_ms, input);
+        let is_greeted = link.is_greeted;
         if link.refuses_master(now_ms, &mut self.feed.insync) || self.holds_back(now_ms) {
+            return None;
+        }
+        if is_greeted && self.meets_fork(now_ms) {
             return None;
         }
         let event = match event {
@@ -452,7 +462,7 @@ impl Replication {
         self.feed.log(Level::Notice, "MASTER <-> REPLICA sync: Loading DB in memory".into());
     }
 
-    fn drop_history(&mut self, now_ms: u64) {
+    pub(super) fn drop_history(&mut self, now_ms: u64) {
         if let Some(link) = &mut self.link {
             link.history_dropped();
         }

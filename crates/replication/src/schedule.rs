@@ -11,7 +11,7 @@
 
 use redoubt_wire::log::Level;
 
-use super::feed::{CloseReason, Feed, FeedOutput, ReplicaId, SnapshotTarget, State};
+use super::feed::{CloseReason, Feed, FeedOutput, Replica, ReplicaId, SnapshotTarget, State};
 use super::lineage::{ReplId, random_hex};
 use super::options::{Capabilities, RdbFilter};
 use super::retry::pause_ms;
@@ -144,6 +144,14 @@ impl Feed {
             waiting.since_ms = waiting.since_ms.min(replica.attached_ms);
         }
         Some(waiting)
+    }
+
+    /// Whether a replica waits for a snapshot without which this master's in-sync set stays too small.
+    pub fn set_awaits_snapshot(&self) -> bool {
+        let waits = |replica: &Replica| {
+            matches!(replica.state, State::WaitStart) && replica.options.listening_port != 0
+        };
+        self.keepers().any(waits) && self.insync.lacks_replicas()
     }
 
     /// When the next snapshot is to start; `None` if no replica waits or none can start now.

@@ -142,6 +142,11 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Whether reads wait only for their own key. Otherwise they wait for the whole stream, as scripts do.
+    pub fn has_plain_reads(&self) -> bool {
+        self.seed.is_multiple_of(4)
+    }
+
     /// A deployment in good health: Sentinels of this project, one master, the defaults of everything,
     /// down-after 1000 ms, a quick network.
     pub fn calm(seed: u64, sentinels: usize, nodes: usize) -> Plan {

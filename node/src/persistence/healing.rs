@@ -136,7 +136,7 @@ pub fn cut_off_torn_write(config: &Config) -> Result<(), AofError> {
         path.display()
     );
     // The write was acknowledged after all if a disk has zeroed its sum. Without room for a copy, the node still starts.
-    if let Err(error) = keep_end(config, &path, bytes) {
+    if let Err(error) = keep_end(config, std::slice::from_ref(&path), bytes) {
         warning!("Can't keep a copy of that write: {error}");
     }
     truncate(&path, bytes)

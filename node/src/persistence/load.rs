@@ -19,6 +19,7 @@ use redoubt_engine::replication::Restored;
 use redoubt_engine::resharding::RECORDS;
 use redoubt_engine::resharding::foreign::REDIS_TASK;
 use redoubt_persist::aof::FolderError;
+use redoubt_persist::aof::HistoryPoint;
 use redoubt_persist::rdb::{Checksum, Item, RdbError, RdbLoader, ReadOptions};
 use redoubt_replication::lineage::ReplId;
 use redoubt_values::memory::LOOK_AHEAD;
@@ -233,12 +234,12 @@ impl Shared {
     }
 
     /// Starts INFO's progress figures for a load of `total_bytes`.
-    fn begin_progress(&self, total_bytes: u64) {
+    pub(crate) fn begin_progress(&self, total_bytes: u64) {
         self.lock().engine.figures.facts.persistence.loading =
             Some(LoadProgress { since_ms: clock::unix_ms(), total_bytes, ..LoadProgress::default() });
     }
 
-    fn end_progress(&self) {
+    pub(crate) fn end_progress(&self) {
         self.lock().engine.figures.facts.persistence.loading = None;
     }
 
@@ -411,9 +412,17 @@ pub struct LoadFigures {
     pub repl_offset: Option<i64>,
     /// The RDB's aux field `repl-stream-db`.
     pub stream_db: Option<i64>,
+    /// The RDB's aux field `repl-changed-at`.
+    pub changed_at: Option<u64>,
 }
 
 impl LoadFigures {
+    /// Like [`LoadFigures::restored`], with the offset of the last change.
+    pub fn place(&self) -> Option<HistoryPoint> {
+        let Restored { replid, offset, db } = self.restored()?;
+        Some(HistoryPoint { replid, offset, db, changed_at: self.changed_at.unwrap_or(offset).min(offset) })
+    }
+
     /// The position in the replication history that the file records.
     pub fn restored(&self) -> Option<Restored> {
         let replid = ReplId::parse(self.repl_id.as_ref()?.as_bytes())?;
@@ -426,6 +435,7 @@ impl LoadFigures {
         match name {
             b"repl-id" => self.repl_id = Some(text(value)),
             b"repl-offset" => self.repl_offset = text(value).parse().ok(),
+            b"repl-changed-at" => self.changed_at = text(value).parse().ok(),
             b"repl-stream-db" => self.stream_db = text(value).parse().ok(),
             _ => {}
         }

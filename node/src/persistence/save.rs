@@ -122,6 +122,20 @@ impl Shared {
     /// Another snapshot is in progress.
     pub fn background_save(self: &Arc<Self>) -> Result<(), SaveError> {
         let save = self.lock().begin_save()?;
+        self.spawn_save(save);
+        Ok(())
+    }
+
+    /// Like [`Shared::background_save`], for a save that is due. Does nothing if another snapshot has begun meanwhile.
+    pub fn save_as_due(self: &Arc<Self>) {
+        let mut core = self.lock();
+        let Ok(save) = core.begin_save() else { return };
+        core.snapshot_points.is_routine = !save.scheduled;
+        drop(core);
+        self.spawn_save(save);
+    }
+
+    fn spawn_save(self: &Arc<Self>, save: Save) {
         notice!("Background saving started by pid {}", std::process::id());
         let shared = self.clone();
         tokio::task::spawn_blocking(move || {
@@ -129,7 +143,6 @@ impl Shared {
                 notice!("Background saving terminated with success");
             }
         });
-        Ok(())
     }
 
     /// Writes the snapshot of a save that has begun.
@@ -255,7 +268,7 @@ impl Shared {
         if snapshot_points.save_waits {
             return true;
         }
-        if core.keeps_damaged_files {
+        if core.keeps_damaged_files || core.set_goes_first() {
             return false;
         }
         let seconds = (now_ms - core.engine.figures.facts.persistence.last_save_ms) / 1000;
@@ -301,7 +314,12 @@ pub(crate) fn empty_rdb(core: &Core, now_ms: i64, with_functions: bool) -> Vec<u
 
 /// The aux fields at the start of an RDB of this instant.
 pub(crate) fn preamble(place: Option<&StreamPosition>, now_ms: i64) -> Preamble<'_> {
-    let replication = place.map(|p| Replication { stream_db: p.stream_db, id: &p.id, offset: p.offset });
+    let replication = place.map(|p| Replication {
+        stream_db: p.stream_db,
+        id: &p.id,
+        offset: p.offset,
+        changed_at: p.changed_at,
+    });
     Preamble {
         redis_version: redoubt_wire::REDIS_VERSION,
         ctime_s: (now_ms / 1000) as u64,
@@ -367,6 +385,7 @@ impl Core {
             stream_db,
             id: lineage.known_replid().to_string(),
             offset: lineage.offset() as i64,
+            changed_at: replication.feed.insync.is_on().then(|| lineage.changed_at() as i64),
         })
     }
 }
@@ -380,6 +399,8 @@ pub struct StreamPosition {
     pub id: String,
     /// The replication offset.
     pub offset: i64,
+    /// The offset after the last change, on a node with an in-sync set. A replica that lacks only heartbeats can continue.
+    pub changed_at: Option<i64>,
 }
 
 #[cfg(test)]

@@ -12,13 +12,21 @@
 //! a save point, BGSAVE SCHEDULE    before replicas if those had the last cut
 //! replicas                         see `replication/schedule.rs`
 //! ```
+//!
+//! A replica that the in-sync set lacks goes before *routine* jobs, and calls them off: a rewrite that is due by the
+//! file's growth, and a save point beside an append-only file. After a few such snapshots in a row, one routine job runs to
+//! its end, so that replicas which fail again and again cannot make the file grow without limit.
 
 use std::sync::Arc;
 
 use redoubt_engine::facts::{Purpose, RunningSnapshot};
+use redoubt_wire::notice;
 
 use super::pace::Cancel;
 use crate::shared::Core;
+
+/// The most snapshots in a row to which routine jobs give way.
+const MOST_TURNS_OF_SET: u32 = 3;
 
 /// The driver's state about snapshot points.
 #[derive(Debug, Clone, Default)]
@@ -29,6 +37,10 @@ pub struct SnapshotPoints {
     pub last_for_replicas_ms: i64,
     /// A save waits for the snapshot point: BGSAVE SCHEDULE, or FLUSHALL.
     pub save_waits: bool,
+    /// The job that has the snapshot point is a routine one, which may give way.
+    pub is_routine: bool,
+    /// The snapshots for a set that lacked a replica, since it was last whole or a routine job ran to its end.
+    pub turns_of_set: u32,
     /// The handle that cancels the job that has the snapshot point.
     running: Option<Arc<Cancel>>,
 }
@@ -61,7 +73,11 @@ impl Core {
             Some(RunningSnapshot { purpose, since_ms: now_ms, keys_done: 0, keys_total });
         match purpose {
             Purpose::Save => self.snapshot_points.last_save_ms = now_ms,
-            Purpose::Replicas => self.snapshot_points.last_for_replicas_ms = now_ms,
+            Purpose::Replicas => {
+                self.snapshot_points.last_for_replicas_ms = now_ms;
+                self.snapshot_points.turns_of_set +=
+                    u32::from(self.engine.replication.feed.insync.lacks_replicas());
+            }
             Purpose::Rewrite => {}
         }
         let cancel = Arc::new(Cancel::default());
@@ -73,6 +89,24 @@ impl Core {
     pub(crate) fn release_snapshot_point(&mut self) {
         self.engine.figures.facts.persistence.running_snapshot = None;
         self.snapshot_points.running = None;
+        if std::mem::take(&mut self.snapshot_points.is_routine) {
+            self.snapshot_points.turns_of_set = 0;
+        }
+    }
+
+    /// Whether routine jobs have to wait for a replica.
+    pub(crate) fn set_goes_first(&self) -> bool {
+        self.snapshot_points.turns_of_set < MOST_TURNS_OF_SET
+            && self.engine.replication.feed.set_awaits_snapshot()
+            && self.is_filed()
+    }
+
+    /// Calls a routine job off.
+    pub(crate) fn give_way(&mut self) {
+        if self.call_off_save() {
+            notice!("The running snapshot gives way to a replica that the in-sync set needs");
+            self.snapshot_points.is_routine = false;
+        }
     }
 
     /// Calls off the job that has the snapshot point, since the dataset is about to be replaced or the node ends.

@@ -60,6 +60,7 @@ pub async fn run(shared: Arc<Shared>, mut alarm: Alarm) {
             core.engine.driver.courier.iter().for_each(|courier| courier.close_idle());
             rates.sample(&mut core, clock::monotonic_ms());
             shared.rewrite_if_due(&mut core, now_ms);
+            shared.note_place_if_due(&core);
             rereader.run_if_due(&shared, core.engine.settings.config.reread_files_interval_secs);
             let _ = shared.deliver(&mut core);
             core.engine.figures.stats.cycles.record_timer(clock::monotonic_ns() - start_ns);
@@ -70,7 +71,7 @@ pub async fn run(shared: Arc<Shared>, mut alarm: Alarm) {
             defragmenter.keep_running(&shared);
         }
         if save {
-            let _ = shared.background_save();
+            shared.save_as_due();
         }
     }
 }

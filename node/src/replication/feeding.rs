@@ -13,6 +13,7 @@ use redoubt_engine::commands::client;
 use redoubt_engine::facts::ShutdownPhase;
 use redoubt_engine::session::ClientId;
 use redoubt_replication::feed::{CloseReason, FeedOutput, ReplicaId};
+use redoubt_replication::fork::Fork;
 
 use super::super::shared::{Core, Delivered, Shared, note_output_overrun};
 use super::snapshot;
@@ -43,6 +44,8 @@ struct Fed {
 /// Work for a thread of its own.
 #[derive(Debug)]
 pub(super) enum Job {
+    /// Take this replica back to the fork with its master.
+    GoBack(Fork),
     /// Walk a snapshot that was begun, and send it or write it to a file.
     Snapshot(Box<snapshot::Job>),
     /// Send a file to a replica.
@@ -155,6 +158,12 @@ impl Shared {
 impl Core {
     /// Tells the feed whether another job has the snapshot point, or is to have it next.
     pub(super) fn tell_busy(&mut self) {
+        if self.snapshot_points.turns_of_set > 0 && !self.engine.replication.feed.insync.lacks_replicas() {
+            self.snapshot_points.turns_of_set = 0;
+        }
+        if self.snapshot_points.is_routine && self.set_goes_first() {
+            self.give_way();
+        }
         let taken = self.is_cut() && self.feeding.transfer.is_none();
         let busy = taken || self.save_goes_first();
         if std::mem::replace(&mut self.feeding.busy, busy) != busy {

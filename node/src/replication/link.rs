@@ -178,6 +178,7 @@ impl Driver {
     fn start(&self, job: Job) {
         let shared = self.shared.clone();
         tokio::task::spawn_blocking(move || match job {
+            Job::GoBack(fork) => shared.go_back(fork),
             Job::Snapshot(job) => job.run(&shared),
             Job::SendFile { replica, writer, file } => snapshot::send_file(&shared, replica, &writer, &file),
         });
@@ -196,6 +197,10 @@ impl Driver {
         self.take_event(&mut core, now_ms);
         self.carry_out(&mut core);
         self.take_bytes(&mut core, now_ms);
+        self.carry_out(&mut core);
+        if let Some(fork) = core.begin_going_back() {
+            core.feeding.jobs.push(Job::GoBack(fork));
+        }
         self.carry_out(&mut core);
         if !self.more && core.engine.replication.poll_timeout().is_some_and(|at| at <= now_ms) {
             core.engine.replication.handle_timeout(now_ms);

@@ -374,6 +374,7 @@ fn conclude(shared: &Shared, plan: Plan, load: impl FnOnce() -> Result<LoadFigur
 /// Reports the outcome of loading its payload to the link.
 fn finish(shared: &Shared, plan: Plan, result: Result<LoadFigures, LoadError>) {
     let mut core = shared.lock();
+    let place = result.as_ref().ok().and_then(LoadFigures::place);
     let db = match result {
         Ok(figures) => Some(u32::try_from(figures.stream_db.unwrap_or(0)).unwrap_or(0)),
         Err(error) => {
@@ -389,6 +390,9 @@ fn finish(shared: &Shared, plan: Plan, result: Result<LoadFigures, LoadError>) {
     }
     if core.engine.dataset.loading != Loading::No {
         core.engine.end_loading(db);
+        if let Some(place) = place {
+            core.engine.replication.recall_last_change((place.replid, place.offset), place.changed_at);
+        }
     } else {
         // The load ended before any key was inserted.
         let now_ms = core.engine.monotonic_ms();

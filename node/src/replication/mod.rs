@@ -8,6 +8,7 @@
 
 mod connection;
 pub mod feeding;
+mod fork;
 pub mod insync;
 pub mod lineage_file;
 mod link;

@@ -257,7 +257,7 @@ fn after_a_power_cut_the_sentinels_wait_for_the_whole_set_but_not_for_a_spare() 
         cut_all_power(w);
         [member, spare].into_iter().for_each(|n| w.start_node(n));
         w.run(20 * SECOND);
-        says(w, 0, "INSYNC m0", "Bring back 10.0.0.0:6379 with");
+        says(w, 0, "INSYNC m0", "If 10.0.0.0:6379 can come back with");
         w.start_node(A);
         w.run(20 * SECOND);
         expect(w, w.members().is_empty());

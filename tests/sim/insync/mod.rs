@@ -1,7 +1,7 @@
 //! The in-sync set in the simulator. Clients write and read all the time, and the simulation stops when a guarantee is
 //! violated.
 //!
-//! `losses` has the runs that lose a write without the ten rules, `service` those that stop the service or make a read stale, and
+//! `losses` has the runs that lose a write without the rules, `service` those that stop the service or make a read stale, and
 //! `healing` sick hosts and power cuts, and `operations` what operators do. A story that names mistakes is told again with each of them planted, and must then break a rule.
 
 mod healing;

@@ -80,6 +80,7 @@ pub(super) struct Draft {
     /// The shard's slots are those that this master has now, not those of the record before.
     pub keeps_slots: bool,
     pub hush_ms: Ms,
+    lossless_since: Option<u64>,
 }
 
 /// The outcome of a step: whether another step may follow at once, or why the change fails.
@@ -315,12 +316,14 @@ impl Cluster {
         };
         let is_first = plan.purpose == Purpose::Start;
         let hush_ms = self.hush_ms(&plan);
+        let lossless_since = base.filter(|_| is_member).and_then(|base| base.lossless_since(me.copy));
         Some(Draft {
             plan,
             record: Arc::new(ShardRecord { set, slots, is_first }),
             is_outsider,
             keeps_slots,
             hush_ms,
+            lossless_since,
         })
     }
 
@@ -371,7 +374,11 @@ impl Cluster {
         self.begin_phase(Phase::Tell);
         self.become_master(draft);
         let Record { settings, ack_timeout_ms, .. } = record.set;
-        self.order(draft, Step::Tell { set: record.set(), settings, ack_timeout_ms, hush_ms: draft.hush_ms });
+        let Draft { hush_ms, lossless_since, .. } = *draft;
+        self.order(
+            draft,
+            Step::Tell { set: record.set(), settings, ack_timeout_ms, hush_ms, lossless_since },
+        );
         true
     }
 

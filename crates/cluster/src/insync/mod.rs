@@ -1,4 +1,4 @@
-//! The in-sync set of a shard. [`redoubt_insync`] has the ten rules and a node's part; this module takes the Sentinels'.
+//! The in-sync set of a shard. [`redoubt_insync`] has the rules and a node's part; this module takes the Sentinels'.
 //!
 //! **The record decides which node serves a shard's data, and which slots those are. The bus only tells clients.** The
 //! usual election cannot carry the record: its voters are whoever owns slots now, so two majorities need not share a node

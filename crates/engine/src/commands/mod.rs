@@ -85,6 +85,8 @@ pub struct Command {
     pub full_name: String,
     /// The command only reads or writes its keys, so a cached verdict of the gates may cover it (`execute/verdict.rs`).
     pub is_plain: bool,
+    /// The command's reply waits only for the changes of the keys that it names (`changes.rs`).
+    pub is_plain_read: bool,
 }
 
 impl std::fmt::Debug for Command {
@@ -122,7 +124,8 @@ impl CommandTable {
             let index = table.rows.len();
             let twice = table.by_name.insert(full_name.as_bytes().into(), index);
             assert!(twice.is_none(), "{full_name} stands twice in the command table");
-            table.rows.push(Command { spec, handler, index, full_name, is_plain: is_plain(spec) });
+            let (is_plain, is_plain_read) = (is_plain(spec), crate::changes::is_plain_read(spec));
+            table.rows.push(Command { spec, handler, index, full_name, is_plain, is_plain_read });
         }
         table
     }

@@ -34,6 +34,9 @@ impl Engine {
             self.running.commits - commits,
             self.running.effects_seen - effects
         );
+        if self.changes.is_on() {
+            self.note_command(command, args);
+        }
         if self.running.has_key_observers {
             if std::mem::take(&mut self.running.has_begun_to_wait) {
                 // A blocked command is counted when it is answered, and shown to monitors only once.

@@ -67,7 +67,7 @@ impl Member {
             self.has_left_set = true;
         }
         (self.terms, self.promised, self.served_epoch, self.data_epoch) = (Terms::default(), 0, 0, 0);
-        (self.is_unsure, self.agreed) = (self.settings.is_on(), None);
+        (self.is_unsure, self.agreed, self.lossless) = (self.settings.is_on(), None, None);
         self.configure(self.settings);
     }
 

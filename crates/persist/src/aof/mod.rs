@@ -17,6 +17,7 @@
 mod annotation;
 mod folder;
 mod manifest;
+mod offsets;
 pub mod scan;
 mod strays;
 mod sum;
@@ -26,6 +27,7 @@ pub mod writer;
 pub use annotation::{Annotation, HistoryPoint};
 pub use folder::{Folder, FolderError, lock};
 pub use manifest::{BaseFormat, Manifest, ManifestError, Part, is_named_as_snapshot, manifest_name};
+pub use offsets::{Cut, Refiller, find_cut};
 pub use strays::{Kind, Stray};
 pub use sum::RunningSum;
 pub use torn::start_of_torn_write;

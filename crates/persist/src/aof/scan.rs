@@ -369,6 +369,11 @@ impl Scanner {
         self.spans.iter().map(|span| span.of(record)).collect()
     }
 
+    /// The bytes of the record that `next` returned last.
+    pub fn record(&self) -> &[u8] {
+        &self.buf[self.start..self.start + self.pos]
+    }
+
     fn end_record(&mut self) {
         self.complete = true;
         if !self.in_transaction {

@@ -255,6 +255,11 @@ impl IncrementWriter {
         self.size
     }
 
+    /// The sum of the file, unless a write has failed and left bytes behind.
+    pub fn sum(&self) -> Option<RunningSum> {
+        self.buffer.is_empty().then(|| self.sum.clone())
+    }
+
     /// The stream position up to which the file has everything that is meant for it.
     pub fn written(&self) -> u64 {
         self.written

@@ -50,6 +50,8 @@ pub struct Replication<'a> {
     pub id: &'a str,
     /// The replication offset.
     pub offset: i64,
+    /// The offset after the last change of the data, if that is to be noted. Redis has no such field.
+    pub changed_at: Option<i64>,
 }
 
 /// An RDB being written.
@@ -77,10 +79,11 @@ impl RdbWriter {
         self.aux_number(b"redis-bits", usize::BITS as i64);
         self.aux_number(b"ctime", preamble.ctime_s as i64);
         self.aux_number(b"used-mem", preamble.used_memory as i64);
-        if let Some(Replication { stream_db, id, offset }) = preamble.replication {
+        if let Some(Replication { stream_db, id, offset, changed_at }) = preamble.replication {
             self.aux_number(b"repl-stream-db", stream_db);
             self.aux(b"repl-id", id.as_bytes());
             self.aux_number(b"repl-offset", offset);
+            changed_at.into_iter().for_each(|offset| self.aux_number(b"repl-changed-at", offset));
         }
         self.aux_number(b"aof-base", preamble.aof_base as i64);
     }

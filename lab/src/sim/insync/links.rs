@@ -1,10 +1,11 @@
 //! Replication between the nodes, message by message.
 //!
 //! What one node sends another arrives in order, and waits while the way is cut or the receiver is stopped. A replica whose log
-//! is not the beginning of its master's drops it, and is empty until the snapshot is loaded.
+//! is not the beginning of its master's drops it, and is empty until the snapshot is loaded. That also stands for going back to a
+//! fork, which takes a new copy id just the same, and drops less.
 
 use rand::Rng;
-use redoubt_insync::{Link, Receipt, Terms};
+use redoubt_insync::{Link, Lossless, Receipt, Terms};
 
 use super::{Entry, File, Store};
 use crate::sim::node::Life;
@@ -18,8 +19,9 @@ const RETRY: Us = SECOND;
 enum Word {
     /// A replica's PSYNC: the length of its log, and the log's last entry.
     Psync(usize, Option<Entry>),
-    /// The master's answer to PSYNC: its in-sync terms, and a snapshot unless the replica may continue.
-    Accepted(Terms, Option<Vec<Entry>>),
+    /// The master's answer to PSYNC: its in-sync terms, the records that it vouches for, and a snapshot unless the replica
+    /// may continue.
+    Accepted(Terms, Option<Lossless>, Option<Vec<Entry>>),
     Stream(Vec<Entry>),
     Ack(Option<Receipt>),
     Closed,
@@ -157,14 +159,19 @@ impl World {
             (Word::Ack(receipt), Some(feed)) => (feed.is_shown, feed.receipt) = (true, receipt),
             (Word::Closed, Some(_)) => drop(store.feeds.remove(&from.0)),
             _ if store.uplink.to != Some(from) => {}
-            (Word::Accepted(terms, snapshot), _) if store.member.greeted(terms) => match snapshot {
-                None => self.take_word(n, from, Word::Stream(Vec::new())),
-                Some(_) => {
-                    (store.uplink.snapshot, store.uplink.retry_at) = (snapshot, deadline);
-                    self.nodes[n].loading_until = self.now + self.rng.random_range(1..=self.plan.sync);
-                    self.drop_data(n);
+            (Word::Accepted(terms, lossless, snapshot), _) if store.member.greeted(terms) => {
+                lossless.into_iter().for_each(|lossless| store.member.learn_lossless(lossless));
+                let Some(snapshot) = snapshot else {
+                    return self.take_word(n, from, Word::Stream(Vec::new()));
+                };
+                if store.member.may_drop_tail(lossless) {
+                    self.check_tail(n, &snapshot);
                 }
-            },
+                let uplink = &mut self.stores[n].uplink;
+                (uplink.snapshot, uplink.retry_at) = (Some(snapshot), deadline);
+                self.nodes[n].loading_until = self.now + self.rng.random_range(1..=self.plan.sync);
+                self.drop_data(n);
+            }
             (Word::Stream(entries), _) => {
                 entries.iter().filter_map(|entry| entry.beat).for_each(|beat| store.member.heard(beat));
                 store.log.extend(entries);
@@ -208,7 +215,11 @@ impl World {
             replica.0,
             Feed { connection: replica.1, address, sent, is_shown: !continues, receipt: None },
         );
-        let word = Word::Accepted(store.member.terms(), (!continues).then(|| store.log.clone()));
+        let word = Word::Accepted(
+            store.member.terms(),
+            store.member.vouches_for(),
+            (!continues).then(|| store.log.clone()),
+        );
         self.post(n, replica, word);
     }
 }

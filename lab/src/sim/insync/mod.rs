@@ -181,6 +181,7 @@ impl World {
         };
         let (copy, length) = self.recall_file(n, disk, (copy, length));
         let store = &mut self.stores[n];
+        let lossless = store.member.lossless().filter(|_| terms.epoch > 0);
         let ends_claim_late = disk == Disk::Moved && self.plan.planted.is(Flaw::Node(Mistake::EndsClaimLate));
         store.false_claim = ends_claim_late.then_some(claim);
         // With the planted mistake of never changing its copy id, a node uses the old id even while it loads.
@@ -205,6 +206,7 @@ impl World {
         } else if let Some(Flaw::Node(mistake)) = self.plan.planted.get() {
             store.member.plant(mistake);
         }
+        lossless.into_iter().for_each(|lossless| store.member.learn_lossless(lossless));
         (store.kept, store.held, store.restarts_at) = (0, Vec::new(), None);
         self.trace(|w| format!("{} holds copy {copy} up to {length}", w.node_name(n)));
         self.queue.push(self.nodes[n].loading_until.max(self.now), Event::Work(n));
@@ -288,10 +290,17 @@ impl World {
         if writes {
             store.log.push(Entry { id: self.promise.fresh_id(), beat: None });
         }
-        let place =
-            if store.member.replies_wait() { store.member.place_of_reply(now, store.offset()) } else { 0 };
+        // A plain read is about one of two keys, and a write changes the one that its id names.
+        let is_plain_read = !writes && self.plan.has_plain_reads();
+        let is_seen = |entry: &Entry| entry.beat.is_none() && (!is_plain_read || entry.id % 2 == now % 2);
+        let saw = store.log.iter().rposition(is_seen).map_or(0, |at| at + 1);
+        let place = match store.member.replies_wait() {
+            true if is_plain_read => store.member.place_of_read(now, store.offset(), saw as u64),
+            true => store.member.place_of_reply(now, store.offset()),
+            false => 0,
+        };
         let reply = match store.member.terms().settings.max_unacknowledged_ms {
-            0 => self.promise.reply_from(&store.log, writes),
+            0 => self.promise.reply_from(&store.log, saw, writes),
             bound_ms => promise::Reply::vouching_for(
                 if writes { store.outgrown(now, bound_ms.into()) } else { 0 },
                 writes,

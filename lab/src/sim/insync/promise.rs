@@ -1,6 +1,7 @@
 //! The promise as an invariant: the deployment answers like one server that forgets nothing.
 //!
-//! A reply tells its client of all writes in the node's log. So all replies have to tell of one history, and each of at least as
+//! A reply tells its client of all writes in the node's log, or for a plain read of those up to its key's last.
+//! So all replies have to tell of one history, and each of at least as
 //! much as any reply had told before its command ran. That excludes a lost write, a read of a value that is lost, and a stale read.
 //! With bounded loss only the reply to a write tells anything: of the writes that are older than the bound.
 //!
@@ -38,6 +39,8 @@ pub struct Promise {
     /// The last in-sync order that was sent: by which Sentinel, and to which node.
     pub order: Option<(usize, usize, Order)>,
     pub(super) history: Vec<Entry>,
+    /// The ids of the last writes that replies have told of, also after the guarantee was waived.
+    told_of: BTreeSet<u64>,
     /// The epoch of the last record that a master was told.
     pub(super) told_epoch: u64,
     pub(super) records: BTreeMap<u64, Record>,
@@ -50,7 +53,7 @@ pub struct Promise {
 #[derive(Debug)]
 pub(super) struct Reply {
     is_write: bool,
-    /// The length of the log up to its last write, as the command saw it.
+    /// The length of the log up to the last write that matters, as the command saw it.
     saw: usize,
     /// Whether the node's log lacked a write that a client already knew of when the command ran.
     is_behind: bool,
@@ -88,8 +91,7 @@ impl Promise {
         CopyId(self.fresh_id() << 32)
     }
 
-    pub(super) fn reply_from(&self, log: &[Entry], is_write: bool) -> Reply {
-        let saw = log.iter().rposition(|entry| entry.beat.is_none()).map_or(0, |at| at + 1);
+    pub(super) fn reply_from(&self, log: &[Entry], saw: usize, is_write: bool) -> Reply {
         Reply { is_write, saw, is_behind: !begins_with(log, &self.history) }
     }
 
@@ -113,6 +115,7 @@ impl World {
             let pause = self.now - std::mem::replace(&mut promise.written_at, self.now);
             (promise.longest_pause, promise.written_by) = (promise.longest_pause.max(pause), n);
         }
+        promise.told_of.extend(saw.last().map(|entry| entry.id));
         if promise.is_waived {
             return promise.history.clear();
         }
@@ -128,6 +131,15 @@ impl World {
             self.violated(Rule::Fresh, format!("{} answers a read with an old value", self.node_name(n)));
         }
         self.check_members();
+    }
+
+    /// Checks that no client knows of the writes that node `n` drops without setting them aside (rule 11).
+    pub(super) fn check_tail(&mut self, n: usize, of_master: &[Entry]) {
+        let log = &self.stores[n].log;
+        let shared = log.iter().zip(of_master).take_while(|(own, other)| own == other).count();
+        if shared > 0 && log[shared..].iter().any(|entry| self.promise.told_of.contains(&entry.id)) {
+            self.violated(Rule::Kept, format!("{} drops a write that a client knows of", self.node_name(n)));
+        }
     }
 
     /// The nodes, dead or alive, that still have a copy of the newest record.

@@ -62,6 +62,9 @@ const SYNC_TIMEOUT_MS: u64 = 2_000;
 /// The minimum interval between log lines about a file that cannot be written.
 const LOG_EVERY_MS: u64 = 30_000;
 
+/// The bytes of heartbeats and messages after which the file of an in-sync set notes its place, although it has no change.
+const UNNOTED_BYTES: u64 = 256 * 1024;
+
 /// The driver's part of the append-only file.
 #[derive(Debug)]
 pub struct Aof {
@@ -71,7 +74,12 @@ pub struct Aof {
     folder: Mutex<PathBuf>,
     /// The manifest that the node has loaded or written last. A rewrite holds this lock, and takes the engine's within it.
     in_force: Mutex<Option<Folder>>,
-    loaded: Mutex<Option<start::Loaded>>,
+    summed: Mutex<Option<start::Summed>>,
+    /// The number of times that the node has begun to write a file.
+    openings: AtomicU64,
+    /// The replication offset at which the file was last asked to note its place, and whether it has yet to.
+    noted_offset: AtomicU64,
+    owes_place: AtomicBool,
     /// Notified when the writer has been closed.
     closed: Condvar,
     /// Whether there is a writer, readable without its lock.
@@ -152,7 +160,10 @@ impl Aof {
             writer: Mutex::default(),
             folder: Mutex::default(),
             in_force: Mutex::default(),
-            loaded: Mutex::default(),
+            summed: Mutex::default(),
+            openings: AtomicU64::new(0),
+            noted_offset: AtomicU64::new(0),
+            owes_place: AtomicBool::new(false),
             closed: Condvar::new(),
             open: AtomicBool::new(false),
             switches: Mutex::default(),
@@ -282,7 +293,10 @@ impl Aof {
         let result = self.writes.during(|| {
             writer.write(until, now_s)?;
             // The mark needs a place also in a file that has had no change since its history began.
-            if self.mark.is_in_use() && writer.read_place().is_none() { writer.close(None) } else { Ok(()) }
+            let lacks_place = self.mark.is_in_use() && writer.read_place().is_none();
+            let owes_place =
+                self.owes_place.load(Ordering::Relaxed) && self.owes_place.swap(false, Ordering::Relaxed);
+            if lacks_place || owes_place { writer.close(None) } else { Ok(()) }
         });
         self.written.store(writer.written(), Ordering::Relaxed);
         match result {
@@ -344,6 +358,7 @@ impl Aof {
         self.figures.size.store(other_bytes + writer.size(), Ordering::Relaxed);
         self.written.store(writer.written(), Ordering::Relaxed);
         *self.synced_place.lock() = None;
+        self.openings.fetch_add(1, Ordering::AcqRel);
         *self.writer.lock() = Some(writer);
         self.open.store(true, Ordering::Release);
         self.wake();
@@ -423,6 +438,18 @@ impl Shared {
             let _ = core.take_snapshot_point(Purpose::Rewrite, now_ms);
             notice!("Background append only file rewriting started by pid {}", std::process::id());
             self.aof.rewrite.store(true, Ordering::Release);
+            self.aof.wake();
+        }
+    }
+
+    /// Keeps the file's place near the stream's end. An idle node that is killed could otherwise be days of heartbeats
+    /// behind, and need a full synchronisation for those.
+    pub(crate) fn note_place_if_due(&self, core: &Core) {
+        let feed = &core.engine.replication.feed;
+        let noted = self.aof.noted_offset.load(Ordering::Relaxed).max(feed.lineage().changed_at());
+        if feed.insync.is_on() && feed.lineage().offset().abs_diff(noted) > UNNOTED_BYTES {
+            self.aof.noted_offset.store(feed.lineage().offset(), Ordering::Relaxed);
+            self.aof.owes_place.store(true, Ordering::Relaxed);
             self.aof.wake();
         }
     }

@@ -25,6 +25,7 @@ type Growing = (Metadata, u64);
 impl Shared {
     /// Checks the manifest and the parts, and has them written again if one is damaged. Blocks.
     pub(crate) fn reread_append_only_file(&self, pass: &mut Pass<'_>) {
+        let openings = self.aof.openings.load(Ordering::Acquire);
         let Some((folder, growing, argument_max)) = self.mend_manifest(pass) else { return };
         let manifest = folder.manifest();
         for part in manifest.parts() {
@@ -35,6 +36,8 @@ impl Shared {
             let in_force = self.aof.in_force.lock();
             if in_force.as_ref() == Some(&folder)
                 && self.is_file_settled()
+                // A replica that goes back to a fork shortens its file.
+                && self.aof.openings.load(Ordering::Acquire) == openings
                 && pass.report_part(folder.path(), &folder.path_of(part), fault)
             {
                 self.lock().engine.figures.facts.persistence.file.rewrite_waits = true;

@@ -370,7 +370,7 @@ impl Shared {
         if core.is_cut() || core.engine.dataset.loading != redoubt_engine::load::Loading::No {
             return;
         }
-        let keys = core.engine.keyspace().len() as u64;
+        let (keys, set_goes_first) = (core.engine.keyspace().len() as u64, core.set_goes_first());
         let percentage = u64::from(core.engine.settings.config.auto_aof_rewrite_percentage);
         let min_size = core.engine.settings.config.auto_aof_rewrite_min_size;
         let persistence = &mut core.engine.figures.facts.persistence;
@@ -379,11 +379,13 @@ impl Shared {
         let base = file.figures.base_size.load(Ordering::Relaxed).max(1);
         let growth = (size * 100 / base).saturating_sub(100);
         let grown = file.mode == FileMode::On && percentage > 0 && size > min_size && growth >= percentage;
-        if !(file.rewrite_waits || grown) || self.aof.is_rewrite_limited(file.rewrite_failures, now_ms) {
+        let is_due = file.rewrite_waits || (grown && !set_goes_first);
+        if !is_due || self.aof.is_rewrite_limited(file.rewrite_failures, now_ms) {
             return;
         }
         if !file.rewrite_waits {
             notice!("Starting automatic rewriting of AOF on {growth}% growth");
+            core.snapshot_points.is_routine = true;
         }
         persistence.claim_rewrite(now_ms, keys);
     }

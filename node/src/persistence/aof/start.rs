@@ -1,8 +1,9 @@
 //! The append-only file at the node's start, and at its end.
 
-use std::fs::{self, File};
+use std::fs::{self, File, Metadata};
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use redoubt_engine::facts::FileMode;
@@ -15,29 +16,41 @@ use super::{Aof, rewrite};
 use crate::clock;
 use crate::shared::Shared;
 
-/// The file that a load has read last, and its sum.
+/// The increment that was loaded or closed last, and its sum.
 #[derive(Debug)]
-pub(super) struct Loaded {
-    path: PathBuf,
+pub(super) struct Summed {
+    inode: u64,
     bytes: u64,
     sum: RunningSum,
 }
 
 impl Aof {
-    /// Notes the sum of a file that was loaded, so that its writer need not read it again.
-    pub fn note_loaded(&self, path: PathBuf, bytes: u64, sum: RunningSum) {
-        *self.loaded.lock() = Some(Loaded { path, bytes, sum });
+    /// Notes the sum of a whole file, so that its next writer need not read it again.
+    pub fn note_sum(&self, file: &Metadata, sum: RunningSum) {
+        *self.summed.lock() = Some(Summed { inode: file.ino(), bytes: file.len(), sum });
     }
 
-    fn sum_of(&self, path: &Path, bytes: u64) -> io::Result<RunningSum> {
-        match self.loaded.lock().take() {
-            Some(loaded) if loaded.path == path && loaded.bytes == bytes => Ok(loaded.sum),
+    fn sum_of(&self, path: &Path, file: &Metadata) -> io::Result<RunningSum> {
+        match self.summed.lock().take() {
+            Some(summed) if (summed.inode, summed.bytes) == (file.ino(), file.len()) => Ok(summed.sum),
             _ => File::open(path).and_then(RunningSum::of),
         }
     }
 }
 
 impl Shared {
+    /// Closes the append-only file of a node that is loading, until [`Shared::open_file_at_start`]. Returns whether the
+    /// disk has all of it. Blocks.
+    pub(crate) fn suspend_file(&self) -> bool {
+        *self.aof.summed.lock() = None;
+        let mut core = self.lock();
+        self.stop_file(&mut core);
+        let _ = self.deliver(&mut core);
+        drop(core);
+        self.aof.wait_closed();
+        self.aof.summed.lock().is_some() && !self.aof.has_gaps()
+    }
+
     /// Continues the append-only file, if the configuration asks for one. To be called when the dataset is loaded and
     /// before any client may write. Blocks.
     ///
@@ -81,8 +94,8 @@ impl Shared {
         let name = part.name.to_string_lossy().into_owned();
         let failed = |error| format!("Can't open the append-only file {name}: {error}");
         let file = folder.append_to(&part).map_err(|error| error.to_string())?;
-        let size = file.metadata().map_err(failed)?.len();
-        let sum = self.aof.sum_of(&folder.path_of(&part), size).map_err(failed)?;
+        let found = file.metadata().map_err(failed)?;
+        let (size, sum) = (found.len(), self.aof.sum_of(&folder.path_of(&part), &found).map_err(failed)?);
         let existing = Existing { size, sum, previous_bytes: manifest.bytes_before(folder.path(), &part) };
         if is_new {
             folder.replace(manifest).map_err(|error| error.to_string())?;

@@ -228,7 +228,14 @@ impl Aof {
                 writer.skip_to(written);
                 writer.change_file(file, beginning);
             }
-            (Some((_, FileSwitch::End)), _) => {
+            (Some((_, FileSwitch::End)), writer) => {
+                if let (Some(sum), Ok(found)) = (writer.and_then(|writer| writer.sum()), file.metadata())
+                    && !failed
+                {
+                    self.note_sum(&found, sum);
+                }
+                // Other threads may have the file open a moment longer. Its lock then ends when they close it.
+                let _ = file.unlock();
                 *slot = None;
                 self.open.store(false, Ordering::Release);
                 self.set_error(&self.write_error, None);

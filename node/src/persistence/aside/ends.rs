@@ -17,23 +17,26 @@ use crate::persistence::sync_beside;
 /// The number of ends that a node keeps.
 const KEPT_ENDS: usize = 10;
 
-/// Copies the increment at `path` from the offset `from` on into the node's folder, and syncs the copy. Blocks.
+/// Copies `increments` into the node's folder, from the offset `from` in the first of them on, and syncs the copy. Blocks.
 ///
 /// # Errors
 /// The system's error. No part of the copy is left then.
-pub fn keep_end(config: &Config, path: &Path, from: u64) -> io::Result<()> {
+pub fn keep_end(config: &Config, increments: &[PathBuf], mut from: u64) -> io::Result<()> {
     let prefix = format!("{}.cut-", config.appendfilename);
     let earlier = kept_ends(&config.dir, &prefix)?;
     // The names keep their order even if the clock has gone back.
     let time = earlier.last().map_or(0, |(time, _)| time + 1).max(clock::unix_ms().unsigned_abs());
     let kept = config.dir.join(format!("{prefix}{time}"));
-    let mut source = File::open(path)?;
-    source.seek(SeekFrom::Start(from))?;
     let mut copy = File::create_new(&kept)?;
-    let bytes = io::copy(&mut source, &mut copy)
+    let copied = increments.iter().try_fold(0, |bytes, path| {
+        let mut source = File::open(path)?;
+        source.seek(SeekFrom::Start(std::mem::take(&mut from)))?;
+        io::copy(&mut source, &mut copy).map(|more| bytes + more)
+    });
+    let bytes = copied
         .and_then(|bytes| copy.sync_all().and_then(|()| sync_beside(&kept)).map(|()| bytes))
         .inspect_err(|_| drop(fs::remove_file(&kept)))?;
-    notice!("The last {bytes} bytes of {} are kept as {}", path.display(), kept.display());
+    notice!("The last {bytes} bytes of the append-only file are kept as {}", kept.display());
     for (_, oldest) in earlier.iter().rev().skip(KEPT_ENDS - 1) {
         // A copy that cannot be removed only takes room.
         let _ = fs::remove_file(oldest);
@@ -61,7 +64,7 @@ mod tests {
         let increment = folder.path().join("increment");
         for round in 0..KEPT_ENDS + 2 {
             fs::write(&increment, format!("sound{round}")).unwrap();
-            keep_end(&config, &increment, 5).unwrap();
+            keep_end(&config, std::slice::from_ref(&increment), 5).unwrap();
         }
         let ends = kept_ends(folder.path(), "appendonly.aof.cut-").unwrap();
         let texts = Vec::from_iter(ends.iter().map(|(_, path)| fs::read_to_string(path).unwrap()));

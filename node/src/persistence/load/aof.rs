@@ -14,8 +14,11 @@ use redoubt_engine::config::PropagationErrors;
 use redoubt_engine::load::{ReplayError, Replayer};
 use redoubt_engine::replication::Restored;
 use redoubt_persist::aof::scan::{Damage, Ending, Scanner, Step};
-use redoubt_persist::aof::{Annotation, Folder, FolderError, HistoryPoint, Part, is_named_as_snapshot, lock};
+use redoubt_persist::aof::{
+    Annotation, Folder, FolderError, HistoryPoint, Part, Refiller, is_named_as_snapshot, lock,
+};
 use redoubt_persist::rdb::{RdbError, RdbLoader};
+use redoubt_replication::refill;
 use redoubt_wire::{notice, warning};
 
 use super::super::pace::{Cancel, Delay};
@@ -144,6 +147,10 @@ struct Load<'s> {
     is_unsynced: bool,
     /// The dataset's position in the replication history, as far as it is known.
     place: Option<HistoryPoint>,
+    /// Collects the last changes for replicas, at the start of a node with an in-sync set.
+    refiller: Option<Refiller>,
+    /// The number of bytes, of all parts, before those changes.
+    refills_from: u64,
 }
 
 impl Shared {
@@ -167,9 +174,9 @@ impl Shared {
 
     fn load_parts(&self, at_start: bool, end: Option<(&Path, u64)>) -> Result<Replayed, AofError> {
         let started = Instant::now();
-        let (config, replayer) = {
-            let core = self.lock();
-            (core.engine.settings.config.clone(), core.engine.replayer())
+        let (config, replayer, has_set) = {
+            let engine = &self.lock().engine;
+            (engine.settings.config.clone(), engine.replayer(), engine.replication.feed.insync.is_on())
         };
         let mut folder = config.aof_folder()?;
         if at_start {
@@ -215,6 +222,11 @@ impl Shared {
             failures: 0,
             is_unsynced: false,
             place: None,
+            refiller: (at_start && has_set).then(Refiller::default),
+            refills_from: sizes
+                .iter()
+                .sum::<u64>()
+                .saturating_sub(config.repl_backlog_size.min(refill::MOST_BYTES)),
         };
         let mut result = Ok(());
         for (index, part) in parts.iter().enumerate() {
@@ -242,6 +254,9 @@ impl Shared {
             let engine = &mut self.lock().engine;
             engine.restore_history(&Restored { replid, offset, db });
             engine.replication.recall_last_change((replid, offset), changed_at);
+            if let Some(refill) = load.refiller.and_then(|refiller| refiller.finish(changed_at, offset)) {
+                engine.replication.feed.set_refill(refill);
+            }
         }
         notice!("DB loaded from append only file: {:.3} seconds", started.elapsed().as_secs_f64());
         let is_empty = sizes[parts.len() - increments..].iter().all(|size| *size == 0);
@@ -282,12 +297,10 @@ impl Load<'_> {
         let mut loader = RdbLoader::open(path, &options).map_err(damaged)?;
         let put = Put { keys: Keys::Base, restore: false, before: self.before };
         let figures = self.shared.put_items(&mut loader, put, &Cancel::default()).map_err(damaged)?;
-        self.place = figures.restored().map(|Restored { replid, offset, db }| HistoryPoint {
-            replid,
-            offset,
-            db,
-            changed_at: offset,
-        });
+        self.place = figures.place();
+        if let (Some(refiller), Some(place)) = (&mut self.refiller, self.place) {
+            *refiller = Refiller::after_base(place.changed_at, place.offset);
+        }
         Ok(loader.progress().read)
     }
 
@@ -344,8 +357,8 @@ impl Load<'_> {
                 Err(AofError::Damaged { path, damage, proven: 0, is_last: false, manifest })
             }
             Ending::Whole => {
-                if start == 0 {
-                    self.shared.aof.note_loaded(path, whole, scanner.sum());
+                if let (0, Ok(file)) = (start, fs::metadata(&path)) {
+                    self.shared.aof.note_sum(&file, scanner.sum());
                 }
                 Ok(())
             }
@@ -377,8 +390,12 @@ impl Load<'_> {
         for _ in 0..most {
             let offset = scanner.offset_of_next();
             match scanner.next().map_err(Stop::Damage)? {
-                Step::Command => {}
+                Step::Command => {
+                    let is_wanted = self.before + offset >= self.refills_from;
+                    self.refiller.iter_mut().for_each(|refiller| refiller.add(scanner, is_wanted));
+                }
                 Step::Annotation(annotation) => {
+                    self.refiller.iter_mut().for_each(|refiller| refiller.annotate(annotation));
                     self.is_unsynced |= annotation == Annotation::Unsynced;
                     continue;
                 }

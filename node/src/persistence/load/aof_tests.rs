@@ -253,6 +253,17 @@ async fn a_first_snapshot_with_idempotent_producers_opens_whole() {
 }
 
 #[tokio::test]
+async fn a_first_snapshot_with_the_offset_of_its_last_change_opens_whole() {
+    let mut disk = Disk::new();
+    disk.config.appendonly = false;
+    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/forks/dump.rdb");
+    fs::copy(stored, disk.path("dump.rdb")).unwrap();
+    let stage = disk.start().unwrap();
+    assert_eq!(stage.run("DBSIZE"), ":46\r\n");
+    assert_eq!(stage.shared.lock().engine.replication.feed.lineage().changed_at(), 9457);
+}
+
+#[tokio::test]
 async fn a_base_that_is_cut_off_is_damage_although_its_increment_is_empty() {
     let disk = Disk::new();
     let base = &commands(&["SET a 1", "SET b 2"])[..40];

@@ -334,6 +334,11 @@ impl MemoryFile {
         self.file.is_behind()
     }
 
+    /// Like [`MemoryFile::set_now`], but returns whether the file has the new notes too.
+    pub fn replace(&mut self, config: &Config, memory: Memory) -> bool {
+        self.set_now(config, memory) && self.file.set_now(self.memory.contents(config), CONSEQUENCES)
+    }
+
     /// Like [`MemoryFile::set`], but always blocks until the file is written.
     pub fn set_now(&mut self, config: &Config, memory: Memory) -> bool {
         let contents = memory.contents(config);
@@ -403,6 +408,20 @@ mod tests {
         assert!(stored.lines().all(|line| line.starts_with('#') || line.starts_with("terms ")));
         let cut_off = Memory::parse(&stored[..stored.len() - 3]).unwrap();
         assert!(cut_off.past.is_some_and(|past| !past.vouches_for(end)));
+    }
+
+    #[test]
+    fn the_stored_notes_on_forks_name_the_former_histories_and_the_records_without_loss() {
+        let stored = include_str!("../../../tests/stored/forks/dump.rdb.insync");
+        let memory = Memory::from_file(stored.as_bytes()).unwrap();
+        assert_eq!(memory.summed_text(), stored);
+        let (past, mut histories) =
+            (memory.past.unwrap(), stored.lines().filter_map(|line| line.strip_prefix("#= history ")));
+        let last =
+            redoubt_replication::lineage::ReplId::parse(histories.next_back().unwrap().as_bytes()).unwrap();
+        assert!(
+            past.lossless.is_some() && past.formers_of(last).len() == stored.matches("#= former").count()
+        );
     }
 
     #[test]

@@ -185,6 +185,7 @@ impl Shared {
     pub(crate) fn hold_late_answer(&self) -> Option<Hold> {
         let mut core = self.lock();
         core.engine.running.saw_keys = true;
+        core.engine.changes.see_all();
         let hold = self.deliver(&mut core).hold;
         drop(core);
         self.flush_replicas();
@@ -197,11 +198,16 @@ impl Core {
     #[inline]
     pub(crate) fn take_hold(&mut self) -> Option<Hold> {
         let engine = &mut self.engine;
+        let changed_at = engine.changes.take_seen();
         if !std::mem::take(&mut engine.running.saw_keys) {
             return None;
         }
-        let place =
-            engine.replication.feed.insync.place_of_reply((engine.driver.boot_ms)(), engine.effects.offset());
+        let (now_ms, end, insync) =
+            ((engine.driver.boot_ms)(), engine.effects.offset(), &mut engine.replication.feed.insync);
+        let place = match changed_at {
+            Some(changed_at) => insync.place_of_read(now_ms, end, changed_at),
+            None => insync.place_of_reply(now_ms, end),
+        };
         if place == u64::MAX || engine.replication.feed.insync.may_serve().is_err() {
             // The node has stopped serving meanwhile, so the hold fails at once.
             let over = Arc::new(Term::default());
@@ -263,9 +269,18 @@ impl Core {
     }
 
     /// Whether the append-only file holds the dataset.
-    fn is_filed(&self) -> bool {
+    pub(crate) fn is_filed(&self) -> bool {
         let file = &self.engine.figures.facts.persistence.file;
         file.mode == FileMode::On && !file.stale
+    }
+
+    /// Ends the claim and the notes, before the append-only file gets shorter. Returns whether they are gone from the
+    /// disk. Blocks.
+    pub(super) fn forget_files(&mut self) -> bool {
+        let (config, insync) = (&self.engine.settings.config, &self.engine.replication.feed.insync);
+        // Without any notes, the next start would take the epoch of the terms for that of the data.
+        let memory = Memory { terms: insync.terms(), claim: None, past: Some(Past::of(insync.copy())) };
+        self.insync.file.as_mut().is_some_and(|file| file.replace(config, memory))
     }
 
     /// Keeps the notes about the node's files up to date.
@@ -278,7 +293,9 @@ impl Core {
         let (present, insync) = (self.present(aof, notes_sync), &self.engine.replication.feed.insync);
         self.insync.past.take_if(|past| past.copy != insync.copy() || !insync.is_on());
         if insync.is_on() {
-            self.insync.past.get_or_insert_with(|| Past::of(insync.copy())).follow(present);
+            let past = self.insync.past.get_or_insert_with(|| Past::of(insync.copy()));
+            past.follow(present);
+            past.note_origin(present, self.engine.replication.feed.lineage(), insync.lossless());
         }
     }
 

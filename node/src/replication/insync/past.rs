@@ -7,6 +7,8 @@
 //! #= history <replication id>          the histories in which the files can end, oldest first
 //! #= epoch 7 from 0                    data that reach this offset have all that came before the record of that epoch
 //! #= epoch 9 from 4120
+//! #= former <replication id> 4096      the histories before the last one, each with the offset at which it was left
+//! #= lossless 5-9                      the records that are known to have lost nothing
 //! #= sound 00000000000000005310        the append-only file takes every change, and is on disk up to this offset
 //! ```
 //!
@@ -15,9 +17,9 @@
 
 use std::fmt;
 
-use redoubt_insync::CopyId;
+use redoubt_insync::{CopyId, Lossless};
 use redoubt_persist::aof::writer::At;
-use redoubt_replication::lineage::ReplId;
+use redoubt_replication::lineage::{Lineage, ReplId};
 
 use crate::replication::side_file::NOTE;
 
@@ -32,6 +34,9 @@ pub struct Past {
     epochs: Vec<Epoch>,
     is_sound: bool,
     synced_offset: u64,
+    /// The former histories, and the one that has followed them.
+    formers: (Vec<At>, Option<ReplId>),
+    pub(super) lossless: Option<Lossless>,
 }
 
 /// The epoch of the data from an offset on.
@@ -57,7 +62,15 @@ pub(super) struct Present {
 impl Past {
     /// The notes of a copy that has no files yet.
     pub(super) fn of(copy: CopyId) -> Past {
-        Past { copy, histories: Vec::new(), epochs: Vec::new(), is_sound: false, synced_offset: 0 }
+        Past {
+            copy,
+            histories: Vec::new(),
+            epochs: Vec::new(),
+            is_sound: false,
+            synced_offset: 0,
+            formers: (Vec::new(), None),
+            lossless: None,
+        }
     }
 
     /// Whether an append-only file that ends at `loaded` is this copy's, never failed it, and has all that was synced.
@@ -79,6 +92,24 @@ impl Past {
     /// The same notes, for the copy that has taken the files over.
     pub(super) fn passed_to(self, copy: CopyId) -> Past {
         Past { copy, ..self }
+    }
+
+    /// The histories before `replid`, as far as the notes tell them.
+    pub(super) fn formers_of(&self, replid: ReplId) -> &[At] {
+        let (formers, last) = &self.formers;
+        let count = formers.iter().position(|(former, _)| *former == replid);
+        &formers[..count.unwrap_or(if *last == Some(replid) { formers.len() } else { 0 })]
+    }
+
+    /// Takes in where the node's history comes from.
+    pub(super) fn note_origin(&mut self, present: Present, lineage: &Lineage, lossless: Option<Lossless>) {
+        self.lossless = lossless;
+        if let Some((replid, _)) = present.last_change
+            && self.formers.1 != Some(replid)
+        {
+            self.formers =
+                (lineage.formers().take_while(|(former, _)| *former != replid).collect(), Some(replid));
+        }
     }
 
     /// Takes in the node's present state.
@@ -109,6 +140,11 @@ impl Past {
             (["epoch", epoch, "from", from], Some(past)) => {
                 add(&mut past.epochs, Epoch { epoch: epoch.parse().ok()?, from: from.parse().ok()? });
             }
+            (["former", replid, end], Some(past)) => {
+                add(&mut past.formers.0, (ReplId::parse(replid.as_bytes())?, end.parse().ok()?));
+                past.formers.1 = past.histories.last().copied();
+            }
+            (["lossless", epochs], Some(past)) => past.lossless = Lossless::parse(epochs),
             // Require all digits: a number that was cut off would let a short file pass.
             ([state @ ("sound" | "fails"), offset], Some(past)) if offset.len() == 20 => {
                 (past.synced_offset, past.is_sound) = (offset.parse().ok()?, *state == "sound");
@@ -134,6 +170,13 @@ impl fmt::Display for Past {
         self.epochs
             .iter()
             .try_for_each(|Epoch { epoch, from }| writeln!(f, "{NOTE} epoch {epoch} from {from}"))?;
+        if self.formers.1 == self.histories.last().copied() {
+            self.formers
+                .0
+                .iter()
+                .try_for_each(|(replid, end)| writeln!(f, "{NOTE} former {replid} {end}"))?;
+        }
+        self.lossless.iter().try_for_each(|epochs| writeln!(f, "{NOTE} lossless {epochs}"))?;
         // The last line keeps its length, so that it changes in place: cheaply, and also on a full disk.
         let state = if self.is_sound { "sound" } else { "fails" };
         writeln!(f, "{NOTE} {state} {:020}", self.synced_offset)

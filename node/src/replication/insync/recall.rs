@@ -15,6 +15,7 @@ use redoubt_engine::config::Config;
 use redoubt_history::Event;
 use redoubt_insync::CopyId;
 use redoubt_persist::aof::writer::At;
+use redoubt_replication::lineage::ReplId;
 use redoubt_wire::notice;
 
 use super::file::{Memory, MemoryFile};
@@ -28,6 +29,8 @@ pub struct Recalled {
     memory: Memory,
     origin: Origin,
     data_epoch: u64,
+    /// The history in which the files end.
+    replid: Option<ReplId>,
 }
 
 impl Recalled {
@@ -102,7 +105,12 @@ impl Shared {
         };
         // Versions before 0.3.0 wrote no notes.
         let data_epoch = |end| memory.past.as_ref().map_or(memory.terms.epoch, |past| past.epoch_of(end));
-        Ok(Recalled { data_epoch: loaded.map_or(0, data_epoch), memory, origin })
+        Ok(Recalled {
+            data_epoch: loaded.map_or(0, data_epoch),
+            replid: loaded.map(|(replid, _)| replid),
+            memory,
+            origin,
+        })
     }
 }
 
@@ -119,11 +127,15 @@ fn loaded_place(engine: &Engine) -> Option<At> {
 
 impl Core {
     /// Restores the in-sync state after the node has loaded its files.
-    pub(crate) fn recall_insync(&mut self, Recalled { memory, origin, data_epoch }: Recalled) {
+    pub(crate) fn recall_insync(&mut self, Recalled { memory, origin, data_epoch, replid }: Recalled) {
         let (config, feed) = (&self.engine.settings.config, &mut self.engine.replication.feed);
         // A node that has lost `nodes.conf` has left its shard's set. Its data may change without the set's knowledge.
         if memory.terms.shard == feed.insync.terms().shard {
             feed.insync.set_data_epoch(data_epoch);
+            if let Some(past) = &memory.past {
+                past.lossless.into_iter().for_each(|lossless| feed.insync.learn_lossless(lossless));
+                replid.into_iter().for_each(|replid| feed.recall_formers(past.formers_of(replid)));
+            }
             let former = match origin {
                 Origin::Copy(copy) => {
                     notice!(

@@ -27,6 +27,7 @@ pub(super) struct Draft {
     pub plan: Plan,
     record: Record,
     hush_ms: Ms,
+    lossless_since: Option<u64>,
     /// The time at which the master that hands over is next asked for its replicas' offsets.
     poll_at: Ms,
 }
@@ -72,7 +73,11 @@ impl Core {
             Some(&record),
             "the others accept the record"
         );
-        let draft = Draft { hush_ms: self.hush_ms(m, base, &plan, &nodes, now), plan, record, poll_at: now };
+        let hush_ms = self.hush_ms(m, base, &plan, &nodes, now);
+        // An accepted loss may start from an outdated record.
+        let is_base_newest = plan.purpose != Purpose::Replace(Cause::AcceptLoss);
+        let lossless_since = base.filter(|_| is_base_newest).and_then(|base| base.lossless_since(plan.copy));
+        let draft = Draft { hush_ms, lossless_since, plan, record, poll_at: now };
         let purpose = draft.plan.purpose;
         if let Some(change) = &mut self.masters[m].insync.change {
             (change.purpose, change.draft) = (purpose, Some(draft.clone()));
@@ -188,9 +193,13 @@ impl Core {
             (Phase::Ask, _) => ((plan.node, plan.copy), Step::Ask(record.set())),
             (Phase::Tell, _) => {
                 let Record { settings, ack_timeout_ms, .. } = *record;
+                let seen = self.links.get(&plan.node).and_then(|link| link.seen.as_ref());
+                let knows_word = seen.is_some_and(|seen| seen.status.lossless_since.is_some());
+                let (set, hush_ms, lossless_since) =
+                    (record.set(), *hush_ms, draft.lossless_since.filter(|_| knows_word));
                 (
                     (plan.node, plan.copy),
-                    Step::Tell { set: record.set(), settings, ack_timeout_ms, hush_ms: *hush_ms },
+                    Step::Tell { set, settings, ack_timeout_ms, hush_ms, lossless_since },
                 )
             }
             _ => {
@@ -348,6 +357,7 @@ impl Core {
             settings: end.settings,
             ack_timeout_ms: end.ack_timeout_ms,
             hush_ms: 0,
+            lossless_since: None,
         };
         Some(
             [Step::Ask(alone()), tell]

@@ -51,6 +51,8 @@ pub(super) const BESIDE_REDIS: Option<Bias> =
     bias(|plan, sets| plan.classic > 0 && sets.settings.is_on(), |_, _| {});
 pub(super) const FULL_SYNCS: Option<Bias> = bias(any, World::force_full_sync);
 pub(super) const CUT_REPLICAS: Option<Bias> = bias(any, World::cut_replica_off);
+pub(super) const CUT_REPLICAS_WITH_PLAIN_READS: Option<Bias> =
+    bias(|plan, sets| any(plan, sets) && sets.has_plain_reads, World::cut_replica_off);
 pub(super) const LAGGING_NEWCOMERS: Option<Bias> = bias(any, World::lose_master_with_newcomer);
 pub(super) const RESTARTS: Option<Bias> =
     bias(|_, sets| sets.durable + sets.with_file == 0.0, World::restart_master);

@@ -4,7 +4,7 @@
 use std::rc::Rc;
 
 use rand::Rng;
-use redoubt_insync::{Link, Receipt, Terms};
+use redoubt_insync::{Link, Lossless, Receipt, Terms};
 
 use super::Event;
 use super::promise::Chain;
@@ -22,8 +22,9 @@ const LINK_TIMEOUTS: Ms = 2;
 pub(in crate::sim) enum Word {
     /// A replica's handshake: the node that it wants, and the stream that it has.
     Psync(NodeId, Chain),
-    /// The master's terms, and unless it refuses: its dataset, and whether the replica may continue.
-    Answer(Terms, Option<(Rc<Dataset>, bool)>),
+    /// The master's terms, and unless it refuses: its dataset, the records that it vouches for, and whether the replica
+    /// may continue.
+    Answer(Terms, Option<(Rc<Dataset>, Option<Lossless>, bool)>),
     Stream(Rc<Dataset>),
     Ack(u64, Option<Receipt>),
     Closed,
@@ -152,8 +153,14 @@ impl World {
                 }
             }
             (Word::Answer(terms, granted), _) => match granted.filter(|_| store.member.greeted(terms)) {
-                Some((dataset, true)) => self.take_stream(host, from, &dataset),
-                Some((dataset, false)) => {
+                Some((dataset, lossless, continues)) => {
+                    lossless.into_iter().for_each(|lossless| store.member.learn_lossless(lossless));
+                    if continues {
+                        return self.take_stream(host, from, &dataset);
+                    }
+                    if store.member.may_drop_tail(lossless) {
+                        self.check_tail(host, &dataset);
+                    }
                     self.check_last_copy(host, &dataset);
                     self.drop_data(host);
                     let until = now + self.rng.random_range(1..300);
@@ -175,6 +182,8 @@ impl World {
         store.member.heard(dataset.beat);
         let has_other_records = store.dataset.records != dataset.records;
         store.dataset = dataset.clone();
+        // Only a master notes the changes of its keys.
+        store.dataset.changed_at.fill(0);
         let uplink = &mut store.uplink;
         (uplink.is_up, uplink.heard_at) = (true, Some(self.now));
         uplink.retry_at = self.now + LINK_TIMEOUTS * self.plan.node_timeout_ms;
@@ -200,8 +209,22 @@ impl World {
         let feed =
             Feed { connection: replica.1, address, sent, acknowledged, is_shown: !continues, receipt: None };
         store.feeds.insert(replica.0, feed);
-        let word = Word::Answer(terms, Some((Rc::new(store.dataset.clone()), continues)));
+        let word = Word::Answer(
+            terms,
+            Some((Rc::new(store.dataset.clone()), store.member.vouches_for(), continues)),
+        );
         self.post(host, replica, word);
+    }
+
+    /// Checks that no client knows of the writes that a node drops without setting them aside (rule 11).
+    fn check_tail(&mut self, host: usize, theirs: &Dataset) {
+        let own = &self.shards.stores[host].dataset;
+        let shared = own.stream.shared_with(&theirs.stream);
+        if shared > 0
+            && self.shards.told_of.iter().any(|told| told.len() > shared && own.stream.begins_with(told))
+        {
+            self.checks.break_rule(self.now, format!("host {host} drops an acknowledged write"));
+        }
     }
 
     /// Checks that the last member of a set does not copy a master that lacks acknowledged writes.

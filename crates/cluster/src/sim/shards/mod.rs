@@ -62,6 +62,8 @@ pub(crate) struct Sets {
     pub recovers: bool,
     /// `sync-when-alone`.
     pub syncs_alone: bool,
+    /// Replies wait only for their own key, as those of plain reads do. Otherwise they wait as those of scripts do.
+    pub has_plain_reads: bool,
     /// The share of starts after which a node uses and heeds only the long lease, as versions before 0.3.0 do.
     pub long_leases: f64,
     /// The share of faults that may take the memory of a set's last member.
@@ -78,6 +80,8 @@ pub(super) struct Shards {
     /// The slots of each key. A key stands for all keys of its slots, which only move together.
     keys: Vec<SlotSet>,
     promise: Promise,
+    /// The stream at each write that a set has acknowledged, also if a loss was accepted since.
+    told_of: Vec<promise::Chain>,
     votes: votes::Votes,
     /// The copies as which nodes have started after a power cut, with their files.
     returned_files: Vec<CopyId>,
@@ -146,6 +150,7 @@ impl Plan {
                 with_file: [0.0, 0.5, 1.0, 1.0][rng.random_range(0..4)],
                 recovers: !toggles && rng.random_bool(0.7),
                 syncs_alone: seed % 2 == 1,
+                has_plain_reads: seed.is_multiple_of(4),
                 long_leases: [0.0, 0.0, 0.5][rng.random_range(0..3)],
                 reckless: 0.1,
                 bias: None,

@@ -23,6 +23,20 @@ impl Chain {
         self.0 = Some(Rc::new((self.len() + 1, self.clone())));
     }
 
+    /// The length of the beginning that this chain shares with `other`.
+    pub fn shared_with<'c>(mut self: &'c Chain, mut other: &'c Chain) -> u64 {
+        while let (Some(own), Some(theirs)) = (&self.0, &other.0) {
+            if Rc::ptr_eq(own, theirs) {
+                return own.0;
+            } else if own.0 >= theirs.0 {
+                self = &own.1;
+            } else {
+                other = &theirs.1;
+            }
+        }
+        0
+    }
+
     pub fn begins_with(&self, other: &Chain) -> bool {
         let mut chain = self;
         while let Some(link) = chain.0.as_ref().filter(|link| link.0 > other.len()) {
@@ -47,6 +61,8 @@ pub(super) struct Reply {
     floor: (Option<Chain>, u32),
     /// The shard and the epoch of the record under which the reply waits, if it does.
     record: Option<(u64, u64)>,
+    /// The stream after the command, if that is a write which waits for a set.
+    pub written: Option<Chain>,
 }
 
 #[derive(Debug, Default)]
@@ -75,11 +91,11 @@ impl Promise {
     }
 
     pub fn reply(&self, key: usize, value: &Chain, record: Option<(u64, u64)>) -> Reply {
-        Reply { key, value: value.clone(), floor: self.acknowledged[key].clone(), record }
+        Reply { key, value: value.clone(), floor: self.acknowledged[key].clone(), record, written: None }
     }
 
     /// Checks a reply that reaches its client.
-    pub fn send(&mut self, Reply { key, value, floor, record }: Reply) -> Result<(), String> {
+    pub fn send(&mut self, Reply { key, value, floor, record, .. }: Reply) -> Result<(), String> {
         let is_void = |(shard, epoch)| self.void_below.get(&shard).is_some_and(|below| epoch < *below);
         let (acknowledged, ended) = &mut self.acknowledged[key];
         if self.is_over || floor.1 != *ended || record.map_or(acknowledged.is_none(), is_void) {

@@ -30,6 +30,8 @@ const SOONEST_LOOK_MS: Ms = 37;
 pub(in crate::sim) struct Dataset {
     pub stream: Chain,
     pub values: Vec<Chain>,
+    /// The offset after each key's last change on this node.
+    pub changed_at: Vec<u64>,
     pub records: Vec<Record>,
     /// The stream's last heartbeat.
     pub beat: insync::Beat,
@@ -92,7 +94,7 @@ pub(super) struct Store {
 
 impl Dataset {
     pub fn empty(keys: usize) -> Dataset {
-        Dataset { values: vec![Chain::default(); keys], ..Dataset::default() }
+        Dataset { values: vec![Chain::default(); keys], changed_at: vec![0; keys], ..Dataset::default() }
     }
 
     pub fn offset(&self) -> u64 {
@@ -102,6 +104,7 @@ impl Dataset {
     pub fn set(&mut self, key: usize, value: Chain) {
         self.values[key] = value;
         self.stream.grow();
+        self.changed_at[key] = self.offset();
     }
 }
 
@@ -456,7 +459,7 @@ impl World {
         let (count, from) = (self.shards.keys.len(), self.rng.random_range(0..self.shards.keys.len()));
         let mut keys = (0..count).map(|at| (from + at) % count);
         let Some(key) = keys.find(|key| store.is_routed_here(self.first_slot(*key))) else { return };
-        let is_ill = self.is_ill(host);
+        let (is_ill, has_plain_reads) = (self.is_ill(host), self.sets().has_plain_reads);
         let store = &mut self.shards.stores[host];
         let is_paused = store.paused_until > self.now;
         if is_paused && store.member.has_yielded() {
@@ -464,15 +467,22 @@ impl World {
         }
         let may_write =
             !is_paused && store.reads_until <= self.now && store.member.may_write(|| self.now).is_ok();
-        if may_write && !is_ill && self.rng.random_bool(0.6) {
-            store.dataset.values[key].grow();
-            store.dataset.stream.grow();
+        let writes = may_write && !is_ill && self.rng.random_bool(0.6);
+        if writes {
+            let mut value = store.dataset.values[key].clone();
+            value.grow();
+            store.dataset.set(key, value);
         }
         let terms = store.member.terms();
         let record = store.member.replies_wait().then_some((terms.shard, terms.epoch));
-        let reply = self.shards.promise.reply(key, &store.dataset.values[key], record);
-        let place =
-            if record.is_some() { store.member.place_of_reply(self.now, store.dataset.offset()) } else { 0 };
+        let mut reply = self.shards.promise.reply(key, &store.dataset.values[key], record);
+        reply.written = (writes && record.is_some()).then(|| store.dataset.stream.clone());
+        let (end, changed_at) = (store.dataset.offset(), store.dataset.changed_at[key]);
+        let place = match record {
+            Some(_) if has_plain_reads => store.member.place_of_read(self.now, end, changed_at),
+            Some(_) => store.member.place_of_reply(self.now, end),
+            None => 0,
+        };
         if record.is_none() || store.member.is_kept(place) {
             self.send_reply(host, reply);
         } else {
@@ -480,7 +490,8 @@ impl World {
         }
     }
 
-    fn send_reply(&mut self, host: usize, reply: Reply) {
+    fn send_reply(&mut self, host: usize, mut reply: Reply) {
+        self.shards.told_of.extend(reply.written.take());
         if let Err(rule) = self.shards.promise.send(reply) {
             self.checks.break_rule(self.now, format!("on host {host} {rule}"));
         }

@@ -17,6 +17,7 @@ pub(super) fn plan(masters: usize, replicas: usize) -> Plan {
         with_file: 0.0,
         recovers: false,
         syncs_alone: false,
+        has_plain_reads: false,
         long_leases: 0.0,
         reckless: 1.0,
         bias: None,

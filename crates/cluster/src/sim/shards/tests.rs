@@ -17,10 +17,10 @@ enum Planted {
 }
 use Planted::{Bus, Member};
 
-/// A mistake for each of the ten rules, and for each way in which a cluster could go around the record. Each has a part of
+/// A mistake for each of the rules, and for each way in which a cluster could go around the record. Each has a part of
 /// the text of the rule that it breaks, the runs in which to look, and the seed to try first, which saves time as long as
 /// that seed still finds the mistake.
-const MISTAKES: [(&str, Planted, &str, Option<Bias>, u64); 41] = [
+const MISTAKES: [(&str, Planted, &str, Option<Bias>, u64); 43] = [
     ("rule 1", Member(OfMember::KeepsItsId), "acknowledged write", FULL_SYNCS, 52),
     ("rule 2", Bus(Mistake::ConfirmsOlderRecord), "below its promise", EVEN, 110),
     ("rule 2", Bus(Mistake::GrantBeforeDisk), "not on its disk", EVEN, 0),
@@ -62,6 +62,8 @@ const MISTAKES: [(&str, Planted, &str, Option<Bias>, u64); 41] = [
     ("a lone master", Member(OfMember::GoesAloneUnsynced), "has led to a loss", CALM_WITH_SYNCS, 5071),
     ("a shutdown", Member(OfMember::ShutsDownAlone), "has led to a loss", CALM, 91),
     ("a recovery", Bus(Mistake::IgnoresGivenUp), "was given up", CALM_IN_ONE_SHARD, 19),
+    ("rule 6", Member(OfMember::ReadsUnacknowledged), "key", CUT_REPLICAS_WITH_PLAIN_READS, 0),
+    ("rule 11", Member(OfMember::OverlooksLoss), "drops an acknowledged write", POWER_CUTS, 0),
 ];
 
 /// The plan of a seed with a bias, unless it does not fit.
@@ -114,6 +116,11 @@ fn faults_never_break_the_promise() {
         && total.replies > 50 * runs
         && total.outages > runs / 10;
     assert!(seeds.is_replay() || is_busy && total.cut_short < runs / 10, "{total:?}");
+}
+
+#[test]
+fn a_first_record_and_a_migration_do_not_wait_for_each_other() {
+    assert_eq!(run(60761, Plan::with_sets(60761), None, false).broken, None);
 }
 
 /// Without its mistake, a biased run has to pass like any other.

@@ -97,6 +97,14 @@ impl Cx<'_> {
         self.engine.commit_unseen();
     }
 
+    /// Like [`Cx::commit_unseen`], for a command among whose words the key is not found for certain.
+    pub(crate) fn commit_unseen_of(&mut self, key: &[u8]) {
+        self.commit_unseen();
+        if self.engine.changes.is_on() {
+            self.engine.changes.note(key);
+        }
+    }
+
     /// Sets `key` to a string. `keep_ttl` keeps an existing expiry; otherwise `expiry_ms` replaces it.
     #[inline]
     pub(crate) fn set_string(&mut self, key: &[u8], value: &[u8], expiry_ms: Option<i64>, keep_ttl: bool) {

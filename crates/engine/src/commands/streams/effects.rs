@@ -52,7 +52,7 @@ impl GroupChanges {
         if self.is_empty() {
             return;
         }
-        cx.commit_unseen();
+        cx.commit_unseen_of(key);
         // A new consumer needs CREATECONSUMER only if no XCLAIM of a pending entry creates it.
         if self.created && !self.claimed.iter().any(|pending| **pending.consumer == *consumer) {
             cx.effect(&[b"XGROUP", b"CREATECONSUMER", key, group, consumer]);

@@ -118,7 +118,7 @@ fn the_preamble_has_the_fields_of_redis_in_its_order() {
         redis_version: "7.2.4",
         ctime_s: 1_700_000_000,
         used_memory: 5_000_000_000,
-        replication: Some(Replication { stream_db: -1, id, offset: 1 << 40 }),
+        replication: Some(Replication { stream_db: -1, id, offset: 1 << 40, changed_at: None }),
         aof_base: true,
     });
     writer.function(b"#!lua name=x");

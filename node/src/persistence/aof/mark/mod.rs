@@ -130,6 +130,12 @@ impl Mark {
         self.file.get().inspect(|(_, path)| drop(fs::remove_file(path)));
     }
 
+    /// Makes the mark tell no place, before the file goes back to an earlier one.
+    pub fn forget_place(&self) {
+        let _moving = self.moving.lock();
+        self.words().inspect(|words| words.history.store(0, SeqCst));
+    }
+
     pub(super) fn is_in_use(&self) -> bool {
         self.is_in_use.load(SeqCst)
     }

@@ -1,0 +1,40 @@
+//! Whether a node may drop its *tail*: the end of its data that its master lacks (rule 11).
+
+use super::Member;
+use crate::Lossless;
+use crate::mistakes::Mistake;
+use crate::record::has_leapt;
+
+impl Member {
+    /// The records of which this node knows that they have lost nothing.
+    pub fn lossless(&self) -> Option<Lossless> {
+        self.lossless
+    }
+
+    /// Takes in what a master has said about the records, or what this node had noted before its restart.
+    pub fn learn_lossless(&mut self, lossless: Lossless) {
+        if !self.uses_long_lease {
+            self.lossless = Some(lossless.after(self.lossless));
+        }
+    }
+
+    /// The records whose acknowledged writes this node has, if it can vouch for that to a replica.
+    pub fn vouches_for(&self) -> Option<Lossless> {
+        self.lossless
+            .filter(|lossless| self.is_on() && !self.is_waiting() && self.data_epoch == lossless.until)
+    }
+
+    /// Whether no client was told of the writes that this node has, and that a master lacks which vouches for these
+    /// records. The caller has to know that the two nodes share the beginning of their history.
+    pub fn may_drop_tail(&self, of_master: Option<Lossless>) -> bool {
+        self.is_on() && of_master.is_some_and(|lossless| lossless.covers(self.data_epoch))
+    }
+
+    /// Notes the record of `epoch`, whose leader knows of no loss `since` an epoch.
+    pub(super) fn note_losses(&mut self, epoch: u64, since: Option<u64>) {
+        let assumed = if self.planted.is(Mistake::OverlooksLoss) { 1 } else { epoch };
+        // A leader without a majority may have made records in between, of which this one's leader knows nothing.
+        let since = since.filter(|since| !has_leapt(*since, epoch));
+        self.learn_lossless(Lossless { since: since.unwrap_or(assumed), until: epoch });
+    }
+}

@@ -1,0 +1,64 @@
+//! Who may drop the writes that its master lacks (rule 11).
+
+use super::*;
+
+/// The records that A vouches for after it was told these epochs, each with the leader's word on losses.
+fn vouched(records: &[(u64, Option<u64>)]) -> Option<Lossless> {
+    let mut stage = Stage::started(true, ONE);
+    for &(epoch, lossless_since) in records {
+        stage.order(epoch, Step::Ask(set(&[A]))).unwrap();
+        let tell =
+            Step::Tell { set: set(&[A]), settings: ONE, ack_timeout_ms: T, hush_ms: 0, lossless_since };
+        stage.order(epoch, tell).unwrap();
+    }
+    stage.member.vouches_for()
+}
+
+#[test]
+fn a_master_vouches_for_the_records_since_the_last_that_may_have_lost_a_write() {
+    let range = |since, until| Some(Lossless { since, until });
+    assert_eq!(vouched(&[(3, None), (5, Some(3)), (8, Some(5))]), range(3, 8));
+    assert_eq!(vouched(&[(3, None), (5, None), (8, Some(5))]), range(5, 8), "a loss, or an older leader");
+    assert_eq!(vouched(&[(3, None), (8, Some(5))]), range(5, 8), "it has missed a record");
+    let late = record::EPOCHS_WITHOUT_MAJORITY + 7;
+    assert_eq!(vouched(&[(9, None), (late, Some(9))]), range(late, late), "a loss may lie in between");
+}
+
+#[test]
+fn a_node_drops_its_tail_only_if_the_master_vouches_for_the_epoch_of_its_data() {
+    let member = Stage::pair(ONE).member;
+    assert!(member.may_drop_tail(Lossless::parse("1-4")));
+    assert!(!member.may_drop_tail(Lossless::parse("2-4")));
+    assert!(!member.may_drop_tail(None));
+}
+
+#[test]
+fn a_replica_does_not_vouch_for_a_master_that_has_not() {
+    let mut member = Stage::started(false, ONE).member;
+    assert!(member.greeted(terms(7)));
+    member.learn_lossless(Lossless { since: 3, until: 7 });
+    for (epoch, vouches) in [(6, false), (7, true), (9, false)] {
+        member.heard(Beat { terms: terms(epoch), lease_ms: None });
+        assert_eq!(member.vouches_for().is_some(), vouches, "{epoch}");
+    }
+}
+
+#[test]
+fn bounded_loss_ends_only_when_the_set_has_all_that_was_acknowledged() {
+    let bounded = Settings { max_unacknowledged_ms: 100, ..ONE };
+    let mut stage = Stage::pair(bounded);
+    stage.end += 30;
+    stage.member.configure(ONE);
+    stage.settle();
+    assert!(stage.member.replies_wait() && stage.wanted().is_none());
+    stage.ack(B, stage.end);
+    assert_eq!(stage.member.status().wish.unwrap().settings, ONE);
+
+    // A leader may be writing that record, so replies wait until the next one.
+    stage.member.configure(bounded);
+    stage.settle();
+    assert!(stage.member.replies_wait() && stage.wanted().is_some());
+    stage.order(2, Step::Ask(set(&[A, B]))).unwrap();
+    stage.tell(2, &[A, B], 0).unwrap();
+    assert!(!stage.member.replies_wait());
+}

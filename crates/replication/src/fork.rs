@@ -1,0 +1,146 @@
+//! A replica that has gone beyond the *fork*, the last point that it shares with its master, goes back to that point.
+//!
+//! ```text
+//! history A   ──────────────●──────►   a former master, or a spare that was ahead of its successor
+//!                       fork ╲
+//! history B                   ──────────►   the master
+//! ```
+//!
+//! It can then continue, instead of copying the whole dataset. The idea is that of PostgreSQL's `pg_rewind`. Only a node
+//! with an in-sync set does this, and it judges by the master's introduction:
+//!
+//! | beyond the fork lie | the replica |
+//! |---|---|
+//! | only heartbeats and messages | goes back, and keeps its data as they are |
+//! | writes that were never acknowledged | goes back, and has the driver load its append-only file up to the fork |
+//! | writes that may have been acknowledged | copies the master, and sets its data aside (`hold.rs`) |
+//!
+//! The driver takes the request with [`Replication::take_fork`]. It then calls [`Replication::leave_tail`] and
+//! [`Replication::arrive_at`], or else [`Replication::stay_beyond`]. The link waits meanwhile as it does at the node's
+//! start, until [`Replication::follow_from_start`].
+
+use redoubt_wire::log::Level;
+
+use super::introduction::Introduction;
+use super::lineage::ReplId;
+use super::link::{Queued, Takeover};
+use super::master_stream::StreamReader;
+use super::role::Replication;
+
+/// The last point that a replica's history shares with its master's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fork {
+    /// The history in which the point lies.
+    pub replid: ReplId,
+    /// The point's replication offset.
+    pub offset: u64,
+    /// The replica's data have changed since.
+    pub has_changes: bool,
+}
+
+/// A replica's attempts to go back.
+#[derive(Debug, Default)]
+pub(super) struct Forks {
+    /// The fork to which the driver is to go back.
+    wanted: Option<Fork>,
+    /// The last fork to which the driver could not go back.
+    missed: Option<Fork>,
+}
+
+impl Replication {
+    /// The fork to which this replica is to go back, once.
+    pub fn take_fork(&mut self) -> Option<Fork> {
+        self.forks.wanted.take()
+    }
+
+    /// Records that the node cannot go back to `fork`, so that it asks for a full synchronisation.
+    pub fn stay_beyond(&mut self, fork: Fork) {
+        self.forks.missed = Some(fork);
+    }
+
+    /// Makes this node a new copy without a history, before its files or its data lose what lies beyond `fork`.
+    pub fn leave_tail(&mut self, now_ms: u64, fork: Fork) {
+        let (data_epoch, refill) = (self.feed.insync.data_epoch(), self.feed.refill.take());
+        // The backlog goes too. If it has changes, the refill would stand in for them with PINGs.
+        let refill = refill.filter(|refill| self.feed.lineage.changed_at() <= refill.end());
+        self.drop_history(now_ms);
+        if !fork.has_changes {
+            self.feed.insync.set_data_epoch(data_epoch);
+            self.feed.refill = refill.and_then(|refill| refill.ending_at(fork.offset));
+        }
+    }
+
+    /// Records that the data are those of `fork`, where the stream has selected the database `db`.
+    pub fn arrive_at(&mut self, fork: Fork, db: u32) {
+        let Some(link) = &mut self.link else { return };
+        if self.feed.lineage.go_back(fork.replid, fork.offset) {
+            link.history_restored();
+            self.feed.create_backlog();
+            self.stream = StreamReader::at_db(db);
+        }
+    }
+
+    /// Judges the introduction that has just arrived. Returns whether the attempt ends before PSYNC.
+    pub(super) fn meets_fork(&mut self, now_ms: u64) -> bool {
+        let Some(master) = self.link().and_then(|link| link.introduction.clone()) else { return false };
+        if let Some(lossless) = master.lossless {
+            self.feed.insync.learn_lossless(lossless);
+        }
+        let Some(fork) = self.fork_with(&master) else { return false };
+        let can_continue = master.continues_from.is_some_and(|from| from <= fork.offset);
+        let is_safe = !fork.has_changes || self.feed.insync.may_drop_tail(master.lossless);
+        let bytes = self.feed.lineage.offset() - fork.offset;
+        let Some(link) = &mut self.link else { return false };
+        if master.is_waiting {
+            // The master may be told its set before it reads a PSYNC, and would then answer with a snapshot.
+            link.outputs.retain(|queued| !matches!(queued, Queued::Psync));
+            link.log(Level::Notice, "The master waits to be told its in-sync set".into());
+            link.retry_later(now_ms);
+        } else if can_continue && is_safe && self.forks.missed != Some(fork) {
+            link.shut();
+            let what =
+                if fork.has_changes { "No client was told of their writes" } else { "They change no data" };
+            link.log(Level::Notice, format!(
+                "This node has {bytes} bytes of the stream that its master lacks. {what}, so it goes back to offset {}.",
+                fork.offset
+            ));
+            self.forks.wanted = Some(fork);
+            self.load_from_start();
+        } else {
+            return false;
+        }
+        true
+    }
+
+    /// Whether this replica has writes that its master lacks, and no client was told of them.
+    pub(super) fn has_unacknowledged_tail(&self) -> bool {
+        let master = self.link().and_then(|link| link.introduction.as_ref());
+        master.is_some_and(|master| {
+            self.fork_with(master).is_some() && self.feed.insync.may_drop_tail(master.lossless)
+        })
+    }
+
+    /// The fork, if this replica holds a sound history that goes beyond it.
+    fn fork_with(&self, master: &Introduction) -> Option<Fork> {
+        let (link, lineage) = (self.link()?, &self.feed.lineage);
+        if !self.feed.insync.is_on()
+            || !link.is_resumable()
+            || self.may_differ()
+            || link.takeover != Takeover::None
+        {
+            return None;
+        }
+        let (replid, offset) = lineage.last_common_point(master.all_histories())?;
+        let is_beyond = (replid, offset) != (lineage.replid(), lineage.offset());
+        // A node that is merely behind in this replica's own history has not left it.
+        let is_behind = replid == lineage.replid() && replid == master.current.0;
+        (is_beyond && !is_behind).then_some(Fork {
+            replid,
+            offset,
+            has_changes: lineage.changed_at() > offset,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;
