@@ -11,7 +11,7 @@ use crate::compare::{read, results, with_scenario};
 const CALM: &str = "idle-ms: 0\nload: {rate: 50, value-bytes: 4000, timeout-ms: 2000}\n";
 
 /// Runs a scenario once, and returns the round of each series.
-fn rounds<const SERIES: usize>(yaml: &str) -> (Scratch, [Round; SERIES]) {
+pub fn rounds<const SERIES: usize>(yaml: &str) -> (Scratch, [Round; SERIES]) {
     let scratch = with_scenario(yaml);
     let comparison: Comparison =
         results(&scratch, "compare --scenario own.yaml --rounds 1 --jobs 2 --out run");

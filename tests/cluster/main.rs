@@ -22,6 +22,7 @@ mod lab_clients;
 mod lab_faults;
 mod lab_init;
 mod lab_report;
+mod lab_size;
 mod lab_up;
 mod last_copy;
 mod member;

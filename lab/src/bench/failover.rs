@@ -127,7 +127,9 @@ const OF_VIRTUAL_ADDRESS: [Column; 4] = [
     ("worst", Summary::Worst, |round| round.pass.dual_ms),
     ("neighbour wrong", Summary::Total, |round| Some(u8::from(!round.pass.neighbour?).into())),
 ];
-const WRITES: [Column; 2] = [
+const COPIES_AND_WRITES: [Column; 4] = [
+    ("longest alone", Summary::Worst, |round| Some(round.pass.alone_ms)),
+    ("full syncs", Summary::Total, |round| Some(round.pass.full_syncs as f64)),
     ("acknowledged", Summary::Total, |round| Some(round.pass.acknowledged as f64)),
     ("lost", Summary::Total, |round| Some(round.pass.lost as f64)),
 ];
@@ -149,7 +151,7 @@ impl Results {
         } else {
             (&["suite", "fault", "rounds"][..], [&[set][..], &BEYOND, &OF_SENTINELS].concat())
         };
-        let columns = [&[OUTAGE][..], &middle, &WRITES].concat();
+        let columns = [&[OUTAGE][..], &middle, &COPIES_AND_WRITES].concat();
         let mut table =
             Table::new(&[names, &Vec::from_iter(columns.iter().map(|(name, ..)| *name))].concat());
         for (series, rounds) in &self.rows {

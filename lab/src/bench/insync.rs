@@ -49,7 +49,8 @@ pub struct Sample {
 
 /// A deployment to load, with the folder that has to outlive it.
 pub(super) struct Loaded {
-    stage: Stage,
+    pub stage: Stage,
+    pub order: Order,
     _scratch: Scratch,
 }
 
@@ -59,8 +60,9 @@ impl Loaded {
         if keep {
             eprintln!("files and logs stay in {}", scratch.path().display());
         }
-        let stage = Stage::start(&Order::here(scenario, system.clone(), mode), scratch.path()).await?;
-        Ok(Loaded { stage, _scratch: scratch })
+        let order = Order::here(scenario, system.clone(), mode);
+        let stage = Stage::start(&order, scratch.path()).await?;
+        Ok(Loaded { stage, order, _scratch: scratch })
     }
 
     /// Runs `load` against the master of the keys with the tag `{k}`, once the deployment is whole. Fails if a replica

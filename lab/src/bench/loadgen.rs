@@ -77,9 +77,7 @@ impl Observed {
 /// Sends the request once for each number of the keyspace, in order.
 pub fn fill(addr: SocketAddr, request: Request<'_>, keyspace: u64) -> Result<()> {
     const BATCH: u64 = 200;
-    let mut stream = open(addr)?;
-    let mut scanner = ReplyScanner::default();
-    let mut chunk = vec![0; READ_SIZE];
+    let mut sender = Sender::connect(addr)?;
     let mut next = 0;
     let mut batch = Batch::new(request, 0);
     while next < keyspace {
@@ -91,14 +89,33 @@ pub fn fill(addr: SocketAddr, request: Request<'_>, keyspace: u64) -> Result<()>
         let mut numbers = (next..next + count).flat_map(|number| std::iter::repeat_n(number, each));
         batch.set_keys(|| numbers.next().unwrap_or_default());
         next += count;
-        stream.write_all(&batch.bytes).map_err(at(addr))?;
-        let mut answered = 0;
-        while answered < count {
-            let length = stream.read(&mut chunk).map_err(at(addr))?;
-            answered += count_replies(&mut scanner, &chunk[..length], addr)?;
-        }
+        sender.send(&batch.bytes, count)?;
     }
     Ok(())
+}
+
+/// A connection that sends one batch at a time.
+pub(crate) struct Sender {
+    addr: SocketAddr,
+    stream: Stream,
+    chunk: Vec<u8>,
+}
+
+impl Sender {
+    pub fn connect(addr: SocketAddr) -> Result<Sender> {
+        Ok(Sender { addr, stream: open(addr)?, chunk: vec![0; READ_SIZE] })
+    }
+
+    /// Sends `count` encoded requests, and waits for their replies.
+    pub fn send(&mut self, requests: &[u8], count: u64) -> Result<()> {
+        self.stream.write_all(requests).map_err(at(self.addr))?;
+        let (mut scanner, mut answered) = (ReplyScanner::default(), 0);
+        while answered < count {
+            let length = self.stream.read(&mut self.chunk).map_err(at(self.addr))?;
+            answered += count_replies(&mut scanner, &self.chunk[..length], self.addr)?;
+        }
+        Ok(())
+    }
 }
 
 pub(super) fn open(addr: SocketAddr) -> Result<Stream> {

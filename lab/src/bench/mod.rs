@@ -16,6 +16,7 @@ pub mod requests;
 pub mod reshard;
 pub mod restarts;
 pub mod saves;
+pub mod size;
 pub mod speed;
 pub mod sync;
 pub mod table;

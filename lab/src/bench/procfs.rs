@@ -1,4 +1,4 @@
-//! A server's processor time and resident memory, as the kernel reports them.
+//! A server's processor time, resident memory and writes to the disk, as the kernel reports them.
 
 use std::fs;
 
@@ -44,13 +44,21 @@ pub fn peak_resident_bytes(pid: u32) -> Result<u64> {
     status_bytes(pid, "VmHWM:")
 }
 
+/// The bytes that `pid` and the children that it has waited for have sent to the disk.
+pub fn written_bytes(pid: u32) -> Result<u64> {
+    number_in(pid, "io", "write_bytes:")
+}
+
 fn status_bytes(pid: u32, field: &str) -> Result<u64> {
-    let path = format!("/proc/{pid}/status");
+    number_in(pid, "status", field).map(|kib| kib * 1024)
+}
+
+fn number_in(pid: u32, file: &str, field: &str) -> Result<u64> {
+    let path = format!("/proc/{pid}/{file}");
     let text = fs::read_to_string(&path).map_err(LabError::io(format!("cannot read {path}")))?;
     text.lines()
         .find_map(|line| line.strip_prefix(field))
         .and_then(|rest| rest.split_whitespace().next()?.parse::<u64>().ok())
-        .map(|kib| kib * 1024)
         .ok_or_else(|| LabError::Other(format!("{path} has no line {field}")))
 }
 

@@ -204,7 +204,7 @@ async fn measure(
 }
 
 /// Runs blocking work on its own thread, so that Ctrl-C still works.
-pub(super) async fn aside<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+pub(crate) async fn aside<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     let (done, result) = tokio::sync::oneshot::channel();
     std::thread::spawn(move || done.send(work()));
     result.await.unwrap_or_else(|_| Err(LabError::Other("the load generator panicked".into())))

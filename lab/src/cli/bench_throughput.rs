@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use clap::Args;
 use redoubt_lab::bench::throughput::{self, Options};
-use redoubt_lab::compare::System;
 use redoubt_lab::{LabError, Result};
 
-use super::common::{DeploymentArgs, Mode, RepeatArgs, count, peer_systems, save};
-use super::compare::{demand_distinct_names, distinct};
+use super::common::{DeploymentArgs, Mode, RepeatArgs, SystemsArgs, count, save};
+use super::compare::distinct;
 
 #[derive(Args, Debug)]
 #[command(mut_arg("rounds", |rounds| rounds.help("How often each deployment is loaded with each pipeline")))]
@@ -16,15 +15,8 @@ pub struct ThroughputArgs {
     /// The way of staying up; of a cluster's shards, one is loaded
     #[arg(long, value_enum, default_value = "sentinel")]
     mode: Mode,
-    /// Add the peers that are installed: Debian's Redis, and those of tests/peers
-    #[arg(long)]
-    peers: bool,
-    /// Measure another system too: a folder with redis-server, valkey-server or redoubt-node, or the program; repeat it
-    #[arg(long, value_name = "NAME=DIR")]
-    also: Vec<System>,
-    /// A further option for `redoubtctl init`, e.g. --no-tls; repeat it
-    #[arg(long, value_name = "OPTION", allow_hyphen_values = true)]
-    init_option: Vec<String>,
+    #[command(flatten)]
+    systems: SystemsArgs,
     /// Connections, each of which sends half SET and half GET
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = count(1..=900))]
     clients: usize,
@@ -49,14 +41,7 @@ pub async fn run(args: ThroughputArgs) -> Result<()> {
             "--pipeline {odd} cannot be half SET and half GET: choose 1 or an even number"
         )));
     }
-    let mut scenario = args.deployment.scenario(args.mode, None);
-    args.deployment.use_init(&mut scenario, &args.init_option)?;
-    let mut systems = vec![args.deployment.system(args.mode)?];
-    systems.extend(args.also);
-    if args.peers {
-        systems.extend(peer_systems()?);
-    }
-    demand_distinct_names(&systems)?;
+    let (scenario, systems) = args.systems.with_init(&args.deployment, args.mode)?;
     let options = Options {
         scenario,
         systems,

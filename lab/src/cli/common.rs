@@ -15,6 +15,8 @@ use redoubt_lab::fault::Fault;
 use redoubt_lab::traffic::Kind;
 use redoubt_lab::{LabError, Result, cluster};
 
+use super::compare::demand_distinct_names;
+
 #[derive(Args, Debug)]
 pub struct DeploymentArgs {
     /// Program of the data nodes [default: redoubt-node beside this program, or $REDOUBT_NODE_BIN]
@@ -95,6 +97,34 @@ pub struct InitArgs {
 impl InitArgs {
     pub fn apply(&self, deployment: &DeploymentArgs, scenario: &mut Scenario) -> Result<()> {
         if self.init { deployment.use_init(scenario, &self.init_option) } else { Ok(()) }
+    }
+}
+
+#[derive(Args, Debug)]
+pub struct SystemsArgs {
+    /// Add the peers that are installed: Debian's Redis, and those of tests/peers
+    #[arg(long)]
+    peers: bool,
+    /// Measure another system too: a folder with redis-server, valkey-server or redoubt-node, or the program; repeat it
+    #[arg(long, value_name = "NAME=DIR")]
+    also: Vec<System>,
+    /// A further option for `redoubtctl init`, e.g. --no-tls; repeat it
+    #[arg(long, value_name = "OPTION", allow_hyphen_values = true)]
+    init_option: Vec<String>,
+}
+
+impl SystemsArgs {
+    /// The deployment of `redoubtctl init`, and the systems that run it, with Redoubt first.
+    pub fn with_init(self, deployment: &DeploymentArgs, mode: Mode) -> Result<(Scenario, Vec<System>)> {
+        let mut scenario = deployment.scenario(mode, None);
+        deployment.use_init(&mut scenario, &self.init_option)?;
+        let mut systems = vec![deployment.system(mode)?];
+        systems.extend(self.also);
+        if self.peers {
+            systems.extend(peer_systems()?);
+        }
+        demand_distinct_names(&systems)?;
+        Ok((scenario, systems))
     }
 }
 

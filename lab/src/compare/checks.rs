@@ -84,11 +84,15 @@ impl Scenario {
             ("load.read-percent", load.read_percent.into(), 0, 99),
             ("load.keys", load.keys.into(), 100, 1_000_000),
             ("load.pipeline", load.pipeline, 1, load.rate),
+            ("round-trip-ms", self.round_trip_ms, 0, 1_000),
+            ("slow-disks.sync-ms", self.slow_disks.map_or(0, |disks| disks.sync_ms), 0, 10_000),
+            ("slow-disks.mb-per-s", self.slow_disks.map_or(1, |disks| disks.mb_per_s), 1, 100_000),
             ("zones", self.zones as u64, 0, 9),
             ("load.timeout-ms", load.timeout_ms, 10, 10_000),
         ] {
             within(key, value, least, most)?;
         }
+        self.dataset.check()?;
         load.value_bytes.check("load.value-bytes", VALUE_BYTES as u64, 1 << 20)?;
         // Limit the size of a round: the lab keeps every request in memory, and the nodes keep every value.
         let requests = load.rate * self.duration_ms * self.repeat / 1_000;
@@ -109,7 +113,7 @@ impl Scenario {
             }
             within(&format!("the length of {key}"), self.clients(mode).len() as u64, 1, 6)?;
             for (index, clients) in self.clients(mode).iter().enumerate() {
-                within(&format!("{key}[{index}].count"), clients.count as u64, 1, 100)?;
+                within(&format!("{key}[{index}].count"), clients.count as u64, 1, 9_000)?;
                 let suits_both = matches!(clients.kind, Kind::Plain | Kind::Reader);
                 if !suits_both && (clients.kind == Kind::Cluster) != (mode == Mode::Cluster) {
                     return Err(format!(

@@ -1,19 +1,21 @@
-//! The resources that an idle deployment uses. All figures come from the kernel, so they mean the same for every
-//! system.
+//! The resources that a deployment uses. All figures come from the kernel, so they mean the same for every system.
 
 use std::collections::HashMap;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use nix::sys::resource::{UsageWho, getrusage};
+
 use super::results::Cost;
 use super::stage::Stage;
-use crate::bench::procfs::{cpu_time_ns, resident_bytes};
+use crate::bench::procfs::{self, cpu_time_ns, resident_bytes};
 use crate::error::Result;
 use crate::tool::output_of;
 
 /// The number of data segments that each socket has sent, by its local and peer address.
 type Sockets = HashMap<(String, String), u64>;
 
+/// The cost of an idle deployment.
 pub(super) async fn measure(stage: &Stage, time: Duration) -> Result<Cost> {
     let agents = stage.agents.values().map(|agent| Ok(agent.pid()));
     let pids: Vec<u32> =
@@ -32,6 +34,13 @@ pub(super) async fn measure(stage: &Stage, time: Duration) -> Result<Cost> {
         messages_per_s: sent as f64 / seconds,
         cpu_percent: cpu_after.saturating_sub(cpu_before) as f64 / 1e7 / seconds,
     })
+}
+
+/// The bytes that the servers have sent to the disk, including the servers that have ended, if the kernel counts them.
+pub(super) fn written_bytes(stage: &Stage) -> Option<u64> {
+    let ended = getrusage(UsageWho::RUSAGE_CHILDREN).ok()?.block_writes() as u64 * 512;
+    let running = stage.servers().filter_map(|(_, server)| server.pid().ok()).map(procfs::written_bytes);
+    Some(ended + running.sum::<Result<u64>>().ok()?)
 }
 
 fn sockets(stage: &Stage, pids: &[u32]) -> Result<Sockets> {

@@ -1,10 +1,11 @@
-/* A disk that hangs, is read-only or fails to sync, for the servers of one host, and a record of what they have synced.
+/* A disk that is slow, hangs, is read-only or fails to sync, for the servers of one host, and a record of what they have synced.
  *
  * The lab compiles this and preloads it, since a real disk cannot be made to fail without root. $REDOUBT_LAB_DISK names a
  * file with a `struct state`, which the lab changes while the servers run. Only files on that device are affected, so the
  * log and /run stay well. $REDOUBT_LAB_SYNCED names a folder. It gets a file for each inode that is synced, with the
  * length that is now safe from a power cut. A second file, NAME.failed, lists the stretches whose sync has failed. As in
- * Linux, reads still find them in the cache, and no later sync writes them. Nothing here allocates. */
+ * Linux, reads still find them in the cache, and no later sync writes them. $REDOUBT_LAB_SLOW has the milliseconds that a
+ * sync takes, and the MB a second at which it writes. Nothing here allocates. */
 #define _GNU_SOURCE
 #include <errno.h>
 #include <limits.h>
@@ -18,6 +19,7 @@
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/uio.h>
+#include <time.h>
 #include <unistd.h>
 
 enum health { WELL, HANGS, READ_ONLY, FAILS_TO_SYNC };
@@ -27,6 +29,12 @@ static const volatile struct state {
     uint64_t device;
 } *disk;
 static int synced_folder = -1;
+static unsigned long sync_ms, mb_per_s;
+/* What each descriptor's file was at its last sync. */
+static struct last_sync {
+    ino_t inode;
+    off_t length;
+} last_syncs[65536];
 
 static int open_named(const char *variable) {
     const char *path = getenv(variable);
@@ -34,6 +42,8 @@ static int open_named(const char *variable) {
 }
 
 __attribute__((constructor)) static void map_state(void) {
+    const char *slow = getenv("REDOUBT_LAB_SLOW");
+    if (slow) sscanf(slow, "%lu,%lu", &sync_ms, &mb_per_s);
     synced_folder = open_named("REDOUBT_LAB_SYNCED");
     int file = open_named("REDOUBT_LAB_DISK");
     if (file < 0) return;
@@ -91,6 +101,15 @@ static void record_failure(const struct stat *about) {
     write_record(open_record(about, ".failed", O_WRONLY | O_CREAT | O_APPEND), stretch, 2);
 }
 
+static void take_time(int file, const struct stat *about) {
+    struct last_sync *last = &last_syncs[file % (sizeof last_syncs / sizeof *last_syncs)];
+    off_t gained = about->st_size - (last->inode == about->st_ino ? last->length : 0);
+    *last = (struct last_sync){about->st_ino, about->st_size};
+    uint64_t us = 1000 * sync_ms + (gained > 0 ? gained / mb_per_s : 0);
+    struct timespec left = {us / 1000000, us % 1000000 * 1000};
+    while (nanosleep(&left, &left) != 0 && errno == EINTR) continue;
+}
+
 static int sync_by(long call, int file) {
     struct stat about;
     if (fstat(file, &about) != 0 || refuses_file(file)) return -1;
@@ -100,6 +119,7 @@ static int sync_by(long call, int file) {
         errno = EIO;
         return -1;
     }
+    if (mb_per_s) take_time(file, &about);
     if (syscall(call, file) != 0) return -1;
     uint64_t length = about.st_size;
     /* A sync that is not recorded has failed: the lab would drop what it wrote. */

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use nix::sys::statvfs::statvfs;
 use rand::Rng;
+use serde::{Deserialize, Serialize};
 
 use super::damage::zero;
 use super::hosts::{DISK, Hosts, mount, overwrite};
@@ -26,6 +27,19 @@ pub enum Health {
     Hangs,
     ReadOnly,
     FailsToSync,
+}
+
+/// The time that each sync takes, besides that of the machine's own disk.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(
+    deny_unknown_fields,
+    rename_all = "kebab-case",
+    expecting = "keys such as `{sync-ms: 20, mb-per-s: 50}`"
+)]
+pub struct SlowDisks {
+    pub sync_ms: u64,
+    /// The rate for the bytes that the file has gained since its last sync.
+    pub mb_per_s: u64,
 }
 
 impl Hosts {
@@ -100,7 +114,7 @@ pub(super) fn is_of_lab(path: &Path) -> bool {
 }
 
 /// Removes all that a node has written. Its configuration and its log are not on its volume.
-pub(super) fn empty_volume(node: &Server) -> Result<()> {
+pub fn empty_volume(node: &Server) -> Result<()> {
     let disk = node.dir().join(DISK);
     let volume = if disk.is_dir() { &disk } else { node.dir() };
     for path in entries(volume)? {

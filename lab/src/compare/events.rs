@@ -15,7 +15,7 @@ const DAY_MS: f64 = 86_400_000.0;
 /// votes just before its pause.
 const SLACK_MS: f64 = 50.0;
 /// Substrings of the nodes' log lines that report a change, in lower case. A Sentinel's events begin with + or -.
-const TELLING: [&str; 18] = [
+const TELLING: [&str; 19] = [
     "as failing",
     "fail message",
     "clear fail",
@@ -27,6 +27,7 @@ const TELLING: [&str; 18] = [
     "connection with master lost",
     "successful partial resync",
     "finished with success",
+    "gone back to",
     "ready to accept",
     "ready to exit",
     "shutting down as the master",

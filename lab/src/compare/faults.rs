@@ -17,6 +17,7 @@ use super::disks::Health;
 use super::events::Logs;
 use super::network::reconnect;
 use super::passes::Course;
+use super::redundancy::Redundancy;
 use super::results::FaultRegion;
 use super::round::Order;
 use super::schedule::{self, Action, Fault, Port};
@@ -32,6 +33,7 @@ pub(super) struct Injector<'a> {
     pub stage: &'a mut Stage,
     pub traffic: &'a Traffic,
     pub logs: &'a mut Logs,
+    pub redundancy: &'a Redundancy,
     pub say: &'a dyn Fn(Step<'_>),
     pub active: Vec<Active>,
     /// Nodes of a cluster that have lost their files, with the ids that they had.
@@ -101,10 +103,11 @@ impl<'a> Injector<'a> {
         stage: &'a mut Stage,
         traffic: &'a Traffic,
         logs: &'a mut Logs,
+        redundancy: &'a Redundancy,
         say: &'a dyn Fn(Step<'_>),
     ) -> Injector<'a> {
         let (active, strangers, done) = Default::default();
-        Injector { order, stage, traffic, logs, say, active, strangers, turns: 0, done }
+        Injector { order, stage, traffic, logs, redundancy, say, active, strangers, turns: 0, done }
     }
 
     /// Runs the faults. Returns when the scenario's time is over and all faults are healed.

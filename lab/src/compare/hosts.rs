@@ -9,8 +9,9 @@ use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
-use super::disks::{DISK_BYTES, Health, SYNCED, health_of};
+use super::disks::{DISK_BYTES, Health, SYNCED, SlowDisks, health_of};
 use super::round::Order;
 use super::schedule::Action;
 use crate::error::{LabError, Result};
@@ -36,6 +37,7 @@ pub struct Hosts {
     have_names: bool,
     have_clocks: bool,
     have_watched_disks: bool,
+    slow_disks: Option<SlowDisks>,
     have_log_pipes: bool,
 }
 
@@ -43,7 +45,7 @@ impl Hosts {
     pub(super) fn new(order: &Order, folder: &Path) -> Result<Hosts> {
         let scenario = &order.scenario;
         let count = scenario.host_count(order.mode);
-        let hosts = Hosts {
+        let mut hosts = Hosts {
             count,
             // Creating the network fails outside of the round's namespaces, before anything is mounted.
             net: order.has_hosts().then(|| Net::new(count + 2)).transpose()?,
@@ -52,9 +54,13 @@ impl Hosts {
             are_from_init: scenario.init,
             have_names: scenario.host_names,
             have_clocks: scenario.has(Action::ClockJump),
-            have_watched_disks: scenario.has_any(&Action::ON_SYSTEM_CALLS),
+            have_watched_disks: scenario.watches_disks(),
+            slow_disks: scenario.slow_disks,
             have_log_pipes: scenario.has(Action::BlockLog),
         };
+        if let Some(net) = hosts.net.as_mut().filter(|_| scenario.round_trip_ms > 0) {
+            net.delay(count, Duration::from_millis(scenario.round_trip_ms))?;
+        }
         hosts.net.iter().try_for_each(Net::join)?;
         if hosts.have_names {
             hosts.write_names()?;
@@ -88,6 +94,7 @@ impl Hosts {
             have_names: false,
             have_clocks: false,
             have_watched_disks: true,
+            slow_disks: None,
             have_log_pipes: false,
         };
         hosts.net()?.join()?;
@@ -142,6 +149,9 @@ impl Hosts {
             libraries.push(format!("{round}/disk.so"));
             prefix.push(format!("REDOUBT_LAB_DISK={round}/{}", health_of(host)));
             prefix.push(format!("REDOUBT_LAB_SYNCED={round}/{SYNCED}"));
+        }
+        if let Some(SlowDisks { sync_ms, mb_per_s }) = self.slow_disks {
+            prefix.push(format!("REDOUBT_LAB_SLOW={sync_ms},{mb_per_s}"));
         }
         prefix.extend((!libraries.is_empty()).then(|| format!("LD_PRELOAD={}", libraries.join(":"))));
         let own = self.net.as_ref().map(|net| net.host(host));

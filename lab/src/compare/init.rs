@@ -5,13 +5,14 @@
 //! that claim to be only read are mounted read-only.
 //!
 //! Another system gets the same files, with TLS and passwords. The lab comments out the lines that it refuses, and gives
-//! its users all rights, since theirs name commands that only Redoubt has.
+//! its users all rights, since theirs name commands that only Redoubt has. It keeps its own default for huge pages.
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Output, Stdio};
 
 use futures_util::future::try_join_all;
 use redoubt_wire::quoting::{quote, split};
@@ -38,8 +39,8 @@ pub const OUTPUT: &str = "init";
 /// The folders of the systemd units, within a host's disk.
 pub const CONFIGURATION: &str = "etc/redoubt";
 pub const STATE: &str = "var/lib/redoubt";
-/// The hosts share one machine, so `init` must not give each of them all its memory.
-const HOST_MEMORY: &str = "1gb";
+/// The hosts share one machine, so `init` must not give each of them all its memory. A dataset adds to this.
+const HOST_MEMORY_MB: u64 = 1024;
 
 /// The servers of a deployment from `init`.
 pub(super) struct Installed {
@@ -136,18 +137,11 @@ impl Installer<'_> {
             line += &format!(" --vip {VIP}/24 --interface {INTERFACE}");
         }
         if !scenario.init_words().any(|word| word.starts_with("--memory") || word == "--no-maxmemory") {
-            line += &format!(" --memory {HOST_MEMORY}");
+            line += &format!(" --memory {}mb", HOST_MEMORY_MB + 3 * (scenario.dataset.bytes() >> 20));
         }
         let addresses = (0..self.hosts.count).map(|host| self.hosts.address(host).to_string());
-        let mut init = self.ctl(Path::new("/dev/null"));
+        let mut init = ctl_command(&self.ctl, self.hosts, Path::new("/dev/null"));
         output_of(init.args(line.split(' ')).args(scenario.init_words()).args(addresses), "").map(drop)
-    }
-
-    /// `redoubtctl` with this configuration, and with none of the user's own.
-    fn ctl(&self, configuration: &Path) -> Command {
-        let mut ctl = Command::new(&self.ctl);
-        ctl.current_dir(&self.hosts.folder).env_clear().env("REDOUBTCTL_CONFIG", configuration);
-        ctl
     }
 
     /// Starts the server whose file and folders are called `unit` on its host.
@@ -182,6 +176,8 @@ impl Installer<'_> {
         let mut lines = Vec::from_iter(text.lines().map(String::from));
         if !is_ours(program) {
             lines.iter_mut().filter(|line| line.starts_with("user ")).for_each(give_all_rights);
+            // These programs fork, which huge pages make dearer.
+            lines.retain(|line| line != "disable-thp no");
         }
         let writable = format!("/proc/self/fd/{}/{unit}.conf", self.folders[host].as_raw_fd());
         // An older release lacks directives too.
@@ -202,17 +198,34 @@ impl Installer<'_> {
     }
 
     async fn create_cluster(&self, nodes: &[Server], replicas: usize) -> Result<()> {
-        let mut create = self.ctl(&ctl_file(self.hosts));
-        create.args(["cluster", "create"]).args(nodes.iter().map(|node| node.addr().to_string()));
-        create.args(["--replicas", &replicas.to_string(), "--yes"]);
-        let mut create = tokio::process::Command::from(create);
-        let output = create.kill_on_drop(true).output().await.map_err(LabError::file("run", &self.ctl))?;
+        let mut words = Vec::from(["cluster", "create", "--yes", "--replicas"].map(String::from));
+        words.push(replicas.to_string());
+        words.extend(nodes.iter().map(|node| node.addr().to_string()));
+        let output = run_ctl(&self.ctl, self.hosts, &words).await?;
         if output.status.success() {
             return Ok(());
         }
         let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         Err(LabError::Other(format!("`redoubtctl cluster create` has failed:\n{}", said.trim())))
     }
+}
+
+/// `redoubtctl` with this configuration, and with none of the user's own.
+fn ctl_command(program: &Path, hosts: &Hosts, configuration: &Path) -> Command {
+    let mut ctl = Command::new(program);
+    ctl.current_dir(&hosts.folder).env_clear().env("REDOUBTCTL_CONFIG", configuration);
+    ctl
+}
+
+/// Runs `redoubtctl` on the deployment.
+pub(super) async fn run_ctl(program: &Path, hosts: &Hosts, words: &[impl AsRef<OsStr>]) -> Result<Output> {
+    let mut ctl = tokio::process::Command::from(ctl_command(program, hosts, &ctl_file(hosts)));
+    ctl.args(words)
+        .stdin(Stdio::null())
+        .kill_on_drop(true)
+        .output()
+        .await
+        .map_err(LabError::file("run", program))
 }
 
 /// Copies a host's files to its disk, with the paths of this machine in them.

@@ -101,6 +101,7 @@ impl Injector<'_> {
         self.stage.servers_mut().for_each(|(host, server)| server.moved_to(addresses[host].into()));
         self.traffic.set_guides(&self.stage.guides());
         self.logs.learn_addresses(self.stage);
+        self.redundancy.learn_addresses(self.stage.nodes());
         // Changing addresses undoes one-way network cuts, so apply those cuts again.
         self.rewire(Action::CutOutgoing, &[]).map(drop)
     }

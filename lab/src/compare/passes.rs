@@ -3,6 +3,7 @@
 //! A pass's outage is the round's, limited to the time from the pass's first fault to that of the next. So it includes
 //! whatever the return of a server costs.
 
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
@@ -42,6 +43,9 @@ pub struct Pass {
     pub outage_ms: f64,
     /// The longest that any one client waited between two acknowledgements.
     pub longest_pause_ms: f64,
+    /// The time in which a shard took writes without a second copy.
+    pub alone_ms: f64,
+    pub full_syncs: usize,
     pub acknowledged: usize,
     /// The writes of this pass that were acknowledged, and are missing at the end of the round.
     pub lost: usize,
@@ -70,6 +74,8 @@ pub(super) struct Records<'a> {
     pub round: &'a Round,
     pub history: &'a History,
     pub waits: &'a [Gap],
+    /// The periods without a second copy.
+    pub alone: &'a [Range<f64>],
     pub sentinels: Vec<&'a str>,
     pub last_master: usize,
     /// The watch over the virtual address, and the moment from which the round's times count.
@@ -109,9 +115,12 @@ impl Records<'_> {
                 && course.victims.contains(&event.source)
                 && event.is_synchronisation()
         };
+        let alone = self.alone.iter().filter(|period| faulty.contains(&period.start));
         Some(Pass {
             outage_ms: waits.max_by_key(|gap| gap.wanted_us).map_or(0.0, |gap| gap.period.length_ms()),
             longest_pause_ms: longest_pause_ms(&self.history.requests, faulty_us.clone()),
+            alone_ms: alone.fold(0.0, |sum, period| sum + period.end - period.start),
+            full_syncs: events.iter().filter(|event| event.is_full_sync()).count(),
             acknowledged: writes.clone().count(),
             lost: writes.filter(|point| point.is_lost).count(),
             sdown_ms: first("+sdown master").map(|at_ms| at_ms - fault_ms),

@@ -148,6 +148,18 @@ pub struct Round {
     /// How many slots belonged to another shard in the end than at the start.
     #[serde(default)]
     pub slots_moved: usize,
+    /// The time in which shards took writes without a second copy, added up.
+    #[serde(default)]
+    pub alone_ms: Option<f64>,
+    /// The longest that any one client waited between two acknowledgements.
+    #[serde(default)]
+    pub longest_pause_ms: Option<f64>,
+    /// What all servers sent to the disk during the load and the recovery.
+    #[serde(default)]
+    pub written_bytes: Option<u64>,
+    /// The names of the findings of `redoubtctl status --strict` in the end. Only Redoubt with the files of `init` is asked.
+    #[serde(default)]
+    pub status_findings: Option<Vec<String>>,
     /// The idle cost, measured before the load unless the scenario leaves it out.
     pub cost: Option<Cost>,
     /// The events, in time order.
@@ -164,7 +176,7 @@ impl Round {
 
     /// How often a replica copied its master's whole dataset.
     pub fn full_syncs(&self) -> usize {
-        self.count_events(&["sync: Finished with success"])
+        self.events.iter().filter(|event| event.is_full_sync()).count()
     }
 
     /// How often a node reported its cluster down, or a Sentinel had a quorum that its master was down.
@@ -308,6 +320,13 @@ pub struct Event {
     pub source: String,
     /// The event's text, with addresses and ids replaced by names.
     pub text: String,
+}
+
+impl Event {
+    /// Whether a replica has just copied its master's whole dataset.
+    pub fn is_full_sync(&self) -> bool {
+        self.text.contains("sync: Finished with success")
+    }
 }
 
 /// One request of the load, as the report plots it.

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::events::{Logs, phases};
 use super::faults::{Done, Injector, Step};
 use super::passes::{Pass, Records};
+use super::redundancy::Redundancy;
 use super::results::{ClientFigures, Counts, Mode, Outage, Point, Round};
 use super::scenario::{Clients, Scenario, spelled};
 use super::schedule::Action;
@@ -22,7 +23,7 @@ use super::{System, cost};
 use crate::binaries::find_in_path;
 use crate::error::{LabError, Result};
 use crate::history::{
-    Anomaly, Findings, Gap, History, Outcome, Period, Request, check, covered_ms, gaps, ms,
+    Anomaly, Findings, Gap, History, Outcome, Period, Request, check, covered_ms, gaps, longest_pause_ms, ms,
 };
 use crate::scratch::Scratch;
 use crate::tls::Tls;
@@ -32,6 +33,7 @@ use crate::traffic::Traffic;
 pub const VERB: &str = "run-round";
 pub(super) const ORDER_FILE: &str = "order.json";
 pub(super) const MEASURED_FILE: &str = "measured.json";
+const LONGEST_STATUS_PAUSE: Duration = Duration::from_secs(2);
 
 /// All parameters of a round.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -109,6 +111,7 @@ pub(crate) async fn conduct(
 ) -> Result<(Measured, History)> {
     let (scenario, mut round) = (&order.scenario, Round { seed: order.seed, ..Round::default() });
     let (mut logs, start) = (Logs::of(stage).await, Instant::now() - Duration::from_micros(traffic.now_us()));
+    let (redundancy, written_before) = (Redundancy::watch(stage, start)?, cost::written_bytes(stage));
     let down_on_refused_ms = stage.down_on_refused_ms().await;
     let slots = if scenario.has(Action::Reshard) { Some(stage.slots().await) } else { None };
     let awaits_service = scenario.faults.iter().any(|fault| fault.until_served);
@@ -117,7 +120,7 @@ pub(crate) async fn conduct(
         .then(|| Watch::start(&stage.hosts))
         .transpose()?;
     let Done { regions, passes, mut troubles, late_us, resumed_us } =
-        Injector::new(order, stage, traffic, &mut logs, say).run().await?;
+        Injector::new(order, stage, traffic, &mut logs, &redundancy, say).run().await?;
 
     say(Step::Note("waiting until the deployment is healthy"));
     let (limit, groups) = (Duration::from_millis(scenario.recovery_ms), order.groups());
@@ -130,6 +133,13 @@ pub(crate) async fn conduct(
     round.duration_ms = ms(traffic.now_us());
     let mut history = traffic.stop().await?;
     let whole = stage.whole(limit.saturating_sub(healed.elapsed()).max(Duration::from_secs(1))).await;
+    let alone = redundancy.periods(ms(traffic.now_us()));
+    round.alone_ms = Some(alone.iter().fold(0.0, |sum, period| sum + period.end - period.start));
+    round.written_bytes =
+        cost::written_bytes(stage).zip(written_before).map(|(now, then)| now.saturating_sub(then));
+    if scenario.init && order.system.is_ours() {
+        round.status_findings = Some(status_findings(stage, &order.system).await?);
+    }
     if whole.is_err() && order.mode == Mode::Cluster {
         for node in stage.nodes() {
             // Ignore an error: if CONFIG SET fails, reading the keys back fails too, and that is reported.
@@ -153,17 +163,39 @@ pub(crate) async fn conduct(
     // outage for the other clients.
     let waits =
         waits_of(history.requests.iter().filter(|request| !groups[request.client].cut_off), &resumed_us);
+    round.longest_pause_ms = Some(longest_pause_ms(&history.requests, 0..u64::MAX));
     round.clients = by_kind(&history, &resumed_us, &groups);
     let errors = add_figures(&mut round, &history, &waits, stage);
     let records = Records {
         round: &round,
         history: &history,
         waits: &waits,
+        alone: &alone,
         sentinels: stage.sentinels().iter().map(|sentinel| sentinel.name()).collect(),
         last_master: stage.masters[0],
         watch: watch.as_ref().map(|watch| (watch, start)),
     };
     Ok((Measured { passes: records.passes(&passes), round, errors, down_on_refused_ms }, history))
+}
+
+/// The findings of `redoubtctl status --strict` that do not pass by themselves within a few seconds.
+async fn status_findings(stage: &Stage, system: &System) -> Result<Vec<String>> {
+    let mut pause = Duration::from_millis(250);
+    loop {
+        let output = stage.ctl(system, &["status", "--strict", "--json"]).await?;
+        let report = serde_json::from_slice::<serde_json::Value>(&output.stdout).unwrap_or_default();
+        let names =
+            report["findings"].as_array().into_iter().flatten().filter_map(|found| found["name"].as_str());
+        match Vec::from_iter(names.map(String::from)) {
+            _ if output.status.success() => return Ok(Vec::new()),
+            _ if pause <= LONGEST_STATUS_PAUSE => tokio::time::sleep(pause).await,
+            names if names.is_empty() => {
+                return Ok(vec![String::from_utf8_lossy(&output.stderr).trim().into()]);
+            }
+            names => return Ok(names),
+        }
+        pause *= 2;
+    }
 }
 
 /// Fills in the figures that are computed from the history. Returns how many requests ended with each error.

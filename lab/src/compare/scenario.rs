@@ -9,6 +9,8 @@ use redoubt_vip_hook::config::decode;
 use serde::{Deserialize, Serialize};
 
 use super::checks::within;
+use super::disks::SlowDisks;
+use super::filling::Dataset;
 use super::results::{Mode, ScenarioText};
 use super::schedule::{Action, Fault, Random};
 use crate::error::{LabError, Result};
@@ -38,6 +40,9 @@ pub struct Scenario {
     pub recovery_ms: u64,
     pub host_names: bool,
     pub memory_disks: bool,
+    pub slow_disks: Option<SlowDisks>,
+    pub round_trip_ms: u64,
+    pub dataset: Dataset,
     pub node_config: Vec<String>,
     pub sentinel: SentinelMode,
     pub cluster: ClusterMode,
@@ -139,6 +144,9 @@ impl Default for Scenario {
             recovery_ms: 40_000,
             host_names: false,
             memory_disks: false,
+            slow_disks: None,
+            round_trip_ms: 0,
+            dataset: Dataset::default(),
             node_config: Vec::new(),
             sentinel: SentinelMode::default(),
             cluster: ClusterMode::default(),
@@ -393,7 +401,8 @@ impl Scenario {
         let parts = parts.iter().filter(|(count, _)| *count > 0);
         let parts = parts.map(|(count, what)| format!("{count} {what}{}", if *count > 1 { "s" } else { "" }));
         let origin = self.init.then(|| format!("on {} hosts from `redoubtctl init`", self.host_count(mode)));
-        Vec::from_iter(parts.chain(origin)).join(", ")
+        let keys = (self.dataset.keys > 0).then(|| format!("{} keys", self.dataset.keys));
+        Vec::from_iter(parts.chain(origin).chain(keys)).join(", ")
     }
 
     pub fn has(&self, action: Action) -> bool {
@@ -405,10 +414,16 @@ impl Scenario {
         actions.iter().any(|action| self.has(*action))
     }
 
+    /// Whether the servers' calls of the file system go through the lab's library.
+    pub fn watches_disks(&self) -> bool {
+        self.slow_disks.is_some() || self.has_any(&Action::ON_SYSTEM_CALLS)
+    }
+
     /// Whether the scenario needs separate hosts, and so cannot run on the loopback.
     pub fn needs_hosts(&self) -> bool {
         self.host_names
             || self.memory_disks
+            || self.round_trip_ms > 0
             // A flipped bit can turn a stored address into that of another machine.
             || self.has(Action::Damage)
             || self.modes.iter().any(|mode| self.has_virtual_address(*mode))

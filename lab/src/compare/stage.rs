@@ -7,10 +7,13 @@
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::process::Output;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use redoubt_net::open_files;
 
+use super::System;
 use super::hosts::{DISK, Hosts};
 use super::init::{self, Held, Installed};
 use super::results::Mode;
@@ -104,17 +107,25 @@ impl Stage {
         let (agents, masters) = (HashMap::new(), (0..shards).collect());
         let mut stage =
             Stage { servers, agents, hook, has_virtual_address, masters, hosts, seats, from_init };
-        if scenario.has(Action::ClockJump) || scenario.has_any(&Action::ON_SYSTEM_CALLS) {
+        if scenario.has(Action::ClockJump) || scenario.watches_disks() {
             stage.servers().try_for_each(|(_, server)| takes_libraries(server))?;
         }
         (0..nodes).try_for_each(|host| stage.start_agent(host))?;
         stage.whole(cluster::LIMIT).await?;
+        if scenario.dataset.keys > 0 {
+            stage.fill(scenario.dataset).await?;
+        }
         Ok(stage)
     }
 
     /// The file with which `redoubtctl` reaches a deployment from `init`.
     pub fn ctl_file(&self) -> PathBuf {
         init::ctl_file(&self.hosts)
+    }
+
+    /// Runs the `redoubtctl` of `system` on a deployment from `init`.
+    pub async fn ctl(&self, system: &System, words: &[&str]) -> Result<Output> {
+        init::run_ctl(&system.ctl()?, &self.hosts, words).await
     }
 
     /// The time after which a master whose host refuses connections counts as down, if the servers have one.
@@ -148,6 +159,13 @@ impl Stage {
             masters: if clients.kind == Kind::VirtualAddress { vec![VIRTUAL] } else { self.master_addrs() },
             host: self.hosts.far().filter(|_| clients.cut_off),
         });
+        // Each client has a connection to each node that it has used.
+        let files = (order.groups().len() * self.nodes().len() + 1_024) as u64;
+        if open_files::raise_to(files) < (order.groups().len() * self.masters.len() + 512) as u64 {
+            return Err(LabError::Other(format!(
+                "these clients need more open files: run `ulimit -n {files}`"
+            )));
+        }
         Traffic::of_groups(&Vec::from_iter(groups), &self.guides(), order.scenario.load.profile(order.seed))
     }
 

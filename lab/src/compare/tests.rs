@@ -14,7 +14,9 @@ fn the_shipped_scenarios_load_and_every_key_is_documented() {
         }
     }
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../configs/lab");
-    for (scenario, text) in Scenarios::load(&[folder.into()], None).unwrap().0 {
+    for (scenario, text) in
+        Scenarios::load(&[folder.into(), format!("{folder}/size").into()], None).unwrap().0
+    {
         assert!(!text.description.is_empty(), "{}", text.name);
         let ordered = serde_json::to_value(&scenario).unwrap();
         documented(&ordered);
@@ -43,6 +45,8 @@ fn a_mistake_is_named_with_its_place() {
         ("load: {rate: 0}", "load.rate: expected 10 to 100000, found 0"),
         ("load: {value-bytes: [16, 1000000]}", "the MB of a round"),
         ("target-sync-replicas: [0, 9]", "target-sync-replicas: expected 0 to 4, found 9"),
+        ("dataset: {keys: 1e12}", "the GB of the dataset"),
+        ("slow-disks: {sync-ms: 5, mb-per-s: 0}", "slow-disks.mb-per-s: expected 1 to"),
         ("duration-ms: 5s", "duration-ms: invalid type"),
         ("cluster: {clients: [{kind: sentinel, count: 1}]}", "belongs to the other mode"),
         ("sentinel: {clients: []}", "name some clients"),

@@ -11,6 +11,7 @@
 //! a switch upstream fails; [`Net::unplug`] takes the carrier too; [`Net::silence`] keeps just two hosts from
 //! reaching each other's own addresses.
 
+mod delay;
 mod prober;
 mod wiring;
 
@@ -170,6 +171,8 @@ pub struct Host {
     pub mac: Mac,
     /// The switch's end of the host's veth pair.
     port: String,
+    /// The switch's port for the relay that delays the packets to this host.
+    relay_port: Option<String>,
     namespace: Namespace,
 }
 
@@ -219,9 +222,9 @@ impl Net {
                 self.switch.ip(&["link", "set", &bridge, "up"])?;
             }
         }
-        self.switch.ip_batch(self.hosts.iter().enumerate().map(|(number, host)| {
+        self.switch.ip_batch(self.hosts.iter().enumerate().flat_map(|(number, host)| {
             let group = groups.iter().position(|group| group.contains(&number)).map_or(0, |group| group + 1);
-            format!("link set {} master br{group}", host.port)
+            host.ports().map(move |port| format!("link set {port} master br{group}"))
         }))
     }
 
@@ -253,6 +256,7 @@ impl Net {
             address6: Ipv6Addr::UNSPECIFIED,
             mac: [2, 0, 0, 0, 1, 0],
             port: "guest0".to_owned(),
+            relay_port: None,
             namespace,
         };
         let cable = ["link", "add", &guest.port, "type", "veth", "peer", "name", INTERFACE];
@@ -293,13 +297,17 @@ impl Drop for Net {
     fn drop(&mut self) {
         // The kernel removes a closed namespace and its veth pairs, but not at once. Delete the pairs now, since the
         // next network uses the same names.
-        for host in &self.hosts {
-            let _ = self.switch.ip(&["link", "del", &host.port]);
+        for port in self.hosts.iter().flat_map(Host::ports) {
+            let _ = self.switch.ip(&["link", "del", port]);
         }
     }
 }
 
 impl Host {
+    fn ports(&self) -> impl Iterator<Item = &String> {
+        [&self.port].into_iter().chain(&self.relay_port)
+    }
+
     fn new(number: usize, switch: &Namespace) -> Result<Host> {
         let last = u8::try_from(number + 1).ok().filter(|last| *last < 251);
         let last = last.ok_or_else(|| LabError::Other("a Net has at most 250 hosts".into()))?;
@@ -309,6 +317,7 @@ impl Host {
             address6: Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, last.into()),
             mac: [2, 0, 0, 0, 0, last],
             port: format!("port{number}"),
+            relay_port: None,
             namespace: Namespace::new()?,
         };
         let namespace = host.namespace.path();

@@ -28,7 +28,8 @@ impl Net {
     pub fn mute(&self, host: usize, towards: impl Fn(usize) -> bool) -> Result<()> {
         let others = self.hosts.iter().enumerate().filter(|(number, _)| *number != host);
         self.hosts[host].namespace.ip_batch(others.map(|(number, other)| {
-            let mac = if towards(number) { NOBODY.into() } else { mac_text(other.mac) };
+            let mac =
+                if towards(number) { NOBODY.into() } else { mac_text(other.mac_for(&self.hosts[host])) };
             format!("neigh replace {} lladdr {mac} nud permanent dev {INTERFACE}", other.address)
         }))
     }

@@ -1,7 +1,7 @@
 //! The metrics of a report: each figure's name, its unit, and how it is read from one round.
 
-use crate::bench::percentile;
-use crate::compare::results::{Outcome, Round};
+use crate::bench::{median, percentile};
+use crate::compare::results::{Op, Outcome, Round};
 
 /// A metric: one kind of figure in the report.
 pub struct Metric {
@@ -72,10 +72,30 @@ pub const EXTENT: [Metric; 1] =
         Some(total_ms / round.ranges.max(1) as f64)
     })];
 
-/// The metrics that are read from the servers' logs.
-pub const RECOVERY: [Metric; 2] = [
+/// The metrics of the servers' work, as opposed to what clients saw.
+pub const RECOVERY: [Metric; 5] = [
+    metric("alone_ms", "Time without a second copy", "ms", |round| round.alone_ms),
     metric("full_syncs", "Full synchronisations", "", |round| Some(round.full_syncs() as f64)),
     metric("down_reports", "Cluster or master seen down", "", |round| Some(round.down_reports() as f64)),
+    metric("written_mib", "Written to disks", "MiB", |round| {
+        Some(round.written_bytes? as f64 / f64::from(1 << 20))
+    }),
+    metric("status_findings", "Findings of status in the end", "", |round| {
+        Some(round.status_findings.as_ref()?.len() as f64)
+    }),
+];
+
+/// The page has a plot of latencies instead of these.
+pub const LATENCY: [Metric; 3] = [
+    metric("latency_p999_ms", "Latency of successes, p99.9", "ms", |round| {
+        percentile(&latencies(round), 99.9)
+    }),
+    metric("read_latency_ms", "Latency of reads, median", "ms", |round| {
+        let reads =
+            round.requests.iter().filter(|point| (point.op, point.outcome) == (Op::Read, Outcome::Ok));
+        median(reads.map(|point| point.latency_ms))
+    }),
+    metric("longest_pause_ms", "Longest pause of one client", "ms", |round| round.longest_pause_ms),
 ];
 
 pub const HISTORY: [Metric; 6] = [
@@ -100,7 +120,7 @@ pub const COST: [Metric; 5] = [
 ];
 
 pub fn all() -> impl Iterator<Item = Metric> {
-    HEADLINE.into_iter().chain(PHASES).chain(EXTENT).chain(RECOVERY).chain(HISTORY).chain(COST)
+    HEADLINE.into_iter().chain(LATENCY).chain(PHASES).chain(EXTENT).chain(RECOVERY).chain(HISTORY).chain(COST)
 }
 
 fn percent(part: usize, whole: usize) -> Option<f64> {

@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use log_pipe::LogPipe;
 use nix::sys::signal::Signal;
@@ -22,8 +22,9 @@ use crate::ports::PortLease;
 use crate::process::{Process, describe};
 use crate::wait;
 
-/// How long a server may take to answer PING, including the time to load a snapshot.
+/// How long a server may take to answer PING, and how long it may then say that it loads its files.
 const START_LIMIT: Duration = Duration::from_secs(20);
+const LOAD_LIMIT: Duration = Duration::from_secs(1_800);
 const TAIL_LINES: usize = 12;
 
 /// A server that was started; it may since have been stopped or killed.
@@ -108,6 +109,13 @@ impl Server {
     pub async fn role(&self) -> Result<Role> {
         Role::from_info(&self.info("replication").await?)
             .map_err(|what| LabError::Other(format!("{}: {what}", self.name())))
+    }
+
+    /// Whether the server writes a snapshot or a new base of its append-only file, or is about to.
+    pub async fn is_saving(&self) -> Result<bool> {
+        let info = self.info("persistence").await?;
+        let fields = ["rdb_bgsave_in_progress", "aof_rewrite_in_progress", "aof_rewrite_scheduled"];
+        Ok(fields.iter().any(|field| info.get(*field).is_some_and(|value| value != "0")))
     }
 
     /// Waits until the server follows `master` with its link up, the initial transfer done.
@@ -206,13 +214,13 @@ impl Server {
         self.spawn()?;
         let what = format!("{} answers PING", self.name());
         // The probe's outer error is final; its inner error means keep waiting.
-        let outcome = {
-            let this = &mut *self;
-            wait::until(&what, START_LIMIT, async || this.poll_ready(log_before).await).await
-        };
-        match outcome {
-            Ok(result) => result,
-            Err(error) => Err(self.start_error(&error.to_string())),
+        let start = Instant::now();
+        loop {
+            match wait::until(&what, START_LIMIT, async || self.poll_ready(log_before).await).await {
+                Ok(result) => return result,
+                Err(error) if error.to_string().contains("is loading") && start.elapsed() < LOAD_LIMIT => {}
+                Err(error) => return Err(self.start_error(&error.to_string())),
+            }
         }
     }
 

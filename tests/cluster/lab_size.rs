@@ -1,0 +1,95 @@
+//! Size in the lab: datasets, distant hosts and slow disks take effect. Failovers under load cost no full synchronisation.
+
+use redoubt_lab::bench::median;
+use redoubt_lab::compare::results::{Op, Outcome, Round};
+use serde_json::Value;
+
+use crate::compare::{read, results};
+use crate::lab_faults::rounds;
+use crate::repeats::count;
+
+fn latencies(round: &Round, op: Op) -> impl Iterator<Item = f64> {
+    let served = round.requests.iter().filter(move |point| (point.op, point.outcome) == (op, Outcome::Ok));
+    served.map(|point| point.latency_ms)
+}
+
+#[test]
+fn with_netns_writes_wait_for_a_distant_replica_and_reads_of_other_keys_do_not() {
+    let (_scratch, rounds): (_, [Round; 2]) = rounds(
+        "{init: true, init-options: --no-tls, round-trip-ms: 200, down-after-ms: 10000, idle-ms: 0, duration-ms: 4000,
+          faults: [], load: {rate: 100, read-percent: 80, keys: 100000, timeout-ms: 5000},
+          sentinel: {clients: [{kind: sentinel, count: 100}]}, cluster: {clients: [{kind: cluster, count: 100}]}}",
+    );
+    for round in rounds {
+        assert!(latencies(&round, Op::Write).reduce(f64::min) >= Some(200.0));
+        assert!(median(latencies(&round, Op::Read)).unwrap() < 200.0, "{}", round.folder);
+        assert_eq!((round.findings.stale_reads, round.not_recovered), (0, None));
+    }
+}
+
+#[test]
+fn a_dataset_reaches_all_shards_and_slow_disks_delay_each_sync() {
+    let (scratch, [round]) = rounds(
+        "{modes: cluster, target-sync-replicas: 0, down-after-ms: 10000, idle-ms: 0, duration-ms: 1000, faults: [],
+          node-config: [appendonly yes, appendfsync always], slow-disks: {sync-ms: 30, mb-per-s: 100},
+          dataset: {keys: 3000, value-bytes: [10, 500], expire-ms: [600000, 900000]}, load: {rate: 20, timeout-ms: 5000}}",
+    );
+    assert!(latencies(&round, Op::Write).reduce(f64::min) >= Some(30.0));
+    let keys = [1, 2, 3].map(|node| {
+        let file = read(
+            &scratch,
+            &format!("run/{}/node-{node}/appendonlydir/appendonly.aof.1.incr.aof", round.folder),
+        );
+        assert_eq!(file.matches("\ndata:").count(), file.matches("\nPXAT").count());
+        file.matches("\ndata:").count()
+    });
+    assert!(keys.iter().sum::<usize>() == 3000 && keys.iter().all(|keys| *keys > 900), "{keys:?}");
+}
+
+#[test]
+fn with_redis_server_the_work_that_grows_with_the_data_is_measured_beside_a_peer() {
+    let scratch = crate::scratch();
+    scratch.subdir("run").unwrap();
+    let peer = redoubt_lab::binaries::Binaries::redis().unwrap().node;
+    let line = "bench size --keys 2000 --rate 200 --rounds 1 --json run/results.json";
+    let samples: Vec<Value> = results(&scratch, &format!("{line} --also redis={}", peer.display()));
+    assert_eq!(samples.len(), 12);
+    let mut times = samples.iter().filter(|sample| !sample["figure"].as_str().unwrap().starts_with("p99.9"));
+    assert!(times.all(|sample| sample["ms"].as_f64() > Some(0.0)), "{samples:?}");
+}
+
+/// Repeats a fault of masters on the deployments of `init` in both modes, under writes and with keys that expire. No
+/// append-only file grows enough to be rewritten, and no backlog runs out.
+fn failovers_cost_no_copy(action: &str) {
+    let repeat = count("REDOUBT_FAILOVERS", 2, 17);
+    let (_scratch, rounds): (_, [Round; 2]) = rounds(&format!(
+        "{{init: true, idle-ms: 0, duration-ms: 4500, repeat: {repeat}, recovery-ms: 90000, load: {{rate: 300, keys: 1000}},
+          dataset: {{keys: 20000, expire-ms: [1000, 300000]}},
+          faults: {{do: {action}, target: next-master, at-ms: 3500, jitter-ms: 500, for-ms: 500, until-served: true}}}}"
+    ));
+    for round in rounds {
+        let went_back = round.events.iter().filter(|event| event.text.starts_with("Gone back")).count();
+        println!("{}: {went_back} nodes went back, alone for {:?} ms", round.folder, round.alone_ms);
+        assert_eq!((round.faults.len() as u64, &round.not_recovered), (repeat, &None), "{}", round.folder);
+        assert_eq!((round.findings.lost, round.findings.keys_not_linearizable), (0, 0), "{}", round.folder);
+        assert_eq!((round.full_syncs(), round.status_findings), (0, Some(Vec::new())), "{}", round.folder);
+        assert!(round.alone_ms > Some(0.0) || round.ranges == 1, "a shard of two nodes is alone for a while");
+    }
+}
+
+#[test]
+#[ignore = "takes half a minute: tests/run --full"]
+fn killed_masters_cost_no_full_synchronisation_and_need_no_person() {
+    failovers_cost_no_copy("kill");
+}
+
+#[test]
+#[ignore = "takes half a minute: tests/run --full"]
+fn hung_masters_cost_no_full_synchronisation_and_need_no_person() {
+    failovers_cost_no_copy("hang");
+}
+
+#[test]
+fn with_netns_masters_that_are_cut_off_cost_no_full_synchronisation_and_need_no_person() {
+    failovers_cost_no_copy("partition");
+}
