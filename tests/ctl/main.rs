@@ -19,6 +19,8 @@ mod obey;
 mod settings;
 mod setup;
 mod shards;
+mod site;
+mod size;
 mod status;
 mod truth;
 mod turns;

@@ -280,7 +280,7 @@ async fn a_sentinel_that_lists_its_nodes_sets_a_damaged_state_aside_and_tells_of
     let id = async |member: &Member| member.server.ask::<String>(&["SENTINEL", "MYID"]).await.unwrap();
     let (before, folder) = (id(&member).await, member.server.dir().to_owned());
     member.server.kill().unwrap();
-    let text = fs::read_to_string(folder.join("sentinel.state")).unwrap().replace("epoch 0", "epoch 8");
+    let text = fs::read_to_string(folder.join("sentinel.state")).unwrap().replace(&before, &"8".repeat(40));
     fs::write(folder.join("sentinel.state"), &text).unwrap();
 
     write(&member.scratch, "declared.conf", &format!("{declared}\nsentinel myid {before}"));
