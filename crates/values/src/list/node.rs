@@ -194,9 +194,10 @@ impl ListNode {
     /// Splits the node into non-empty nodes that do not exceed any limit by much.
     pub(super) fn cut_to_size(self, limits: &ListLimits) -> Vec<ListNode> {
         let largest = SIZE_CLASSES[SIZE_CLASSES.len() - 1];
+        let is_too_large = |bytes, len| if len == 1 { limits.exceeded_by(bytes, 1) } else { bytes > largest };
         match self {
             ListNode::Packed(pack) if pack.is_empty() => Vec::new(),
-            ListNode::Packed(pack) if pack.as_bytes().len() > largest && pack.len() > 1 => {
+            ListNode::Packed(pack) if is_too_large(pack.as_bytes().len(), pack.len()) => {
                 let mut rope = Rope::new();
                 for entry in &pack {
                     let end = rope.weight();

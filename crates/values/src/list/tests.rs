@@ -195,6 +195,15 @@ proptest! {
     }
 }
 
+#[test]
+fn an_element_that_has_just_fitted_into_a_small_list_gets_a_plain_node_when_the_list_grows() {
+    let (limits, mut list) = (ListLimits::default(), List::new());
+    list.push_back(&[b'x'; 8183], &limits);
+    assert_eq!(list.encoding_name(), "listpack");
+    list.insert(0, b"0", &limits);
+    list.check(&limits);
+}
+
 fn filled(count: usize, len: usize, limits: &ListLimits) -> List {
     let mut list = List::new();
     (0..count).for_each(|_| list.push_back(&vec![b'x'; len], limits));
