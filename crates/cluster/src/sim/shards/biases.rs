@@ -9,7 +9,7 @@ use super::Sets;
 use crate::sim::faults::Fault;
 use crate::sim::plan::Plan;
 use crate::sim::world::World;
-use crate::{Command, Ms, Takeover};
+use crate::{Cluster, Command, Ms, Takeover};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bias {
@@ -58,6 +58,10 @@ pub(super) const RESTARTS: Option<Bias> =
     bias(|_, sets| sets.durable + sets.with_file == 0.0, World::restart_master);
 pub(super) const LOST_SETS: Option<Bias> =
     bias(|plan, sets| plan.masters > 2 && has_spares(plan, sets), World::kill_set);
+pub(super) const SETS_GIVEN_UP: Option<Bias> = bias(
+    |plan, sets| plan.masters > 2 && has_spares(plan, sets) && sets.long_leases == 0.0,
+    |world, _| world.give_set_up(),
+);
 pub(super) const OLD_MASTERS_CUT_OFF: Option<Bias> =
     bias(|_, sets| sets.long_leases > 0.0, World::fail_over_twice);
 pub(super) const QUICK_FAILOVERS: Option<Bias> =
@@ -142,6 +146,24 @@ impl World {
         let members = self.newest_record(host).map(|record| self.members_of(&record)).unwrap_or_default();
         if members.len() > 1 && self.hosts.iter().all(|host| host.machine.is_some()) {
             members.into_iter().for_each(|member| self.kill_for_a_while(member));
+        }
+    }
+
+    /// Cuts the first shard's set off while it has more than its spare. The next time, the spare is told to accept the loss.
+    fn give_set_up(&mut self) {
+        let members = self.newest_record(0).map(|record| self.members_of(&record)).unwrap_or_default();
+        let Some(spare) = self.shard_hosts(0).into_iter().find(|host| !members.contains(host)) else {
+            return;
+        };
+        let master = self.master_of(spare).and_then(|master| Some(self.bus(master)?.id()));
+        let has_failed =
+            |bus: &Cluster| bus.members.iter().any(|(_, node)| Some(node.id) == master && !node.is_up());
+        if self.bus(spare).is_some_and(has_failed) {
+            self.accept_loss_on(spare);
+            self.schedule(self.plan.node_timeout_ms, Fault::Heal);
+        } else if self.shards.stores[spare].uplink.is_up {
+            self.net.routes.partition(members);
+            self.schedule(4 * self.plan.node_timeout_ms, Fault::Heal);
         }
     }
 

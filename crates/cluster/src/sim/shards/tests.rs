@@ -62,8 +62,8 @@ const MISTAKES: [(&str, Planted, &str, Option<Bias>, u64); 43] = [
     ("a lone master", Member(OfMember::GoesAloneUnsynced), "has led to a loss", CALM_WITH_SYNCS, 5071),
     ("a shutdown", Member(OfMember::ShutsDownAlone), "has led to a loss", CALM, 91),
     ("a recovery", Bus(Mistake::IgnoresGivenUp), "was given up", CALM_IN_ONE_SHARD, 19),
-    ("rule 6", Member(OfMember::ReadsUnacknowledged), "key", CUT_REPLICAS_WITH_PLAIN_READS, 0),
-    ("rule 11", Member(OfMember::OverlooksLoss), "drops an acknowledged write", POWER_CUTS, 0),
+    ("rule 6", Member(OfMember::ReadsUnacknowledged), "key", CUT_REPLICAS_WITH_PLAIN_READS, 48),
+    ("rule 11", Member(OfMember::OverlooksLoss), "drops an acknowledged write", SETS_GIVEN_UP, 7),
 ];
 
 /// The plan of a seed with a bias, unless it does not fit.
