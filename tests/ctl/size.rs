@@ -74,6 +74,19 @@ async fn with_our_sentinel_nodes_may_use_huge_pages_and_take_no_snapshots_by_the
 }
 
 #[tokio::test]
+async fn with_our_sentinel_the_end_of_the_append_only_file_gets_a_warning_until_there_are_save_points() {
+    let mut site = Site::start(Mode::Sentinel).await;
+    site.healthy(&[]).await.unwrap();
+    let turn_off = ["config", "set", "appendonly", "no", "--dry-run"];
+    site.ctl(&turn_off)
+        .await
+        .ends(0, &["keep nothing on disk", "`redoubtctl config set save 3600 1 300 100`"]);
+    site.ctl(&["config", "set", "save", "3600", "1", "300", "100", "--yes"]).await.ends(0, &[]);
+    let plan = site.ctl(&turn_off).await;
+    assert!(!(plan.ends(0, &[]).out.clone() + &plan.err).contains("keep nothing"));
+}
+
+#[tokio::test]
 async fn with_our_sentinel_a_spare_that_is_ahead_of_the_new_master_goes_back_and_continues() {
     let mut site = Site::start(Mode::Sentinel).await;
     site.write().await.unwrap();

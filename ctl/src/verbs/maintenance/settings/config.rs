@@ -272,6 +272,15 @@ fn set(ctl: &Ctl, deployment: &Deployment, args: &Set) -> Result {
     {
         ctl.out.warn(format!("`{name}` is in milliseconds. With {value}, a short stall causes a failover."));
     }
+    if name == "appendonly"
+        && value.eq_ignore_ascii_case("no")
+        && deployment.nodes.iter().any(|node| node.config.is_some() && node.setting("save").is_empty())
+    {
+        ctl.out.warn(
+            "Nodes without save points then keep nothing on disk, and a restart of all loses the data. \
+            To keep snapshots, first run `redoubtctl config set save 3600 1 300 100`.",
+        );
+    }
     if (name, value.as_str()) == ("target-sync-replicas", "0") && deployment.needs_sets_to_fail_over() {
         ctl.out
             .warn("Without in-sync sets, a cluster of fewer than three shards cannot fail over by itself.");
