@@ -49,6 +49,9 @@ impl Dataset {
     }
 
     pub(super) fn check(self) -> Result<(), String> {
+        if self.keys == 0 && self != Dataset::default() {
+            return Err("dataset: add `keys`, the number of keys to write".into());
+        }
         self.value_bytes.check("dataset.value-bytes", 1, 1 << 20)?;
         self.expire_ms.iter().try_for_each(|span| span.check("dataset.expire-ms", 1, 1_000 * HOUR_MS))?;
         within("the GB of the dataset (dataset.keys, dataset.value-bytes)", self.bytes() >> 30, 0, 100)

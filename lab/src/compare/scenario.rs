@@ -402,7 +402,10 @@ impl Scenario {
         let parts = parts.map(|(count, what)| format!("{count} {what}{}", if *count > 1 { "s" } else { "" }));
         let origin = self.init.then(|| format!("on {} hosts from `redoubtctl init`", self.host_count(mode)));
         let keys = (self.dataset.keys > 0).then(|| format!("{} keys", self.dataset.keys));
-        Vec::from_iter(parts.chain(origin).chain(keys)).join(", ")
+        let distance = (self.round_trip_ms > 0).then(|| format!("round trips of {} ms", self.round_trip_ms));
+        let disks =
+            self.slow_disks.map(|disks| format!("disks of {} ms and {} MB/s", disks.sync_ms, disks.mb_per_s));
+        Vec::from_iter(parts.chain(origin).chain(keys).chain(distance).chain(disks)).join(", ")
     }
 
     pub fn has(&self, action: Action) -> bool {

@@ -45,6 +45,7 @@ fn a_mistake_is_named_with_its_place() {
         ("load: {rate: 0}", "load.rate: expected 10 to 100000, found 0"),
         ("load: {value-bytes: [16, 1000000]}", "the MB of a round"),
         ("target-sync-replicas: [0, 9]", "target-sync-replicas: expected 0 to 4, found 9"),
+        ("dataset: {value-bytes: 1000}", "dataset: add `keys`"),
         ("dataset: {keys: 1e12}", "the GB of the dataset"),
         ("slow-disks: {sync-ms: 5, mb-per-s: 0}", "slow-disks.mb-per-s: expected 1 to"),
         ("duration-ms: 5s", "duration-ms: invalid type"),
