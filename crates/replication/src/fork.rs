@@ -101,7 +101,7 @@ impl Replication {
             let what =
                 if fork.has_changes { "No client was told of their writes" } else { "They change no data" };
             link.log(Level::Notice, format!(
-                "This node has {bytes} bytes of the stream that its master lacks. {what}, so it goes back to offset {}.",
+                "This node has {bytes} bytes of the stream that its master lacks. {what}, so it tries to go back to offset {}.",
                 fork.offset
             ));
             self.forks.wanted = Some(fork);

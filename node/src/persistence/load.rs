@@ -10,7 +10,7 @@ mod damage;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-pub use aof::{AofError, Replayed, truncate};
+pub use aof::{AofError, Replayed, shorten, truncate};
 pub use damage::{Damage, Trailer};
 use redoubt_engine::config::Config;
 use redoubt_engine::facts::LoadProgress;

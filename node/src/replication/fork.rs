@@ -23,7 +23,7 @@ use redoubt_wire::{notice, warning};
 
 use crate::fault::Vital;
 use crate::persistence::aside::keep_end;
-use crate::persistence::load::truncate;
+use crate::persistence::load::shorten;
 use crate::shared::{Core, Shared};
 
 /// The interval for checking whether a snapshot that was called off is over.
@@ -145,7 +145,7 @@ impl Shared {
             }
             // Only the last file that has any bytes may be shorter than it was, so begin with the last.
             for (index, path) in increments.iter().enumerate().rev() {
-                truncate(path, if index == 0 { cut.bytes } else { 0 }).map_err(|error| error.to_string())?;
+                shorten(path, if index == 0 { cut.bytes } else { 0 }).map_err(|error| error.to_string())?;
             }
             self.lock().engine.flush_all();
             let replayed = self.load_append_only_file(false).map_err(|error| error.to_string())?;

@@ -460,6 +460,11 @@ impl Load<'_> {
 /// The file cannot be written.
 pub fn truncate(path: &Path, bytes: u64) -> Result<(), AofError> {
     warning!("!!! Truncating the AOF {} at offset {bytes} !!!", path.display());
+    shorten(path, bytes)
+}
+
+/// Like [`truncate`], without the warning.
+pub fn shorten(path: &Path, bytes: u64) -> Result<(), AofError> {
     File::options()
         .write(true)
         .open(path)
