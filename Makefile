@@ -51,7 +51,7 @@ UNITS := $(notdir $(wildcard $(addprefix configs/systemd/*.,service socket timer
 CONFIGURATION := node-6379.conf sentinel.conf
 EXAMPLES := $(CONFIGURATION:%=configs/systemd/%) configs/systemd/keep-vip.network.conf configs/vip/vip-hook.yaml
 # They lie as they do here, so that the links among them work.
-DOCUMENTATION := $(wildcard *.md docs/*.md configs/*/*) LICENSE
+DOCUMENTATION := $(filter-out configs/lab/size,$(wildcard *.md docs/*.md configs/*/* configs/lab/size/*)) LICENSE
 
 # $(call put,mode,file,place): a file, with the paths of this installation in the place of the usual ones.
 put = sed -e 's|/usr/local/bin/|$(BINDIR)/|g' -e 's|/usr/local/share/doc/redoubt/|$(DOCDIR)/|g' \
