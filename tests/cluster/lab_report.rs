@@ -25,7 +25,7 @@ fn round(number: usize, outage_ms: f64, requests: usize) -> Round {
         Point {
             due_ms,
             latency_ms: 10f64.powf((index * 618 % 997) as f64 / 250.0 - 1.0),
-            op: Op::Write,
+            op: if index % 50 == 7 { Op::Read } else { Op::Write },
             outcome,
             range: 0,
             is_lost: number == 3 && (2_900.0..3_000.0).contains(&due_ms),
@@ -55,6 +55,10 @@ fn round(number: usize, outage_ms: f64, requests: usize) -> Round {
         clients: ["sentinel", "cluster", "virtual-address", "plain"]
             .map(|kind| ClientFigures { kind: kind.into(), outage_ms, ..ClientFigures::default() })
             .into(),
+        alone_ms: Some(410.0),
+        longest_pause_ms: Some(outage_ms + 5.0),
+        written_bytes: Some(12_345_678),
+        status_findings: Some(Vec::new()),
         ranges: 1,
         outages: vec![outage],
         outage,

@@ -85,7 +85,6 @@ pub const RECOVERY: [Metric; 5] = [
     }),
 ];
 
-/// The page has a plot of latencies instead of these.
 pub const LATENCY: [Metric; 3] = [
     metric("latency_p999_ms", "Latency of successes, p99.9", "ms", |round| {
         percentile(&latencies(round), 99.9)

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use super::figures::{Column, Line, Report, Spread, clipped, counted, number};
-use super::metrics::{COST, EXTENT, HEADLINE, HISTORY, Metric, OUTAGE, PHASES, RECOVERY};
+use super::metrics::{COST, EXTENT, HEADLINE, HISTORY, LATENCY, Metric, OUTAGE, PHASES, RECOVERY};
 use super::{percentiles, timeline};
 
 /// The number of events per deployment that are shown without a click, and printed.
@@ -81,7 +81,7 @@ fn measurements(series: &[Column<'_>]) -> Markup {
             (section(
                 "Latency by percentile",
                 "Requests that succeeded, from when they were due. Median and range.",
-                &percentiles::render(series),
+                &html! { (percentiles::render(series)) (table(series, &LATENCY, None)) },
             ))
             (section(
                 "What the checker found",
