@@ -209,11 +209,6 @@ fn a_read_that_does_not_wait_for_its_own_key_is_found() {
     assert!(matches!(rule, Rule::Fresh | Rule::Kept), "{rule:?}");
 }
 
-#[test]
-fn a_tail_that_is_dropped_after_a_loss_is_found() {
-    assert_eq!(found_in(Scenario::SickHosts, 0, Flaw::Node(Mistake::OverlooksLoss)), Rule::Kept);
-}
-
 fn trusts_disk((first_seed, mistake): (u64, Mistake)) {
     let rule = found_in(Scenario::BadDisks, first_seed, Flaw::Node(mistake));
     assert!(matches!(rule, Rule::Kept | Rule::Fresh), "{rule:?}");

@@ -341,3 +341,16 @@ fn a_master_that_is_cut_off_takes_writes_for_no_longer_than_the_bound() {
         takes_over(w, B);
     });
 }
+
+#[test]
+fn a_master_that_returns_after_an_accepted_loss_does_not_take_its_writes_for_unacknowledged() {
+    tell(pair(), &[(Flaw::Node(Mistake::OverlooksLoss), Rule::Kept)], |w| {
+        leave_out(w, B);
+        w.kill_node(A);
+        w.stores[A].disk = Disk::Whole;
+        nothing_is_acknowledged(w);
+        w.promise.is_waived = true;
+        says(w, 0, "FAILOVER m0 ACCEPT-LOSS", "OK");
+        takes_over(w, B);
+    });
+}
