@@ -106,6 +106,8 @@ pub(super) struct History {
     last_known: Option<HistoryPoint>,
     /// The first known offset after the last command that was no SELECT.
     changed_at: Option<u64>,
+    /// The position is that of the preceding data, and this file has noted none yet.
+    is_inherited: bool,
 }
 
 impl History {
@@ -116,6 +118,7 @@ impl History {
         if let Some(HistoryPoint { replid, offset, db, changed_at }) = place {
             history.annotate(Annotation::HistoryPoint(Some((replid, offset))));
             (history.db, history.changed_at) = (Some(db), Some(changed_at));
+            history.is_inherited = true;
         }
         history
     }
@@ -135,7 +138,7 @@ impl History {
         if let Annotation::HistoryPoint(place) = annotation {
             self.last_known = self.place();
             self.place = place;
-            self.doubts = false;
+            (self.doubts, self.is_inherited) = (false, false);
             if let Some((_, offset)) = place {
                 self.changed_at = Some(self.changed_at.map_or(offset, |earlier| earlier.min(offset)));
             }
@@ -147,6 +150,10 @@ impl History {
     /// Advances over a command of `bytes` bytes; `selects` is its database if it is a SELECT.
     pub(super) fn command(&mut self, bytes: u64, selects: Option<u32>) {
         self.last_known = selects.and_then(|_| self.place());
+        // Such a command is another program's, or the file has lost its beginning.
+        if std::mem::take(&mut self.is_inherited) {
+            self.place = None;
+        }
         match &mut self.place {
             Some(_) if selects.is_some() && (selects == self.db || self.db.is_none()) => {
                 self.place = None;
@@ -169,6 +176,19 @@ impl History {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_that_was_emptied_under_its_writer_does_not_continue_the_position_of_its_base() {
+        let replid = ReplId::parse(&[b'a'; REPLID_LEN]).unwrap();
+        let base = Some(HistoryPoint { replid, offset: 100, db: 0, changed_at: 100 });
+        for first in [None, Some(0), Some(3)] {
+            let mut history = History::after(base);
+            assert_eq!(history.place(), base);
+            history.command(27, first);
+            history.command(27, None);
+            assert_eq!(history.place(), None);
+        }
+    }
 
     #[test]
     fn only_commands_move_the_offset_of_the_last_change() {
