@@ -303,13 +303,17 @@ fn with_netns_data_on_a_new_volume_found_a_deployment_only_as_a_restore() {
             site.prepare(SENTINELS).await;
             (0..3).for_each(|host| site.boot(host));
             assert_eq!(site.switch_to(1).await, "1");
+            let backups = site.out().with_file_name("backups");
+            site.until(&format!("backup {}", backups.display()), 0, "").await;
+            let files = redoubt_lab::compare::disks::files_under(&backups).unwrap();
+            let data = fs::read(files.iter().find(|file| file.extension() == Some("rdb".as_ref())).unwrap())
+                .unwrap();
             let snapshot = site.volume(1).join(NODE).join("dump.rdb");
             for is_declared in [false, true] {
                 site.reboot(|site| {
-                    let data = fs::read(&snapshot).unwrap();
                     (0..3).for_each(|host| fs::remove_dir_all(site.volume(host)).unwrap());
                     fs::create_dir_all(snapshot.parent().unwrap()).unwrap();
-                    fs::write(&snapshot, data).unwrap();
+                    fs::write(&snapshot, &data).unwrap();
                     if is_declared {
                         fs::write(snapshot.with_extension("rdb.restore"), "").unwrap();
                     }
