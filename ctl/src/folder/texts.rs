@@ -179,7 +179,7 @@ impl Writer<'_> {
             );
         }
         text.add(
-            "With huge pages, the kernel ends a killed node ten times sooner, and its successor can take over (docs/in-sync.md).",
+            "With huge pages, the kernel ends a killed node sooner, and its successor can take over (docs/in-sync.md).",
             ["disable-thp no"],
         );
         if let Some(limit) = blueprint.maxmemory {
