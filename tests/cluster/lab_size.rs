@@ -78,13 +78,13 @@ fn failovers_cost_no_copy(action: &str) {
 }
 
 #[test]
-#[ignore = "takes half a minute: tests/run --full"]
+#[ignore = "waits for many timeouts"]
 fn killed_masters_cost_no_full_synchronisation_and_need_no_person() {
     failovers_cost_no_copy("kill");
 }
 
 #[test]
-#[ignore = "takes half a minute: tests/run --full"]
+#[ignore = "waits for many timeouts"]
 fn hung_masters_cost_no_full_synchronisation_and_need_no_person() {
     failovers_cost_no_copy("hang");
 }

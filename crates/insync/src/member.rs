@@ -4,8 +4,8 @@
 //!
 //! - asks [`Member::may_serve`] before a command about keys, and [`Member::may_write`] too before a write;
 //! - if [`Member::replies_wait`], asks [`Member::place_of_reply`] or [`Member::place_of_read`] after the command. The reply
-//!   is sent once there is an [`Output::Kept`] of that offset or a later one, even if that output came earlier. An [`Output::Void`] before that
-//!   makes it an error;
+//!   is sent once there is an [`Output::Kept`] of that offset or a later one, even if that output came earlier. An
+//!   [`Output::Void`] before that makes it an error;
 //! - calls [`Member::update`] after everything that happens, and each [`Member::tick_ms`]; then it carries out the outputs;
 //! - passes the state of its file to [`Member::set_disk`], and follows [`Member::syncs`] and [`Member::wants_claim`];
 //! - on a replica, passes the master's terms to [`Member::greeted`] before it asks for data, passes each heartbeat to

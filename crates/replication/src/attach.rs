@@ -134,7 +134,7 @@ impl Feed {
         Err(text.into())
     }
 
-    /// What a replica that asks for `offset` lacks before the backlog, if the node recalls that, and where that ends.
+    /// The stream from a replica's `offset` to the beginning of the backlog, and the offset there, if the refill has it.
     fn try_refill(&self, id: &[u8], offset: i64) -> Option<(Vec<Vec<u8>>, i64)> {
         if self.lineage.can_continue(id, offset, self.backlog.as_deref()) != Err(Mismatch::NotInBacklog) {
             return None;

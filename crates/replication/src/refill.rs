@@ -4,8 +4,8 @@
 //! and after a restart of all nodes nearly every replica lacks some.
 //!
 //! The file has the changes and their offsets, but no heartbeats and no messages. PINGs of the same length stand in for
-//! those, so that offsets go on counting bytes. Since these are not the bytes that the stream had, they go only to nodes
-//! of an in-sync set, which are after the data. They make way as the backlog fills.
+//! those, so that offsets go on counting bytes. Since these are not the bytes that the stream had, they go only to
+//! Redoubt nodes, which need just the data. They make way as the backlog fills.
 
 use std::collections::VecDeque;
 

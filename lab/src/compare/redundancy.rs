@@ -19,7 +19,7 @@ use crate::server::Server;
 
 const PERIOD: Duration = Duration::from_millis(50);
 
-/// What a node says of itself. The greatest value among its nodes holds for a shard.
+/// The state that a node reports. A shard has the greatest state of any of its nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum State {
     DoesNotServe,

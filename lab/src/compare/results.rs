@@ -154,7 +154,7 @@ pub struct Round {
     /// The longest that any one client waited between two acknowledgements.
     #[serde(default)]
     pub longest_pause_ms: Option<f64>,
-    /// What all servers sent to the disk during the load and the recovery.
+    /// The bytes that all servers wrote to the disk during the load and the recovery.
     #[serde(default)]
     pub written_bytes: Option<u64>,
     /// The names of the findings of `redoubtctl status --strict` in the end. Only Redoubt with the files of `init` is asked.
