@@ -145,7 +145,7 @@ fn run(keys: usize) {
 }
 
 fn main() {
-    memory::set_background_purging(true).expect("jemalloc can start a thread");
+    memory::purge::steadily().expect("jemalloc can start a thread");
     let sizes: Vec<usize> = std::env::args().skip(1).map(|n| n.parse().expect("a number of keys")).collect();
     let sizes = if sizes.is_empty() { vec![1_000_000, 10_000_000] } else { sizes };
     sizes.into_iter().for_each(run);

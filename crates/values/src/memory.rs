@@ -21,6 +21,7 @@
 #![allow(unsafe_code)]
 
 pub mod defrag;
+pub mod purge;
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
@@ -28,7 +29,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicIsize};
 
-use tikv_jemalloc_ctl::{background_thread, epoch, raw, stats};
+use tikv_jemalloc_ctl::{epoch, raw, stats};
 use tikv_jemallocator::Jemalloc;
 
 /// How far a thread's count of allocated bytes may run ahead of the global one before it is published.
@@ -285,45 +286,6 @@ pub fn allocator_figures() -> Result<AllocatorFigures, tikv_jemalloc_ctl::Error>
     })
 }
 
-/// Sets whether jemalloc returns freed pages from a background thread. [`MALLOC_CONF`] turns that on from the start,
-/// but a process that daemonizes loses its threads, and has to request this one again.
-///
-/// # Errors
-/// Returns jemalloc's error if it cannot start threads.
-pub fn set_background_purging(on: bool) -> Result<(), tikv_jemalloc_ctl::Error> {
-    background_thread::write(on)
-}
-
-/// Returns all unused pages to the system now (MEMORY PURGE). That takes up to tenths of a second per gigabyte, and the
-/// caller may hold a lock that others wait for. So a separate thread does it, one at a time.
-///
-/// # Errors
-/// Returns the system's error if no thread can be started.
-pub fn purge() -> Result<(), std::io::Error> {
-    static UNDER_WAY: AtomicBool = AtomicBool::new(false);
-    if UNDER_WAY.swap(true, Relaxed) {
-        return Ok(());
-    }
-    let work = || {
-        // Ignore the result: jemalloc refuses only control names that it does not know, which the tests would show.
-        let _ = purge_now();
-        UNDER_WAY.store(false, Relaxed);
-    };
-    let thread = std::thread::Builder::new().name("purge".into()).spawn(work);
-    thread.map(drop).inspect_err(|_| UNDER_WAY.store(false, Relaxed))
-}
-
-fn purge_now() -> Result<(), std::io::Error> {
-    /// `arena.<all arenas>.purge`; 4096 is jemalloc's MALLCTL_ARENAS_ALL.
-    const PURGE_ALL_ARENAS: &std::ffi::CStr = c"arena.4096.purge";
-    use std::ptr::null_mut;
-    // SAFETY: the name is a C string, and this control neither reads nor writes a value.
-    let errno = unsafe {
-        tikv_jemalloc_sys::mallctl(PURGE_ALL_ARENAS.as_ptr(), null_mut(), null_mut(), null_mut(), 0)
-    };
-    if errno == 0 { Ok(()) } else { Err(std::io::Error::from_raw_os_error(errno)) }
-}
-
 /// The number of lookups that are prefetched together.
 pub const LOOK_AHEAD: usize = 16;
 
@@ -380,7 +342,7 @@ mod tests {
     use super::*;
 
     /// Serialises the tests, because the memory counters are global.
-    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+    pub(super) static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
     #[test]
     fn computed_classes_are_jemallocs() {
@@ -451,12 +413,11 @@ mod tests {
         let figures = allocator_figures().unwrap();
         assert!(figures.active >= figures.allocated);
         assert!(figures.resident > 0);
-        purge_now().unwrap();
-        purge().unwrap();
+        purge::begin().unwrap();
     }
 
     #[test]
     fn freed_pages_go_back_without_anybody_allocating() {
-        assert!(background_thread::read().unwrap());
+        assert!(tikv_jemalloc_ctl::background_thread::read().unwrap());
     }
 }

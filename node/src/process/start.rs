@@ -16,6 +16,7 @@ use redoubt_engine::config::{Baseline, Config, Loaded};
 use redoubt_engine::load::Loading;
 use redoubt_net::alarm::Alarm;
 use redoubt_net::tls::Certificates;
+use redoubt_values::memory::purge;
 use redoubt_wire::acl::Users;
 use redoubt_wire::directives::check::Check;
 use redoubt_wire::directives::declared::{EXPORT, Ledger, read_passwords};
@@ -152,7 +153,8 @@ fn start(mut args: Vec<OsString>) -> Result<ExitCode, String> {
     super::crash::set_enabled(config.crash_log_enabled);
     super::crash::log_signals(&config.logfile);
     // Background purging starts a thread, so it comes after the fork.
-    let purges = redoubt_values::memory::set_background_purging(true);
+    let purges =
+        purge::steadily().and_then(|()| if config.disable_thp { Ok(()) } else { purge::only_in_bulk() });
     notice!("Redoubt node {} starting, PID: {}", env!("CARGO_PKG_VERSION"), std::process::id());
     match &config_file {
         Some(file) => notice!("Configuration loaded from {}", file.display()),

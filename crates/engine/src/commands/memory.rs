@@ -319,7 +319,7 @@ fn malloc_stats(_cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled
 
 /// MEMORY PURGE.
 fn purge(_cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    redoubt_values::memory::purge().map_err(|_| CommandError::new("ERR Error purging dirty pages"))?;
+    redoubt_values::memory::purge::begin().map_err(|_| CommandError::new("ERR Error purging dirty pages"))?;
     reply.ok();
     Ok(())
 }

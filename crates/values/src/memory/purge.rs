@@ -1,0 +1,119 @@
+//! When unused pages go back to the system.
+//!
+//! By itself jemalloc returns each page that has been unused for ten seconds. That takes huge pages apart: a loaded dataset
+//! has a gap of a few kilobytes in nearly every one, and the kernel splits a huge page to take a part of it back. So a
+//! process with huge pages returns memory only when there is enough of it.
+//!
+//! The unsafe code here calls jemalloc's controls, each with the type that jemalloc documents for it.
+
+use std::io;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use tikv_jemalloc_ctl::{background_thread, epoch, raw, stats};
+
+/// The interval at which a process with huge pages counts its unused ones.
+const PERIOD: Duration = Duration::from_secs(5);
+/// Such a process keeps one unused page for this many used ones.
+const USED_PER_UNUSED: usize = 10;
+
+/// Makes jemalloc return freed pages from a background thread. [`MALLOC_CONF`](super::MALLOC_CONF) turns that on from the
+/// start, but a process that daemonizes loses its threads, and has to request this one again.
+///
+/// # Errors
+/// Returns jemalloc's error if it cannot start threads.
+pub fn steadily() -> io::Result<()> {
+    background_thread::write(true).map_err(refusal)
+}
+
+/// From now on, returns unused pages only when they exceed a tenth of the used ones.
+///
+/// # Errors
+/// Returns the system's error if no thread can be started. Pages are then returned as before.
+pub fn only_in_bulk() -> io::Result<()> {
+    std::thread::Builder::new().name("purge".into()).spawn(|| {
+        loop {
+            std::thread::sleep(PERIOD);
+            // Ignore errors: jemalloc refuses only control names that it does not know, which the tests would show.
+            if is_worthwhile().unwrap_or(true) {
+                let _ = now();
+            }
+        }
+    })?;
+    // Allocations of many megabytes have an arena of their own, which goes on returning them at once.
+    // SAFETY: the name ends with a zero, and the value is a `ssize_t`.
+    unsafe { raw::write(b"arena.0.dirty_decay_ms\0", -1_isize) }.map_err(refusal)
+}
+
+/// Begins to return all unused pages (MEMORY PURGE). That takes up to tenths of a second per gigabyte, and the caller may
+/// hold a lock that others wait for. So a separate thread does it, one at a time.
+///
+/// # Errors
+/// Returns the system's error if no thread can be started.
+pub fn begin() -> io::Result<()> {
+    static UNDER_WAY: AtomicBool = AtomicBool::new(false);
+    if UNDER_WAY.swap(true, Relaxed) {
+        return Ok(());
+    }
+    let work = || {
+        let _ = now();
+        UNDER_WAY.store(false, Relaxed);
+    };
+    let thread = std::thread::Builder::new().name("purge".into()).spawn(work);
+    thread.map(drop).inspect_err(|_| UNDER_WAY.store(false, Relaxed))
+}
+
+fn is_worthwhile() -> Result<bool, tikv_jemalloc_ctl::Error> {
+    epoch::advance()?;
+    // SAFETY: both names end with a zero, and both values are `size_t`.
+    let (unused_pages, page_bytes): (usize, usize) =
+        unsafe { (raw::read(b"stats.arenas.0.pdirty\0")?, raw::read(b"arenas.page\0")?) };
+    Ok(unused_pages * page_bytes > stats::active::read()? / USED_PER_UNUSED)
+}
+
+fn now() -> io::Result<()> {
+    /// `arena.<all arenas>.purge`; 4096 is jemalloc's MALLCTL_ARENAS_ALL.
+    const PURGE_ALL_ARENAS: &std::ffi::CStr = c"arena.4096.purge";
+    use std::ptr::null_mut;
+    // SAFETY: the name is a C string, and this control neither reads nor writes a value.
+    let errno = unsafe {
+        tikv_jemalloc_sys::mallctl(PURGE_ALL_ARENAS.as_ptr(), null_mut(), null_mut(), null_mut(), 0)
+    };
+    if errno == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(errno)) }
+}
+
+fn refusal(error: tikv_jemalloc_ctl::Error) -> io::Error {
+    io::Error::other(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::alloc::{GlobalAlloc, Layout};
+
+    use tikv_jemallocator::Jemalloc;
+
+    use super::*;
+
+    #[test]
+    fn small_gaps_stay_and_much_free_memory_is_returned() {
+        let _alone = super::super::tests::ONE_AT_A_TIME.lock().unwrap();
+        let layout = Layout::from_size_align(1 << 20, 8).unwrap();
+        steadily().unwrap();
+        // SAFETY: the layout is not empty, and each block is released once, with that layout.
+        unsafe {
+            let blocks = Vec::from_iter((0..1000).map(|_| Jemalloc.alloc(layout)));
+            now().unwrap();
+            let (few, many) = blocks.split_at(20);
+            few.iter().for_each(|block| Jemalloc.dealloc(*block, layout));
+            assert!(!is_worthwhile().unwrap());
+            only_in_bulk().unwrap();
+            many.iter().for_each(|block| Jemalloc.dealloc(*block, layout));
+        }
+        let is_returned = || {
+            std::thread::sleep(Duration::from_millis(100));
+            super::super::allocator_figures().unwrap().resident < 500 << 20
+        };
+        assert!((0..600).any(|_| is_returned()));
+    }
+}
