@@ -5,8 +5,8 @@
 //! connections wait in the kernel.
 //!
 //! A client that opens thousands of connections at once is slow to go on with each. To close such a handshake would waste
-//! its work on both sides, and the client would only begin again. So one that was answered leaves its slot to the next
-//! connection, and waits among the *slow* ones, for as long as the program has descriptors to spare.
+//! its work on both sides, and the client would only begin again. So one that has not begun, or was answered, leaves its
+//! slot to the next connection. It waits among the *slow* ones, for as long as the program has descriptors to spare.
 
 use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;
@@ -138,7 +138,7 @@ impl Handshake<'_> {
                 return Ok(None);
             }
             self.place = self.places.take().await;
-        } else if self.unless_displaced(socket.peek(&mut first)).await? == 0 {
+        } else if self.await_greeting(&mut first).await? == 0 {
             return Err(failure::hung_up());
         }
         self.has_spoken = true;
@@ -159,6 +159,18 @@ impl Handshake<'_> {
         }
         session.check_resumed()?;
         Ok(Some(session))
+    }
+
+    /// Peeks at the peer's `first` byte. A peer that had to leave its slot meanwhile takes one again.
+    async fn await_greeting(&mut self, first: &mut [u8]) -> io::Result<usize> {
+        let error = match self.unless_displaced(self.socket.peek(first)).await {
+            Err(error) if error.kind() == ErrorKind::TimedOut => error,
+            other => return other,
+        };
+        self.place = Some(self.place_among_slow().ok_or(error)?);
+        let count = self.socket.peek(first).await?;
+        self.place = self.places.take().await;
+        Ok(count)
     }
 
     /// A slot among the slow handshakes. The system gives out the lowest descriptor, so a high one shows that few are left.

@@ -101,16 +101,25 @@ async fn silent_connections_give_way_to_a_client_and_are_closed() {
 }
 
 #[tokio::test]
+async fn clients_that_are_slow_to_begin_their_handshakes_give_way_and_still_connect() {
+    slow_clients_connect(1).await;
+}
+
+#[tokio::test]
 async fn clients_that_are_slow_to_end_their_handshakes_give_way_and_still_connect() {
+    slow_clients_connect(2).await;
+}
+
+/// Fills all slots with clients that stop after so many `polls`. The first poll connects, and the second sends the greeting.
+async fn slow_clients_connect(polls: usize) {
     crate::open_files::raise_to(8 * MOST_HANDSHAKES);
     let (mut ports, certificates, mut accepted) = ports();
     ports.listen(&words(&["127.0.0.1"]), &[(0, Takes::Tls)], 1024).unwrap();
     let connect = || Box::pin(dial::to_any([ports.addresses()[0]], None, Some(&certificates)));
     let mut slow = Vec::new();
     for _ in 0..MOST_HANDSHAKES {
-        // The first poll connects, and the second sends the greeting. Nothing reads the answer for now.
         let mut client = connect();
-        for _ in 0..2 {
+        for _ in 0..polls {
             let polled = std::future::poll_fn(|cx| std::task::Poll::Ready(client.as_mut().poll(cx))).await;
             assert!(polled.is_pending());
             tokio::time::sleep(Duration::from_millis(1)).await;
