@@ -83,9 +83,9 @@ pub struct Refiller {
 }
 
 impl Refiller {
-    /// Begins behind a base that holds the data from the offset `changed_at` to `offset`.
-    pub fn after_base(changed_at: u64, offset: u64) -> Refiller {
-        Refiller { next: Some(offset), refill: Some(Refill::at(changed_at)) }
+    /// Begins behind a base whose data have not changed since the offset `changed_at`.
+    pub fn after_base(changed_at: u64) -> Refiller {
+        Refiller { next: None, refill: Some(Refill::at(changed_at)) }
     }
 
     /// Takes in an annotation.

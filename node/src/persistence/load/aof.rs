@@ -299,7 +299,7 @@ impl Load<'_> {
         let figures = self.shared.put_items(&mut loader, put, &Cancel::default()).map_err(damaged)?;
         self.place = figures.place();
         if let (Some(refiller), Some(place)) = (&mut self.refiller, self.place) {
-            *refiller = Refiller::after_base(place.changed_at, place.offset);
+            *refiller = Refiller::after_base(place.changed_at);
         }
         Ok(loader.progress().read)
     }
