@@ -18,7 +18,7 @@ impl Member {
         }
     }
 
-    /// The records whose acknowledged writes this node has, if it can vouch for that to a replica.
+    /// The records that this node can vouch for to a replica: it has all that was acknowledged before the last of them.
     pub fn vouches_for(&self) -> Option<Lossless> {
         self.lossless
             .filter(|lossless| self.is_on() && !self.is_waiting() && self.data_epoch == lossless.until)
@@ -27,7 +27,10 @@ impl Member {
     /// Whether no client was told of the writes that this node has, and that a master lacks which vouches for these
     /// records. The caller has to know that the two nodes share the beginning of their history.
     pub fn may_drop_tail(&self, of_master: Option<Lossless>) -> bool {
-        self.is_on() && of_master.is_some_and(|lossless| lossless.covers(self.data_epoch))
+        // In the epoch that it is still in, a master that is itself a replica may merely be behind.
+        let has_passed =
+            |lossless: Lossless| lossless.covers(self.data_epoch) && self.data_epoch < lossless.until;
+        self.is_on() && of_master.is_some_and(has_passed)
     }
 
     /// Notes the record of `epoch`, whose leader knows of no loss `since` an epoch.
