@@ -14,6 +14,7 @@ use redoubt_lab::history::{self, History};
 use redoubt_lab::scratch::Scratch;
 use redoubt_lab::server::{Server, ServerSpec};
 use redoubt_lab::traffic::{Group, Kind, Profile, Traffic};
+use redoubt_lab::{dataset, wait};
 
 use crate::{Run, ctl, scratch, under_sentinels};
 
@@ -230,6 +231,41 @@ async fn with_released_programs_a_cluster_with_sets_goes_up_and_back() {
     for folders in &up_and_back()[1..] {
         roll_cluster(folders, 1).await;
     }
+}
+
+#[tokio::test]
+#[ignore = "needs the programs that tests/released builds"]
+async fn with_released_programs_a_spare_continues_from_the_file_of_a_restarted_master() {
+    let [_, _, [released, ..]] = up_and_back();
+    let manager = Manager::new(&current());
+    let lines = ["target-sync-replicas 1", "appendfsync always"];
+    let adapt = |_, node| LINES.into_iter().chain(lines).fold(node, ServerSpec::line);
+    let shape = Shape::usual(manager.binaries());
+    let mut deployment = Deployment::start_adapted(&shape, scratch(), adapt, |_, one| one).await.unwrap();
+    dataset::fill(deployment.nodes[0].addr()).await.unwrap();
+    deployment.nodes[2].catches_up(&deployment.nodes[0], LIMIT).await.unwrap();
+    deployment.nodes[2].terminate().await.unwrap();
+    let has_set = async || match deployment.nodes[0].ask::<()>(&["SET", "probe", "1"]).await {
+        Ok(()) => deployment.nodes[1].catches_up(&deployment.nodes[0], LIMIT).await,
+        Err(error) => Err(error),
+    };
+    wait::until("the set goes on", LIMIT, has_set).await.unwrap();
+    // The file has no messages, so PINGs stand in for them.
+    for seed in 0..5 {
+        dataset::churn(deployment.nodes[0].addr(), 50, seed).await.unwrap();
+        let _: u64 = deployment.nodes[0].ask(&["PUBLISH", "channel", "message"]).await.unwrap();
+    }
+    deployment.nodes[..2].iter_mut().for_each(|node| node.kill().unwrap());
+    for node in &mut deployment.nodes[..2] {
+        node.revive().await.unwrap();
+    }
+    manager.install(&released);
+    deployment.nodes[2].revive().await.unwrap();
+
+    let master = &deployment.nodes[deployment.settled(LIMIT).await.unwrap()];
+    dataset::assert_same(master, &deployment.nodes[2]).await.unwrap();
+    assert_eq!(full_syncs_of(master).await, 0);
+    assert!(master.log().contains("bytes from before this node's restart"));
 }
 
 #[tokio::test]
