@@ -62,11 +62,12 @@ impl Drop for FlushOnExit {
 /// jemalloc describes each slab in 128 bytes, which it never returns. So the common sizes whose slabs would have a single
 /// page get four, about as many as the sizes between them have.
 ///
-/// jemalloc asks for transparent huge pages, which the node gets unless `disable-thp` keeps them away.
+/// jemalloc asks for transparent huge pages, which the node gets unless `disable-thp` keeps them away. It also cuts slabs
+/// from free stretches of any size, so that a dataset which is loaded again takes the pages of the one before.
 // SAFETY: jemalloc reads this symbol as a pointer to a C string, which it is. Nothing else has its name.
 #[unsafe(export_name = "_rjem_malloc_conf")]
-pub static MALLOC_CONF: &[u8; 93] =
-    b"background_thread:true,narenas:1,thp:always,slab_sizes:64-64:4|128-128:4|256-256:4|512-512:4\0";
+pub static MALLOC_CONF: &[u8; 121] =
+    b"background_thread:true,narenas:1,thp:always,lg_extent_max_active_fit:64,slab_sizes:64-64:4|128-128:4|256-256:4|512-512:4\0";
 
 /// jemalloc, with every allocation counted in usable bytes.
 pub struct CountingAllocator;
