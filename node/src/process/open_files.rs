@@ -18,8 +18,8 @@ const OWN_FILES: u64 = 32 + 32;
 /// Reserved places, TLS handshakes and HTTP get their descriptors too if the system has them, and otherwise share the node's.
 pub fn make_room(config: &Config) -> u32 {
     let possible = make_room_for(config.maxclients);
-    let handshakes =
-        (MOST_HANDSHAKES + MOST_SLOW) * (u64::from(config.uses_tls()) + u64::from(config.http_tls));
+    let listeners = [config.uses_tls(), config.http_tls, config.cluster_enabled && config.tls_cluster];
+    let handshakes = (MOST_HANDSHAKES + MOST_SLOW) * listeners.map(u64::from).iter().sum::<u64>();
     let http = if config.http_port == 0 { 0 } else { MOST_CONNECTIONS as u64 };
     raise_to(u64::from(possible) + OWN_FILES + u64::from(config.maxclients_reserved) + handshakes + http);
     possible

@@ -54,7 +54,7 @@ impl Handshakes {
             runtime: handle,
             places: Arc::new(Places {
                 free: Arc::new(Semaphore::new((open_files::limit() / 8).clamp(4, MOST_HANDSHAKES) as usize)),
-                slow: Arc::new(Semaphore::new(MOST_SLOW as usize)),
+                slow: Arc::new(Semaphore::new((open_files::limit() / 2).min(MOST_SLOW) as usize)),
                 waiting: watch::Sender::new(0),
             }),
             certificates,
@@ -161,16 +161,14 @@ impl Handshake<'_> {
         Ok(Some(session))
     }
 
-    /// Peeks at the peer's `first` byte. A peer that had to leave its slot meanwhile takes one again.
+    /// Peeks at the peer's `first` byte.
     async fn await_greeting(&mut self, first: &mut [u8]) -> io::Result<usize> {
         let error = match self.unless_displaced(self.socket.peek(first)).await {
             Err(error) if error.kind() == ErrorKind::TimedOut => error,
             other => return other,
         };
         self.place = Some(self.place_among_slow().ok_or(error)?);
-        let count = self.socket.peek(first).await?;
-        self.place = self.places.take().await;
-        Ok(count)
+        self.socket.peek(first).await
     }
 
     /// A slot among the slow handshakes. The system gives out the lowest descriptor, so a high one shows that few are left.
