@@ -22,8 +22,8 @@ pub struct Cut {
     pub db: u32,
 }
 
-/// Finds the place up to which the `increments`, behind their base, hold the data of `offset` in `lineage`. There is none
-/// if the base holds later data, or the files are damaged. `progress` is told the number of bytes read so far. Blocks.
+/// Finds the first command beyond `offset` in `lineage`, if the `increments` hold the data of that offset up to there. They
+/// do not if their base holds later data, or if they are damaged. `progress` is told the number of bytes read so far. Blocks.
 ///
 /// # Errors
 /// A file cannot be read.
@@ -33,18 +33,19 @@ pub fn find_cut(
     offset: u64,
     mut progress: impl FnMut(u64),
 ) -> io::Result<Option<Cut>> {
-    // The offset of the next command, and the offset after the last change or a later one.
-    let (mut next, mut changed_at): (Option<u64>, Option<u64>) = (None, None);
+    // The offset after the last change, or a later one.
+    let mut changed_at: Option<u64> = None;
     let (mut cut, mut read) = (Cut::default(), 0);
-    let holds_data = |changed_at: Option<u64>| changed_at.is_some_and(|changed_at| changed_at <= offset);
     for (increment, path) in increments.iter().enumerate() {
         let mut file = File::open(path)?;
         let mut scanner = Scanner::new(0, file.metadata()?.len());
+        // The offset of the next command. Each increment notes its own, unless it has lost its beginning.
+        let mut next: Option<u64> = None;
         loop {
             cut = Cut { increment, bytes: scanner.whole(), ..cut };
             match scanner.next() {
                 Ok(Step::Command) if next.is_some_and(|next| next >= offset) => {
-                    return Ok(holds_data(changed_at).then_some(cut));
+                    return Ok(changed_at.is_some_and(|changed_at| changed_at <= offset).then_some(cut));
                 }
                 Ok(Step::Command) => {
                     next = next.map(|next| next + scanner.record().len() as u64);
@@ -70,7 +71,7 @@ pub fn find_cut(
             }
         }
     }
-    Ok(holds_data(changed_at).then_some(cut))
+    Ok(None)
 }
 
 /// Collects the last changes of the stream while an append-only file is loaded.
@@ -86,6 +87,11 @@ impl Refiller {
     /// Begins behind a base whose data have not changed since the offset `changed_at`.
     pub fn after_base(changed_at: u64) -> Refiller {
         Refiller { next: None, refill: Some(Refill::at(changed_at)) }
+    }
+
+    /// Begins the next increment, which notes its own offsets.
+    pub fn begin_increment(&mut self) {
+        self.next = None;
     }
 
     /// Takes in an annotation.
@@ -161,8 +167,8 @@ mod tests {
         let first =
             ["@?", "SELECT 3", "@100", "SET k v", "@200", "MULTI", "SELECT 3", "SET k v", "EXEC", "SET k v"];
         let files: [&[&str]; 2] = [&first, &["@?", "SELECT 3", "@400", "SELECT 5", "SET k v"]];
-        let cuts = [100, 127, 150, 279, 306, 450, 500].map(|offset| cut_at(offset, &files).unwrap());
-        assert_eq!(cuts, [(0, 3, 3), (0, 5, 3), (0, 5, 3), (0, 9, 3), (1, 3, 3), (1, 5, 5), (1, 5, 5)]);
+        let cuts = [100, 127, 150, 279, 306].map(|offset| cut_at(offset, &files).unwrap());
+        assert_eq!(cuts, [(0, 3, 3), (0, 5, 3), (0, 5, 3), (0, 9, 3), (1, 3, 3)]);
     }
 
     #[test]
@@ -170,6 +176,13 @@ mod tests {
         assert_eq!(cut_at(99, &[&["@100", "SET k v"]]), None);
         assert_eq!(cut_at(150, &[&["@100", "@?", "SET k v", "@200", "SET k v"]]), None);
         assert_eq!(cut_at(100, &[&["SET k v"]]), None);
+    }
+
+    #[test]
+    fn there_is_no_cut_in_an_increment_that_was_emptied_under_its_writer() {
+        let first = ["@100", "SET k v"];
+        assert_eq!(cut_at(200, &[&first, &[]]), None);
+        assert_eq!(cut_at(154, &[&first, &["SET k v", "SET k v"]]), None);
     }
 
     #[test]
