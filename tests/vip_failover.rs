@@ -3,13 +3,16 @@
 
 mod repeats;
 
+use std::io::{Read, Write};
+use std::net::{IpAddr, TcpStream};
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::Signal;
 use redoubt_lab::binaries::find_in_path;
 use redoubt_lab::netns::isolated;
 use redoubt_lab::scratch::Scratch;
 use redoubt_lab::tls::Tls;
-use redoubt_lab::vip::site::{VIP, VIP6};
+use redoubt_lab::vip::site::{CLIENT, NODE_PORT, VIP, VIP6};
 use redoubt_lab::vip::{Fault, Mover, Shape, Site};
 
 const LIMIT: Duration = Duration::from_secs(40);
@@ -67,6 +70,35 @@ async fn kill_and_start_the_agent(site: &mut Site) {
     println!("an agent that is started again after a second: {outage:?} without service");
 }
 
+/// Stops each kind of process for longer than the lease, while a client of each address waits for a reply.
+async fn stall_each_kind(site: &mut Site) {
+    let (holder, start) = (site.settled().await.unwrap(), Instant::now());
+    let connect =
+        |address: IpAddr| site.net.host(CLIENT).run(|| TcpStream::connect((address, NODE_PORT)).unwrap());
+    let mut clients = [VIP, VIP6].map(connect);
+    type Send = fn(&mut Site, usize, Signal);
+    let kinds: [(&str, u64, Send); 3] = [
+        ("the node", 2, |site, holder, signal| site.node(holder).signal(signal).unwrap()),
+        ("the agent", 1, |site, holder, signal| site.agent(holder).signal(signal).unwrap()),
+        ("all Sentinels", 1, |site, _, signal| {
+            (0..3).for_each(|host| site.sentinel(host).signal(signal).unwrap())
+        }),
+    ];
+    for (kind, seconds, send) in kinds {
+        send(site, holder, Signal::SIGSTOP);
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        clients.iter_mut().for_each(|client| client.write_all(b"PING\r\n").unwrap());
+        send(site, holder, Signal::SIGCONT);
+        for client in &mut clients {
+            let mut reply = [0; 7];
+            client.set_read_timeout(Some(LIMIT)).unwrap();
+            client.read_exact(&mut reply).unwrap_or_else(|error| panic!("after a stall of {kind}: {error}"));
+            assert_eq!(&reply, b"+PONG\r\n");
+        }
+    }
+    assert_eq!(site.holders(start).dual(), Duration::ZERO);
+}
+
 fn rounds_wanted() -> u64 {
     repeats::count("REDOUBT_VIP_ROUNDS", 2, 5)
 }
@@ -98,6 +130,12 @@ mod with_netns {
         on_site("::a_master_that_hangs", usual, async |site| {
             rounds(site, Fault::Sigstop, rounds_wanted()).await;
         });
+    }
+
+    #[test]
+    fn stalls_that_cause_no_failover_cost_no_connection() {
+        let shape = || Shape { addresses: vec![VIP, VIP6], down_after_ms: 10_000, ..usual() };
+        on_site("::stalls_that_cause_no_failover_cost_no_connection", shape, stall_each_kind);
     }
 
     #[test]

@@ -104,6 +104,38 @@ fn with_netns_a_client_that_comes_between_two_holders_is_refused_and_not_left_wa
 }
 
 #[test]
+fn with_netns_connections_outlast_a_suspension_and_are_reset_by_a_release_after_it() {
+    isolated(
+        "change::with_netns_connections_outlast_a_suspension_and_are_reset_by_a_release_after_it",
+        || {
+            let net = Net::new(2).unwrap();
+            let (a, b) = (net.host(0), net.host(1));
+            let listener = a.run(|| std::net::TcpListener::bind(("::", 7)).unwrap());
+            for address in [vip(), vip6()] {
+                on(a, vec![address.clone()], async |platform| {
+                    platform.hold(&address, clock::now() + LONG_LEASE).unwrap();
+                    let mut client = b.run(|| std::net::TcpStream::connect((address.address, 7)).unwrap());
+                    client.set_read_timeout(Some(LIMIT)).unwrap();
+                    let (mut served, _) = listener.accept().unwrap();
+
+                    platform.suspend(&address).unwrap();
+                    assert!(!platform.state(&address).unwrap().present);
+                    std::io::Write::write_all(&mut served, b"x").unwrap();
+                    platform.hold(&address, clock::now() + LONG_LEASE).unwrap();
+                    std::io::Read::read_exact(&mut client, &mut [0]).unwrap();
+
+                    platform.suspend(&address).unwrap();
+                    platform.release(&address).unwrap();
+                    assert!(!platform.state(&address).unwrap().present);
+                    let end = std::io::Read::read(&mut client, &mut [0]).unwrap_err();
+                    assert_eq!(end.kind(), std::io::ErrorKind::ConnectionReset);
+                });
+            }
+        },
+    );
+}
+
+#[test]
 fn with_netns_an_address_that_is_drained_serves_its_connections_and_refuses_new_ones() {
     isolated(
         "change::with_netns_an_address_that_is_drained_serves_its_connections_and_refuses_new_ones",

@@ -37,7 +37,8 @@ pub const NODE_PORT: u16 = 6379;
 pub const SENTINEL_PORT: u16 = 26379;
 /// The number of hosts with a node, a Sentinel and the program that moves the addresses.
 const SERVERS: usize = 3;
-const CLIENT: usize = 3;
+/// The host of the client.
+pub const CLIENT: usize = 3;
 /// The observer host on the client's side of a partition.
 const NEAR: usize = 4;
 /// The observer host on the side of a partition that the client cannot reach.
@@ -286,6 +287,14 @@ impl Site {
     /// Panics if the deployment has no agents.
     pub fn agent(&mut self, host: usize) -> &mut Process {
         self.running[host].agent.as_mut().expect("the agent was started")
+    }
+
+    /// A host's Sentinel.
+    ///
+    /// # Panics
+    /// Panics if the host's Sentinel was not started.
+    pub fn sentinel(&mut self, host: usize) -> &mut Process {
+        self.running[host].sentinel.as_mut().expect("the Sentinel was started")
     }
 
     /// The log of a host's Sentinel.

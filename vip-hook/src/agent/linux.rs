@@ -35,6 +35,7 @@ impl Host for Linux {
             }
             Action::Hold { until } => self.platform.hold(address, until),
             Action::Drop => self.platform.release(address),
+            Action::Suspend => self.platform.suspend(address),
             Action::Announce => self.platform.announce(address),
             Action::Probe => self.platform.probe(address),
         };

@@ -333,7 +333,8 @@ impl<H: Host> Agent<H> {
                 }
                 Output::Platform { index, action } => {
                     let Some(address) = running.holder.address(index).cloned() else { continue };
-                    if action == Action::Drop {
+                    // A silent node would not end its connections, and the next holder waits.
+                    if action == Action::Drop && running.holder.node_answers() {
                         self.host.drain(&address);
                         self.drained_at = clock::now();
                     }
@@ -459,8 +460,8 @@ impl Running {
         let changed = match (action, succeeded) {
             (Action::Hold { .. }, true) => self.on.insert(index),
             // An address that could not be renewed stops answering when its lease is over.
-            (Action::Hold { .. }, false) | (Action::Drop, true) => self.on.remove(&index),
-            (Action::Drop, false) | (Action::Announce | Action::Probe, _) => false,
+            (Action::Hold { .. }, false) | (Action::Drop | Action::Suspend, true) => self.on.remove(&index),
+            (Action::Drop | Action::Suspend, false) | (Action::Announce | Action::Probe, _) => false,
         };
         if changed {
             self.changed = Some(clock::now());

@@ -37,6 +37,7 @@ fn any_input() -> impl Strategy<Value = Input> {
     let action = prop_oneof![
         Just(Action::Hold { until: ms(1_000_400) }),
         Just(Action::Drop),
+        Just(Action::Suspend),
         Just(Action::Announce),
         Just(Action::Probe),
     ];
@@ -54,6 +55,7 @@ fn any_input() -> impl Strategy<Value = Input> {
         1 => any::<bool>().prop_map(Input::Maintenance),
         1 => Just(Input::Leave { why: "the end" }),
         1 => Just(Input::Release),
+        1 => Just(Input::NodeDisconnected),
         4 => (index.clone(), action.clone()).prop_map(|(index, what)| Input::Done { index, what }),
         2 => (index, action).prop_map(|(index, what)| Input::Failed { index, what, error: "EPERM".into() }),
     ]

@@ -34,6 +34,8 @@ pub struct Holder {
     pub(super) probe: Probe,
     /// The node's last reported role, and when it came.
     pub(super) node: Option<(Now, NodeRole)>,
+    /// Whether the node's last answer on the present connection was `master`.
+    pub(super) said_master: bool,
     /// The time since which the node has reported its current role.
     pub(super) node_since: Now,
     /// The current permission to hold the addresses, if there is one.
@@ -86,6 +88,7 @@ impl Holder {
             epochs: Epochs::new(stored_epoch),
             probe: Probe::default(),
             node: None,
+            said_master: false,
             node_since: now,
             proof: None,
             in_sight: false,
@@ -126,11 +129,20 @@ impl Holder {
         !self.held && !self.releasing && self.slots.values().all(Slot::is_off) && self.out.is_empty()
     }
 
+    /// Whether the node has answered its last question.
+    pub fn node_answers(&self) -> bool {
+        !matches!(self.node, Some((_, NodeRole::Busy | NodeRole::Unknown(_))))
+    }
+
     /// Handles an input. `now` never goes back.
     pub fn handle(&mut self, now: Now, input: Input) {
         let now = self.enter(now);
         match input {
-            Input::Node { round, role } => self.node_answered(now, round, role),
+            Input::Node { round, role } => {
+                self.said_master = role == NodeRole::Master;
+                self.node_answered(now, round, role);
+            }
+            Input::NodeDisconnected => self.said_master = false,
             Input::Sentinel { round, sentinel, answer } => {
                 self.sentinel_answered(now, round, sentinel, answer)
             }

@@ -11,6 +11,9 @@ const DEFEND_INTERVAL: std::time::Duration = std::time::Duration::from_secs(10);
 impl Holder {
     /// Carries out the address actions that are due.
     pub(super) fn go_on_with_slots(&mut self, now: Now) {
+        if self.slots.values().any(|slot| slot.suspended_until.is_some_and(|until| now >= until)) {
+            self.end_suspension("no new proof has come");
+        }
         let indices: Vec<usize> = self.slots.keys().copied().collect();
         for index in indices {
             let interval = self.settings.announce_interval;
@@ -33,8 +36,16 @@ impl Holder {
         }
     }
 
-    /// Tells the platform to remove an address, if it may be on the interface.
+    /// Tells the platform to remove an address and to reset its connections, if it may have either.
     pub(super) fn drop_address(&mut self, index: usize) {
+        if let Some(slot) = self.slots.get_mut(&index) {
+            slot.may_be_on |= slot.suspended_until.take().is_some();
+        }
+        self.remove_address(index, Action::Drop);
+    }
+
+    /// Tells the platform to take an address off with `removal`, if it may be on the interface.
+    pub(super) fn remove_address(&mut self, index: usize, removal: Action) {
         let Some(slot) = self.slots.get_mut(&index) else { return };
         // Another program's address, which the platform refused to hold, is left alone.
         if slot.is_foreign() && !slot.on {
@@ -44,7 +55,7 @@ impl Holder {
         if slot.may_be_on {
             slot.drops_under_way += 1;
             slot.retry_drop = None;
-            self.act(index, Action::Drop);
+            self.act(index, removal);
         }
     }
 
@@ -76,12 +87,12 @@ impl Holder {
     pub(super) fn done(&mut self, now: Now, index: usize, what: Action) {
         let held = self.held;
         let Some(slot) = self.slots.get_mut(&index) else { return };
-        let over = slot.error.take_if(|(kind, _)| *kind == std::mem::discriminant(&what)).is_some();
+        let over = slot.error.take_if(|(kind, _)| *kind == kind_of(what)).is_some();
         if over && std::mem::take(&mut slot.failure_told) {
             let (address, interface) = (slot.address.address, slot.address.interface.clone());
             let can = match what {
                 Action::Hold { .. } => "is held now",
-                Action::Drop => "is removed now",
+                Action::Drop | Action::Suspend => "is removed now",
                 Action::Announce => "is announced now",
                 Action::Probe => "is asked for now",
             };
@@ -102,7 +113,7 @@ impl Holder {
                     }
                 }
             }
-            Action::Drop => {
+            Action::Drop | Action::Suspend => {
                 slot.drops_failed = 0;
                 slot.drops_under_way = slot.drops_under_way.saturating_sub(1);
                 // The address is gone only after the last of several pending removals, and not if a new hold follows
@@ -127,7 +138,7 @@ impl Holder {
                 slot.on = false;
                 format!("{address} cannot be held: {error}")
             }
-            Action::Drop => {
+            Action::Drop | Action::Suspend => {
                 slot.drops_under_way = slot.drops_under_way.saturating_sub(1);
                 if !held || slot.leaving {
                     let again = if slot.drops_failed == 0 { now } else { now + DROP_RETRY };
@@ -142,7 +153,7 @@ impl Holder {
             }
             Action::Probe => format!("nobody can be asked whether {address} is in use: {error}"),
         };
-        let kind = std::mem::discriminant(&what);
+        let kind = kind_of(what);
         slot.error = Some((kind, text.clone()));
         if let Some(more) = slot.error_logs.entry(kind).or_default().permit(now) {
             slot.failure_told = true;
@@ -176,7 +187,9 @@ impl Holder {
         } else if state.present && state.ours && slot.is_off() {
             // A previous agent left the address; it may stay if the first round of queries proves that it should.
             slot.may_be_on = true;
-            if !self.adopting {
+            if slot.suspended_until.is_some() {
+                self.remove_address(index, Action::Suspend);
+            } else if !self.adopting {
                 self.drop_address(index);
             }
         }
@@ -189,6 +202,7 @@ impl Holder {
         if self.held {
             return self.claimed_while_held(now, index, by);
         }
+        self.end_suspension("another host answers for an address");
         self.probe.claimed(Claim { at: now, index, by });
         if self.probe.is_blocked() {
             self.warn_of_claim(now, index, by, "it is not taken before that ends");
@@ -216,6 +230,11 @@ impl Holder {
         let names: Vec<String> = addresses.map(|slot| slot.address.address.to_string()).collect();
         names.join(", ")
     }
+}
+
+/// The kind under which an action's failures are kept. A suspension that has failed is repeated as a drop.
+fn kind_of(action: Action) -> std::mem::Discriminant<Action> {
+    std::mem::discriminant(if action == Action::Suspend { &Action::Drop } else { &action })
 }
 
 /// A link-layer address as people write it.

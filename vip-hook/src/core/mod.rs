@@ -35,9 +35,18 @@
 //!
 //! Epochs are no part of it. They keep Sentinels that were away from moving the addresses back (see `epoch`).
 //!
+//! # What keeps clients connected
+//!
+//! The argument rests on the Sentinels' votes, and not on the node's answer. So a holder may renew its lease while its node
+//! is *busy*: silent on the connection on which it last said `master`. Silence never takes an address, and never counts
+//! without a majority.
+//!
+//! A lease that runs out is no move. The addresses are *suspended*: they stop answering, but their connections are reset
+//! only once another host is named or answers for them, or after a long wait. A short stall thus only delays clients.
+//!
 //! # Who does what
 //!
-//! `round` asks, `votes` weighs the answers, `epoch` remembers, `proof` turns them into holding and letting go, `probe`
+//! `round` asks, `votes` weighs the answers, `epoch` remembers, `proof` turns them into holding, `release` ends that, `probe`
 //! looks for others who answer, `host` and `slot` see to the addresses here, `announce` tells the neighbours, `view`
 //! explains. `holder` is the entry point. `sim` runs whole deployments of it against models, on virtual time.
 
@@ -53,6 +62,7 @@ mod limited;
 mod mistakes;
 mod probe;
 mod proof;
+mod release;
 mod round;
 #[cfg(test)]
 mod sim;

@@ -1,4 +1,4 @@
-//! Turns the Sentinels' answers into a proof, and a proof into holding and releasing the addresses.
+//! Turns the Sentinels' answers into a proof, and a proof into holding the addresses.
 
 use std::time::Duration;
 
@@ -6,13 +6,8 @@ use super::holder::{Holder, Proof};
 use super::mistakes::Mistake;
 use super::probe::Verdict;
 use super::round::{Over, Stage};
-use super::slot::Slot;
 use super::types::{Action, Answer, Level, NodeRole, Now, OnConflict, OnQuorumLoss, Output};
 use super::votes::{Tally, needed_age};
-
-/// How long before the end of its lease a holder releases the addresses by itself, so that the kernel's lease is the
-/// second line of defence and not the first.
-const EARLY: Duration = Duration::from_millis(15);
 
 /// The maximum interval between rounds while a majority names this host but another's lease has yet to end: the other
 /// may announce its release at any time.
@@ -35,7 +30,9 @@ impl Holder {
             self.log(Level::Debug, format!("The node of {} now says: {role}.", self.settings.master));
         }
         match role {
-            NodeRole::Master if self.permitted() => {
+            NodeRole::Master | NodeRole::Busy
+                if self.permitted() && (self.held || role == NodeRole::Master) =>
+            {
                 self.rounds.asked_sentinels(now);
                 for sentinel in 0..self.votes.len() {
                     let address = self.votes.ask_about(sentinel);
@@ -43,7 +40,7 @@ impl Holder {
                     self.output(Output::AskSentinel { round, sentinel, address });
                 }
             }
-            NodeRole::Master | NodeRole::Unknown(_) => {
+            NodeRole::Master | NodeRole::Busy | NodeRole::Unknown(_) => {
                 self.look_at_sentinels(now, round);
                 self.end_without_proof();
             }
@@ -84,6 +81,11 @@ impl Holder {
         if self.votes.note(&self.settings, now, round, sentinel, answer) {
             self.rounds.hint();
         }
+        if self.is_suspended()
+            && self.has_lost(self.votes.others_named(&self.settings, self.epochs.highest()))
+        {
+            self.end_suspension("the Sentinels name another host");
+        }
         let common = self.votes.common_epoch(now);
         if let Some(before) = self.epochs.agreed(now, common) {
             let epoch = self.epochs.highest();
@@ -112,6 +114,7 @@ impl Holder {
             && let Some(round) = self.rounds.current()
         {
             match round.stage {
+                Stage::Node if self.said_master => self.node_answered(now, round.id, NodeRole::Busy),
                 Stage::Node => {
                     self.node_answered(now, round.id, NodeRole::Unknown("no answer to ROLE in time".into()));
                 }
@@ -133,7 +136,7 @@ impl Holder {
             self.prove(now, round.began, tally.good);
             self.adopting = false;
             self.rounds.end(self.idle_or_busy_period());
-        } else if self.has_lost(&tally) {
+        } else if self.has_lost(tally.other) {
             // Release at once: nothing is gained by waiting for the end of the lease, and the new owner may be waiting.
             self.in_sight = false;
             self.let_go(now, Level::Notice, "the Sentinels name another host");
@@ -155,10 +158,10 @@ impl Holder {
 
     /// Whether enough Sentinels name another host that no majority can name this one. A host that holds on without a
     /// majority requires a majority for another.
-    fn has_lost(&self, tally: &Tally) -> bool {
+    fn has_lost(&self, others: usize) -> bool {
         match self.settings.on_quorum_loss {
-            OnQuorumLoss::Release => tally.other + self.votes.majority() > self.votes.len(),
-            OnQuorumLoss::Hold => tally.other >= self.votes.majority(),
+            OnQuorumLoss::Release => others + self.votes.majority() > self.votes.len(),
+            OnQuorumLoss::Hold => others >= self.votes.majority(),
         }
     }
 
@@ -212,7 +215,7 @@ impl Holder {
     /// `on-quorum-loss: hold`: a holder without a majority goes on while its node is a master and no majority names
     /// another (which has been checked before).
     fn hold_on(&mut self, began: Now) {
-        if self.settings.on_quorum_loss != OnQuorumLoss::Hold || !self.held {
+        if self.settings.on_quorum_loss != OnQuorumLoss::Hold || !self.held || !self.node_answers() {
             return;
         }
         let until = began + self.settings.lease;
@@ -250,26 +253,11 @@ impl Holder {
         let Some(slot) = self.slots.get_mut(&index) else { return };
         slot.may_be_on = true;
         slot.retry_drop = None;
+        slot.suspended_until = None;
         let announce = slot.announcements.retry() && slot.on;
         self.act(index, Action::Hold { until: proof.until });
         if announce {
             self.act(index, Action::Announce);
-        }
-    }
-
-    /// The time at which the holder releases the addresses by itself, unless the lease is renewed.
-    pub(super) fn let_go_at(&self, proof: Proof) -> Now {
-        proof.until.saturating_sub(EARLY)
-    }
-
-    pub(super) fn expire(&mut self, now: Now) {
-        if let Some(proof) = self.proof
-            && self.let_go_at(proof) <= now
-        {
-            let why = format!("the lease ends without a new proof: {}", self.why_no_proof(now));
-            self.let_go(now, Level::Warning, &why);
-            self.proof = None;
-            self.probe.proof_gone();
         }
     }
 
@@ -333,58 +321,6 @@ impl Holder {
             slot.announcements.start(now);
         }
         self.renew();
-    }
-
-    /// Releases all addresses now. Earlier proofs and pending questions no longer count.
-    pub(super) fn let_go(&mut self, now: Now, level: Level, why: &str) {
-        if self.proof.take().is_some() {
-            self.probe.proof_gone();
-        }
-        self.in_sight = false;
-        if !self.held {
-            return;
-        }
-        self.held = false;
-        self.releasing = true;
-        self.let_go_because = Some((now, why.to_owned()));
-        let indices: Vec<usize> = self.slots.keys().copied().collect();
-        for index in indices {
-            self.drop_address(index);
-        }
-        self.log(level, format!("Letting go of {}: {why}.", self.names()));
-        if !self.planted.is(Mistake::EarlyRelease) {
-            self.rounds.void();
-        }
-    }
-
-    /// Notifies the Sentinels of the release, once every address is certainly removed.
-    ///
-    /// After the notification no answer to an earlier query counts: a Sentinel that has read it forgets that it vouched
-    /// for this host, so another may hold the addresses at once.
-    pub(super) fn tell_released(&mut self, now: Now) {
-        let early = self.planted.is(Mistake::EarlyRelease);
-        // A previous agent that was killed may have left an address with some of its lease, so wait for netlink's
-        // report.
-        let heir = now < self.born + needed_age(&self.settings);
-        let certainly_off = |slot: &Slot| slot.is_off() && (!heir || slot.state.is_some());
-        let off = early || self.slots.values().all(certainly_off);
-        if !self.releasing || self.held || !off {
-            return;
-        }
-        self.releasing = false;
-        for address in std::mem::take(&mut self.asked_about) {
-            self.output(Output::TellReleased { address });
-        }
-        if early {
-            return;
-        }
-        if self.proof.take().is_some() {
-            self.probe.proof_gone();
-        }
-        let waits_for_sentinels = |round: super::round::Round| round.stage != Stage::Node;
-        if self.rounds.current().is_some_and(waits_for_sentinels) {
-            self.rounds.void();
-        }
     }
 
     /// Handles another host's claim of an address that this host holds.

@@ -81,13 +81,15 @@ pub enum OnConflict {
 /// An event that the driver passes to the state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// The local node's answer to [`Output::AskNode`], or that none came in time.
+    /// The local node's answer to [`Output::AskNode`], however late, or the reason why none will come.
     Node {
         /// The number of the round of queries that this answer belongs to.
         round: u64,
         /// The node's reported role.
         role: NodeRole,
     },
+    /// The connection to the local node has ended.
+    NodeDisconnected,
     /// A Sentinel's answer to [`Output::AskSentinel`] or [`Output::LookAtSentinel`], or that there was none.
     Sentinel {
         /// The number of the round of queries that this answer belongs to.
@@ -158,6 +160,8 @@ pub enum NodeRole {
     Waiting,
     /// A master that refuses its clients, since it reaches neither its in-sync set nor the Sentinels.
     Stalled,
+    /// The node has not answered in time on the connection on which it last said `master`, as during a slow command.
+    Busy,
     /// The node's `ROLE` reply was `slave`.
     Replica,
     /// The connection to the node is refused: its process is gone.
@@ -285,8 +289,10 @@ pub enum Action {
         /// The end of the lease, on the clock of [`Now`].
         until: Now,
     },
-    /// Stop answering for the address at once (end the kernel's lease first), then remove it.
+    /// Stop answering for the address at once (end the kernel's lease first), reset its connections, then remove it.
     Drop,
+    /// Like `Drop`, but leave the connections alone. They go on after a `Hold`, and are reset by a `Drop`.
+    Suspend,
     /// Send one announcement: gratuitous ARP with both opcodes, or an unsolicited neighbour advertisement.
     Announce,
     /// Send one probe for other hosts that answer for the address (ARP probe, neighbour solicitation from ::).

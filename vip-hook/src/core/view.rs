@@ -155,7 +155,8 @@ impl Holder {
                     self.settings.master
                 );
             }
-            Some((_, NodeRole::Master)) => {}
+            Some((_, NodeRole::Busy)) if !self.held => return "the local node is busy, or hangs".into(),
+            Some((_, NodeRole::Master | NodeRole::Busy)) => {}
         }
         let votes: Vec<Option<Vote>> = self.votes.last_votes(&self.settings, self.epochs.highest()).collect();
         let count = |wanted: fn(&Vote) -> bool| votes.iter().flatten().filter(|vote| wanted(vote)).count();
@@ -247,6 +248,7 @@ impl fmt::Display for NodeRole {
             NodeRole::Master => f.write_str("master"),
             NodeRole::Waiting => f.write_str("master that waits for its in-sync set"),
             NodeRole::Stalled => f.write_str("master that is cut off from its in-sync set"),
+            NodeRole::Busy => f.write_str("nothing, and it was the master a moment ago"),
             NodeRole::Replica => f.write_str("replica"),
             NodeRole::Gone => f.write_str("nothing, it refuses connections"),
             NodeRole::Unknown(what) => write!(f, "nothing ({what})"),

@@ -211,6 +211,11 @@ impl Votes {
         })
     }
 
+    /// The number of Sentinels whose last answer has named another host.
+    pub(super) fn others_named(&self, settings: &Settings, highest: u64) -> usize {
+        self.last_votes(settings, highest).filter(|vote| *vote == Some(Vote::Other)).count()
+    }
+
     /// The epoch that all Sentinels report in recent answers, if they agree on one.
     pub(super) fn common_epoch(&self, now: Now) -> Option<u64> {
         let mut epochs = self.voters.iter().map(|voter| {

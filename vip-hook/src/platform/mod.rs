@@ -23,7 +23,7 @@ pub mod netlink;
 pub mod packet;
 mod sys;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::future::pending;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -64,6 +64,8 @@ pub struct Platform {
     fenced: HashMap<String, u32>,
     /// Until when the kernel keeps each address by its lifetime alone.
     kept: HashMap<VirtualAddress, Now>,
+    /// The addresses that this process has held, and whose connections it has not reset since.
+    served: HashSet<IpAddr>,
     arp: Option<PacketSocket>,
     ndp: Option<PacketSocket>,
 }
@@ -103,6 +105,7 @@ impl Platform {
             fence: fence::Kernel::open(),
             fenced: HashMap::new(),
             kept: HashMap::new(),
+            served: HashSet::new(),
             arp: None,
             ndp: None,
         };
@@ -177,6 +180,8 @@ impl Platform {
         if kept.is_err() {
             // Ignore an error from closing the fence: the first failure is the one to report.
             let _ = self.close_fence(address);
+        } else {
+            self.served.insert(address.address);
         }
         kept
     }
@@ -193,14 +198,33 @@ impl Platform {
         }
     }
 
-    /// Stops answering for an address at once, then removes it where this program had added it.
+    /// Stops answering for an address at once, resets its connections, and removes it where this program had added it.
     pub fn release(&mut self, address: &VirtualAddress) -> Result<()> {
-        let was_open = self.fence.as_ref().is_ok_and(|fence| fence.is_open(address.address));
-        let closed = self.close_fence(address);
-        if was_open {
+        if self.served.remove(&address.address)
+            && let Ok(fence) = &mut self.fence
+        {
+            let (was_open, is_complete) = (fence.is_open(address.address), fence.is_complete());
+            fence.reject(address.address);
             // Ignore errors: if the kernel cannot reset connections, clients find out by their timeouts.
+            if fence.close(address.address).is_ok() && !was_open && is_complete {
+                let _ = self.add_behind_fence(address);
+            }
             let _ = connections::reset(address.address);
         }
+        self.suspend(address)
+    }
+
+    /// Adds an address while its fence is closed, since the kernel sends resets only from an address that it has.
+    fn add_behind_fence(&mut self, address: &VirtualAddress) -> Result<()> {
+        // Another program may have flushed the rules since they were last needed.
+        self.raise_fence()?;
+        let interface = self.link_of(address)?.index;
+        self.keep(address, interface, clock::now())
+    }
+
+    /// Like [`Platform::release`], but leaves the connections alone. They go on if the address is held again.
+    pub fn suspend(&mut self, address: &VirtualAddress) -> Result<()> {
+        let closed = self.close_fence(address);
         self.kept.remove(address);
         let caught_up = self.monitor.catch_up();
         let there: Vec<Assigned> = self.monitor.assigned(address.address).cloned().collect();
@@ -310,7 +334,7 @@ impl Platform {
         self.kept.insert(address.clone(), now + Duration::from_secs(valid_s.into()));
         // Without a fence the address answers as soon as it is added, so check that the lease has not ended meanwhile.
         if self.fence.is_err() && clock::now() >= until {
-            self.release(address)?;
+            self.suspend(address)?;
             return Err(PlatformError::Refused(format!(
                 "the proof for {} was over before the address was there",
                 address.address

@@ -2,6 +2,8 @@
 //!
 //! There is no pause between attempts to connect: one is made for each question, since a refused attempt is an answer,
 //! and at once when the connection ends, since what is asked next decides whether the address stays.
+//!
+//! Late answers are passed on too, and silence is not: the state machine has to know the node's last word on a connection.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -102,6 +104,7 @@ impl Task {
             match opened {
                 Ok(connection) => {
                     let Some(ended) = self.serve(connection, &mut waiting).await else { return };
+                    self.tell(Input::NodeDisconnected).await;
                     for question in waiting.give_up() {
                         self.answer(question, NodeRole::Unknown(ended.why.clone())).await;
                     }
@@ -147,7 +150,7 @@ impl Task {
                     let question = question?;
                     waiting.push(question.round, Some(question.until));
                 }
-                () = sleep_until(waiting.due()) => self.give_up_overdue(waiting, "no connection").await,
+                () = sleep_until(waiting.due()) => self.give_up_overdue(waiting).await,
             }
         }
     }
@@ -173,11 +176,9 @@ impl Task {
                 reply = connection.next() => match reply {
                     Ok(reply) if talk.took_info(&reply) => {}
                     Ok(reply) => match asked.pop() {
-                        Some((round, until)) => {
+                        Some((round, _)) => {
                             was_of_use = true;
-                            if until.is_some() {
-                                self.answer(round, answers::role_in_set(&reply, talk.state)).await;
-                            }
+                            self.answer(round, answers::role_in_set(&reply, talk.state)).await;
                         }
                         None => break "it answers what was not asked".into(),
                     },
@@ -186,7 +187,6 @@ impl Task {
                 question = self.queue.recv() => {
                     let question = question?;
                     if asked.is_full() {
-                        self.answer(question.round, NodeRole::Unknown("it answers nothing".into())).await;
                         continue;
                     }
                     asked.push(question.round, Some(question.until));
@@ -195,7 +195,7 @@ impl Task {
                     }
                 }
                 () = sleep_until(asked.due()) => {
-                    self.give_up_overdue(&mut asked, "no answer").await;
+                    asked.overdue().for_each(drop);
                     if asked.is_silent() {
                         break format!("no answer for {} s", TIMEOUT.as_secs());
                     }
@@ -206,10 +206,10 @@ impl Task {
         Some(Ended { why, was_of_use })
     }
 
-    async fn give_up_overdue(&self, waiting: &mut Pipeline<u64>, what: &str) {
+    async fn give_up_overdue(&self, waiting: &mut Pipeline<u64>) {
         let overdue: Vec<u64> = waiting.overdue().copied().collect();
         for round in overdue {
-            let why = format!("{what} within {} ms", QUESTION_LIMIT.as_millis());
+            let why = format!("no connection within {} ms", QUESTION_LIMIT.as_millis());
             self.answer(round, NodeRole::Unknown(why)).await;
         }
     }

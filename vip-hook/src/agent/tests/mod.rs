@@ -94,13 +94,16 @@ async fn a_minority_is_not_enough() {
 }
 
 #[tokio::test]
-async fn a_node_that_hangs_loses_the_address_before_the_lease_is_over() {
-    let stage = Stage::new(&REDOUBT).await;
+async fn a_node_that_hangs_keeps_the_address_until_the_sentinels_name_another() {
+    let stage = Stage::with(&REDOUBT, "lease-ms: 2000", |_, _| ()).await;
     stage.until_on().await;
     stage.node.plays().hangs = true;
-    let last = clock::now();
-    stage.until_off().await;
-    assert!(stage.hosted().longest <= last + LEASE, "what the node said last is the last proof");
+    let end_of_lease = clock::now() + Duration::from_secs(2);
+    eventually("the lease is renewed", || stage.hosted().longest > end_of_lease).await;
+    for sentinel in &stage.sentinels {
+        sentinel.plays().names = "127.0.0.1:1".parse().unwrap();
+    }
+    eventually("the address is dropped", || stage.hosted().count("drop") == 1).await;
 }
 
 #[tokio::test]

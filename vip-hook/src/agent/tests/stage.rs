@@ -87,6 +87,10 @@ impl Host for PlayedHost {
                 hosted.on.remove(&ip);
                 "drop"
             }
+            Action::Suspend => {
+                hosted.on.remove(&ip);
+                "suspend"
+            }
             Action::Announce => "announce",
             Action::Probe => "probe",
         };

@@ -111,7 +111,7 @@ impl World {
                 self.hosts[host].platform.push_back((index, action));
                 match action {
                     Action::Hold { .. } => self.note_adding(host, index),
-                    Action::Drop => self.check_drop(host, index),
+                    Action::Drop | Action::Suspend => self.check_drop(host, index),
                     Action::Announce | Action::Probe => {}
                 }
                 self.go_on_with_platform(host);
@@ -214,7 +214,7 @@ impl World {
                     self.tell_of_address(host, number, 1);
                 }
             }
-            Action::Drop => {
+            Action::Drop | Action::Suspend => {
                 let address = &mut it.kernel[number];
                 let vanished = address.present && address.ours;
                 if address.ours {

@@ -45,6 +45,9 @@ impl World {
                 let hangs = matches!(fault, Fault::NodeHangs { .. });
                 self.hosts[host].node = if hangs { Process::Hangs } else { Process::Dead };
                 self.hosts[host].node_inbox.clear();
+                if !hangs {
+                    self.wish(host, Input::NodeDisconnected);
+                }
                 self.after(lasts, Event::NodeReturns { host });
             }
             Fault::SentinelRestarts { sentinel, lasts } => {
@@ -190,7 +193,7 @@ impl World {
             outputs.push(output);
         }
         let dropped = |output: &Output| match output {
-            Output::Platform { index, action: Action::Drop } => {
+            Output::Platform { index, action: Action::Drop | Action::Suspend } => {
                 self.hosts[host].holder.address(*index) == Some(&virtual_address(0))
             }
             _ => false,

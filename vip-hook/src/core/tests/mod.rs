@@ -1,6 +1,7 @@
 //! Tests of one holder, given the answers of its node, its Sentinels and its platform; `stage` mocks these.
 
 mod stage;
+mod stalls;
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -16,6 +17,10 @@ const LEFT: AddressState = AddressState { link_up: true, present: true, ours: tr
 
 fn dropped(stage: &Stage) -> bool {
     stage.actions().contains(&Action::Drop)
+}
+
+fn suspended(stage: &Stage) -> bool {
+    stage.actions().contains(&Action::Suspend)
 }
 
 #[test]
@@ -85,7 +90,7 @@ fn lets_go_a_little_before_the_lease_ends_and_says_so_once_all_is_off() {
     stage.run((until - stage.now).as_millis() as u64 - 17);
     assert!(stage.holds());
     stage.run(3);
-    assert!(!stage.holds() && dropped(&stage));
+    assert!(!stage.holds() && suspended(&stage));
     assert_eq!(stage.released(), 1);
     assert!(stage.now < until);
 }
@@ -110,7 +115,7 @@ fn a_process_that_stood_still_drops_before_it_reads_what_waits() {
     }
     stage.settle();
     assert!(!stage.holds());
-    assert_eq!(stage.actions(), [Action::Drop]);
+    assert_eq!(stage.actions(), [Action::Suspend]);
 }
 
 #[test]
@@ -122,17 +127,6 @@ fn a_replica_lets_go_at_once_and_so_does_one_whose_node_is_gone() {
         stage.run(6);
         assert!(!stage.holds() && dropped(&stage) && stage.released() > 0);
     }
-}
-
-#[test]
-fn a_hung_node_costs_the_lease_and_no_more() {
-    let mut stage = Stage::holding(settings());
-    stage.role = None;
-    stage.run(250);
-    assert!(stage.holds());
-    stage.run(150);
-    assert!(!stage.holds() && dropped(&stage));
-    assert!(stage.logged("does not say its role") > 0, "{:?}", stage.out);
 }
 
 #[test]
@@ -300,7 +294,7 @@ fn what_was_let_go_of_meanwhile_is_not_announced() {
     stage.settle();
     assert_eq!(
         stage.actions().into_iter().filter(|action| *action != Action::Probe).collect::<Vec<_>>(),
-        [Action::Drop; 2]
+        [Action::Suspend; 2]
     );
 }
 

@@ -321,16 +321,21 @@ impl Kernel {
         self.connection.batch(batch.finish()).map_err(|error| PlatformError::kernel(what())(error.errno))
     }
 
+    /// Makes the closed fence answer TCP packets for an address with a reset, for a moment.
+    pub fn reject(&mut self, address: IpAddr) {
+        let mut batch = Batch::new(TABLE);
+        batch.put(TableFamily::Netdev, Set::Left, address, Some(RESET_FOR));
+        // Ignore errors: the fence then drops these packets.
+        let _ = self.connection.batch(batch.finish());
+    }
+
+    /// Whether a closed fence keeps an address from answering on every way in, and from naming itself.
+    pub fn is_complete(&self) -> bool {
+        self.egress && self.others.len() == 2
+    }
+
     /// Closes the fence for an address at once; nothing happens if it was not open.
     pub fn close(&mut self, address: IpAddr) -> Result<()> {
-        // Reset connections only if the fence is still open: after a lease that has run out the address may well come
-        // back, and its connections with it.
-        if self.is_open(address) {
-            let mut batch = Batch::new(TABLE);
-            batch.put(TableFamily::Netdev, Set::Left, address, Some(RESET_FOR));
-            // Enable the TCP resets in a separate transaction, so that its failure cannot keep the fence open.
-            let _ = self.connection.batch(batch.finish());
-        }
         let mut batch = Batch::new(TABLE);
         batch.put(TableFamily::Netdev, Set::Live, address, None);
         for &family in &self.others {
