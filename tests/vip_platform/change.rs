@@ -119,7 +119,9 @@ fn with_netns_connections_outlast_a_suspension_and_are_reset_by_a_release_after_
                     let (mut served, _) = listener.accept().unwrap();
 
                     platform.suspend(&address).unwrap();
-                    assert!(!platform.state(&address).unwrap().present);
+                    let to = SocketAddr::new(address.address, 7);
+                    let attempt = b.run(|| std::net::TcpStream::connect_timeout(&to, ms(200)));
+                    assert_eq!(attempt.unwrap_err().kind(), std::io::ErrorKind::TimedOut);
                     std::io::Write::write_all(&mut served, b"x").unwrap();
                     platform.hold(&address, clock::now() + LONG_LEASE).unwrap();
                     std::io::Read::read_exact(&mut client, &mut [0]).unwrap();

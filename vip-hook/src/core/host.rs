@@ -184,12 +184,10 @@ impl Holder {
                     self.log(Level::Warning, text);
                 }
             }
-        } else if state.present && state.ours && slot.is_off() {
+        } else if state.present && state.ours && slot.is_off() && slot.suspended_until.is_none() {
             // A previous agent left the address; it may stay if the first round of queries proves that it should.
             slot.may_be_on = true;
-            if slot.suspended_until.is_some() {
-                self.remove_address(index, Action::Suspend);
-            } else if !self.adopting {
+            if !self.adopting {
                 self.drop_address(index);
             }
         }

@@ -287,7 +287,8 @@ impl Holder {
     /// Takes the addresses if the proof, which has existed since `since`, may be acted on now.
     fn decide(&mut self, now: Now, since: Now) {
         // Addresses that a previous agent held on this host until a moment ago need no probing.
-        let adopted = !self.probe.is_blocked() && self.slots.values().all(|slot| slot.may_be_on);
+        let adopted = !self.probe.is_blocked()
+            && self.slots.values().all(|slot| slot.may_be_on && slot.drops_under_way == 0);
         let verdict =
             if adopted { Verdict::Take } else { self.probe.verdict(now, since, self.settings.on_conflict) };
         match verdict {

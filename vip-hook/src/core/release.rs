@@ -6,15 +6,12 @@ use super::holder::{Holder, Proof};
 use super::mistakes::Mistake;
 use super::round::Stage;
 use super::slot::Slot;
-use super::types::{Action, Level, Now, Output};
+use super::types::{Action, LONGEST_SUSPENSION, Level, Now, Output};
 use super::votes::needed_age;
 
 /// How long before the end of its lease a holder releases the addresses by itself, so that the kernel's lease is the
 /// second line of defence and not the first.
 const EARLY: Duration = Duration::from_millis(15);
-
-/// How long connections wait for an address whose lease has run out. It is a Sentinel's default for down-after.
-const LONGEST_SUSPENSION: Duration = Duration::from_secs(30);
 
 impl Holder {
     /// The time at which the holder releases the addresses by itself, unless the lease is renewed.

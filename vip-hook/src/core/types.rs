@@ -291,7 +291,8 @@ pub enum Action {
     },
     /// Stop answering for the address at once (end the kernel's lease first), reset its connections, then remove it.
     Drop,
-    /// Like `Drop`, but leave the connections alone. They go on after a `Hold`, and are reset by a `Drop`.
+    /// Stop answering for the address at once, but leave its connections alone. They go on after a `Hold`, and are reset
+    /// by a `Drop`. The address may stay on its interface meanwhile.
     Suspend,
     /// Send one announcement: gratuitous ARP with both opcodes, or an unsolicited neighbour advertisement.
     Announce,
@@ -312,6 +313,9 @@ pub enum Level {
 
 /// The timeout for an answer from the node or a Sentinel; a later one is ignored. The state machine enforces it itself.
 pub const QUESTION_LIMIT: Duration = Duration::from_millis(100);
+
+/// How long connections wait for an address whose lease has run out. It is a Sentinel's default for down-after.
+pub const LONGEST_SUSPENSION: Duration = Duration::from_secs(30);
 
 /// By how much the time since a Sentinel named another host must exceed the lease: what clocks, timers and the
 /// kernel's granularity may differ by.

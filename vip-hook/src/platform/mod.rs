@@ -39,7 +39,7 @@ use self::monitor::Monitor;
 use self::netlink::{Connection, Family};
 use self::packet::{Heard, PacketSocket};
 use crate::clock;
-use crate::core::types::{AddressState, Now, VirtualAddress};
+use crate::core::types::{AddressState, LONGEST_SUSPENSION, Now, VirtualAddress};
 
 /// By how much the kernel may end an address's lifetime early: it rounds its timers (`ADDRCONF_TIMER_FUZZ`, a quarter
 /// of a second).
@@ -203,27 +203,34 @@ impl Platform {
         if self.served.remove(&address.address)
             && let Ok(fence) = &mut self.fence
         {
-            let (was_open, is_complete) = (fence.is_open(address.address), fence.is_complete());
             fence.reject(address.address);
-            // Ignore errors: if the kernel cannot reset connections, clients find out by their timeouts.
-            if fence.close(address.address).is_ok() && !was_open && is_complete {
-                let _ = self.add_behind_fence(address);
-            }
+            // Ignore errors: the removal closes the fence again, and without resets clients find out by their timeouts.
+            let _ = fence.close(address.address);
             let _ = connections::reset(address.address);
         }
-        self.suspend(address)
+        self.remove(address)
     }
 
-    /// Adds an address while its fence is closed, since the kernel sends resets only from an address that it has.
-    fn add_behind_fence(&mut self, address: &VirtualAddress) -> Result<()> {
-        // Another program may have flushed the rules since they were last needed.
+    /// Stops answering for an address at once, but leaves its connections alone. They go on if it is held again.
+    ///
+    /// The kernel can end a connection only from an address that it has. So behind a complete fence the address stays.
+    pub fn suspend(&mut self, address: &VirtualAddress) -> Result<()> {
+        let is_complete = self.fence.as_ref().is_ok_and(fence::Kernel::is_complete);
+        if is_complete && self.keep_behind_fence(address).is_ok() { Ok(()) } else { self.remove(address) }
+    }
+
+    fn keep_behind_fence(&mut self, address: &VirtualAddress) -> Result<()> {
+        self.close_fence(address)?;
+        // Another program may have flushed the rules since the last renewal.
         self.raise_fence()?;
         let interface = self.link_of(address)?.index;
-        self.keep(address, interface, clock::now())
+        self.keep(address, interface, clock::now() + LONGEST_SUSPENSION)?;
+        // The next lease is to shorten the lifetime again.
+        self.kept.remove(address);
+        Ok(())
     }
 
-    /// Like [`Platform::release`], but leaves the connections alone. They go on if the address is held again.
-    pub fn suspend(&mut self, address: &VirtualAddress) -> Result<()> {
+    fn remove(&mut self, address: &VirtualAddress) -> Result<()> {
         let closed = self.close_fence(address);
         self.kept.remove(address);
         let caught_up = self.monitor.catch_up();
@@ -334,7 +341,7 @@ impl Platform {
         self.kept.insert(address.clone(), now + Duration::from_secs(valid_s.into()));
         // Without a fence the address answers as soon as it is added, so check that the lease has not ended meanwhile.
         if self.fence.is_err() && clock::now() >= until {
-            self.suspend(address)?;
+            self.remove(address)?;
             return Err(PlatformError::Refused(format!(
                 "the proof for {} was over before the address was there",
                 address.address

@@ -53,7 +53,7 @@ fn silence_does_not_count_without_a_majority() {
 #[test]
 fn after_a_lapse_the_address_is_taken_and_announced_again_without_resets() {
     let mut stage = lapsed();
-    // Netlink's report of the address comes late.
+    // The address may stay behind the fence.
     stage.give(Input::Address { index: 0, state: LEFT });
     stage.says = vec![vouched(1, 60_000); 3];
     stage.run(40_000);
@@ -77,5 +77,21 @@ fn connections_are_reset_once_the_address_will_not_come_back() {
         let drops = stage.actions().into_iter().filter(|action| *action == Action::Drop).count();
         assert_eq!((drops, stage.logged("Resetting the connections")), (1, 1), "{number}");
         assert!(stage.holder.settled());
+    }
+}
+
+#[test]
+fn a_claim_after_a_lapse_keeps_the_address_away_where_conflicts_release() {
+    let mut stage = Stage::holding(Settings { on_conflict: OnConflict::Release, ..settings() });
+    stage.says = vec![None; 3];
+    stage.run(1000);
+    stage.says = vec![vouched(1, 60_000); 3];
+    while stage.holder.proof.is_none() {
+        stage.run(1);
+    }
+    for _ in 0..50 {
+        stage.give(Input::Claimed { index: 0, by: [2; 6] });
+        stage.run(10);
+        assert!(!stage.holds());
     }
 }
