@@ -53,6 +53,8 @@ pub struct Picture {
 
 pub struct Host {
     pub name: String,
+    /// All members on the host are down.
+    pub is_down: bool,
     /// What the host's failure would do.
     pub loss: Loss,
     /// The reason why the host must not be stopped now, if there is one.
@@ -109,6 +111,10 @@ impl Picture {
         let (taken_at, judge) = (Instant::now(), Judge::of(&deployment));
         let host = |name: &str| Host {
             name: name.to_owned(),
+            is_down: deployment
+                .members()
+                .filter(|it| it.host == name)
+                .all(|it| !it.answers() && !it.refuses_login()),
             loss: judge.losses.of_host(name),
             obstacle: judge.verdict(&deployment.named(name).unwrap_or_default()),
         };

@@ -26,14 +26,20 @@ pub struct ExtraChecks {
 }
 
 impl Deployment {
-    /// A sentence for each check that needs a further right. These are no findings, since a monitoring user with the rights
+    /// A sentence for each check that needs a further right or route. These are no findings, since a monitoring user with the rights
     /// that release 0.2 asked for has to pass `status --strict`.
     pub fn skipped_checks(&self) -> Vec<String> {
         let marks = self.inspection.unfinished.unread.as_ref().filter(|why| why.is_denied()).map(not_read);
         let hiding = self.sentinels.iter().find(|one| one.master.contains_key("vip") && one.agents.is_none());
         let agents =
             hiding.map(|one| format!("The agents were not checked: {} refuses CLIENT LIST.", one.member));
-        marks.into_iter().chain(agents).collect()
+        let unseen = self.virtual_ips.iter().filter(|it| self.is_out_of_sight(it)).map(|it| {
+            format!(
+                "This machine is outside of the network of {}, and does not reach it. Only its agents were checked.",
+                it.address.host
+            )
+        });
+        marks.into_iter().chain(agents).chain(unseen).collect()
     }
 }
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::replica::Flaw;
-use super::{Deployment, Member, Mode, Node, field};
+use super::{Deployment, Hindrance, Member, Mode, Node, field};
 
 /// A host of a large cluster may have a reason for each of its shards, so a sentence names only this many.
 const NAMED_REASONS: usize = 3;
@@ -73,8 +73,8 @@ struct Replica<'a> {
     is_successor: bool,
     /// A pause or a setting keeps the replica from starting a failover.
     is_held: bool,
-    /// The virtual IP could not follow the master role to the replica.
-    lacks_agent: bool,
+    /// The reason why the virtual IP could not follow the master role to the replica.
+    hindrance: Option<Hindrance<'a>>,
 }
 
 impl Deployment {
@@ -88,7 +88,7 @@ impl Deployment {
                 node,
                 is_linked: matches!(flaw, None | Some(Flaw::Differs | Flaw::NeverStands)),
                 differs,
-                lacks_agent: self.lacks_agent(node),
+                hindrance: self.hindrances(node).first().copied(),
                 may_join_set: self.may_join_set(node),
                 is_successor: self.can_take_over(node) || differs && !self.has_set(node),
                 is_held: node.pause_left_secs().is_some() || flaw == Some(Flaw::NeverStands),
@@ -204,17 +204,20 @@ fn judge_shard(
     if remains(name) {
         return loss.stops.extend(lacks_replicas(master, linked.count().max(spare), eligible));
     }
-    let successor = linked
-        .clone()
-        .filter(|replica| replica.is_successor)
-        .min_by_key(|replica| (replica.differs, !replica.lacks_agent));
+    // The Sentinels avoid a host whose agent has reported a hindrance. Among the others they may choose the worst.
+    let rank = |replica: &&Replica<'_>| {
+        let is_avoided = matches!(replica.hindrance, Some(Hindrance::Reported { .. }));
+        (replica.differs, is_avoided, replica.hindrance.is_none())
+    };
+    let successor = linked.clone().filter(|replica| replica.is_successor).min_by_key(rank);
     loss.stops.extend(match successor {
         Some(_) if linked.clone().all(|replica| replica.is_held) => {
             Some(format!("automatic failover from {name} is paused"))
         }
-        Some(successor) if successor.lacks_agent => {
-            Some(format!("no agent on {} would take the virtual IP", successor.node.member.host))
-        }
+        Some(Replica { node, hindrance: Some(why), .. }) => Some(format!(
+            "{} would take over, and is unfit for the virtual IP, since {why}",
+            node.member.host
+        )),
         Some(successor) => {
             lacks_replicas(successor.node, (left.count() - 1).max(spare), eligible.saturating_sub(1))
         }

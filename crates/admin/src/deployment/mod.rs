@@ -20,11 +20,13 @@ mod planned;
 pub(crate) mod probe;
 pub mod recovery;
 pub mod replica;
+mod route;
 pub(crate) mod shards;
 pub mod side;
 pub mod survey;
 #[cfg(test)]
 mod testing;
+mod virtual_ip;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,6 +34,8 @@ pub use inspection::ExtraChecks;
 use redoubt_cluster::id::NodeId;
 use redoubt_cluster::nodes_conf::NodeLine;
 use redoubt_wire::slot_set::SlotSet;
+pub use route::Route;
+pub use virtual_ip::{Hindrance, VirtualIp};
 
 use crate::link::info::{Info, State};
 use crate::link::{Address, Fields};
@@ -158,15 +162,6 @@ pub struct Shard {
     pub slots: SlotSet,
 }
 
-/// An address that moves with the master.
-#[derive(Clone, Debug)]
-pub struct VirtualIp {
-    /// The virtual IP, with the master's port.
-    pub address: Address,
-    /// The run id of the server that answers there, or why none does.
-    pub run_id: crate::Result<String>,
-}
-
 impl Deployment {
     /// A cluster of these nodes.
     pub fn of_shards(nodes: Vec<Node>, shards: Vec<Shard>) -> Deployment {
@@ -274,12 +269,6 @@ impl Deployment {
         self.answering_sentinels().rev().max_by_key(|sentinel| sentinel.number("config-epoch"))
     }
 
-    /// The node that answers at a virtual IP.
-    pub fn holder_of(&self, virtual_ip: &VirtualIp) -> Option<&Node> {
-        let run_id = virtual_ip.run_id.as_ref().ok()?;
-        self.nodes.iter().find(|node| node.member.info.run_id == *run_id)
-    }
-
     /// Whether this node's shard has an in-sync set.
     pub fn has_set(&self, node: &Node) -> bool {
         !self.copies_in_set(node.shard).is_empty()
@@ -355,6 +344,12 @@ impl Member {
 
     pub fn is_among(&self, members: &[&Member]) -> bool {
         members.iter().any(|other| other.address == self.address)
+    }
+
+    /// Whether the member's certificate has an IP address. It is `None` without TLS, for a name, and on the loopback.
+    fn is_certified_for(&self, host: &str) -> Option<bool> {
+        let ip = host.parse::<std::net::IpAddr>().ok().filter(|ip| !ip.is_loopback())?;
+        Some(self.certified.as_ref()?.contains(&ip))
     }
 
     fn is_on(&self, host: &str) -> bool {

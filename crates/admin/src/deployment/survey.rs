@@ -10,7 +10,7 @@ use redoubt_wire::slot_set::SlotSet;
 
 use super::parallel::Jobs;
 use super::probe::{HELLO_WAIT, Introduction, Prober, absent_node, absent_sentinel};
-use super::{Deployment, Mode, Node, Sentinel, Shard, VirtualIp, address_in, field, shards};
+use super::{Deployment, Mode, Node, Route, Sentinel, Shard, VirtualIp, address_in, field, shards};
 use crate::link::Address;
 use crate::link::dialer::Dialer;
 use crate::link::info::Replica;
@@ -170,13 +170,16 @@ impl Search {
         self.start(move |prober| Answer::Sentinel(Box::new(prober.sentinel(&address, &name))))
     }
 
-    fn ask_virtual_ip(&mut self, address: Address) -> Result {
+    fn ask_virtual_ip(&mut self, address: Address, master: &str) -> Result {
         if self.virtual_ips.contains_key(&address) {
             return Ok(());
         }
-        let silent = VirtualIp { address: address.clone(), run_id: Err(is_silent(&address)) };
+        let route = Route::to(&address.host, master);
+        let silent = VirtualIp { address: address.clone(), route, run_id: Err(is_silent(&address)) };
         self.virtual_ips.insert(address.clone(), silent);
-        self.start(move |prober| Answer::VirtualIp(VirtualIp { run_id: prober.run_id(&address), address }))
+        self.start(move |prober| {
+            Answer::VirtualIp(VirtualIp { run_id: prober.run_id(&address), address, route })
+        })
     }
 
     fn listen_on(&mut self, node: Address, name: Option<String>) -> Result {
@@ -242,7 +245,7 @@ impl Search {
         for address in
             field(&sentinel.master, "vip").split(' ').filter_map(|ip| Address::of(ip, port.parse().ok()?))
         {
-            self.ask_virtual_ip(address)?;
+            self.ask_virtual_ip(address, field(&sentinel.master, "ip"))?;
         }
         self.sentinels.insert(sentinel.member.address.clone(), sentinel);
         Ok(())

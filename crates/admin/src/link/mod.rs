@@ -169,7 +169,7 @@ impl Link {
             let kind =
                 if error.kind() == ErrorKind::ConnectionRefused { Kind::NotListening } else { Kind::Other };
             let flags = flags_for(&error, tls.is_some());
-            Error::new(kind, format_args!("Could not connect to Redis at {address}: {error}{flags}"))
+            Error::new(kind, format_args!("Could not connect to {address}: {error}{flags}"))
         })?;
         let may_want_tls = Cell::new(tls.is_none());
         let now = Instant::now();

@@ -182,22 +182,35 @@ impl Map<'_> {
     /// A host's agent, and the virtual IPs that it holds.
     fn agent(&self, host: &Host, nodes: &[&Node]) -> Markup {
         let deployment = self.deployment;
-        let is_missing =
-            nodes.iter().any(|node| self.findings_of(&node.member).any(|it| it.name == "agent-missing"));
+        let has = |name| nodes.iter().any(|node| self.findings_of(&node.member).any(|it| it.name == name));
         let asks =
             deployment.sentinels.iter().flat_map(|one| &one.agents).any(|all| all.contains(&host.name));
+        let reported = nodes.iter().find_map(|node| deployment.agent_state(node));
+        let trouble = match reported {
+            Some(state) if !["holding", "ready"].contains(&state) => Some(state.replace('-', " ")),
+            _ if has("agent-unable") => Some("wrong interface".into()),
+            _ if has("agent-missing") => Some("missing".into()),
+            _ => None,
+        };
         let held = deployment
             .virtual_ips
             .iter()
             .filter(|ip| deployment.holder_of(ip).is_some_and(|it| it.member.host == host.name));
         let row = |role: Role, state: Markup| html! { div.row { (role.badge()) span.what { b { (role.name) } } span.state { (state) } } };
         html! {
-            @if is_missing { (row(AGENT, html! { (Tone::Note) "missing" })) } @else if asks { (row(AGENT, html! { "up" })) }
+            @if let Some(trouble) = trouble {
+                (row(AGENT, html! { (Tone::Note) (trouble) }))
+            } @else if asks || reported.is_some() {
+                (row(AGENT, html! { "up" }))
+            }
             @for ip in held { (row(VIRTUAL_IP, html! { (ip.address.host) })) }
         }
     }
 
     fn consequences(&self, host: &Host, nodes: &[&Node]) -> Markup {
+        if host.is_down {
+            return html! { p { (stop_verdict(host)) } p { "No member on this host answers. The findings say what to do." } };
+        }
         let masters = nodes.iter().filter(|node| node.member.answers() && self.deployment.serves(node));
         let harms = [("Service would stop", &host.loss.stops), ("Data would be lost", &host.loss.loses)];
         html! {
@@ -222,7 +235,12 @@ impl Map<'_> {
 }
 
 fn stop_verdict(host: &Host) -> Markup {
-    let (tone, text) =
-        if host.obstacle.is_some() { (Tone::Note, "Must not stop") } else { (Tone::Good, "Safe to stop") };
+    let (tone, text) = if host.is_down {
+        (Tone::Bad, "Down")
+    } else if host.obstacle.is_some() {
+        (Tone::Note, "Must not stop")
+    } else {
+        (Tone::Good, "Safe to stop")
+    };
     html! { span.stop { (tone) (text) } }
 }

@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use redoubt_admin::deployment::{Absence, Deployment, ExtraChecks, Member, Node, Sentinel, Shard, VirtualIp};
+use redoubt_admin::deployment::{
+    Absence, Deployment, ExtraChecks, Member, Node, Route, Sentinel, Shard, VirtualIp,
+};
 use redoubt_admin::link::info::Info;
 use redoubt_admin::link::{Address, Fields};
 
@@ -76,9 +78,11 @@ fn under_sentinels() -> Deployment {
         insync: Fields::new(),
         agents: Some(vec!["10.0.0.1".into(), "10.0.0.2".into()]),
     }));
-    deployment
-        .virtual_ips
-        .push(VirtualIp { address: "10.0.0.100:7000".parse().unwrap(), run_id: Ok("0".into()) });
+    deployment.virtual_ips.push(VirtualIp {
+        address: "10.0.0.100:7000".parse().unwrap(),
+        run_id: Ok("0".into()),
+        route: Route::Near,
+    });
     deployment
 }
 
@@ -140,4 +144,32 @@ fn a_console_whose_password_is_refused_asks_for_its_restart() {
     assert!(!page("logged-in", &board).contains("restart the console"));
     board.post(Err(redoubt_admin::Error::new(redoubt_admin::Kind::Reply("WRONGPASS".into()), "It refuses.")));
     assert!(page("refused", &board).contains("restart the console"));
+}
+
+#[test]
+fn a_dead_host_is_marked_as_down_and_the_first_command_starts_its_members() {
+    for dead in [&[0][..], &[2], &[0, 2]] {
+        let mut deployment = under_sentinels();
+        deployment.nodes[1].member.info.redoubt_version = "1".into();
+        for &host in dead {
+            for member in [&mut deployment.nodes[host].member, &mut deployment.sentinels[host].member] {
+                (member.absence, member.info) =
+                    (Some(Absence::Down("It is silent.".into())), Info::default());
+            }
+        }
+        let page = page("dead-host", &board(deployment));
+        let first = page.split("aria-label=\"Copy ").nth(1).unwrap();
+        assert!(first.starts_with("sudo systemctl start redoubt-node@7000"), "{first}");
+        let card = page.split("data-host=").nth(1 + dead[0]).unwrap();
+        assert!(card.contains(">Down<") && !card.contains(" stop<"), "{card}");
+    }
+}
+
+#[test]
+fn a_master_without_its_cable_is_not_shown_with_the_virtual_ip() {
+    let mut deployment = under_sentinels();
+    deployment.sentinels[0].master.insert("vip-agent".into(), "no-carrier".into());
+    let page = page("no-carrier", &board(deployment));
+    assert!(page.contains("<b>Outage:</b> The virtual IP") && page.contains(">no carrier<"));
+    assert!(!page.contains(">10.0.0.100<"));
 }

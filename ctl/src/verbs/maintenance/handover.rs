@@ -41,8 +41,10 @@ pub fn objection(deployment: &Deployment, node: &Node) -> Option<String> {
         "does not answer".into()
     } else if node.is_drained() {
         format!("is drained (`redoubtctl undrain {}`)", member.host)
+    } else if let Some(flaw) = deployment.flaw_of(node) {
+        flaw.describe(&member.info)
     } else {
-        deployment.flaw_of(node)?.describe(&member.info)
+        format!("is on a host that is unfit for the virtual IP: {}", deployment.disadvantage_of(node)?)
     };
     Some(printable(&format!("{member} {what}.")))
 }
@@ -271,9 +273,9 @@ fn request(
     let port = to.port.to_string();
     let words =
         ["SENTINEL", "FAILOVER", &deployment.name, "COORDINATED", "TO", &to.host, &port].map(str::as_bytes);
-    let has_rival =
-        deployment.replicas_of(0).any(|node| node.member.address != *to && deployment.can_take_over(node));
-    let needs_name = choice == Choice::Named && has_rival;
+    let mut rivals =
+        deployment.replicas_of(0).filter(|node| node.member.address != *to && deployment.can_take_over(node));
+    let needs_name = rivals.any(|node| choice == Choice::Named || deployment.disadvantage_of(node).is_some());
     let with_name = sentinels.iter().filter(|one| one.member.is_redoubt()).map(|one| (one, &words[..]));
     let without = sentinels.iter().filter(|_| !needs_name).map(|one| (one, &words[..4]));
     for (sentinel, words) in with_name.chain(without) {
@@ -284,7 +286,8 @@ fn request(
         }
     }
     Err(if needs_name && !sentinels.is_empty() {
-        "No Sentinel can be told the successor. Leave --to out, or upgrade to a current redoubt-sentinel."
+        "No Sentinel can be told the successor. Leave --to out, or upgrade to a current redoubt-sentinel. \
+         Without that upgrade, each replica's host has to be fit for the virtual IP, if there is one."
             .into()
     } else {
         "No Sentinel can hand over without losing writes. That takes a redoubt-sentinel, or one of Valkey 9."

@@ -79,7 +79,7 @@ pub fn some(ctl: &Ctl, is_due: impl Fn(&Member) -> bool, restart: impl Fn(&Membe
     if !ctl.survey()?.members().any(&is_due) {
         return Ok(());
     }
-    let deployment = ctl.with_logins(until_whole(ctl, &[], |_| None)?)?;
+    let deployment = ctl.with_logins(until_whole(ctl, &[], |now| awaited_agent(now, &is_due))?)?;
     let due = Vec::from_iter(in_order(&deployment).filter(|member| is_due(member)));
     let lines = due.iter().map(|member| check(&deployment, member)).collect::<Result<Vec<_>>>()?;
     for (member, line) in due.into_iter().zip(lines) {
@@ -88,6 +88,16 @@ pub fn some(ctl: &Ctl, is_due: impl Fn(&Member) -> bool, restart: impl Fn(&Membe
             .map_err(|why| format!("Stopped at {}. {why}", printable(member)))?;
     }
     Ok(())
+}
+
+/// The reason why a master that is due has no successor, while that may be an agent. After a restart of the agent, its
+/// node or the Sentinels, it takes a moment to be ready again.
+fn awaited_agent(deployment: &Deployment, is_due: impl Fn(&Member) -> bool) -> Option<String> {
+    let master = deployment.serving().find(|master| is_due(&master.member))?;
+    if deployment.replicas_of(master.shard).all(|node| deployment.disadvantage_of(node).is_none()) {
+        return None;
+    }
+    handover::successor(deployment, master, &[], &[]).err().map(|why| why.to_string())
 }
 
 /// Whether a member was certainly started at `since` or later. Its uptime may be up to a second too short.
@@ -148,7 +158,7 @@ fn check(deployment: &Deployment, member: &Member) -> Result<String> {
 /// Restarts one member. Returns the number of full synchronisations that this took.
 fn take(ctl: &Ctl, member: &Member, restart: impl FnOnce() -> Result) -> Result<u64> {
     let address = &member.address;
-    let first = until_whole(ctl, &[], |_| None)?;
+    let first = until_whole(ctl, &[], |now| awaited_agent(now, |other| other.address == *address))?;
     let master = first.node_at(address).filter(|node| first.serves(node));
     if let Some(master) = master {
         let successor = handover::successor(&first, master, &[], &[])?;

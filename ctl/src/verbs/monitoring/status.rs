@@ -143,7 +143,8 @@ fn as_text(deployment: &Deployment, findings: &[Finding], in_full: bool) -> Stri
     let columns = if deployment.mode == Mode::Cluster { headings.len() } else { headings.len() - 1 };
     lines.push(table(&headings[..columns], nodes.chain(sentinels)));
     for virtual_ip in &deployment.virtual_ips {
-        let is_known = deployment.nodes.iter().all(|node| node.member.answers());
+        let is_known = deployment.nodes.iter().all(|node| node.member.answers())
+            && !deployment.is_out_of_sight(virtual_ip);
         let nobody = if is_known { "no member" } else { "no member that could be checked" };
         let holder = deployment.holder_of(virtual_ip).map_or(nobody, |node| &node.member.host);
         lines.push(printable(&format!("The virtual IP {} is held by {holder}.", virtual_ip.address.host)));
@@ -208,6 +209,7 @@ fn as_json(deployment: &Deployment, findings: &[Finding]) -> [(&'static str, Val
             "state": state(deployment, node),
             "version": member.version(),
             "commit": member.commit(),
+            "agent": deployment.agent_state(node),
             "lag_bytes": deployment.lag_of(node).filter(|_| !is_master),
             "keys": member.answers().then(|| node.keys()),
             "used_memory": member.info.used_memory,

@@ -32,7 +32,18 @@ fn causes_of(name: &str) -> &'static [&'static str] {
             "members-apart",
         ],
         "node-cut-off" | "slots-disputed" => &["set-blocked", "master-replaced", "members-apart"],
-        "host-stops-service" | "host-costs-data" | "zone-stops-service" | "zone-costs-data" => LOSSES,
+        "agent-unable" => &["no-quorum"],
+        "host-costs-data" | "zone-costs-data" => LOSSES,
+        "host-stops-service" | "zone-stops-service" => &[
+            "no-quorum",
+            "set-blocked",
+            "master-down",
+            "member-down",
+            "agent-unable",
+            "agent-missing",
+            "virtual-ip-unbound",
+            "certificate-lacks-address",
+        ],
         _ => &[],
     }
 }

@@ -1,11 +1,16 @@
 //! The fix of a finding: a sentence for people, and the acts that it names as values that a program can carry out.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Serialize;
 
 use crate::deployment::{Deployment, Member};
+use crate::link::Address;
 use crate::terminal::{joined, shell_word};
+
+/// A fix gives the command that starts members for at most this many hosts.
+const MOST_STARTS: usize = 3;
 
 /// What to do about a finding.
 #[derive(Clone, Debug, Serialize)]
@@ -35,7 +40,7 @@ impl Aim {
     fn complete(&self, line: &str) -> String {
         let at = match line.split(' ').collect::<Vec<_>>()[..] {
             ["redoubtctl", "cluster", ..] => None,
-            ["redoubtctl", verb, ..] if !["init", "move"].contains(&verb) => {
+            ["redoubtctl", verb, ..] if !["init", "move", "deploy", "cert"].contains(&verb) => {
                 self.address.as_ref().map(|address| format!("--at={address}"))
             }
             _ => return line.into(),
@@ -77,6 +82,18 @@ pub enum Act {
         /// The addresses of all Sentinels.
         sentinels: Vec<String>,
     },
+    /// Give a host a working interface in the network of the virtual IP.
+    Plug {
+        /// The host's address.
+        host: String,
+    },
+    /// Run a program on a host, as root.
+    Execute {
+        /// The host's address.
+        host: String,
+        /// The program and its arguments.
+        words: Vec<String>,
+    },
     /// Move a file out of a node's folder.
     Archive {
         /// The node's host.
@@ -115,6 +132,34 @@ impl Fix {
     pub fn aim(&mut self, aim: &Aim) {
         self.text = joined(self.text.split('`').map(|part| aim.complete(part)), "`");
         self.commands.iter_mut().for_each(|command| *command = aim.complete(command));
+    }
+
+    /// Adds the commands to a fix whose first sentence asks to start members. Otherwise the only command to copy would be
+    /// the one that gives them up.
+    pub(super) fn spell_out_start(&mut self, deployment: &Deployment) {
+        let Some(Act::Start { members }) = self.acts.first() else { return };
+        let mut units = BTreeMap::<String, Vec<String>>::new();
+        for address in members.iter().filter_map(|member| member.parse::<Address>().ok()) {
+            let is_sentinel = deployment.sentinel_members().any(|member| member.address == address);
+            let unit = if is_sentinel {
+                "redoubt-sentinel".into()
+            } else {
+                format!("redoubt-node@{}", address.port)
+            };
+            units.entry(address.host).or_default().push(unit);
+        }
+        if units.is_empty() || !deployment.members().any(Member::is_redoubt) {
+            return;
+        }
+        let more = if units.len() > MOST_STARTS { ", and so on" } else { "" };
+        let start = |(host, units)| Act::Execute {
+            host,
+            words: [vec!["systemctl".into(), "start".into()], units].concat(),
+        };
+        let starts = Vec::from_iter(units.into_iter().take(MOST_STARTS).map(start));
+        let end = self.text.find(". ").map_or(self.text.len(), |dot| dot + 1);
+        self.text.insert_str(end, &format!(" Under systemd, run {}{more}.", joined(&starts, ", ")));
+        self.commands.splice(..0, starts.iter().filter_map(Act::command));
     }
 
     pub(super) fn wait(text: &str) -> Fix {
@@ -156,6 +201,7 @@ impl Act {
         let line = |words: &[String]| joined(words.iter().map(|word| shell_word(word)), " ");
         match self {
             Act::Run { words } => Some(format!("redoubtctl {}", line(words))),
+            Act::Execute { words, .. } => Some(format!("sudo {}", line(words))),
             Act::Send { words, .. } => Some(line(words)),
             _ => None,
         }
@@ -204,12 +250,12 @@ impl fmt::Display for Act {
             Act::Start { members } | Act::Connect { members } | Act::Agents { sentinels: members } => {
                 f.write_str(&members.join(", "))
             }
-            Act::Repair { host } | Act::Retire { host } => f.write_str(host),
+            Act::Repair { host } | Act::Retire { host } | Act::Plug { host } => f.write_str(host),
             Act::Provide => f.write_str("`redoubtctl init --join`"),
             Act::Archive { host, file } => write!(f, "{file} on {host}"),
             Act::Declare { settings, .. } => f.write_str(&settings.join(", ")),
             Act::Run { .. } => write!(f, "`{command}`"),
-            Act::Send { to, .. } => write!(f, "`{command}` on {to}"),
+            Act::Send { to, .. } | Act::Execute { host: to, .. } => write!(f, "`{command}` on {to}"),
         }
     }
 }

@@ -80,7 +80,9 @@ const UNDER_SENTINELS: &[Kind] = &[
     ("sentinel-tilt", &[Degraded], "A Sentinel is in TILT mode after a stall."),
     ("sentinel-settings-differ", &[Risk], "The Sentinels differ in quorum, timeouts or virtual IPs."),
     ("agent-missing", &[Risk], "A host's [agent for the virtual IP](virtual-ip.md) is not running, or is not connected to all Sentinels."),
-    ("virtual-ip-astray", &[Outage], "`redoubtctl` cannot reach the master through a virtual IP."),
+    ("agent-unable", &[Risk], "A host's agent could not take the virtual IP: for example, its interface is missing, is the wrong one or has no carrier, or it is in maintenance."),
+    ("virtual-ip-unbound", &[Risk], "A node does not listen at the virtual IP, or has another port than the master."),
+    ("virtual-ip-astray", &[Outage], "The master's host does not hold a virtual IP, or the master does not answer there."),
 ];
 
 #[rustfmt::skip]
@@ -121,7 +123,8 @@ mod tests {
     fn every_kind_has_a_rule() {
         let folder = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/deployment/findings")).unwrap();
         let files = folder.map(|entry| entry.unwrap().path());
-        let rules = files.filter(|file| !file.ends_with("kinds.rs") && !file.ends_with("tests.rs"));
+        let rules =
+            files.filter(|file| file.is_file() && !file.ends_with("kinds.rs") && !file.ends_with("tests.rs"));
         let code: String = rules.map(|file| fs::read_to_string(file).unwrap()).collect();
         for (name, ..) in all() {
             assert!(code.contains(&format!("{name:?}")), "no rule reports {name}");

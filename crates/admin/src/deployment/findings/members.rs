@@ -14,6 +14,8 @@ const DAY_SECS: i64 = 86_400;
 const CERTIFICATE_WARNING_DAYS: i64 = 30;
 /// The share of a limit, in percent, from which it counts as nearly reached.
 const NEARLY_FULL: u64 = 90;
+pub(super) const NEW_CERTIFICATE: &str = "Issue the certificate again with that address. With the folder of `init`, run \
+    `redoubtctl cert renew` and then `redoubtctl deploy` (docs/security.md).";
 
 pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
     for node in &deployment.nodes {
@@ -179,22 +181,15 @@ fn judge_member(deployment: &Deployment, member: &Member, kind: &str, found: &mu
 /// Applications check the address in a certificate, which members do not. If no certificate has the address in
 /// question, they are evidently set up to check something else.
 fn judge_certified_addresses(deployment: &Deployment, found: &mut Found) {
-    let names = |(member, host): &(&Member, &String)| {
-        let ip = host.parse::<std::net::IpAddr>().ok().filter(|ip| !ip.is_loopback())?;
-        Some(member.certified.as_ref()?.contains(&ip))
-    };
-    let own = Vec::from_iter(deployment.members().map(|member| (member, &member.address.host)));
-    let shared = deployment
-        .virtual_ips
-        .iter()
-        .map(|ip| Vec::from_iter(deployment.nodes.iter().map(|node| (&node.member, &ip.address.host))));
-    for pairs in shared.chain([own]).filter(|pairs| pairs.iter().any(|pair| names(pair) == Some(true))) {
-        for (member, host) in pairs.into_iter().filter(|pair| names(pair) == Some(false)) {
-            let text =
-                format!("The certificate of {member} lacks the address {host}, so applications refuse it.");
-            let fix = "Issue it again with that address (docs/security.md).";
-            found.add(Risk, "certificate-lacks-address", [member], text, fix);
-        }
+    let has_own = |member: &Member| member.is_certified_for(&member.address.host);
+    if !deployment.members().any(|member| has_own(member) == Some(true)) {
+        return;
+    }
+    for member in deployment.members().filter(|member| has_own(member) == Some(false)) {
+        let host = &member.address.host;
+        let text =
+            format!("The certificate of {member} lacks the address {host}, so applications refuse it.");
+        found.add(Risk, "certificate-lacks-address", [member], text, NEW_CERTIFICATE);
     }
 }
 

@@ -3,7 +3,6 @@
 //! Each file has the rules for one subject. The names of findings are stable, because scripts and alerts match them, and
 //! `kinds.rs` lists them all.
 
-mod agents;
 mod causes;
 mod cluster;
 mod damage;
@@ -21,6 +20,7 @@ mod set;
 pub mod settings;
 #[cfg(test)]
 mod tests;
+mod virtual_ip;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -92,9 +92,10 @@ impl Deployment {
         logins::judge(self, &mut found);
         maintenance::judge(self, &mut found);
         notes::judge(self, &mut found);
-        agents::judge(self, &mut found);
+        virtual_ip::judge(self, &mut found);
         places::judge(self, &mut found);
         members::put_off_removals(self, &mut found);
+        found.0.iter_mut().for_each(|finding| finding.fix.spell_out_start(self));
         let shards: BTreeMap<String, usize> =
             self.nodes.iter().map(|node| (node.member.to_string(), node.shard)).collect();
         // A cluster that is down is so for all shards, whichever nodes say it.

@@ -39,7 +39,8 @@ fn fix_for_host(deployment: &Deployment, has_trouble: bool) -> Fix {
         && !deployment.masters().any(|master| deployment.has_set(master));
     let lacks_nodes = deployment.hosts().len() < 3
         || deployment.masters().any(|master| deployment.replicas_of(master.shard).next().is_none());
-    if has_trouble {
+    let has_unfit_host = deployment.nodes_with_agents().any(|node| !deployment.hindrances(node).is_empty());
+    if has_trouble || has_unfit_host {
         "Fix the findings above first: a member that is out of order may be the cause.".into()
     } else if !deployment.paused().is_empty() {
         Fix::of("End the pause first, with", Act::run(["resume"]), ".")

@@ -1,8 +1,8 @@
-//! Findings about the Sentinels and the virtual IPs.
+//! Findings about the Sentinels.
 
 use std::collections::BTreeSet;
 
-use super::Gravity::{Degraded, Outage, Risk};
+use super::Gravity::{Degraded, Risk};
 use super::{Act, Fix, Found, listed};
 use crate::deployment::{Deployment, Member, Mode, Sentinel, describes, field, has_flag};
 use crate::link::Fields;
@@ -61,7 +61,6 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
     }
     judge_ids(&answering, found);
     judge_successors(deployment, &answering, found);
-    judge_virtual_ips(deployment, found);
 }
 
 fn judge_ids(answering: &[&Sentinel], found: &mut Found) {
@@ -169,22 +168,5 @@ fn judge_reach(deployment: &Deployment, sentinel: &Sentinel, found: &mut Found) 
             "Wait ten seconds. If this lasts, see its log, and check `trust-secret` and the announced addresses.",
         );
         found.add(Degraded, "sentinel-misses-member", [member].into_iter().chain(unknown), text, fix);
-    }
-}
-
-fn judge_virtual_ips(deployment: &Deployment, found: &mut Found) {
-    let master = &deployment.master_of(0).member;
-    for virtual_ip in deployment.virtual_ips.iter().filter(|_| master.answers()) {
-        let address = &virtual_ip.address;
-        let text = match (&virtual_ip.run_id, deployment.holder_of(virtual_ip)) {
-            (_, Some(holder)) if deployment.is_master(holder) => continue,
-            (_, Some(holder)) => {
-                format!("The virtual IP {address} leads to {}, which is not the master.", holder.member)
-            }
-            (Ok(_), None) => format!("The virtual IP {address} leads to a server that is no member."),
-            (Err(why), None) => format!("The virtual IP {address} leads nowhere. {why}"),
-        };
-        let fix = super::agents::fix(deployment, &master.host);
-        found.add(Outage, "virtual-ip-astray", [master], text, fix);
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{Act, by_cause};
 use crate::deployment::testing::{cluster, under_sentinels, with_sets};
-use crate::deployment::{Absence, Deployment, Member, VirtualIp};
+use crate::deployment::{Absence, Deployment, Member, Route, VirtualIp};
 use crate::link::info::Info;
 
 fn stop(member: &mut Member) {
@@ -31,9 +31,11 @@ fn one_shard(hosts: &str) -> Deployment {
 }
 
 fn with_virtual_ip(mut deployment: Deployment) -> Deployment {
-    deployment
-        .virtual_ips
-        .push(VirtualIp { address: "v:7000".parse().unwrap(), run_id: Err("It is silent.".into()) });
+    deployment.virtual_ips.push(VirtualIp {
+        address: "v:7000".parse().unwrap(),
+        run_id: Err("It is silent.".into()),
+        route: Route::Near,
+    });
     deployment
 }
 
