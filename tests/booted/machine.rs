@@ -144,22 +144,28 @@ impl Booted {
     }
 
     /// Ends all processes at once. Returns the folder with the files that they have written.
-    pub fn switch_off(self) -> fs::File {
-        fs::File::open(self.path("/run/beside")).unwrap()
+    pub fn switch_off(&mut self) -> fs::File {
+        let disk = fs::File::open(self.path("/run/beside")).unwrap();
+        self.end();
+        disk
     }
-}
 
-impl Drop for Booted {
-    fn drop(&mut self) {
+    fn end(&mut self) {
+        let Some(group) = self.group.take() else { return };
         if self.init.as_raw() != 0 {
             // Killing init ends everything in its namespace.
             let _ = kill(self.init, Signal::SIGKILL);
         }
         let _ = self.unshare.kill();
         let _ = self.unshare.wait();
-        if let Some(group) = self.group.take() {
-            remove_group(&group);
-        }
+        remove_group(&group);
+        self.init = Pid::from_raw(0);
+    }
+}
+
+impl Drop for Booted {
+    fn drop(&mut self) {
+        self.end();
     }
 }
 

@@ -1,5 +1,9 @@
 //! Hosts with Debian's sshd, and the operator's machine, which can log in to them as root, or as `admin` with sudo.
+//!
+//! All are in two networks: 10.0.0.0/24 on `eth0`, and the clients' 10.0.1.0/24 on a card whose name differs by host. Each
+//! has a data volume at /var/data.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::process::Command;
 
@@ -12,7 +16,8 @@ use super::packages::make_deb;
 use super::terminal::Terminal;
 
 /// One key, which the test makes, is that of all hosts and users.
-const FILES: [(&str, &str); 3] = [
+const FILES: [(&str, &str); 4] = [
+    ("fstab", "/run/beside/volume /var/data none bind 0 0\n"),
     (
         "ssh/sshd_config",
         "HostKey /etc/ssh/test\nAuthorizedKeysFile /etc/ssh/test.pub\nPasswordAuthentication no\nSubsystem sftp internal-sftp\n",
@@ -31,12 +36,15 @@ pub struct Site {
     pub machines: Vec<Booted>,
     pub net: Net,
     pub scratch: Scratch,
+    /// The files of the hosts that have no power.
+    disks: BTreeMap<usize, fs::File>,
 }
 
 impl Site {
     pub async fn boot(hosts: usize) -> Site {
         let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
-        let net = Net::new(hosts + 1).unwrap();
+        let mut net = Net::new(hosts + 1).unwrap();
+        net.add_clients_network().unwrap();
         let [root, packages] = ["root", "packages"].map(|name| scratch.subdir(name).unwrap());
         for folder in ["etc/ssh", "usr/local"] {
             fs::create_dir_all(root.join(folder)).unwrap();
@@ -59,7 +67,7 @@ impl Site {
         machines.iter().for_each(|machine| drop(machine.run(&["sh", "-ec", PREPARE])));
         let open = |(machine, host): (_, &Host)| Terminal::open(machine, &log(&host.name, "terminal"));
         let terminals = machines.iter().zip(net.hosts()).map(open).collect();
-        Site { terminals, machines, net, scratch }
+        Site { terminals, machines, net, scratch, disks: BTreeMap::new() }
     }
 
     /// Boots, and leaves the operator's machine as after `make deb`.
@@ -72,26 +80,38 @@ impl Site {
 
     /// Switches all hosts off, and boots them on their files.
     pub async fn reboot(&mut self) {
-        let count = self.machines.len() - 1;
-        self.terminals.drain(..count);
-        let disks = Vec::from_iter(self.machines.drain(..count).map(Booted::switch_off));
+        (0..self.machines.len() - 1).for_each(|host| self.power_off(host));
+        self.power_on().await;
+    }
+
+    /// Cuts a host's power. It falls silent, and closes no connection.
+    pub fn power_off(&mut self, host: usize) {
+        self.net.unplug(host).and_then(|()| self.net.unplug_clients(host)).unwrap();
+        self.disks.insert(host, self.machines[host].switch_off());
+    }
+
+    /// Boots the hosts that have no power, on their files.
+    pub async fn power_on(&mut self) {
+        let disks = std::mem::take(&mut self.disks);
         let log = |host: &Host, what: &str| self.scratch.path().join(format!("{}-{what}.log", host.name));
-        let boot = async |(host, disk): (&Host, fs::File)| {
+        let boot = async |(at, disk): (usize, fs::File)| {
+            let host = self.net.host(at);
             let root = self.scratch.subdir(&host.name).unwrap();
             // The network outlives the machine, and a real one would lose its virtual IP.
-            let keep = r#"mkdir "$0/beside"; cp -a /dev/stdin/{etc,var,usr} "$0/beside"; ip address flush dev eth0 secondary"#;
+            let keep = r#"mkdir "$0/beside"; cp -a /dev/stdin/{etc,var,usr,volume} "$0/beside"
+                ip -4 address flush secondary; ip -4 address flush dynamic"#;
             assert!(
                 host.command("bash").args(["-ec", keep]).arg(&root).stdin(disk).status().unwrap().success()
             );
+            self.net.plug(at).and_then(|()| self.net.plug_clients(at)).unwrap();
             let machine = Booted::boot(host, &root, &[], &log(host, "boot")).await?;
             fs::remove_dir_all(root).unwrap();
             machine.try_run(&["sh", "-ec", PREPARE])?;
-            Ok::<_, String>((Terminal::open(&machine, &log(host, "terminal")), machine))
+            Ok::<_, String>((at, Terminal::open(&machine, &log(host, "terminal")), machine))
         };
-        let booted = try_join_all(self.net.hosts().iter().zip(disks).map(boot)).await.unwrap();
-        for (at, (terminal, machine)) in booted.into_iter().enumerate() {
-            self.terminals.insert(at, terminal);
-            self.machines.insert(at, machine);
+        for (at, terminal, machine) in try_join_all(disks.into_iter().map(boot)).await.unwrap() {
+            self.terminals[at] = terminal;
+            self.machines[at] = machine;
         }
     }
 

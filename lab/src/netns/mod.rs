@@ -11,6 +11,7 @@
 //! a switch upstream fails; [`Net::unplug`] takes the carrier too; [`Net::silence`] keeps just two hosts from
 //! reaching each other's own addresses.
 
+mod clients;
 mod delay;
 mod prober;
 mod wiring;
@@ -23,6 +24,7 @@ use std::process::Command;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+pub use clients::CLIENTS_VIP;
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::Signal;
@@ -173,6 +175,8 @@ pub struct Host {
     port: String,
     /// The switch's port for the relay that delays the packets to this host.
     relay_port: Option<String>,
+    /// The host's port on the clients' network, if there is one.
+    clients_port: Option<String>,
     namespace: Namespace,
 }
 
@@ -186,16 +190,7 @@ impl Net {
         let hosts = (0..hosts).map(|number| Host::new(number, &switch)).collect::<Result<Vec<_>>>()?;
         let net = Net { hosts, switch };
         net.heal()?;
-        // A new veth pair takes up to a second before it carries traffic.
-        let deadline = Instant::now() + Duration::from_secs(10);
-        for host in &net.hosts {
-            while !host.ip(&["link", "show", INTERFACE])?.contains("state UP") {
-                if Instant::now() > deadline {
-                    return Err(LabError::Other(format!("{} of {} does not come up", INTERFACE, host.name)));
-                }
-                std::thread::sleep(Duration::from_millis(50));
-            }
-        }
+        net.hosts.iter().try_for_each(|host| host.wait_until_up(INTERFACE))?;
         Ok(net)
     }
 
@@ -257,6 +252,7 @@ impl Net {
             mac: [2, 0, 0, 0, 1, 0],
             port: "guest0".to_owned(),
             relay_port: None,
+            clients_port: None,
             namespace,
         };
         let cable = ["link", "add", &guest.port, "type", "veth", "peer", "name", INTERFACE];
@@ -297,7 +293,7 @@ impl Drop for Net {
     fn drop(&mut self) {
         // The kernel removes a closed namespace and its veth pairs, but not at once. Delete the pairs now, since the
         // next network uses the same names.
-        for port in self.hosts.iter().flat_map(Host::ports) {
+        for port in self.hosts.iter().flat_map(|host| host.ports().chain(&host.clients_port)) {
             let _ = self.switch.ip(&["link", "del", port]);
         }
     }
@@ -318,6 +314,7 @@ impl Host {
             mac: [2, 0, 0, 0, 0, last],
             port: format!("port{number}"),
             relay_port: None,
+            clients_port: None,
             namespace: Namespace::new()?,
         };
         let namespace = host.namespace.path();
@@ -331,6 +328,18 @@ impl Host {
             format!("address add {}/64 dev {INTERFACE} nodad", host.address6),
         ])?;
         Ok(host)
+    }
+
+    /// A new veth pair takes up to a second before it carries traffic.
+    fn wait_until_up(&self, interface: &str) -> Result<()> {
+        let deadline = Instant::now() + Duration::from_secs(10);
+        while !self.ip(&["link", "show", interface])?.contains("state UP") {
+            if Instant::now() > deadline {
+                return Err(LabError::Other(format!("{interface} of {} does not come up", self.name)));
+            }
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        Ok(())
     }
 
     /// Runs code of the test in this host and returns what it returns. It runs in a thread of its own, and what it

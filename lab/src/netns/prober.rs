@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use redoubt_vip_hook::platform::frames::{self, Mac};
 use redoubt_vip_hook::platform::packet::PacketSocket;
 
-use super::{Host, INTERFACE};
+use super::Host;
 
 /// An address counts as silent once this many probes in a row got no answer.
 const SILENT_QUESTIONS: usize = 20;
@@ -49,6 +49,7 @@ impl Prober {
             IpAddr::V4(_) => frames::probe(address, host.mac),
             IpAddr::V6(address) => frames::ndp::question(address, host.address6, host.mac),
         };
+        let interface = host.interface_for(address);
         let (ready, is_ready) = std::sync::mpsc::channel();
         host.spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -56,7 +57,7 @@ impl Prober {
                 let mut asked = Instant::now();
                 let socket = PacketSocket::open(address, &[address]).expect("a packet socket in a namespace");
                 let interface =
-                    nix::net::if_::if_nametoindex(INTERFACE).expect("every host has its interface");
+                    nix::net::if_::if_nametoindex(interface.as_str()).expect("every host has its interface");
                 let mut ticks = tokio::time::interval(period);
                 ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
                 let _ = ready.send(());
