@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::io::Write;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -36,7 +36,7 @@ type Writing = JoinHandle<(Writer, Duration)>;
 
 pub struct Load(Vec<(Sender<()>, Writing)>);
 
-fn ask(connection: &mut Connection, words: &[&str]) -> Result<Value, Box<dyn Error>> {
+pub fn ask(connection: &mut Connection, words: &[&str]) -> Result<Value, Box<dyn Error>> {
     let mut bytes = Vec::new();
     encode_command(&mut bytes, &Vec::from_iter(words.iter().map(|word| word.as_bytes())));
     connection.write_all(&bytes)?;
@@ -47,21 +47,23 @@ fn ask(connection: &mut Connection, words: &[&str]) -> Result<Value, Box<dyn Err
     }
 }
 
-impl Writer {
-    fn connect(&self, timeout: Duration) -> Result<Connection, Box<dyn Error>> {
-        let settings = Settings { ca_cert_file: Some(self.folder.join("ca.crt")), ..Settings::default() };
-        let tls = Certificates::load(&settings, Purpose::Client).map_err(|why| why.to_string())?;
-        let mut connection = Connection::open([self.addresses[0]], timeout, Default::default(), Some(&tls))?;
-        let password = std::fs::read_to_string(self.folder.join("password"))?;
-        ask(&mut connection, &["AUTH", "application", password.trim()]).map(|_| connection)
-    }
+/// Logs in with the files in `folder`.
+pub fn connect(folder: &Path, address: SocketAddr, timeout: Duration) -> Result<Connection, Box<dyn Error>> {
+    let settings = Settings { ca_cert_file: Some(folder.join("ca.crt")), ..Settings::default() };
+    let tls = Certificates::load(&settings, Purpose::Client).map_err(|why| why.to_string())?;
+    let mut connection = Connection::open([address], timeout, Default::default(), Some(&tls))?;
+    let password = std::fs::read_to_string(folder.join("password"))?;
+    ask(&mut connection, &["AUTH", "application", password.trim()]).map(|_| connection)
+}
 
+impl Writer {
     /// Repeats a command until it is answered.
     fn insist(&mut self, words: &[&str]) -> Value {
         let start = Instant::now();
         loop {
+            let timeout = TIMEOUT.max(start.elapsed() / 4);
             let connection =
-                self.connection.take().map_or_else(|| self.connect(TIMEOUT.max(start.elapsed() / 4)), Ok);
+                self.connection.take().map_or_else(|| connect(&self.folder, self.addresses[0], timeout), Ok);
             let why = match connection.and_then(|it| ask(self.connection.insert(it), words)) {
                 Ok(reply) => return reply,
                 Err(why) => why.to_string(),
