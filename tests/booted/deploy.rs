@@ -89,14 +89,8 @@ fn append(line: &str) -> String {
     format!("sed -i '$a {line}' redoubt-hosts/*/node-*.conf")
 }
 
-/// Removes the first host. A replica that changes its shard for that leaves a file, which the manual says to delete.
 fn removal() -> String {
-    format!(
-        "bash -ec '{DEPLOY} --remove 10.0.0.1 && exit; [ $? = 3 ]; redoubtctl status | grep data-set-aside
-         for host in 10.0.0.{{2,3,4}}; do
-             ssh $host \"cd /var/lib/redoubt; [ ! -e node-6379/nodes.conf ] || rm -f */dump.rdb.aside\"
-         done; {DEPLOY}'"
-    )
+    format!("{DEPLOY} --remove 10.0.0.1")
 }
 
 impl Life {
@@ -108,7 +102,8 @@ impl Life {
 
     async fn deployed(mode: &'static str, hosts: usize) -> Life {
         let mut life = Life::before(mode, hosts).await;
-        life.site.desk(&format!("{}; {DEPLOY}", init(mode))).await;
+        let said = life.site.desk(&format!("{}; {DEPLOY}", init(mode))).await;
+        assert!(said.contains("No findings"), "{said}");
         life
     }
 
@@ -119,6 +114,7 @@ impl Life {
         let (load, start) = (Load::start(&self.site, addresses, self.written), Instant::now());
         let said = self.site.desk(block).await;
         let (written, longest) = load.stop();
+        assert!(!said.contains("Risks remain"), "{said}");
         let writes = written.iter().sum::<usize>() - self.written.iter().sum::<usize>();
         println!("{what}: {:.0?}, {writes} writes, none lost, longest pause {longest:.0?}", start.elapsed());
         self.written = written;

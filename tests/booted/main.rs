@@ -10,6 +10,7 @@ mod deploy;
 mod load;
 mod machine;
 mod packages;
+mod plans;
 mod recipe;
 mod services;
 mod site;

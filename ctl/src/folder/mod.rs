@@ -4,8 +4,10 @@ pub mod adopt;
 pub mod blueprint;
 mod clients;
 pub mod files;
+pub mod includes;
 pub mod key;
 mod members;
+pub mod seen;
 pub mod settings;
 pub mod texts;
 
@@ -174,6 +176,10 @@ impl Folder {
 
     /// Moves the folder of a host that has left out of the way.
     pub fn retire(&self, host: &Host) -> Result {
+        // A host that has come back has no folder, and its name may be its successor's by now.
+        if !self.on_disk.contains(host) {
+            return Ok(());
+        }
         let (from, to) = (self.path.join(&host.name), self.place_for_earlier());
         let moved = DirBuilder::new()
             .recursive(true)

@@ -40,19 +40,8 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     report(ctl, deployment, args.strict)
 }
 
-/// `status --strict`, after findings have had some time to pass.
-pub fn demand_no_findings(ctl: &Ctl, patience: Duration) -> Result {
-    let start = std::time::Instant::now();
-    loop {
-        let deployment = ctl.inspected()?;
-        if deployment.findings().is_empty() || start.elapsed() > patience.min(ctl.timeout) {
-            return report(ctl, deployment, true);
-        }
-        std::thread::sleep((start.elapsed() / 2).min(WATCH_PAUSE));
-    }
-}
-
-fn report(ctl: &Ctl, deployment: Deployment, is_strict: bool) -> Result {
+/// Prints the state of a deployment, and fails on an outage.
+pub fn report(ctl: &Ctl, deployment: Deployment, is_strict: bool) -> Result {
     let findings = ctl.findings(&deployment);
     if ctl.out.is_json() {
         as_json(&deployment, &findings).into_iter().for_each(|(name, value)| ctl.out.record(name, value));

@@ -189,3 +189,9 @@ retire() {
     mkdir -p $lib
     echo "redoubtctl deploy has taken this host out of its deployment." >$lib/removed
 }
+
+# drop_copy FILE: deletes data that a node has set aside. The node has named the file, so its own rights have to do.
+drop_copy() {
+    [[ $1 = /*.aside ]] || { echo "$1 is no file that a node has set aside." >&2; exit 1; }
+    as_member rm -f -- "$1"
+}

@@ -1,15 +1,21 @@
 //! `deploy`: makes the hosts match the folder of `init`.
 //!
 //! It asks each host for its `facts` over `ssh`, and surveys the members. `checks` and `plan` judge both without I/O, and
-//! `steps` acts. Nothing changes before all checks have passed, and no step deletes or overwrites a file with data.
+//! `steps` acts. Nothing changes before all checks have passed, and no step deletes or overwrites the last copy of any data.
 
 mod certificates;
+mod changes;
 mod checks;
+mod colleagues;
 mod facts;
+mod losses;
+mod news;
 mod older;
 mod packages;
 mod plan;
 pub mod rebuild;
+mod returned;
+mod shards;
 mod ssh;
 mod steps;
 #[cfg(test)]
@@ -19,7 +25,7 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use facts::Facts;
 use packages::Packages;
@@ -27,6 +33,7 @@ use plan::{Leaver, Machine, Site, Step};
 use redoubt_admin::access::Access;
 use redoubt_admin::deployment::{Deployment, lease};
 use redoubt_admin::link::Address;
+use redoubt_admin::pauses::Pauses;
 use redoubt_admin::terminal::{joined, printable};
 use redoubt_admin::{Error, Result, error};
 use ssh::{Ssh, for_each};
@@ -35,11 +42,15 @@ use tempfile::TempDir;
 use crate::ctl::Ctl;
 use crate::folder::blueprint::Host;
 use crate::folder::files::{self, CTL, Files, TRUSTED};
+use crate::folder::seen::Seen;
 use crate::folder::{self, Folder, SshFlag, USUAL_FOLDER};
+use crate::verbs::maintenance::settings::dangers::Danger;
 use crate::verbs::monitoring::status;
 
 /// The time for findings to pass after the last step, such as an agent that has not reached a new Sentinel yet.
 const TIME_TO_SETTLE: Duration = Duration::from_secs(30);
+/// The findings that no wait ends.
+const LASTING: [&str; 3] = ["data-set-aside", "files-damaged", "backup-old"];
 const TIME_TO_CONNECT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, clap::Args)]
@@ -58,7 +69,26 @@ pub struct Arguments {
     #[arg(long, value_name = "HOST")]
     remove: Vec<String>,
     #[command(flatten)]
+    choices: Choices,
+    #[command(flatten)]
     ssh: SshFlag,
+}
+
+#[derive(Debug, Default, clap::Args)]
+#[group(skip)]
+struct Choices {
+    /// Take the changes that others have made to the hosts' files into the folder
+    #[arg(long)]
+    merge: bool,
+    /// Undo the changes that others have made. With --merge, only those that the folder's own edits contradict
+    #[arg(long)]
+    overwrite: bool,
+    /// Apply settings that evict keys, refuse writes, or keep no data on disk
+    #[arg(long)]
+    allow_loss: bool,
+    /// Add the lines that `init` has gained since it wrote the folder
+    #[arg(long)]
+    add_new_lines: bool,
 }
 
 struct Run<'a> {
@@ -69,25 +99,28 @@ struct Run<'a> {
 
 pub fn run(ctl: &mut Ctl, args: &Arguments) -> Result {
     let mut ssh = Ssh::new(&args.ssh, ctl.timeout)?;
-    let site = look(ctl, &ssh, args).map_err(Error::before_changes)?;
+    let (mut site, mut seen) = look(ctl, &ssh, args).map_err(Error::before_changes)?;
     let all_files =
         site.folder.hosts.values().chain(site.machines.iter().map(|machine| &machine.facts.files));
     ssh.secrets = all_files.flat_map(|own| [files::secrets(own), files::stray_words(own)].concat()).collect();
+    let deployment = Run { ctl, site: &site, ssh: &ssh }.survey().map_err(Error::before_changes)?;
+    if let Some(now) = &deployment {
+        site.find_returned(&ssh, now, &args.remove);
+    }
     let mut run = Run { ctl, site: &site, ssh: &ssh };
-    let deployment = run.survey().map_err(Error::before_changes)?;
+    run.judge(deployment.as_ref(), &seen, &args.choices).map_err(Error::before_changes)?;
     let steps = site.plan(deployment.as_ref());
     let lines = Vec::from_iter(steps.iter().map(|step| printable(&ssh.hide(&site.describe(step)))));
     if steps.is_empty() {
         run.ctl.out.say("[OK] The hosts match the folder.");
     } else if run.ctl.agree_to(&lines)? {
         run.ctl.begin_steps();
-        let paths = |host| site.folder.hosts[host].keys().map(move |name| format!("{host}/{name}"));
-        site.folder.keep_copies(site.adopted.iter().flat_map(paths))?;
-        if !site.adopted.is_empty() || !args.remove.is_empty() {
-            site.folder.save()?;
-        }
+        site.save_folder()?;
+        site.note_start(&mut seen, &run.all_authorities());
+        run.remember(&seen);
         for (at, (step, line)) in steps.iter().zip(&lines).enumerate() {
             run.ctl.out.say(format_args!(">>> Step {} of {}: {line}", at + 1, steps.len()));
+            run.note_placement(step, &mut seen);
             if let Err(why) = lease::check().and_then(|()| run.take(step)) {
                 let why = ssh.hide(&why.to_string());
                 return Err(error!(
@@ -96,13 +129,40 @@ pub fn run(ctl: &mut Ctl, args: &Arguments) -> Result {
             }
         }
     }
-    ctl.out.record("plan", lines);
-    if ctl.dry_run { Ok(()) } else { status::demand_no_findings(ctl, TIME_TO_SETTLE) }
+    run.ctl.out.record("plan", lines);
+    site.news().iter().for_each(|line| run.ctl.out.say(printable(line)));
+    if run.ctl.dry_run {
+        return Ok(());
+    }
+    run.drop_stale_copies(&seen.placements)?;
+    run.remember(&site.seen_at_end());
+    report(ctl)
+}
+
+/// Shows the status, after findings have had some time to pass. The work is done if all members do their part.
+fn report(ctl: &Ctl) -> Result {
+    let (start, mut pauses) = (Instant::now(), Pauses::growing(100, 2000, 50));
+    let mut now = ctl.inspected()?;
+    while now.findings().iter().any(|it| !LASTING.contains(&it.name))
+        && start.elapsed() < TIME_TO_SETTLE.min(ctl.timeout)
+    {
+        pauses.sleep();
+        now = ctl.inspected()?;
+    }
+    let (has_findings, has_trouble) = (!now.findings().is_empty(), now.troubles().next().is_some());
+    status::report(ctl, now, false)?;
+    if has_trouble {
+        return Err(Error::no("The hosts have their files, but some member does not do its part."));
+    }
+    if has_findings {
+        ctl.out.say("*** All steps are done. Risks remain, as the findings above say.");
+    }
+    Ok(())
 }
 
 /// Deploys a folder as the last step of another verb.
 pub fn folder(ctl: &mut Ctl, folder: PathBuf, ssh: SshFlag) -> Result {
-    run(ctl, &Arguments { folder, packages: None, remove: Vec::new(), ssh })
+    run(ctl, &Arguments { folder, packages: None, remove: Vec::new(), choices: Choices::default(), ssh })
 }
 
 fn refuse(reasons: impl IntoIterator<Item = String>) -> Result {
@@ -111,8 +171,9 @@ fn refuse(reasons: impl IntoIterator<Item = String>) -> Result {
 }
 
 /// Reads the folder, asks the hosts, and checks them.
-fn look(ctl: &Ctl, ssh: &Ssh, args: &Arguments) -> Result<Site> {
+fn look(ctl: &Ctl, ssh: &Ssh, args: &Arguments) -> Result<(Site, Seen)> {
     let mut folder = Folder::read(&args.folder)?;
+    let seen = Seen::read(&args.folder)?;
     let packages = args.packages.as_deref().map(Packages::find).transpose()?;
     folder.drop_hosts(&args.remove)?;
     folder.blueprint.check()?;
@@ -156,13 +217,20 @@ fn look(ctl: &Ctl, ssh: &Ssh, args: &Arguments) -> Result<Site> {
         machines,
         leaving,
         adopted: Vec::new(),
+        edits: Vec::new(),
         for_older_programs: BTreeMap::new(),
     };
     site.adopt()?;
+    if args.choices.merge {
+        site.merge(&seen);
+    }
+    if args.choices.add_new_lines {
+        site.add_new_lines();
+    }
     if let Some(warning) = site.fit_files_to_programs() {
         ctl.out.say(warning);
     }
-    refuse(site.objections()).map(|()| site)
+    refuse(site.objections()).map(|()| (site, seen))
 }
 
 /// The members are asked directly, and not through ssh.
@@ -177,6 +245,16 @@ fn demand_reach(host: &Host, port: u16) -> Result {
 }
 
 impl Site {
+    /// Writes what has changed in memory. Files that take in other people's lines are copied first.
+    fn save_folder(&self) -> Result {
+        if !self.adopted.is_empty() || !self.edits.is_empty() {
+            let paths = |host| self.folder.hosts[host].keys().map(move |name| format!("{host}/{name}"));
+            self.folder.keep_copies(self.folder.hosts.keys().flat_map(paths))?;
+        }
+        // On the way back, the folder in memory has the hosts' classic files.
+        if self.goes_back() { Ok(()) } else { Ok(self.folder.save()?) }
+    }
+
     /// Takes the hosts' settings into the folder's copy in memory, wherever one of the two has classic files.
     fn adopt(&mut self) -> Result {
         let (mut found, units) = (BTreeMap::new(), self.units());
@@ -232,12 +310,46 @@ impl Run<'_> {
             Err(why) if !why.is_denied() && may_be_cured() => return Ok(None),
             Err(why) => return Err(why.advise(fix)),
         };
-        let refusing = deployment.members().find(|member| member.refuses_login());
+        let refusing =
+            deployment.members().find(|member| member.refuses_login() && site.place_of(member).is_some());
         let refusing = refusing.filter(|_| site.locked_machine(&deployment).is_none());
         refuse(refusing.map(|member| format!("{member} refuses the login. {fix}")))?;
-        refuse(site.signs_of_age(&deployment))?;
         refuse(site.settings_too_new(&deployment))?;
         self.ctl.stay_alone("deploy").map(|()| Some(deployment))
+    }
+
+    /// Refuses a run that would undo other people's changes or cost data, unless the operator has chosen that.
+    fn judge(&self, deployment: Option<&Deployment>, seen: &Seen, choices: &Choices) -> Result {
+        let (site, out) = (self.site, &self.ctl.out);
+        if let Some(now) = deployment {
+            refuse(site.signs_of_age(now))?;
+            refuse(site.lack_of_room(now))?;
+        }
+        if !choices.overwrite {
+            let mut undone = site.foreign_edits(seen, choices.merge);
+            undone.extend(deployment.into_iter().flat_map(|now| site.foreign_commands(seen, now)));
+            refuse(undone.iter().map(|line| self.ssh.hide(line)))?;
+            site.unseen(seen).into_iter().for_each(|warning| out.warn(warning));
+        }
+        let mut losses = Vec::new();
+        for danger in site.dangers(deployment) {
+            match danger {
+                Danger::Loss(text) if !choices.allow_loss => losses.push(text),
+                Danger::Loss(text) | Danger::Risk(text) => out.warn(text),
+            }
+        }
+        refuse(losses).map_err(|why| why.advise("Change that in the folder, or pass --allow-loss."))
+    }
+
+    /// Saves the record. A folder that cannot be written can be deployed all the same.
+    fn remember(&self, seen: &Seen) {
+        let path = &self.site.folder.path;
+        if Seen::read(path).as_ref() != Ok(seen) && seen.save(path).is_err() {
+            self.ctl.out.warn(format!(
+                "{} cannot be written, so a later run may take these changes for somebody else's.",
+                path.join(folder::seen::SEEN).display()
+            ));
+        }
     }
 
     /// From now on, reaches the members with the folder's passwords, the certificate among `identity`, and these authorities.

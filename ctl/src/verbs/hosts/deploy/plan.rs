@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use redoubt_admin::deployment::{Deployment, Member, Mode, Sentinel};
 use redoubt_admin::terminal::joined;
 
+use super::changes;
 use super::facts::Facts;
 use super::packages::{Packages, is_classic};
 use crate::folder::Folder;
@@ -25,6 +26,8 @@ pub struct Site {
     pub leaving: Vec<Leaver>,
     /// The hosts whose settings go into the folder, since one side has classic files.
     pub adopted: Vec<String>,
+    /// The lines of the plan for other changes to the folder, which are made in memory so far.
+    pub edits: Vec<String>,
     /// The files for each host whose programs would refuse those in the folder (`older`).
     pub for_older_programs: BTreeMap<String, Files>,
 }
@@ -54,6 +57,10 @@ pub struct Unit {
 
 pub enum Step<'a> {
     Adopt,
+    /// One of [`Site::edits`].
+    Edit(&'a str),
+    /// Leaves a cluster with this many shards.
+    Shrink(usize),
     /// Restarts these members on classic files.
     GoBack(Vec<(&'a Machine, Unit)>),
     Install(Vec<&'a Machine>),
@@ -198,6 +205,13 @@ impl Site {
             Step::Install(machines) => !machines.is_empty(),
             _ => true,
         });
+        steps.splice(0..0, self.edits.iter().map(|line| Step::Edit(line)));
+        if let Some(now) = deployment
+            && let surplus @ 1.. = self.surplus_masters(now).len()
+            && let Some(at) = steps.iter().position(|step| matches!(step, Step::Remove(_)))
+        {
+            steps.insert(at, Step::Shrink(now.serving().count() - surplus));
+        }
         let moves_masters = steps.iter().any(|step| matches!(step, Step::Remove(_) | Step::Join));
         let is_raised =
             |now: &Deployment| (0..now.shards.len()).any(|shard| now.size_before_raise(shard).is_some());
@@ -236,7 +250,14 @@ impl Site {
         let members = || deployment.into_iter().flat_map(Deployment::members);
         let on =
             |host: &Host| Vec::from_iter(members().filter(|member| member.host.parse() == Ok(host.address)));
-        let (new, old): (Vec<_>, Vec<_>) = self.machines.iter().partition(|machine| machine.facts.is_blank());
+        let (new, mut old): (Vec<_>, Vec<_>) =
+            self.machines.iter().partition(|machine| machine.facts.is_blank());
+        // A change is proved where its failure costs least. A host without a node proves too little.
+        old.sort_by_key(|machine| {
+            let masters = deployment.into_iter().flat_map(Deployment::serving);
+            let has_node = self.wanted(machine).keys().any(|name| files::port_of(name).is_some());
+            (masters.filter(|it| it.member.host.parse() == Ok(machine.host.address)).count(), !has_node)
+        });
         let mut steps = Vec::from_iter((!self.adopted.is_empty()).then_some(Step::Adopt));
         let mut before_install = Vec::new();
         steps.push(self.install());
@@ -311,7 +332,7 @@ impl Site {
         steps
     }
 
-    /// A step's line in the plan. It names settings, and shows no value.
+    /// A step's line in the plan. It shows no secret.
     pub fn describe(&self, step: &Step<'_>) -> String {
         let listed = |members: &[(&Machine, Unit)]| {
             joined(members.iter().filter_map(|(it, unit)| Some(it.host.at(unit.port?))), ", ")
@@ -322,6 +343,8 @@ impl Site {
                 self.adopted.join(", "),
                 files::EARLIER
             ),
+            Step::Edit(line) => (*line).into(),
+            Step::Shrink(shards) => format!("Move all slots to {shards} of the shards, so that each keeps a replica."),
             Step::GoBack(members) => {
                 format!("Restart {}, one at a time, on files that release 0.2 can use.", listed(members))
             }
@@ -358,30 +381,14 @@ impl Site {
                 "If a new setting needs a restart, restart those members one at a time.".into()
             }
             Step::Settle => {
-                "Finish any switchover, and spread the masters if one host's loss would stop service.".into()
+                "Finish any switchover, and spread masters and replicas if one host's loss would stop service.".into()
             }
         }
     }
 
     fn copies(&self, machine: &Machine, names: &[&str]) -> String {
-        let with_keys = names.iter().map(|&name| {
-            let (present, wanted) =
-                (machine.facts.settings(name), files::settings(self.wanted(machine), name));
-            // Any other file may be a bare secret.
-            let is_of_a_client = [CTL, AGENT].contains(&name) && !machine.facts.text(name).is_empty();
-            let has_keys = present.is_declared() || is_of_a_client;
-            let shown = present.differences(&wanted).into_iter().map(|key| {
-                match (key.is_known(), present.has(&key)) {
-                    (true, _) => key.to_string(),
-                    (false, true) => key.name,
-                    (false, false) => "a new line".into(),
-                }
-            });
-            match joined(shown, ", ") {
-                keys if has_keys && !keys.is_empty() => format!("{name} ({keys})"),
-                _ => name.into(),
-            }
-        });
+        let with_keys =
+            names.iter().map(|name| changes::of_file(name, &machine.facts.files, self.wanted(machine)));
         if names.is_empty() { String::new() } else { format!("write {}, and ", joined(with_keys, ", ")) }
     }
 }

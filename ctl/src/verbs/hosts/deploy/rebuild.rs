@@ -61,6 +61,11 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         return Ok(());
     }
     folder.save()?;
+    // Classic files have changed on their way into the folder.
+    if found.values().all(files::are_declared) {
+        folder.hosts = found;
+        folder.begin_record()?;
+    }
     ctl.out.say(format_args!("[OK] The files are in {}. Keep it, and keep it secret.", args.out.display()));
     if folder.blueprint.tls {
         ctl.out.say("*** No host has the authority's key. Before you add a host, run `redoubtctl cert renew --new-authority` and `deploy`.");

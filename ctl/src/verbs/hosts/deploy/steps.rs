@@ -20,7 +20,8 @@ impl Run<'_> {
         let (site, ssh) = (self.site, self.ssh);
         match step {
             // The folder is written before the first step.
-            Step::Adopt => Ok(()),
+            Step::Adopt | Step::Edit(_) => Ok(()),
+            Step::Shrink(_) => self.shrink(),
             Step::GoBack(members) => self.restart(
                 |member| self.is_among(member, members),
                 |machine, unit| self.act(machine, &["go_back", &unit.name, &SINCE_0_3.join("|")]),
@@ -168,6 +169,13 @@ impl Run<'_> {
 
     fn remove(&self, Leaver { host, is_in_reach, .. }: &Leaver) -> Result {
         if !self.site.is_new() {
+            // A host that was down while a password changed takes no command.
+            let is_locked = |it: &Member| it.host.parse() == Ok(host.address) && it.refuses_login();
+            let now = self.ctl.survey_until(|_| None)?;
+            if *is_in_reach && now.members().any(is_locked) && !now.serving().any(|it| is_locked(&it.member))
+            {
+                self.act_on_units(&host.name, "retire")?;
+            }
             self.forget(host)?;
         }
         if *is_in_reach {
@@ -176,7 +184,7 @@ impl Run<'_> {
         Ok(self.site.folder.retire(host)?)
     }
 
-    fn forget(&self, host: &Host) -> Result {
+    pub fn forget(&self, host: &Host) -> Result {
         let (ctl, address, now) = (&*self.ctl, host.address.to_string(), self.drain(host)?);
         // The Sentinels can forget dead members only all at once. Those of an emptied host are dead too, and join anew.
         let leaves = |member: &Member| {

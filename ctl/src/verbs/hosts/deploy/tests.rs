@@ -1,5 +1,7 @@
 //! The checks and the plan, on facts that are made up. `tests/booted/deploy.rs` has real hosts.
 
+mod judging;
+
 use super::*;
 use crate::verbs::hosts::init::tests::init;
 
@@ -16,6 +18,7 @@ fn site(flags: &str) -> Site {
         machines: Vec::new(),
         leaving: Vec::new(),
         adopted: Vec::new(),
+        edits: Vec::new(),
         for_older_programs: BTreeMap::new(),
     };
     for host in site.folder.blueprint.hosts.clone() {
@@ -249,7 +252,10 @@ fn hosts_lose_the_newer_directives_before_they_go_back_to_0_3_and_get_them_after
     (site.packages, site.for_older_programs) = (packages("0.4.0"), BTreeMap::new());
     assert_eq!(site.fit_files_to_programs(), None);
     let forward = plan(&site);
-    assert!(forward.find("Restart").unwrap() < forward.find("(sync-when-alone)").unwrap(), "{forward}");
+    assert!(
+        forward.find("Restart").unwrap() < forward.find("(sync-when-alone: (none) -> yes)").unwrap(),
+        "{forward}"
+    );
 }
 
 /// A folder of `init` that stays on disk.

@@ -166,6 +166,9 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         return Ok(());
     }
     folder.save()?;
+    if is_new {
+        folder.begin_record()?;
+    }
     let shown = out.display();
     ctl.out.say(format_args!(
         "[OK] The files are in {shown}. Keep it, and keep it secret: later hosts are made from it."

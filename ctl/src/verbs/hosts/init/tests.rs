@@ -49,6 +49,7 @@ fn secrets_are_private_and_the_authoritys_key_reaches_no_host() {
         assert_eq!(fs::metadata(path).unwrap().permissions().mode() & 0o077, 0, "{}", path.display());
     }
     assert!(files.remove(&folder.path().join(".gitignore")).unwrap().ends_with("\n*\n"));
+    files.remove(&folder.path().join(crate::folder::seen::SEEN)).unwrap();
     let key = files.remove(&folder.path().join("ca.key")).unwrap();
     assert!(
         files.len() == 4 + 12 + 3 * 8 && files.values().all(|text| !text.contains(&key)),

@@ -11,15 +11,15 @@ use redoubt_admin::options::Target;
 use redoubt_admin::terminal::printable;
 use redoubt_admin::{Result, error, printable_error};
 use redoubt_sentinel::core::options;
-use redoubt_wire::directives::memory;
 use redoubt_wire::glob::glob_match;
 
 use super::change::{Gaps, Reached, Saves, Step, carry_out, reach, report, words};
+use super::dangers::{self, Danger};
 use super::logins::{self, Purpose, or_default};
 use super::{Kind, Row, declare, name_unknown, read_secret, rules, show, verdict};
 use crate::ctl::Ctl;
 use crate::folder::key::{Key, is_secret};
-use crate::table::size;
+use crate::folder::seen::{Seen, digest};
 
 /// The options of SENTINEL SET. Each has the value that SENTINEL MASTER leaves out, or `None` if it never shows it.
 const OF_A_MASTER: [(&str, Option<&str>); 12] = [
@@ -260,31 +260,18 @@ fn set(ctl: &Ctl, deployment: &Deployment, args: &Set) -> Result {
         (step.command, step.undo) = (words(["PING"]), Some(words(["PING"])));
     }
     check_logins(ctl, deployment, name, &value)?;
-    if let Some(limit) = memory(value.as_bytes()).filter(|limit| name == "maxmemory" && *limit > 0) {
-        let used = |node: &Node| node.member.info.used_memory.unwrap_or(0);
-        for master in deployment.masters().filter(|master| used(master) > limit) {
-            let (member, used) = (&master.member, size(used(master)));
-            ctl.out.warn(format!("{member} uses {used}, and will at once evict keys or refuse writes."));
-        }
+    let key = match kind {
+        Kind::Sentinels if is_of_a_master(name) => Key::sentinel(name, &deployment.name),
+        Kind::Sentinels if is_of_a_sentinel(name) => Key::sentinel(name, ""),
+        _ => name.into(),
+    };
+    declare::prepare(ctl, deployment, |folder| declare::check_directive(folder, kind, &key))?;
+    let new = Fields::from([(name.to_owned(), value.clone())]);
+    let mut found = BTreeSet::from_iter(dangers::of_timeout(name, &value));
+    for node in deployment.nodes.iter().filter(|node| kind == Kind::Nodes && node.config.is_some()) {
+        found.extend(dangers::of_node(deployment, node, &new));
     }
-    if matches!(name, "down-after-milliseconds" | "cluster-node-timeout")
-        && value.parse().is_ok_and(|ms: u64| ms < 500)
-    {
-        ctl.out.warn(format!("`{name}` is in milliseconds. With {value}, a short stall causes a failover."));
-    }
-    if name == "appendonly"
-        && value.eq_ignore_ascii_case("no")
-        && deployment.nodes.iter().any(|node| node.config.is_some() && node.setting("save").is_empty())
-    {
-        ctl.out.warn(
-            "Nodes without save points then keep nothing on disk, and a restart of all loses the data. \
-            To keep snapshots, first run `redoubtctl config set save 3600 1 300 100`.",
-        );
-    }
-    if (name, value.as_str()) == ("target-sync-replicas", "0") && deployment.needs_sets_to_fail_over() {
-        ctl.out
-            .warn("Without in-sync sets, a cluster of fewer than three shards cannot fail over by itself.");
-    }
+    found.iter().for_each(|(Danger::Loss(text) | Danger::Risk(text))| ctl.out.warn(text));
     let shown = if is_secret(name) && !value.is_empty() { "(secret)".into() } else { format!("{value:?}") };
     let plan = [
         format!("Set `{name}` to {shown} on {} {}.", members.len(), kind.name()),
@@ -304,14 +291,12 @@ fn set(ctl: &Ctl, deployment: &Deployment, args: &Set) -> Result {
         }
     }
     report(ctl, &format!("`{name}` is {shown}"), &members);
-    let key = match kind {
-        Kind::Sentinels if is_of_a_master(name) => Key::sentinel(name, &deployment.name),
-        Kind::Sentinels if is_of_a_sentinel(name) => Key::sentinel(name, ""),
-        _ => name.into(),
-    };
+    let running = members.first().and_then(|one| value_on(deployment, one, name).ok()?);
     declare::keep(ctl, deployment, |folder| {
         declare::directive(folder, kind, &key, &value);
-        Ok(())
+        let mut seen = Seen::read(&folder.path)?;
+        seen.commands.extend(running.map(|value| (key.name.clone(), digest(&value))));
+        Ok(seen.save(&folder.path)?)
     })
 }
 

@@ -4,16 +4,17 @@
 
 use redoubt_admin::deployment::Deployment;
 use redoubt_admin::link::users;
-use redoubt_admin::{Result, error};
+use redoubt_admin::{Error, Result, error, printable_error};
 
 use super::change::Reached;
 use super::logins::{DEFAULT_USER, or_default};
 use super::{Kind, rules};
 use crate::ctl::Ctl;
-use crate::folder::Folder;
 use crate::folder::files::{self, APPLICATION, SENTINEL};
-use crate::folder::key::Key;
+use crate::folder::key::{Key, is_secret};
+use crate::folder::seen::Seen;
 use crate::folder::settings::{Line, Settings};
+use crate::folder::{Folder, includes};
 
 /// The rules that `requirepass` alone gives the default user, besides its password.
 const ALL_RIGHTS: [&str; 4] = ["on", "~*", "&*", "+@all"];
@@ -23,6 +24,35 @@ pub(super) fn is_needed(deployment: &Deployment) -> bool {
     deployment.members().any(|member| member.info.config_reloads.is_some())
 }
 
+/// The folder of this deployment, if the verb's `redoubtctl.conf` lies in it.
+fn folder_of(ctl: &Ctl, deployment: &Deployment) -> Result<Option<Folder>> {
+    let Some(path) = ctl.file.as_deref().and_then(Folder::around) else { return Ok(None) };
+    let folder = Folder::read(&path)?;
+    let blueprint = &folder.blueprint;
+    let is_ours = blueprint.hosts.iter().any(|host| deployment.named(&host.at(blueprint.ports[0])).is_ok());
+    Ok(is_ours.then_some(folder))
+}
+
+/// Fails, before any member changes, if the folder cannot be read or written, or does not pass `check`.
+pub(super) fn prepare(ctl: &Ctl, deployment: &Deployment, check: impl FnOnce(&Folder) -> Result) -> Result {
+    if !is_needed(deployment) {
+        return Ok(());
+    }
+    let Some(folder) = folder_of(ctl, deployment).map_err(Error::before_changes)? else { return Ok(()) };
+    demand_writable(&folder).and_then(|()| check(&folder)).map_err(Error::before_changes)
+}
+
+fn demand_writable(folder: &Folder) -> Result {
+    Seen::read(&folder.path)?;
+    let names = folder.hosts.keys().map(String::as_str).chain(["", APPLICATION]);
+    for path in names.map(|name| folder.path.join(name)).filter(|path| path.exists()) {
+        tempfile::tempfile_in(&path).map_err(|why| {
+            error!("Cannot write into {}: {why}. The folder has to get the change too.", path.display())
+        })?;
+    }
+    Ok(())
+}
+
 /// Applies `edit` to the folder of this deployment, and says what the hosts' files still need.
 pub(super) fn keep(ctl: &Ctl, deployment: &Deployment, edit: impl FnOnce(&mut Folder) -> Result) -> Result {
     if !is_needed(deployment) {
@@ -30,13 +60,7 @@ pub(super) fn keep(ctl: &Ctl, deployment: &Deployment, edit: impl FnOnce(&mut Fo
     }
     let failed =
         |why: &dyn std::fmt::Display| error!("The members have the change, and the folder lacks it. {why}");
-    let path = ctl.file.as_deref().and_then(Folder::around);
-    let folder = path.map(|path| Folder::read(&path)).transpose().map_err(|why| failed(&why))?;
-    let is_ours = |folder: &Folder| {
-        let blueprint = &folder.blueprint;
-        blueprint.hosts.iter().any(|host| deployment.named(&host.at(blueprint.ports[0])).is_ok())
-    };
-    let Some(mut folder) = folder.filter(is_ours) else {
+    let Some(mut folder) = folder_of(ctl, deployment).map_err(|why| failed(&why))? else {
         ctl.out.say(
             "*** The members keep this change, but their files lack it. If `init` has written them, run this command again \
              with its folder as --config, and then `redoubtctl deploy`.",
@@ -75,17 +99,64 @@ fn is_of(name: &str, kind: Kind) -> bool {
     files::is_server(name) && (name == SENTINEL) == (kind == Kind::Sentinels)
 }
 
-/// The name of the first file of any host for which `holds` is true.
-fn find_file(folder: &Folder, holds: impl Fn(&str, &Settings) -> bool) -> Option<&String> {
-    let mut all = folder.hosts.values().flatten();
-    all.find(|(name, text)| holds(name, &Settings::parse(name, text))).map(|(name, _)| name)
+/// The name of the first file of any host for which `holds` is true. It gets the file's own settings, and all that it reads.
+fn find_file(folder: &Folder, holds: impl Fn(&str, &Settings, &Settings) -> bool) -> Option<&String> {
+    folder.hosts.values().find_map(|own| {
+        let mut names = own.keys().filter(|name| files::has_settings(name));
+        names.find(|name| holds(name, &files::settings(own, name), &includes::settings(own, name)))
+    })
 }
 
-fn demand_no_password_file(folder: &Folder, names_one: impl Fn(&str, &Settings) -> bool) -> Result {
-    let Some(name) = find_file(folder, names_one) else { return Ok(()) };
-    Err(error!(
-        "{name} takes this user's password from another file. Make the change in all files yourself, and deploy."
+fn refuse_if_elsewhere(name: Option<&String>, what: &str) -> Result {
+    let Some(name) = name else { return Ok(()) };
+    Err(printable_error!(
+        "{name} takes {what} from another file, which this command does not write. Make the change in the folder \
+         yourself, and deploy it (docs/configuration.md#passwords-from-files)."
     ))
+}
+
+/// Fails if [`directive`] would leave a second source of the value.
+pub(super) fn check_directive(folder: &Folder, kind: Kind, key: &Key) -> Result {
+    let found = find_file(folder, |name, own, all| {
+        // A new line goes to the end, and a changed one stays where an included file may override it.
+        let is_overridden = own.has(key) && own.get(key).last() != all.get(key).last();
+        is_of(name, kind) && (is_overridden || (is_secret(&key.name) && all.has(key.in_file())))
+    });
+    refuse_if_elsewhere(found, &format!("`{}`", key.name))
+}
+
+/// Fails if [`user`] could not declare this user, who `stays` or is deleted.
+pub(super) fn check_user(folder: &Folder, kind: Kind, user: &str, stays: bool) -> Result {
+    let key = Key::user(user);
+    let found = find_file(folder, |name, own, all| {
+        let has_acl_file = all.value("aclfile").is_some_and(|path| !path.is_empty());
+        is_of(name, kind) && (has_acl_file || own.get(&key) != all.get(&key))
+    });
+    refuse_if_elsewhere(found, "this user")?;
+    let found = find_file(folder, |name, own, all| {
+        let mut rules = all.get(&key).into_iter().flat_map(|line| &line.words);
+        let has_rule = stays && rules.any(|rule| rule.contains("password-file="));
+        is_of(name, kind)
+            && (has_rule || (user == DEFAULT_USER && is_elsewhere(&"requirepass".into(), own, all)))
+    });
+    refuse_if_elsewhere(found, "this user's password")
+}
+
+/// Fails if [`logins`] could not move some login as this user.
+pub(super) fn check_logins(folder: &Folder, master: &str, on: Kind, user: &str) -> Result {
+    let keys = keys_of_logins(master, on);
+    let found = find_file(folder, |_, own, all| {
+        keys.iter().any(|(user_key, key)| is_elsewhere(key, own, all) && names(all, user_key, user))
+    });
+    refuse_if_elsewhere(found, "this user's password")
+}
+
+fn is_elsewhere(password: &Key, own: &Settings, all: &Settings) -> bool {
+    all.has(password.in_file()) || own.get(password) != all.get(password)
+}
+
+fn names(file: &Settings, key: &Key, user: &str) -> bool {
+    or_default(&file.value(key).unwrap_or_default()) == user
 }
 
 /// Declares a setting.
@@ -110,15 +181,6 @@ pub(super) fn directive(folder: &mut Folder, kind: Kind, key: &Key, value: &str)
 /// Declares a user as the member `model` has it now. Passwords that the folder knows, and the `new` one, stay readable.
 pub(super) fn user(folder: &mut Folder, model: &Reached<'_>, name: &str, new: Option<&str>) -> Result {
     let (key, is_meant) = (Key::user(name), |file: &str| is_of(file, model.kind));
-    demand_no_password_file(folder, |path, file| {
-        let mut rules = file.get(&key).into_iter().flat_map(|line| &line.words);
-        let is_required = name == DEFAULT_USER && file.has("requirepass-file");
-        is_meant(path) && (is_required || rules.any(|rule| rule.contains("password-file=")))
-    })?;
-    let has_acl_file = |file: &Settings| file.value("aclfile").is_some_and(|path| !path.is_empty());
-    if find_file(folder, |path, file| is_meant(path) && has_acl_file(file)).is_some() {
-        return Err("Write the user into the file that `aclfile` names.".into());
-    }
     folder.raise_revision();
     let all = users(&model.link.call("ACL LIST")?).unwrap_or_default();
     let known = Vec::from_iter(folder.hosts.values().flat_map(files::secrets).chain(new.map(String::from)));
@@ -148,10 +210,10 @@ pub(super) fn user(folder: &mut Folder, model: &Reached<'_>, name: &str, new: Op
     Ok(())
 }
 
-/// Moves all logins as `user` on this kind of member to a password.
-pub(super) fn logins(folder: &mut Folder, master: &str, on: Kind, user: &str, password: &str) -> Result {
+/// The keys of the user and the password of each login on this kind of member.
+fn keys_of_logins(master: &str, on: Kind) -> Vec<(Key, Key)> {
     let pair = |user: &str, password: &str| (Key::from(user), Key::from(password));
-    let keys = match on {
+    match on {
         Kind::Nodes => vec![
             pair("masteruser", "masterauth"),
             (Key::sentinel("auth-user", master), Key::sentinel("auth-pass", master)),
@@ -161,19 +223,20 @@ pub(super) fn logins(folder: &mut Folder, master: &str, on: Kind, user: &str, pa
             pair("sentinel sentinel-user", "sentinel sentinel-pass"),
             pair("sentinel-user", "sentinel-password"),
         ],
-    };
-    let is_user = |file: &Settings, key: &Key| or_default(&file.value(key).unwrap_or_default()) == user;
-    demand_no_password_file(folder, |_, file| {
-        keys.iter().any(|(user_key, key)| file.has(key.in_file()) && is_user(file, user_key))
-    })?;
+    }
+}
+
+/// Moves all logins as `user` on this kind of member to a password.
+pub(super) fn logins(folder: &mut Folder, master: &str, on: Kind, user: &str, password: &str) {
+    let keys = keys_of_logins(master, on);
     edit_all(folder, files::has_settings, |file| {
         for (user_key, key) in &keys {
-            if file.get(key).len() == 1 && is_user(file, user_key) {
+            if file.get(key).len() == 1 && names(file, user_key, user) {
                 file.update(key, password);
             }
         }
     });
-    let Some(all) = &mut folder.blueprint.passwords else { return Ok(()) };
+    let Some(all) = &mut folder.blueprint.passwords else { return };
     let stored = match (on, user) {
         (Kind::Nodes, DEFAULT_USER) => &mut all.nodes,
         (Kind::Nodes, "application") => {
@@ -186,11 +249,10 @@ pub(super) fn logins(folder: &mut Folder, master: &str, on: Kind, user: &str, pa
         (Kind::Sentinels, DEFAULT_USER) => &mut all.sentinels,
         (Kind::Sentinels, "peer") => &mut all.peer,
         (Kind::Sentinels, "vip") => &mut all.vip,
-        _ => return Ok(()),
+        _ => return,
     };
     *stored = password.into();
     folder.write_clients();
-    Ok(())
 }
 
 #[cfg(test)]
@@ -209,8 +271,27 @@ mod tests {
         let to_file =
             |file: &mut Settings| file.replace(&"masterauth".into(), [Line::new("masterauth-file", &["x"])]);
         edit_all(&mut folder, |name| is_of(name, Kind::Nodes), to_file);
-        logins(&mut folder, "mymaster", Kind::Nodes, "application", "new").unwrap();
-        let why = apply(&mut folder, |it| logins(it, "mymaster", Kind::Nodes, "replica", "new")).unwrap_err();
+        check_logins(&folder, "mymaster", Kind::Nodes, "application").unwrap();
+        let why = check_logins(&folder, "mymaster", Kind::Nodes, "replica").unwrap_err();
+        assert!(check_directive(&folder, Kind::Nodes, &"masterauth".into()).is_err());
+
+        let own = folder.hosts.get_mut("10.0.0.2").unwrap();
+        own.insert("more".into(), "user included on\nmaxmemory 1gb\nhz 20\n".into());
+        *own.get_mut("node-6379.conf").unwrap() +=
+            "include /etc/redoubt/more\nuser filed on password-file=x\n";
+        for (user, stays, passes) in [
+            ("application", true, true),
+            ("included", false, false),
+            ("filed", true, false),
+            ("filed", false, true),
+        ] {
+            assert_eq!(check_user(&folder, Kind::Nodes, user, stays).is_ok(), passes, "{user}");
+            check_user(&folder, Kind::Sentinels, user, stays).unwrap();
+        }
+        let passes = |name: &str| check_directive(&folder, Kind::Nodes, &name.into()).is_ok();
+        assert!(passes("hz") && !passes("maxmemory"));
+
+        apply(&mut folder, |_| Err("A member has gone.".into())).unwrap_err();
         assert_eq!(Folder::read(scratch.path()).unwrap().revision().len(), 2);
         assert!(why.to_string().starts_with("node-6379.conf takes"));
     }

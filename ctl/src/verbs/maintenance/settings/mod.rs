@@ -5,6 +5,7 @@
 
 mod change;
 pub mod config;
+pub mod dangers;
 mod declare;
 mod logins;
 pub mod newcomer;

@@ -95,7 +95,9 @@ pub fn run(ctl: &mut Ctl, args: &Arguments, deploy: fn(&mut Ctl, PathBuf, SshFla
         Some(folder) => {
             // The lease's connections have the old password.
             ctl.lease = None;
-            deploy(ctl, folder, change.ssh.clone())
+            deploy(ctl, folder, change.ssh.clone()).map_err(|why| {
+                why.reword(|text| format!("The members and the folder have the password. What is left is `redoubtctl deploy`, which says:\n{text}"))
+            })
         }
         None => Ok(()),
     }
@@ -154,6 +156,12 @@ impl<'a> Rotation<'a> {
         let saves = if replicates { Saves::Directives } else { Saves::Users };
         let gaps = Gaps { unsaved: change.unsaved, ..Gaps::default() };
         kinds.iter().try_for_each(|kind| gaps.allow(ctl, deployment, *kind, saves))?;
+        declare::prepare(ctl, deployment, |folder| {
+            kinds.iter().try_for_each(|kind| {
+                declare::check_user(folder, *kind, user, true)?;
+                declare::check_logins(folder, &deployment.name, *kind, user)
+            })
+        })?;
         Ok(Rotation { ctl, deployment, user, password, kinds, members, logins })
     }
 
@@ -255,7 +263,7 @@ impl<'a> Rotation<'a> {
             for one in self.kinds.iter().filter_map(|kind| self.members.iter().find(|one| one.kind == *kind))
             {
                 declare::user(folder, one, self.user, Some(&self.password))?;
-                declare::logins(folder, &self.deployment.name, one.kind, self.user, &self.password)?;
+                declare::logins(folder, &self.deployment.name, one.kind, self.user, &self.password);
             }
             Ok(())
         })

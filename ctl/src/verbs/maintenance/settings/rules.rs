@@ -37,6 +37,18 @@ pub fn keep_passwords(before: &str, after: Option<&str>) -> bool {
         || after.is_some_and(|after| has(after, "on") && (has(after, "nopass") || has_all(after)))
 }
 
+/// Whether the rules, or those of a selector among them, allow CONFIG GET, which shows a node's passwords.
+pub fn reads_passwords(rules: &str) -> bool {
+    let covers =
+        |name: &str| ["@all", "@admin", "@slow", "@dangerous", "config", "config|get"].contains(&name);
+    rules.split(" (").any(|part| {
+        let mut signed = part.trim_end_matches(')').split(' ').filter_map(|rule| rule.split_at_checked(1));
+        signed
+            .rfind(|(sign, name)| ["+", "-"].contains(sign) && covers(name))
+            .is_some_and(|(sign, _)| sign == "+")
+    })
+}
+
 /// The words of ACL SETUSER that give a user exactly these rules, on any program.
 pub fn anew(rules: &str) -> Result<Vec<String>> {
     if rules.contains(char::REPLACEMENT_CHARACTER) {
@@ -83,6 +95,24 @@ mod tests {
             ("on #a", None, false),
         ] {
             assert_eq!(keep_passwords(before, after), is_kept, "{before} {after:?}");
+        }
+    }
+
+    #[test]
+    fn the_right_to_read_passwords_is_found_in_any_form() {
+        for rules in [
+            "+@all -@admin +config|get",
+            "-@all +config",
+            "-@all +@slow",
+            "+@all",
+            "-@all (~a -@all +@admin)",
+        ] {
+            assert!(reads_passwords(rules), "{rules}");
+        }
+        for rules in
+            ["+@all -@admin +role", "-@all +config|rewrite", "~config +@all -config|get (-@all +get)"]
+        {
+            assert!(!reads_passwords(rules), "{rules}");
         }
     }
 

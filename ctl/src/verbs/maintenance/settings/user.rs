@@ -203,6 +203,9 @@ fn change(
     rules: Option<&[String]>,
 ) -> Result {
     gaps.allow(ctl, deployment, kind, Saves::Users)?;
+    super::declare::prepare(ctl, deployment, |folder| {
+        super::declare::check_user(folder, kind, name, rules.is_some())
+    })?;
     let members = reach(ctl, deployment, kind)?;
     let count = format!("{} {}", members.len(), kind.name());
     let has = |member: &Member, hash: &str| {
@@ -226,7 +229,7 @@ fn change(
     let mut logins = logins::on(deployment, &members)?;
     // A node alone has nobody to replicate with.
     logins.retain(|login| login.user() == name && deployment.members().count() > 1);
-    let (mut steps, mut outcomes) = (Vec::new(), BTreeSet::new());
+    let (mut steps, mut outcomes, mut gains_passwords) = (Vec::new(), BTreeSet::new(), false);
     for one in &members {
         // A run that was interrupted may have removed a password on some members already.
         let is_due = |rule: &&String| rule.strip_prefix('!').is_none_or(|hash| has(one.member, hash));
@@ -234,11 +237,19 @@ fn change(
         steps.push(step(one, name, rules.as_deref())?);
         let after = try_out(ctl, one, name, rules.as_deref(), &logins)
             .map_err(|error| format!("{}\nNothing was changed.", printable(&error)))?;
+        gains_passwords |= after.as_deref().is_some_and(rules::reads_passwords)
+            && !rules::of(one.member, name).is_some_and(rules::reads_passwords);
         outcomes.extend(after.map(|rules| comparable_rules(&rules)));
     }
     if outcomes.len() > 1 {
         ctl.out.warn(format!(
             "The user {name} will differ between members. Begin with `reset`, or use `user copy`."
+        ));
+    }
+    if kind == Kind::Nodes && gains_passwords {
+        ctl.out.warn(format!(
+            "With the right `config|get`, the user {name} can read `requirepass` and `masterauth`, and log in with them. \
+             Unless it is an administrator, add the rule `-config|get`."
         ));
     }
     if rules.is_none() {

@@ -1,0 +1,109 @@
+//! The lines that `init` has gained since it wrote an older folder. No I/O.
+//!
+//! A line is offered only to a file that says nothing of its setting, not even in a comment. So the operator's own
+//! values stay, and a line that was turned down does not come back.
+
+use std::collections::BTreeSet;
+
+use redoubt_admin::terminal::joined;
+
+use super::plan::{Machine, Site};
+use crate::folder::settings::Settings;
+use crate::folder::{files, includes, texts};
+
+/// The settings that `init` has gained since release 0.2, each with those that have to be on in the nodes' files.
+/// `init` gives each of them a paragraph of its own.
+const GAINED: [(&str, &[&str]); 8] = [
+    ("reported-redis-version", &[]),
+    ("tls-cluster", &["tls-port", "tls-replication"]),
+    ("runtime-dir", SET_AND_FILE),
+    ("recover-after-power-cut", SET_AND_FILE),
+    ("sentinel recover-after-power-cut", SET_AND_FILE),
+    ("sync-when-alone", SET_AND_FILE),
+    ("save", &["appendonly"]),
+    ("disable-thp", &[]),
+];
+const SET_AND_FILE: &[&str] = &["target-sync-replicas", "appendonly"];
+
+/// A paragraph that one file lacks.
+struct Offer {
+    host: String,
+    file: String,
+    comment: String,
+    line: String,
+}
+
+impl Site {
+    /// The text that offers the lines, if the folder lacks any.
+    pub fn news(&self) -> Vec<String> {
+        let offers = BTreeSet::from_iter(self.offers().into_iter().map(|it| [it.comment, it.line]));
+        let mut text = Vec::from_iter(offers.iter().flatten().map(|line| format!("    {line}")));
+        if !self.for_older_programs.is_empty() {
+            text.clear();
+        }
+        if !text.is_empty() {
+            text.insert(0, "*** `init` now writes these lines, and the folder lacks them:".into());
+            text.push(
+                "*** --add-new-lines adds them. To turn one down, put it into the files with a # before it."
+                    .into(),
+            );
+        }
+        text
+    }
+
+    pub fn add_new_lines(&mut self) {
+        let mut added = BTreeSet::new();
+        for Offer { host, file, comment, line } in self.offers() {
+            let Some(text) = self.folder.hosts.get_mut(&host).and_then(|own| own.get_mut(&file)) else {
+                continue;
+            };
+            let end = if text.contains("\r\n") { "\r\n" } else { "\n" };
+            *text = [text.trim_end(), "", &comment, &line, ""].join(end);
+            added.insert(line);
+        }
+        if !added.is_empty() {
+            self.edits.push(format!("Add `{}` to the folder's files.", joined(added, "`, `")));
+        }
+    }
+
+    fn offers(&self) -> Vec<Offer> {
+        if self.goes_back() {
+            return Vec::new();
+        }
+        let nodes = self.folder.hosts.values().flat_map(|own| {
+            let names = own.keys().filter(|name| files::port_of(name).is_some());
+            names.map(|name| includes::settings(own, name))
+        });
+        let nodes = Vec::from_iter(nodes);
+        let is_on = |name: &&str| {
+            nodes
+                .iter()
+                .all(|file| file.value(*name).is_some_and(|it| it != "0" && !it.eq_ignore_ascii_case("no")))
+        };
+        let fitting =
+            Vec::from_iter(GAINED.iter().filter(|(_, needs)| needs.iter().all(is_on)).map(|it| it.0));
+        self.machines.iter().flat_map(|machine| self.offers_to(machine, &fitting)).collect()
+    }
+
+    fn offers_to(&self, Machine { host, .. }: &Machine, fitting: &[&str]) -> Vec<Offer> {
+        let (own, mut all) = (&self.folder.hosts[&host.name], Vec::new());
+        for (name, fresh) in texts::of_host(&self.folder.blueprint, host, false) {
+            let Some(text) = own.get(&name) else { continue };
+            let present = includes::settings(own, &name);
+            let uncommented =
+                joined(text.lines().map(|line| line.trim_start_matches(['#', ' ', '\t'])), "\n");
+            let mentioned = Settings::parse(&name, &uncommented);
+            for paragraph in fresh.split("\n\n") {
+                let [comment, line] = Vec::from_iter(paragraph.lines())[..] else { continue };
+                let parsed = Settings::parse(&name, line);
+                let Some((key, _)) = parsed.iter().next() else { continue };
+                let is_known = present.has(key) || mentioned.has(key) || text.contains(comment);
+                if fitting.contains(&&*key.name) && !is_known {
+                    let (host, file) = (host.name.clone(), name.clone());
+                    all.push(Offer { host, file, comment: comment.into(), line: line.into() });
+                }
+            }
+        }
+        all
+    }
+}

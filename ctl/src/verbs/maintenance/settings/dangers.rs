@@ -1,0 +1,85 @@
+//! What new values of directives would do to a running deployment. `config set` and `deploy` both ask here. No I/O.
+
+use redoubt_admin::deployment::{Deployment, Node};
+use redoubt_admin::link::Fields;
+use redoubt_wire::directives::memory;
+
+use crate::table::size;
+
+/// The directives of a node that are judged.
+pub const JUDGED: [&str; 6] =
+    ["maxmemory", "maxmemory-policy", "appendonly", "save", "cluster-node-timeout", "target-sync-replicas"];
+const SHORTEST_TIMEOUT_MS: u64 = 500;
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Danger {
+    /// The change costs keys or writes that the deployment has or takes now.
+    Loss(String),
+    Risk(String),
+}
+
+/// The dangers of giving a node these values, all at once.
+pub fn of_node(deployment: &Deployment, node: &Node, new: &Fields) -> Vec<Danger> {
+    let after = |name: &str| new.get(name).map_or(node.setting(name), String::as_str).to_lowercase();
+    let changes = |name: &str| after(name) != node.setting(name);
+    // A replica may take over at any time, and then has to hold what its master has.
+    let master = deployment.master_of(node.shard);
+    let holder = if master.member.answers() { master } else { node };
+    let limit = memory(after("maxmemory").as_bytes()).unwrap_or(0);
+    let mut all = Vec::from_iter(of_memory(node, holder, limit, &after("maxmemory-policy")));
+    let keeps_nothing = after("appendonly") == "no" && after("save").is_empty();
+    if keeps_nothing && (changes("appendonly") || changes("save")) {
+        let text = "Nodes without an append-only file and without save points keep nothing on disk, and a restart of all \
+                    loses the data. To keep snapshots, first set `save 3600 1 300 100`.";
+        all.push(if holder.keys() > 0 { Danger::Loss(text.into()) } else { Danger::Risk(text.into()) });
+    }
+    let ends_set = changes("target-sync-replicas") && after("target-sync-replicas") == "0";
+    if ends_set && deployment.needs_sets_to_fail_over() {
+        let text = "Without in-sync sets, a cluster of fewer than three shards cannot fail over by itself.";
+        all.push(Danger::Risk(text.into()));
+    }
+    all.extend(new.iter().filter_map(|(name, value)| of_timeout(name, value)));
+    all
+}
+
+fn of_memory(node: &Node, holder: &Node, limit: u64, policy: &str) -> Option<Danger> {
+    let reach = |policy: &str| ["volatile-", "allkeys-"].iter().position(|start| policy.starts_with(start));
+    let evicts_more = reach(policy) > reach(node.setting("maxmemory-policy"));
+    let used = used_bytes(holder);
+    let uses = format!("{} uses {}. With a `maxmemory` of {}", holder.member, size(used), size(limit));
+    if is_lower(limit, node.number("maxmemory")) && used > limit {
+        Some(Danger::Loss(format!("{uses}, it will at once evict keys or refuse writes.")))
+    } else if evicts_more && is_nearly_full(used, limit) {
+        Some(Danger::Loss(format!("{uses} and the policy {policy}, it will begin to evict keys.")))
+    } else if evicts_more && limit > 0 {
+        Some(Danger::Risk(format!(
+            "With the policy {policy}, a node that reaches its `maxmemory` deletes keys."
+        )))
+    } else {
+        None
+    }
+}
+
+/// The danger of a value for a directive of a node or an option of a Sentinel, if that is the time before a failover.
+pub fn of_timeout(name: &str, value: &str) -> Option<Danger> {
+    let is_timeout = matches!(name, "down-after-milliseconds" | "cluster-node-timeout");
+    let is_short = value.parse().is_ok_and(|ms: u64| ms < SHORTEST_TIMEOUT_MS);
+    (is_timeout && is_short).then(|| {
+        Danger::Risk(format!("`{name}` is in milliseconds. With {value}, a short stall causes a failover."))
+    })
+}
+
+/// The memory that counts against a node's `maxmemory`.
+pub fn used_bytes(node: &Node) -> u64 {
+    let info = &node.member.info;
+    info.used_memory.unwrap_or(0).saturating_sub(info.mem_not_counted_for_evict)
+}
+
+/// Compares two values of `maxmemory`, where 0 is no limit.
+pub fn is_lower(limit: u64, other: u64) -> bool {
+    limit > 0 && (other == 0 || limit < other)
+}
+
+pub fn is_nearly_full(used: u64, limit: u64) -> bool {
+    limit > 0 && used >= limit / 10 * 9
+}
