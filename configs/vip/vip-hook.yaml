@@ -1,7 +1,7 @@
 # redoubt-vip-hook: one virtual address that follows the master of a Sentinel deployment.
 #
-# The same file serves on all three hosts of the deployment, but for `node` and `interface` where they differ. It runs
-# as it is, on a host 10.0.0.1 with an interface eth0; what to change is marked with "CHANGE". Every key is here; those
+# The same file serves on all three hosts of the deployment, but for `node`. It runs
+# as it is, on a host 10.0.0.1; what to change is marked with "CHANGE". Every key is here; those
 # with a value that is commented out have that value anyway. An unknown key is an error. `redoubt-vip-hook check` reads
 # the file and looks at the host and the Sentinels; `systemctl reload redoubt-vip-agent` (SIGHUP) takes a changed file
 # into use without dropping an address that stays.
@@ -139,4 +139,5 @@ masters:
     # stand here once in the whole file, and no Sentinel, node or host may have it for its own.
     addresses:
       - address: 10.0.0.100
-        interface: eth0
+        # Without it: the interface whose network contains the address, whatever its name on this host.
+        #interface: eth0

@@ -113,7 +113,7 @@ fn what_cannot_be_written_is_an_error() {
 
 #[test]
 fn the_help_fits_a_terminal_of_80_columns() {
-    let hook = ["agent", "notify", "status", "plan", "check", "release", "maintenance", "uninstall"];
+    let hook = ["agent", "notify", "status", "plan", "check", "probe", "release", "maintenance", "uninstall"];
     let bench = ["failover", "reshard", "vip", "watch", "speed", "memory", "pauses"];
     let mut all: Vec<(&str, Vec<&str>)> = vec![("redoubt-vip-hook", vec![]), ("redoubt-lab", vec![])];
     all.extend(hook.map(|verb| ("redoubt-vip-hook", vec![verb])));

@@ -121,6 +121,10 @@ pub struct Failover {
     /// Replies had waited for the new master, so whatever it lacked was not acknowledged. Only the leader knows.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_in_sync: bool,
+    /// Why the old master's host could not hold the virtual IP, if that caused the switchover: a word such as
+    /// `no-carrier`. It is no [`Cause`], since older versions would skip the record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vip_obstacle: Option<String>,
 }
 
 /// The cause of a failover.
@@ -222,7 +226,10 @@ impl Record {
     /// A record whose texts are cut to a bounded length.
     pub fn new(time_ms: u64, mut event: Event) -> Record {
         let texts = match &mut event {
-            Event::Failover(failover) => vec![&mut failover.master, &mut failover.from, &mut failover.to],
+            Event::Failover(failover) => {
+                let Failover { master, from, to, vip_obstacle, .. } = &mut **failover;
+                [master, from, to].into_iter().chain(vip_obstacle).collect()
+            }
             Event::FullSync { replica: text, .. }
             | Event::Copied { master: text, .. }
             | Event::KeysDiffer { master: text, .. } => vec![text],
@@ -283,8 +290,11 @@ mod tests {
 
     #[test]
     fn every_line_of_the_stored_file_is_read_and_written_the_same() {
-        let stored = include_str!("../tests/stored/9119f25/dump.rdb.history");
-        assert_eq!(stored.lines().count(), 9);
+        let stored = concat!(
+            include_str!("../tests/stored/9119f25/dump.rdb.history"),
+            include_str!("../tests/stored/vip/sentinel.conf.history")
+        );
+        assert_eq!(stored.lines().count(), 10);
         for line in stored.lines() {
             assert_eq!(Record::parse(line.as_bytes()).map(|record| record.line()).as_deref(), Some(line));
             assert!((0..line.len()).all(|end| Record::parse(&line.as_bytes()[..end]).is_none()), "{line}");

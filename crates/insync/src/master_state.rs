@@ -8,6 +8,9 @@ use crate::mistakes::{Mistake, Planted};
 use crate::timeline::Timeline;
 use crate::{Beat, CopyId, Facts, Ms, Output, Refusal, Set, Settings, Terms, Wish, Zone};
 
+/// How long a master keeps all replicas in its set after [`Step::Widen`](crate::Step::Widen).
+const WIDE_MS: Ms = 5000;
+
 /// The limit that the master's own disk puts on its replies.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OwnDisk {
@@ -49,6 +52,8 @@ pub(crate) struct MasterState {
     lease_from: u64,
     /// The offset from which replies wait although the record allows a bounded loss, since that is to end.
     waits_from: Option<u64>,
+    /// The time until which every replica may join the set.
+    wide_until: Ms,
     planted: Planted,
 }
 
@@ -71,6 +76,7 @@ impl MasterState {
             awaited: 0,
             lease_from: u64::MAX,
             waits_from: None,
+            wide_until: 0,
             planted,
         }
     }
@@ -92,6 +98,15 @@ impl MasterState {
         if !self.replies_wait() {
             self.waits_from = Some(end);
         }
+    }
+
+    /// Lets every replica join the set for a while.
+    pub fn widen(&mut self, now: Ms) {
+        self.wide_until = now + WIDE_MS;
+    }
+
+    pub fn is_wide(&self) -> bool {
+        self.timeline.now < self.wide_until
     }
 
     pub fn replies_wait(&self) -> bool {

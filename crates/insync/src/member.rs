@@ -370,6 +370,8 @@ impl Member {
         let is_repeated = epoch == self.terms.epoch;
         match (step, &mut self.role) {
             (Step::Tell { .. }, Role::Serving(_) | Role::Plain) if is_repeated => {}
+            (Step::Widen, Role::Serving(master_state)) if is_repeated => master_state.widen(now),
+            (Step::Widen, _) => return Err(format!("this node does not serve the record of epoch {epoch}")),
             _ if is_repeated => return Err(format!("the record of epoch {epoch} was told already")),
             // Yield only after our own initial wait: a successor that does not wait must not cut it short.
             (Step::Yield, Role::Serving(master_state)) if now >= master_state.waits_until => {
@@ -583,6 +585,9 @@ impl Member {
     /// The number of replicas that the in-sync set should have. A master that needs a successor adds a spare, if its
     /// successor would otherwise have too few.
     fn target(&self) -> u32 {
+        if self.master_state().is_some_and(MasterState::is_wide) {
+            return crate::MOST_REPLICAS;
+        }
         let floor = if self.needs_successor() && self.settings.min > 0 { self.settings.min + 1 } else { 0 };
         self.settings.replicas().max(floor).min(crate::MOST_REPLICAS)
     }

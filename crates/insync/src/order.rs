@@ -25,6 +25,9 @@ pub enum Step {
     /// reads wait as well, and its stream does not advance. If it stays the master, each read costs a round trip until
     /// it is told its next record.
     Yield,
+    /// Sent by any Sentinel to a master that serves, in the epoch of its record: for a few seconds, let every replica
+    /// join the set, so that a spare can take over. They join by rule 7, so this order needs no election.
+    Widen,
     /// Be the master of a record with this set. A replica leaves its master and waits; a master that serves lets the set count.
     /// A leader must not ask again once it has begun to write the record: the node may have restarted and forgotten newer epochs.
     Ask(Set),
@@ -56,6 +59,7 @@ impl Order {
         let set_of = |word| Set::parse(word).filter(|set| set.contains(copy));
         let step = match *rest {
             ["yield"] => Step::Yield,
+            ["widen"] => Step::Widen,
             ["ask", set] => Step::Ask(set_of(set)?),
             ["tell", set, settings, timeout, hush, ref since @ ..] => Step::Tell {
                 set: set_of(set)?,
@@ -82,6 +86,7 @@ impl fmt::Display for Order {
         write!(f, "{} {} ", self.epoch, self.copy)?;
         match &self.step {
             Step::Yield => f.write_str("yield"),
+            Step::Widen => f.write_str("widen"),
             Step::Ask(set) => write!(f, "ask {set}"),
             Step::Tell { set, settings, ack_timeout_ms, hush_ms, lossless_since } => {
                 write!(f, "tell {set} {settings} {ack_timeout_ms} {hush_ms}")?;

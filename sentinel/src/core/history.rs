@@ -47,6 +47,9 @@ impl Core {
         };
         if let Some(cause) = led {
             failover.cause = Some(self.cause_on_record(m, cause));
+            if cause == Cause::Stranded {
+                failover.vip_obstacle = master.stranding.obstacle(now).map(String::from);
+            }
             failover.phases = self.phases(m, cause, now);
             failover.lacked = if cause == Cause::PowerCut { Lacked::Unknown } else { self.lacked(m, new) };
             let is_by_record = self.led_to(m, master.config_epoch).is_some() && !cause.begins_set_anew();
@@ -64,7 +67,7 @@ impl Core {
             Cause::Down => OnRecord::Down,
             Cause::Overtaken => OnRecord::Restarted,
             Cause::Operator => OnRecord::Forced,
-            Cause::Coordinated => OnRecord::Switchover,
+            Cause::Coordinated | Cause::Stranded => OnRecord::Switchover,
             Cause::Handover => OnRecord::Shutdown,
             Cause::AcceptLoss => OnRecord::AcceptLoss,
             Cause::Sick => OnRecord::Sick,

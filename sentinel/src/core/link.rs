@@ -110,6 +110,13 @@ pub enum Pending {
         /// The number of the in-sync step that waits for the answer, or 0.
         step: u64,
     },
+    /// The question whether a master is stranded.
+    Stranded {
+        /// The master that the query is about.
+        master: MasterId,
+        /// The master's config epoch.
+        epoch: u64,
+    },
     /// SENTINEL EPOCHS about a master.
     Epochs {
         /// The master that the query is about.

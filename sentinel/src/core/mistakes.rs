@@ -33,6 +33,12 @@ pub enum Mistake {
     FoundsWithoutAll,
     /// A first master is chosen although a listed node has data.
     FoundsOverData,
+    /// One Sentinel that does not hear an agent moves the master.
+    StrandsAlone,
+    /// A stranded master stays if only a spare's host could hold the virtual IPs.
+    OverlooksSpares,
+    /// A host that the master has had to leave is trusted again as soon as any other.
+    ForgetsDepartures,
 }
 
 /// The planted mistake, if any.

@@ -23,6 +23,7 @@ pub mod options;
 pub mod timers;
 pub mod value;
 
+mod agents;
 mod commands;
 pub mod configuration;
 mod consent;
@@ -51,6 +52,7 @@ mod scripts;
 mod selection;
 mod sick;
 mod status;
+mod stranded;
 mod strangers;
 mod supervision;
 mod switch;
@@ -65,6 +67,7 @@ mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 
+pub use agents::HostFigures;
 pub use commands::{MasterFigures, SENTINEL};
 use config::{Config, Globals};
 pub use events::{Level, format_directive};
@@ -95,6 +98,13 @@ pub enum Input {
     ClientCertified {
         /// The client that gets the reply.
         client: ClientId,
+    },
+    /// A client has named itself as the agent of a virtual IP.
+    AgentConnected {
+        /// The agent's connection.
+        client: ClientId,
+        /// The address from which it connects.
+        source: std::net::IpAddr,
     },
     /// A client's connection has ended.
     ClientGone {
@@ -290,6 +300,7 @@ pub struct Core {
     unix_ahead_ms: u64,
     names: names::Names,
     vips_told: vip::Told,
+    agents: BTreeMap<ClientId, agents::Agent>,
     twins: twin::Twins,
     trust: trust::Trust,
     /// When we last logged a hello that names an unknown master.
@@ -327,6 +338,7 @@ impl Core {
             unix_ahead_ms: 0,
             names: names::Names::new(resolved),
             vips_told: vip::Told::default(),
+            agents: BTreeMap::new(),
             twins: twin::Twins::default(),
             trust: trust::Trust::new(seed),
             doubted_at: None,
@@ -364,7 +376,11 @@ impl Core {
             Input::ClientCertified { client } => {
                 _ = self.trust.clients.insert(client, trust::Proof::Certificate)
             }
-            Input::ClientGone { client } => _ = self.trust.clients.remove(&client),
+            Input::ClientGone { client } => {
+                self.trust.clients.remove(&client);
+                self.agents.remove(&client);
+            }
+            Input::AgentConnected { client, source } => self.agent_connected(client, source, now),
             Input::Connected { conn, local_ip } => self.connected(conn, local_ip, now),
             Input::Disconnected { conn, reason } => self.disconnected(conn, &reason, now),
             Input::Refused { conn } => self.refused(conn, now),
@@ -442,6 +458,8 @@ impl Core {
             self.evaluate_instance(m, &target, now);
         }
         self.end_failover_pause(m, now, &mut due);
+        self.expire_reports(m, now, &mut due);
+        self.judge_stranding(m, now, &mut due);
         if !self.tilt.active() {
             self.judge_objectively(m, now);
             self.relieve_if_due(m, now, &mut due);

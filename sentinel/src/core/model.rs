@@ -4,12 +4,14 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use super::agents::Host;
 use super::config::MasterConfig;
 use super::history::Course;
 use super::insync::{InSync, Report};
 use super::link::LinkKey;
 use super::overtaken::{Comeback, Guard, Hold};
 use super::planned::Leaving;
+use super::stranded::Stranding;
 use super::strangers::Deployment;
 use super::timers::Ms;
 use super::vouch::Vouched;
@@ -384,6 +386,8 @@ pub enum Cause {
     AcceptLoss,
     /// The master cannot do its job, a replica can, and no write may be lost.
     Sick,
+    /// The master's host cannot hold the virtual IPs, a replica's can, and no write may be lost.
+    Stranded,
     /// All nodes of the in-sync set have returned with their files, but perhaps without their last writes.
     PowerCut,
 }
@@ -391,12 +395,12 @@ pub enum Cause {
 impl Cause {
     /// Whether the failover pauses writes until the successor has all of them.
     pub fn is_coordinated(self) -> bool {
-        matches!(self, Cause::Coordinated | Cause::Handover | Cause::Sick)
+        matches!(self, Cause::Coordinated | Cause::Handover | Cause::Sick | Cause::Stranded)
     }
 
-    /// Whether the failover follows from what the master reports.
+    /// Whether the failover follows from what the master or its agent reports.
     pub fn is_masters_own(self) -> bool {
-        matches!(self, Cause::Handover | Cause::Sick)
+        matches!(self, Cause::Handover | Cause::Sick | Cause::Stranded)
     }
 
     /// Whether a copy outside of the in-sync set takes over, so that acknowledged writes may be lost.
@@ -539,6 +543,10 @@ pub struct Master {
     pub deployment: Deployment,
     /// The addresses of this master that we vouched for, and when.
     pub vouched: Vouched,
+    /// The hosts whose agents have reported.
+    pub hosts: Vec<Host>,
+    /// Our verdict on the master's host.
+    pub stranding: Stranding,
     /// The state of the master's in-sync set.
     pub insync: InSync,
     /// When the master as a whole must next be evaluated.

@@ -198,6 +198,10 @@ impl Core {
                 self.peer_answered(master, epoch, key, &value, now);
                 return self.evaluate(master, now);
             }
+            Pending::Stranded { master, epoch } => {
+                self.stranded_answered(master, epoch, key, &value, now);
+                return self.evaluate(master, now);
+            }
             Pending::Epochs { master, at } => {
                 self.epochs_answered(master, at, key, &value, now);
                 return self.evaluate(master, now);

@@ -1,5 +1,5 @@
 //! A master that is about to end asks for a coordinated failover (`master_handover:wanted` in its INFO). One that is
-//! sick gets the same (`sick.rs`).
+//! sick or stranded gets the same (`sick.rs`, `stranded.rs`).
 //!
 //! All Sentinels see that at once, so they take turns and always need votes. The master waits for a few seconds only.
 //! Therefore a failed attempt is repeated after a short pause, and does not delay the failover that follows if the
@@ -35,7 +35,10 @@ impl Core {
         if self.is_leaving(m) {
             return Some(Cause::Handover);
         }
-        (self.is_better_off_elsewhere(m, now) && self.can_hand_over(m)).then_some(Cause::Sick)
+        if self.is_better_off_elsewhere(m, now) && self.can_hand_over(m) {
+            return Some(Cause::Sick);
+        }
+        self.is_stranded(m, now).then_some(Cause::Stranded)
     }
 
     /// Runs for election if the master asks to be replaced and the Sentinels before us have had their time.

@@ -65,6 +65,8 @@ impl Core {
             comeback: Default::default(),
             deployment: Default::default(),
             vouched: Vouched::new(now),
+            hosts: Vec::new(),
+            stranding: Default::default(),
             insync: InSync::default(),
             due: now,
             instances_due: now,

@@ -16,7 +16,8 @@ impl Core {
     /// deployment's data is never promoted (`strangers.rs`).
     ///
     /// Data rank before settings: an empty replica comes last, and before it a replica whose data may differ. Next comes
-    /// health, and then the lowest priority wins, the highest offset, and the smallest run id.
+    /// health, and then the lowest priority wins, the highest offset, and the smallest run id. A host that cannot hold the
+    /// virtual IPs comes last among those that would lose no more data.
     pub(super) fn best_replica(&self, m: usize, cause: Cause, now: Ms) -> Option<String> {
         let master = &self.masters[m];
         let has_forgotten = cause == Cause::Overtaken || master.is_held_back(now);
@@ -24,11 +25,13 @@ impl Core {
         let rank = |r: &Replica| {
             let run_id = r.me.run_id.as_ref().map(|id| id.to_ascii_lowercase());
             let data = (!master.is_remembered_by(r, now), r.offset <= 1, r.may_differ);
-            (data, is_sick(r), r.priority, Reverse(r.offset), run_id.is_none(), run_id)
+            let preference = master.preference(&r.me.addr, r.priority);
+            let priority = if cause.is_coordinated() { preference } else { r.priority };
+            (data, is_sick(r), priority, Reverse(r.offset), preference, run_id.is_none(), run_id)
         };
         let refused = |name: &String| master.failover.as_ref().is_some_and(|f| f.refused.contains(name));
-        // A master that is shutting down or sick has no time for a replica that cannot catch up.
-        let is_urgent = self.is_leaving(m) || cause == Cause::Sick;
+        // A master that is shutting down, sick or stranded has no time for a replica that cannot catch up.
+        let is_urgent = self.is_leaving(m) || matches!(cause, Cause::Sick | Cause::Stranded);
         let can_catch_up = |r: &Replica| !is_urgent || (r.link_up && r.follows(&master.me.addr));
         let eligible = master.replicas.iter().filter(|(name, r)| {
             let has_data = match has_forgotten {
@@ -51,6 +54,8 @@ impl Core {
                 && self.can_be_promoted(m, name, now)
                 && !(cause.is_coordinated() && may_lose)
                 && !(cause == Cause::Sick && is_sick(r))
+                && (cause != Cause::Stranded
+                    || self.refuges(m, now).any(|refuge| refuge.me.link == r.me.link))
         });
         eligible.min_by_key(|(_, r)| rank(r)).map(|(name, _)| name.clone())
     }

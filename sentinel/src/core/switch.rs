@@ -30,6 +30,7 @@ impl Core {
     /// Gives the master's entry the address `new`; its old address becomes a replica's.
     pub(super) fn switch_address(&mut self, m: usize, new: Addr, now: Ms) {
         self.end_handover(m);
+        self.end_stranding(m, now);
         let id = self.master_id(m);
         let mut links: Vec<(Addr, LinkKey)> =
             vec![(self.masters[m].me.addr.clone(), self.masters[m].me.link)];
@@ -122,6 +123,7 @@ impl Core {
         let master = &mut self.masters[m];
         master.replicas.clear();
         master.peers.clear();
+        master.hosts.clear();
         master.forgotten.clear();
         master.deployment = Default::default();
         master.me = Instance::new(addr, link, Role::Master, now);

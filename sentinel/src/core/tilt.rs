@@ -59,6 +59,10 @@ impl Core {
 
     /// Subtracts the time that this Sentinel did not run from every silence that has not led to a verdict yet.
     fn postpone_silence(&mut self, late: Ms, now: Ms) {
+        self.masters
+            .iter_mut()
+            .flat_map(|master| &mut master.hosts)
+            .for_each(|host| host.postpone(late, now));
         let judged = |master: &Master, target: &Target| master.instance(target).is_some_and(|i| i.s_down());
         for link in self.links.values_mut() {
             let mut users = link.users.iter();

@@ -63,6 +63,21 @@ impl Driver {
             ] {
                 metrics.gauge(metric, help, &labels, count as f64);
             }
+            for host in &master.hosts {
+                let labels = [labels[0], ("node_address", host.node.as_str())];
+                metrics.flag(
+                    "redoubt_sentinel_vip_host_able",
+                    "Whether the node's host could hold the virtual IP.",
+                    &labels,
+                    host.is_able,
+                );
+                metrics.flag(
+                    "redoubt_sentinel_vip_host_holding",
+                    "Whether the node's host answers for the virtual IP.",
+                    &labels,
+                    host.is_holding,
+                );
+            }
             let is_failing_over = field("flags").contains("failover_in_progress");
             let metric = "redoubt_sentinel_master_failover_in_progress";
             metrics.flag(metric, "Whether this Sentinel has begun a failover.", &labels, is_failing_over);

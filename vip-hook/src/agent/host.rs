@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::control::Fence;
 use crate::core::types::{Action, AddressState, VirtualAddress};
+use crate::platform::interfaces::Interfaces;
 
 /// An event on the host that the agent reacts to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,6 +60,12 @@ pub trait Host {
     /// # Errors
     /// Returns the kernel's error if it refuses.
     fn own_addresses(&mut self) -> Result<Vec<IpAddr>, String>;
+
+    /// This host's interfaces and their networks.
+    ///
+    /// # Errors
+    /// Returns the kernel's error if it refuses.
+    fn interfaces(&mut self) -> Result<Interfaces, String>;
 
     /// The protection that the kernel gives if the agent dies.
     fn fence(&self, lease: Duration) -> Fence;

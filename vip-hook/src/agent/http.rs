@@ -38,6 +38,11 @@ impl<H: Host> Agent<H> {
             metrics.flag(name, help, &[], is_set);
         }
         status.masters.iter().for_each(|master| add_master(&mut metrics, master));
+        for running in self.masters.values() {
+            let is_able = running.ability(&self.interfaces, &self.links).is_able();
+            let labels = [("master_name", running.config.name.as_str())];
+            metrics.flag("redoubt_vip_able", "Whether this host could hold the addresses.", &labels, is_able);
+        }
         // Certificates have the same metrics in all programs.
         let fields = self.config.certificates.0.info().into_iter();
         Answer::Figures { info: fields.map(|(name, value)| format!("{name}:{value}\n")).collect(), metrics }

@@ -9,6 +9,7 @@ use super::host::{Host, HostEvent};
 use crate::clock;
 use crate::control::Fence;
 use crate::core::types::{Action, AddressState, VirtualAddress};
+use crate::platform::interfaces::Interfaces;
 use crate::platform::{self, Event, Platform};
 
 /// The Linux host that the agent runs on.
@@ -71,6 +72,10 @@ impl Host for Linux {
 
     fn own_addresses(&mut self) -> Result<Vec<IpAddr>, String> {
         own_addresses()
+    }
+
+    fn interfaces(&mut self) -> Result<Interfaces, String> {
+        Interfaces::read().map_err(|e| e.to_string())
     }
 
     fn fence(&self, lease: Duration) -> Fence {

@@ -12,6 +12,7 @@ pub(crate) mod links;
 pub(crate) mod linux;
 mod notified;
 mod reload;
+mod report;
 mod socket;
 mod start;
 mod status;
@@ -38,8 +39,9 @@ use tokio::sync::oneshot;
 use crate::clock;
 use crate::config::{self, Config, Endpoint, Login};
 use crate::control::{Reply, Request};
-use crate::core::Holder;
 use crate::core::types::{Action, Hint, Input, Level, Now, Output, VirtualAddress};
+use crate::core::{Ability, Holder};
+use crate::platform::interfaces::Interfaces;
 
 /// The id of a master within the agent. A master that is removed from the configuration and added again gets a new one.
 type MasterId = u64;
@@ -99,6 +101,8 @@ struct Running {
     on: BTreeSet<usize>,
     /// When `on`, the set of addresses that this host answers for, last changed.
     changed: Option<Now>,
+    /// The last report to the Sentinels, and when it is to be repeated.
+    reported: Option<(Ability, Now)>,
 }
 
 /// The state of the whole agent.
@@ -125,6 +129,7 @@ struct Agent<H> {
     watched: Vec<VirtualAddress>,
     /// The addresses of this host, except the virtual ones.
     own: Vec<IpAddr>,
+    interfaces: Interfaces,
     stopping: Option<Now>,
     /// The end of the last wait for an address's connections. That wait does not count as a stall of the process.
     drained_at: Now,
@@ -170,6 +175,7 @@ impl<H: Host> Agent<H> {
             host_at: now,
             watched: Vec::new(),
             own: Vec::new(),
+            interfaces: Interfaces::default(),
             stopping: None,
             drained_at: Now::ZERO,
         }
@@ -215,14 +221,14 @@ impl<H: Host> Agent<H> {
     }
 
     fn due(&self) -> Now {
-        let holders = self.masters.values().map(|running| running.holder.poll_timeout());
+        let holders = self.masters.values().map(Running::due);
         let calls = self.waiting.iter().map(|waiting| waiting.until);
         holders.chain(calls).chain(self.stopping).fold(self.pulse, Now::min)
     }
 
     fn tick(&mut self) {
         let now = clock::now();
-        let due = |running: &&mut Running| running.holder.poll_timeout() <= now;
+        let due = |running: &&mut Running| running.due() <= now;
         let ids: Vec<MasterId> = self.masters.values_mut().filter(due).map(|running| running.id).collect();
         for id in ids {
             self.with_holder(id, |holder, now| holder.handle_timeout(now));
@@ -242,6 +248,7 @@ impl<H: Host> Agent<H> {
             Event::Input { master, input } => self.input(master, input),
             Event::Reconnected { link } => {
                 for (master, sentinel) in self.users_of(link) {
+                    self.masters.entry(master).and_modify(|running| running.reported = None);
                     self.input(master, Input::SentinelReconnected { sentinel });
                 }
             }
@@ -361,6 +368,7 @@ impl<H: Host> Agent<H> {
                 Output::Log { level, text } => log_line(&running.config.name, level, &text),
             }
         }
+        running.report_if_due(&self.interfaces, &self.links);
         if running.leaving && running.holder.settled() && self.stopping.is_none() {
             self.masters.remove(&master);
         }
@@ -430,6 +438,10 @@ impl<H: Host> Agent<H> {
 }
 
 impl Running {
+    fn due(&self) -> Now {
+        self.holder.poll_timeout().min(self.reported.map_or(Now::MAX, |(_, again)| again))
+    }
+
     fn name(&self) -> Arc<str> {
         Arc::from(&*self.config.name)
     }

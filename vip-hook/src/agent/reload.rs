@@ -15,14 +15,16 @@ use super::{Agent, LinkId, LinkKey, MasterId, Running};
 use crate::clock;
 use crate::config::{self, Config};
 use crate::core::Holder;
-use crate::core::types::{Input, VirtualAddress};
+use crate::core::types::{Input, NO_INTERFACE, VirtualAddress};
 
 impl<H: Host> Agent<H> {
     /// Starts serving the current configuration.
     pub(super) fn begin(&mut self) {
+        self.choose_interfaces();
         // Remove a previous agent's addresses before the fence is narrowed to the configured ones: they may still be on
         // the host, behind the fence.
-        let kept: Vec<VirtualAddress> = self.config.addresses().cloned().collect();
+        let kept: Vec<VirtualAddress> =
+            self.config.addresses().filter(|address| address.interface != NO_INTERFACE).cloned().collect();
         for done in self.host.remove_leftovers(&kept) {
             match done {
                 Ok(text) => log::notice!("{text}"),
@@ -96,6 +98,7 @@ impl<H: Host> Agent<H> {
         log::set_level(config.log_level);
         config.warnings().iter().for_each(|warning| log::warning!("{warning}"));
         self.config = config;
+        self.choose_interfaces();
         self.read_own_addresses();
         let gone =
             |running: &&Running| !running.leaving && self.config.master(&running.config.name).is_none();
@@ -145,6 +148,7 @@ impl<H: Host> Agent<H> {
             leaving: false,
             on: BTreeSet::new(),
             changed: None,
+            reported: None,
         };
         self.masters.insert(id, running);
         // Report the addresses' state first: what a previous agent left decides whether a release may be announced.
@@ -189,7 +193,18 @@ impl<H: Host> Agent<H> {
 
     /// Runs the periodic checks of the host.
     pub(super) fn follow_host(&mut self) {
+        self.choose_interfaces();
         self.watch_addresses();
+        let moved = |master: &config::Master| {
+            let running = self.running(&master.name)?;
+            (running.config.addresses != master.addresses).then(|| (running.id, master.clone()))
+        };
+        for (id, master) in self.config.masters.iter().filter_map(moved).collect::<Vec<_>>() {
+            for VirtualAddress { address, interface, .. } in &master.addresses {
+                log::notice!("Master {}: the interface for {address} is {interface}", master.name);
+            }
+            self.change_master(id, master);
+        }
         let follows = |running: &Running| !running.leaving && running.config.host_addresses.is_none();
         if !self.masters.values().any(follows) || !self.read_own_addresses() {
             return;
@@ -204,6 +219,18 @@ impl<H: Host> Agent<H> {
             let kept: Vec<Option<usize>> = (0..settings.sentinels).map(Some).collect();
             self.with_holder(id, |holder, now| holder.reload(now, settings, &kept));
         }
+    }
+
+    /// Reads the host's interfaces, and chooses those that the file does not name.
+    fn choose_interfaces(&mut self) {
+        match self.host.interfaces() {
+            Ok(interfaces) => self.interfaces = interfaces,
+            Err(error) => log::warning!("The interfaces of this host cannot be read: {error}"),
+        }
+        let configs = self.masters.values().map(|running| &running.config);
+        let chosen = configs
+            .flat_map(|master| master.addresses.iter().filter(|one| master.unplaced.contains(&one.address)));
+        self.config.choose_interfaces(&self.interfaces, &chosen.cloned().collect::<Vec<_>>());
     }
 
     /// Reads the addresses of this host, except the virtual ones. Returns false, and keeps the old ones, if they cannot

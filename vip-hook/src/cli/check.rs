@@ -223,12 +223,18 @@ fn check_agent(config: &Config, findings: &mut Findings) -> Option<Status> {
 
 /// Whether an agent's masters, nodes, addresses and Sentinels are those of a configuration.
 fn runs_with(config: &Config, status: &Status) -> bool {
+    // Where the file names no interface, the agent may remember one that has lost its network.
+    let placed = |address: String, interface: &str| {
+        let mut unplaced = config.masters.iter().flat_map(|master| &master.unplaced);
+        let is_named = !unplaced.any(|ip| address.starts_with(&format!("{ip}/")));
+        (address, is_named.then(|| interface.to_owned()))
+    };
     let in_file = config.masters.iter().map(|master| {
         let addresses = master.addresses.iter();
         (
             master.name.clone(),
             master.node.to_string(),
-            addresses.map(|a| (format!("{}/{}", a.address, a.prefix_len), a.interface.clone())).collect(),
+            addresses.map(|a| placed(format!("{}/{}", a.address, a.prefix_len), &a.interface)).collect(),
             master.sentinels.iter().map(ToString::to_string).collect(),
         )
     });
@@ -237,11 +243,11 @@ fn runs_with(config: &Config, status: &Status) -> bool {
         (
             master.name.clone(),
             master.node.clone(),
-            addresses.map(|a| (a.address.clone(), a.interface.clone())).collect(),
+            addresses.map(|a| placed(a.address.clone(), &a.interface)).collect(),
             master.sentinels.iter().map(|sentinel| sentinel.endpoint.clone()).collect(),
         )
     });
-    type Masters = BTreeSet<(String, String, BTreeSet<(String, String)>, BTreeSet<String>)>;
+    type Masters = BTreeSet<(String, String, BTreeSet<(String, Option<String>)>, BTreeSet<String>)>;
     in_file.collect::<Masters>() == in_use.collect::<Masters>()
 }
 

@@ -6,6 +6,7 @@ pub mod help;
 mod moves;
 mod notify;
 mod plan;
+mod probe;
 mod status;
 
 use std::ffi::OsString;
@@ -18,6 +19,7 @@ use redoubt_wire::log;
 use crate::config::{Config, DEFAULT_FILE};
 use crate::control::{self, Reply, Request};
 use crate::output;
+use crate::platform::interfaces::Interfaces;
 
 /// The exit code for success.
 const DONE: u8 = 0;
@@ -79,6 +81,10 @@ enum Verb {
     /// Exit status 1 if there is an error; warnings and notes leave it at 0. Looks at this host and asks the Sentinels;
     /// as root it sees the most.
     Check(OutputArgs),
+    /// Ask by ARP or neighbour discovery whether another machine has an address.
+    ///
+    /// Exit status 0 if none answers, 3 if one does, 1 if this host cannot ask. Needs CAP_NET_RAW, but no configuration.
+    Probe(probe::Args),
     /// Let go of the addresses now, and do not take them again before this node has been a replica.
     ///
     /// `maintenance off` ends that earlier, and so does a restart of the agent; `maintenance on` survives one.
@@ -196,13 +202,20 @@ fn run(args: Vec<OsString>) -> u8 {
             return u8::try_from(error.exit_code()).unwrap_or(MISUSE);
         }
     };
-    let config = match Config::load(&cli.config) {
+    if let Verb::Probe(args) = &cli.verb {
+        return probe::run(args);
+    }
+    let mut config = match Config::load(&cli.config) {
         Ok(config) => config,
         Err(error) => {
             eprintln!("{error}");
             return without_config(&cli).unwrap_or(MISUSE);
         }
     };
+    // Ignore an error: the agent and `check` read the interfaces again, and report it.
+    if let Ok(interfaces) = Interfaces::read() {
+        config.choose_interfaces(&interfaces, &[]);
+    }
     // Fail early on unusable TLS files, except for `check`, which reports that among its findings. The agent reads the
     // files again once it has dropped its privileges.
     let tls_files = match cli.verb {
@@ -224,6 +237,7 @@ fn run(args: Vec<OsString>) -> u8 {
         Verb::Maintenance(MaintenanceArgs { switch, master }) => {
             ask_agent(&config.socket, &Request::Maintenance { on: switch == Switch::On, master })
         }
+        Verb::Probe(_) => unreachable!("it runs before the configuration is read"),
         Verb::Uninstall => uninstall(&config),
     }
 }
@@ -249,7 +263,7 @@ fn without_config(cli: &Cli) -> Option<u8> {
             let request = Request::Maintenance { on: *switch == Switch::On, master: master.clone() };
             Some(ask_agent(socket, &request))
         }
-        Verb::Agent | Verb::Plan(_) | Verb::Check(_) | Verb::Uninstall => None,
+        Verb::Agent | Verb::Plan(_) | Verb::Check(_) | Verb::Probe(_) | Verb::Uninstall => None,
     }
 }
 

@@ -12,7 +12,7 @@ use super::scalar::{
     Endpoint, Interface, Interval, LeaseMs, LogFile, MasterName, Port, Prefixed, Text, WithoutAgent, Word,
 };
 use super::{Config, DEFAULT_SOCKET, DEFAULT_STATE_DIR, Http, Login, Master, Shared, tls};
-use crate::core::types::{OnConflict, OnQuorumLoss, VirtualAddress};
+use crate::core::types::{NO_INTERFACE, OnConflict, OnQuorumLoss, VirtualAddress};
 
 /// The maximum number of Sentinels. More are certainly a mistake, and each costs a connection.
 const MAX_SENTINELS: usize = 64;
@@ -77,7 +77,7 @@ struct FileMaster {
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct FileAddress {
     address: Word<Prefixed>,
-    interface: Word<Interface>,
+    interface: Option<Word<Interface>>,
 }
 
 /// The configuration keys of a login, and their location in the file.
@@ -175,6 +175,12 @@ impl File {
             sentinels: sentinels.iter().map(|s| s.0.clone()).collect(),
             sentinel_login: self.sentinel_login(&place, master)?,
             addresses: master.addresses.iter().map(FileAddress::virtual_address).collect(),
+            unplaced: master
+                .addresses
+                .iter()
+                .filter(|one| one.interface.is_none())
+                .map(|one| one.address.0.address)
+                .collect(),
             lease: chosen(&master.lease_ms, &self.lease_ms)
                 .map_or(Duration::from_millis(400), |lease| lease.0),
             on_quorum_loss: chosen(&master.on_quorum_loss, &self.on_quorum_loss)
@@ -211,7 +217,8 @@ impl File {
 impl FileAddress {
     fn virtual_address(&self) -> VirtualAddress {
         let Prefixed { address, prefix_len } = self.address.0;
-        VirtualAddress { address, prefix_len, interface: self.interface.0.0.clone() }
+        let interface = self.interface.as_ref().map_or(NO_INTERFACE, |name| &name.0.0).to_owned();
+        VirtualAddress { address, prefix_len, interface }
     }
 }
 

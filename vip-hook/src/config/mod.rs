@@ -24,6 +24,7 @@ pub use text::decode;
 pub use tls::Shared;
 
 use crate::core::types::{OnConflict, OnQuorumLoss, Settings, VirtualAddress};
+use crate::platform::interfaces::Interfaces;
 
 /// The default path of the configuration.
 pub const DEFAULT_FILE: &str = "/etc/redoubt/vip-hook.yaml";
@@ -94,6 +95,8 @@ pub struct Master {
     pub sentinel_login: Login,
     /// The virtual addresses; at least one.
     pub addresses: Vec<VirtualAddress>,
+    /// The addresses for which the file names no interface; see [`Config::choose_interfaces`].
+    pub unplaced: Vec<IpAddr>,
     /// The lease: how long one confirmation by the Sentinels permits holding the addresses.
     pub lease: Duration,
     /// The policy for when no majority of the Sentinels can be reached.
@@ -199,6 +202,19 @@ impl Config {
     /// The virtual addresses of all masters.
     pub fn addresses(&self) -> impl Iterator<Item = &VirtualAddress> {
         self.masters.iter().flat_map(|master| &master.addresses)
+    }
+
+    /// Gives each address for which the file names no interface the one on its network. `before` has the last choices,
+    /// which stay where no interface is found.
+    pub fn choose_interfaces(&mut self, interfaces: &Interfaces, before: &[VirtualAddress]) {
+        for Master { addresses, unplaced, .. } in &mut self.masters {
+            for address in addresses.iter_mut().filter(|address| unplaced.contains(&address.address)) {
+                let current =
+                    &before.iter().find(|old| old.address == address.address).unwrap_or(address).interface;
+                address.interface =
+                    interfaces.choose(address.address, current).map_or(current, |link| &link.name).clone();
+            }
+        }
     }
 
     /// The warnings to show at every start with this configuration: the guarantees that it gives up.

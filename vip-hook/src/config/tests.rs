@@ -17,7 +17,7 @@ masters:
 #[test]
 fn the_shipped_file_loads_as_it_is() {
     let config = Config::parse(SHIPPED).unwrap();
-    assert_eq!(config, Config::parse(SMALL).unwrap());
+    assert_eq!(config, Config::parse(&SMALL.replace("interface: eth0", "")).unwrap());
     let master = config.master("mymaster").unwrap();
     assert_eq!(master.lease, Duration::from_millis(400));
     assert_eq!(master.port, 6379);
@@ -354,6 +354,7 @@ fn a_file_of_the_first_release_loads_whole() {
         interface: interface.into(),
     };
     let shop = Master {
+        unplaced: Vec::new(),
         name: "shop".into(),
         node: endpoint("10.0.0.1", 6379),
         node_login: login("vip", "secret"),
@@ -372,6 +373,7 @@ fn a_file_of_the_first_release_loads_whole() {
         announce_interval: Duration::from_secs(120),
     };
     let new = Master {
+        unplaced: Vec::new(),
         name: "new".into(),
         node: endpoint("10.0.0.1", 6381),
         node_login: Login::default(),

@@ -38,12 +38,16 @@ pub struct Holder {
     pub(super) said_master: bool,
     /// The time since which the node has reported its current role.
     pub(super) node_since: Now,
+    /// When the node's role was last known.
+    pub(super) role_known_at: Now,
     /// The current permission to hold the addresses, if there is one.
     pub(super) proof: Option<Proof>,
     /// Whether a majority of the Sentinels names this host, though some of their votes may not count yet.
     pub(super) in_sight: bool,
     /// Whether this host holds the addresses, on the strength of [`Holder::proof`].
     pub(super) held: bool,
+    /// The time until which connections wait for addresses whose lease has run out.
+    pub(super) suspended_until: Option<Now>,
     /// Whether addresses that a previous agent left wait for the first round of queries to decide on them.
     pub(super) adopting: bool,
     pub(super) maintenance: bool,
@@ -90,9 +94,11 @@ impl Holder {
             node: None,
             said_master: false,
             node_since: now,
+            role_known_at: now,
             proof: None,
             in_sight: false,
             held: false,
+            suspended_until: None,
             adopting: true,
             maintenance: false,
             released: false,
@@ -183,7 +189,11 @@ impl Holder {
         let proof = self.proof.map(|proof| self.let_go_at(proof));
         let probe = self.probe.wake(self.wants_probe(), self.takeable_since());
         let slots = self.slots.values().filter_map(Slot::wake);
-        [proof, probe].into_iter().flatten().chain(slots).fold(self.rounds.wake(), Now::min)
+        [proof, probe, self.suspended_until]
+            .into_iter()
+            .flatten()
+            .chain(slots)
+            .fold(self.rounds.wake(), Now::min)
     }
 
     /// Switches to new settings for the same master. An address that stays as it was is not touched. `kept` gives, for

@@ -11,7 +11,7 @@ const DEFEND_INTERVAL: std::time::Duration = std::time::Duration::from_secs(10);
 impl Holder {
     /// Carries out the address actions that are due.
     pub(super) fn go_on_with_slots(&mut self, now: Now) {
-        if self.slots.values().any(|slot| slot.suspended_until.is_some_and(|until| now >= until)) {
+        if self.suspended_until.is_some_and(|until| now >= until) {
             self.end_suspension("no new proof has come");
         }
         let indices: Vec<usize> = self.slots.keys().copied().collect();
@@ -39,7 +39,7 @@ impl Holder {
     /// Tells the platform to remove an address and to reset its connections, if it may have either.
     pub(super) fn drop_address(&mut self, index: usize) {
         if let Some(slot) = self.slots.get_mut(&index) {
-            slot.may_be_on |= slot.suspended_until.take().is_some();
+            slot.may_be_on |= self.suspended_until.is_some();
         }
         self.remove_address(index, Action::Drop);
     }
@@ -101,6 +101,7 @@ impl Holder {
         let Some(slot) = self.slots.get_mut(&index) else { return };
         match what {
             Action::Hold { .. } => {
+                slot.refused_at = None;
                 if held && !slot.leaving && slot.drops_under_way == 0 {
                     if !slot.on {
                         slot.on = true;
@@ -136,6 +137,7 @@ impl Holder {
             Action::Hold { .. } => {
                 // A failed hold needs no timer: it is retried with each renewal of the lease.
                 slot.on = false;
+                slot.refused_at = Some(now);
                 format!("{address} cannot be held: {error}")
             }
             Action::Drop | Action::Suspend => {
@@ -164,6 +166,10 @@ impl Holder {
     pub(super) fn address_is(&mut self, now: Now, index: usize, state: AddressState) {
         let held = self.held;
         let Some(slot) = self.slots.get_mut(&index) else { return };
+        let was_hindered = slot.is_foreign() || slot.state.is_some_and(|state| !state.link_up);
+        if was_hindered {
+            slot.refused_at = None;
+        }
         let before = slot.state.replace(state);
         if state.link_up && before.is_some_and(|before| !before.link_up) {
             if held {
@@ -184,7 +190,7 @@ impl Holder {
                     self.log(Level::Warning, text);
                 }
             }
-        } else if state.present && state.ours && slot.is_off() && slot.suspended_until.is_none() {
+        } else if state.present && state.ours && slot.is_off() && self.suspended_until.is_none() {
             // A previous agent left the address; it may stay if the first round of queries proves that it should.
             slot.may_be_on = true;
             if !self.adopting {
@@ -236,7 +242,7 @@ fn kind_of(action: Action) -> std::mem::Discriminant<Action> {
 }
 
 /// A link-layer address as people write it.
-pub(super) fn mac(bytes: [u8; 6]) -> String {
+pub(crate) fn mac(bytes: [u8; 6]) -> String {
     let parts: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     parts.join(":")
 }

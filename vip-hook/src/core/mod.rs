@@ -48,10 +48,12 @@
 //!
 //! `round` asks, `votes` weighs the answers, `epoch` remembers, `proof` turns them into holding, `release` ends that, `probe`
 //! looks for others who answer, `host` and `slot` see to the addresses here, `announce` tells the neighbours, `view`
-//! explains. `holder` is the entry point. `sim` runs whole deployments of it against models, on virtual time.
+//! explains, and `ability` says whether this host could hold the addresses. `holder` is the entry point.
+//! `sim` runs whole deployments of it against models, on virtual time.
 
 pub mod types;
 
+mod ability;
 mod announce;
 #[cfg(test)]
 mod any_inputs;
@@ -72,5 +74,7 @@ mod tests;
 mod view;
 mod votes;
 
+pub use ability::Ability;
 pub use holder::Holder;
+pub(crate) use host::mac;
 pub use view::{AddressView, SentinelView, View};

@@ -29,6 +29,9 @@ impl Holder {
             self.node_since = now;
             self.log(Level::Debug, format!("The node of {} now says: {role}.", self.settings.master));
         }
+        if !matches!(role, NodeRole::Gone | NodeRole::Unknown(_)) {
+            self.role_known_at = now;
+        }
         match role {
             NodeRole::Master | NodeRole::Busy
                 if self.permitted() && (self.held || role == NodeRole::Master) =>
@@ -237,7 +240,7 @@ impl Holder {
     }
 
     /// The indices of the addresses, except those that are being removed.
-    fn in_settings(&self) -> Vec<usize> {
+    pub(super) fn in_settings(&self) -> Vec<usize> {
         self.slots.iter().filter(|(_, slot)| !slot.leaving).map(|(index, _)| *index).collect()
     }
 
@@ -253,7 +256,6 @@ impl Holder {
         let Some(slot) = self.slots.get_mut(&index) else { return };
         slot.may_be_on = true;
         slot.retry_drop = None;
-        slot.suspended_until = None;
         let announce = slot.announcements.retry() && slot.on;
         self.act(index, Action::Hold { until: proof.until });
         if announce {
@@ -303,6 +305,7 @@ impl Holder {
     fn take(&mut self, now: Now) {
         let Some(proof) = self.proof else { return };
         self.held = true;
+        self.suspended_until = None;
         self.releasing = false;
         match self.settings.on_conflict {
             OnConflict::Defend => self.probe.outlast_taking(now),

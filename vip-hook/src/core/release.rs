@@ -36,17 +36,16 @@ impl Holder {
 
     /// Whether connections wait for an address whose lease has run out.
     pub(super) fn is_suspended(&self) -> bool {
-        self.slots.values().any(|slot| slot.suspended_until.is_some())
+        self.suspended_until.is_some()
     }
 
     /// Resets the connections of the addresses whose lease has run out.
     pub(super) fn end_suspension(&mut self, why: &str) {
-        let suspended = self.slots.iter().filter(|(_, slot)| slot.suspended_until.is_some());
-        let indices: Vec<usize> = suspended.map(|(index, _)| *index).collect();
-        if !indices.is_empty() {
+        if self.is_suspended() {
             self.log(Level::Notice, format!("Resetting the connections to {}: {why}.", self.names()));
+            self.in_settings().into_iter().for_each(|index| self.drop_address(index));
+            self.suspended_until = None;
         }
-        indices.into_iter().for_each(|index| self.drop_address(index));
     }
 
     /// Takes all addresses off with `removal`. Earlier proofs and pending questions no longer count.
@@ -66,8 +65,7 @@ impl Holder {
             self.remove_address(index, removal);
         }
         if removal == Action::Suspend {
-            let staying = self.slots.values_mut().filter(|slot| !slot.leaving);
-            staying.for_each(|slot| slot.suspended_until = Some(now + LONGEST_SUSPENSION));
+            self.suspended_until = Some(now + LONGEST_SUSPENSION);
         }
         self.log(level, format!("Letting go of {}: {why}.", self.names()));
         if !self.planted.is(Mistake::EarlyRelease) {

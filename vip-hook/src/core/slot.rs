@@ -29,8 +29,8 @@ pub(super) struct Slot {
     /// The number of failed removals since the last successful one.
     pub(super) drops_failed: usize,
     pub(super) retry_drop: Option<Now>,
-    /// The time until which the connections of an address whose lease has run out wait for it.
-    pub(super) suspended_until: Option<Now>,
+    /// When the platform last refused to hold the address, unless it has held it since or the cause has gone.
+    pub(super) refused_at: Option<Now>,
     /// The address's state as netlink last reported it.
     pub(super) state: Option<AddressState>,
     pub(super) restore: Option<Now>,
@@ -59,7 +59,7 @@ impl Slot {
             drops_under_way: 0,
             drops_failed: 0,
             retry_drop: None,
-            suspended_until: None,
+            refused_at: None,
             state: None,
             restore: None,
             last_restore: None,
@@ -94,6 +94,6 @@ impl Slot {
 
     pub(super) fn wake(&self) -> Option<Now> {
         let announce = if self.on { self.announcements.wake() } else { None };
-        [announce, self.restore, self.retry_drop, self.suspended_until].into_iter().flatten().min()
+        [announce, self.restore, self.retry_drop].into_iter().flatten().min()
     }
 }

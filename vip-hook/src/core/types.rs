@@ -38,9 +38,12 @@ pub struct VirtualAddress {
     pub address: IpAddr,
     /// The prefix length; 32 or 128 unless the user asks for another. No route is added for the prefix.
     pub prefix_len: u8,
-    /// The name of the interface that gets the address.
+    /// The name of the interface that gets the address, or [`NO_INTERFACE`].
     pub interface: String,
 }
+
+/// Stands for the interface of an address until one on its network is found. The kernel allows no such name.
+pub const NO_INTERFACE: &str = "(not found)";
 
 /// Whether a host may have the address in a network of this prefix length: it is neither the network's own address (in
 /// IPv6, that of any of its routers: RFC 4291, 2.6.1) nor in IPv4 its broadcast address. A network of two addresses has

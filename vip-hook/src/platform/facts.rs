@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 
 use super::addresses::{self, Assigned};
-use super::error::{PlatformError, Result};
-use super::links::{self, Link};
-use super::netlink::{Connection, Family};
-use crate::core::types::{VirtualAddress, is_of_a_host};
+use super::error::Result;
+use super::interfaces::Interfaces;
+use super::links::Link;
+use crate::core::types::{NO_INTERFACE, VirtualAddress, is_of_a_host};
 
 /// The severity of a finding about an interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,6 +33,8 @@ pub struct Finding {
 pub struct Facts {
     /// The interface, if it exists.
     pub link: Option<Link>,
+    /// The interface on the address's network, if this one is not on it.
+    pub better: Option<String>,
     /// The addresses on the interface.
     pub on_it: Vec<Assigned>,
     /// The interfaces that currently have the virtual address, by name.
@@ -58,10 +60,9 @@ pub struct Settings {
 
 /// Collects the facts about the interface of an address. Needs no privilege.
 pub fn facts(address: &VirtualAddress) -> Result<Facts> {
-    let what = "cannot list interfaces and addresses";
-    let mut connection = Connection::open(Family::Route, 0).map_err(PlatformError::kernel(what))?;
-    let links = links::list(&mut connection).map_err(PlatformError::kernel(what))?;
-    let assigned = addresses::list(&mut connection).map_err(PlatformError::kernel(what))?;
+    let interfaces = Interfaces::read()?;
+    let better = interfaces.better_than(&address.interface, address.address).map(|link| link.name.clone());
+    let Interfaces { links, assigned } = interfaces;
     let name = |index: u32| {
         links.iter().find(|link| link.index == index).map_or_else(|| index.to_string(), |l| l.name.clone())
     };
@@ -85,6 +86,7 @@ pub fn facts(address: &VirtualAddress) -> Result<Facts> {
         others: others.map(|other| other.name.clone()).collect(),
         settings: Settings::read(&address.interface),
         link,
+        better,
     })
 }
 
@@ -113,6 +115,24 @@ pub fn findings(address: &VirtualAddress, facts: &Facts) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut say = |severity, text: String| findings.push(Finding { severity, text });
     let (ip, interface) = (address.address, &address.interface);
+    if interface == NO_INTERFACE {
+        say(
+            Severity::Error,
+            format!(
+                "no interface is on a network that contains {ip}: see `ip address`, or name one with `interface`"
+            ),
+        );
+        return findings;
+    }
+    if let Some(better) = &facts.better {
+        say(
+            Severity::Error,
+            format!(
+                "the network of {ip} is on {better}, not on {interface}, so clients would not learn of a failover: \
+                 remove `interface: {interface}` from the file"
+            ),
+        );
+    }
     let Some(link) = &facts.link else {
         say(Severity::Error, format!("interface {interface}, for {ip}, is not there: see `ip link`"));
         return findings;
@@ -134,6 +154,7 @@ pub fn findings(address: &VirtualAddress, facts: &Facts) -> Vec<Finding> {
     }
     let own = |found: &&Assigned| found.address != ip && found.address.is_ipv4() == ip.is_ipv4();
     match facts.on_it.iter().filter(own).find(|found| within(ip, found.address, found.prefix_len)) {
+        None if facts.better.is_some() => {}
         None => say(
             Severity::Warning,
             format!(
@@ -232,7 +253,7 @@ pub fn findings(address: &VirtualAddress, facts: &Facts) -> Vec<Finding> {
 }
 
 /// Whether `ip` is in the network of `other`.
-fn within(ip: IpAddr, other: IpAddr, prefix_len: u8) -> bool {
+pub(super) fn within(ip: IpAddr, other: IpAddr, prefix_len: u8) -> bool {
     let shift = |bits: u32| bits.saturating_sub(u32::from(prefix_len));
     match (ip, other) {
         (IpAddr::V4(a), IpAddr::V4(b)) => {
@@ -287,7 +308,10 @@ mod tests {
     #[test]
     fn each_fault_is_found_and_named() {
         type Change = fn(&mut Facts);
-        let table: [(Severity, &str, Change); 11] = [
+        let table: [(Severity, &str, Change); 12] = [
+            (Severity::Error, "is on eth1, not on eth0", |f| {
+                (f.better, f.on_it) = (Some("eth1".into()), Vec::new())
+            }),
             (Severity::Error, "is not there", |f| f.link = None),
             (Severity::Warning, "is down", |f| f.link.as_mut().unwrap().up = false),
             (Severity::Warning, "no carrier", |f| f.link.as_mut().unwrap().carrier = false),

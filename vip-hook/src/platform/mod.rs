@@ -8,6 +8,8 @@
 //! - [`addresses`]: adds, renews and removes them; their lifetime is the second line of defence.
 //! - [`packet`] with [`frames`]: announcements, probes, and the claims of others.
 //! - [`monitor`]: what else changes interfaces and addresses.
+//! - [`interfaces`]: which interface is on an address's network.
+//! - [`inquiry`]: whether another machine has an address, for `probe`.
 //! - [`facts`] and [`capabilities`]: what `check` inspects.
 
 pub mod addresses;
@@ -17,6 +19,8 @@ pub mod error;
 pub mod facts;
 pub mod fence;
 pub mod frames;
+pub mod inquiry;
+pub mod interfaces;
 pub mod links;
 pub mod monitor;
 pub mod netlink;
@@ -200,15 +204,16 @@ impl Platform {
 
     /// Stops answering for an address at once, resets its connections, and removes it where this program had added it.
     pub fn release(&mut self, address: &VirtualAddress) -> Result<()> {
-        if self.served.remove(&address.address)
-            && let Ok(fence) = &mut self.fence
-        {
+        let was_served = self.served.remove(&address.address);
+        if was_served && let Ok(fence) = &mut self.fence {
             fence.reject(address.address);
-            // Ignore errors: the removal closes the fence again, and without resets clients find out by their timeouts.
-            let _ = fence.close(address.address);
+        }
+        let closed = self.close_fence(address);
+        if was_served && self.fence.is_ok() {
+            // Ignore errors: without resets, clients find out by their timeouts.
             let _ = connections::reset(address.address);
         }
-        self.remove(address)
+        self.remove(address).and(closed)
     }
 
     /// Stops answering for an address at once, but leaves its connections alone. They go on if it is held again.
@@ -216,11 +221,14 @@ impl Platform {
     /// The kernel can end a connection only from an address that it has. So behind a complete fence the address stays.
     pub fn suspend(&mut self, address: &VirtualAddress) -> Result<()> {
         let is_complete = self.fence.as_ref().is_ok_and(fence::Kernel::is_complete);
-        if is_complete && self.keep_behind_fence(address).is_ok() { Ok(()) } else { self.remove(address) }
+        let closed = self.close_fence(address);
+        if is_complete && closed.is_ok() && self.keep_behind_fence(address).is_ok() {
+            return Ok(());
+        }
+        self.remove(address).and(closed)
     }
 
     fn keep_behind_fence(&mut self, address: &VirtualAddress) -> Result<()> {
-        self.close_fence(address)?;
         // Another program may have flushed the rules since the last renewal.
         self.raise_fence()?;
         let interface = self.link_of(address)?.index;
@@ -231,14 +239,13 @@ impl Platform {
     }
 
     fn remove(&mut self, address: &VirtualAddress) -> Result<()> {
-        let closed = self.close_fence(address);
         self.kept.remove(address);
         let caught_up = self.monitor.catch_up();
         let there: Vec<Assigned> = self.monitor.assigned(address.address).cloned().collect();
         for found in there.iter().filter(|found| self.addresses.is_ours(found)).collect::<Vec<_>>() {
             self.addresses.remove(found)?;
         }
-        closed.and(caught_up)
+        caught_up
     }
 
     /// Announces that an address is at this host, once.

@@ -1,6 +1,7 @@
 //! The state machine's figures that `http-port` shows besides INFO. They are those of the commands in `show.rs`.
 
 use crate::core::Core;
+use crate::core::agents::{Host, HostFigures};
 use crate::core::model::Target;
 use crate::core::timers::Ms;
 
@@ -15,6 +16,8 @@ pub struct MasterFigures {
     pub replicas_up: usize,
     /// The Sentinels that are not down, this one included.
     pub sentinels_up: usize,
+    /// The hosts whose agents have reported.
+    pub hosts: Vec<HostFigures>,
 }
 
 impl Core {
@@ -22,6 +25,7 @@ impl Core {
     pub fn figures(&self, now: Ms) -> Vec<MasterFigures> {
         let figures = self.masters.iter().enumerate().map(|(m, master)| MasterFigures {
             fields: self.fields(m, &Target::Master, now).0,
+            hosts: master.hosts.iter().map(Host::figures).collect(),
             quorum: self.check_quorum(m, now),
             replicas_up: master.replicas.values().filter(|replica| !replica.me.s_down()).count(),
             sentinels_up: 1 + master.peers.values().filter(|peer| !peer.me.s_down()).count(),

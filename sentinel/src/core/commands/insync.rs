@@ -19,6 +19,13 @@ impl Core {
                 Fields(self.set_fields(m, call.now)).write(&mut call.reply);
                 return Answer::Now;
             }
+            [verb, epoch] if verb.eq_ignore_ascii_case("stranded") => {
+                let master = &self.masters[m];
+                call.reply.integer(
+                    (epoch.parse() == Ok(master.config_epoch) && master.stranding.is_found()).into(),
+                );
+                return Answer::Now;
+            }
             [verb, report] => {
                 Report::parse(report).and_then(|report| self.requested(m, verb, report, call.now))
             }

@@ -114,6 +114,7 @@ impl Core {
                 }
             }
         }
+        fields.0.extend(master.host(&i.addr).into_iter().flat_map(|host| host.fields(now)));
         fields
     }
 

@@ -272,4 +272,17 @@ pub(super) static VOUCH: CommandSpec = sub(
     "O(1)",
     "Tells an agent of a virtual IP whether this Sentinel stands by an address as that of a master.",
 )
-.args(&[MASTER, string("ip"), integer("port"), flag("release", "RELEASE").optional()]);
+.args(&[
+    MASTER,
+    string("ip"),
+    integer("port"),
+    one_of(
+        "news",
+        &[
+            flag("release", "RELEASE"),
+            block("report", &[string("state"), string("interface"), string("better-interface").optional()])
+                .token("REPORT"),
+        ],
+    )
+    .optional(),
+]);

@@ -342,6 +342,16 @@ impl Core {
         }
     }
 
+    /// Tells a stranded master to let its spares join the set, unless a member can take over.
+    pub(in crate::core) fn widen_for_refuge(&mut self, m: usize, now: Ms) {
+        let Some(record) = self.masters[m].insync.in_force() else { return };
+        if self.refuges(m, now).any(|refuge| record.holders().any(|holder| holder.is_at(&refuge.me.addr))) {
+            return;
+        }
+        let order = Order { epoch: record.epoch, copy: record.master.copy, step: Step::Widen }.to_string();
+        self.send_to(m, &Target::Master, &["SLAVEOF", "INSYNC", &order], Pending::Ignored("SLAVEOF"));
+    }
+
     /// The orders that promote a replica in an ordinary failover, if it has missed that the in-sync set was turned off,
     /// and refuses `NO ONE`.
     pub(in crate::core) fn orders_after_end(&self, m: usize, key: LinkKey) -> Option<Vec<[String; 2]>> {

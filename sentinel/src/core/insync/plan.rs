@@ -198,20 +198,29 @@ impl Core {
             Cause::Handover
         } else if let Some((cause, _)) = insync.order {
             cause
+        } else if !master.is_healthy() && self.is_better_off_elsewhere(m, now) {
+            Cause::Sick
+        } else if master.key == self.masters[m].me.link && self.is_stranded(m, now) {
+            Cause::Stranded
         } else {
-            (!master.is_healthy() && self.is_better_off_elsewhere(m, now)).then_some(Cause::Sick)?
+            return None;
         };
         if master.seen.status.wish.is_some() || now < insync.yields.1 {
             return None;
         }
         let mut view = self.view(m, Some(base), nodes);
+        if cause == Cause::Stranded {
+            for node in &mut view.nodes {
+                node.may_lead &= self.refuges(m, now).any(|refuge| refuge.me.link == node.key);
+            }
+        }
         let (to, unwilling) = match self.masters[m].successor_named_for(cause) {
             // A successor that an operator has named gets its try even if it has disobeyed before.
             Some(named) => (Some(nodes.iter().find(|node| named.same(node.addr))?.key), Set::default()),
             None => (None, self.pass_over_unwilling(m, &mut view, Some(master.key))),
         };
-        let terms =
-            Switchover { to, needs_health: cause == Cause::Sick, master_leaves: cause.is_masters_own() };
+        let master_leaves = matches!(cause, Cause::Handover | Cause::Sick);
+        let terms = Switchover { to, needs_health: cause == Cause::Sick, master_leaves };
         let mut choice = view.switchover(terms)?;
         choice.set.0.retain(|copy| !unwilling.contains(*copy));
         let plan = Plan::of(Purpose::Replace(cause), choice, nodes, base.settings)?;

@@ -57,7 +57,7 @@ impl Core {
                 is_loading: node.is_loading,
                 is_healthy: node.is_healthy(),
                 may_lead: seen.priority != 0 || base.is_some_and(|base| base.master.copy == node.copy()),
-                priority: seen.priority,
+                priority: self.masters[m].preference(node.addr, seen.priority),
                 listed_copy: listed.map(|holder| holder.copy),
             }
         };

@@ -201,7 +201,9 @@ impl Core {
         let reason = match cause {
             Some(Cause::Down | Cause::Overtaken | Cause::PowerCut) => "failover",
             Some(Cause::Operator | Cause::AcceptLoss) => "manual-failover",
-            Some(Cause::Coordinated | Cause::Handover | Cause::Sick) => "coordinated-failover",
+            Some(Cause::Coordinated | Cause::Handover | Cause::Sick | Cause::Stranded) => {
+                "coordinated-failover"
+            }
             None => "observed-switch",
         };
         let mut args = vec![self.masters[m].name().to_string(), role.into(), "start".into()];

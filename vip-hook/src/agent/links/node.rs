@@ -105,7 +105,7 @@ impl Task {
                 Ok(connection) => {
                     let Some(ended) = self.serve(connection, &mut waiting).await else { return };
                     self.tell(Input::NodeDisconnected).await;
-                    for question in waiting.give_up() {
+                    while let Some((question, _)) = waiting.pop() {
                         self.answer(question, NodeRole::Unknown(ended.why.clone())).await;
                     }
                     if ended.was_of_use {
@@ -163,7 +163,7 @@ impl Task {
         while let Some((round, until)) = waiting.pop() {
             // A question that timed out while the connection was being made has already been answered.
             if until.is_some() {
-                asked.push(round, until);
+                asked.push(round, None);
                 if let Err(why) = talk.ask(&mut connection).await {
                     *waiting = asked;
                     return Some(Ended { why, was_of_use });
@@ -189,17 +189,12 @@ impl Task {
                     if asked.is_full() {
                         continue;
                     }
-                    asked.push(question.round, Some(question.until));
+                    asked.push(question.round, None);
                     if let Err(why) = talk.ask(&mut connection).await {
                         break why;
                     }
                 }
-                () = sleep_until(asked.due()) => {
-                    asked.overdue().for_each(drop);
-                    if asked.is_silent() {
-                        break format!("no answer for {} s", TIMEOUT.as_secs());
-                    }
-                }
+                () = sleep_until(asked.due()) => break format!("no answer for {} s", TIMEOUT.as_secs()),
             }
         };
         *waiting = asked;

@@ -49,6 +49,7 @@ pub(in crate::agent) struct Subject {
 enum Request {
     Ask(Question, Instant),
     Release(Subject),
+    Report(Vec<String>),
     Name(String),
 }
 
@@ -87,6 +88,7 @@ impl SentinelLink {
             state: Arc::clone(&state),
             asked: Pipeline::new(TIMEOUT),
             name: None,
+            takes_reports: true,
         };
         SentinelLink { requests, state, task: tokio::spawn(task.run()), subscription }
     }
@@ -99,6 +101,11 @@ impl SentinelLink {
     /// Reports that this host no longer holds the addresses, if there is a connection to a redoubt-sentinel.
     pub(in crate::agent) fn tell_released(&self, subject: Subject) {
         drop(self.requests.send(Request::Release(subject)));
+    }
+
+    /// Sends the command with a report on this host, if there is a connection to a Sentinel that takes reports.
+    pub(in crate::agent) fn report(&self, command: Vec<String>) {
+        drop(self.requests.send(Request::Report(command)));
     }
 
     /// Gives the connection this name, now and whenever it is made anew. Others read it in the Sentinel's CLIENT LIST.
@@ -134,6 +141,7 @@ enum Asked {
     /// The query for the master's epoch, which follows that for its address.
     Epoch(Question, Result<SocketAddr, String>),
     Release,
+    Report,
     /// The request that sets the connection's name. Its reply is ignored: for a user without that permission, the
     /// connection stays unnamed.
     Name,
@@ -148,6 +156,8 @@ struct Task {
     state: Arc<Mutex<LinkState>>,
     asked: Pipeline<Asked>,
     name: Option<String>,
+    /// False once the Sentinel has shown on this connection that it knows no reports.
+    takes_reports: bool,
 }
 
 impl Task {
@@ -159,6 +169,7 @@ impl Task {
             match opened {
                 Ok(connection) => {
                     back_off.succeeded();
+                    self.takes_reports = true;
                     *lock(&self.state) = LinkState::default();
                     drop(self.events.send(Event::Reconnected { link: self.link }).await);
                     let Some(ended) = self.serve(connection).await else { return };
@@ -219,7 +230,7 @@ impl Task {
             Request::Ask(question, _) => self.answer(question, Answer::Nothing(why.to_owned())).await,
             Request::Name(name) => self.name = Some(name),
             // Drop the release: a Sentinel that cannot be notified of it waits for the lease to end instead.
-            Request::Release(_) => {}
+            Request::Release(_) | Request::Report(_) => {}
         }
     }
 
@@ -285,7 +296,11 @@ impl Task {
                 let (ip, port) = (subject.ip.to_string(), subject.port.to_string());
                 connection.send(&[&["SENTINEL", "VOUCH", &subject.name, &ip, &port, "RELEASE"]]).await
             }
-            Request::Release(_) => Ok(()),
+            Request::Report(command) if self.takes_reports && !self.asked.is_full() => {
+                self.asked.push(Asked::Report, None);
+                connection.send(&[&command.iter().map(String::as_str).collect::<Vec<_>>()]).await
+            }
+            Request::Release(_) | Request::Report(_) => Ok(()),
             Request::Name(name) => {
                 self.name = Some(name);
                 self.tell_name(connection).await
@@ -365,6 +380,10 @@ impl Task {
             Asked::Release if matches!(answers::vouch(reply), Vouch::Classic) => {
                 lock(&self.state).classic = Some(true);
             }
+            Asked::Report => {
+                let is_older = reply.error_text().is_some_and(|text| text.starts_with(b"ERR syntax"));
+                self.takes_reports &= !is_older && !matches!(answers::vouch(reply), Vouch::Classic);
+            }
             Asked::Release | Asked::Name => {}
         }
         Ok(())
@@ -382,7 +401,7 @@ impl Task {
         for asked in self.asked.overdue() {
             match asked {
                 Asked::Vouch(question) | Asked::Epoch(question, _) => questions.push(question.clone()),
-                Asked::Address | Asked::Release | Asked::Name => {}
+                Asked::Address | Asked::Release | Asked::Report | Asked::Name => {}
             }
         }
         for question in questions {

@@ -20,6 +20,7 @@ use crate::clock;
 use crate::config::Config;
 use crate::control::{self, Fence, Notification, Reply, Request, Status};
 use crate::core::types::{Action, AddressState, Now, VirtualAddress};
+use crate::platform::interfaces::Interfaces;
 
 /// How long a test waits for an expected event.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -111,6 +112,10 @@ impl Host for PlayedHost {
         Ok(vec!["10.0.0.1".parse().unwrap(), "10.0.0.100".parse().unwrap()])
     }
 
+    fn interfaces(&mut self) -> Result<Interfaces, String> {
+        Ok(Interfaces::played(&[("eth0", "10.0.0.1", 24)]))
+    }
+
     fn fence(&self, _lease: Duration) -> Fence {
         Fence { in_kernel: true, text: "played".into() }
     }
@@ -152,7 +157,9 @@ pub(super) struct Plays {
     pub(super) raw: Option<String>,
     /// The password that clients must send first.
     pub(super) password: Option<String>,
-    /// The requests received, in order.
+    /// The reports received, from the state on.
+    pub(super) reports: Vec<String>,
+    /// The other requests received, in order.
     pub(super) asked: Vec<String>,
 }
 
@@ -177,6 +184,7 @@ impl Played {
             hangs: false,
             raw: None,
             password: None,
+            reports: Vec::new(),
             asked: Vec::new(),
         };
         let addr = listener.local_addr().unwrap();
@@ -288,7 +296,11 @@ fn array(items: &[String]) -> String {
 }
 
 fn reply(plays: &mut Plays, words: &[String], allowed: &mut bool) -> Option<String> {
-    plays.asked.push(words.join(" "));
+    let request = words.join(" ");
+    match request.split_once(" REPORT ") {
+        Some((_, report)) => plays.reports.push(report.into()),
+        None => plays.asked.push(request),
+    }
     if plays.hangs {
         return None;
     }
@@ -326,7 +338,7 @@ fn reply(plays: &mut Plays, words: &[String], allowed: &mut bool) -> Option<Stri
         (Kind::Node, ["ROLE"]) => {
             array(&[bulk("slave"), bulk("127.0.0.1"), integer(1), bulk("connected"), integer(0)])
         }
-        (Kind::Redoubt, ["SENTINEL", "VOUCH", _, _, _, "RELEASE"]) => "+OK\r\n".into(),
+        (Kind::Redoubt, ["SENTINEL", "VOUCH", _, _, _, "RELEASE" | "REPORT", ..]) => "+OK\r\n".into(),
         (Kind::Redoubt, ["SENTINEL", "VOUCH", "mymaster", asked_ip, asked_port]) => {
             if (*asked_ip, *asked_port) == (&*ip, &*port) {
                 array(&[bulk("vouched"), integer(plays.epoch.into()), integer(plays.other.as_millis())])

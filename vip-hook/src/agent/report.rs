@@ -1,0 +1,68 @@
+//! Tells the Sentinels whether this host could hold a master's addresses.
+//!
+//! ```text
+//! SENTINEL VOUCH <master> <the host's addresses> <port> REPORT <state> <interfaces> [<better interface>]
+//! ```
+//!
+//! The loop itself sends each report, so they end when it hangs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::links::sentinel::SentinelLink;
+use super::{LinkId, Running};
+use crate::clock;
+use crate::core::Ability;
+use crate::core::types::{NO_INTERFACE, VirtualAddress};
+use crate::platform::interfaces::Interfaces;
+
+/// The interval at which an unchanged report is repeated.
+const PERIOD: Duration = Duration::from_millis(250);
+/// The number of interfaces whose names fit into a word of a report.
+const MOST_INTERFACES: usize = 16;
+
+impl Running {
+    /// Reports the host's ability if it has changed, or the last report is old.
+    pub(super) fn report_if_due(&mut self, interfaces: &Interfaces, links: &BTreeMap<LinkId, SentinelLink>) {
+        let (ability, now) = (self.ability(interfaces, links), clock::now());
+        if self.reported.is_some_and(|(reported, again)| reported == ability && now < again) {
+            return;
+        }
+        self.reported = Some((ability, now + PERIOD));
+        let report = self.report(ability, interfaces);
+        self.links.iter().filter_map(|id| links.get(id)).for_each(|link| link.report(report.clone()));
+    }
+
+    pub(super) fn ability(&self, interfaces: &Interfaces, links: &BTreeMap<LinkId, SentinelLink>) -> Ability {
+        let lacks_interface = |VirtualAddress { address, interface, .. }: &VirtualAddress| {
+            if self.config.unplaced.contains(address) {
+                interfaces.choose(*address, interface).is_none()
+            } else {
+                interfaces.named(interface).is_none()
+            }
+        };
+        let connected =
+            self.links.iter().filter_map(|id| links.get(id)).filter(|link| link.state().down.is_none());
+        match self.holder.ability(clock::now()) {
+            _ if self.leaving => Ability::Silent,
+            _ if self.config.addresses.iter().any(lacks_interface) => Ability::NoInterface,
+            Ability::Ready if connected.count() <= self.links.len() / 2 => Ability::NoMajority,
+            ability => ability,
+        }
+    }
+
+    fn report(&self, ability: Ability, interfaces: &Interfaces) -> Vec<String> {
+        let addresses = &self.config.addresses;
+        let own: Vec<String> =
+            self.holder.settings().host_addresses.iter().map(ToString::to_string).collect();
+        let names: BTreeSet<&str> = addresses
+            .iter()
+            .map(|one| if one.interface == NO_INTERFACE { "-" } else { &one.interface })
+            .collect();
+        let names: Vec<&str> = names.into_iter().take(MOST_INTERFACES).collect();
+        let better = addresses.iter().find_map(|one| interfaces.better_than(&one.interface, one.address));
+        let (own, port, names) = (own.join(","), self.config.port.to_string(), names.join(","));
+        let words = ["SENTINEL", "VOUCH", &self.config.name, &own, &port, "REPORT", ability.word(), &names];
+        words.into_iter().chain(better.map(|link| link.name.as_str())).map(String::from).collect()
+    }
+}

@@ -1,0 +1,88 @@
+//! Whether this host could hold the addresses, which the Sentinels take into account when they choose a master.
+
+use std::time::Duration;
+
+use super::holder::Holder;
+use super::types::{NodeRole, Now};
+
+/// How long a failure counts that shows only when the host tries to hold an address. A replica's host never tries.
+const FAILURE_COUNTS: Duration = Duration::from_secs(60);
+/// How long the node's role may be unknown, as during a restart or a slow command.
+const NODE_PATIENCE: Duration = Duration::from_secs(1);
+
+/// Whether a host holds a master's addresses, could hold them, or why not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ability {
+    /// The host answers for all addresses.
+    Holding,
+    /// The host would answer for them if its node were the master.
+    Ready,
+    /// The named interface is missing, or none is on an address's network.
+    NoInterface,
+    /// An interface is down, or has no carrier.
+    NoCarrier,
+    /// Maintenance is on.
+    Maintenance,
+    /// The operator has released the addresses.
+    Released,
+    /// The kernel refuses an address, or another program has put it on this host.
+    Failing,
+    /// Another machine answers for an address, and conflicts release it.
+    InUse,
+    /// The node does not say its role.
+    NoNode,
+    /// Too few Sentinels are in reach.
+    NoMajority,
+    /// The agent ends, and reports no more.
+    Silent,
+}
+
+impl Ability {
+    /// The word in a report to the Sentinels.
+    pub fn word(self) -> &'static str {
+        match self {
+            Ability::Holding => "holding",
+            Ability::Ready => "ready",
+            Ability::NoInterface => "no-interface",
+            Ability::NoCarrier => "no-carrier",
+            Ability::Maintenance => "maintenance",
+            Ability::Released => "released",
+            Ability::Failing => "failing",
+            Ability::InUse => "in-use",
+            Ability::NoNode => "no-node",
+            Ability::NoMajority => "no-majority",
+            Ability::Silent => "silent",
+        }
+    }
+
+    /// Whether nothing keeps the host from holding the addresses.
+    pub fn is_able(self) -> bool {
+        matches!(self, Ability::Holding | Ability::Ready)
+    }
+}
+
+impl Holder {
+    /// The host's ability, as far as the state machine knows it. The driver knows the interfaces and the connections.
+    pub fn ability(&self, now: Now) -> Ability {
+        let slots = || self.slots.values().filter(|slot| !slot.leaving);
+        let counts = |at: Now| now < at + FAILURE_COUNTS;
+        let lacks_role = matches!(self.node, Some((_, NodeRole::Gone | NodeRole::Unknown(_))));
+        if self.maintenance {
+            Ability::Maintenance
+        } else if self.released {
+            Ability::Released
+        } else if slots().any(|slot| slot.state.is_some_and(|state| !state.link_up)) {
+            Ability::NoCarrier
+        } else if self.held && slots().all(|slot| slot.on) {
+            Ability::Holding
+        } else if slots().any(|slot| slot.is_foreign() || slot.refused_at.is_some_and(counts)) {
+            Ability::Failing
+        } else if self.probe.is_blocked() && self.probe.last_claim().is_some_and(|claim| counts(claim.at)) {
+            Ability::InUse
+        } else if lacks_role && now >= self.role_known_at + NODE_PATIENCE {
+            Ability::NoNode
+        } else {
+            Ability::Ready
+        }
+    }
+}
