@@ -18,11 +18,15 @@ use super::settings::Settings;
 impl Folder {
     /// Takes the settings of the hosts in `found` into the folder.
     pub fn adopt(&mut self, found: &BTreeMap<String, Files>) -> Result {
-        let first = self.blueprint.hosts.iter().find_map(|host| found.get(&host.name));
-        let Some(first) = first else { return Ok(()) };
+        if found.is_empty() {
+            return Ok(());
+        }
         let mut known = Vec::from_iter(found.values().chain(self.hosts.values()).flat_map(files::secrets));
         known.extend(self.blueprint.passwords.iter().map(|passwords| passwords.application.clone()));
-        self.blueprint = blueprint_of(self.blueprint.hosts.clone(), first, &known)?;
+        let mut with_all_nodes = self.blueprint.hosts.iter().filter(|host| host.nodes.is_none());
+        if let Some(model) = with_all_nodes.find_map(|host| found.get(&host.name)) {
+            self.blueprint = blueprint_of(self.blueprint.hosts.clone(), model, &known)?;
+        }
         for host in &self.blueprint.hosts {
             let Some(running) = found.get(&host.name) else { continue };
             let (fresh, own) = (
@@ -82,10 +86,20 @@ fn declared(name: &str, base: &str, classic: &str, keeps_newer: bool) -> String 
     file.to_string()
 }
 
+/// The blueprint of hosts of which nothing is known but their files.
+pub fn blueprint_of_all(mut hosts: Vec<Host>, found: &BTreeMap<String, Files>) -> Result<Blueprint> {
+    let fullest = found.values().max_by_key(|own| files::ports_in(own).len()).ok_or("Name the hosts.")?;
+    for host in &mut hosts {
+        let count = files::ports_in(&found[&host.name]).len();
+        host.nodes = (count < files::ports_in(fullest).len()).then_some(count);
+    }
+    hosts.sort_by_key(Host::is_witness);
+    blueprint_of(hosts, fullest, &[])
+}
+
 /// The choices that one host's files show. A user's line may have only a hash, which is looked up among the `known` secrets.
-pub fn blueprint_of(hosts: Vec<Host>, own: &Files, known: &[String]) -> Result<Blueprint> {
-    let mut ports = Vec::from_iter(own.keys().filter_map(|name| files::port_of(name)));
-    ports.sort_unstable();
+fn blueprint_of(hosts: Vec<Host>, own: &Files, known: &[String]) -> Result<Blueprint> {
+    let ports = files::ports_in(own);
     let lacks =
         |what: &str| format!("The hosts' files lack {what}, so `redoubtctl init` has not written them.");
     let first = ports.first().ok_or_else(|| lacks("a node-PORT.conf"))?;
@@ -98,7 +112,9 @@ pub fn blueprint_of(hosts: Vec<Host>, own: &Files, known: &[String]) -> Result<B
     let name = ctl.value("master-name").unwrap_or_default();
     let of_master = |option| sentinel.value(Key::sentinel(option, &name));
     let milliseconds = |option| of_master(option)?.parse::<u64>().ok().filter(|ms| *ms > 0);
-    let virtual_ip = of_master("vip").and_then(|ip| VirtualIp::parse(&ip, agent.value("interface")?).ok());
+    let virtual_ip = of_master("vip").and_then(|ip| VirtualIp::parse(&ip, agent.value("interface")).ok());
+    let note = own[&files::node(*first)].split_once(super::texts::REPLICAS_NOTE);
+    let replicas = note.and_then(|(_, rest)| rest.split('.').next()?.parse().ok());
     let sentinels = match is_cluster {
         true => None,
         false => Some(Sentinels {
@@ -137,13 +153,17 @@ pub fn blueprint_of(hosts: Vec<Host>, own: &Files, known: &[String]) -> Result<B
             Some(word) if word.eq_ignore_ascii_case("always") => AppendFsync::Always,
             _ => AppendFsync::Everysec,
         },
+        // A new host takes these lines from the others.
+        data_dir: None,
+        io_threads: None,
         tls: port(node, "tls-port").is_some(),
         passwords,
         sentinels,
         cluster: is_cluster.then(|| Cluster {
             in_sync,
             down_on_refused: number(node, "cluster-down-on-refused").is_some(),
-            one_shard: ports.len() == 1,
+            one_shard: ports.len() == 1 && replicas.is_none(),
+            replicas,
         }),
         ports,
     })

@@ -41,9 +41,9 @@ impl AppendFsync {
 #[derive(Clone, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Blueprint {
-    /// Under Sentinels, the first host has the first master.
+    /// Under Sentinels, the first host has the first master, and witnesses come last.
     pub hosts: Vec<Host>,
-    /// Each host has a node on each of these ports.
+    /// The ports of a host's nodes. A host with fewer nodes has the first ones.
     pub ports: Vec<u16>,
     pub down_after_ms: u64,
     /// The first of a host's ports for HTTP.
@@ -55,6 +55,11 @@ pub struct Blueprint {
     /// The default is left out, so that the versions without this choice can read the file.
     #[serde(default, skip_serializing_if = "AppendFsync::is_default")]
     pub appendfsync: AppendFsync,
+    /// The folder in which each node has a folder for its data, unless they are where the units put them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data_dir: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub io_threads: Option<u32>,
     pub tls: bool,
     pub passwords: Option<Passwords>,
     /// A cluster has no Sentinels.
@@ -71,6 +76,9 @@ pub struct Cluster {
     pub down_on_refused: bool,
     /// All nodes begin in one shard.
     pub one_shard: bool,
+    /// The replicas with which each master begins. Without this choice, each host begins with one master.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replicas: Option<usize>,
 }
 
 #[derive(Clone, PartialEq, Eq, Deserialize, Serialize)]
@@ -79,6 +87,9 @@ pub struct Host {
     /// The host as the operator named it, which is also the name of its folder.
     pub name: String,
     pub address: IpAddr,
+    /// The number of its nodes, if it has fewer than there are ports. A *witness* has none, and only a Sentinel.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nodes: Option<usize>,
 }
 
 #[derive(Clone, Deserialize, Serialize)]
@@ -97,9 +108,11 @@ pub struct Sentinels {
 #[serde(deny_unknown_fields)]
 pub struct VirtualIp {
     pub address: IpAddr,
-    /// The prefix length of the network that all hosts have to be in, if the operator has given it.
+    /// The prefix length of its network, if the operator has given it.
     pub prefix: Option<u32>,
-    pub interface: String,
+    /// Without this choice, each agent takes the interface whose network contains the address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub interface: Option<String>,
 }
 
 /// A password for each user. All but the first two fields have their user's name.
@@ -144,6 +157,26 @@ impl Blueprint {
         self.sentinels.as_ref()?.virtual_ip.as_ref()
     }
 
+    /// The virtual IP, if this host has an agent for it.
+    pub fn virtual_ip_of(&self, host: &Host) -> Option<&VirtualIp> {
+        if host.is_witness() { None } else { self.virtual_ip() }
+    }
+
+    /// The hosts that have nodes.
+    pub fn data_hosts(&self) -> impl Iterator<Item = &Host> {
+        self.hosts.iter().filter(|host| !host.is_witness())
+    }
+
+    /// The ports of a host's nodes.
+    pub fn ports_of(&self, host: &Host) -> &[u16] {
+        host.nodes.and_then(|count| self.ports.get(..count)).unwrap_or(&self.ports)
+    }
+
+    /// Whether the nodes have the health checks by which HAProxy finds their one master.
+    pub fn suits_haproxy(&self) -> bool {
+        self.sentinels.is_some() && self.http_port.is_some()
+    }
+
     pub fn has_set(&self) -> bool {
         self.sentinels
             .as_ref()
@@ -156,35 +189,49 @@ impl Blueprint {
 
     /// The ports at which `redoubtctl` asks for the members. Every node of a cluster is named, so that `status` notices one
     /// that returns after it was given up.
-    pub fn entry_ports(&self) -> Vec<u16> {
-        self.sentinels.as_ref().map_or(self.ports.clone(), |sentinels| vec![sentinels.port])
+    pub fn entry_ports(&self, host: &Host) -> Vec<u16> {
+        self.sentinels.as_ref().map_or(self.ports_of(host).to_vec(), |sentinels| vec![sentinels.port])
     }
 
-    /// The ports on which the hosts talk to each other.
-    pub fn member_ports(&self) -> Vec<u16> {
-        let buses = self.ports.iter().filter_map(|port| port.checked_add(BUS_OFFSET)).collect();
-        [self.ports.clone(), self.sentinels.as_ref().map_or(buses, |sentinels| vec![sentinels.port])].concat()
+    /// The ports on which the other hosts talk to this one.
+    pub fn member_ports(&self, host: &Host) -> Vec<u16> {
+        let nodes = self.ports_of(host);
+        let buses = nodes.iter().filter_map(|port| port.checked_add(BUS_OFFSET)).collect();
+        [nodes.to_vec(), self.sentinels.as_ref().map_or(buses, |sentinels| vec![sentinels.port])].concat()
     }
 
     /// The nodes for `cluster create`, and the replicas of each master.
     pub fn first_cluster(&self) -> (Vec<String>, usize) {
-        let nodes =
-            Vec::from_iter(self.hosts.iter().flat_map(|host| self.ports.iter().map(|port| host.at(*port))));
+        let nodes = Vec::from_iter(
+            self.hosts.iter().flat_map(|host| self.ports_of(host).iter().map(|port| host.at(*port))),
+        );
         let copies = if self.is_one_shard() { nodes.len() } else { self.ports.len() };
-        (nodes, copies - 1)
+        (nodes, self.replicas().unwrap_or(copies - 1))
     }
 
-    /// The number of programs on each host.
+    /// The replicas of each of a cluster's masters, if the operator has chosen their number.
+    pub fn replicas(&self) -> Option<usize> {
+        self.cluster?.replicas
+    }
+
+    /// The number of programs on a host that has all.
     fn programs(&self) -> usize {
         self.ports.len() + usize::from(self.sentinels.is_some()) + usize::from(self.virtual_ip().is_some())
     }
 
-    /// A host's ports for HTTP: those of the nodes, then the Sentinel's, then the agent's.
-    pub fn http_ports(&self) -> impl Iterator<Item = u16> {
+    /// The ports for HTTP: those of the nodes, then the Sentinel's, then the agent's.
+    pub fn all_http_ports(&self) -> impl Iterator<Item = u16> {
         self.http_port.into_iter().flat_map(|first| first..=u16::MAX).take(self.programs())
     }
 
-    /// The blueprint without the hosts that are `gone`, and with the `new` ones at its end.
+    /// The ports for HTTP of the programs that this host has. A program has the same one on all hosts.
+    pub fn http_ports(&self, host: &Host) -> impl Iterator<Item = u16> {
+        let lacking = self.ports.len() - self.ports_of(host).len();
+        let (first, count) = if host.is_witness() { (lacking, 1) } else { (0, self.programs() - lacking) };
+        self.all_http_ports().skip(first).take(count)
+    }
+
+    /// The blueprint without the hosts that are `gone`, and with the `new` ones after the others of their kind.
     pub fn with_hosts(mut self, new: &[Host], gone: &[String]) -> Result<Blueprint> {
         // A run that was interrupted has made the change already.
         let is_repeated = new.iter().all(|host| self.hosts.contains(host));
@@ -201,10 +248,11 @@ impl Blueprint {
             }
         }
         self.hosts.retain(|host| !new.contains(host));
-        if self.hosts.is_empty() {
-            return Err("No earlier host would be left to join. For a new deployment, use --mode.".into());
+        if self.data_hosts().next().is_none() {
+            return Err("No earlier host with data would be left to join. Replace one at a time. For a new deployment, use --mode.".into());
         }
         self.hosts.extend_from_slice(new);
+        self.hosts.sort_by_key(Host::is_witness);
         Ok(self)
     }
 
@@ -227,7 +275,12 @@ impl Blueprint {
                 );
             }
             Some(sentinels) => ports.push(sentinels.port),
-            None if ports.len() < 2 && !self.is_one_shard() => {
+            None if self.hosts.iter().any(Host::is_witness) => {
+                return Err(
+                    "--witness concerns Sentinels, and a cluster has none. Name that host without it.".into(),
+                );
+            }
+            None if ports.len() < 2 && !self.is_one_shard() && self.replicas().is_none() => {
                 return Err(
                     "A cluster needs a replica for each master, and so two nodes a host. Pass --port twice, or --one-shard."
                         .into(),
@@ -241,11 +294,11 @@ impl Blueprint {
                 }
             }
         }
-        if self.http_port.is_some() && self.http_ports().count() < self.programs() {
+        if self.http_port.is_some() && self.all_http_ports().count() < self.programs() {
             return Err("Each program of a host needs a port from --http-port on. Choose a lower one.".into());
         }
         let mut seen = BTreeSet::new();
-        if let Some(port) = ports.into_iter().chain(self.http_ports()).find(|port| !seen.insert(*port)) {
+        if let Some(port) = ports.into_iter().chain(self.all_http_ports()).find(|port| !seen.insert(*port)) {
             return Err(format!("Port {port} would be used twice on each host. Choose another."));
         }
         self.virtual_ip().map_or(Ok(()), |virtual_ip| virtual_ip.check(&self.hosts))
@@ -291,15 +344,26 @@ impl Blueprint {
         }
         match self.hosts.len() {
             ..FEWEST_HOSTS => Err(format!(
-                "A failover needs a majority of the hosts, so name {FEWEST_HOSTS} or more. To try Redoubt on one machine, \
-                 run `redoubt-lab demo`."
+                "A failover needs a majority of the hosts, so name {FEWEST_HOSTS} or more. Under Sentinels, the third can be a \
+                 small --witness. To try Redoubt on one machine, run `redoubt-lab demo`."
             )),
+            _ if self.data_hosts().count() < 2 => {
+                Err("A failover needs a second host with the data, and a witness has none. Name two or more hosts without --witness.".into())
+            }
             _ => Ok(()),
         }
     }
 }
 
 impl Host {
+    pub fn new(name: impl Into<String>, address: IpAddr) -> Host {
+        Host { name: name.into(), address, nodes: None }
+    }
+
+    pub fn is_witness(&self) -> bool {
+        self.nodes == Some(0)
+    }
+
     pub fn is_called(&self, name: &str) -> bool {
         self.name == name || name.parse() == Ok(self.address)
     }
@@ -319,57 +383,6 @@ impl fmt::Display for Host {
     }
 }
 
-impl VirtualIp {
-    /// Reads `ADDRESS/PREFIX`, or an address alone.
-    pub fn parse(text: &str, interface: String) -> Result<VirtualIp> {
-        let (address, prefix) =
-            text.split_once('/').map_or((text, None), |(address, prefix)| (address, Some(prefix)));
-        match (address.parse(), prefix.map(str::parse).transpose()) {
-            (Ok(address), Ok(prefix)) => Ok(VirtualIp { address, prefix, interface }),
-            _ => Err(format!("--vip {text} is no address. Write it like 10.0.0.100/24.")),
-        }
-    }
-
-    fn check(&self, hosts: &[Host]) -> Result {
-        let (address, width) = (self.address, if self.address.is_ipv4() { 32 } else { 128 });
-        if !is_unicast(address) || address.is_loopback() || hosts.iter().any(|host| host.address == address) {
-            return Err(format!(
-                "--vip {address} cannot move between the hosts. Choose an unused address of their network."
-            ));
-        }
-        if !is_plain_name(&self.interface) || self.interface.len() > 15 {
-            return Err(format!(
-                "--interface {:?} is no interface's name. `ip address` lists them.",
-                self.interface
-            ));
-        }
-        let Some(prefix) = self.prefix.filter(|prefix| *prefix != width) else { return Ok(()) };
-        if !(1..width).contains(&prefix) {
-            return Err(format!("--vip {address}/{prefix} needs a prefix length from 1 to {width}."));
-        }
-        let host_part = (1u128 << (width - prefix)) - 1;
-        if bits(address) & host_part == 0 || address.is_ipv4() && bits(address) & host_part == host_part {
-            return Err(format!(
-                "--vip {address}/{prefix} stands for the whole network. Choose an unused address in it."
-            ));
-        }
-        let is_outside = |host: &&Host| {
-            host.address.is_ipv4() == address.is_ipv4()
-                && (bits(host.address) ^ bits(address)) & !host_part != 0
-        };
-        hosts.iter().find(is_outside).map_or(Ok(()), |host| {
-            Err(format!("{host} is not in the network of --vip {address}/{prefix}. A virtual IP moves only within one network."))
-        })
-    }
-}
-
-fn is_unicast(address: IpAddr) -> bool {
+pub(super) fn is_unicast(address: IpAddr) -> bool {
     !address.is_unspecified() && !address.is_multicast() && address != IpAddr::from([255; 4])
-}
-
-fn bits(address: IpAddr) -> u128 {
-    match address {
-        IpAddr::V4(v4) => v4.to_bits().into(),
-        IpAddr::V6(v6) => v6.to_bits(),
-    }
 }

@@ -1,14 +1,12 @@
-//! The names of the files that `init` writes, what can be read from them, and the certificates among them. No I/O.
+//! The names of the files that `init` writes, and what can be read from them. No I/O.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::time::{Duration, SystemTime};
 
 use super::Result;
-use redoubt_net::tls::authority::Authority;
 use x509_parser::certificate::X509Certificate;
 
-use super::blueprint::{Blueprint, Host};
+use super::blueprint::Blueprint;
 use super::key::is_secret;
 use super::settings::Settings;
 
@@ -32,8 +30,6 @@ pub const CERTIFICATE: &str = "tls/host.crt";
 
 /// The name that only members have in their certificates, so that an application's certificate cannot pass for one.
 pub const PEER_NAME: &str = "member.redoubt.internal";
-/// Nothing renews the certificates by itself, and their expiry would stop the deployment. So they last as long as the authority.
-const CERTIFICATE_LIFE: Duration = Duration::from_secs(3650 * 86_400);
 
 /// The texts of files, by their paths within a folder.
 pub type Files = BTreeMap<String, String>;
@@ -63,6 +59,13 @@ pub fn node(port: u16) -> String {
 
 pub fn port_of(name: &str) -> Option<u16> {
     name.strip_prefix("node-")?.strip_suffix(".conf")?.parse().ok()
+}
+
+/// The ports of the nodes that have files among these, the lowest first.
+pub fn ports_in(files: &Files) -> Vec<u16> {
+    let mut ports = Vec::from_iter(files.keys().filter_map(|name| port_of(name)));
+    ports.sort_unstable();
+    ports
 }
 
 /// Whether this is the file of a node or a Sentinel.
@@ -142,39 +145,7 @@ pub fn bundle<'a>(texts: impl IntoIterator<Item = &'a String>) -> String {
     all.into_iter().collect()
 }
 
-/// The authority's own files, and those that applications get from it.
-pub fn of_authority(blueprint: &Blueprint, authority: &Authority) -> Result<Files> {
-    let mut files = Files::from([
-        (CA_KEY.into(), authority.key()),
-        (CA_CERTIFICATE.into(), authority.certificate()),
-        (format!("{APPLICATION}/{CA_CERTIFICATE}"), authority.certificate()),
-    ]);
-    if blueprint.passwords.is_none() {
-        files.extend(identity(authority, &format!("{APPLICATION}/application"), "application", &[])?);
-    }
-    Ok(files)
-}
-
 /// The text of `deployment.json`.
 pub fn stored(blueprint: &Blueprint) -> Result<String> {
     serde_json::to_string_pretty(blueprint).map(|text| text + "\n").map_err(|error| error.to_string())
-}
-
-/// A host's files under `tls/`, with a new key.
-pub fn certificates(blueprint: &Blueprint, host: &Host, authority: &Authority) -> Result<Files> {
-    let mut names = vec![host.address.to_string()];
-    names.extend(super::blueprint::is_plain_name(&host.name).then(|| host.name.clone()));
-    names.extend(blueprint.virtual_ip().map(|ip| ip.address.to_string()));
-    names.extend(["127.0.0.1", "localhost", PEER_NAME].map(String::from));
-    names.dedup();
-    let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    let own = identity(authority, "tls/host", &host.address.to_string(), &names)?;
-    Ok(own.into_iter().chain([(TRUSTED.into(), authority.certificate())]).collect())
-}
-
-/// A certificate and its key, as `STEM.crt` and `STEM.key`.
-fn identity(authority: &Authority, stem: &str, name: &str, hosts: &[&str]) -> Result<[(String, String); 2]> {
-    let issued = authority.issue_until(name, hosts, SystemTime::now() + CERTIFICATE_LIFE);
-    let issued = issued.map_err(|error| format!("Cannot make a certificate for {name}: {error}"))?;
-    Ok([(format!("{stem}.crt"), issued.certificate), (format!("{stem}.key"), issued.key)])
 }

@@ -3,10 +3,12 @@
 //! The operator may edit any host's files, so they are never written anew. Only their lists of members change, and a new
 //! host gets the settings in which all others agree.
 
+use std::collections::BTreeSet;
+
 use super::blueprint::Host;
 use super::files::{self, AGENT, APPLICATION, CTL, Files, SENTINEL};
 use super::key::Key;
-use super::{Folder, Result};
+use super::{Folder, Result, virtual_ip};
 
 /// The settings that say who the members are, or which of them this is.
 const OF_MEMBERS: [&str; 6] =
@@ -16,10 +18,13 @@ impl Folder {
     /// Gives the files of a new host the operator's changes to all other hosts.
     pub fn pass_settings_on(&self, new: &mut Files) {
         let models = Vec::from_iter(self.hosts.values().filter(|files| files::are_declared(files)));
-        let Some(first) = models.first() else { return };
-        for (name, model) in first.iter().filter(|(name, _)| !name.starts_with("tls/host.")) {
-            if files::has_settings(name) && new.contains_key(name) {
-                let all = Vec::from_iter(models.iter().map(|own| files::settings(own, name)));
+        let names = BTreeSet::from_iter(models.iter().flat_map(|own| own.keys()));
+        // A witness need not have a file that only nodes include.
+        let with_data = Vec::from_iter(models.iter().copied().filter(|own| !files::ports_in(own).is_empty()));
+        for name in names.into_iter().filter(|name| !name.starts_with("tls/host.")) {
+            if files::has_settings(name) {
+                let having = models.iter().filter(|own| own.contains_key(name));
+                let all = Vec::from_iter(having.map(|own| files::settings(own, name)));
                 files::edit(new, name, |file| {
                     for key in &file.differences(&all[0]) {
                         let is_common = all.iter().all(|other| other.get(key) == all[0].get(key));
@@ -28,10 +33,13 @@ impl Folder {
                         }
                     }
                 });
-            } else if models.iter().all(|own| own.get(name).map_or("", String::as_str) == model) {
+            } else if let Some(model) = with_data.first().and_then(|own| own.get(name))
+                && with_data.iter().all(|own| own.get(name).map_or("", String::as_str) == model)
+            {
                 new.insert(name.clone(), model.clone());
             }
         }
+        virtual_ip::pass_on(&with_data, new);
     }
 
     /// Writes the blueprint's hosts into the lists of all hosts, and into the files for applications.

@@ -2,6 +2,7 @@
 
 pub mod adopt;
 pub mod blueprint;
+pub mod certificates;
 mod clients;
 pub mod files;
 pub mod includes;
@@ -10,6 +11,7 @@ mod members;
 pub mod seen;
 pub mod settings;
 pub mod texts;
+pub mod virtual_ip;
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
@@ -83,7 +85,7 @@ impl Folder {
             .hosts
             .iter()
             .map(|host| Ok((host.name.clone(), read_all(&path.join(&host.name), &mut unread)?)));
-        Ok(Folder {
+        let mut folder = Folder {
             hosts: hosts.collect::<Result<_>>()?,
             unread,
             // An operator may have deleted `.gitignore`, to keep the folder in an encrypted repository.
@@ -91,7 +93,21 @@ impl Folder {
             on_disk: hosts_in(path),
             ever: earlier.chain([path.into()]).flat_map(|path| hosts_in(&path)).collect(),
             ..Folder::new(path, blueprint.clone())
-        })
+        };
+        folder.follow_virtual_ip();
+        Ok(folder)
+    }
+
+    /// Fails unless each host has files that its members only read.
+    pub fn demand_declared(&self) -> Result {
+        if self.hosts.values().all(files::are_declared) {
+            return Ok(());
+        }
+        Err(format!(
+            "{} is from release 0.2, or lacks files. Run `{}` first.",
+            self.path.display(),
+            self.deploy_command()
+        ))
     }
 
     /// The files that differ from those on disk.
@@ -200,7 +216,7 @@ fn hosts_in(folder: &Path) -> Vec<Host> {
         let name = entry.file_name().into_string().ok().filter(|name| files::is_managed(name))?;
         let own =
             entry.path().join(files::CTL).exists().then(|| read_all(&entry.path(), &mut Vec::new()))?.ok()?;
-        Some(Host { name, address: files::address_in(&own)? })
+        Some(Host::new(name, files::address_in(&own)?))
     };
     folder.read_dir().into_iter().flatten().flatten().filter_map(host).collect()
 }
@@ -282,6 +298,17 @@ pub fn write(folder: &Path, files: &Files) -> Result {
 pub fn read_authority(folder: &Path) -> Result<Authority> {
     let fix = "Certificates need the deployment's authority. Put the file back, or run `redoubtctl cert renew --new-authority`";
     let (certificate, key) = (read(folder, CA_CERTIFICATE, fix)?, read(folder, CA_KEY, fix)?);
+    if let Some(end) = files::in_certificate(&certificate, |it| it.validity().not_after)
+        && end < x509_parser::time::ASN1Time::now()
+    {
+        return Err(format!(
+            "The authority in {} expired on {}, so no host would accept what it signs. Make a new one with \
+             `redoubtctl cert renew --new-authority {}`, and take the steps that this prints.",
+            folder.join(CA_CERTIFICATE).display(),
+            end.to_datetime().date(),
+            shell_word(&folder.to_string_lossy())
+        ));
+    }
     Authority::open(&certificate, &key)
         .map_err(|error| format!("Cannot use {CA_CERTIFICATE} and {CA_KEY} in {}: {error}", folder.display()))
 }

@@ -15,6 +15,8 @@ const DOWN_ON_REFUSED_MS: u64 = 50;
 const REPORTED_VERSION: &str = "7.4.0";
 const RECOVERS: &str =
     "After a power cut of all hosts, service returns by itself with the fullest copy (docs/in-sync.md).";
+/// No directive has the number of a master's replicas, so `rebuild` reads it after these words.
+pub const REPLICAS_NOTE: &str = "The cluster began with --replicas ";
 
 /// The least rights of each user, as in `docs/security.md`.
 pub const RIGHTS: [(&str, &str); 7] = [
@@ -47,14 +49,21 @@ pub const RIGHTS: [(&str, &str); 7] = [
 /// The configuration of a host, which either begins a deployment or `joins` a running one.
 pub fn of_host(blueprint: &Blueprint, host: &Host, joins: bool) -> Files {
     let writer = Writer { blueprint, host, joins };
-    let ports = blueprint.ports.iter().enumerate();
+    let ports = blueprint.ports_of(host).iter().enumerate();
     let mut files = Files::from_iter(ports.map(|(at, port)| (node(*port), writer.node(*port, at))));
     if let Some(sentinels) = &blueprint.sentinels {
         files.insert(SENTINEL.into(), writer.sentinel(sentinels));
-        files.extend(blueprint.virtual_ip().map(|ip| (AGENT.into(), writer.agent(sentinels, ip))));
+        files.extend(blueprint.virtual_ip_of(host).map(|ip| (AGENT.into(), writer.agent(sentinels, ip))));
     }
     files.insert(CTL.into(), writer.ctl());
     files
+}
+
+/// The lines of an address in the agent's file, with their keys at this column.
+pub fn address_item(ip: &VirtualIp, depth: usize) -> Vec<String> {
+    let mut lines = vec![format!("{:>depth$}address: {}", "- ", json!(ip.address))];
+    lines.extend(ip.interface.iter().map(|name| format!("{:depth$}interface: {}", "", json!(name))));
+    lines
 }
 
 /// A text of paragraphs, each with a comment above its lines.
@@ -133,7 +142,7 @@ impl Writer<'_> {
                 ],
             );
         }
-        if let Some(port) = self.blueprint.http_ports().nth(at) {
+        if let Some(port) = self.blueprint.all_http_ports().nth(at) {
             text.add(
                 "Metrics and health checks, without a password (docs/monitoring.md).",
                 [format!("http-port {port}")],
@@ -162,6 +171,18 @@ impl Writer<'_> {
             text.add(
                 "`requirepass` is for administrators, and everybody else has a user (docs/security.md).",
                 lines,
+            );
+        }
+        if let Some(folder) = &blueprint.data_dir {
+            text.add(
+                "The node's data are here (docs/hosts.md).",
+                [line("dir", &format!("{folder}/node-{port}"))],
+            );
+        }
+        if let Some(count) = blueprint.io_threads {
+            text.add(
+                "These threads read, write and encrypt. Commands still run one at a time.",
+                [format!("io-threads {count}")],
             );
         }
         if blueprint.appendonly {
@@ -243,8 +264,11 @@ impl Writer<'_> {
                 .into_iter()
                 .chain(blueprint.cluster.unwrap_or_default().down_on_refused.then_some(&*refused))
                 .chain(blueprint.tls.then_some("tls-cluster yes"));
+            let note = joined(blueprint.replicas().map(|count| format!("{REPLICAS_NOTE}{count}.\n")), "");
             text.add(
-                "A master that is silent for so many milliseconds is replaced (docs/cluster.md).",
+                &format!(
+                    "{note}A master that is silent for so many milliseconds is replaced (docs/cluster.md)."
+                ),
                 lines,
             );
             return text.finish();
@@ -270,11 +294,11 @@ impl Writer<'_> {
             vec![format!("sentinel monitor {name} {} {port} {quorum}", blueprint.hosts[0].address)];
         if blueprint.has_set() {
             lines.extend(
-                blueprint.hosts.iter().map(|host| format!("sentinel node {name} {} {port}", host.address)),
+                blueprint.data_hosts().map(|host| format!("sentinel node {name} {} {port}", host.address)),
             );
         } else {
             // By the time that a Sentinel reads this, the first host may be down or a replica, and then names no other node.
-            let replicas = blueprint.hosts.iter().skip(1).filter(|host| !(self.joins && *host == self.host));
+            let replicas = blueprint.data_hosts().skip(1).filter(|host| !(self.joins && *host == self.host));
             lines.extend(
                 replicas.map(|host| format!("sentinel known-replica {name} {} {port}", host.address)),
             );
@@ -324,7 +348,7 @@ impl Writer<'_> {
         let (blueprint, mut text) = (self.blueprint, Text::default());
         let all = joined(blueprint.hosts.iter().map(|host| json!(host.at(sentinels.port))), ", ");
         let mut lines = vec![format!("sentinels: [{all}]")];
-        if let Some(port) = blueprint.http_ports().last() {
+        if let Some(port) = blueprint.all_http_ports().last() {
             lines
                 .extend([format!("http-port: {port}"), format!("http-bind: [{}]", json!(self.host.address))]);
         }
@@ -351,11 +375,8 @@ impl Writer<'_> {
             format!("    node: {}", json!(self.host.at(blueprint.ports[0]))),
         ]);
         lines.extend(login);
-        lines.extend([
-            "    addresses:".into(),
-            format!("      - address: {}", json!(virtual_ip.address)),
-            format!("        interface: {}", json!(virtual_ip.interface)),
-        ]);
+        lines.push("    addresses:".into());
+        lines.extend(address_item(virtual_ip, 8));
         let opening = format!(
             "The agent of {}, from `redoubtctl init` (docs/virtual-ip.md).\nAll hosts need the same list of Sentinels.",
             self.host
@@ -366,11 +387,12 @@ impl Writer<'_> {
 
     fn ctl(&self) -> String {
         let (blueprint, mut text) = (self.blueprint, Text::default());
-        let ports = blueprint.entry_ports();
         // A host that joins is no member until `add` has run, so it asks the others first.
         let mut hosts: Vec<&Host> = self.others().collect();
         hosts.insert(if self.joins { hosts.len() } else { 0 }, self.host);
-        let members = ports.iter().flat_map(|port| hosts.iter().map(|host| host.at(*port)));
+        let members = (0..blueprint.ports.len()).flat_map(|at| {
+            hosts.iter().filter_map(move |host| Some(host.at(*blueprint.entry_ports(host).get(at)?)))
+        });
         let mut lines = vec![format!("address {}", joined(members, " "))];
         lines.extend(
             blueprint.sentinels.as_ref().map(|sentinels| format!("master-name {}", sentinels.master_name)),

@@ -6,7 +6,7 @@ use redoubt_admin::{Result, error};
 
 use crate::ctl::Ctl;
 use crate::folder::files::{self, APPLICATION, CA_CERTIFICATE, CA_KEY, CERTIFICATE, TRUSTED};
-use crate::folder::{self, Folder, USUAL_FOLDER, new_authority};
+use crate::folder::{self, Folder, USUAL_FOLDER, certificates, new_authority};
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
@@ -24,6 +24,12 @@ enum Action {
         /// Make a new authority too, if the old one expires, or its key is lost or stolen
         #[arg(long)]
         new_authority: bool,
+        /// A further DNS name or address for all certificates, which also keep the names that they have
+        #[arg(long = "dns-name", value_name = "NAME", value_delimiter = ',', value_parser = certificates::name)]
+        added: Vec<String>,
+        /// A name or an address that no client uses any more, such as a former virtual IP
+        #[arg(long = "drop-name", value_name = "NAME", value_delimiter = ',', value_parser = certificates::name)]
+        dropped: Vec<String>,
     },
     /// Once hosts and applications use the new authority, take the earlier ones out of all files
     DropOld {
@@ -43,40 +49,23 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
             path.display()
         ));
     }
-    if !folder.hosts.values().all(files::are_declared) {
-        return Err(error!("{} is from release 0.2, or lacks files. Run `{deploy}` first.", path.display()));
-    }
+    folder.demand_declared()?;
     let is_new = matches!(args.action, Action::Renew { new_authority: true, .. });
     let authority = if is_new { new_authority()? } else { folder::read_authority(path)? };
     let (own, of_applications) = (authority.certificate(), format!("{APPLICATION}/{CA_CERTIFICATE}"));
-    let name = files::in_certificate(&own, |it| it.subject().to_string());
-    let uses_own = |files: &files::Files| {
-        let issuer =
-            files.get(CERTIFICATE).and_then(|text| files::in_certificate(text, |it| it.issuer().to_string()));
-        issuer.is_none() || issuer == name
-    };
-    if let Some((host, _)) = folder.hosts.iter().find(|(_, files)| !is_new && !uses_own(files)) {
-        return Err(error!(
-            "{host} uses another authority than the folder's. Put its new certificate into its tls/ yourself, or run `cert renew --new-authority`."
-        ));
+    if !is_new {
+        folder.demand_issuer(&authority)?;
     }
     let has_client_certificate = folder.blueprint.passwords.is_none();
-    let next = if matches!(args.action, Action::DropOld { .. }) {
-        folder.hosts.values_mut().for_each(|files| drop(files.insert(TRUSTED.into(), own.clone())));
-        folder.shared.insert(of_applications, own);
-        format!("Run `{deploy}`. Then give the applications {}.", application.join(CA_CERTIFICATE).display())
-    } else {
+    let next = if let Action::Renew { added, dropped, .. } = &args.action {
         let earlier = std::fs::read_to_string(path.join(&of_applications)).unwrap_or_default();
-        folder.shared.extend(files::of_authority(&folder.blueprint, &authority)?);
+        folder.shared.extend(certificates::of_authority(&folder.blueprint, &authority)?);
         folder.shared.insert(of_applications, files::bundle([&earlier, &own]));
-        for host in &folder.blueprint.hosts {
-            let files = folder.hosts.entry(host.name.clone()).or_default();
-            // Applications go on with a certificate of the old authority until the hosts take the new one.
-            let kept = files.get(TRUSTED).filter(|_| !is_new || has_client_certificate);
-            let trusted = files::bundle(kept.into_iter().chain([&own]));
-            files.extend(files::certificates(&folder.blueprint, host, &authority)?);
-            files.insert(TRUSTED.into(), trusted);
+        // Applications go on with a certificate of the old authority until the hosts take the new one.
+        if is_new && !has_client_certificate {
+            folder.hosts.values_mut().for_each(|files| drop(files.remove(TRUSTED)));
         }
+        folder.renew(&authority, added, dropped)?;
         let steps = [
             is_new.then(|| {
                 let file = application.join(CA_CERTIFICATE);
@@ -88,6 +77,10 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
             is_new.then(|| "At last `redoubtctl cert drop-old` ends the trust in the old authority.".into()),
         ];
         Vec::from_iter(steps.into_iter().flatten()).join(" ")
+    } else {
+        folder.hosts.values_mut().for_each(|files| drop(files.insert(TRUSTED.into(), own.clone())));
+        folder.shared.insert(of_applications, own);
+        format!("Run `{deploy}`. Then give the applications {}.", application.join(CA_CERTIFICATE).display())
     };
     ctl.out.record("folder", path.to_string_lossy());
     if ctl.stops_here() {

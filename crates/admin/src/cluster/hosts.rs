@@ -186,6 +186,20 @@ mod tests {
     }
 
     #[test]
+    fn nodes_that_are_dealt_out_evenly_give_no_host_two_copies_of_a_shard() {
+        for (count, copies) in (3..=8).flat_map(|count| (2..=count.min(5)).map(move |copies| (count, copies)))
+        {
+            for masters in 1..=24 {
+                let mut all = Vec::from_iter((0..masters * copies).map(|node| (node % count).to_string()));
+                all.sort();
+                let mut layout = Layout::new(all, masters);
+                assert_eq!(layout.crowding(&Vec::from_iter(0..masters)), (0, 0), "{layout:?}");
+                assert_eq!(layout.part_masters(), None, "{layout:?}");
+            }
+        }
+    }
+
+    #[test]
     fn two_hosts_are_not_enough() {
         let layout = Layout::new(hosts("BBBAAA"), 3);
         assert_eq!(risks(&layout), ["Host B holds 2 of 3 masters: its loss stops the cluster."]);

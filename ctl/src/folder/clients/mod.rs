@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 
 use redoubt_admin::terminal::joined;
 
-use super::blueprint::Blueprint;
+use super::blueprint::{Blueprint, Host};
 
 /// A client waits for a reply at least this long, since replies wait while an in-sync replica is replaced.
 const LEAST_TIMEOUT_MS: u64 = 1500;
@@ -32,14 +32,18 @@ const FOR_BOTH_MODES: [(&str, &str); 10] = templates![
 ];
 /// These job queues do not work with a cluster.
 const FOR_SENTINELS: [(&str, &str); 2] = templates!["celery_config.py", "sidekiq.rb"];
+const FOR_HAPROXY: [(&str, &str); 1] = templates!["haproxy.cfg"];
 
 /// The name and the text of each file.
 pub fn files(blueprint: &Blueprint) -> impl Iterator<Item = (&'static str, String)> {
-    let for_sentinels = FOR_SENTINELS.into_iter().filter(|_| blueprint.sentinels.is_some());
-    FOR_BOTH_MODES
-        .into_iter()
-        .chain(for_sentinels)
-        .map(|(name, template)| (name, Filler(blueprint).fill(template)))
+    let mut all = Vec::from(FOR_BOTH_MODES);
+    if blueprint.sentinels.is_some() {
+        all.extend(FOR_SENTINELS);
+    }
+    if blueprint.suits_haproxy() {
+        all.extend(FOR_HAPROXY);
+    }
+    all.into_iter().map(|(name, template)| (name, Filler(blueprint).fill(template)))
 }
 
 struct Filler<'a>(&'a Blueprint);
@@ -71,6 +75,8 @@ impl Filler<'_> {
             "sentinel" => self.0.sentinels.is_some(),
             "cluster" => self.0.sentinels.is_none(),
             "vip" => self.0.virtual_ip().is_some(),
+            "set" => self.0.has_set(),
+            "ipv6" => self.0.hosts[0].address.is_ipv6(),
             "tls" => tls,
             "password" => password,
             "certificate" => tls && !password,
@@ -90,6 +96,11 @@ impl Filler<'_> {
             "timeout_secs" => (timeout_ms as f64 / 1000.0).to_string(),
             "scheme" => if blueprint.tls { "rediss" } else { "redis" }.into(),
             "urls" => joined(self.addresses().map(|address| self.url(address)), ","),
+            "servers" => {
+                let (port, checks) = (blueprint.ports[0], blueprint.http_port.unwrap_or_default());
+                let line = |host: &Host| format!("    server {} {} port {checks}", host.name, host.at(port));
+                joined(blueprint.data_hosts().map(line), "\n")
+            }
             "vip_url" => {
                 joined(blueprint.virtual_ip().map(|ip| self.url((ip.address, blueprint.ports[0]).into())), "")
             }

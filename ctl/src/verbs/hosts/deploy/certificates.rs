@@ -47,7 +47,7 @@ impl Run<'_> {
             names.retain(|name| name.starts_with("tls/") && *name != TRUSTED);
             self.enter(wanted, &all)?;
             let files = Vec::from_iter(names.into_iter().map(|name| (name, &*wanted[name])));
-            self.put(machine, &files, &site.units())?;
+            self.put(machine, &files, &site.units(&machine.host))?;
             self.have_read(machine)?;
             self.until_shown(machine)?;
         }
@@ -108,7 +108,12 @@ impl Run<'_> {
 
     /// Waits until `ask` succeeds on each member that runs on a host.
     fn until_each(&self, machine: &Machine, ask: impl Fn(Link, &Unit) -> Result) -> Result {
-        for unit in self.site.units().iter().filter(|unit| machine.facts.running.contains_key(&unit.name)) {
+        for unit in self
+            .site
+            .units(&machine.host)
+            .iter()
+            .filter(|unit| machine.facts.running.contains_key(&unit.name))
+        {
             let Some(port) = unit.port else { continue };
             let address = Address { host: machine.host.address.to_string(), port };
             self.ctl.wait(|| {

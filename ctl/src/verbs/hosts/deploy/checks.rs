@@ -9,9 +9,9 @@ use redoubt_wire::directives::memory;
 use super::facts::Facts;
 use super::packages::is_classic;
 use super::plan::{Leaver, Machine, Site, Unit};
-use crate::folder::Folder;
 use crate::folder::files::{self, CTL, Files, TRUSTED};
 use crate::folder::key::Key;
+use crate::folder::{Folder, virtual_ip};
 use crate::table::size;
 
 /// `status` objects to clocks that are further apart.
@@ -36,7 +36,8 @@ pub fn is_ours(folder: &Folder, facts: &Facts) -> bool {
     let (blueprint, ctl) = (&folder.blueprint, facts.settings(CTL));
     let listed = Vec::from_iter(ctl.get("address").into_iter().flat_map(|line| line.words.clone()));
     let known = blueprint.hosts.iter().chain(&folder.ever);
-    let common = known.filter(|host| listed.contains(&host.at(blueprint.entry_ports()[0])));
+    let common =
+        known.filter(|host| blueprint.entry_ports(host).iter().any(|port| listed.contains(&host.at(*port))));
     let name = blueprint.sentinels.as_ref().map(|sentinels| sentinels.master_name.clone());
     BTreeSet::from_iter(common.map(|host| host.address)).len() >= 2 && ctl.value("master-name") == name
 }
@@ -103,6 +104,7 @@ impl Site {
         for machine in &self.machines {
             let mut own = Vec::from_iter(self.lack_of_programs(&machine.facts));
             own.extend(self.misfits_of_files(machine));
+            own.extend(self.misfits_of_virtual_ip(machine));
             if machine.facts.is_blank() {
                 own.extend(self.lack_of_resources(machine));
             }
@@ -157,9 +159,18 @@ impl Site {
         }
     }
 
+    /// A fault that the hosts have already holds up no other change. Their clients may know the address only by a name.
+    fn misfits_of_virtual_ip(&self, machine: &Machine) -> Vec<String> {
+        let present = || self.machines.iter().filter(|it| !it.facts.is_blank()).map(|it| &it.facts.files);
+        let mut all =
+            virtual_ip::faults(self.wanted(machine), self.machines.iter().map(|it| self.wanted(it)));
+        all.retain(|fault| present().all(|own| !virtual_ip::faults(own, present()).contains(fault)));
+        all
+    }
+
     fn misfits_of_files(&self, machine: &Machine) -> Vec<String> {
         let (wanted, facts, mut all) = (self.wanted(machine), &machine.facts, Vec::new());
-        let units = self.units();
+        let units = self.units(&machine.host);
         for name in units.iter().map(|unit| unit.file.as_str()).chain([CTL]) {
             if !wanted.contains_key(name) {
                 all.push(format!("has no {name} in the folder. Put it back, or run `redoubtctl rebuild`."));
@@ -187,7 +198,8 @@ impl Site {
     /// The checks of a new host. For a member, `status` judges these things, and a change may be their cure.
     fn lack_of_resources(&self, machine: &Machine) -> Vec<String> {
         let (blueprint, facts, mut all) = (&self.folder.blueprint, &machine.facts, Vec::new());
-        let ports = blueprint.member_ports().into_iter().chain(blueprint.http_ports());
+        let ports =
+            blueprint.member_ports(&machine.host).into_iter().chain(blueprint.http_ports(&machine.host));
         let taken = joined(ports.filter(|port| facts.listening.contains(port)), ", ");
         if !taken.is_empty() {
             all.push(format!(

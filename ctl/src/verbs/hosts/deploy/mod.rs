@@ -177,14 +177,14 @@ fn look(ctl: &Ctl, ssh: &Ssh, args: &Arguments) -> Result<(Site, Seen)> {
     let packages = args.packages.as_deref().map(Packages::find).transpose()?;
     folder.drop_hosts(&args.remove)?;
     folder.blueprint.check()?;
-    let (hosts, ports) = (folder.blueprint.hosts.clone(), folder.blueprint.member_ports());
+    let (hosts, ports) = (folder.blueprint.hosts.clone(), |host: &Host| folder.blueprint.member_ports(host));
     ctl.out.say(printable(&format!(">>> Checking {}", joined(&hosts, ", "))));
     let peers = Vec::from_iter(
-        hosts.iter().flat_map(|host| ports.iter().map(|port| format!("{}/{port}", host.address))),
+        hosts.iter().flat_map(|host| ports(host).into_iter().map(|port| format!("{}/{port}", host.address))),
     );
     let answers = for_each(&hosts, |host| {
         let facts = Facts::of(ssh, &host.name, &peers)?;
-        demand_reach(host, ports[0]).map(|()| Machine { host: host.clone(), facts })
+        demand_reach(host, ports(host)[0]).map(|()| Machine { host: host.clone(), facts })
     });
     if answers.iter().any(Result::is_err) {
         let advice = "Each host needs a login as root, or with a sudo that asks for no password.\n\
@@ -195,7 +195,8 @@ fn look(ctl: &Ctl, ssh: &Ssh, args: &Arguments) -> Result<(Site, Seen)> {
     refuse(machines.iter().filter_map(|machine| checks::stranger(&folder, machine)))?;
     let is_new = machines.iter().all(|machine| machine.facts.is_blank());
     if let Some(ip) = folder.blueprint.virtual_ip().filter(|_| is_new) {
-        let tried = Facts::of(ssh, &hosts[0].name, &[format!("{}/{}", ip.address, ports[0])])?;
+        let tried =
+            Facts::of(ssh, &hosts[0].name, &[format!("{}/{}", ip.address, folder.blueprint.ports[0])])?;
         machines[0].facts.hears_virtual_ip = tried.silent.is_empty();
     }
     let leaving = for_each(&folder.former_hosts(), |host| {
@@ -204,7 +205,7 @@ fn look(ctl: &Ctl, ssh: &Ssh, args: &Arguments) -> Result<(Site, Seen)> {
         };
         let facts = Facts::of(ssh, &host.name, &[]).ok();
         // A machine that refuses a connection is up, and may have stopped members with data.
-        let is_up = || is_new && demand_reach(host, ports[0]).is_ok();
+        let is_up = || is_new && demand_reach(host, ports(host)[0]).is_ok();
         let may_have_data = facts.as_ref().map_or_else(is_up, |it| !it.is_blank());
         let facts = facts.filter(is_it);
         let trusted =
@@ -257,9 +258,10 @@ impl Site {
 
     /// Takes the hosts' settings into the folder's copy in memory, wherever one of the two has classic files.
     fn adopt(&mut self) -> Result {
-        let (mut found, units) = (BTreeMap::new(), self.units());
-        let is_used = |name: &str| !files::is_server(name) || units.iter().any(|unit| unit.file == name);
+        let mut found = BTreeMap::new();
         for machine in &self.machines {
+            let units = self.units(&machine.host);
+            let is_used = |name: &str| !files::is_server(name) || units.iter().any(|unit| unit.file == name);
             let own = self.wanted(machine);
             let is_old = files::settings_of(own, files::is_server).iter().any(|file| !file.is_declared());
             if is_old || units.iter().any(|unit| machine.is_classic(&unit.file)) {
@@ -365,9 +367,9 @@ impl Run<'_> {
             TempDir::new().map_err(|why| error!("Cannot make a temporary folder: {why}. Set TMPDIR."))?;
         folder::write(scratch.path(), &own)?;
         let mut access = Access::load(Some(&scratch.path().join(CTL)))?;
-        let ports = site.folder.blueprint.entry_ports();
         let members = machines.iter().flat_map(|it| {
-            ports.iter().map(|port| Address { host: it.host.address.to_string(), port: *port })
+            let ports = site.folder.blueprint.entry_ports(&it.host);
+            ports.into_iter().map(|port| Address { host: it.host.address.to_string(), port })
         });
         access.tls.reads_once = true;
         access.addresses = members.collect();

@@ -47,7 +47,7 @@ pub struct Leaver {
     pub trusted: Option<String>,
 }
 
-/// A service that each host runs.
+/// A service that a host runs.
 pub struct Unit {
     pub name: String,
     pub file: String,
@@ -124,31 +124,37 @@ impl Site {
         self.packages.as_ref().is_some_and(|packages| is_classic(&packages.version))
     }
 
-    pub fn units(&self) -> Vec<Unit> {
+    pub fn units(&self, host: &Host) -> Vec<Unit> {
         let blueprint = &self.folder.blueprint;
         let node = |port: &u16| Unit {
             name: format!("redoubt-node@{port}"),
             file: files::node(*port),
             port: Some(*port),
         };
-        let agent =
-            blueprint.virtual_ip().map(|_| Unit { name: AGENT_UNIT.into(), file: AGENT.into(), port: None });
+        let agent = blueprint.virtual_ip_of(host).map(|_| Unit {
+            name: AGENT_UNIT.into(),
+            file: AGENT.into(),
+            port: None,
+        });
         let sentinel = blueprint.sentinels.iter().map(|it| Unit {
             name: "redoubt-sentinel".into(),
             file: SENTINEL.into(),
             port: Some(it.port),
         });
-        blueprint.ports.iter().map(node).chain(agent).chain(sentinel).collect()
+        blueprint.ports_of(host).iter().map(node).chain(agent).chain(sentinel).collect()
     }
 
     pub fn place_of(&self, member: &Member) -> Option<(&Machine, Unit)> {
         let machine = self.machines.iter().find(|it| member.host.parse() == Ok(it.host.address))?;
-        Some((machine, self.units().into_iter().find(|unit| unit.port == Some(member.address.port))?))
+        Some((
+            machine,
+            self.units(&machine.host).into_iter().find(|unit| unit.port == Some(member.address.port))?,
+        ))
     }
 
     fn members(&self, is_meant: impl Fn(&Machine, &Unit) -> bool) -> Vec<(&Machine, Unit)> {
-        let units_of = |machine| self.units().into_iter().map(move |unit| (machine, unit));
-        let all = self.machines.iter().flat_map(units_of);
+        let all =
+            self.machines.iter().flat_map(|it| self.units(&it.host).into_iter().map(move |unit| (it, unit)));
         all.filter(|(machine, unit)| unit.port.is_some() && is_meant(machine, unit)).collect()
     }
 
@@ -166,7 +172,7 @@ impl Site {
             None => {
                 let loses_lines = machine.facts.files.keys().any(|name| self.is_too_new(machine, name));
                 let starts_early = self.goes_back() || (loses_lines && self.lacks_packages(machine));
-                starts_early && self.units().iter().any(|known| known.name == unit)
+                starts_early && self.units(&machine.host).iter().any(|known| known.name == unit)
             }
         }
     }
@@ -177,8 +183,8 @@ impl Site {
         differing.map(|(name, _)| name.as_str()).collect()
     }
 
-    fn is_started(&self, Machine { facts, .. }: &Machine) -> bool {
-        self.units()
+    fn is_started(&self, Machine { host, facts }: &Machine) -> bool {
+        self.units(host)
             .iter()
             .all(|unit| facts.running.contains_key(&unit.name) && facts.enabled.contains(&unit.name))
     }
@@ -193,8 +199,11 @@ impl Site {
                 it.answers() && it.host.parse() == Ok(machine.host.address) && it.address.port == port
             })
         };
-        let ports = Vec::from_iter(self.units().iter().filter_map(|unit| unit.port));
-        self.machines.iter().filter(|machine| !ports.iter().all(|port| is_in(machine, *port))).collect()
+        let ports = |host| self.units(host).into_iter().filter_map(|unit| unit.port);
+        self.machines
+            .iter()
+            .filter(|machine| !ports(&machine.host).all(|port| is_in(machine, port)))
+            .collect()
     }
 
     /// The plan. There is no `deployment` if no member answers.
@@ -280,7 +289,7 @@ impl Site {
             }
             if !self.is_started(machine) {
                 // The new files may be what a member needs in order to start. A classic one has to give up its state first.
-                let units = self.units();
+                let units = self.units(&machine.host);
                 let is_read = |name: &str| {
                     units.iter().any(|it| it.file == name && machine.facts.running.contains_key(&it.name))
                 };

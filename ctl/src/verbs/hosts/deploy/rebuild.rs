@@ -37,10 +37,10 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         let address = address
             .ok_or_else(|| error!("{} has no files of `redoubtctl init`. Leave it out.", printable(name)))?;
         super::refuse(facts.links.iter().map(|link| format!("{name} {}", has_link(link))))?;
-        hosts.push(Host { name: name.clone(), address });
+        hosts.push(Host::new(name, address));
         found.insert(name.clone(), facts.files.clone());
     }
-    let mut folder = Folder::new(&args.out, adopt::blueprint_of(hosts, &all[0].files, &[])?);
+    let mut folder = Folder::new(&args.out, adopt::blueprint_of_all(hosts, &found)?);
     folder.blueprint.check_names()?;
     folder.hosts.insert(args.hosts[0].clone(), all[0].files.clone());
     if let Some((name, _)) = args.hosts.iter().zip(&all).skip(1).find(|(_, facts)| !is_ours(&folder, facts)) {

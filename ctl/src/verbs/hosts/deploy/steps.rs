@@ -38,7 +38,7 @@ impl Run<'_> {
             Step::Certificates => self.change_certificates(),
             Step::Start(machine, names) => {
                 self.copy(machine, names)?;
-                self.act_on_units(&machine.host.name, "start")
+                self.act_on_units(&machine.host, "start")
             }
             Step::Remove(leaver) => self.remove(leaver),
             Step::Drain(host) => self.drain(host).map(drop),
@@ -77,10 +77,10 @@ impl Run<'_> {
         self.ssh.run(&machine.host.name, action, &[]).map(drop)
     }
 
-    fn act_on_units(&self, host: &str, action: &str) -> Result {
-        let units = self.site.units();
+    fn act_on_units(&self, host: &Host, action: &str) -> Result {
+        let units = self.site.units(host);
         let words = Vec::from_iter([action].into_iter().chain(units.iter().map(|unit| unit.name.as_str())));
-        self.ssh.run(host, &words, &[]).map(drop)
+        self.ssh.run(&host.name, &words, &[]).map(drop)
     }
 
     fn is_among(&self, member: &Member, members: &[(&Machine, Unit)]) -> bool {
@@ -105,10 +105,10 @@ impl Run<'_> {
     }
 
     /// The units that may read one of these files. Without files, all are meant.
-    fn readers(&self, names: &[&str]) -> Vec<Unit> {
+    fn readers(&self, machine: &Machine, names: &[&str]) -> Vec<Unit> {
         let may_be_included =
             |name: &&str| !files::is_server(name) && ![CTL, AGENT, files::REVISION].contains(name);
-        let mut units = self.site.units();
+        let mut units = self.site.units(&machine.host);
         units.retain(|unit| {
             names.is_empty() || names.contains(&&*unit.file) || names.iter().any(may_be_included)
         });
@@ -121,12 +121,12 @@ impl Run<'_> {
         }
         let files =
             Vec::from_iter(names.iter().map(|name| (*name, self.site.wanted(machine)[*name].as_str())));
-        self.put(machine, &files, &self.readers(names))
+        self.put(machine, &files, &self.readers(machine, names))
     }
 
     /// Copies, and waits for the members' verdict, so that a bad setting reaches no second host.
     fn reload(&self, machine: &Machine, names: &[&str]) -> Result {
-        let readers = Vec::from_iter(self.readers(names).into_iter().map(|unit| (machine, unit)));
+        let readers = Vec::from_iter(self.readers(machine, names).into_iter().map(|unit| (machine, unit)));
         let before = self.ctl.survey()?;
         self.copy(machine, names)?;
         let count = |member: &Member| member.info.config_reloads;
@@ -174,12 +174,12 @@ impl Run<'_> {
             let now = self.ctl.survey_until(|_| None)?;
             if *is_in_reach && now.members().any(is_locked) && !now.serving().any(|it| is_locked(&it.member))
             {
-                self.act_on_units(&host.name, "retire")?;
+                self.act_on_units(host, "retire")?;
             }
             self.forget(host)?;
         }
         if *is_in_reach {
-            self.act_on_units(&host.name, "retire")?;
+            self.act_on_units(host, "retire")?;
         }
         Ok(self.site.folder.retire(host)?)
     }

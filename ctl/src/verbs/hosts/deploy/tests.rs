@@ -25,8 +25,8 @@ fn site(flags: &str) -> Site {
         let facts = Facts {
             version: "0.4.0".into(),
             has_data: true,
-            running: site.units().into_iter().map(|unit| (unit.name, false)).collect(),
-            enabled: site.units().into_iter().map(|unit| unit.name).collect(),
+            running: site.units(&host).into_iter().map(|unit| (unit.name, false)).collect(),
+            enabled: site.units(&host).into_iter().map(|unit| unit.name).collect(),
             files: site.folder.hosts[&host.name].clone(),
             ..Facts::default()
         };
@@ -61,6 +61,16 @@ fn a_host_of_another_deployment_and_data_without_files_are_refused() {
 }
 
 #[test]
+fn a_new_virtual_ip_has_to_be_in_the_certificates() {
+    let mut site = site("sentinel --vip 10.0.0.100 --witness 10.0.0.3");
+    let readdress = |own: &mut Files| own.values_mut().for_each(|it| *it = it.replace("0.0.100", "0.0.101"));
+    site.folder.hosts.values_mut().for_each(readdress);
+    assert_eq!(site.objections().concat().matches("Run `redoubtctl cert renew`").count(), 2);
+    site.machines.iter_mut().for_each(|machine| readdress(&mut machine.facts.files));
+    assert!(site.objections().is_empty());
+}
+
+#[test]
 fn a_common_authority_or_password_does_not_make_a_host_ours() {
     let mut site = site("sentinel");
     let addresses = ["10.0.0.1:26379", "10.0.0.8:26379", "10.0.0.9:26379"];
@@ -70,7 +80,7 @@ fn a_common_authority_or_password_does_not_make_a_host_ours() {
 
 #[test]
 fn all_that_a_new_host_lacks_is_named_at_once() {
-    let mut site = site("sentinel --vip 10.0.0.100");
+    let mut site = site("sentinel --vip 10.0.0.100 --interface eth0");
     assert!(site.objections().is_empty());
     site.machines[2].facts = Facts {
         listening: [26379].into(),
@@ -190,8 +200,7 @@ fn the_files_of_a_host_show_all_choices_of_init() {
         "cluster --one-shard",
     ] {
         let Folder { path, blueprint, mut hosts, .. } = site(flags).folder;
-        let found =
-            crate::folder::adopt::blueprint_of(blueprint.hosts.clone(), &hosts["10.0.0.2"], &[]).unwrap();
+        let found = crate::folder::adopt::blueprint_of_all(blueprint.hosts.clone(), &hosts).unwrap();
         let mut rebuilt = Folder::new(&path, found);
         rebuilt.adopt(&hosts).unwrap();
         assert_eq!(rebuilt.hosts, hosts, "{flags}");
@@ -271,10 +280,8 @@ fn a_folder_that_a_killed_command_has_left_is_refused() {
     let (mut folder, authority) =
         (Folder::read(scratch.path()).unwrap(), crate::folder::new_authority().unwrap());
     let facts = Facts { files: folder.hosts["10.0.0.1"].clone(), ..Facts::default() };
-    folder.shared = files::of_authority(&folder.blueprint, &authority).unwrap();
-    for (host, own) in folder.blueprint.hosts.iter().zip(folder.hosts.values_mut()) {
-        own.extend(files::certificates(&folder.blueprint, host, &authority).unwrap());
-    }
+    folder.shared = folder::certificates::of_authority(&folder.blueprint, &authority).unwrap();
+    folder.renew(&authority, &[], &[]).unwrap();
     folder.raise_revision();
     for (left, file) in folder.writes().unwrap().into_iter().rev().enumerate().rev() {
         folder::write(scratch.path(), &[file].into()).unwrap();

@@ -1,5 +1,7 @@
 //! The verb as far as it needs no server. `tests/ctl/setup.rs` starts its files.
 
+mod layouts;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -15,12 +17,20 @@ const HOSTS: &str = "10.0.0.1 10.0.0.2 10.0.0.3";
 
 /// Runs `init` with these words, in which `@` stands for the folder.
 pub fn init(folder: &Path, words: &str) -> Result {
+    run(folder, &format!("init {words}"))
+}
+
+fn run(folder: &Path, words: &str) -> Result {
     let words = words.split(' ').map(|word| if word == "@" { folder.to_str().unwrap() } else { word });
-    let cli = Cli::try_parse_from(["redoubtctl", "init"].into_iter().chain(words));
-    let Cli { verb: Verb::Init(args), options } = cli.map_err(|error| error.to_string())? else {
-        unreachable!()
-    };
-    super::run(&Ctl::new(options), &args)
+    let cli =
+        Cli::try_parse_from(["redoubtctl"].into_iter().chain(words)).map_err(|error| error.to_string())?;
+    match cli.verb {
+        Verb::Init(args) => super::run(&Ctl::new(cli.options), &args),
+        Verb::Cert(args) => {
+            crate::verbs::cert::run(&Ctl::new(cli.options), &args).map_err(|why| why.to_string())
+        }
+        _ => unreachable!(),
+    }
 }
 
 fn contents(folder: &Path) -> BTreeMap<PathBuf, String> {
@@ -149,7 +159,7 @@ fn what_would_not_work_is_refused_before_anything_is_written() {
         ("sentinel 10.0.0 HOSTS", "neither an address nor"),
         ("sentinel 10.0.0.4:6379 HOSTS", "behind --port"),
         ("sentinel --vip 10.0.0.2/24 HOSTS", "cannot move"),
-        ("sentinel --vip 10.0.1.100/24 HOSTS", "not in the network"),
+        ("sentinel --vip 10.0.1.100/24 10.0.1.4 HOSTS", "not in the network"),
         ("sentinel --vip 10.0.0.255/24 HOSTS", "the whole network"),
         ("sentinel --vip 10.0.0.100/33 HOSTS", "from 1 to 32"),
         ("sentinel --vip 10.0.0.100 --interface a/b HOSTS", "no interface's name"),
@@ -164,6 +174,18 @@ fn what_would_not_work_is_refused_before_anything_is_written() {
         ("sentinel --one-shard HOSTS", "concerns a cluster"),
         ("cluster --one-shard --no-in-sync HOSTS", "cannot be used with"),
         ("cluster --appendfsync always --no-appendonly HOSTS", "cannot be used with"),
+        ("sentinel --witness 10.0.0.2 --witness 10.0.0.3 HOSTS", "a second host with the data"),
+        ("cluster --witness 10.0.0.4 HOSTS", "a cluster has none"),
+        ("cluster --haproxy HOSTS", "concerns Sentinels"),
+        ("sentinel --shards 3 HOSTS", "concerns a cluster"),
+        ("cluster --replicas 3 HOSTS", "needs 4 hosts"),
+        ("cluster --shards 1 HOSTS", "too few for 3 hosts"),
+        ("cluster --shards 4 --no-in-sync HOSTS", "would have 2 of 4"),
+        ("cluster --shards 6 --port 7000 --port 7001 HOSTS", "up to 4 nodes"),
+        ("cluster --data-dir data HOSTS", "a whole path"),
+        ("cluster --data-dir /data/%i HOSTS", "a whole path"),
+        ("cluster --dns-name a.example:6379 HOSTS", "without a port"),
+        ("cluster --dns-name a.example --no-tls HOSTS", "cannot be used with"),
         ("cluster --join elsewhere HOSTS", "cannot be used with"),
     ] {
         let folder = tempfile::tempdir().unwrap();

@@ -1,0 +1,209 @@
+//! The virtual IP in the folder: which addresses will do, and how one gets into the hosts' files later. No I/O.
+//!
+//! The operator may also edit the address in those files. So they count for more than the blueprint, which follows them.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use super::blueprint::{Host, VirtualIp, is_plain_name, is_unicast};
+use super::files::{self, AGENT, CERTIFICATE, Files, SENTINEL};
+use super::key::Key;
+use super::settings::{Line, Settings};
+use super::{Folder, Result, certificates, texts};
+
+impl VirtualIp {
+    /// Reads `ADDRESS/PREFIX`, or an address alone.
+    pub fn parse(text: &str, interface: Option<String>) -> Result<VirtualIp> {
+        let (address, prefix) =
+            text.split_once('/').map_or((text, None), |(address, prefix)| (address, Some(prefix)));
+        match (address.parse(), prefix.map(str::parse).transpose()) {
+            (Ok(address), Ok(prefix)) => Ok(VirtualIp { address, prefix, interface }),
+            _ => Err(format!("--vip {text} is no address. Write it like 10.0.0.100/24.")),
+        }
+    }
+
+    pub(super) fn check(&self, hosts: &[Host]) -> Result {
+        let (address, width) = (self.address, if self.address.is_ipv4() { 32 } else { 128 });
+        if !is_unicast(address) || address.is_loopback() || hosts.iter().any(|host| host.address == address) {
+            return Err(format!(
+                "--vip {address} cannot move between the hosts. Choose an unused address of their network."
+            ));
+        }
+        if let Some(name) = self.interface.as_ref().filter(|name| !is_plain_name(name) || name.len() > 15) {
+            return Err(format!("--interface {name:?} is no interface's name. `ip address` lists them."));
+        }
+        let Some(prefix) = self.prefix.filter(|prefix| *prefix != width) else { return Ok(()) };
+        if !(1..width).contains(&prefix) {
+            return Err(format!("--vip {address}/{prefix} needs a prefix length from 1 to {width}."));
+        }
+        let host_part = (1u128 << (width - prefix)) - 1;
+        if bits(address) & host_part == 0 || address.is_ipv4() && bits(address) & host_part == host_part {
+            return Err(format!(
+                "--vip {address}/{prefix} stands for the whole network. Choose an unused address in it."
+            ));
+        }
+        // If no host has its own address in that network, it is a second one, for clients.
+        let (inside, outside): (Vec<_>, Vec<_>) =
+            hosts.iter().filter(|host| !host.is_witness()).partition(|host| {
+                host.address.is_ipv4() == address.is_ipv4()
+                    && (bits(host.address) ^ bits(address)) & !host_part == 0
+            });
+        match (inside.first(), outside.first()) {
+            (Some(other), Some(host)) => Err(format!(
+                "{host} is not in the network of --vip {address}/{prefix}, as {other} is. A virtual IP moves only within one network."
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Folder {
+    /// Makes the blueprint, and the files for applications, name the address that all agents' files name.
+    pub(super) fn follow_virtual_ip(&mut self) {
+        let all = Vec::from_iter(self.blueprint.data_hosts().map(|host| &self.hosts[&host.name]));
+        let Some(first) = all.first() else { return };
+        let (named, known) = (addresses_in(first), self.blueprint.virtual_ip());
+        let is_known = known.is_some_and(|ip| named.contains(&ip.address));
+        if named.is_empty() || is_known || all.iter().any(|own| addresses_in(own) != named) {
+            return;
+        }
+        if let Some(sentinels) = &mut self.blueprint.sentinels {
+            sentinels.virtual_ip = Some(VirtualIp { address: named[0], prefix: None, interface: None });
+            self.write_clients();
+        }
+    }
+
+    /// Adds or changes the virtual IP in all files but the certificates.
+    pub fn set_virtual_ip(&mut self, ip: &VirtualIp) -> Result {
+        let sentinels = self.blueprint.sentinels.as_mut();
+        let sentinels = sentinels.ok_or("--vip concerns Sentinels, and a cluster has none. Leave it out.")?;
+        sentinels.virtual_ip = Some(ip.clone());
+        let key = Key::sentinel("vip", &sentinels.master_name);
+        self.blueprint.check()?;
+        let lacks_agents =
+            self.blueprint.data_hosts().any(|host| !self.hosts[&host.name].contains_key(AGENT));
+        let node = files::node(self.blueprint.ports[0]);
+        for host in &self.blueprint.hosts {
+            let own = self.hosts.entry(host.name.clone()).or_default();
+            let (fresh, before) = (texts::of_host(&self.blueprint, host, false), addresses_in(own));
+            if own.contains_key(AGENT) && before.len() != 1 {
+                return Err(format!(
+                    "{AGENT} of {host} has several addresses, or none on a line of its own. Edit the hosts' files yourself, and \
+                     run `redoubtctl cert renew`."
+                ));
+            }
+            for (name, user) in [(&*node, Key::user("agent")), (SENTINEL, Key::user("vip"))] {
+                let (present, model) = (files::settings(own, name), files::settings(&fresh, name));
+                if !lacks_agents || !model.has(&user) {
+                    continue;
+                }
+                if present.has(&user) && present.get(&user) != model.get(&user) {
+                    return Err(format!(
+                        "{name} of {host} has a {user}, and the agents need that name. Rename yours."
+                    ));
+                }
+                files::edit(own, name, |file| file.copy(&user, &model));
+            }
+            files::edit(own, SENTINEL, |file| file.put(&key, &[ip.address.to_string()]));
+            files::edit(own, &node, |file| rebind(file, &before, ip.address));
+            files::edit(own, AGENT, |file| readdress(file, std::slice::from_ref(ip)));
+            if let Some(text) = fresh.get(AGENT) {
+                own.entry(AGENT.into()).or_insert_with(|| text.clone());
+            }
+        }
+        self.write_clients();
+        Ok(())
+    }
+}
+
+/// Gives a new host the addresses of the others. Unless they all name the same interfaces, its agent finds its own.
+pub(super) fn pass_on(others: &[&Files], new: &mut Files) {
+    let Some(first) = others.first().filter(|own| !addresses_in(own).is_empty()) else { return };
+    let (model, addresses) = (files::settings(first, AGENT), addresses_in(first));
+    let interfaces = model.get("interface");
+    let is_common = interfaces.len() == addresses.len()
+        && others.iter().all(|own| files::settings(own, AGENT).get("interface") == interfaces);
+    let mut all = Vec::new();
+    for (at, address) in addresses.into_iter().enumerate() {
+        let interface = if is_common { interfaces[at].words.first().cloned() } else { None };
+        all.push(VirtualIp { address, prefix: None, interface });
+        for port in files::ports_in(new) {
+            files::edit(new, &files::node(port), |file| rebind(file, &[], address));
+        }
+    }
+    files::edit(new, AGENT, |file| readdress(file, &all));
+}
+
+/// The addresses in the file of a host's agent.
+pub fn addresses_in(own: &Files) -> Vec<IpAddr> {
+    let address = |line: &Line| line.words.first()?.split('/').next()?.parse().ok();
+    files::settings(own, AGENT).get("address").into_iter().filter_map(address).collect()
+}
+
+/// The reasons why a host with these files would not serve clients at all addresses that the agents of `all` hosts have.
+/// Each continues a sentence that begins with the host.
+pub fn faults<'a>(own: &Files, all: impl IntoIterator<Item = &'a Files>) -> Vec<String> {
+    let mut faults = Vec::new();
+    let Some(node) = own.keys().find(|name| files::port_of(name).is_some()) else { return faults };
+    let has_certificate = own.contains_key(CERTIFICATE) && own[node].contains(CERTIFICATE);
+    let sentinel = files::settings(own, SENTINEL);
+    let told = sentinel.iter().filter(|(key, _)| key.name == "sentinel vip");
+    let told = Vec::from_iter(told.flat_map(|(_, line)| &line.words));
+    for address in BTreeSet::from_iter(all.into_iter().flat_map(addresses_in)) {
+        for (name, has_it) in [
+            (AGENT.into(), addresses_in(own).contains(&address)),
+            (format!("`bind` of {node}"), listens_at(&files::settings(own, node), address)),
+            (format!("`sentinel vip` of {SENTINEL}"), told.iter().any(|word| word.parse() == Ok(address))),
+        ] {
+            if !has_it {
+                faults.push(format!(
+                    "lacks the virtual IP {address} in {name}. `redoubtctl init --change FOLDER --vip ADDRESS` writes one \
+                     address into all files."
+                ));
+            }
+        }
+        if has_certificate && !certificates::names_in(own).contains(&address.to_string()) {
+            faults.push(format!(
+                "lacks the virtual IP {address} in {CERTIFICATE}, so clients would refuse it. Run `redoubtctl cert renew`, or \
+                 put a certificate with that address there."
+            ));
+        }
+    }
+    faults
+}
+
+fn listens_at(node: &Settings, address: IpAddr) -> bool {
+    let Some(line) = node.get("bind").pop() else { return true };
+    let everywhere = if address.is_ipv4() { ["*", "0.0.0.0"] } else { ["::*", "::"] };
+    let words = line.words.iter().flat_map(|word| word.split_whitespace());
+    words
+        .map(|word| word.trim_start_matches('-'))
+        .any(|word| everywhere.contains(&word) || word.parse() == Ok(address))
+}
+
+/// Makes a node listen at the `new` address instead of the `old` ones. The operator's other addresses stay.
+fn rebind(node: &mut Settings, old: &[IpAddr], new: IpAddr) {
+    let Some(line) = node.get("bind").pop() else { return };
+    let mut words = Vec::from_iter(line.words.join(" ").split_whitespace().map(String::from));
+    words.retain(|word| !word.trim_start_matches('-').parse().is_ok_and(|it| old.contains(&it) && it != new));
+    if !listens_at(node, new) {
+        words.push(format!("-{new}"));
+    }
+    node.put("bind", &words);
+}
+
+/// Replaces the one item of `addresses`, at the depth at which it stands.
+fn readdress(agent: &mut Settings, ips: &[VirtualIp]) {
+    let depth = agent.get("address").first().and_then(|line| line.text.find("address")).unwrap_or(0);
+    let lines = Vec::from_iter(ips.iter().flat_map(|ip| texts::address_item(ip, depth)));
+    let items = Settings::parse(AGENT, &lines.join("\n"));
+    agent.replace(&"interface".into(), []);
+    agent.replace(&"address".into(), items.iter().map(|(_, line)| line.clone()));
+}
+
+fn bits(address: IpAddr) -> u128 {
+    match address {
+        IpAddr::V4(v4) => v4.to_bits().into(),
+        IpAddr::V6(v6) => v6.to_bits(),
+    }
+}

@@ -1,0 +1,102 @@
+//! `init --change`: gives the folder of a deployment a virtual IP, HAProxy's file, or further names in its certificates.
+
+use std::path::Path;
+
+use super::choices::Entrance;
+use super::report;
+use crate::ctl::Ctl;
+use crate::folder::{self, Folder, Result, certificates, files, texts};
+
+const HTTP_PORT: u16 = 9121;
+
+pub fn run(ctl: &Ctl, path: &Path, entrance: &Entrance) -> Result {
+    let mut folder = Folder::read(path)?;
+    folder.demand_declared()?;
+    if !folder.blueprint.tls && !entrance.names.is_empty() {
+        return Err(format!(
+            "--dns-name concerns certificates, and {} has no TLS. Leave it out.",
+            path.display()
+        ));
+    }
+    let (mut names, mut former) = (entrance.names.clone(), None);
+    if let Some(ip) = entrance.virtual_ip()? {
+        former = folder.blueprint.virtual_ip().map(|old| old.address).filter(|old| *old != ip.address);
+        folder.set_virtual_ip(&ip)?;
+        names.push(ip.address.to_string());
+    }
+    if entrance.haproxy {
+        prepare_for_haproxy(&mut folder)?;
+    }
+    let was_interrupted = folder.hosts.values().any(|own| files::revision(own) != folder.revision());
+    let lacks = |name: &String| {
+        folder
+            .blueprint
+            .data_hosts()
+            .any(|host| !certificates::names_in(&folder.hosts[&host.name]).contains(name))
+    };
+    if folder.blueprint.tls && (was_interrupted || names.iter().any(lacks)) {
+        let authority = folder::read_authority(path)?;
+        folder.demand_issuer(&authority)?;
+        folder.renew(&authority, &names, &[])?;
+    }
+    if was_interrupted || !folder.changes()?.is_empty() {
+        folder.raise_revision();
+    }
+    report::describe_entrance(ctl, &folder);
+    if let Some(address) = former {
+        ctl.out.say(format_args!(
+            "*** Nothing will answer at {address} after `deploy`. Move its clients and DNS names then."
+        ));
+    }
+    report::list_changes(ctl, &folder)?;
+    if ctl.stops_here() {
+        return Ok(());
+    }
+    folder.keep_copies(folder.changes()?.into_keys())?;
+    folder.save()?;
+    ctl.out.say(format_args!(
+        "[OK] The files are in {}. Run `{}`, and then copy the files of {} to your applications again.",
+        path.display(),
+        folder.deploy_command(),
+        path.join(files::APPLICATION).display()
+    ));
+    Ok(())
+}
+
+/// Turns on the health checks, and makes a restarted former master fail them.
+pub fn prepare_for_haproxy(folder: &mut Folder) -> Result {
+    let blueprint = &mut folder.blueprint;
+    if blueprint.sentinels.is_none() {
+        return Err(
+            "--haproxy concerns Sentinels. A cluster's clients find each master themselves, so leave it out."
+                .into(),
+        );
+    }
+    let node = files::node(blueprint.ports[0]);
+    let port_in = |file: &folder::settings::Settings| {
+        file.value("http-port")?.parse().ok().filter(|port| *port != 0u16)
+    };
+    let edited = folder.hosts.values().find_map(|own| port_in(&files::settings(own, &node)));
+    blueprint.http_port = edited.or(blueprint.http_port).or(Some(HTTP_PORT));
+    blueprint.check()?;
+    for host in &blueprint.hosts {
+        let (fresh, own) =
+            (texts::of_host(blueprint, host, false), folder.hosts.entry(host.name.clone()).or_default());
+        for name in fresh.keys() {
+            let model = files::settings(&fresh, name);
+            files::edit(own, name, |file| {
+                if *name == node || port_in(file).is_none() {
+                    file.copy(&"http-port".into(), &model);
+                }
+                if !file.has("http-bind") {
+                    file.copy(&"http-bind".into(), &model);
+                }
+            });
+        }
+        if !blueprint.has_set() {
+            files::edit(own, &node, |file| file.put("master-rejoin-guard", &["yes"]));
+        }
+    }
+    folder.write_clients();
+    Ok(())
+}

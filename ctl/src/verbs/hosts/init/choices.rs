@@ -1,0 +1,248 @@
+//! The options of a new deployment, and the blueprint that follows from them.
+
+use std::path::PathBuf;
+
+use clap::value_parser;
+use redoubt_wire::directives::memory;
+
+use crate::folder::blueprint::{self, AppendFsync, Blueprint, Host, Mode, Passwords, Sentinels, VirtualIp};
+use crate::folder::{Result, USUAL_FOLDER, certificates};
+
+const WAY_IN: &str = "The way in";
+const NODE_PORT: u16 = 6379;
+const SENTINEL_PORT: u16 = 26379;
+/// The share of a host's memory, in percent, for the data. The rest is for buffers, the allocator and the system.
+const DATA_SHARE: u64 = 60;
+
+// The choices for a new deployment.
+#[derive(Debug, clap::Args)]
+pub struct Choices {
+    /// What replaces a master that fails
+    #[arg(long, required_unless_present_any = ["join", "change"])]
+    mode: Option<Mode>,
+    /// The folder to write, which must be new or empty
+    #[arg(long, value_name = "FOLDER", default_value = USUAL_FOLDER)]
+    pub out: PathBuf,
+    /// The name by which clients ask the Sentinels for the master [default: mymaster]
+    #[arg(long, value_name = "NAME")]
+    master_name: Option<String>,
+    /// The memory of each host, of which the data may take 60% [default: this machine's]
+    #[arg(long, value_name = "SIZE", conflicts_with = "no_maxmemory")]
+    memory: Option<String>,
+    /// The port of a node on each host; in a cluster, repeat it for each copy of the data. With --shards or --replicas,
+    /// the first of a host's ports is enough [default: 6379, and in a cluster the next ones]
+    #[arg(long = "port", value_name = "PORT", value_parser = value_parser!(u16).range(1..))]
+    ports: Vec<u16>,
+    /// Begin a cluster with one master and a node on each host. It fails over without Sentinels, and can grow later
+    #[arg(long, conflicts_with = "no_in_sync")]
+    one_shard: bool,
+    /// The number of a cluster's masters, each of which runs commands on one core [default: one for each host]
+    #[arg(long, value_name = "COUNT", conflicts_with = "one_shard", value_parser = value_parser!(u16).range(1..=500))]
+    shards: Option<u16>,
+    /// The number of replicas of each of those masters, all on different hosts [default: 1]
+    #[arg(long, value_name = "COUNT", conflicts_with = "one_shard", value_parser = value_parser!(u16).range(1..))]
+    replicas: Option<u16>,
+    /// The threads with which each node reads, writes and encrypts; at most a host's cores divided by its nodes [default: 1]
+    #[arg(long, value_name = "COUNT", value_parser = value_parser!(u32).range(1..=128))]
+    io_threads: Option<u32>,
+    /// The folder on each host in which its nodes keep their data, such as one on a volume [default: /var/lib/redoubt]
+    #[arg(long, value_name = "FOLDER", value_parser = data_dir)]
+    data_dir: Option<String>,
+    /// The port of the Sentinels [default: 26379]
+    #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..))]
+    sentinel_port: Option<u16>,
+    /// A master that is silent for this long is replaced
+    #[arg(long = "down-after", value_name = "TIME", default_value = "3s", value_parser = down_after)]
+    down_after_ms: u64,
+    /// Serve metrics and health checks: the first node on this port, such as 9121, and each further program of a host
+    /// on the next one
+    #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..))]
+    http_port: Option<u16>,
+    /// When a node flushes its append-only file to the disk [default: everysec]
+    #[arg(long, value_name = "WHEN", conflicts_with = "no_appendonly")]
+    appendfsync: Option<AppendFsync>,
+    /// Ask for no passwords
+    #[arg(long)]
+    no_passwords: bool,
+    /// Encrypt nothing, and make no certificates
+    #[arg(long)]
+    no_tls: bool,
+    /// Count Sentinels that have not proved themselves
+    #[arg(long)]
+    no_strict_trust: bool,
+    /// Keep snapshots only, and no append-only file
+    #[arg(long)]
+    no_appendonly: bool,
+    /// Leave the memory unlimited, and the backlog at its default
+    #[arg(long)]
+    no_maxmemory: bool,
+    /// Replicate asynchronously, so that a failover may lose the latest writes
+    #[arg(long)]
+    no_in_sync: bool,
+    /// Wait the whole --down-after for a master whose process has ended
+    #[arg(long)]
+    no_down_on_refused: bool,
+}
+
+// The choices of how clients reach the deployment, which `--change` takes too.
+#[derive(Debug, clap::Args)]
+pub struct Entrance {
+    /// An unused address of a network that all hosts with data are in, which then follows the master
+    #[arg(long, value_name = "ADDRESS/PREFIX", help_heading = WAY_IN)]
+    vip: Option<String>,
+    /// The hosts' interface for that address [default: on each host, the one whose network contains it]
+    #[arg(long, value_name = "NAME", requires = "vip", help_heading = WAY_IN)]
+    interface: Option<String>,
+    /// For a network that allows no virtual IP: write application/haproxy.cfg, and turn on the health checks that it needs
+    #[arg(long, help_heading = WAY_IN)]
+    pub haproxy: bool,
+    /// A further DNS name or address for all certificates, by which clients reach the virtual IP or HAProxy
+    #[arg(long = "dns-name", value_name = "NAME", value_delimiter = ',', value_parser = certificates::name)]
+    #[arg(conflicts_with = "no_tls", help_heading = WAY_IN)]
+    pub names: Vec<String>,
+}
+
+impl Entrance {
+    pub fn virtual_ip(&self) -> Result<Option<VirtualIp>> {
+        self.vip.as_deref().map(|text| VirtualIp::parse(text, self.interface.clone())).transpose()
+    }
+}
+
+/// The path also stands in a unit's file, where many characters have a meaning.
+fn data_dir(word: &str) -> Result<String> {
+    let folder = word.trim_end_matches('/');
+    let is_plain = |c: char| c.is_alphanumeric() || "/.-_+@".contains(c);
+    let is_direct = folder.split('/').skip(1).all(|part| !["", ".", ".."].contains(&part));
+    match folder.starts_with('/') && is_direct && folder.chars().all(is_plain) {
+        true => Ok(folder.into()),
+        false => Err("write a whole path such as /data/redoubt, of letters, digits and . - _ + @".into()),
+    }
+}
+
+fn down_after(word: &str) -> Result<u64> {
+    let ms = redoubt_admin::span::timeout(word).ok().filter(|ms| (1000..=3_600_000).contains(ms));
+    ms.ok_or_else(|| "write a number with ms, s or m, from 1s to 60m".into())
+}
+
+impl Choices {
+    pub fn blueprint(&self, mut hosts: Vec<Host>, entrance: &Entrance) -> Result<Blueprint> {
+        let is_cluster = self.mode == Some(Mode::Cluster);
+        let of_sentinels = [
+            ("--vip", entrance.vip.is_some()),
+            ("--witness", hosts.iter().any(Host::is_witness)),
+            ("--master-name", self.master_name.is_some()),
+            ("--sentinel-port", self.sentinel_port.is_some()),
+            ("--no-strict-trust", self.no_strict_trust),
+        ];
+        if let Some((flag, _)) = of_sentinels.iter().find(|(_, is_given)| *is_given && is_cluster) {
+            return Err(format!("{flag} concerns Sentinels, and a cluster has none. Leave it out."));
+        }
+        let of_clusters = [
+            ("--one-shard", self.one_shard),
+            ("--shards", self.shards.is_some()),
+            ("--replicas", self.replicas.is_some()),
+        ];
+        if let Some((flag, _)) = of_clusters.iter().find(|(_, is_given)| *is_given && !is_cluster) {
+            return Err(format!("{flag} concerns a cluster. Add --mode cluster, or leave it out."));
+        }
+        let (has_shape, replicas) =
+            (self.shards.is_some() || self.replicas.is_some(), self.replicas.map_or(1, usize::from));
+        let ports = match (&self.ports[..], is_cluster && !self.one_shard) {
+            _ if has_shape => self.deal_nodes(&mut hosts, replicas)?,
+            ([], false) => vec![NODE_PORT],
+            ([], true) => vec![NODE_PORT, NODE_PORT + 1],
+            (ports, _) => ports.to_vec(),
+        };
+        let maxmemory = (!self.no_maxmemory).then(|| self.maxmemory(ports.len())).transpose()?;
+        let virtual_ip = entrance.virtual_ip()?;
+        let sentinels = (!is_cluster).then(|| Sentinels {
+            port: self.sentinel_port.unwrap_or(SENTINEL_PORT),
+            master_name: self.master_name.clone().unwrap_or("mymaster".into()),
+            trust_secret: (!self.no_strict_trust).then(blueprint::secret),
+            in_sync: !self.no_in_sync,
+            down_on_refused: !self.no_down_on_refused,
+            virtual_ip,
+        });
+        Ok(Blueprint {
+            hosts,
+            ports,
+            down_after_ms: self.down_after_ms,
+            http_port: self.http_port,
+            maxmemory,
+            appendonly: !self.no_appendonly,
+            appendfsync: self.appendfsync.unwrap_or_default(),
+            data_dir: self.data_dir.clone(),
+            io_threads: self.io_threads,
+            tls: !self.no_tls,
+            passwords: (!self.no_passwords).then(Passwords::random),
+            sentinels,
+            cluster: is_cluster.then_some(blueprint::Cluster {
+                in_sync: !self.no_in_sync,
+                down_on_refused: !self.no_down_on_refused,
+                one_shard: self.one_shard,
+                replicas: has_shape.then_some(replicas),
+            }),
+        })
+    }
+
+    /// Deals the nodes of all shards out to the hosts. Returns the ports of a host that gets the most.
+    fn deal_nodes(&self, hosts: &mut [Host], replicas: usize) -> Result<Vec<u16>> {
+        let count = hosts.len();
+        let shards = self.shards.map_or(count, usize::from);
+        let nodes = shards * (replicas + 1);
+        if replicas >= count {
+            return Err(format!(
+                "--replicas {replicas} needs {} hosts, since two copies on one host are lost together. Lower it, or name more hosts.",
+                replicas + 1
+            ));
+        }
+        if nodes < count {
+            return Err(format!(
+                "{nodes} nodes are too few for {count} hosts. Raise --shards or --replicas."
+            ));
+        }
+        if self.no_in_sync && 2 * shards.div_ceil(count) >= shards {
+            return Err(format!(
+                "With --no-in-sync most masters have to outlive a host, and one host would have {} of {shards}. Raise --shards.",
+                shards.div_ceil(count)
+            ));
+        }
+        let most = nodes.div_ceil(count);
+        hosts.iter_mut().rev().take(most * count - nodes).for_each(|host| host.nodes = Some(most - 1));
+        let mut ports = match self.ports[..] {
+            [] => Vec::from_iter((NODE_PORT..).take(most)),
+            [first] => Vec::from_iter((first..=u16::MAX).take(most)),
+            _ => self.ports.clone(),
+        };
+        ports.sort_unstable();
+        if ports.len() != most {
+            return Err(format!(
+                "A host gets up to {most} nodes. Pass --port for each of them, or once with room above it."
+            ));
+        }
+        Ok(ports)
+    }
+
+    /// The limit of each of a host's nodes, in whole megabytes.
+    fn maxmemory(&self, nodes: usize) -> Result<u64> {
+        let bytes = match &self.memory {
+            Some(text) => memory(text.as_bytes()).ok_or_else(|| {
+                format!("--memory {text} is no size. Write a whole number and a unit, such as 8gb.")
+            })?,
+            None => own_memory()
+                .ok_or("This machine's memory is unknown. Pass that of the hosts with --memory.")?,
+        };
+        match (bytes / 100 * DATA_SHARE / nodes as u64) >> 20 {
+            ..32 => Err(format!(
+                "{bytes} bytes are too little for a host. Pass --memory with a unit, such as 8gb."
+            )),
+            megabytes => Ok(megabytes << 20),
+        }
+    }
+}
+
+fn own_memory() -> Option<u64> {
+    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
+    let total = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    Some(total.trim_end_matches("kB").trim().parse::<u64>().ok()? << 10)
+}

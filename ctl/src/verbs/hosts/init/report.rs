@@ -1,0 +1,178 @@
+//! What `init` prints: the choices, and the commands that set the hosts up without `deploy`.
+
+use std::net::IpAddr;
+
+use redoubt_admin::terminal::{joined, shell_word};
+use redoubt_wire::directives::memory_text;
+use serde_json::json;
+
+use crate::ctl::Ctl;
+use crate::folder::blueprint::{Host, VirtualIp};
+use crate::folder::{Folder, Result, files};
+
+/// Prints what was chosen, and above all what was assumed.
+pub fn describe(ctl: &Ctl, folder: &Folder, hosts: &[Host]) {
+    let (out, blueprint) = (&ctl.out, &folder.blueprint);
+    out.say(format_args!(">>> Files for {}", joined(hosts, ", ")));
+    for alike in groups(hosts) {
+        let who = match alike {
+            [host] => host.to_string(),
+            _ if alike == hosts => "Each host".into(),
+            _ => format!("Each of {}", joined(alike, ", ")),
+        };
+        let ports = joined(blueprint.ports_of(&alike[0]), " and ");
+        out.say(match blueprint.sentinels.as_ref().map(|sentinels| sentinels.port) {
+            Some(port) if alike[0].is_witness() => {
+                format!("{who} is a witness, and runs only a Sentinel on port {port}.")
+            }
+            Some(port) => format!("{who} runs a node on port {ports}, and a Sentinel on {port}."),
+            None => format!("{who} runs cluster nodes on the ports {ports}."),
+        });
+    }
+    if blueprint.sentinels.is_none() && hosts == blueprint.hosts {
+        let (nodes, replicas) = blueprint.first_cluster();
+        out.say(format_args!(
+            "The cluster begins with --shards {} --replicas {replicas}.",
+            nodes.len() / (replicas + 1)
+        ));
+    }
+    if let Some(limit) = blueprint.maxmemory {
+        out.say(format_args!("Each node may hold {} of data (--memory).", memory_text(limit)));
+    }
+    describe_entrance(ctl, folder);
+    match (blueprint.tls, &blueprint.passwords, &blueprint.sentinels) {
+        (false, None, _) => {
+            out.say("*** Whoever reaches these ports has all rights. Close them with a firewall.")
+        }
+        (true, None, _) => out.say(
+            "*** Without passwords, the application's certificate has all rights, as an administrator has.",
+        ),
+        (false, _, None) => out.say(
+            "*** Whoever reaches the bus, 10000 above each port, is a member. Close it with a firewall.",
+        ),
+        _ => {}
+    }
+}
+
+/// Prints how clients reach the deployment.
+pub fn describe_entrance(ctl: &Ctl, folder: &Folder) {
+    let (out, blueprint) = (&ctl.out, &folder.blueprint);
+    if blueprint.http_port.is_some() {
+        let ports = joined(blueprint.all_http_ports(), ", ");
+        out.say(format_args!(
+            "Metrics and health checks are on the ports {ports}, without a password or TLS."
+        ));
+    }
+    if let Some(VirtualIp { address, interface, .. }) = blueprint.virtual_ip() {
+        let interface = interface.as_deref().unwrap_or("its interface in that network");
+        out.say(format_args!("The master's host has {address} on {interface} (--interface)."));
+    }
+    if blueprint.suits_haproxy() {
+        let file = folder.path.join(files::APPLICATION).join("haproxy.cfg");
+        out.say(format_args!("With {}, HAProxy leads clients to the master.", file.display()));
+    }
+    if blueprint.tls {
+        let names = joined(folder.common_names(), ", ");
+        out.say(format_args!("Each certificate is valid for its host, and for {names} (--dns-name)."));
+    }
+}
+
+/// Records the files that are to be written, and prints them in a dry run.
+pub fn list_changes(ctl: &Ctl, folder: &Folder) -> Result {
+    let all = folder.changes()?;
+    ctl.out.record("folder", folder.path.to_string_lossy());
+    ctl.out.record("files", Vec::from_iter(all.keys()));
+    ctl.out.record("dry_run", ctl.dry_run);
+    if ctl.dry_run {
+        all.keys().for_each(|name| ctl.out.say(format_args!("  {}", folder.path.join(name).display())));
+    }
+    Ok(())
+}
+
+/// The hosts that run the same programs.
+fn groups(hosts: &[Host]) -> impl Iterator<Item = &[Host]> {
+    hosts.chunk_by(|one, next| one.nodes == next.nodes)
+}
+
+pub fn print_commands(ctl: &Ctl, folder: &Folder, hosts: &[Host], gone: &[IpAddr], is_new: bool) {
+    let (blueprint, out) = (&folder.blueprint, &folder.path);
+    let copy = |host: &Host| {
+        let from = shell_word(&out.join(&host.name).to_string_lossy());
+        // scp takes a path with a colon before its first slash for another host's.
+        let here = if from.starts_with('-') || out.to_string_lossy().contains(':') && out.is_relative() {
+            "./"
+        } else {
+            ""
+        };
+        let to = if host.name.contains(':') { format!("[{}]", host.name) } else { host.name.clone() };
+        format!("scp -r {here}{from}/* {}:/etc/redoubt/", shell_word(&format!("root@{to}")))
+    };
+    let copies: Vec<String> = hosts.iter().map(copy).collect();
+    let mut last: Vec<String> = Vec::new();
+    if !gone.is_empty() {
+        last.push(format!("sudo redoubtctl remove {}", joined(gone, ",")));
+    }
+    if !is_new {
+        last.extend(hosts.iter().map(|host| format!("sudo redoubtctl add {}", host.address)));
+    } else if blueprint.sentinels.is_none() {
+        let (nodes, replicas) = blueprint.first_cluster();
+        let nodes = nodes.iter().map(|node| shell_word(node));
+        last.push(format!(
+            "sudo redoubtctl cluster create {} --replicas {replicas} --yes",
+            joined(nodes, " ")
+        ));
+    }
+    last.push("sudo redoubtctl status --strict".into());
+    let mut record = json!({"here": copies, "at_last": last});
+    let mut parts = vec![(
+        "Or do it by hand. On this machine, once Redoubt is installed on the hosts".to_owned(),
+        copies,
+    )];
+    for alike in groups(hosts) {
+        let commands = starts(folder, &alike[0]);
+        alike.iter().for_each(|host| record["on_host"][&host.name] = json!(commands));
+        if alike == hosts {
+            record["on_each_host"] = json!(commands);
+            parts.push(("On each of these hosts".into(), commands));
+        } else {
+            parts.push((format!("On {}", joined(alike, ", ")), commands));
+        }
+    }
+    ctl.out.record("commands", record);
+    let at_last = if is_new { "Then on any one host" } else { "Then on a host that is a member already" };
+    parts.push((at_last.into(), last));
+    for (heading, commands) in parts {
+        ctl.out.say(format_args!("\n{heading}:\n"));
+        commands.iter().for_each(|command| ctl.out.say(format_args!("    {command}")));
+    }
+    if is_new {
+        ctl.out
+            .say("\nThe members need up to 15 seconds to find each other. Until then `status` has findings.");
+    }
+}
+
+/// The commands that start a host's services, once it has its files.
+fn starts(folder: &Folder, host: &Host) -> Vec<String> {
+    let (blueprint, mut units) = (&folder.blueprint, Vec::new());
+    let mut commands = vec!["sudo systemd-tmpfiles --create".to_owned()];
+    for port in blueprint.ports_of(host) {
+        let unit = format!("redoubt-node@{port}");
+        if let Some(dir) = files::settings(&folder.hosts[&host.name], &files::node(*port)).value("dir") {
+            let lines = format!(
+                "[Unit]\nRequiresMountsFor={dir}\n[Service]\nReadWritePaths={dir}\nWorkingDirectory={dir}"
+            );
+            commands.extend([
+                format!("sudo install -d -m 750 -o redoubt -g redoubt {}", shell_word(&dir)),
+                format!(
+                    "printf '%s\\n' {} | sudo install -D -m 644 /dev/stdin /etc/systemd/system/{unit}.service.d/folders.conf",
+                    joined(lines.lines().map(shell_word), " ")
+                ),
+            ]);
+        }
+        units.push(unit);
+    }
+    units.extend(blueprint.virtual_ip_of(host).map(|_| "redoubt-vip-agent".into()));
+    units.extend(blueprint.sentinels.as_ref().map(|_| "redoubt-sentinel".into()));
+    commands.push(format!("sudo systemctl enable --now {}", units.join(" ")));
+    commands
+}
