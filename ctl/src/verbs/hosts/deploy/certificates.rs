@@ -47,7 +47,10 @@ impl Run<'_> {
             names.retain(|name| name.starts_with("tls/") && *name != TRUSTED);
             self.enter(wanted, &all)?;
             let files = Vec::from_iter(names.into_iter().map(|name| (name, &*wanted[name])));
-            self.put(machine, &files, &site.units(&machine.host))?;
+            // The agent of a virtual IP that is being added gets its file later.
+            let mut units = site.units(&machine.host);
+            units.retain(|unit| machine.facts.files.contains_key(&unit.file));
+            self.put(machine, &files, &units)?;
             self.have_read(machine)?;
             self.until_shown(machine)?;
         }

@@ -161,7 +161,8 @@ impl Site {
 
     /// A fault that the hosts have already holds up no other change. Their clients may know the address only by a name.
     fn misfits_of_virtual_ip(&self, machine: &Machine) -> Vec<String> {
-        let present = || self.machines.iter().filter(|it| !it.facts.is_blank()).map(|it| &it.facts.files);
+        let serves = |it: &&Machine| !it.facts.is_blank() && !it.host.is_witness();
+        let present = || self.machines.iter().filter(serves).map(|it| &it.facts.files);
         let mut all =
             virtual_ip::faults(self.wanted(machine), self.machines.iter().map(|it| self.wanted(it)));
         all.retain(|fault| present().all(|own| !virtual_ip::faults(own, present()).contains(fault)));

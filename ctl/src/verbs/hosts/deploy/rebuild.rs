@@ -38,7 +38,14 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
             .ok_or_else(|| error!("{} has no files of `redoubtctl init`. Leave it out.", printable(name)))?;
         super::refuse(facts.links.iter().map(|link| format!("{name} {}", has_link(link))))?;
         hosts.push(Host::new(name, address));
-        found.insert(name.clone(), facts.files.clone());
+        // `make install` leaves examples, also of members that this host does not have.
+        let mut own = facts.files.clone();
+        own.retain(|name, _| {
+            let unit = format!("redoubt-{}", name.trim_end_matches(".conf").replace('-', "@"));
+            let is_used = facts.enabled.contains(&unit) || facts.running.contains_key(&unit);
+            !files::is_server(name) || is_used || facts.settings(name).has("bind-source-addr")
+        });
+        found.insert(name.clone(), own);
     }
     let mut folder = Folder::new(&args.out, adopt::blueprint_of_all(hosts, &found)?);
     folder.blueprint.check_names()?;
