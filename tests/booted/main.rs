@@ -16,3 +16,4 @@ mod services;
 mod site;
 mod terminal;
 mod units;
+mod virtual_ip;
