@@ -34,6 +34,8 @@ pub struct Error {
 pub enum Kind {
     /// The host is there, and nothing listens at the port.
     NotListening,
+    /// An attempt to connect has got no answer from the host.
+    Unreachable,
     /// Something has not happened in time, or is in the way for now, so another attempt may succeed.
     Passing,
     /// A server has sent this error reply.

@@ -88,7 +88,11 @@ impl Deployment {
                 node,
                 is_linked: matches!(flaw, None | Some(Flaw::Differs | Flaw::NeverStands)),
                 differs,
-                hindrance: self.hindrances(node).first().copied(),
+                hindrance: match self.hindrances(node).first() {
+                    // Clients that take the master's certificate without the address take its successor's too.
+                    Some(Hindrance::Uncertified(_)) => self.disadvantage_of(node),
+                    other => other.copied(),
+                },
                 may_join_set: self.may_join_set(node),
                 is_successor: self.can_take_over(node) || differs && !self.has_set(node),
                 is_held: node.pause_left_secs().is_some() || flaw == Some(Flaw::NeverStands),

@@ -11,6 +11,7 @@ use std::net::IpAddr;
 
 use super::replica::Flaw;
 use super::{Deployment, Member, Node, Route, Sentinel, describes, field};
+use crate::Kind;
 use crate::link::{Address, Fields};
 
 /// An address that moves with the master.
@@ -36,6 +37,8 @@ pub enum Hindrance<'a> {
     },
     /// Most Sentinels have no agent from the host among their clients.
     NoAgent,
+    /// The agent's file lacks this address.
+    Unlisted(&'a str),
     /// The node does not listen at this address and port.
     Unbound(&'a Address),
     /// The agent's file names an interface outside of the address's network.
@@ -57,7 +60,10 @@ impl Deployment {
                 .masters()
                 .find(|master| master.member.answers() && self.agent_state(master).is_some());
         }
-        self.answering_at(virtual_ip).filter(|node| matches!(self.agent_state(node), None | Some("holding")))
+        let node = self.answering_at(virtual_ip)?;
+        let is_denied =
+            self.is_master(node) && self.agent_state(node).is_some_and(|state| state != "holding");
+        (!is_denied).then_some(node)
     }
 
     /// The node that has answered this machine at a virtual IP.
@@ -69,12 +75,21 @@ impl Deployment {
     /// Whether a virtual IP is silent only for this machine, as far as anything shows.
     pub fn is_out_of_sight(&self, virtual_ip: &VirtualIp) -> bool {
         let master = self.master_of(0);
+        let Err(why) = &virtual_ip.run_id else { return false };
         let is_excused = match (virtual_ip.route, self.agent_state(master)) {
-            (Route::Far | Route::None, Some("holding")) => true,
+            // A refusal or a foreign certificate comes from a machine that this one does reach.
+            (Route::Far, Some("holding")) => matches!(why.kind(), Kind::Unreachable | Kind::Passing),
+            (Route::None, Some("holding")) => true,
             (Route::None, None) => !self.lacks_agent(master),
             _ => false,
         };
-        virtual_ip.run_id.is_err() && is_excused && master.listens_at(&virtual_ip.address)
+        is_excused && master.listens_at(&virtual_ip.address) && !self.agent_lacks(master, &virtual_ip.address)
+    }
+
+    /// Whether the agent beside a node has reported its addresses, and this one is not among them.
+    fn agent_lacks(&self, node: &Node, address: &Address) -> bool {
+        let listed = self.latest_report(node).and_then(|report| report.get("vip-addresses"));
+        listed.is_some_and(|all| all.split(',').all(|one| one.parse::<IpAddr>() != address.host.parse()))
     }
 
     /// The Sentinels' word for the agent beside a node, such as `ready`. It is `None` if that has never reported.
@@ -99,6 +114,9 @@ impl Deployment {
             Some(state) => all.push(Hindrance::Reported { state, interface }),
         }
         let addresses = || self.virtual_ips.iter().map(|virtual_ip| &virtual_ip.address);
+        all.extend(
+            addresses().filter(|it| self.agent_lacks(node, it)).map(|it| Hindrance::Unlisted(&it.host)),
+        );
         all.extend(addresses().filter(|address| !node.listens_at(address)).map(Hindrance::Unbound));
         if let Some(better) = report.and_then(|report| report.get("vip-better-interface")) {
             all.push(Hindrance::WrongInterface { named: interface, better });
@@ -115,7 +133,7 @@ impl Deployment {
         all
     }
 
-    /// The reason why the virtual IP speaks against this node as the next master. A flaw of the setup that all nodes share
+    /// The reason why the virtual IP speaks against this node as the next master. A kind of hindrance that all share
     /// does not count: clients would be no worse off, and its repair may take a restart of the master.
     pub fn disadvantage_of(&self, node: &Node) -> Option<Hindrance<'_>> {
         let is_shared = |own: &Hindrance<'_>| {
@@ -123,9 +141,7 @@ impl Deployment {
                 |other| self.hindrances(other).iter().any(|it| discriminant(it) == discriminant(own));
             self.nodes_with_agents().all(has_it)
         };
-        self.hindrances(node)
-            .into_iter()
-            .find(|own| matches!(own, Hindrance::Reported { .. }) || !is_shared(own))
+        self.hindrances(node).into_iter().find(|own| !is_shared(own))
     }
 
     /// The nodes whose hosts would have to take the virtual IP one day.
@@ -192,6 +208,7 @@ impl fmt::Display for Hindrance<'_> {
                 other => write!(f, "its agent reports \"{other}\""),
             },
             Hindrance::NoAgent => f.write_str("no agent there asks most Sentinels"),
+            Hindrance::Unlisted(address) => write!(f, "its agent does not know {address}"),
             Hindrance::Unbound(address) => write!(f, "its node does not listen at {address}"),
             Hindrance::WrongInterface { named, better } => {
                 write!(f, "its agent uses {named}, while the address's network is on {better}")

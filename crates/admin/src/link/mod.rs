@@ -166,8 +166,13 @@ impl Link {
             return Err(error!("A node on {} has no port for {kind}: see --tls.", address.host));
         }
         let (stream, ip) = dial(address, tls, timeout).map_err(|error| {
-            let kind =
-                if error.kind() == ErrorKind::ConnectionRefused { Kind::NotListening } else { Kind::Other };
+            let kind = match error.kind() {
+                ErrorKind::ConnectionRefused => Kind::NotListening,
+                ErrorKind::TimedOut | ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable => {
+                    Kind::Unreachable
+                }
+                _ => Kind::Other,
+            };
             let flags = flags_for(&error, tls.is_some());
             Error::new(kind, format_args!("Could not connect to {address}: {error}{flags}"))
         })?;

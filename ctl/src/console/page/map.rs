@@ -188,7 +188,7 @@ impl Map<'_> {
         let reported = nodes.iter().find_map(|node| deployment.agent_state(node));
         let trouble = match reported {
             Some(state) if !["holding", "ready"].contains(&state) => Some(state.replace('-', " ")),
-            _ if has("agent-unable") => Some("wrong interface".into()),
+            _ if has("agent-unable") => Some("misconfigured".into()),
             _ if has("agent-missing") => Some("missing".into()),
             _ => None,
         };

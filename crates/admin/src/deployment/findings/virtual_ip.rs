@@ -74,7 +74,9 @@ fn judge_host(deployment: &Deployment, node: &Node, found: &mut Found) {
         let name = match hindrance {
             // `judge_links` names the Sentinels that miss the agent.
             Hindrance::NoAgent | Hindrance::Reported { state: "silent", .. } => continue,
-            Hindrance::Reported { .. } | Hindrance::WrongInterface { .. } => "agent-unable",
+            Hindrance::Reported { .. } | Hindrance::Unlisted(_) | Hindrance::WrongInterface { .. } => {
+                "agent-unable"
+            }
             Hindrance::Unbound(_) => "virtual-ip-unbound",
             Hindrance::Uncertified(_) => "certificate-lacks-address",
         };
@@ -99,7 +101,11 @@ fn is_unlisted(deployment: &Deployment, sentinel: &Sentinel) -> bool {
     let works_elsewhere =
         |node: &&Node| node.member.host != sentinel.member.host && !deployment.lacks_agent(node);
     let others = Vec::from_iter(deployment.nodes_with_agents().filter(works_elsewhere));
-    !others.is_empty() && others.iter().all(|node| deployment.misses_agent(sentinel, node))
+    // A single agent may be at fault itself, so it does not speak against a host that the deployment relies on.
+    let mut beside = deployment.nodes.iter().filter(|node| node.member.host == sentinel.member.host);
+    let is_relied_on = beside.any(|node| deployment.is_master(node) || deployment.is_in_set(node));
+    others.len() > usize::from(is_relied_on)
+        && others.iter().all(|node| deployment.misses_agent(sentinel, node))
 }
 
 fn fix_for(deployment: &Deployment, host: &str, hindrance: Hindrance<'_>) -> Fix {
@@ -121,10 +127,13 @@ fn fix_for(deployment: &Deployment, host: &str, hindrance: Hindrance<'_>) -> Fix
                 "If this lasts, `redoubt-vip-hook check` on {host} says what is wrong with the node's address or login."
             )),
             "in-use" => format!("Take the address off that machine. See `redoubt-vip-hook status` on {host}.").into(),
-            _ => format!("`redoubt-vip-hook status` on {host} has the cause.").into(),
+            _ => format!("`redoubt-vip-hook status` on {host} has the cause. After the repair, restart the agent.").into(),
         },
+        Hindrance::Unlisted(address) => {
+            format!("Put {address} under `addresses` in that host's vip-hook.yaml, and deploy it or reload the agent.").into()
+        }
         Hindrance::Unbound(Address { host: address, port }) => {
-            format!("Each node needs `-{address}` in its `bind`, and the port {port}. Change its file, and deploy or restart it.").into()
+            format!("Each node needs `-{address}` in its `bind`, and the port {port}. Change its file, and deploy or reload it.").into()
         }
         Hindrance::WrongInterface { .. } => {
             "Remove `interface` from that host's vip-hook.yaml, and deploy it or reload the agent.".into()

@@ -5,6 +5,7 @@ use crate::deployment::findings::by_cause;
 use crate::deployment::testing::under_sentinels;
 use crate::deployment::{Absence, Route};
 use crate::link::Fields;
+use crate::{Error, Kind};
 
 /// Nodes on the hosts a, b and so on, whose agents have reported these states. An empty one stands for an older agent.
 fn with_agents(states: &[&str]) -> Deployment {
@@ -93,7 +94,7 @@ fn silence_is_an_outage_unless_this_machine_is_outside_of_the_clients_network() 
     ] {
         let mut deployment = with_agents(&[state, "ready"]);
         (deployment.virtual_ips[0].run_id, deployment.virtual_ips[0].route) =
-            (Err("It is silent.".into()), route);
+            (Err(Error::passing("It is silent.")), route);
         assert_eq!(deployment.trouble().is_some(), is_outage, "{route:?} {state}");
         assert_eq!(deployment.skipped_checks().is_empty(), is_outage);
     }
@@ -139,6 +140,7 @@ fn certificates_that_all_lack_the_address_are_found_unless_they_have_only_names(
                 Some(certified.split_whitespace().map(|ip| ip.parse().unwrap()).collect());
         }
         assert_eq!(causes(&deployment), vec!["certificate-lacks-address"; lacking]);
+        assert!(survives(&deployment, "a"));
     }
 }
 
@@ -158,4 +160,41 @@ fn a_witness_needs_no_agent_and_both_data_hosts_need_the_witness() {
     assert_eq!(causes(&deployment), [""; 0]);
     deployment.sentinels[2].member.absence = Some(Absence::Down("It is silent.".into()));
     assert_eq!(["a", "b", "c"].map(|host| survives(&deployment, host)), [false, false, true]);
+}
+
+#[test]
+fn a_stranger_at_the_address_is_an_outage_from_any_network() {
+    let mut deployment = with_agents(&["holding", "ready"]);
+    deployment.virtual_ips[0].route = Route::Far;
+    deployment.virtual_ips[0].run_id = Err(Error::new(Kind::Reply("WRONGPASS".into()), "It refuses."));
+    assert_eq!(causes(&deployment), ["virtual-ip-astray"]);
+}
+
+#[test]
+fn an_agent_with_another_address_does_not_count() {
+    let mut deployment = with_agents(&["holding", "ready"]);
+    deployment.sentinels[0].master.insert("vip-addresses".into(), "10.0.1.99,10.0.1.100".into());
+    deployment.sentinels[0].replicas[0].insert("vip-addresses".into(), "10.0.1.99".into());
+    assert_eq!(causes(&deployment), ["agent-unable"]);
+    assert!(!survives(&deployment, "a"));
+}
+
+#[test]
+fn the_master_may_move_while_no_host_could_hold_the_address() {
+    let deployment = with_agents(&["silent", "maintenance"]);
+    assert_eq!(deployment.disadvantage_of(&deployment.nodes[1]), None);
+}
+
+#[test]
+fn a_replica_that_answers_at_the_address_has_it_whatever_its_agent_says() {
+    let mut deployment = with_agents(&["ready", "failing"]);
+    deployment.virtual_ips[0].run_id = Ok("b".into());
+    assert_eq!(deployment.holder_of(&deployment.virtual_ips[0]), Some(&deployment.nodes[1]));
+}
+
+#[test]
+fn one_agent_that_misses_the_masters_sentinel_is_itself_named() {
+    let mut deployment = with_agents(&["", ""]);
+    deployment.sentinels[0].agents = Some(vec!["a".into()]);
+    assert!(deployment.findings()[0].text.starts_with("No agent on b"));
 }
