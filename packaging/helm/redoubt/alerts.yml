@@ -186,12 +186,32 @@ groups:
   - name: redoubt-vip-agent
     rules:
       - alert: RedoubtVirtualIpUnheld
-        expr: sum without (instance) (redoubt_vip_address_held) == 0
+        # An address on an interface without a carrier serves no client.
+        expr: sum without (instance) (redoubt_vip_address_held * redoubt_vip_address_link_up) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "No host answers for {{ $labels.address }}"
           description: "redoubt-vip-hook status on the master's host says why."
+
+      # The Sentinels also know of agents that are dead, or that Prometheus does not scrape.
+      - alert: RedoubtMasterLacksVirtualIp
+        expr: >-
+          max without (instance, node_address) (redoubt_sentinel_vip_host_holding and on (instance, master_name, node_address)
+          label_replace(redis_sentinel_master_status, "node_address", "$1", "master_address", "(.*)")) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The host of the master {{ $labels.master_name }} does not hold its virtual IP"
+          description: "redoubtctl status names the cause on each host, and the fix."
+
+      - alert: RedoubtHostUnfitForVirtualIp
+        expr: max without (instance) (redoubt_sentinel_vip_host_able) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The host of {{ $labels.node_address }} could not take the virtual IP"
+          description: "It may lack its interface, its cable or its agent, or be in maintenance. redoubtctl status says which."
 
       - alert: RedoubtAgentConfigRefused
         expr: redoubt_vip_config_ok == 0

@@ -43,6 +43,7 @@ fn with_netns_with_prometheus_every_alert_fires_for_its_trouble() {
             let mut site = Site::start().await;
             site.while_all_is_well().await;
             site.check_other_addresses().await;
+            site.pull_the_cable().await;
             site.troubles_of_single_members().await;
             site.check_metrics().await;
             site.troubles_of_the_deployment().await;
@@ -144,6 +145,19 @@ impl Site {
             };
             wait::calmly_until("another host is refused", LIMIT, is_refused).await.unwrap();
         }
+    }
+
+    /// The master stays, since no other node has an agent.
+    async fn pull_the_cable(&mut self) {
+        let set_cable =
+            |state| output_of(Command::new("ip").args(["link", "set", "vip1", state]), "").unwrap();
+        set_cable("down");
+        for alert in ["RedoubtVirtualIpUnheld", "RedoubtHostUnfitForVirtualIp", "RedoubtMasterLacksVirtualIp"]
+        {
+            self.prometheus.fires(alert, None).await;
+        }
+        set_cable("up");
+        self.prometheus.is_silent().await;
     }
 
     async fn troubles_of_single_members(&mut self) {
