@@ -66,6 +66,30 @@ fn with_netns_both_modes_lose_writes_in_a_partition_and_the_verdict_names_the_se
 }
 
 #[test]
+fn with_netns_and_with_our_sentinel_stalls_and_a_pulled_cable_show_at_the_virtual_address() {
+    let scratch = with_scenario(
+        "init: true
+modes: sentinel
+idle-ms: 0
+duration-ms: 7000
+sentinel: {clients: [{kind: virtual-address, count: 2}]}
+load: {rate: 100}
+faults:
+- {do: slow-command, target: master, at-ms: 500, for-ms: 1500}
+- {do: hang-sentinel, target: all, at-ms: 3500, for-ms: 1500}
+- {do: unplug-clients, target: master, at-ms: 6500, for-ms: 0, until-served: true}",
+    );
+    let comparison: Comparison = results(&scratch, "compare --scenario own.yaml --rounds 1 --out run");
+    let round = &comparison.series[0].rounds[0];
+    assert_eq!((&round.not_recovered, round.findings.lost, round.faults.len()), (&None, 0, 3));
+    assert_eq!(round.faults[1].victims, ["sentinel-1", "sentinel-2", "sentinel-3"]);
+    for fault in &round.faults {
+        let is_felt = round.outages.iter().any(|it| it.from_ms < fault.to_ms && it.to_ms > fault.from_ms);
+        assert!(is_felt, "{} is not among {:?}", fault.name, round.outages);
+    }
+}
+
+#[test]
 fn with_netns_faults_of_disk_clock_link_and_power_reach_the_servers() {
     let scratch = with_scenario(
         "modes: [cluster]

@@ -26,8 +26,11 @@ impl Injector<'_> {
 
         let same_action = self.active.iter().filter(|active| active.fault.action == fault.action);
         let taken = Vec::from_iter(same_action.flat_map(|active| active.seats.iter().copied()));
-        let mut free =
-            Vec::from_iter(0..if fault.action.hits_whole_host() { stage.seat_count() } else { infos.len() });
+        let mut free = Vec::from_iter(match fault.action {
+            Action::HangSentinel => 0..stage.sentinels().len(),
+            action if action.hits_whole_host() => 0..stage.seat_count(),
+            _ => 0..infos.len(),
+        });
         free.shuffle(&mut schedule::generator(seed));
         free.retain(|seat| !taken.contains(seat));
         if fault.is_drawn && fault.action == Action::LoseVolume {

@@ -145,6 +145,12 @@ impl Scenario {
                     .into(),
             );
         }
+        if self.has(Action::UnplugClients) && !(self.init && self.modes.iter().all(has_agents)) {
+            return Err("unplug-clients needs `init: true`, `modes: sentinel` and clients of the kind `virtual-address`".into());
+        }
+        if self.has(Action::HangSentinel) && self.modes.contains(&Mode::Cluster) {
+            return Err("hang-sentinel needs `modes: sentinel`".into());
+        }
         if self.has(Action::PowerCut) && !self.init && self.has_virtual_address(Mode::Sentinel) {
             return Err("a power-cut changes the addresses in the agents' configuration; with a virtual address use kill-host".into());
         }

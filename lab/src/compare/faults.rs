@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
@@ -21,7 +22,8 @@ use super::redundancy::Redundancy;
 use super::results::FaultRegion;
 use super::round::Order;
 use super::schedule::{self, Action, Fault, Port};
-use super::stage::Stage;
+use super::stage::{ASK_LIMIT, Stage};
+use crate::client;
 use crate::error::{LabError, Result};
 use crate::history::{Request, ms};
 use crate::process::describe;
@@ -94,7 +96,8 @@ pub(super) struct Active {
     pub hosts: Vec<usize>,
     region: FaultRegion,
     until_us: u64,
-    storm: JoinSet<()>,
+    /// The clients that make the fault.
+    clients: JoinSet<()>,
 }
 
 impl<'a> Injector<'a> {
@@ -224,8 +227,9 @@ impl<'a> Injector<'a> {
         seats: &[usize],
         is_on_hosts: bool,
     ) -> Result<Vec<String>, String> {
-        let nodes = self.stage.nodes();
-        let is_hit = |server: &Server| is_on_hosts || nodes.iter().any(|node| node.name() == server.name());
+        let meant =
+            if fault.action == Action::HangSentinel { self.stage.sentinels() } else { self.stage.nodes() };
+        let is_hit = |server: &Server| is_on_hosts || meant.iter().any(|one| one.name() == server.name());
         let victims = self.names_at(seats, |server| server.is_up() && is_hit(server));
         match (fault.action, seats.first()) {
             (Action::Reshard, Some(seat)) => {
@@ -265,7 +269,7 @@ impl<'a> Injector<'a> {
         let region =
             FaultRegion { name: fault.name(), victims, from_ms: ms(self.traffic.now_us()), to_ms: 0.0 };
         (self.say)(Step::Injected(&region));
-        let mut active = Active { fault, seats, hosts, region, until_us: 0, storm: JoinSet::new() };
+        let mut active = Active { fault, seats, hosts, region, until_us: 0, clients: JoinSet::new() };
         self.inject(&mut active, random).await?;
         let (hosts, until_served) = (active.hosts.clone(), active.fault.until_served);
         let has_ended = matches!(action, Action::RollingRestart | Action::Blackout);
@@ -286,7 +290,7 @@ impl<'a> Injector<'a> {
     }
 
     async fn inject(&mut self, active: &mut Active, random: &mut impl Rng) -> Result<()> {
-        let Active { fault, seats, hosts, region: FaultRegion { victims, .. }, storm, .. } = active;
+        let Active { fault, seats, hosts, region: FaultRegion { victims, .. }, clients, .. } = active;
         match fault.action {
             Action::Kill | Action::KillSome => self.kill(victims)?,
             Action::Damage => self.damage(fault, victims, hosts, random)?,
@@ -297,7 +301,17 @@ impl<'a> Injector<'a> {
             Action::KillAgent => self.stage.agents.retain(|host, _| !hosts.contains(host)),
             Action::HangAgent => self.signal_agents(hosts, Signal::SIGSTOP)?,
             Action::Blackout => self.black_out(fault, hosts, random).await?,
-            Action::Hang => named(self.stage, victims).try_for_each(|server| server.freeze())?,
+            Action::SlowCommand => {
+                for node in named(self.stage, victims) {
+                    clients.spawn(keep_busy(node.addr(), Duration::from_millis(fault.for_ms)));
+                }
+            }
+            Action::UnplugClients => {
+                hosts.iter().try_for_each(|host| self.stage.hosts.net()?.unplug_clients(*host))?
+            }
+            Action::Hang | Action::HangSentinel => {
+                named(self.stage, victims).try_for_each(|server| server.freeze())?
+            }
             Action::Stop | Action::Restart => self.stop(seats, fault.action == Action::Restart).await,
             Action::HandOver | Action::FailOver => {
                 for seat in seats {
@@ -318,7 +332,7 @@ impl<'a> Injector<'a> {
             Action::ClockJump => self.set_clocks(seats, fault.by_ms())?,
             Action::Storm => {
                 for seat in seats.iter().cycle().take(fault.connections() as usize) {
-                    storm.spawn(reconnect(self.stage.nodes()[*seat].addr()));
+                    clients.spawn(reconnect(self.stage.nodes()[*seat].addr()));
                 }
             }
             // A reshard has begun when its victims are known. The others take effect in `rewire`.
@@ -353,7 +367,7 @@ impl<'a> Injector<'a> {
     }
 
     async fn heal(&mut self, active: Active) -> Result<()> {
-        let Active { fault, seats, hosts, mut region, storm, .. } = active;
+        let Active { fault, seats, hosts, mut region, clients, .. } = active;
         let victims = &region.victims;
         let healing_ms = ms(self.traffic.now_us());
         if let Some(pass) = self.done.passes.last_mut() {
@@ -363,6 +377,7 @@ impl<'a> Injector<'a> {
             Action::Kill
             | Action::KillSome
             | Action::Hang
+            | Action::HangSentinel
             | Action::Stop
             | Action::Restart
             | Action::Damage
@@ -395,7 +410,10 @@ impl<'a> Injector<'a> {
             }
             Action::BlockLog => named(self.stage, victims).try_for_each(|server| server.block_log(false))?,
             Action::ClockJump => self.set_clocks(&seats, 0)?,
-            Action::Storm => drop(storm),
+            Action::Storm | Action::SlowCommand => drop(clients),
+            Action::UnplugClients => {
+                hosts.iter().try_for_each(|host| self.stage.hosts.net()?.plug_clients(*host))?
+            }
             Action::HandOver
             | Action::FailOver
             | Action::RollingRestart
@@ -426,6 +444,13 @@ impl<'a> Injector<'a> {
         }
         Ok(())
     }
+}
+
+/// Sends a node one command that takes this long.
+async fn keep_busy(node: SocketAddr, span: Duration) {
+    let words = ["DEBUG", "SLEEP", &span.as_secs_f64().to_string()];
+    // Another fault or a failover may end the connection first.
+    let _ = client::ask::<()>(node, span + ASK_LIMIT, &words).await;
 }
 
 pub(super) fn is_among(server: &Server, names: &[String]) -> bool {

@@ -33,6 +33,8 @@ pub struct Hosts {
     /// The round's folder.
     pub folder: PathBuf,
     pub have_disks: bool,
+    /// The virtual address is on a network of its own.
+    pub(super) have_two_networks: bool,
     are_from_init: bool,
     have_names: bool,
     have_clocks: bool,
@@ -51,6 +53,7 @@ impl Hosts {
             net: order.has_hosts().then(|| Net::new(count + 2)).transpose()?,
             folder: folder.into(),
             have_disks: scenario.memory_disks || scenario.has_any(&Action::ON_DISKS),
+            have_two_networks: scenario.has(Action::UnplugClients),
             are_from_init: scenario.init,
             have_names: scenario.host_names,
             have_clocks: scenario.has(Action::ClockJump),
@@ -62,6 +65,9 @@ impl Hosts {
             net.delay(count, Duration::from_millis(scenario.round_trip_ms))?;
         }
         hosts.net.iter().try_for_each(Net::join)?;
+        if hosts.have_two_networks {
+            hosts.net.iter_mut().try_for_each(Net::add_clients_network)?;
+        }
         if hosts.have_names {
             hosts.write_names()?;
             mount("--bind hosts", Path::new("/etc/hosts"))?;
@@ -83,13 +89,16 @@ impl Hosts {
         Ok(hosts)
     }
 
-    /// Hosts for the files of `init`, in a network and with disks that can fail, for a test that injects its own faults.
+    /// Hosts for the files of `init`, in two networks and with disks that can fail, for a test that injects its own faults.
     pub fn for_init(count: usize, folder: &Path) -> Result<Hosts> {
+        let mut net = Net::new(count + 2)?;
+        net.add_clients_network()?;
         let hosts = Hosts {
             count,
-            net: Some(Net::new(count + 2)?),
+            net: Some(net),
             folder: folder.into(),
             have_disks: true,
+            have_two_networks: true,
             are_from_init: true,
             have_names: false,
             have_clocks: false,

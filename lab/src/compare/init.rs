@@ -31,7 +31,7 @@ use crate::ports::PortLease;
 use crate::scratch::Scratch;
 use crate::server::{Server, ServerSpec};
 use crate::tool::output_of;
-use crate::vip::site::{NODE_PORT, SENTINEL_PORT, VIP};
+use crate::vip::site::{NODE_PORT, SENTINEL_PORT};
 use crate::wait;
 
 /// The folder that `init` writes, within the round's.
@@ -104,8 +104,7 @@ pub(super) async fn install(
     let [mut node_addrs, sentinel_addrs] = [&node_places, &sentinel_places].map(|places| {
         Vec::from_iter(places.iter().map(|(host, port)| SocketAddr::new(hosts.address(*host), *port)))
     });
-    node_addrs
-        .extend(order.scenario.has_virtual_address(order.mode).then_some(SocketAddr::new(VIP, NODE_PORT)));
+    node_addrs.extend(order.scenario.has_virtual_address(order.mode).then_some(hosts.virtual_address()));
     let logins = logins::register(&hosts.folder.join(OUTPUT), &node_addrs, &sentinel_addrs)?;
 
     let nodes = (1..).zip(node_places).map(|(number, (host, port))| {
@@ -134,7 +133,11 @@ impl Installer<'_> {
             line += " --one-shard";
         }
         if scenario.has_virtual_address(*mode) {
-            line += &format!(" --vip {VIP}/24 --interface {INTERFACE}");
+            line += &format!(" --vip {}/24", self.hosts.virtual_address().ip());
+            // The cards of a second network have another name on each host. Older agents need a name.
+            if !self.hosts.have_two_networks {
+                line += &format!(" --interface {INTERFACE}");
+            }
         }
         if !scenario.init_words().any(|word| word.starts_with("--memory") || word == "--no-maxmemory") {
             line += &format!(" --memory {}mb", HOST_MEMORY_MB + 3 * (scenario.dataset.bytes() >> 20));
@@ -170,7 +173,7 @@ impl Installer<'_> {
                 scenario.zone_of(*mode, host).map(|zone| format!("availability-zone zone-{}\n", zone + 1)),
             );
             let own = scenario.redoubt_config(*mode).iter().filter(|_| is_ours(program));
-            added = scenario.node_config.iter().chain(own).cloned().collect();
+            added = scenario.node_lines().chain(own.cloned()).collect();
         }
         added.iter_mut().for_each(|line| *line = relocated(line, &disk, &self.hosts.run_of(host)));
         let mut lines = Vec::from_iter(text.lines().map(String::from));

@@ -319,6 +319,12 @@ impl Scenario {
         .collect()
     }
 
+    /// The lines for every node: those that the faults need, and the scenario's own.
+    pub fn node_lines(&self) -> impl Iterator<Item = String> {
+        let needed = self.has(Action::SlowCommand).then(|| "enable-debug-command yes".into());
+        needed.into_iter().chain(self.node_config.clone())
+    }
+
     /// The lines for Redoubt's nodes alone.
     pub fn redoubt_config(&self, mode: Mode) -> &[String] {
         match mode {

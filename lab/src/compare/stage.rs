@@ -20,7 +20,7 @@ use super::results::Mode;
 use super::round::Order;
 use super::scenario::Mover;
 use super::schedule::Action;
-use super::virtual_address::{self, VIRTUAL};
+use super::virtual_address;
 use crate::binaries::is_ours;
 use crate::client::{self, Role};
 use crate::cluster::{self, Cluster};
@@ -156,7 +156,11 @@ impl Stage {
         let groups = order.scenario.clients(order.mode).iter().map(|clients| Group {
             kind: clients.kind,
             clients: clients.count,
-            masters: if clients.kind == Kind::VirtualAddress { vec![VIRTUAL] } else { self.master_addrs() },
+            masters: if clients.kind == Kind::VirtualAddress {
+                vec![self.hosts.virtual_address()]
+            } else {
+                self.master_addrs()
+            },
             host: self.hosts.far().filter(|_| clients.cut_off),
         });
         // Each client has a connection to each node that it has used.
@@ -275,7 +279,8 @@ impl Stage {
             return settled;
         }
         wait::calmly_until("the virtual address leads to the master", limit, async || {
-            let info: String = client::ask(VIRTUAL, ASK_LIMIT, &["INFO", "replication"]).await?;
+            let info: String =
+                client::ask(self.hosts.virtual_address(), ASK_LIMIT, &["INFO", "replication"]).await?;
             if info.contains("role:master") { Ok(()) } else { Err(LabError::Other("a replica".into())) }
         })
         .await
@@ -368,7 +373,8 @@ fn adapt_node(order: &Order, hosts: &Hosts, host: usize, spec: ServerSpec) -> Se
     let zone = scenario.zone_of(order.mode, host).filter(|_| order.system.is_ours());
     lines.extend(zone.map(|zone| format!("availability-zone zone-{}", zone + 1)));
     let own = scenario.redoubt_config(order.mode).iter().filter(|_| order.system.is_ours());
-    lines.iter().chain(&scenario.node_config).chain(own).fold(spec.at(place), ServerSpec::line)
+    lines.extend(scenario.node_lines());
+    lines.iter().chain(own).fold(spec.at(place), ServerSpec::line)
 }
 
 fn adapt_sentinel(

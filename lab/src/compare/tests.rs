@@ -66,6 +66,8 @@ fn a_mistake_is_named_with_its_place() {
         ("{init: true, sentinel: {sentinels: 5}}", "one more than `replicas`"),
         (&fault("target: zone, for-ms: 1"), "needs the key `zones`"),
         ("faults: {do: kill-agent, target: master, at-ms: 0, for-ms: 1}", "`virtual-address`"),
+        ("faults: {do: unplug-clients, target: master, at-ms: 0, for-ms: 1}", "needs `init: true`"),
+        ("faults: {do: hang-sentinel, target: all, at-ms: 0, for-ms: 1}", "needs `modes: sentinel`"),
         ("{Repeat: 2, repeat: 3}", "`repeat` stands twice"),
     ] {
         let error = Scenario::parse(yaml).unwrap_err();

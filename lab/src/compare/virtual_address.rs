@@ -1,6 +1,6 @@
 //! The virtual address of a round: what moves it, and which hosts answer for it.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -10,11 +10,15 @@ use super::init;
 use super::round::Order;
 use super::stage::Stage;
 use crate::error::{LabError, Result};
-use crate::netns::{INTERFACE, Prober};
+use crate::netns::{CLIENTS_VIP, INTERFACE, Prober};
 use crate::vip::holders::{Answer, Holders};
 use crate::vip::site::{NODE_PORT, PROBE_PERIOD, VIP, agent_config, write_recipe};
 
-pub(super) const VIRTUAL: SocketAddr = SocketAddr::new(VIP, NODE_PORT);
+impl Hosts {
+    pub(super) fn virtual_address(&self) -> SocketAddr {
+        SocketAddr::new(if self.have_two_networks { CLIENTS_VIP } else { VIP }, NODE_PORT)
+    }
+}
 
 /// Prepares the hosts with a node. Returns the script that each one's Sentinel calls: the agent's program, or else the
 /// commonly used shell script.
@@ -59,25 +63,33 @@ impl Stage {
     /// Whether the clients' neighbour table leads the virtual address to this host.
     pub(super) fn is_neighbour(&self, host: usize) -> Result<bool> {
         let net = self.hosts.net()?;
-        Ok(net.neighbour(VIP)? == Some(net.host(host).mac))
+        Ok(net.neighbour(self.hosts.virtual_address().ip())? == Some(net.host(host).mac))
     }
 }
 
 /// Asks all the time who has the virtual address, on both sides of a partition. The clients' host sends no such probes,
 /// so only announcements change its neighbour table.
-pub(super) struct Watch([Prober; 2]);
+pub(super) struct Watch {
+    address: IpAddr,
+    probers: [Prober; 2],
+}
 
 impl Watch {
     pub fn start(hosts: &Hosts) -> Result<Watch> {
-        let net = hosts.net()?;
-        Ok(Watch([hosts.count, hosts.count + 1].map(|host| net.host(host).prober(VIP, PROBE_PERIOD))))
+        let (net, address) = (hosts.net()?, hosts.virtual_address().ip());
+        let probers = [hosts.count, hosts.count + 1].map(|host| net.host(host).prober(address, PROBE_PERIOD));
+        Ok(Watch { address, probers })
     }
 
     /// How long two hosts answered for the address within a period.
     pub fn dual_ms(&self, period: Range<Instant>) -> f64 {
-        let heard = self.0.iter().flat_map(Prober::heard).filter(|heard| period.contains(&heard.asked));
-        let answers =
-            heard.map(|heard| Answer { at: heard.at, asked: heard.asked, address: VIP, by: heard.by });
+        let heard = self.probers.iter().flat_map(Prober::heard).filter(|heard| period.contains(&heard.asked));
+        let answers = heard.map(|heard| Answer {
+            at: heard.at,
+            asked: heard.asked,
+            address: self.address,
+            by: heard.by,
+        });
         Holders::new(answers.collect()).dual().as_secs_f64() * 1e3
     }
 }
