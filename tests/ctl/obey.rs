@@ -1,6 +1,7 @@
 //! An operator who does literally what `status` says first. Service has to return within a few commands, with every
 //! acknowledged write that a node in reach still has. This file has fixed scenarios, and `rounds` the random ones.
 
+mod address;
 mod faults;
 mod ledger;
 mod operator;

@@ -4,6 +4,7 @@ mod declared;
 mod large;
 mod libraries;
 mod limits;
+mod verdicts;
 
 use std::collections::BTreeMap;
 use std::fs;

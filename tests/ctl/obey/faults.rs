@@ -11,9 +11,11 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use redoubt_lab::compare::disks::Health;
 use redoubt_lab::tool::output_of;
 
+use super::address::Hindrance;
 use super::ledger::BACKUPS;
+use super::operator::ask;
 use super::rounds::{PAUSE, Round, until};
-use super::site::{Layout, Return};
+use super::site::{AGENT, Layout, Return};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
@@ -27,6 +29,10 @@ enum Fault {
     PowerCut,
     OldFiles,
     SickDisks,
+    /// Hosts cannot hold the virtual IP.
+    Hindered(Hindrance),
+    SlowCommand,
+    Stall,
 }
 
 const FAULTS: [Fault; 8] = [
@@ -40,11 +46,25 @@ const FAULTS: [Fault; 8] = [
     Fault::SickDisks,
 ];
 
+/// The further faults of a deployment with a virtual IP.
+const AT_THE_ADDRESS: [Fault; 6] = [
+    Fault::Hindered(Hindrance::PulledCable),
+    Fault::Hindered(Hindrance::MissingInterface),
+    Fault::Hindered(Hindrance::DeadAgent),
+    Fault::Hindered(Hindrance::Maintenance),
+    Fault::SlowCommand,
+    Fault::Stall,
+];
+
 impl Round {
     /// Injects one to three faults, while an application writes.
     pub fn break_things(&mut self) {
         let count = self.random.random_range(1..=3);
-        let mut faults = Vec::from_iter((0..count).map(|_| *FAULTS.choose(&mut self.random).unwrap()));
+        let mut possible = FAULTS.to_vec();
+        if self.site.layout == Layout::Sentinels {
+            possible.extend(AT_THE_ADDRESS);
+        }
+        let mut faults = Vec::from_iter((0..count).map(|_| *possible.choose(&mut self.random).unwrap()));
         // Most verbs refuse to begin in a deployment that is broken already.
         faults.sort_by_key(|fault| *fault != Fault::KilledVerb);
         self.write_for(Duration::from_secs(1));
@@ -99,6 +119,11 @@ impl Round {
                 return self.kill_restore();
             }
             Fault::KilledVerb => return self.kill_verb(hosts[0]),
+            Fault::Hindered(hindrance) => return hosts.iter().for_each(|host| site.hinder(*host, hindrance)),
+            Fault::SlowCommand => return self.slow_down(&hosts),
+            Fault::Stall => {
+                return site.stall(&hosts, ["node-6379", "sentinel", AGENT].choose(random).unwrap());
+            }
             Fault::CutLinks => {
                 let others = (1..=random.random_range(1..=2)).map(|step| (hosts[0], (hosts[0] + step) % 3));
                 return site.set_cuts(others.collect());
@@ -143,6 +168,14 @@ impl Round {
         ledger.take_stock(site);
         for host in hosts {
             site.boot(host);
+        }
+    }
+
+    /// Sends the nodes of these hosts a command that takes longer than an agent's lease, one after the other.
+    pub fn slow_down(&self, hosts: &[usize]) {
+        for node in hosts.iter().flat_map(|host| self.site.nodes_on(*host)) {
+            let reply = ask::<()>(node, &["DEBUG", "SLEEP", "1.5"]);
+            self.site.note(format_args!("the slow command on {node} ends with {reply:?}"));
         }
     }
 

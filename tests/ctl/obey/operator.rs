@@ -27,6 +27,8 @@ const DEAD_END: Duration = Duration::from_secs(90);
 const CIRCLES: usize = 16;
 /// Until their timeouts have passed, members cannot tell a hanging disk or a cut link from a slow one.
 const DETECTION: Duration = Duration::from_secs(15);
+/// The kernel takes up to a second to notice a lost carrier, and the agent then has to report it.
+const REPORTING: Duration = Duration::from_secs(3);
 
 enum Outcome {
     Done,
@@ -96,7 +98,9 @@ impl Round {
 
     fn has_young_fault(&self) -> bool {
         let has_sick_disk = self.site.in_reach().iter().any(|host| self.site.machines[*host].has_sick_disk);
-        (has_sick_disk || !self.site.cuts.is_empty()) && self.broken_at.elapsed() < DETECTION
+        let is_hindered = self.site.machines.iter().any(|machine| !machine.hindrances.is_empty());
+        let age = self.broken_at.elapsed();
+        (has_sick_disk || !self.site.cuts.is_empty()) && age < DETECTION || is_hindered && age < REPORTING
     }
 
     /// Brings back the hosts that are to return at this point. Returns whether there were any.
@@ -126,6 +130,10 @@ impl Round {
             "wait" => return Outcome::Waiting,
             "start" => return self.start(&hosts),
             "repair" => return done_if(self.site.repair(host.unwrap())),
+            "plug" => return done_if(self.site.plug(host.unwrap())),
+            "execute" => return done_if(self.site.execute(host.unwrap(), &words_of(act))),
+            // These hosts have no ssh, and are set up by hand.
+            "run" if words_of(act) == ["deploy"] => return Outcome::Impossible,
             "agents" => {
                 let told = self
                     .site
@@ -261,7 +269,7 @@ impl Round {
 }
 
 /// Sends a command to a node as its administrator. Returns `None` if the node is out of reach.
-fn ask<T: FromRedisValue>(node: SocketAddr, words: &[&str]) -> Option<RedisResult<T>> {
+pub fn ask<T: FromRedisValue>(node: SocketAddr, words: &[&str]) -> Option<RedisResult<T>> {
     let (user, password) = Login::at(node, User::Administrator).credentials.unwrap();
     let mut link = connect(node)?;
     Some(link.ask::<()>(&["AUTH", user, &password]).and_then(|()| link.ask(words)))

@@ -23,6 +23,8 @@ const TEST: &str = "obey::rounds::with_netns_an_operator_who_obeys_status_gets_a
 const ROUND: &str = "REDOUBT_OBEY_THIS_ROUND";
 /// The file in which a round leaves its numbers of commands.
 const RESULT: &str = "commands.json";
+/// The seed of the one round whose faults are not drawn.
+const EACH_HINDRANCE: u64 = 0;
 pub const PAUSE: Duration = Duration::from_millis(500);
 
 pub struct Round {
@@ -53,7 +55,8 @@ pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
 
 impl Round {
     /// Obeys until `status --strict` passes, and requires that it is right. Then kills a host, closes all links, and
-    /// requires the same again without any command. Returns the commands until service worked, and all commands.
+    /// requires the same again without any command. With a virtual IP, a reboot of all hosts follows likewise.
+    /// Returns the commands until service worked, and all commands.
     fn mend_and_prove(&mut self) -> [usize; 2] {
         (self.commands, self.commands_until_service) = (0, None);
         self.obey();
@@ -73,11 +76,28 @@ impl Round {
         self.site.cut_power(&victim);
         self.site.in_reach().into_iter().for_each(|host| self.site.close_links(host));
         self.check();
+        if self.site.layout == Layout::Sentinels {
+            self.let_return(Return::OnRequest);
+            self.prove_reboot();
+        }
         counts
     }
 
-    fn check(&mut self) {
+    fn prove_reboot(&mut self) {
+        self.commands = 0;
+        let status = self.obey();
+        let names = status["hosts"].as_array().unwrap().iter().map(|it| it["host"].as_str().unwrap());
+        let hosts = Vec::from_iter(names.map(|name| self.site.host_of(name).unwrap()));
+        self.site.note("PROOF: all hosts reboot");
+        self.site.reboot(&hosts);
+        self.check();
+    }
+
+    pub fn check(&mut self) {
         until("all slots take writes", || self.ledger.write(&self.site));
+        if self.site.layout == Layout::Sentinels {
+            self.site.check_certificate();
+        }
         self.ledger.check_masters(&self.site);
         self.ledger.check(&self.site);
     }
@@ -109,7 +129,11 @@ fn play(seed: u64) -> [usize; 2] {
         may_be_split,
     };
     round.check();
-    round.break_things();
+    if seed == EACH_HINDRANCE {
+        round.meet_each_hindrance();
+    } else {
+        round.break_things();
+    }
     let counts = round.mend_and_prove();
     if round.site.machines.iter().any(|machine| machine.away == Some(Return::AfterReplacement)) {
         round.let_return(Return::OnRequest);
@@ -140,6 +164,11 @@ fn play_apart(seed: u64) -> [usize; 2] {
     let counts: [usize; 2] = serde_json::from_slice(&result).unwrap();
     println!("seed {seed}: service after {} commands, no findings after {}", counts[0], counts[1]);
     counts
+}
+
+#[test]
+fn with_netns_and_with_our_sentinel_each_hindrance_to_the_virtual_ip_is_found_and_mended() {
+    play_apart(EACH_HINDRANCE);
 }
 
 #[test]

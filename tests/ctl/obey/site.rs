@@ -6,7 +6,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
@@ -15,20 +15,20 @@ use redoubt_lab::compare::disks::Health;
 use redoubt_lab::compare::hosts::{Hosts, agent_dir};
 use redoubt_lab::compare::init::{CONFIGURATION, OUTPUT, STATE, agent_config, copy_files};
 use redoubt_lab::logins::{self, Registered};
-use redoubt_lab::netns::Net;
+use redoubt_lab::netns::{CLIENTS_VIP, Net};
 use redoubt_lab::process::Process;
 use redoubt_lab::tool::output_of;
-use redoubt_lab::vip::site::VIP;
 
+use super::address::Hindrance;
 use crate::Run;
 
 const MOST_HOSTS: usize = 7;
-pub const VIRTUAL: SocketAddr = SocketAddr::new(VIP, 6379);
-const AGENT: &str = "agent";
+pub const VIRTUAL: SocketAddr = SocketAddr::new(CLIENTS_VIP, 6379);
+pub const AGENT: &str = "agent";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Layout {
-    /// Sentinels, with a virtual IP.
+    /// Sentinels, with a virtual IP on a second network.
     Sentinels,
     ThreeShards,
     OneShard,
@@ -52,6 +52,8 @@ pub struct Machine {
     programs: BTreeMap<String, Process>,
     pub away: Option<Return>,
     pub has_sick_disk: bool,
+    /// The hindrances that outlast a start of the programs.
+    pub hindrances: Vec<Hindrance>,
     /// The host has the files of `init --join`, and no `add` has succeeded yet.
     pub is_new: bool,
     /// `init --join --replaces` has named the host.
@@ -77,7 +79,7 @@ impl Site {
         let (machines, cuts, logins) = Default::default();
         let mut site = Site { layout, machines, home, cuts, hosts, began: Instant::now(), logins };
         let mode = match layout {
-            Layout::Sentinels => format!("sentinel --vip {VIP}/24 --interface eth0"),
+            Layout::Sentinels => format!("sentinel --vip {CLIENTS_VIP}/24"),
             Layout::ThreeShards => "cluster".into(),
             Layout::OneShard => "cluster --one-shard".into(),
         };
@@ -115,6 +117,10 @@ impl Site {
         printed.ends(0, &[]);
         for host in new.clone() {
             copy_files(&self.hosts, host).unwrap();
+            for node in self.nodes_on(host) {
+                let file = self.file(host, &format!("node-{}.conf", node.port()));
+                fs::write(&file, fs::read_to_string(&file).unwrap() + "enable-debug-command yes\n").unwrap();
+            }
             self.machines.push(Machine::default());
             self.boot(host);
         }
@@ -188,7 +194,7 @@ impl Site {
         if self.layout == Layout::Sentinels {
             units.extend(["sentinel", AGENT].map(String::from));
         }
-        units.retain(|unit| !self.machines[host].programs.contains_key(unit));
+        units.retain(|unit| !self.runs(host, unit));
         units.iter().for_each(|unit| self.start(host, unit));
         !units.is_empty()
     }
@@ -234,6 +240,42 @@ impl Site {
         self.machines[host].programs.values().for_each(|process| process.signal(signal).unwrap());
     }
 
+    pub fn runs(&self, host: usize, unit: &str) -> bool {
+        self.machines[host].programs.contains_key(unit)
+    }
+
+    pub fn kill(&mut self, host: usize, unit: &str) {
+        self.machines[host].programs.remove(unit);
+    }
+
+    /// Stops one program of each of these hosts for a second.
+    pub fn stall(&self, hosts: &[usize], unit: &str) {
+        self.note(format_args!("{unit} stalls"));
+        let programs = hosts.iter().filter_map(|host| self.machines[*host].programs.get(unit));
+        programs.clone().for_each(|process| process.signal(Signal::SIGSTOP).unwrap());
+        std::thread::sleep(Duration::from_secs(1));
+        programs.for_each(|process| process.signal(Signal::SIGCONT).unwrap());
+    }
+
+    /// Shuts hosts down together, and starts what ran there, with an empty `/run` and new interfaces for the clients.
+    pub fn reboot(&mut self, hosts: &[usize]) {
+        hosts.iter().for_each(|host| self.signal(*host, Signal::SIGTERM));
+        let mut units = Vec::new();
+        for &host in hosts {
+            for (unit, mut process) in std::mem::take(&mut self.machines[host].programs) {
+                super::rounds::until("a program ends", || process.exit_status().unwrap().is_some());
+                units.push((host, unit));
+            }
+            self.hosts.wipe_run(host).unwrap();
+            if !self.machines[host].hindrances.contains(&Hindrance::MissingInterface) {
+                self.net().remove_clients_card(host).unwrap();
+                self.net().add_clients_card(host).unwrap();
+                self.set_cable(host);
+            }
+        }
+        units.iter().for_each(|(host, unit)| self.start(*host, unit));
+    }
+
     /// Ends all programs of the hosts at one moment, and drops what their disks had not synced.
     pub fn cut_power(&mut self, hosts: &[usize]) {
         hosts.iter().for_each(|host| self.signal(*host, Signal::SIGSTOP));
@@ -249,6 +291,7 @@ impl Site {
         hosts.iter().for_each(|host| self.machines[*host].away = away);
         let far = Vec::from_iter((0..self.machines.len()).filter(|host| self.machines[*host].away.is_some()));
         self.net().partition(&[&far]).unwrap();
+        hosts.iter().for_each(|host| self.set_cable(*host));
     }
 
     pub fn set_cuts(&mut self, cuts: Vec<(usize, usize)>) {
@@ -287,13 +330,27 @@ impl Site {
         self.hosts.folder.join(agent_dir(host)).join("vip-hook.yaml")
     }
 
-    /// Gives a host's agent this list of Sentinels. Returns whether it had another.
-    pub fn tell_agent(&self, host: usize, sentinels: &[&str]) -> bool {
+    /// Runs the agent's program on a host. Returns whether it has succeeded.
+    pub fn ask_agent(&self, host: usize, words: &[&str]) -> bool {
+        let (file, mut command) =
+            (self.agent_file(host), self.net().host(host).command(binaries::vip_hook().unwrap()));
+        command.current_dir(file.parent().unwrap()).env("REDOUBT_VIP_CONFIG", &file).args(words);
+        output_of(&mut command, "").inspect_err(|why| self.note(why)).is_ok()
+    }
+
+    /// Has a host's agent run with this list of Sentinels. Returns whether it did not before.
+    pub fn tell_agent(&mut self, host: usize, sentinels: &[&str]) -> bool {
         let (text, wanted) =
             (fs::read_to_string(self.agent_file(host)).unwrap(), format!("sentinels: {sentinels:?}"));
         let line = text.lines().find(|line| line.starts_with("sentinels:")).unwrap();
         if line != wanted {
             fs::write(self.agent_file(host), text.replace(line, &wanted)).unwrap();
+        }
+        if !self.runs(host, AGENT) {
+            self.start(host, AGENT);
+            return true;
+        }
+        if line != wanted {
             self.machines[host].programs[AGENT].signal(Signal::SIGHUP).unwrap();
         }
         line != wanted
