@@ -20,6 +20,8 @@ const OF_CLIENTS: &str = "address addresses announce-interval ca-cert-file cacer
     on-conflict on-quorum-loss password password-file port sentinel-password sentinel-password-file sentinel-user \
     sentinels tls user";
 const CHOICES: &str = "yes no true false hold release defend debug verbose notice warning";
+/// Of a longer list, only the items that come or go are shown.
+const LONGEST_LIST: usize = 40;
 const LONGEST_INTERFACE: usize = 15;
 
 /// A file's name, with the settings in which its two versions differ.
@@ -46,12 +48,25 @@ pub fn of_keys(name: &str, keys: &BTreeSet<Key>, old: &Files, new: &Files) -> St
         match [&before, &after].map(|file| value(key, &file.get(key), is_of_a_client)) {
             _ if !is_known && before.has(key) => "a line".into(),
             _ if !is_known => "a new line".into(),
-            [Some(old), Some(new)] if old != new => format!("{}: {old} -> {new}", key.name),
+            [Some(old), Some(new)] if old != new => format!("{}: {}", key.name, from_to(&old, &new)),
             _ if key.name == "user" && is_plain_name(&key.subject) => key.to_string(),
             _ => key.name.clone(),
         }
     });
     format!("{name} ({})", joined(shown, ", "))
+}
+
+fn from_to(old: &str, new: &str) -> String {
+    let gap = if old.contains(" / ") { " / " } else { " " };
+    let only_in = |one: &str, other: &str| {
+        joined(one.split(gap).filter(|it| !other.split(gap).any(|its| its == *it)), gap)
+    };
+    let (gone, added) = (only_in(old, new), only_in(new, old));
+    if old.len() <= LONGEST_LIST || gone == old || gone == added {
+        return format!("{old} -> {new}");
+    }
+    let parts = [("without", gone), ("with", added)].into_iter().filter(|(_, items)| !items.is_empty());
+    joined(parts.map(|(word, items)| format!("{word} {items}")), " and ")
 }
 
 /// The value of a setting with these lines, if it may be shown.

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use redoubt_admin::deployment::notes::SET_SIZE;
 use redoubt_admin::deployment::{Deployment, Member};
 use redoubt_admin::terminal::joined;
+use redoubt_admin::{Result, printable_error};
 use redoubt_wire::acl::PasswordHash;
 
 use super::changes;
@@ -73,6 +74,7 @@ impl Site {
 
     /// Takes other people's changes into the folder, wherever its operator has not changed the same part.
     pub fn merge(&mut self, seen: &Seen) {
+        let mut merged = BTreeSet::new();
         for machine in &self.machines {
             let Some(states) = self.states(seen, machine) else { continue };
             let (theirs, old) = (&machine.facts.files, &self.folder.hosts[&machine.host.name]);
@@ -92,11 +94,31 @@ impl Site {
                 }
                 if new.get(name) != old.get(name) {
                     taken.push(changes::of_file(name, old, &new));
+                    merged.extend(keys.into_iter().map(|key| (name.clone(), key)));
                 }
             }
             if !taken.is_empty() {
                 self.edits.push(format!("Take from {} into the folder: {}.", machine.host, taken.join(", ")));
                 self.folder.hosts.insert(machine.host.name.clone(), new);
+            }
+        }
+        merged.iter().for_each(|(name, key)| self.pass_on(name, key));
+    }
+
+    /// Gives new and emptied hosts a merged part of a file, if all other hosts agree in it.
+    fn pass_on(&mut self, name: &str, key: &Key) {
+        let (blank, used): (Vec<_>, Vec<_>) = self.machines.iter().partition(|it| it.facts.is_blank());
+        let models = used.iter().map(|it| self.folder.hosts[&it.host.name].clone());
+        let models = Vec::from_iter(models.filter(|own| own.contains_key(name)));
+        let values = BTreeSet::from_iter(models.iter().map(|own| seen::parts(own, name).remove(key)));
+        // One host alone does not show that the part is not about itself.
+        let ([model, _, ..], 1) = (&models[..], values.len()) else { return };
+        for machine in blank {
+            let own = self.folder.hosts.entry(machine.host.name.clone()).or_default();
+            if files::has_settings(name) {
+                files::edit(own, name, |file| file.copy(key, &files::settings(model, name)));
+            } else {
+                own.insert(name.into(), model[name].clone());
             }
         }
     }
@@ -107,7 +129,7 @@ impl Site {
         let mut all = Vec::new();
         for member in deployment.members() {
             let Some((machine, unit)) = self.place_of(member) else { continue };
-            if self.states(seen, machine).is_none() {
+            if !self.has_still_files(machine) {
                 continue;
             }
             let both = [&machine.facts.files, self.wanted(machine)];
@@ -136,14 +158,20 @@ impl Site {
         all
     }
 
-    /// A warning if files change on hosts of which this copy has no record.
-    pub fn unseen(&self, seen: &Seen) -> Option<String> {
+    /// A warning if files change on hosts of which this copy has no record. A merge is not possible then.
+    pub fn unseen(&self, seen: &Seen, merges: bool) -> Result<Option<String>> {
         let used = self.machines.iter().filter(|it| !it.facts.is_blank() && self.has_still_files(it));
         let unseen = used.filter(|it| self.states(seen, it).is_none() && !self.differing(it).is_empty());
         let hosts = joined(unseen.map(|it| &it.host), ", ");
-        (!hosts.is_empty()).then(|| {
-            format!("This copy of the folder has no record of {hosts} yet. Check that the plan undoes nobody's changes.")
-        })
+        let lack = format!("This copy of the folder has no record of {hosts} yet");
+        match (hosts.is_empty(), merges) {
+            (true, _) => Ok(None),
+            (false, false) => Ok(Some(format!("{lack}. Check that the plan undoes nobody's changes."))),
+            (false, true) => Err(printable_error!(
+                "{lack}, so --merge cannot tell your edits from those of others. `deploy --dry-run` lists both. Write theirs \
+                 into the folder, and leave --merge out."
+            )),
+        }
     }
 
     /// Notes all states in which the steps may leave the hosts. In a change of certificates they trust `all_authorities`.

@@ -47,8 +47,8 @@ impl Site {
         }
         let limit = |values: &Fields| values.get("maxmemory").and_then(|it| it.parse().ok()).unwrap_or(0);
         let is_tighter = dangers::is_lower(limit(&new), limit(&old)) || new.contains_key("maxmemory-policy");
-        let ends_file = new.get("appendonly").is_some_and(|value| value == "no");
-        let may_lose = (evicts && is_tighter) || ends_file;
+        // With another `appendonly` a node loads other files, which may be older.
+        let may_lose = (evicts && is_tighter) || new.contains_key("appendonly");
         Vec::from_iter((may_lose && !is_blank).then(|| {
             let names = redoubt_admin::terminal::joined(new.keys(), "`, `");
             Danger::Loss(format!("{address} does not answer, and might lose keys with the new `{names}`. Start it on its old files first."))

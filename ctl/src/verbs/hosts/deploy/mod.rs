@@ -110,8 +110,10 @@ pub fn run(ctl: &mut Ctl, args: &Arguments) -> Result {
     let mut run = Run { ctl, site: &site, ssh: &ssh };
     run.judge(deployment.as_ref(), &seen, &args.choices).map_err(Error::before_changes)?;
     let steps = site.plan(deployment.as_ref());
-    let lines = Vec::from_iter(steps.iter().map(|step| printable(&ssh.hide(&site.describe(step)))));
-    if steps.is_empty() {
+    let mut lines = Vec::from_iter(steps.iter().map(|step| printable(&ssh.hide(&site.describe(step)))));
+    let drops_copies = site.may_leave_copies(&steps, &seen, deployment.as_ref());
+    lines.extend(drops_copies.then(|| shards::DROP_COPIES.into()));
+    if lines.is_empty() {
         run.ctl.out.say("[OK] The hosts match the folder.");
     } else if run.ctl.agree_to(&lines)? {
         run.ctl.begin_steps();
@@ -119,7 +121,7 @@ pub fn run(ctl: &mut Ctl, args: &Arguments) -> Result {
         site.note_start(&mut seen, &run.all_authorities());
         run.remember(&seen);
         for (at, (step, line)) in steps.iter().zip(&lines).enumerate() {
-            run.ctl.out.say(format_args!(">>> Step {} of {}: {line}", at + 1, steps.len()));
+            run.ctl.out.say(format_args!(">>> Step {} of {}: {line}", at + 1, lines.len()));
             run.note_placement(step, &mut seen);
             if let Err(why) = lease::check().and_then(|()| run.take(step)) {
                 let why = ssh.hide(&why.to_string());
@@ -129,12 +131,17 @@ pub fn run(ctl: &mut Ctl, args: &Arguments) -> Result {
             }
         }
     }
-    run.ctl.out.record("plan", lines);
+    run.ctl.out.record("plan", &lines);
     site.news().iter().for_each(|line| run.ctl.out.say(printable(line)));
     if run.ctl.dry_run {
         return Ok(());
     }
-    run.drop_stale_copies(&seen.placements)?;
+    if drops_copies {
+        run.ctl.out.say(format_args!(">>> Step {0} of {0}: {1}", lines.len(), shards::DROP_COPIES));
+        if let Err(why) = run.drop_stale_copies(&seen.placements) {
+            run.ctl.out.warn(format!("Those files stay. {why}"));
+        }
+    }
     run.remember(&site.seen_at_end());
     report(ctl)
 }
@@ -325,14 +332,15 @@ impl Run<'_> {
         let (site, out) = (self.site, &self.ctl.out);
         if let Some(now) = deployment {
             refuse(site.signs_of_age(now))?;
-            refuse(site.lack_of_room(now))?;
+            refuse(site.lack_of_masters(now).or_else(|| site.lack_of_room(now)))?;
         }
         if !choices.overwrite {
             let mut undone = site.foreign_edits(seen, choices.merge);
             undone.extend(deployment.into_iter().flat_map(|now| site.foreign_commands(seen, now)));
             refuse(undone.iter().map(|line| self.ssh.hide(line)))?;
-            site.unseen(seen).into_iter().for_each(|warning| out.warn(warning));
         }
+        let copies = deployment.and_then(|now| site.loss_of_copies(now));
+        site.unseen(seen, choices.merge)?.into_iter().chain(copies).for_each(|warning| out.warn(warning));
         let mut losses = Vec::new();
         for danger in site.dangers(deployment) {
             match danger {

@@ -220,6 +220,8 @@ impl Site {
             && let Some(at) = steps.iter().position(|step| matches!(step, Step::Remove(_)))
         {
             steps.insert(at, Step::Shrink(now.serving().count() - surplus));
+            // The emptied masters become replicas once it is known which shards lack one.
+            steps.push(Step::Join);
         }
         let moves_masters = steps.iter().any(|step| matches!(step, Step::Remove(_) | Step::Join));
         let is_raised =

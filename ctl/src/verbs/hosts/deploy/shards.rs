@@ -9,7 +9,7 @@ use redoubt_admin::deployment::{Deployment, Mode, Node};
 use redoubt_admin::terminal::{joined, printable};
 
 use super::Run;
-use super::plan::{Site, Step, is_lopsided};
+use super::plan::{Site, Step};
 use crate::folder::files;
 use crate::folder::seen::{Place, Placement, Seen};
 use crate::table::size;
@@ -18,6 +18,9 @@ use crate::verbs::maintenance::until_whole;
 
 /// A placement that is older than this proves nothing about a file.
 const PLACEMENT_LIFE_MS: u64 = 6 * 3_600_000;
+/// The last line of a plan in which replicas may change their shards.
+pub const DROP_COPIES: &str =
+    "If a replica has changed its shard, delete the copy of its former shard that it has set aside.";
 
 impl Site {
     /// The masters whose slots have to move, so that each shard has two nodes on the hosts that stay.
@@ -26,24 +29,74 @@ impl Site {
         if deployment.mode != Mode::Cluster || self.folder.former_hosts().is_empty() {
             return Vec::new();
         }
-        let names = self.machines.iter().flat_map(|machine| self.wanted(machine).keys());
-        let nodes = names.filter_map(|name| files::port_of(name)).count();
         // The smallest shards go, so a run goes on with those that an earlier one has begun to empty.
         let mut masters = Vec::from_iter(deployment.serving());
         masters
             .sort_by_key(|it| (deployment.shards[it.shard].slots.len(), self.place_of(&it.member).is_some()));
-        masters.truncate(masters.len().saturating_sub((nodes / 2).max(1)));
+        masters.truncate(masters.len().saturating_sub((self.node_count() / 2).max(1)));
         masters
     }
 
-    /// Why the slots of those masters must not move. Their keys may be in one slot, so each other shard needs room for all.
+    fn node_count(&self) -> usize {
+        let names = self.machines.iter().flat_map(|machine| self.wanted(machine).keys());
+        names.filter_map(|name| files::port_of(name)).count()
+    }
+
+    /// Why the shards that would be left are too few. Without in-sync sets, a majority of the masters elects a successor.
+    pub fn lack_of_masters(&self, deployment: &Deployment) -> Option<String> {
+        let surplus = self.surplus_masters(deployment).len();
+        let has_sets = deployment.serving().all(|master| deployment.has_set(master));
+        (surplus > 0 && deployment.serving().count() - surplus < 3 && !has_sets).then(|| {
+            "The hosts that stay have too few nodes for three shards with a replica each, and without in-sync sets fewer \
+             shards cannot fail over. Add a host first.".into()
+        })
+    }
+
+    /// A warning if all shards have several replicas, and some will have fewer.
+    pub fn loss_of_copies(&self, deployment: &Deployment) -> Option<String> {
+        let before = deployment.serving().map(|master| deployment.nodes_of(master.shard).count()).min()?;
+        let after = (self.node_count() / deployment.serving().count()).max(2);
+        (deployment.mode == Mode::Cluster && !self.leaving.is_empty() && after < before).then(|| {
+            format!("Each shard has {before} nodes. With the hosts that stay, some will have only {after}.")
+        })
+    }
+
+    fn may_move_replicas(&self, step: &Step<'_>) -> bool {
+        let is_running_cluster = self.folder.blueprint.sentinels.is_none() && !self.is_new();
+        is_running_cluster && matches!(step, Step::Shrink(_) | Step::Remove(_) | Step::Join | Step::Settle)
+    }
+
+    /// Whether these steps may leave a stale copy, or those of an interrupted run have left one.
+    pub fn may_leave_copies(&self, steps: &[Step<'_>], seen: &Seen, deployment: Option<&Deployment>) -> bool {
+        let is_moving = |node: &Node| !node.acts_as_master() && !node.member.info.is_linked();
+        let has_file = |now: &Deployment| {
+            now.nodes.iter().any(|it| is_moving(it) || !it.member.info.aside_file.is_empty())
+        };
+        let has_left_one = !seen.placements.is_empty() && deployment.is_some_and(has_file);
+        has_left_one || steps.iter().any(|step| self.may_move_replicas(step))
+    }
+
+    /// Whether a node that stays could not take so many bytes more, by its limit or else by its host's memory.
+    fn is_too_small(&self, deployment: &Deployment, node: &Node, more: u64) -> bool {
+        let Some((machine, _)) = self.place_of(&node.member) else { return false };
+        let neighbours = deployment.nodes.iter().filter(|it| it.member.host == node.member.host);
+        match node.number("maxmemory") {
+            0 => is_nearly_full(
+                neighbours.map(used_bytes).fold(more, u64::saturating_add),
+                machine.facts.memory_bytes,
+            ),
+            limit => is_nearly_full(used_bytes(node).saturating_add(more), limit),
+        }
+    }
+
+    /// Why the slots of the surplus masters must not move. Their keys may be in one slot, so each other shard needs room for all.
     pub fn lack_of_room(&self, deployment: &Deployment) -> Option<String> {
         let surplus = self.surplus_masters(deployment);
         let used = |master: &Node| deployment.nodes_of(master.shard).map(used_bytes).max().unwrap_or(0);
         let moving = surplus.iter().map(|master| used(master)).reduce(u64::saturating_add)?;
-        let mut staying = deployment.serving().filter(|master| !surplus.contains(master));
-        let full =
-            staying.find(|it| is_nearly_full(used(it).saturating_add(moving), it.number("maxmemory")))?;
+        let mut staying =
+            deployment.nodes.iter().filter(|it| !surplus.contains(&deployment.master_of(it.shard)));
+        let full = staying.find(|node| self.is_too_small(deployment, node, moving))?;
         let weights = joined(surplus.iter().filter_map(|it| Some(format!("--weight {}=0", it.id?))), " ");
         Some(format!(
             "The hosts that stay have too few nodes for a replica in each shard, and with fewer shards {0} might lack room \
@@ -73,10 +126,7 @@ impl Run<'_> {
 
     /// Notes where the nodes are, if this step may give a replica another shard. Without a note, its file stays.
     pub fn note_placement(&self, step: &Step<'_>, seen: &mut Seen) {
-        let may_move = matches!(step, Step::Shrink(_) | Step::Remove(_) | Step::Join | Step::Settle);
-        let is_running_cluster = self.site.folder.blueprint.sentinels.is_none() && !self.site.is_new();
-        if may_move
-            && is_running_cluster
+        if self.site.may_move_replicas(step)
             && let Ok(now) = self.ctl.survey()
         {
             let unix_ms = redoubt_history::unix_ms();
@@ -88,11 +138,8 @@ impl Run<'_> {
 
     /// Deletes the files in which replicas have set aside their copies of other shards.
     pub fn drop_stale_copies(&self, earlier: &[Placement]) -> Result {
-        if earlier.is_empty() {
-            return Ok(());
-        }
         let now = until_whole(self.ctl, &[], |_| None)?;
-        if is_lopsided(&now) {
+        if now.hosts().iter().any(|host| !now.losses().of_host(host).is_harmless()) {
             return Ok(());
         }
         for node in &now.nodes {

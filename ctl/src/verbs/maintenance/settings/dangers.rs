@@ -34,6 +34,11 @@ pub fn of_node(deployment: &Deployment, node: &Node, new: &Fields) -> Vec<Danger
         all.push(if holder.keys() > 0 { Danger::Loss(text.into()) } else { Danger::Risk(text.into()) });
     }
     let ends_set = changes("target-sync-replicas") && after("target-sync-replicas") == "0";
+    if ends_set {
+        all.push(Danger::Risk(
+            "With `target-sync-replicas 0`, a failover can lose acknowledged writes.".into(),
+        ));
+    }
     if ends_set && deployment.needs_sets_to_fail_over() {
         let text = "Without in-sync sets, a cluster of fewer than three shards cannot fail over by itself.";
         all.push(Danger::Risk(text.into()));

@@ -59,12 +59,16 @@ fn a_plan_shows_old_and_new_values_and_begins_with_a_replica() {
     let mut site = site("sentinel --vip 10.0.0.100");
     in_folder(&mut site, NODE, "MaxMemory 1gb\ninclude /etc/redoubt/more");
     in_folder(&mut site, "more", "hz 20");
+    files::edit(site.folder.hosts.get_mut("10.0.0.2").unwrap(), CTL, |file| {
+        file.update("address", "10.0.0.4:26379")
+    });
     in_folder(&mut site, SENTINEL, "sentinel parallel-syncs mymaster 2");
     in_folder(&mut site, AGENT, "lease-ms: 900");
     let steps = site.plan(Some(&running(&site, ONE_SHARD, 1)));
     let first = site.describe(steps.iter().find(|step| matches!(step, Step::Reload(..))).unwrap());
     for part in [
         "On 10.0.0.2",
+        "(address: without 10.0.0.3:26379 and with 10.0.0.4:26379)",
         "maxmemory: 614mb -> 1gb",
         "more (hz: (none) -> 20)",
         "syncs: (none) -> 2",
@@ -111,8 +115,10 @@ fn a_colleagues_changes_are_refused_until_they_are_merged() {
         assert!(said.contains(part) && !said.contains("hz"), "{part}: {said}");
     }
     assert!(
-        site.foreign_edits(&Seen::default(), false).is_empty() && site.unseen(&Seen::default()).is_some()
+        site.foreign_edits(&Seen::default(), false).is_empty()
+            && site.unseen(&Seen::default(), false).unwrap().is_some()
     );
+    assert!(site.unseen(&Seen::default(), true).is_err() && site.unseen(&seen, true).is_ok());
 
     site.merge(&seen);
     assert!(site.foreign_edits(&seen, true).is_empty() && site.folder.hosts["10.0.0.1"].contains_key("more"));
@@ -126,6 +132,19 @@ fn a_colleagues_changes_are_refused_until_they_are_merged() {
     on_hosts(&mut site, NODE, "hz 30");
     site.merge(&seen);
     assert!(site.foreign_edits(&seen, true).concat().contains("(hz: 30 -> 20)"));
+}
+
+#[test]
+fn an_emptied_host_gets_what_a_colleague_has_given_all_others() {
+    let mut site = site("sentinel");
+    let seen = site.seen_at_end();
+    on_hosts(&mut site, NODE, "include /etc/redoubt/more");
+    on_hosts(&mut site, "more", "hz 20");
+    append(&mut site.machines[0].facts.files, NODE, "replica-priority 1");
+    site.machines[2].facts = Facts::default();
+    site.merge(&seen);
+    let file = includes::settings(&site.folder.hosts["10.0.0.3"], NODE);
+    assert!(file.has("hz") && !file.has("replica-priority"));
 }
 
 #[test]
@@ -153,7 +172,7 @@ fn neither_an_interrupted_run_nor_an_emptied_host_passes_for_a_colleague() {
 #[test]
 fn an_edit_undoes_only_this_folders_own_commands() {
     let mut site = site("sentinel");
-    let (mut seen, mut now) = (site.seen_at_end(), running(&site, ONE_SHARD, 1));
+    let (mut seen, mut now) = (Seen::default(), running(&site, ONE_SHARD, 1));
     now.nodes[0].config.as_mut().unwrap().insert("maxmemory".into(), "1048576".into());
     now.nodes[0].member.info.config_differs = "maxmemory,user a".into();
     now.nodes[0].member.users = Some([("a".into(), "on #0123".into())].into());
@@ -192,6 +211,7 @@ fn settings_that_cost_data_are_told_from_those_that_do_not() {
         ("appendonly no", 100, "{Loss"),
         ("appendonly no\nsave 60 1", 100, "{}"),
         ("cluster-node-timeout 5", 100, "milliseconds"),
+        ("target-sync-replicas 0", 100, "acknowledged writes"),
         ("target-sync-replicas 0", 100, "cannot fail over"),
     ] {
         // The lines are for one replica, and in an included file.
@@ -208,6 +228,10 @@ fn settings_that_cost_data_are_told_from_those_that_do_not() {
     let mut site = site("sentinel");
     in_folder(&mut site, NODE, "maxmemory 50mb");
     assert!(site.dangers(None).is_empty());
+    for (line, count) in [("appendonly no", 3), ("appendonly yes", 0)] {
+        on_hosts(&mut site, NODE, line);
+        assert_eq!(site.dangers(None).len(), count);
+    }
     in_folder(&mut site, NODE, "maxmemory-policy allkeys-lru");
     in_folder(&mut site, SENTINEL, "sentinel down-after-milliseconds mymaster 5");
     let found = format!("{:?}", site.dangers(None));
@@ -257,10 +281,26 @@ fn a_cluster_that_loses_a_host_gets_fewer_shards_if_they_have_room() {
     let shards = pairs.each_ref().map(|pair| &pair[..]);
     let now = running(&site, &shards, 100);
     assert_eq!(site.surplus_masters(&now), [now.master_of(3)]);
-    assert!(site.plan(Some(&now)).windows(2).any(|two| matches!(two, [Step::Shrink(3), Step::Remove(_)])));
+    assert!(
+        site.plan(Some(&now))
+            .windows(3)
+            .any(|it| matches!(it, [Step::Shrink(3), Step::Remove(_), Step::Join]))
+    );
     assert_eq!(site.lack_of_room(&now), None);
     assert!(site.lack_of_room(&running(&site, &shards, 200)).unwrap().contains("might lack room"));
     assert!(site.surplus_masters(&running(&site, &shards[..3], 200)).is_empty());
+    assert!(site.may_leave_copies(&site.plan(Some(&now)), &Seen::default(), Some(&now)));
+    assert!(!site.may_leave_copies(&[], &Seen::default(), Some(&now)));
+
+    on_hosts(&mut site, NODE, "maxmemory 0");
+    site.machines[0].facts.memory_bytes = 1 << 30;
+    assert_eq!([200, 400].map(|mb| site.lack_of_room(&running(&site, &shards, mb)).is_some()), [false, true]);
+
+    let threes = [1, 2, 3].map(|port| [(1, port), (2, port), (4, port)]);
+    assert!(site.loss_of_copies(&running(&site, &threes.each_ref().map(|it| &it[..]), 1)).is_some());
+    assert_eq!([site.loss_of_copies(&now), site.lack_of_masters(&now)], [None, None]);
+    site.machines.pop();
+    assert!(site.lack_of_masters(&now).is_some());
 }
 
 #[test]
