@@ -195,7 +195,7 @@ fn file_in(folder: &Path) -> Result<PathBuf> {
 fn password_in(file: &Path) -> Result<String> {
     let text = redoubt_wire::input::read_text(file)
         .map_err(|why| error!("Cannot read {}: {why}", file.display()))?;
-    match Vec::from_iter(text.trim_start_matches('\u{feff}').lines())[..] {
+    match Vec::from_iter(redoubt_wire::input::password_text(&text, file).lines())[..] {
         [password] if !password.is_empty() => Ok(password.into()),
         _ => Err(error!("{} has to hold one line, with the password.", file.display())),
     }
@@ -216,9 +216,14 @@ mod tests {
         let file = folder.path().join("ctl.conf");
         std::fs::write(&file, "password-file secret\nsentinel-password-file secret").unwrap();
         assert!(Access::load(Some(&file)).is_err());
-        for (text, is_valid) in
-            [("a b", true), ("\u{feff}a b\r\n", true), ("", false), ("\n", false), ("a\nb", false)]
-        {
+        for (text, is_valid) in [
+            ("a b", true),
+            ("a b\n\n \n", true),
+            ("\u{feff}a b\r\n", true),
+            ("", false),
+            ("\n", false),
+            ("a\nb", false),
+        ] {
             std::fs::write(folder.path().join("secret"), text).unwrap();
             let read = Access::load(Some(&file))
                 .ok()

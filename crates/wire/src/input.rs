@@ -4,7 +4,7 @@
 //! memory, and with it the node that runs there.
 
 use std::fs::File;
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind, Read, Write};
 use std::path::Path;
 
 /// The maximum size of a file with configuration, users or JSON. 100,000 users take a third of it.
@@ -39,6 +39,20 @@ pub fn read_from(source: impl Read) -> io::Result<Vec<u8>> {
         return Err(io::Error::new(ErrorKind::FileTooLarge, text));
     }
     Ok(bytes)
+}
+
+/// The text of a password file without its byte order mark, and without the line end and the blank lines after it.
+///
+/// A password may end with a space, so that stays. But it is seldom meant, and standard error gets a warning.
+pub fn password_text<'a>(text: &'a str, file: &Path) -> &'a str {
+    let text = text.trim_start_matches('\u{feff}');
+    let visible = text.trim_end().len();
+    let password = &text[..text[visible..].find(['\r', '\n']).map_or(text.len(), |spaces| visible + spaces)];
+    if password.len() > visible {
+        let warning = "ends with white space, which counts as a part of it. Remove that if logins fail.";
+        drop(writeln!(io::stderr(), "[WARNING] The password in {} {warning}", file.display()));
+    }
+    password
 }
 
 /// Checks how deeply a YAML text nests its brackets, before the parser sees it.

@@ -256,7 +256,7 @@ fn read_password(path: &Path) -> Result<String, String> {
     let mut text = String::new();
     let file = std::fs::File::open(path).map_err(|e| e.to_string())?;
     file.take(MAX_PASSWORD_FILE).read_to_string(&mut text).map_err(|e| e.to_string())?;
-    let line = text.lines().next().unwrap_or_default();
+    let line = redoubt_wire::input::password_text(&text, path).lines().next().unwrap_or_default();
     if line.is_empty() || line.len() > 512 {
         return Err("expected a password of 1 to 512 bytes in the first line".into());
     }

@@ -68,8 +68,8 @@ fn read(name: &Path, named_in: &Path) -> Result<Vec<u8>, String> {
         credential.filter(|path| path.exists()).unwrap_or_else(|| from_start(named_in).with_file_name(name));
     let mut bytes = Vec::new();
     let outcome = File::open(&path).and_then(|file| file.take(MOST_BYTES as u64 + 1).read_to_end(&mut bytes));
-    let line = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
-    let line = line.strip_suffix(b"\n").map_or(line, |line| line.strip_suffix(b"\r").unwrap_or(line));
+    let text = String::from_utf8_lossy(&bytes);
+    let line = crate::input::password_text(&text, &path);
     let why = match outcome {
         Err(error) => format!("{}. Make it, and let this user read it", os_text(&error)),
         Ok(length) if length > MOST_BYTES => {
@@ -77,7 +77,7 @@ fn read(name: &Path, named_in: &Path) -> Result<Vec<u8>, String> {
         }
         // An empty password would let everybody in.
         Ok(_) if line.is_empty() => "it is empty. Write the password into it".into(),
-        Ok(_) if line.iter().any(|byte| b"\n\r\0".contains(byte)) || std::str::from_utf8(line).is_err() => {
+        Ok(_) if line.contains(['\n', '\r', '\0']) || std::str::from_utf8(&bytes).is_err() => {
             "it is not one line of UTF-8 text. Leave only the password in it".into()
         }
         Ok(_) => return Ok(line.into()),

@@ -78,9 +78,10 @@ fn a_password_file_has_one_line_that_no_error_shows() {
         filled.map(|all| all[0].to_line()).map_err(|error| error.to_string())
     };
     let lines = "requirepass-file pw\nconfig-read-only yes";
-    for good in ["hush hush", "hush hush\n", "\u{feff}hush hush\r\n"] {
+    for good in ["hush hush", "hush hush\n", "hush hush\n\n \t\r\n ", "\u{feff}hush hush\r\n"] {
         assert_eq!(read(good.as_bytes(), lines).unwrap(), "requirepass \"hush hush\"");
     }
+    assert_eq!(read(b"hush \n\n", lines).unwrap(), "requirepass \"hush \"");
     let long = "hush".repeat(2000);
     for (bad, why) in [
         (&b"\n"[..], "empty"),

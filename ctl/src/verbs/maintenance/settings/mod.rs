@@ -139,7 +139,7 @@ fn read_secret(ctl: &Ctl, file: Option<&Path>, what: &str) -> Result<String> {
                 .and_then(|file| file.take(LONGEST_SECRET_BYTES + 1).read_to_end(&mut bytes))
                 .map_err(|error| format!("Cannot read {}: {error}", file.display()))?;
             let text = String::from_utf8(decoded(&bytes).into_owned()).unwrap_or_default();
-            text.trim_end_matches(['\r', '\n']).to_owned()
+            redoubt_wire::input::password_text(&text, file).to_owned()
         }
         None if std::io::stdin().is_terminal() => {
             ctl.out.say(format_args!(">>> Type {what}, twice."));
