@@ -24,6 +24,12 @@ fn append(folder: &str, line: &str) -> String {
     format!("sed -i '$a {line}' {folder}/*/node-*.conf")
 }
 
+fn is_turned_off(site: &Site, host: usize) {
+    let on = "find /etc/systemd/system -type l -name 'redoubt-*.service'
+        systemctl list-units --no-legend --state=active 'redoubt-*.service'";
+    assert_eq!(site.machines[host].run(&["sh", "-ec", on]), "");
+}
+
 async fn all_nodes_have(site: &mut Site, name: &str, value: &str) {
     site.desk(&format!("redoubtctl config get {name} | grep -E ' {value} +all nodes'")).await;
 }
@@ -119,7 +125,7 @@ async fn replaced_host_returns(site: &mut Site) {
     site.terminals[4].repeat("redoubtctl status | grep 10.0.0.3:26379").await;
     let said = deploy(site, ":", "").await;
     assert!(!said.rsplit_once("MEMBER").unwrap().1.contains("10.0.0.3"), "{said}");
-    assert_eq!(site.machines[2].show("redoubt-sentinel", "UnitFileState"), "disabled");
+    is_turned_off(site, 2);
     assert!(deploy(site, ":", "--remove 10.0.0.3").await.contains("The hosts match"));
 }
 
@@ -137,7 +143,7 @@ fn with_booted_systemd_and_with_dpkg_and_with_sshd_a_cluster_shrinks_by_a_live_a
             assert!(deploy(site, ":", "--remove 10.0.0.3").await.contains("to 3 of the shards"));
             site.power_on().await;
             deploy(site, ":", "--remove 10.0.0.3").await;
-            assert_eq!(site.machines[2].show("redoubt-node@6379", "UnitFileState"), "disabled");
+            is_turned_off(site, 2);
             load.stop();
 
             // A file of unknown origin stays, and is no failure.
