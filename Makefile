@@ -16,6 +16,7 @@ PREFIX ?= /usr/local
 DESTDIR ?=
 SYSCONFDIR ?= /etc
 BINDIR ?= $(PREFIX)/bin
+LIBEXECDIR ?= $(PREFIX)/libexec
 UNITDIR ?= $(PREFIX)/lib/systemd/system
 SYSUSERSDIR ?= $(PREFIX)/lib/sysusers.d
 TMPFILESDIR ?= $(PREFIX)/lib/tmpfiles.d
@@ -51,10 +52,11 @@ UNITS := $(notdir $(wildcard $(addprefix configs/systemd/*.,service socket timer
 CONFIGURATION := node-6379.conf sentinel.conf
 EXAMPLES := $(CONFIGURATION:%=configs/systemd/%) configs/systemd/keep-vip.network.conf configs/vip/vip-hook.yaml
 # They lie as they do here, so that the links among them work.
-DOCUMENTATION := $(filter-out configs/lab/size,$(wildcard *.md docs/*.md configs/*/* configs/lab/size/*)) LICENSE
+DOCUMENTATION := $(filter-out configs/lab/size configs/systemd/data-guard,$(wildcard *.md docs/*.md configs/*/* configs/lab/size/*)) LICENSE
 
 # $(call put,mode,file,place): a file, with the paths of this installation in the place of the usual ones.
 put = sed -e 's|/usr/local/bin/|$(BINDIR)/|g' -e 's|/usr/local/share/doc/redoubt/|$(DOCDIR)/|g' \
+    -e 's|/usr/local/libexec/|$(LIBEXECDIR)/|g' \
     -e 's|/etc/redoubt|$(SYSCONFDIR)/redoubt|g' "$(2)" >"$(DESTDIR)$(3)" && chmod $(1) "$(DESTDIR)$(3)"
 
 .PHONY: all
@@ -113,13 +115,14 @@ install:
 	@for program in $(PROGRAMS:%="$(BUILD)/%"); do test -x "$$program" || \
 	    { echo "make install: there is no $$program: run 'make' first, or say BUILD=folder" >&2; exit 1; }; done
 	$(INSTALL) -d "$(DESTDIR)$(BINDIR)" "$(DESTDIR)$(UNITDIR)" "$(DESTDIR)$(SYSUSERSDIR)" \
-	    "$(DESTDIR)$(TMPFILESDIR)" "$(DESTDIR)$(DOCDIR)/examples"
+	    "$(DESTDIR)$(TMPFILESDIR)" "$(DESTDIR)$(DOCDIR)/examples" "$(DESTDIR)$(LIBEXECDIR)/redoubt"
 	$(INSTALL) -m 755 $(PROGRAMS:%="$(BUILD)/%") "$(DESTDIR)$(BINDIR)"
 	$(STRIP) $(PROGRAMS:%="$(DESTDIR)$(BINDIR)/%")
 	@# The agent writes the pages of the node and the Sentinel too.
 	for program in $(filter-out redoubt-node redoubt-sentinel,$(PROGRAMS)); do \
 	    "$(BUILD)/$$program" write-pages "$(DESTDIR)$(DATADIR)" || exit 1; done
 	for unit in $(UNITS); do $(call put,644,configs/systemd/$$unit,$(UNITDIR)/$$unit) || exit 1; done
+	$(call put,755,configs/systemd/data-guard,$(LIBEXECDIR)/redoubt/data-guard)
 	$(call put,644,configs/systemd/sysusers.conf,$(SYSUSERSDIR)/redoubt.conf)
 	$(call put,644,configs/systemd/tmpfiles.conf,$(TMPFILESDIR)/redoubt.conf)
 	for file in $(DOCUMENTATION); do \
@@ -145,4 +148,4 @@ uninstall:
 	        "$(DESTDIR)$(DATADIR)/bash-completion/completions/$$program.bash" \
 	        "$(DESTDIR)$(DATADIR)/zsh/site-functions/_$$program" \
 	        "$(DESTDIR)$(DATADIR)/fish/vendor_completions.d/$$program.fish"; done
-	rm -rf "$(DESTDIR)$(DOCDIR)"
+	rm -rf "$(DESTDIR)$(DOCDIR)" "$(DESTDIR)$(LIBEXECDIR)/redoubt"

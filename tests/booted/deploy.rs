@@ -264,8 +264,8 @@ async fn mishaps(mode: &'static str) {
         ))
         .await;
     let mut mistakes = vec![
-        ("cp {taken,redoubt-hosts}/10.0.0.3/tls/host.key", "10.0.0.3/tls of the folder"),
-        (": >redoubt-hosts/10.0.0.2/tls/ca.crt", "10.0.0.2/tls of the folder"),
+        ("cp {taken,redoubt-hosts}/10.0.0.3/tls/host.key", "On 10.0.0.3: /etc/redoubt/node-6379.conf"),
+        (": >redoubt-hosts/10.0.0.2/tls/ca.crt", "On 10.0.0.2: /etc/redoubt/node-6379.conf"),
         ("sed -i '$a user default reset on >other ~* +@all' redoubt-hosts/*/node-*.conf", "Undo that edit"),
     ];
     if mode == SENTINELS {
@@ -476,7 +476,11 @@ fn with_booted_systemd_and_with_dpkg_and_with_sshd_other_layouts_are_set_up_and_
 
 /// Checks the refusals of `deploy` on a running deployment, and that it shows no secret.
 pub async fn guards(site: &mut Site) {
-    site.refuses(&format!("{} --out other && {DEPLOY} other", init(CLUSTER)), "of another deployment").await;
+    site.refuses(
+        &format!("{} --out other && {DEPLOY} other", init(CLUSTER)),
+        "a host can belong to only one",
+    )
+    .await;
     // The mistake is in an included file, and comes after a good change.
     site.desk("cd redoubt-hosts/10.0.0.1; echo 'hz 11' >>node-6379.conf; echo 'include /etc/redoubt/more' >>node-6380.conf
          echo 'maxmemory much' >more; cd ../..").await;

@@ -15,5 +15,6 @@ mod recipe;
 mod services;
 mod site;
 mod terminal;
+mod trials;
 mod units;
 mod virtual_ip;

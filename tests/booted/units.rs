@@ -101,6 +101,7 @@ fn with_make_everything_is_installed_and_configuration_is_never_overwritten() {
         "usr/lib/systemd/system/redoubt-sentinel.service",
         "usr/lib/systemd/system/redoubt-vip-agent.service",
         "usr/lib/systemd/system/redoubt-vip-agent.socket",
+        "usr/libexec/redoubt/data-guard",
         "usr/lib/sysusers.d/redoubt.conf",
         "usr/lib/tmpfiles.d/redoubt.conf",
         "usr/share/doc/redoubt/README.md",
@@ -218,6 +219,7 @@ fn units(scratch: &Scratch) -> Vec<PathBuf> {
         let name = path.file_name().unwrap().to_str().unwrap().replace("@.", "@6379.");
         let program = text.lines().find_map(|line| line.strip_prefix("ExecStart=")?.split(' ').next());
         let text = program.map_or(text.clone(), |program| text.replace(program, "/bin/true"));
+        let text = text.replace("/usr/local/libexec/redoubt/data-guard", "/bin/true");
         let unit = folder.join(name);
         fs::write(&unit, text).unwrap();
         units.push(unit);
@@ -253,7 +255,8 @@ fn the_units_run_no_program_that_a_host_may_lack() {
         let text = fs::read_to_string(file.unwrap().path()).unwrap_or_default();
         for line in text.lines().filter(|line| line.starts_with("Exec")) {
             let program = line.split(['=', ' ']).nth(1).unwrap();
-            assert!(program.contains("/bin/redoubt") || program.ends_with("/bin/sh"), "{line}");
+            let is_ours = program.contains("/bin/redoubt") || program.contains("/libexec/redoubt/");
+            assert!(is_ours || program.ends_with("/bin/sh"), "{line}");
         }
     }
 }

@@ -12,6 +12,7 @@ pub mod seen;
 pub mod settings;
 pub mod texts;
 pub mod virtual_ip;
+pub mod volume;
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};

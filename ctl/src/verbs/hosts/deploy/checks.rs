@@ -7,6 +7,7 @@ use redoubt_admin::terminal::joined;
 use redoubt_wire::directives::memory;
 
 use super::facts::Facts;
+use super::network::placements;
 use super::packages::is_classic;
 use super::plan::{Leaver, Machine, Site, Unit};
 use crate::folder::files::{self, CTL, Files, TRUSTED};
@@ -16,10 +17,6 @@ use crate::table::size;
 
 /// `status` objects to clocks that are further apart.
 const MOST_SKEW_SECS: u64 = 10;
-const LEAST_DISK_BYTES: u64 = 256 << 20;
-/// With another value of these, a member would start without its data or its role.
-const PLACES: [&str; 6] =
-    ["dir", "dbfilename", "appenddirname", "appendfilename", "cluster-config-file", "cluster-enabled"];
 
 /// Whether a host's files are of the folder's deployment. They have to share its first revision, or else a secret or an
 /// authority if there are any. Two deployments may have the same company's authority, so the files also have to name
@@ -53,7 +50,7 @@ pub fn has_link(link: &str) -> String {
 
 /// Why a host must not get the folder's files at all.
 pub fn stranger(folder: &Folder, Machine { host, facts }: &Machine) -> Option<String> {
-    let fix = "If the data may go, stop its services, and move /etc/redoubt/* and /var/lib/redoubt away.";
+    let fix = "If the data may go, stop its services, and move /etc/redoubt/*, /var/lib/redoubt and what is in any `dir` away.";
     if facts.is_removed {
         Some(format!("{host} was removed from a deployment, and still has its data. {fix}"))
     } else if has_same_origin(folder, facts) != Some(false)
@@ -64,7 +61,7 @@ pub fn stranger(folder: &Folder, Machine { host, facts }: &Machine) -> Option<St
         ))
     } else if (facts.is_configured() || !facts.is_blank()) && !is_ours(folder, facts) {
         Some(format!(
-            "{host} has files or data of another deployment. Use that one's folder, or `redoubtctl rebuild`. {fix}"
+            "{host} has files or data of another deployment, and a host can belong to only one, whatever the ports. Choose other hosts, use that one's folder, or `redoubtctl rebuild`. {fix}"
         ))
     } else if !host.address.is_loopback()
         && !facts.addresses.is_empty()
@@ -98,11 +95,19 @@ impl Site {
     /// All that is wrong with the hosts.
     pub fn objections(&self) -> Vec<String> {
         let mut all = self.folder.unread.clone();
+        all.extend(self.loss_of_all_volumes());
         if self.is_new() {
             all.extend(self.obstacles_to_founding());
         }
         for machine in &self.machines {
             let mut own = Vec::from_iter(self.lack_of_programs(&machine.facts));
+            own.extend(self.misfits_of_volumes(machine));
+            // A pulled cable holds up no other change. The rehearsal warns of it.
+            if machine.facts.is_blank()
+                || placements(&machine.facts.files) != placements(self.wanted(machine))
+            {
+                own.extend(self.misfits_of_interfaces(machine));
+            }
             own.extend(self.misfits_of_files(machine));
             own.extend(self.misfits_of_virtual_ip(machine));
             if machine.facts.is_blank() {
@@ -129,14 +134,9 @@ impl Site {
     }
 
     fn obstacles_to_founding(&self) -> Vec<String> {
-        let mut all = Vec::from_iter(self.leaving.iter().filter(|it| it.may_have_data).map(|Leaver { host, .. }| {
+        Vec::from_iter(self.leaving.iter().filter(|it| it.may_have_data).map(|Leaver { host, .. }| {
             format!("{host} is to leave, and all other hosts are empty. Take a backup from it, shut it down, deploy, and restore the backup. If it never was a member, move its files out of the folder.")
-        }));
-        let is_taken = self.machines.iter().any(|machine| machine.facts.hears_virtual_ip);
-        all.extend(self.folder.blueprint.virtual_ip().filter(|_| is_taken).map(|ip| {
-            format!("A machine answers at the virtual IP {} already. Free that address, or run `init` with an unused one.", ip.address)
-        }));
-        all
+        }))
     }
 
     fn lack_of_programs(&self, facts: &Facts) -> Option<String> {
@@ -187,11 +187,6 @@ impl Site {
             if let Some(link) = facts.links.iter().find(|link| std::path::Path::new(name).starts_with(link)) {
                 all.push(has_link(link));
             }
-            let (present, new) = (facts.settings(name), files::settings(wanted, name));
-            let changes = |key: &&str| !facts.is_blank() && present.value(*key) != new.value(*key);
-            all.extend(PLACES.into_iter().filter(changes).map(|key| {
-                format!("would not find its data with the new `{key}` in {name}. Move them, and change that line on the host, while the member is stopped.")
-            }));
         }
         all
     }
@@ -216,26 +211,12 @@ impl Site {
                 "has {has} of memory, and its nodes may take {needed}. Lower `maxmemory` in its files."
             ));
         }
-        if facts.free_disk_bytes < LEAST_DISK_BYTES {
-            all.push(format!(
-                "has only {} free for /var/lib/redoubt. Make room.",
-                size(facts.free_disk_bytes)
-            ));
-        }
         let skew = |other: &&Machine| other.facts.clock_ahead_secs.abs_diff(facts.clock_ahead_secs);
         if let Some(other) = self.machines.iter().find(|other| skew(other) > MOST_SKEW_SECS) {
             all.push(format!(
                 "and {} have clocks that are {} s apart. Set them by NTP.",
                 other.host,
                 skew(&other)
-            ));
-        }
-        let interface = files::settings(self.wanted(machine), files::AGENT).value("interface");
-        if let Some(name) = interface.filter(|name| !facts.interfaces.contains(name)) {
-            all.push(format!(
-                "has no interface {name}. Write one of {} into its {}.",
-                facts.interfaces.join(", "),
-                files::AGENT
             ));
         }
         all

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use redoubt_admin::terminal::printable;
 use redoubt_admin::{Result, error};
 
+use super::network::Network;
 use super::ssh::Ssh;
 use crate::folder::files::{self, CTL, Files};
 use crate::folder::settings::Settings;
@@ -19,15 +20,23 @@ pub struct Facts {
     pub version: String,
     pub is_from_sources: bool,
     pub memory_bytes: u64,
-    pub free_disk_bytes: u64,
+    /// The free space for each folder that was asked about.
+    pub free_bytes: BTreeMap<String, u64>,
+    /// Those of these folders that have data.
+    pub filled: BTreeSet<String>,
     pub clock_ahead_secs: i64,
     pub addresses: Vec<IpAddr>,
     pub interfaces: Vec<String>,
+    pub networks: Vec<Network>,
     pub listening: BTreeSet<u16>,
     /// The ports of other hosts that neither take nor refuse a connection from this one.
     pub silent: Vec<String>,
-    /// Some machine has the virtual IP. This is asked only before the first start.
-    pub hears_virtual_ip: bool,
+    /// A change is not proven yet, and the host still has what it replaced.
+    pub is_on_trial: bool,
+    /// That change includes the agent's file.
+    pub has_agent_on_trial: bool,
+    /// A node has had data here at some start.
+    pub had_data: bool,
     pub has_data: bool,
     /// `deploy` has taken the host out of a deployment, and its data are still there.
     pub is_removed: bool,
@@ -40,9 +49,9 @@ pub struct Facts {
 }
 
 impl Facts {
-    /// Asks a host. It also tries the `peers`, each of which is `ADDRESS/PORT`.
-    pub fn of(ssh: &Ssh, host: &str, peers: &[String]) -> Result<Facts> {
-        let action = Vec::from_iter(["facts"].into_iter().chain(peers.iter().map(String::as_str)));
+    /// Asks a host. It also tries each `ADDRESS/PORT` among the `places`, and looks at each `/FOLDER`.
+    pub fn of(ssh: &Ssh, host: &str, places: &[String]) -> Result<Facts> {
+        let action = Vec::from_iter(["facts"].into_iter().chain(places.iter().map(String::as_str)));
         let said = ssh.run(host, &action, &[])?;
         Facts::parse(&said, (redoubt_history::unix_ms() / 1000) as i64).ok_or_else(|| {
             error!("{} has not described itself. Check that --ssh leads to a shell there.", printable(host))
@@ -65,7 +74,12 @@ impl Facts {
                 "version" => facts.version = value.into(),
                 "from-sources" => facts.is_from_sources = true,
                 "memory" => facts.memory_bytes = bytes()?,
-                "disk" => facts.free_disk_bytes = bytes()?,
+                "disk" => drop(facts.free_bytes.insert(more.into(), bytes()?)),
+                "filled" => drop(facts.filled.insert(value.into())),
+                "had-data" => facts.had_data = true,
+                "agent-on-trial" => facts.has_agent_on_trial = true,
+                "on-trial" => facts.is_on_trial = true,
+                "networks" => facts.networks = value.lines().filter_map(Network::parse).collect(),
                 "addresses" => facts.addresses = words.filter_map(|word| word.parse().ok()).collect(),
                 "interfaces" => facts.interfaces = words.map(String::from).collect(),
                 "listening" => {

@@ -2,6 +2,7 @@
 # What `redoubtctl deploy` does on a host, as root. It sends this text, a call of `run`, and the contents of files to the
 # input of a shell. An action begins only when all of that has arrived, and then goes on to its end even without the
 # connection. So a `deploy` that is killed leaves no member stopped, and no file copied but not loaded.
+# `trial.sh` and `packages.sh` are sent with it.
 export LC_ALL=C PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 etc=/etc/redoubt lib=/var/lib/redoubt
 umask 077
@@ -10,7 +11,7 @@ umask 077
 run() {
     local size count=0 status
     trap '' HUP
-    work=$(mktemp -d -p "$([[ $2 = install_packages ]] && echo /var/tmp || echo /run)") || return
+    work=$(mktemp -d -p "$([[ $2 = install_packages || "$2 ${3-}" = 'rehearse yes' ]] && echo /var/tmp || echo /run)") || return
     trap 'rm -rf "$work"' EXIT
     for size in $1; do
         head -c "$size" >"$work/$count" && [[ $(stat -c %s "$work/$count") = "$size" ]] || return
@@ -23,19 +24,35 @@ run() {
     return $status
 }
 
+fail() { echo "$*" >&2; exit 1; }
+
 take_turn() {
-    flock -w 120 9 || { echo "An earlier action still holds /run/redoubt-deploy.lock. See 'systemctl list-jobs'." >&2; exit 1; }
+    flock -w 120 9 || fail "An earlier action still holds /run/redoubt-deploy.lock. See 'systemctl list-jobs'."
 }
+
+# units STATE,...: the members and the agent that are in one of these states.
+units() {
+    systemctl list-units --plain --no-legend --state "$1" 'redoubt-node@*.service' redoubt-{sentinel,vip-agent}.service |
+        sed 's/\.service .*//'
+}
+
+program_of() { readlink "/proc/$(systemctl show -P MainPID "$1")/exe"; }
+
+# The programs' user may write into $etc, so root follows no link in it.
+read_file() { dd if="$etc/$1" iflag=nofollow,nonblock status=none; }
+
+first_data() { find -L "$@" -name lost+found -prune -o -type f -size +0 -print -quit 2>/dev/null; }
 
 fact() { printf '%s\0%s\0%s\0' "$1" "$2" "${3-}"; }
 
-# facts ADDRESS/PORT...: describes the host, and names those of the ports that are silent.
+# facts ADDRESS/PORT... /FOLDER...: describes the host and these folders, and names those of the ports that are silent.
 facts() {
-    local file unit pid peer folders
+    local file unit program peer folder folders=()
     # The user's login scripts may have printed something before.
     printf '\0'
-    [[ -d /run/systemd/system ]] || { echo "It does not run systemd." >&2; exit 1; }
+    [[ -d /run/systemd/system ]] || fail "It does not run systemd."
     for peer; do
+        if [[ $peer = /* ]]; then folders+=("$peer"); continue; fi
         { timeout 5 bash -c ": </dev/tcp/$peer" 2>&1 || echo failed; } | tr -d '\n' | grep -qv refused && fact silent "$peer" &
     done
     wait
@@ -44,31 +61,33 @@ facts() {
     fact version "$(redoubt-node --version | cut -d' ' -f2)"
     [[ ! -e /usr/local/bin/redoubt-node ]] || fact from-sources yes
     fact memory "$(awk '$1 == "MemTotal:" { print $2 }' /proc/meminfo)"
-    fact disk "$(df -k --output=avail "$([[ -d $lib ]] && echo $lib || echo /var/lib)" | tail -n 1)"
+    for folder in "${folders[@]}"; do
+        [[ -z $(first_data "$folder") ]] || fact filled "$folder"
+        file=$folder
+        until [[ -e $file ]]; do file=$(dirname "$file"); done
+        fact disk "$(df -k --output=avail "$file" | tail -n 1)" "$folder"
+    done
+    fact networks "$(ip -o address | awk '{ print $2, $4 }')"
     fact addresses "$(hostname -I)"
     fact interfaces "$(awk -F: 'NF == 2 { print $1 }' /proc/net/dev)"
     fact listening "$(cat /proc/net/tcp /proc/net/tcp6 | awk '$4 == "0A" { sub(/.*:/, "", $2); print $2 }')"
-    mapfile -t folders < <(find $etc/ -type f -exec sed -nE 's|^\s*dir\s+"?(/[^"]*[^"[:space:]]).*|\1|Ip' {} +)
-    fact data "$(find -L $lib "${folders[@]}" -type f -size +0 -print -quit)"
+    mapfile -t -O ${#folders[@]} folders < <(find $etc/ -type f -exec sed -nE 's|^\s*dir\s+"?(/[^"]*[^"[:space:]]).*|\1|Ip' {} +)
+    fact data "$(first_data $lib "${folders[@]}")"
     [[ ! -e $lib/removed ]] || fact removed yes
-    for unit in $(systemctl list-units --plain --no-legend 'redoubt-*.service' | cut -d' ' -f1); do
-        pid=$(systemctl show -P MainPID "$unit")
-        [[ $pid = 0 ]] || fact runs "${unit%.service}" "$(readlink "/proc/$pid/exe")"
-        ! systemctl -q is-enabled "$unit" || fact enabled "${unit%.service}"
+    ! compgen -G "$etc/node-*.had-data" >/dev/null || fact had-data yes
+    [[ ! -d ${trial:?} && ! -e ${taken_back:?} ]] || fact on-trial yes
+    [[ ! -e $trial/new/vip-hook.yaml ]] || fact agent-on-trial yes
+    for unit in $(units active,reloading,activating,deactivating,failed); do
+        ! program=$(program_of "$unit") || fact runs "$unit" "$program"
+        ! systemctl -q is-enabled "$unit" || fact enabled "$unit"
     done
-    # The programs' user may write into this folder, so root follows no link in it.
     find $etc/ -type l -printf 'link\0%P\0\0' || true
     find $etc/ -type f -size -4096k -printf '%P\0' | while IFS= read -r -d '' file; do
         printf 'file\0%s\0' "$file"
-        dd if="$etc/$file" iflag=nofollow,nonblock status=none | tr -d '\0'
+        read_file "$file" | tr -d '\0'
         printf '\0'
     done
     fact clock "$(date +%s)"
-}
-
-install_packages() {
-    umask 022
-    DEBIAN_FRONTEND=noninteractive dpkg --force-confold --install "$work/0" "$work/1"
 }
 
 # Sets `program` and `name` for the unit of a node or a Sentinel. Its file is $etc/$name.conf, and its folder $lib/$name.
@@ -81,71 +100,64 @@ as_member() { setpriv --reuid redoubt --regid redoubt --clear-groups "$@"; }
 
 # systemctl with the unit's last words if it fails.
 control() {
-    systemctl -q "$@" || { journalctl -q -o cat -n 8 -u "${!#}" >&2; return 1; }
-}
-
-# put 'UNIT...' NAME...: replaces these files with the received ones, and reloads those of the units that run. If a unit
-# would not start on the new files, all old ones come back.
-put() {
-    local units=$1 at file unit part
-    names=("${@:2}") new=$(mktemp -d $etc/.new.XXXXXX)
-    trap 'rm -rf "$new"' EXIT
-    for at in "${!names[@]}"; do
-        file=${names[at]} part=$etc/${names[at]%%/*}
-        if [[ $file = */* ]]; then
-            [[ ! -L $part && (! -e $part || -O $part) ]] || { echo "$part has to be a folder of root." >&2; exit 1; }
-            install -d -m 750 -g redoubt "$etc/${file%/*}"
-        fi
-        # The agent is in the group redoubt, and must not read the members' passwords.
-        case $file in
-            tls/* | vip-* | redoubtctl.conf) install -m 640 -g redoubt "$work/$at" "$new/$at" ;;
-            *) install -m 600 -o redoubt -g redoubt "$work/$at" "$new/$at" ;;
-        esac
-        sync "$new/$at"
-        [[ ! -e $etc/$file ]] || ln -P "$etc/$file" "$new/$at.old"
-    done
-    trap 'take_back; rm -rf "$new"' EXIT
-    for at in "${!names[@]}"; do mv -fT "$new/$at" "$etc/${names[at]}"; done
-    for unit in $units; do check "$unit" >&2; done
-    trap 'rm -rf "$new"' EXIT
-    sync $etc
-    for unit in $units; do
-        ! systemctl -q is-active "$unit" || control reload "$unit"
-    done
-}
-
-take_back() {
-    local at
-    for at in "${!names[@]}"; do
-        if [[ -e $new/$at ]]; then continue; fi
-        if [[ -e $new/$at.old ]]; then mv -fT "$new/$at.old" "$etc/${names[at]}"; else rm -f "$etc/${names[at]}"; fi
-    done
-    echo "The host keeps its old files." >&2
-}
-
-check() {
-    look_up "$1"
-    local -x CREDENTIALS_DIRECTORY=/run/credentials/$1.service
-    if ! systemctl -q is-active "$1" && systemctl cat "$1" | grep -qE '^\s*(Load|Set|Import)Credential'; then
-        # Credentials exist only while their unit runs, so its start has to be the check.
-        return
-    elif [[ $name = vip-agent ]]; then
-        # Only 2 means a wrong file. The Sentinels may not run yet.
-        setpriv --reuid redoubt-vip --regid redoubt-vip --init-groups redoubt-vip-hook check >"$work/said" 2>&1 ||
-            [[ $? != 2 ]] || { cat "$work/said"; echo "The agent may read only the files vip-* and tls/*."; return 1; }
-    else
-        "$program" --check-config "$etc/$name.conf"
+    local since=$EPOCHREALTIME
+    systemctl -q "$@" && return
+    echo "'systemctl $*' has failed." >&2
+    journalctl --sync || true
+    journalctl -q -o cat -n 15 --since "@$since" -u "${!#}" | tee "$work/said" >&2
+    if grep -q 'Read-only file system' "$work/said"; then
+        echo "The unit writes only to its 'dir' and to /var/log/redoubt. Choose a place there, or add" \
+            "ReadWritePaths= with 'systemctl edit ${!#}'." >&2
     fi
+    return 1
+}
+
+# prepare UNIT FOLDER UNIT FOLDER...: makes the members' data folders. Each has a file, which is its drop-in or empty.
+prepare() {
+    local at=0 file mount
+    while (($#)); do
+        file=/etc/systemd/system/$1.service.d/data-folder.conf
+        if [[ -s $work/$at ]]; then
+            install -D -m 644 "$work/$at" "$file"
+            sync "$file"
+            systemctl daemon-reload
+            while read -r mount; do
+                systemctl -q start -- "$mount" || fail "The volume of $2 cannot be mounted. See /etc/fstab."
+            done < <(systemctl list-dependencies --plain --full "$1" | grep -E '^  [^ -]\S*\.mount$')
+            if [[ ! -L $2 && -z $(first_data "$2") ]]; then install -d -m 750 -o redoubt -g redoubt "$2"; fi
+        elif [[ -e $file ]]; then
+            rm "$file"
+            systemctl daemon-reload
+        fi
+        # The check of the files comes before the start, which would make these.
+        look_up "$1"
+        for file in /var/log/redoubt "/run/redoubt/$name"; do
+            [[ -e $file ]] || install -d -m 750 -o redoubt -g redoubt "$file"
+        done
+        at=$((at + 1))
+        shift 2
+    done
+}
+
+# Keeps `data-guard` from holding back the members whose data are gone.
+allow_empty() {
+    local note folder
+    for note in "$etc"/*.had-data; do
+        folder=$(read_file "${note##*/}" 2>/dev/null) || continue
+        if [[ $folder = /* && -z $(first_data "$folder") ]]; then rm "$note"; fi
+    done
 }
 
 start() {
     local unit
-    for unit; do control enable --now "$unit"; done
+    for unit; do
+        control start "$unit" || { take_back >&2; return 1; }
+        control enable "$unit"
+    done
 }
 
 restart() {
-    local unit
-    for unit; do control restart "$unit"; done
+    control restart "$1" || { take_back "$1" >&2; return 1; }
 }
 
 # while_stopped UNIT COMMAND...: starts the unit again also if the command fails.
@@ -185,6 +197,7 @@ make_classic() {
 }
 
 retire() {
+    end_trial
     systemctl -q disable --now "$@" redoubt-vip-agent.socket redoubt-backup.timer
     mkdir -p $lib
     echo "redoubtctl deploy has taken this host out of its deployment." >$lib/removed

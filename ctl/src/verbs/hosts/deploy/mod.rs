@@ -8,18 +8,23 @@ mod changes;
 mod checks;
 mod colleagues;
 mod facts;
+mod fallback;
 mod losses;
+mod network;
 mod news;
 mod older;
 mod packages;
 mod plan;
 pub mod rebuild;
+mod rehearsal;
 mod returned;
 mod shards;
 mod ssh;
 mod steps;
 #[cfg(test)]
 mod tests;
+mod trial;
+mod volumes;
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -109,6 +114,10 @@ pub fn run(ctl: &mut Ctl, args: &Arguments) -> Result {
     }
     let mut run = Run { ctl, site: &site, ssh: &ssh };
     run.judge(deployment.as_ref(), &seen, &args.choices).map_err(Error::before_changes)?;
+    run.rehearse().map_err(Error::before_changes)?;
+    if !run.ctl.dry_run {
+        run.keep_proven()?;
+    }
     let steps = site.plan(deployment.as_ref());
     let mut lines = Vec::from_iter(steps.iter().map(|step| printable(&ssh.hide(&site.describe(step)))));
     let drops_copies = site.may_leave_copies(&steps, &seen, deployment.as_ref());
@@ -143,6 +152,7 @@ pub fn run(ctl: &mut Ctl, args: &Arguments) -> Result {
         }
     }
     run.remember(&site.seen_at_end());
+    run.conclude()?;
     report(ctl)
 }
 
@@ -190,7 +200,8 @@ fn look(ctl: &Ctl, ssh: &Ssh, args: &Arguments) -> Result<(Site, Seen)> {
         hosts.iter().flat_map(|host| ports(host).into_iter().map(|port| format!("{}/{port}", host.address))),
     );
     let answers = for_each(&hosts, |host| {
-        let facts = Facts::of(ssh, &host.name, &peers)?;
+        let places = [peers.clone(), volumes::folders(&folder.hosts[&host.name])].concat();
+        let facts = Facts::of(ssh, &host.name, &places)?;
         demand_reach(host, ports(host)[0]).map(|()| Machine { host: host.clone(), facts })
     });
     if answers.iter().any(Result::is_err) {
@@ -198,14 +209,9 @@ fn look(ctl: &Ctl, ssh: &Ssh, args: &Arguments) -> Result<(Site, Seen)> {
              If a host is gone for good, name it after `init --join FOLDER --replaces`, or after --remove.";
         return Err(Error::all(answers.into_iter().filter_map(Result::err).chain([advice.into()])));
     }
-    let mut machines = Vec::from_iter(answers.into_iter().flatten());
+    let machines = Vec::from_iter(answers.into_iter().flatten());
     refuse(machines.iter().filter_map(|machine| checks::stranger(&folder, machine)))?;
     let is_new = machines.iter().all(|machine| machine.facts.is_blank());
-    if let Some(ip) = folder.blueprint.virtual_ip().filter(|_| is_new) {
-        let tried =
-            Facts::of(ssh, &hosts[0].name, &[format!("{}/{}", ip.address, folder.blueprint.ports[0])])?;
-        machines[0].facts.hears_virtual_ip = tried.silent.is_empty();
-    }
     let leaving = for_each(&folder.former_hosts(), |host| {
         let is_it = |facts: &Facts| {
             checks::is_ours(&folder, facts) && files::address_in(&facts.files) == Some(host.address)

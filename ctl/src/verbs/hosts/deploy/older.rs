@@ -1,4 +1,5 @@
-//! Files for hosts that run release 0.3, or go back to it. Its programs refuse a directive that they do not know.
+//! Files for hosts that run release 0.3, or go back to it. Its programs refuse a directive that they do not know, and
+//! its agent has to be told its interface.
 //!
 //! The folder keeps such lines, so that the hosts get them again with the next upgrade.
 
@@ -7,8 +8,9 @@ use std::collections::BTreeSet;
 use redoubt_admin::deployment::Deployment;
 use redoubt_admin::terminal::joined;
 
+use super::network;
 use super::plan::{Machine, Site};
-use crate::folder::files::{self, Files};
+use crate::folder::files::{self, AGENT, Files};
 use crate::folder::key::Key;
 
 impl Site {
@@ -31,6 +33,9 @@ impl Site {
                 }
                 left_out.extend(newer);
             }
+            if let Some(text) = network::with_interfaces(&own, &machine.facts) {
+                own.insert(AGENT.into(), text);
+            }
             self.for_older_programs.insert(machine.host.name.clone(), own);
         }
         (!left_out.is_empty()).then(|| {
@@ -41,10 +46,11 @@ impl Site {
         })
     }
 
-    /// Whether a file on a host has a directive that the host's programs are not to know.
-    pub fn is_too_new(&self, machine: &Machine, name: &str) -> bool {
-        self.for_older_programs.contains_key(&machine.host.name)
-            && !newer_keys(&machine.facts.files, name).is_empty()
+    /// Whether the programs that a host is to have would refuse one of its present files.
+    pub fn is_too_new(&self, Machine { host, facts }: &Machine, name: &str) -> bool {
+        let lacks_interface = name == AGENT && network::with_interfaces(&facts.files, facts).is_some();
+        self.for_older_programs.contains_key(&host.name)
+            && (lacks_interface || !newer_keys(&facts.files, name).is_empty())
     }
 
     /// Objections to settings that commands have changed. A member may keep those in its state, where no file of the

@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use redoubt_admin::terminal::joined;
 use redoubt_admin::{Result, error};
 
+use super::plan::{Machine, Site};
+
 pub struct Packages {
     pub folder: PathBuf,
     pub version: String,
@@ -34,9 +36,22 @@ impl Packages {
         }
     }
 
-    pub fn read(&self, name: &str, architecture: &str) -> Result<Vec<u8>> {
+    fn read(&self, name: &str, architecture: &str) -> Result<Vec<u8>> {
         let path = self.folder.join(format!("{name}_{}_{architecture}.deb", self.version));
         std::fs::read(&path).map_err(|why| error!("Cannot read {}: {why}.", path.display()))
+    }
+}
+
+impl Site {
+    /// The contents of the packages, if a host lacks them.
+    pub fn packages_for(&self, machine: &Machine) -> Result<Vec<Vec<u8>>> {
+        match &self.packages {
+            Some(packages) if self.lacks_packages(machine) => ["redoubtctl", "redoubt"]
+                .iter()
+                .map(|name| packages.read(name, &machine.facts.architecture))
+                .collect(),
+            _ => Ok(Vec::new()),
+        }
     }
 }
 

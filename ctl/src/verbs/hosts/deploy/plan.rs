@@ -70,9 +70,9 @@ pub enum Step<'a> {
     Drain(&'a Host),
     Remove(&'a Leaver),
     Join,
-    /// Restarts these members with the installed programs, and on files that they only read.
+    /// Restarts these members with the new programs, and on files that they only read.
     Upgrade(Vec<(&'a Machine, Unit)>),
-    /// Copies these files, and reloads.
+    /// Copies these files, reloads, and restarts the members that need it.
     Reload(&'a Machine, Vec<&'a str>),
     RestartAwaiting,
     /// `recover` and the removal of a dead host lower the quorum, and a reload applies only lines that have changed.
@@ -82,6 +82,15 @@ pub enum Step<'a> {
 }
 
 impl Machine {
+    pub fn has(&self, member: &Member) -> bool {
+        member.host.parse() == Ok(self.host.address)
+    }
+
+    /// Whether a member has refused its files, or a killed run has left them without the restart that proves them.
+    fn has_yet_to_apply(&self, member: &Member) -> bool {
+        refusal(member).is_some() || (self.facts.is_on_trial && awaits_restart(member))
+    }
+
     pub fn is_classic(&self, file: &str) -> bool {
         let is_used = files::is_server(file) && !self.facts.is_blank() && !self.facts.text(file).is_empty();
         is_used && !self.facts.settings(file).is_declared()
@@ -158,7 +167,23 @@ impl Site {
         all.filter(|(machine, unit)| unit.port.is_some() && is_meant(machine, unit)).collect()
     }
 
-    fn lacks_packages(&self, machine: &Machine) -> bool {
+    /// The hosts in the order in which they get a change. A witness comes last, since it can prove nothing about a node.
+    pub fn replicas_first(&self, deployment: Option<&Deployment>) -> Vec<&Machine> {
+        let masters = Vec::from_iter(deployment.into_iter().flat_map(Deployment::serving));
+        let mut machines = Vec::from_iter(&self.machines);
+        machines.sort_by_key(|it| {
+            (it.host.is_witness(), masters.iter().filter(|node| it.has(&node.member)).count())
+        });
+        machines
+    }
+
+    /// Whether a host needs the packages before other steps. The other hosts get them when their turn to restart comes.
+    pub fn installs_early(&self, machine: &Machine) -> bool {
+        let works = self.is_started(machine) && !machine.facts.version.is_empty();
+        self.lacks_packages(machine) && !works
+    }
+
+    pub fn lacks_packages(&self, machine: &Machine) -> bool {
         self.packages
             .as_ref()
             .is_some_and(|packages| machine.facts.package.as_ref() != Some(&packages.version))
@@ -233,8 +258,8 @@ impl Site {
         steps
     }
 
-    fn install(&self) -> Step<'_> {
-        Step::Install(self.machines.iter().filter(|machine| self.lacks_packages(machine)).collect())
+    fn install(&self, is_meant: impl Fn(&Machine) -> bool) -> Step<'_> {
+        Step::Install(self.machines.iter().filter(|it| self.installs_early(it) && is_meant(it)).collect())
     }
 
     fn upgrade(&self) -> Step<'_> {
@@ -254,24 +279,20 @@ impl Site {
         });
         let starts =
             self.machines.iter().filter(|it| !self.is_started(it)).map(|it| Step::Start(it, Vec::new()));
-        starts.chain([Step::GoBack(due), self.install(), self.upgrade()]).collect()
+        starts.chain([Step::GoBack(due), self.install(|_| true), self.upgrade()]).collect()
     }
 
     fn way_forward(&self, deployment: Option<&Deployment>) -> Vec<Step<'_>> {
         let members = || deployment.into_iter().flat_map(Deployment::members);
         let on =
             |host: &Host| Vec::from_iter(members().filter(|member| member.host.parse() == Ok(host.address)));
-        let (new, mut old): (Vec<_>, Vec<_>) =
-            self.machines.iter().partition(|machine| machine.facts.is_blank());
-        // A change is proved where its failure costs least. A host without a node proves too little.
-        old.sort_by_key(|machine| {
-            let masters = deployment.into_iter().flat_map(Deployment::serving);
-            let has_node = self.wanted(machine).keys().any(|name| files::port_of(name).is_some());
-            (masters.filter(|it| it.member.host.parse() == Ok(machine.host.address)).count(), !has_node)
-        });
+        let (new, old): (Vec<_>, Vec<_>) =
+            self.replicas_first(deployment).into_iter().partition(|machine| machine.facts.is_blank());
         let mut steps = Vec::from_iter((!self.adopted.is_empty()).then_some(Step::Adopt));
         let mut before_install = Vec::new();
-        steps.push(self.install());
+        // A host whose programs run gets new ones only when the host before it has started on them.
+        let lacks_programs = |it: &Machine| it.facts.is_blank() || it.facts.version.is_empty();
+        steps.push(self.install(lacks_programs));
         if old.iter().any(|machine| self.differing(machine).iter().any(|name| name.starts_with("tls/"))) {
             steps.push(Step::Certificates);
         }
@@ -290,6 +311,7 @@ impl Site {
                 });
             }
             if !self.is_started(machine) {
+                steps.push(self.install(|it| it.host == machine.host && !lacks_programs(it)));
                 // The new files may be what a member needs in order to start. A classic one has to give up its state first.
                 let units = self.units(&machine.host);
                 let is_read = |name: &str| {
@@ -303,7 +325,10 @@ impl Site {
             if deployment.and_then(|now| self.locked_machine(now)).is_some_and(|it| it.host == machine.host) {
                 // All other steps need the login.
                 steps.insert(0, Step::Reload(machine, names));
-            } else if !names.is_empty() || on(&machine.host).iter().any(|member| refusal(member).is_some()) {
+            } else if !names.is_empty()
+                || machine.facts.has_agent_on_trial
+                || on(&machine.host).iter().any(|member| machine.has_yet_to_apply(member))
+            {
                 reloads.push(Step::Reload(machine, names));
             }
         }
@@ -383,13 +408,18 @@ impl Site {
             }
             Step::Join => "Join the members, and wait until the replicas have their data.".into(),
             Step::Upgrade(members) => {
-                format!("Restart {}, one at a time, and each master after a switchover.", listed(members))
+                let installs = members.iter().any(|(it, _)| self.lacks_packages(it) && !self.installs_early(it));
+                let packages = match &self.packages {
+                    Some(Packages { version, .. }) if installs => format!(" Install the packages {version} on each host when its turn comes, a replica's first."),
+                    _ => String::new(),
+                };
+                format!("Restart {}, one at a time, and each master after a switchover.{packages}", listed(members))
             }
             Step::Reload(machine, names) => {
                 format!("On {}, {}reload.", machine.host, self.copies(machine, names))
             }
             Step::RestartAwaiting => {
-                "If a new setting needs a restart, restart those members one at a time.".into()
+                "If a new setting needs a restart, restart those members one at a time, each before the next host gets it.".into()
             }
             Step::Settle => {
                 "Finish any switchover, and spread masters and replicas if one host's loss would stop service.".into()

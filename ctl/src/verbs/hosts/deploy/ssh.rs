@@ -1,7 +1,7 @@
 //! Takes an action of `host.sh` on a host, through the system's ssh.
 //!
-//! The command line is the same for every action. Arguments and files travel in the input, so no list of processes and
-//! no log of sudo shows a secret, and the user's login shell never sees a name.
+//! The command line is the same for every action. Arguments and files travel in the input, so no list of processes
+//! shows a secret, and the user's login shell never sees a name. sudo records the input only with `log_input`.
 
 use std::io::{self, Read, Seek, Write};
 use std::process::{Command, Stdio};
@@ -14,7 +14,7 @@ use redoubt_wire::quoting::split;
 
 use crate::folder::SshFlag;
 
-const SCRIPT: &str = include_str!("host.sh");
+const SCRIPT: &str = concat!(include_str!("host.sh"), include_str!("trial.sh"), include_str!("packages.sh"));
 const AS_ROOT: &str = r#"sh -c 'if [ "$(id -u)" = 0 ]; then exec bash -s; else exec sudo -n bash -s; fi'"#;
 /// ssh takes the first value of an option, so those of `--ssh` win over these.
 const OPTIONS: [&str; 4] = ["-T", "-oBatchMode=yes", "-oConnectTimeout=15", "-oServerAliveInterval=15"];
@@ -25,7 +25,7 @@ const MOST_OUTPUT_BYTES: u64 = 64 << 20;
 pub struct Ssh {
     words: Vec<String>,
     /// The time that one action may take.
-    limit: Duration,
+    pub limit: Duration,
     /// The words that no error may repeat.
     pub secrets: Vec<String>,
 }

@@ -6,56 +6,31 @@ use redoubt_admin::terminal::{joined, printable};
 use redoubt_admin::{Result, error, printable_error};
 use redoubt_wire::slots::SLOT_COUNT;
 
-use super::Run;
-use super::plan::{self, AGENT_UNIT, Leaver, Machine, Step, Unit};
-use super::ssh::for_each;
+use super::plan::{self, Leaver, Machine, Step, Unit};
+use super::{Run, network};
 use crate::folder::blueprint::Host;
-use crate::folder::files::{self, AGENT, CTL, SENTINEL};
+use crate::folder::files::{self, AGENT, CTL};
 use crate::folder::key::SINCE_0_3;
 use crate::verbs::hosts::{add, membership, remove};
 use crate::verbs::maintenance::{drain, handover, restart, until_whole};
 
 impl Run<'_> {
     pub fn take(&mut self, step: &Step<'_>) -> Result {
-        let (site, ssh) = (self.site, self.ssh);
+        let site = self.site;
         match step {
             // The folder is written before the first step.
             Step::Adopt | Step::Edit(_) => Ok(()),
             Step::Shrink(_) => self.shrink(),
-            Step::GoBack(members) => self.restart(
-                |member| self.is_among(member, members),
-                |machine, unit| self.act(machine, &["go_back", &unit.name, &SINCE_0_3.join("|")]),
-            ),
-            Step::Install(machines) => {
-                let packages = site.packages.as_ref().expect("only packages are installed");
-                let install = |machine: &&Machine| {
-                    let read = |name| packages.read(name, &machine.facts.architecture);
-                    let (tool, programs) = (read("redoubtctl")?, read("redoubt")?);
-                    ssh.run(&machine.host.name, &["install_packages"], &[&tool, &programs]).map(drop)
-                };
-                for_each(machines, install).into_iter().collect()
-            }
+            Step::GoBack(members) => self.go_back(members),
+            Step::Install(machines) => self.install(machines),
             Step::Certificates => self.change_certificates(),
-            Step::Start(machine, names) => {
-                self.copy(machine, names)?;
-                self.act_on_units(&machine.host, "start")
-            }
+            Step::Start(machine, names) => self.start(machine, names),
             Step::Remove(leaver) => self.remove(leaver),
             Step::Drain(host) => self.drain(host).map(drop),
             Step::Join => self.join(),
-            Step::Upgrade(members) => self.restart(
-                |member| self.is_among(member, members),
-                |machine, unit| {
-                    if unit.file != SENTINEL && site.is_outdated(machine, AGENT_UNIT) {
-                        self.act(machine, &["restart", AGENT_UNIT])?;
-                    }
-                    let is_taken_over = machine.is_classic(&unit.file) && !site.goes_back();
-                    self.act(machine, &[if is_taken_over { "take_over" } else { "restart" }, &unit.name])
-                },
-            ),
-            Step::Reload(machine, names) => self.reload(machine, names),
-            Step::RestartAwaiting => self
-                .restart(plan::awaits_restart, |machine, unit| self.act(machine, &["restart", &unit.name])),
+            Step::Upgrade(members) => self.upgrade(members),
+            Step::Reload(machine, names) => self.change(machine, names),
+            Step::RestartAwaiting => self.restart_awaiting(),
             Step::RaiseQuorum => {
                 let now = self.ctl.survey()?;
                 site.low_quorums(&now).into_iter().try_for_each(|(sentinel, quorum)| {
@@ -73,11 +48,23 @@ impl Run<'_> {
         }
     }
 
-    fn act(&self, machine: &Machine, action: &[&str]) -> Result {
+    fn go_back(&self, members: &[(&Machine, Unit)]) -> Result {
+        for machine in &self.site.machines {
+            if let Some(text) = network::with_interfaces(&machine.facts.files, &machine.facts) {
+                self.put(machine, &[(AGENT, &text)], &self.readers(machine, &[AGENT]))?;
+            }
+        }
+        self.restart(
+            |member| self.is_among(member, members),
+            |machine, unit| self.act(machine, &["go_back", &unit.name, &SINCE_0_3.join("|")]),
+        )
+    }
+
+    pub fn act(&self, machine: &Machine, action: &[&str]) -> Result {
         self.ssh.run(&machine.host.name, action, &[]).map(drop)
     }
 
-    fn act_on_units(&self, host: &Host, action: &str) -> Result {
+    pub fn act_on_units(&self, host: &Host, action: &str) -> Result {
         let units = self.site.units(host);
         let words = Vec::from_iter([action].into_iter().chain(units.iter().map(|unit| unit.name.as_str())));
         self.ssh.run(&host.name, &words, &[]).map(drop)
@@ -88,7 +75,11 @@ impl Run<'_> {
         members.iter().any(|(other, its)| other.host == machine.host && its.name == unit.name)
     }
 
-    fn restart(&self, is_due: impl Fn(&Member) -> bool, act: impl Fn(&Machine, &Unit) -> Result) -> Result {
+    pub fn restart(
+        &self,
+        is_due: impl Fn(&Member) -> bool,
+        act: impl Fn(&Machine, &Unit) -> Result,
+    ) -> Result {
         restart::some(self.ctl, is_due, |member| {
             let (machine, unit) =
                 self.site.place_of(member).ok_or("The folder has no file of this member.")?;
@@ -115,7 +106,7 @@ impl Run<'_> {
         units
     }
 
-    fn copy(&self, machine: &Machine, names: &[&str]) -> Result {
+    pub fn copy(&self, machine: &Machine, names: &[&str]) -> Result {
         if self.site.goes_back() {
             return Ok(());
         }
@@ -125,7 +116,7 @@ impl Run<'_> {
     }
 
     /// Copies, and waits for the members' verdict, so that a bad setting reaches no second host.
-    fn reload(&self, machine: &Machine, names: &[&str]) -> Result {
+    pub fn reload(&self, machine: &Machine, names: &[&str]) -> Result {
         let readers = Vec::from_iter(self.readers(machine, names).into_iter().map(|unit| (machine, unit)));
         let before = self.ctl.survey()?;
         self.copy(machine, names)?;

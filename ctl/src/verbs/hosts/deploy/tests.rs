@@ -8,7 +8,7 @@ use crate::verbs::hosts::init::tests::init;
 const NODE: &str = "node-6379.conf";
 
 /// A new folder, and hosts that run on its files.
-fn site(flags: &str) -> Site {
+pub fn site(flags: &str) -> Site {
     let scratch = tempfile::tempdir().unwrap();
     init(scratch.path(), &format!("--mode {flags} --memory 1gb --out @ 10.0.0.1 10.0.0.2 10.0.0.3")).unwrap();
     let folder = Folder::read(scratch.path()).unwrap();
@@ -84,6 +84,8 @@ fn all_that_a_new_host_lacks_is_named_at_once() {
     assert!(site.objections().is_empty());
     site.machines[2].facts = Facts {
         listening: [26379].into(),
+        free_bytes: [("/var/lib/redoubt/node-6379".into(), 0)].into(),
+        networks: Vec::from_iter(network::Network::parse("eth0 10.0.1.3/24")),
         clock_ahead_secs: 60,
         silent: vec!["10.0.0.1:6379".into()],
         ..Facts::default()

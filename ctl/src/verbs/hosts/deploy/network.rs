@@ -1,0 +1,195 @@
+//! The virtual IP and the hosts' networks: the interface that gets the address, and when the address is new. No I/O.
+
+use std::net::IpAddr;
+
+use redoubt_admin::terminal::joined;
+use redoubt_wire::input::check_nesting;
+use serde_json::json;
+use serde_yaml::Value;
+
+use super::facts::Facts;
+use super::plan::{Machine, Site};
+use crate::folder::files::{AGENT, Files};
+use crate::folder::settings::Settings;
+
+/// An address of a host.
+#[derive(Clone)]
+pub struct Network {
+    interface: String,
+    address: IpAddr,
+    prefix: u32,
+}
+
+/// A virtual IP in the agent's file.
+#[derive(PartialEq)]
+pub struct Placement {
+    pub address: IpAddr,
+    pub interface: Option<String>,
+}
+
+impl Network {
+    /// Reads `INTERFACE ADDRESS/PREFIX`.
+    pub fn parse(line: &str) -> Option<Network> {
+        let (interface, rest) = line.split_once(' ')?;
+        let (address, prefix) = rest.split_once('/')?;
+        Some(Network {
+            interface: interface.into(),
+            address: address.parse().ok()?,
+            prefix: prefix.parse().ok()?,
+        })
+    }
+
+    /// The virtual IP itself is no sign of its network: it may be on the wrong interface.
+    fn has_neighbour(&self, other: IpAddr) -> bool {
+        let common_bits = match (self.address, other) {
+            (IpAddr::V4(own), IpAddr::V4(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),
+            (IpAddr::V6(own), IpAddr::V6(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),
+            _ => return false,
+        };
+        other != self.address && common_bits >= self.prefix
+    }
+}
+
+impl Facts {
+    /// The interfaces whose networks contain an address, with that of the smallest network first.
+    fn interfaces_for(&self, address: IpAddr) -> Vec<&str> {
+        let mut fitting = Vec::from_iter(self.networks.iter().filter(|it| it.has_neighbour(address)));
+        fitting.sort_by_key(|it| std::cmp::Reverse(it.prefix));
+        fitting.into_iter().map(|it| it.interface.as_str()).collect()
+    }
+}
+
+impl Site {
+    /// Why clients would not find a virtual IP on this host.
+    pub fn misfits_of_interfaces(&self, machine: &Machine) -> Vec<String> {
+        let facts = &machine.facts;
+        let choice = format!(
+            "Give it an address in that network, or write one of {} as `interface` into its {AGENT}.",
+            joined(facts.interfaces.iter().filter(|name| *name != "lo"), ", ")
+        );
+        let misfit = |Placement { address, interface }| {
+            let fitting = facts.interfaces_for(address);
+            match (interface, fitting.first()) {
+                (Some(name), Some(better)) if !fitting.contains(&&*name) => Some(format!(
+                    "has the network of {address} on {better}, and its {AGENT} names the interface {name}. Remove that line."
+                )),
+                (Some(name), None) if !facts.interfaces.contains(&name) => {
+                    Some(format!("has no interface {name}, and none in the network of {address}. {choice}"))
+                }
+                // A host without `ip` names no networks. There the agent's own check has to do.
+                (None, None) if !facts.networks.is_empty() => {
+                    Some(format!("has no interface in the network of {address}. {choice}"))
+                }
+                _ => None,
+            }
+        };
+        placements(self.wanted(machine)).into_iter().filter_map(misfit).collect()
+    }
+
+    /// The virtual IPs of a host that no agent has been given yet, so that nobody may answer for them.
+    pub fn new_addresses(&self, machine: &Machine) -> Vec<Placement> {
+        let members = self.machines.iter().filter(|it| !it.facts.is_blank());
+        let known = Vec::from_iter(members.flat_map(|it| placements(&it.facts.files)).map(|it| it.address));
+        placements(self.wanted(machine)).into_iter().filter(|it| !known.contains(&it.address)).collect()
+    }
+}
+
+/// The virtual IPs in a host's files. A mistake is left to the agent's check.
+pub fn placements(own: &Files) -> Vec<Placement> {
+    let text = own.get(AGENT).map_or("", |text| text.trim_start_matches('\u{feff}'));
+    if check_nesting(text).is_err() {
+        return Vec::new();
+    }
+    let file: Value = serde_yaml::from_str(text).unwrap_or_default();
+    let masters = file["masters"].as_sequence().into_iter().flatten();
+    let entries = masters.filter_map(|master| master["addresses"].as_sequence()).flatten();
+    let placement = |entry: &Value| {
+        let address = without_prefix(entry["address"].as_str()?)?;
+        Some(Placement { address, interface: entry["interface"].as_str().map(String::from) })
+    };
+    entries.filter_map(placement).collect()
+}
+
+/// The agent's file with an interface for each address, as agents before release 0.4 need it. `None` if none lacks one.
+pub fn with_interfaces(own: &Files, facts: &Facts) -> Option<String> {
+    let open =
+        Vec::from_iter(placements(own).into_iter().filter(|it| it.interface.is_none()).map(|it| it.address));
+    if open.is_empty() {
+        return None;
+    }
+    let mut text = String::new();
+    for line in own[AGENT].lines() {
+        text += &format!("{line}\n");
+        if let Some(address) =
+            Settings::parse(AGENT, line).value("address").as_deref().and_then(without_prefix)
+            && open.contains(&address)
+            && let Some(interface) = facts.interfaces_for(address).first()
+            && let Some(indent) = line.find("address")
+        {
+            text += &format!("{:indent$}interface: {}\n", "", json!(interface));
+        }
+    }
+    Some(text)
+}
+
+fn without_prefix(text: &str) -> Option<IpAddr> {
+    text.split('/').next()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::site;
+    use super::*;
+
+    fn connect(machine: &mut Machine, networks: &str) {
+        machine.facts.networks = networks.split(',').map(|line| Network::parse(line).unwrap()).collect();
+        machine.facts.interfaces = machine.facts.networks.iter().map(|it| it.interface.clone()).collect();
+    }
+
+    #[test]
+    fn a_running_host_needs_an_interface_on_which_clients_look_for_the_address() {
+        for (flags, networks, why) in [
+            (
+                "10.0.0.100 --interface eth0",
+                "eth0 10.0.1.2/24,eth0 10.0.0.100/32,eth1 10.0.0.2/24",
+                "on eth1",
+            ),
+            ("10.0.0.100 --interface eth0", "eth0 10.0.1.2/24", ""),
+            ("10.0.0.100 --interface eth0", "ens2 10.0.1.2/24", "no interface eth0"),
+            ("10.0.0.100", "ens2 10.0.0.2/26", "no interface in the network"),
+            ("10.0.0.100", "ens2 10.0.0.2/25", ""),
+            ("fd00::100 --interface eth0", "eth0 fd01::2/64,eth1 fd00::2/64", "on eth1"),
+        ] {
+            let mut site = site(&format!("sentinel --vip {flags}"));
+            site.machines.iter_mut().for_each(|machine| connect(machine, networks));
+            assert!(
+                site.objections().is_empty(),
+                "a fault that the hosts have already stops no other change"
+            );
+            site.machines[1].facts.files.remove(AGENT);
+            let said = site.objections().concat();
+            assert!(said.contains(why) && said.is_empty() == why.is_empty(), "{flags} {networks}: {said}");
+        }
+    }
+
+    #[test]
+    fn an_address_is_new_until_one_host_has_it_in_its_file() {
+        let mut site = site("sentinel --vip 10.0.0.100");
+        for at in 0..3 {
+            assert!(site.new_addresses(&site.machines[0]).is_empty());
+            let text = site.machines[at].facts.files.get_mut(AGENT).unwrap();
+            *text = text.replace("10.0.0.100", "10.0.0.99");
+        }
+        assert_eq!(site.new_addresses(&site.machines[0])[0].address.to_string(), "10.0.0.100");
+    }
+
+    #[test]
+    fn an_older_agent_is_told_its_interface() {
+        let mut site = site("sentinel --vip 10.0.0.100");
+        connect(&mut site.machines[1], "eth0 10.1.0.2/8,ens2 10.0.0.2/24");
+        site.machines[1].facts.version = "0.3.0".into();
+        site.fit_files_to_programs();
+        assert_eq!(placements(site.wanted(&site.machines[1]))[0].interface.as_deref(), Some("ens2"));
+        assert!(site.is_too_new(&site.machines[1], AGENT));
+    }
+}

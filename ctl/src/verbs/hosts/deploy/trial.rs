@@ -1,0 +1,324 @@
+//! Proves new programs and files on one host before the next gets them, and takes back what fails.
+//!
+//! A host keeps its old programs and files until its members run on the new ones, inside their units, and are part of the
+//! deployment again. `trial.sh` has the host's side, which also acts when this tool has been killed.
+
+use std::cell::RefCell;
+use std::time::{Duration, Instant};
+
+use redoubt_admin::deployment::{Member, lease};
+use redoubt_admin::link::Address;
+use redoubt_admin::pauses::{Pauses, Ticker};
+use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::{Error, Result, error, printable_error};
+
+use super::plan::{self, AGENT_UNIT, Machine, Unit};
+use super::ssh::for_each;
+use super::{Run, TIME_TO_SETTLE, fallback};
+use crate::folder::files::{self, AGENT, SENTINEL};
+use crate::folder::volume;
+use crate::verbs::maintenance::until_whole;
+
+/// An agent refuses the reload of a file in which one of these has changed.
+const READ_AT_START: [&str; 4] = ["socket", "socket-group", "state-dir", "logfile"];
+
+/// A change of one host that is not proven yet.
+struct Trial<'a> {
+    run: &'a Run<'a>,
+    machine: &'a Machine,
+    /// These units have to restart again if the change is taken back.
+    restarted: RefCell<Vec<String>>,
+}
+
+impl Trial<'_> {
+    fn restart(&self, unit: &str) -> Result {
+        self.run.act(self.machine, &["restart", unit])?;
+        self.restarted.borrow_mut().push(unit.into());
+        Ok(())
+    }
+
+    fn take_back(self, why: Error) -> Error {
+        let (run, restarted) = (self.run, self.restarted.into_inner());
+        if lease::check().is_err() {
+            return error!("{why}\nA host takes an unproven change back as soon as a service fails there.");
+        }
+        let units = match run.ctl.survey() {
+            Ok(now) => run.site.free_to_restart(&now, self.machine, restarted),
+            Err(_) => Vec::new(),
+        };
+        let action = Vec::from_iter(["take_back"].into_iter().chain(units.iter().map(String::as_str)));
+        match run.ssh.run(&self.machine.host.name, &action, &[]) {
+            Ok(said) if said.trim().is_empty() => why,
+            Ok(said) => error!(
+                "{why}\n{}",
+                printable(&format!("On {}: {}", self.machine.host, joined(said.lines(), " ")))
+            ),
+            Err(more) => error!(
+                "{why}\nThe host takes the change back as soon as a service fails there. It could not do so now. {more}"
+            ),
+        }
+    }
+}
+
+impl Run<'_> {
+    /// Installs the packages on hosts whose services are about to start.
+    pub fn install(&self, machines: &[&Machine]) -> Result {
+        let (site, ssh) = (self.site, self.ssh);
+        machines.iter().try_for_each(|machine| self.wait_for_dpkg(machine))?;
+        let install = |machine: &&Machine| {
+            let (packages, units) = (site.packages_for(machine)?, site.units(&machine.host));
+            let action =
+                Vec::from_iter(["install_packages"].into_iter().chain(units.iter().map(|it| &*it.name)));
+            ssh.run(&machine.host.name, &action, &Vec::from_iter(packages.iter().map(Vec::as_slice)))
+                .map(drop)
+        };
+        for_each(machines, install).into_iter().collect()
+    }
+
+    /// Copies files, and starts the services that do not run.
+    pub fn start(&self, machine: &Machine, names: &[&str]) -> Result {
+        let started = self.prove(machine, |_| {
+            self.prepare_folders(machine)?;
+            let has_all_data = || {
+                self.ctl.survey().is_ok_and(|now| {
+                    now.serving().next().is_some() && now.serving().all(|it| it.member.answers())
+                })
+            };
+            if machine.facts.had_data && has_all_data() {
+                self.act(machine, &["allow_empty"])?;
+            }
+            self.copy(machine, names)?;
+            if machine.facts.is_blank() {
+                // A new host has nothing to go back to, and without its files its first data would pass for a stranger's.
+                self.act(machine, &["end_trial"])?;
+            }
+            self.act_on_units(&machine.host, "start")
+        });
+        started.map_err(|why| self.take_back_elsewhere(machine, why))
+    }
+
+    /// Takes programs that have failed on one host back on the others that have them on trial.
+    fn take_back_elsewhere(&self, failed: &Machine, why: Error) -> Error {
+        let others =
+            self.site.machines.iter().filter(|it| it.host != failed.host && self.site.installs_early(it));
+        others.fold(why, |why, other| self.trial(other).take_back(why))
+    }
+
+    /// Gives one host after the other the new programs, and restarts these members.
+    pub fn upgrade(&self, members: &[(&Machine, Unit)]) -> Result {
+        let (site, now) = (self.site, until_whole(self.ctl, &[], |_| None)?);
+        let mut machines = site.replicas_first(Some(&now));
+        machines.retain(|machine| members.iter().any(|(it, _)| it.host == machine.host));
+        for machine in machines {
+            let has_old_agent = site.is_outdated(machine, AGENT_UNIT);
+            let unit_of = |member: &Member| {
+                site.place_of(member).filter(|(it, _)| it.host == machine.host).map(|(_, unit)| unit)
+            };
+            let is_outdated = |unit: Unit| {
+                site.is_outdated(machine, &unit.name) || (has_old_agent && unit.file != SENTINEL)
+            };
+            self.prove(machine, |trial| {
+                if site.lacks_packages(machine) && !site.installs_early(machine) {
+                    self.ctl.out.say(printable(&format!("    Install the packages on {}.", machine.host)));
+                    self.install(&[machine])?;
+                }
+                self.restart(
+                    |member| unit_of(member).is_some_and(is_outdated),
+                    |_, unit| {
+                        if has_old_agent && unit.file != SENTINEL {
+                            trial.restart(AGENT_UNIT)?;
+                        }
+                        trial.restart(&unit.name)
+                    },
+                )
+            })
+            .map_err(|why| self.take_back_elsewhere(machine, why))?;
+        }
+        // Release 0.2 cannot read a file that is taken over, so this waits until its programs are not needed any more.
+        let is_classic =
+            |member: &Member| site.place_of(member).is_some_and(|(it, unit)| it.is_classic(&unit.file));
+        self.restart(
+            |member| is_classic(member) && !site.goes_back(),
+            |machine, unit| self.act(machine, &["take_over", &unit.name]),
+        )
+    }
+
+    /// Copies files and reloads, and restarts the host's members if a setting needs that.
+    pub fn change(&self, machine: &Machine, names: &[&str]) -> Result {
+        let (facts, wanted) = (&machine.facts, self.site.wanted(machine));
+        let changes_agent =
+            (names.contains(&AGENT) || facts.has_agent_on_trial) && facts.running.contains_key(AGENT_UNIT);
+        let changed = facts.settings(AGENT).differences(&files::settings(wanted, AGENT));
+        let needs_start =
+            facts.has_agent_on_trial || changed.iter().any(|key| READ_AT_START.contains(&&*key.name));
+        // An agent objects to these changes until the other hosts have them too.
+        let needs_others = names.contains(&SENTINEL) || changed.contains(&"lease-ms".into());
+        let judges_agent =
+            changes_agent && !needs_others && self.check_agent(machine, Duration::ZERO).is_ok();
+        let texts = self.site.fallback(machine, names, &fallback::commanded(&self.ctl.survey()?, machine));
+        self.prove(machine, |trial| {
+            if !texts.is_empty() {
+                let action =
+                    Vec::from_iter(["fall_back_to"].into_iter().chain(texts.keys().map(String::as_str)));
+                self.ssh.run(
+                    &machine.host.name,
+                    &action,
+                    &Vec::from_iter(texts.values().map(String::as_bytes)),
+                )?;
+            }
+            self.reload(machine, names)?;
+            if changes_agent && !self.ctl.survey()?.serving().any(|node| machine.has(&node.member)) {
+                // Away from the master, this proof costs nothing.
+                trial.restart(AGENT_UNIT)?;
+            } else if changes_agent && needs_start {
+                self.restart(
+                    |it| machine.has(it) && !it.is_sentinel(),
+                    |_, unit| trial.restart(AGENT_UNIT).and_then(|()| trial.restart(&unit.name)),
+                )?;
+            }
+            if judges_agent {
+                self.check_agent(machine, TIME_TO_SETTLE.min(self.ctl.timeout))?;
+            }
+            self.restart(
+                |it| machine.has(it) && plan::awaits_restart(it),
+                |_, unit| trial.restart(&unit.name),
+            )
+        })
+    }
+
+    /// Restarts the members whose settings still need that, as after a run that was killed.
+    pub fn restart_awaiting(&self) -> Result {
+        let now = self.ctl.survey()?;
+        for machine in self.site.replicas_first(Some(&now)) {
+            let is_due = |member: &Member| machine.has(member) && plan::awaits_restart(member);
+            if now.members().any(is_due) {
+                self.prove(machine, |trial| self.restart(is_due, |_, unit| trial.restart(&unit.name)))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the trials that a killed run has left although they were passed.
+    pub fn keep_proven(&self) -> Result {
+        for machine in self.site.machines.iter().filter(|it| it.facts.is_on_trial) {
+            // This run has seen the host as it is now.
+            self.act(machine, &["forget_take_back"])?;
+            if !machine.facts.has_agent_on_trial {
+                self.keep(machine)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the last trials. Shows what the agents' own check finds, and fails if one of them cannot work.
+    pub fn conclude(&self) -> Result {
+        for machine in &self.site.machines {
+            let is_on_trial =
+                || self.ssh.run(&machine.host.name, &["show_trial"], &[]).map(|it| it.contains("on-trial"));
+            if is_on_trial()? {
+                self.keep(machine)?;
+                if is_on_trial()? {
+                    self.ctl.out.warn(format!("The change of {} is not proven, so the failure of a service would take it back. Run this again.", machine.host));
+                }
+            }
+            if self.site.units(&machine.host).iter().any(|unit| unit.name == AGENT_UNIT) {
+                for warning in self.check_agent(machine, TIME_TO_SETTLE.min(self.ctl.timeout))? {
+                    self.ctl.out.warn(format!("The agent of {}: {warning}", machine.host));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn trial<'a>(&'a self, machine: &'a Machine) -> Trial<'a> {
+        Trial { run: self, machine, restarted: RefCell::default() }
+    }
+
+    fn prove(&self, machine: &Machine, change: impl FnOnce(&Trial<'_>) -> Result) -> Result {
+        let trial = self.trial(machine);
+        match change(&trial) {
+            Ok(()) if machine.facts.is_blank() => Ok(()),
+            Ok(()) => self.keep(machine),
+            Err(why) => Err(trial.take_back(why)),
+        }
+    }
+
+    /// Lets a host drop its old files and programs, if each of its members says that it uses the new ones.
+    fn keep(&self, machine: &Machine) -> Result {
+        for unit in self.site.units(&machine.host) {
+            let Some(port) = unit.port else { continue };
+            let address = Address { host: machine.host.address.to_string(), port };
+            let link = if unit.file == SENTINEL {
+                self.ctl.connect_sentinel(&address)
+            } else {
+                self.ctl.connect(&address)
+            };
+            let is_proven = link.and_then(|link| link.info("INFO server")).is_ok_and(|info| {
+                info.config_awaits_restart.is_empty()
+                    && info.config_reload_error.is_empty()
+                    && info.config_refused.is_empty()
+            });
+            if !is_proven {
+                return self.act(machine, &["demand_no_take_back"]);
+            }
+        }
+        self.act_on_units(&machine.host, "keep")
+    }
+
+    /// Waits until an agent's check finds no error, and returns its warnings.
+    fn check_agent(&self, Machine { host, .. }: &Machine, patience: Duration) -> Result<Vec<String>> {
+        let (start, mut pauses) = (Instant::now(), Pauses::growing(250, 4000, 100));
+        loop {
+            let said = self.ssh.hide(&self.ssh.run(&host.name, &["agent_findings"], &[])?);
+            let of_kind = |kind| {
+                Vec::from_iter(
+                    said.lines().filter_map(|line| Some(line.strip_prefix(kind)?.trim().to_owned())),
+                )
+            };
+            let errors = of_kind("ERROR ");
+            if errors.is_empty() {
+                return Ok(of_kind("WARNING "));
+            }
+            if start.elapsed() >= patience {
+                return Err(printable_error!("The agent of {host} cannot work: {}.", errors.join(". ")));
+            }
+            self.ctl.out.say(printable(&format!("    Waiting for the agent of {host}: {}", errors[0])));
+            pauses.sleep();
+        }
+    }
+
+    fn wait_for_dpkg(&self, Machine { host, .. }: &Machine) -> Result {
+        let (start, mut ticker, mut pauses) = (Instant::now(), Ticker::new(), Pauses::growing(500, 4000, 50));
+        loop {
+            let said = self.ssh.run(&host.name, &["dpkg_lock"], &[])?;
+            let Some(why) = said.lines().find_map(|line| line.strip_prefix("dpkg: error: ")) else {
+                return Ok(());
+            };
+            if start.elapsed() > self.ssh.limit {
+                return Err(printable_error!(
+                    "{host} still installs other packages after {:?}, ten times --timeout: {why}. Let that program end.",
+                    self.ssh.limit
+                ));
+            }
+            if ticker.is_due() {
+                self.ctl
+                    .out
+                    .say(printable(&format!("    Waiting while {host} installs other packages: {why}")));
+            }
+            pauses.sleep();
+        }
+    }
+
+    /// Makes the members' data folders, and lets their units write there.
+    fn prepare_folders(&self, machine: &Machine) -> Result {
+        let (mut action, mut drop_ins) = (vec!["prepare".to_owned()], Vec::new());
+        for unit in self.site.units(&machine.host).into_iter().filter(|unit| unit.port.is_some()) {
+            let folder = volume::named_in(self.site.wanted(machine), &unit.file);
+            // A folder that fits no drop-in passes the checks only if the operator has made it work already.
+            drop_ins.push(folder.as_deref().and_then(|it| volume::drop_in(it).ok()).unwrap_or_default());
+            action.extend([unit.name, folder.unwrap_or_default()]);
+        }
+        let files = Vec::from_iter(drop_ins.iter().map(String::as_bytes));
+        self.ssh.run(&machine.host.name, &Vec::from_iter(action.iter().map(String::as_str)), &files).map(drop)
+    }
+}
