@@ -12,7 +12,9 @@
     ansible_pipelining: true
     own: "{{ folder }}/{{ inventory_hostname }}"
     deployment: "{{ lookup('file', folder ~ '/deployment.json') | from_json }}"
-    nodes: "{{ deployment.ports | map('regex_replace', '^', 'node-') | list }}"
+    host: "{{ deployment.hosts | selectattr('name', '==', inventory_hostname) | first }}"
+    ports: "{{ deployment.ports[:host.nodes | default(none)] }}"
+    nodes: "{{ ports | map('regex_replace', '^', 'node-') | list }}"
     members: "{{ nodes + (['sentinel'] if deployment.sentinels else []) }}"
     has_agent: "{{ (own ~ '/vip-hook.yaml') is file }}"
     units: "{{ members | map('replace', '-', '@') | list + (['vip-agent'] if has_agent else []) }}"
@@ -54,6 +56,30 @@
       loop: "{{ found | reject('search', '^(node-[0-9]+|sentinel)[.]conf|[.]conf[.]|~$') | list }}"
       diff: false
       notify: Reload the services
+
+    - name: Mount and make the data folders of `init --data-dir`, and let the units write there
+      ansible.builtin.shell:
+        cmd: |
+          set -e
+          install -D -m 644 /dev/stdin {{ drop_in }}
+          systemctl daemon-reload
+          systemd-run -q --wait -p {{ ('RequiresMountsFor="' ~ data ~ '"') | quote }} \
+            install -d -m 750 -o redoubt -g redoubt {{ data | quote }} || { rm {{ drop_in }}; exit 1; }
+        stdin: |-
+          [Unit]
+          RequiresMountsFor="{{ data }}"
+          [Service]
+          Environment="DATA_FOLDER={{ data }}"
+          ReadWritePaths="-{{ data }}"
+          {{ 'ProtectHome=read-only' if data is match('/home/') else '' }}
+        creates: "{{ drop_in }}"
+      vars:
+        drop_in: /etc/systemd/system/redoubt-{{ item | replace('-', '@') }}.service.d/data-folder.conf
+        text: "{{ lookup('file', own ~ '/' ~ item ~ '.conf') }}"
+        data: >-
+          {{ text | regex_findall('(?mi)^dir +"?(/.*)') | last | default('') | trim | trim('"') }}
+      when: data != ''
+      loop: "{{ members }}"
 
     - name: Choose how to run each check, since credentials of systemd exist only while their unit runs
       ansible.builtin.shell: |

@@ -7,6 +7,7 @@
 mod agent;
 mod containers;
 mod deploy;
+mod layouts;
 mod load;
 mod machine;
 mod packages;

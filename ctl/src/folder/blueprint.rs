@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use super::Result;
 use redoubt_admin::terminal::joined;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// With fewer hosts, the loss of one leaves no majority.
 const FEWEST_HOSTS: usize = 3;
@@ -111,8 +111,20 @@ pub struct VirtualIp {
     /// The prefix length of its network, if the operator has given it.
     pub prefix: Option<u32>,
     /// Without this choice, each agent takes the interface whose network contains the address.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, serialize_with = "write_interface", deserialize_with = "read_interface")]
     pub interface: Option<String>,
+}
+
+/// The word for no choice of an interface. It is stored too, since earlier versions read no file without an interface.
+pub const ANY_INTERFACE: &str = "auto";
+
+fn write_interface<S: Serializer>(name: &Option<String>, to: S) -> std::result::Result<S::Ok, S::Error> {
+    to.serialize_str(name.as_deref().unwrap_or(ANY_INTERFACE))
+}
+
+fn read_interface<'de, D: Deserializer<'de>>(from: D) -> std::result::Result<Option<String>, D::Error> {
+    let name = String::deserialize(from)?;
+    Ok((name != ANY_INTERFACE).then_some(name))
 }
 
 /// A password for each user. All but the first two fields have their user's name.

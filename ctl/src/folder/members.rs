@@ -21,13 +21,20 @@ impl Folder {
         let names = BTreeSet::from_iter(models.iter().flat_map(|own| own.keys()));
         // A witness need not have a file that only nodes include.
         let with_data = Vec::from_iter(models.iter().copied().filter(|own| !files::ports_in(own).is_empty()));
+        // Only one host may have a node on some port. The first nodes then show which settings are each host's own.
+        let first = files::node(self.blueprint.ports[0]);
+        let firsts = Vec::from_iter(with_data.iter().map(|own| files::settings(own, &first)));
+        let individual = BTreeSet::from_iter(firsts.iter().flat_map(|file| file.differences(&firsts[0])));
         for name in names.into_iter().filter(|name| !name.starts_with("tls/host.")) {
             if files::has_settings(name) {
                 let having = models.iter().filter(|own| own.contains_key(name));
                 let all = Vec::from_iter(having.map(|own| files::settings(own, name)));
                 files::edit(new, name, |file| {
                     for key in &file.differences(&all[0]) {
-                        let is_common = all.iter().all(|other| other.get(key) == all[0].get(key));
+                        let is_common = match &all[..] {
+                            [_] => !individual.contains(key),
+                            _ => all.iter().all(|other| other.get(key) == all[0].get(key)),
+                        };
                         if is_common && !OF_MEMBERS.contains(&&*key.name) {
                             file.copy(key, &all[0]);
                         }

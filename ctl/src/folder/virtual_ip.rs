@@ -67,14 +67,18 @@ impl Folder {
         if named.is_empty() || is_known || all.iter().any(|own| addresses_in(own) != named) {
             return;
         }
+        let interface = known.and_then(|ip| ip.interface.clone());
         if let Some(sentinels) = &mut self.blueprint.sentinels {
-            sentinels.virtual_ip = Some(VirtualIp { address: named[0], prefix: None, interface: None });
+            sentinels.virtual_ip = Some(VirtualIp { address: named[0], prefix: None, interface });
             self.write_clients();
         }
     }
 
     /// Adds or changes the virtual IP in all files but the certificates.
-    pub fn set_virtual_ip(&mut self, ip: &VirtualIp) -> Result {
+    pub fn set_virtual_ip(&mut self, mut ip: VirtualIp, keeps_interfaces: bool) -> Result {
+        if keeps_interfaces {
+            ip.interface = self.blueprint.virtual_ip().and_then(|old| old.interface.clone());
+        }
         let sentinels = self.blueprint.sentinels.as_mut();
         let sentinels = sentinels.ok_or("--vip concerns Sentinels, and a cluster has none. Leave it out.")?;
         sentinels.virtual_ip = Some(ip.clone());
@@ -106,7 +110,10 @@ impl Folder {
             }
             files::edit(own, SENTINEL, |file| file.put(&key, &[ip.address.to_string()]));
             files::edit(own, &node, |file| rebind(file, &before, ip.address));
-            files::edit(own, AGENT, |file| readdress(file, std::slice::from_ref(ip)));
+            files::edit(own, AGENT, |file| {
+                let interface = if keeps_interfaces { file.value("interface") } else { ip.interface.clone() };
+                readdress(file, &[VirtualIp { interface, ..ip.clone() }]);
+            });
             if let Some(text) = fresh.get(AGENT) {
                 own.entry(AGENT.into()).or_insert_with(|| text.clone());
             }
@@ -152,7 +159,7 @@ pub fn faults<'a>(own: &Files, all: impl IntoIterator<Item = &'a Files>) -> Vec<
     for address in BTreeSet::from_iter(all.into_iter().flat_map(addresses_in)) {
         for (name, has_it) in [
             (AGENT.into(), addresses_in(own).contains(&address)),
-            (format!("`bind` of {node}"), listens_at(&files::settings(own, node), address)),
+            (format!("`bind` of {node}"), listens_at(&files::settings(own, node), "bind", address)),
             (format!("`sentinel vip` of {SENTINEL}"), told.iter().any(|word| word.parse() == Ok(address))),
         ] {
             if !has_it {
@@ -172,8 +179,9 @@ pub fn faults<'a>(own: &Files, all: impl IntoIterator<Item = &'a Files>) -> Vec<
     faults
 }
 
-fn listens_at(node: &Settings, address: IpAddr) -> bool {
-    let Some(line) = node.get("bind").pop() else { return true };
+/// Whether a list of addresses, such as `bind`, allows this one.
+pub fn listens_at(node: &Settings, list: &str, address: IpAddr) -> bool {
+    let Some(line) = node.get(list).pop() else { return true };
     let everywhere = if address.is_ipv4() { ["*", "0.0.0.0"] } else { ["::*", "::"] };
     let words = line.words.iter().flat_map(|word| word.split_whitespace());
     words
@@ -186,13 +194,13 @@ fn rebind(node: &mut Settings, old: &[IpAddr], new: IpAddr) {
     let Some(line) = node.get("bind").pop() else { return };
     let mut words = Vec::from_iter(line.words.join(" ").split_whitespace().map(String::from));
     words.retain(|word| !word.trim_start_matches('-').parse().is_ok_and(|it| old.contains(&it) && it != new));
-    if !listens_at(node, new) {
+    if !listens_at(node, "bind", new) {
         words.push(format!("-{new}"));
     }
     node.put("bind", &words);
 }
 
-/// Replaces the one item of `addresses`, at the depth at which it stands.
+/// Replaces the items of `addresses`, at the depth at which they stand.
 fn readdress(agent: &mut Settings, ips: &[VirtualIp]) {
     let depth = agent.get("address").first().and_then(|line| line.text.find("address")).unwrap_or(0);
     let lines = Vec::from_iter(ips.iter().flat_map(|ip| texts::address_item(ip, depth)));

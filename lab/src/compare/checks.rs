@@ -7,7 +7,7 @@ use crate::traffic::{Kind, VALUE_BYTES};
 
 pub(super) const HOUR_MS: u64 = 3_600_000;
 /// The options of `redoubtctl init` that follow from the scenario.
-const OWN_OPTIONS: [&str; 10] = [
+const OWN_OPTIONS: [&str; 15] = [
     "--mode",
     "--out",
     "--join",
@@ -15,6 +15,11 @@ const OWN_OPTIONS: [&str; 10] = [
     "--sentinel-port",
     "--master-name",
     "--one-shard",
+    "--shards",
+    "--replicas",
+    "--witness",
+    "--data-dir",
+    "--change",
     "--down-after",
     "--vip",
     "--interface",

@@ -5,7 +5,7 @@ use std::path::Path;
 use super::choices::Entrance;
 use super::report;
 use crate::ctl::Ctl;
-use crate::folder::{self, Folder, Result, certificates, files, texts};
+use crate::folder::{self, Folder, Result, certificates, files, texts, virtual_ip};
 
 const HTTP_PORT: u16 = 9121;
 
@@ -21,8 +21,8 @@ pub fn run(ctl: &Ctl, path: &Path, entrance: &Entrance) -> Result {
     let (mut names, mut former) = (entrance.names.clone(), None);
     if let Some(ip) = entrance.virtual_ip()? {
         former = folder.blueprint.virtual_ip().map(|old| old.address).filter(|old| *old != ip.address);
-        folder.set_virtual_ip(&ip)?;
         names.push(ip.address.to_string());
+        folder.set_virtual_ip(ip, entrance.interface.is_none())?;
     }
     if entrance.haproxy {
         prepare_for_haproxy(&mut folder)?;
@@ -82,6 +82,13 @@ pub fn prepare_for_haproxy(folder: &mut Folder) -> Result {
     for host in &blueprint.hosts {
         let (fresh, own) =
             (texts::of_host(blueprint, host, false), folder.hosts.entry(host.name.clone()).or_default());
+        let present = files::settings(own, &node);
+        if present.is_on("http-tls") || !virtual_ip::listens_at(&present, "http-bind", host.address) {
+            return Err(format!(
+                "HAProxy asks for plain HTTP at {host}, which `http-tls` or `http-bind` in its {node} rules out. Remove that \
+                 line, or adapt configs/monitoring/haproxy.cfg yourself."
+            ));
+        }
         for name in fresh.keys() {
             let model = files::settings(&fresh, name);
             files::edit(own, name, |file| {

@@ -6,7 +6,7 @@ use clap::value_parser;
 use redoubt_wire::directives::memory;
 
 use crate::folder::blueprint::{self, AppendFsync, Blueprint, Host, Mode, Passwords, Sentinels, VirtualIp};
-use crate::folder::{Result, USUAL_FOLDER, certificates};
+use crate::folder::{Result, USUAL_FOLDER, certificates, volume};
 
 const WAY_IN: &str = "The way in";
 const NODE_PORT: u16 = 6379;
@@ -90,9 +90,10 @@ pub struct Entrance {
     /// An unused address of a network that all hosts with data are in, which then follows the master
     #[arg(long, value_name = "ADDRESS/PREFIX", help_heading = WAY_IN)]
     vip: Option<String>,
-    /// The hosts' interface for that address [default: on each host, the one whose network contains it]
+    /// The hosts' interface for that address. With auto, each host takes the one whose network contains it [default: auto,
+    /// and with --change what each host has]
     #[arg(long, value_name = "NAME", requires = "vip", help_heading = WAY_IN)]
-    interface: Option<String>,
+    pub interface: Option<String>,
     /// For a network that allows no virtual IP: write application/haproxy.cfg, and turn on the health checks that it needs
     #[arg(long, help_heading = WAY_IN)]
     pub haproxy: bool,
@@ -104,19 +105,18 @@ pub struct Entrance {
 
 impl Entrance {
     pub fn virtual_ip(&self) -> Result<Option<VirtualIp>> {
-        self.vip.as_deref().map(|text| VirtualIp::parse(text, self.interface.clone())).transpose()
+        let interface = self.interface.clone().filter(|name| name != blueprint::ANY_INTERFACE);
+        self.vip.as_deref().map(|text| VirtualIp::parse(text, interface)).transpose()
     }
 }
 
-/// The path also stands in a unit's file, where many characters have a meaning.
 fn data_dir(word: &str) -> Result<String> {
     let folder = word.trim_end_matches('/');
-    let is_plain = |c: char| c.is_alphanumeric() || "/.-_+@".contains(c);
-    let is_direct = folder.split('/').skip(1).all(|part| !["", ".", ".."].contains(&part));
-    match folder.starts_with('/') && is_direct && folder.chars().all(is_plain) {
-        true => Ok(folder.into()),
-        false => Err("write a whole path such as /data/redoubt, of letters, digits and . - _ + @".into()),
+    if !folder.starts_with('/') {
+        return Err("write a whole path, such as /data/redoubt".into());
     }
+    volume::drop_in(folder).map_err(|why| format!("{why}, so choose a path such as /data/redoubt"))?;
+    Ok(folder.into())
 }
 
 fn down_after(word: &str) -> Result<u64> {

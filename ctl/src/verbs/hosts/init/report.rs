@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::ctl::Ctl;
 use crate::folder::blueprint::{Host, VirtualIp};
-use crate::folder::{Folder, Result, files};
+use crate::folder::{Folder, Result, files, volume};
 
 /// Prints what was chosen, and above all what was assumed.
 pub fn describe(ctl: &Ctl, folder: &Folder, hosts: &[Host]) {
@@ -157,17 +157,13 @@ fn starts(folder: &Folder, host: &Host) -> Vec<String> {
     let mut commands = vec!["sudo systemd-tmpfiles --create".to_owned()];
     for port in blueprint.ports_of(host) {
         let unit = format!("redoubt-node@{port}");
-        if let Some(dir) = files::settings(&folder.hosts[&host.name], &files::node(*port)).value("dir") {
-            let lines = format!(
-                "[Unit]\nRequiresMountsFor={dir}\n[Service]\nReadWritePaths={dir}\nWorkingDirectory={dir}"
-            );
-            commands.extend([
-                format!("sudo install -d -m 750 -o redoubt -g redoubt {}", shell_word(&dir)),
-                format!(
-                    "printf '%s\\n' {} | sudo install -D -m 644 /dev/stdin /etc/systemd/system/{unit}.service.d/folders.conf",
-                    joined(lines.lines().map(shell_word), " ")
-                ),
-            ]);
+        if let Some(dir) = volume::named_in(&folder.hosts[&host.name], &files::node(*port))
+            && let Ok(text) = volume::drop_in(&dir)
+        {
+            commands.push(format!(
+                "printf '%s\\n' {} | sudo install -D -m 644 /dev/stdin /etc/systemd/system/{unit}.service.d/data-folder.conf",
+                joined(text.lines().map(shell_word), " ")
+            ));
         }
         units.push(unit);
     }

@@ -183,7 +183,7 @@ fn what_would_not_work_is_refused_before_anything_is_written() {
         ("cluster --shards 4 --no-in-sync HOSTS", "would have 2 of 4"),
         ("cluster --shards 6 --port 7000 --port 7001 HOSTS", "up to 4 nodes"),
         ("cluster --data-dir data HOSTS", "a whole path"),
-        ("cluster --data-dir /data/%i HOSTS", "a whole path"),
+        ("cluster --data-dir /data/%i HOSTS", "choose a path"),
         ("cluster --dns-name a.example:6379 HOSTS", "without a port"),
         ("cluster --dns-name a.example --no-tls HOSTS", "cannot be used with"),
         ("cluster --join elsewhere HOSTS", "cannot be used with"),

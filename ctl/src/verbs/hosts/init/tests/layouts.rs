@@ -172,8 +172,11 @@ fn an_authority_that_has_expired_signs_nothing() {
 fn a_way_in_that_comes_later_gives_the_settings_of_one_that_was_there_at_first() {
     for flags in ["", " --no-tls --no-passwords", " --witness 10.0.0.3"] {
         let made = Made::with(&format!("sentinel{flags}"));
-        for change in ["--vip 10.0.0.100/24", "--vip 10.0.0.101 --interface bond0", "--vip fd00::9 --haproxy"]
-        {
+        for change in [
+            "--vip 10.0.0.100/24",
+            "--vip 10.0.0.101 --interface bond0",
+            "--vip fd00::9 --interface auto --haproxy",
+        ] {
             made.run(&format!("init --change @ {change}"));
             let folder = made.folder();
             for host in &folder.blueprint.hosts {
@@ -244,4 +247,35 @@ fn the_file_for_haproxy_is_the_example_with_the_hosts() {
         directives(&Made::with("sentinel --haproxy").text("application/haproxy.cfg")),
         directives(&example)
     );
+}
+
+#[test]
+fn no_interface_is_assumed_and_one_that_the_operator_has_named_stays() {
+    let made = Made::with("sentinel --vip 10.0.0.100");
+    assert!(!made.text("10.0.0.2/vip-hook.yaml").contains("interface"));
+    made.edit(&["10.0.0.2/vip-hook.yaml"], "- address:", "- interface: ens2\n        address:");
+    made.run("init --change @ --vip 10.0.0.101");
+    assert!(
+        made.text("10.0.0.2/vip-hook.yaml")
+            .ends_with("- address: \"10.0.0.101\"\n        interface: \"ens2\"\n")
+    );
+}
+
+#[test]
+fn a_further_host_takes_no_identity_from_the_only_node_on_some_port() {
+    let made = Made::with("cluster --shards 5");
+    made.edit(&[NODE, "node-6382.conf"], "bind-source-addr", "hz 20\ncluster-announce-ip");
+    made.run("init --join @ 10.0.0.4");
+    let text = made.text("10.0.0.4/node-6382.conf");
+    assert!(text.contains("\nhz 20") && !text.contains("10.0.0.1"), "{text}");
+}
+
+#[test]
+fn haproxy_opens_no_door_and_needs_checks_that_it_can_reach() {
+    for line in ["http-tls yes", "http-bind 127.0.0.1"] {
+        let made = Made::with("sentinel --no-tls --no-passwords --haproxy");
+        assert!(!made.text("application/haproxy.cfg").contains("bind :"));
+        made.edit(&[NODE], "disable-thp no", line);
+        made.refuses("init --change @ --haproxy", "rules out");
+    }
 }
