@@ -34,7 +34,7 @@ pub enum Rule {
     OneLeader,
     /// A leader has the votes of the majority and of the quorum.
     Majority,
-    /// A candidate knows of a quorum that sees the master down.
+    /// A candidate knows of a quorum that sees the master down, or its host unable to hold the virtual IP.
     Quorum,
     /// Only a leader promotes.
     OnlyLeaders,
@@ -58,6 +58,8 @@ pub enum Rule {
     Fullest,
     /// Lost volumes found no second deployment while a node has data, or a Sentinel its record.
     OneDeployment,
+    /// The master leaves a host that cannot hold the virtual IP in time, and moves no more often than that needs.
+    Stranded,
     /// After the faults, all Sentinels and nodes agree within the time bound, and keep agreeing.
     Agreement,
     /// Not a rule: redis-sentinel may end up with its own master for an epoch. It counts votes of its newest epoch
@@ -84,6 +86,8 @@ pub struct Violation {
 struct Seen {
     /// Whether the Sentinel sees the master down.
     s_down: bool,
+    /// The Sentinel has published that the master's host cannot hold the virtual IP.
+    host_is_unable: bool,
     /// The epoch in which the Sentinel leads.
     leads_in: Option<u64>,
     /// Whether an operator asked the Sentinel for a failover.
@@ -367,6 +371,7 @@ impl World {
             let Some(m) = master_number(first) else { return };
             let seen = &mut self.checks.seen[s][m];
             seen.s_down = false;
+            seen.host_is_unable = false;
             seen.holders.clear();
             let ours = self.sentinels[s].kind == Kind::Redoubt;
             if ours {
@@ -385,6 +390,8 @@ impl World {
         match event {
             "+sdown" => seen.s_down = true,
             "-sdown" => seen.s_down = false,
+            "+vip-unable" => seen.host_is_unable = true,
+            "-vip-unable" => seen.host_is_unable = false,
             "+try-failover" => self.check_candidacy(s, m),
             "+elected-leader" => self.check_election(s, m),
             "+failover-end" => {
@@ -402,6 +409,8 @@ impl World {
     fn check_candidacy(&mut self, s: usize, m: usize) {
         let epoch = self.checks.epochs[s];
         let recent = 5 * self.plan.timers.ask_period * MS + 3 * SECOND;
+        let is_stranded = self.checks.seen.iter().filter(|seen| seen[m].host_is_unable).count()
+            >= self.plan.quorum as usize;
         let seen = &mut self.checks.seen[s][m];
         seen.leads_in = None;
         // redis-sentinel's clock may have been set back, which makes old answers look recent.
@@ -413,6 +422,7 @@ impl World {
         // Skip the quorum rule if the nodes have an in-sync set, since such nodes ask for failovers themselves.
         if !seen.asked_for
             && !overtaken
+            && !is_stranded
             && self.stores.is_empty()
             && (agreeing < self.plan.quorum || !seen.s_down)
         {

@@ -18,7 +18,7 @@ use crate::binaries::{self, Binaries, is_ours};
 use crate::client::{Blocking, info_fields};
 use crate::deployment::MASTER_NAME;
 use crate::error::{LabError, Result};
-use crate::netns::{Host, INTERFACE, Net, Prober};
+use crate::netns::{CLIENTS_VIP, Host, INTERFACE, Net, Prober};
 use crate::process::Process;
 use crate::scratch::Scratch;
 use crate::server::{as_lines, listening};
@@ -77,7 +77,8 @@ pub struct Shape {
     pub binaries: Binaries,
     /// The mechanism that moves the virtual address.
     pub mover: Mover,
-    /// The virtual addresses; the client knows the first.
+    /// The virtual addresses; the client knows the first. [`CLIENTS_VIP`] brings a second network, on which each agent has
+    /// to find its interface.
     pub addresses: Vec<IpAddr>,
     /// `down-after-milliseconds`.
     pub down_after_ms: u64,
@@ -85,6 +86,8 @@ pub struct Shape {
     pub lease_ms: Option<u64>,
     /// The client's pause between two writes, which is also the error of a measured outage.
     pub write_pause: Duration,
+    /// Further lines for each node's configuration.
+    pub node_lines: &'static str,
 }
 
 impl Shape {
@@ -96,6 +99,7 @@ impl Shape {
             addresses: vec![VIP],
             down_after_ms: 1000,
             lease_ms: None,
+            node_lines: "",
             write_pause: Duration::from_millis(1),
         })
     }
@@ -105,7 +109,10 @@ impl Shape {
 pub(crate) fn agent_config(sentinels: &[Host], own: Ipv4Addr, addresses: &[IpAddr], dir: &Path) -> String {
     let list: String =
         sentinels.iter().map(|host| format!("  - {}:{SENTINEL_PORT}\n", host.address)).collect();
-    let address = |address| format!("      - address: \"{address}\"\n        interface: {INTERFACE}\n");
+    let address = |address: &IpAddr| match *address {
+        CLIENTS_VIP => format!("      - address: {address}\n"),
+        _ => format!("      - address: \"{address}\"\n        interface: {INTERFACE}\n"),
+    };
     let (addresses, dir) = (addresses.iter().map(address).collect::<String>(), dir.display());
     let tls = tls::required().map_or_else(String::new, |tls| {
         let key = |(directive, path): (&str, String)| {
@@ -143,7 +150,8 @@ pub struct Site {
     probers: Vec<(IpAddr, Prober)>,
     /// The client, which writes through the first virtual address.
     pub writer: Writer,
-    shape: Shape,
+    /// The settings. A change of the programs applies to those that are started afterwards.
+    pub shape: Shape,
     dirs: Vec<PathBuf>,
     /// The deployment's network.
     pub net: Net,
@@ -154,7 +162,10 @@ impl Site {
     /// Starts everything, and waits until the client's writes are acknowledged. To be called inside of
     /// [`netns::isolated`](crate::netns::isolated), on the process's main thread or one that outlives the site.
     pub async fn start(shape: Shape, scratch: Scratch) -> Result<Site> {
-        let net = Net::new(FAR + 1)?;
+        let mut net = Net::new(FAR + 1)?;
+        if shape.addresses.contains(&CLIENTS_VIP) {
+            net.add_clients_network()?;
+        }
         let dirs = net.hosts().iter().map(|host| scratch.subdir(&host.name)).collect::<Result<_>>()?;
         let probers = |address: &IpAddr| {
             [NEAR, FAR].map(|host| (*address, net.host(host).prober(*address, PROBE_PERIOD)))
@@ -204,6 +215,7 @@ impl Site {
             [NODE_PORT, SENTINEL_PORT].map(|port| as_lines(&listening(port, false)));
         let mut node =
             format!("{node_port}protected-mode no\nsave \"\"\ndir {shown}\nrepl-diskless-sync-delay 0\n");
+        node += self.shape.node_lines;
         if host != 0 {
             node += &format!("replicaof {first} {NODE_PORT}\n");
         }
@@ -259,10 +271,16 @@ impl Site {
         Ok(())
     }
 
-    fn start_all(&mut self, host: usize) -> Result<()> {
-        self.start_node(host)?;
+    /// Starts the Sentinel of a host.
+    pub fn start_sentinel(&mut self, host: usize) -> Result<()> {
         let sentinel = self.spawn(host, "sentinel", &self.shape.binaries.sentinel, &["sentinel.conf"])?;
         self.running[host].sentinel = Some(sentinel);
+        Ok(())
+    }
+
+    fn start_all(&mut self, host: usize) -> Result<()> {
+        self.start_node(host)?;
+        self.start_sentinel(host)?;
         self.start_agent(host)
     }
 

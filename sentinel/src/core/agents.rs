@@ -21,9 +21,9 @@ const SILENT: &str = "silent";
 
 /// The least time for which a host may be unable, so that a restart or a short stall of its agent moves nothing.
 const LEAST_PATIENCE_MS: Ms = 2000;
-/// The longest time for which a host has to be able before the master moves to it.
-const LONGEST_PROBATION_MS: Ms = 600_000;
-/// A host that has been able for this long begins again with the shortest probation.
+/// Without `sentinel vip`, the virtual IPs count as given up once all agents have been silent for this long.
+const GIVEN_UP_MS: Ms = 60_000;
+/// A host that has been able for this long, and for several probations, begins again with the shortest one.
 const PARDON_MS: Ms = 3_600_000;
 /// An agent that has not reported this long after it connected is an older one.
 const FIRST_REPORT_MS: Ms = 1000;
@@ -35,6 +35,8 @@ pub(super) struct Report {
     pub interface: String,
     /// The interface on the addresses' network, if the agent's file names another.
     pub better_interface: Option<String>,
+    /// The virtual IPs in the agent's file. The list is empty if the agent has not named them.
+    pub addresses: Vec<IpAddr>,
 }
 
 /// An agent's connection.
@@ -97,7 +99,7 @@ impl Host {
         let lasted_ms = at - std::mem::replace(&mut self.turned_at, at);
         if !was_able {
             self.unable_ms += lasted_ms;
-        } else if lasted_ms >= PARDON_MS {
+        } else if lasted_ms >= PARDON_MS.max(self.probation_ms(patience_ms).saturating_mul(4)) {
             (self.unable_ms, self.departures) = (0, 0);
         } else if lasted_ms >= patience_ms {
             self.unable_ms = 0;
@@ -110,10 +112,21 @@ impl Host {
         (!self.is_able()).then(|| self.turned_at + patience_ms.saturating_sub(self.unable_ms))
     }
 
-    /// The time from which a master may move to this host, if it is able. The wait doubles with each departure.
+    /// The time from which a master may move to this host, if it is able.
     pub(super) fn trusted_at(&self, patience_ms: Ms) -> Option<Ms> {
-        let probation_ms = patience_ms.saturating_mul(2_u64.saturating_pow(self.departures));
-        self.is_able().then(|| self.turned_at + probation_ms.min(LONGEST_PROBATION_MS))
+        self.is_able().then(|| self.turned_at.saturating_add(self.probation_ms(patience_ms)))
+    }
+
+    /// The probation doubles with each departure. With a limit, a fault that all hosts share and that only the master's
+    /// host can notice would move the master for ever.
+    fn probation_ms(&self, patience_ms: Ms) -> Ms {
+        patience_ms.saturating_mul(2_u64.saturating_pow(self.departures))
+    }
+
+    /// Whether the agent's file names the wrong interface, or lacks one of `vips`. That may work, so it moves nothing.
+    fn is_doubtful(&self, vips: &[IpAddr]) -> bool {
+        let Report { better_interface, addresses, .. } = &self.report;
+        better_interface.is_some() || (!addresses.is_empty() && !vips.iter().all(|ip| addresses.contains(ip)))
     }
 
     /// Whether the agent has reported so lately that it is probably alive.
@@ -137,6 +150,10 @@ impl Host {
             ("vip-interface", self.report.interface.clone()),
         ];
         fields.extend(self.report.better_interface.clone().map(|name| ("vip-better-interface", name)));
+        if !self.report.addresses.is_empty() {
+            let addresses: Vec<String> = self.report.addresses.iter().map(IpAddr::to_string).collect();
+            fields.push(("vip-addresses", addresses.join(",")));
+        }
         fields
     }
 
@@ -171,14 +188,15 @@ impl Master {
         self.cfg.down_after_ms.max(LEAST_PATIENCE_MS)
     }
 
-    /// A node's rank among equal successors, the lowest first. Unable hosts come last, whatever their priority. Of two
-    /// nodes with the same priority, the one whose host is known to be able comes first.
+    /// A node's rank among equal successors, the lowest first. Doubtful and unable hosts come last, whatever their
+    /// priority. Of two nodes with the same priority, the one whose host is known to be able comes first.
     pub(super) fn preference(&self, addr: &Addr, priority: i64) -> i64 {
         let rank = 2 * priority.clamp(0, i32::MAX.into());
         match self.host(addr) {
-            Some(host) if host.is_able() => rank,
+            Some(host) if !host.is_able() => rank + (2 << 32),
+            Some(host) if host.is_doubtful(&self.cfg.vips) => rank + (1 << 32),
             None => rank + 1,
-            Some(_) => rank + (1 << 32),
+            Some(_) => rank,
         }
     }
 
@@ -242,6 +260,12 @@ impl Core {
 
     /// Lets reports expire, and forgets those whose node is forgotten or whose agent was replaced by an older one.
     pub(super) fn expire_reports(&mut self, m: usize, now: Ms, due: &mut Due) {
+        let Master { cfg, hosts, .. } = &mut self.masters[m];
+        if cfg.vips.is_empty()
+            && hosts.iter().all(|host| host.state() == SILENT && now >= host.heard_at + GIVEN_UP_MS)
+        {
+            hosts.clear();
+        }
         for at in (0..self.masters[m].hosts.len()).rev() {
             let master = &mut self.masters[m];
             let (host, patience_ms) = (&master.hosts[at], master.patience_ms());

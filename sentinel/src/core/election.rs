@@ -394,6 +394,9 @@ impl Core {
             replica.promoted = false;
             replica.reconf = super::model::Reconf::None;
         }
+        if cause == Some(Cause::Stranded) {
+            master.stranding.note_failure(now);
+        }
         if cause.is_some_and(Cause::is_masters_own) {
             return self.relieve_later(m, now);
         }

@@ -24,6 +24,10 @@ const ASK_MS: (Ms, Ms) = (50, 1000);
 const AGREEMENT_MS: Ms = 2000;
 /// The shortest and the longest pause between two orders to widen the set.
 const WIDEN_MS: (Ms, Ms) = (200, 60_000);
+/// The number of handovers that are tried in quick succession.
+const QUICK_ATTEMPTS: u32 = 3;
+/// The shortest and the longest pause between later ones.
+const RETRY_MS: (Ms, Ms) = (4000, 300_000);
 
 /// Our verdict on the present master's host.
 #[derive(Debug, Default)]
@@ -33,6 +37,9 @@ pub struct Stranding {
     /// The host's last obstacle while the master was stranded. It outlasts the verdict by the time of a handover.
     obstacle: Option<(String, Ms)>,
     verdict: Option<Verdict>,
+    /// Our failed handovers, and the time of the next attempt.
+    failures: u32,
+    retry_at: Ms,
 }
 
 /// Our finding that the master is stranded.
@@ -46,6 +53,19 @@ struct Verdict {
 }
 
 impl Stranding {
+    /// Notes a failed handover. Each pauses the writes of a healthy master, so the attempts soon become rare.
+    pub(super) fn note_failure(&mut self, now: Ms) {
+        if now > self.retry_at + RETRY_MS.1 {
+            self.failures = 0;
+        }
+        self.failures += 1;
+        if let Some(doublings) = self.failures.checked_sub(QUICK_ATTEMPTS) {
+            self.retry_at = now + (RETRY_MS.0 << doublings.min(16)).min(RETRY_MS.1);
+        } else {
+            self.retry_at = now;
+        }
+    }
+
     /// Whether we find the master stranded, whatever the other Sentinels say.
     pub(super) fn is_found(&self) -> bool {
         self.verdict.is_some()
@@ -59,12 +79,13 @@ impl Stranding {
 }
 
 impl Core {
-    /// Whether the quorum finds the master stranded.
+    /// Whether the quorum finds the master stranded, and a handover may be tried.
     pub(super) fn is_stranded(&self, m: usize, now: Ms) -> bool {
         let master = &self.masters[m];
         let Some(verdict) = &master.stranding.verdict else { return false };
         let agreeing = 1 + verdict.agreed.values().filter(|at| now < **at + AGREEMENT_MS).count();
-        agreeing >= master.cfg.quorum as usize || self.planted.is(Mistake::StrandsAlone)
+        let is_agreed = agreeing >= master.cfg.quorum as usize || self.planted.is(Mistake::StrandsAlone);
+        is_agreed && now >= master.stranding.retry_at
     }
 
     /// The replicas to which a stranded master may hand over.

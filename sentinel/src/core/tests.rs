@@ -1,6 +1,7 @@
 //! Tests of the rules that need every message under the test's control, and of the outputs of a single Sentinel. Whole
 //! deployments are simulated in the lab's package, and the rules and commands that show there are tested with them.
 
+mod agents;
 mod configuration;
 mod differing;
 mod election;

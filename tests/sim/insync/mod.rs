@@ -2,12 +2,14 @@
 //! violated.
 //!
 //! `losses` has the runs that lose a write without the rules, `service` those that stop the service or make a read stale, and
-//! `healing` sick hosts and power cuts, and `operations` what operators do. A story that names mistakes is told again with each of them planted, and must then break a rule.
+//! `healing` sick hosts and power cuts, `stranded` hosts that cannot hold the virtual IP, and `operations` what operators do.
+//! A story that names mistakes is told again with each of them planted, and must then break a rule.
 
 mod healing;
 mod losses;
 mod operations;
 mod service;
+mod stranded;
 
 use redoubt_insync::{Mistake, Settings, Sickness, State, Step};
 use redoubt_lab::sim::checks::Rule;

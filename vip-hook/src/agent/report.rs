@@ -1,7 +1,7 @@
 //! Tells the Sentinels whether this host could hold a master's addresses.
 //!
 //! ```text
-//! SENTINEL VOUCH <master> <the host's addresses> <port> REPORT <state> <interfaces> [<better interface>]
+//! SENTINEL VOUCH <master> <the host's addresses> <port> REPORT <state> <interfaces> <better interface, or -> <virtual IPs>
 //! ```
 //!
 //! The loop itself sends each report, so they end when it hangs.
@@ -63,6 +63,8 @@ impl Running {
         let better = addresses.iter().find_map(|one| interfaces.better_than(&one.interface, one.address));
         let (own, port, names) = (own.join(","), self.config.port.to_string(), names.join(","));
         let words = ["SENTINEL", "VOUCH", &self.config.name, &own, &port, "REPORT", ability.word(), &names];
-        words.into_iter().chain(better.map(|link| link.name.as_str())).map(String::from).collect()
+        let ips: Vec<String> = addresses.iter().map(|one| one.address.to_string()).collect();
+        let better = better.map_or("-", |link| &link.name);
+        words.into_iter().chain([better]).map(String::from).chain([ips.join(",")]).collect()
     }
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 use super::holder::Holder;
 use super::types::{NodeRole, Now};
 
-/// How long a failure counts that shows only when the host tries to hold an address. A replica's host never tries.
-const FAILURE_COUNTS: Duration = Duration::from_secs(60);
-/// How long the node's role may be unknown, as during a restart or a slow command.
-const NODE_PATIENCE: Duration = Duration::from_secs(1);
+/// How long another machine's claim counts. A replica's host cannot tell that machine from the master's host.
+const CLAIM_COUNTS: Duration = Duration::from_secs(60);
+/// How long a trouble may last that a restart, a stall or a slow command causes too.
+const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Whether a host holds a master's addresses, could hold them, or why not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub enum Ability {
     InUse,
     /// The node does not say its role.
     NoNode,
-    /// Too few Sentinels are in reach.
+    /// Too few Sentinels are in reach, or confirm a node that is the master.
     NoMajority,
     /// The agent ends, and reports no more.
     Silent,
@@ -65,7 +65,8 @@ impl Holder {
     /// The host's ability, as far as the state machine knows it. The driver knows the interfaces and the connections.
     pub fn ability(&self, now: Now) -> Ability {
         let slots = || self.slots.values().filter(|slot| !slot.leaving);
-        let counts = |at: Now| now < at + FAILURE_COUNTS;
+        // A replica's host never tries again, so a lasting refusal counts until the operator says otherwise.
+        let counts = |(first, last): (Now, Now)| self.held || last >= first + PATIENCE;
         let lacks_role = matches!(self.node, Some((_, NodeRole::Gone | NodeRole::Unknown(_))));
         if self.maintenance {
             Ability::Maintenance
@@ -75,12 +76,14 @@ impl Holder {
             Ability::NoCarrier
         } else if self.held && slots().all(|slot| slot.on) {
             Ability::Holding
-        } else if slots().any(|slot| slot.is_foreign() || slot.refused_at.is_some_and(counts)) {
+        } else if slots().any(|slot| slot.is_foreign() || slot.refused.is_some_and(counts)) {
             Ability::Failing
-        } else if self.probe.is_blocked() && self.probe.last_claim().is_some_and(|claim| counts(claim.at)) {
+        } else if self.yielded_at.is_some_and(|at| now < at + CLAIM_COUNTS) {
             Ability::InUse
-        } else if lacks_role && now >= self.role_known_at + NODE_PATIENCE {
+        } else if lacks_role && now >= self.role_known_at + PATIENCE {
             Ability::NoNode
+        } else if self.unproven_since.is_some_and(|since| now >= since + self.settings.lease + PATIENCE) {
+            Ability::NoMajority
         } else {
             Ability::Ready
         }

@@ -40,6 +40,10 @@ pub struct Holder {
     pub(super) node_since: Now,
     /// When the node's role was last known.
     pub(super) role_known_at: Now,
+    /// The time since which the node has been the master without a proof.
+    pub(super) unproven_since: Option<Now>,
+    /// When another machine last kept this host from using its proof.
+    pub(super) yielded_at: Option<Now>,
     /// The current permission to hold the addresses, if there is one.
     pub(super) proof: Option<Proof>,
     /// Whether a majority of the Sentinels names this host, though some of their votes may not count yet.
@@ -95,6 +99,8 @@ impl Holder {
             said_master: false,
             node_since: now,
             role_known_at: now,
+            unproven_since: None,
+            yielded_at: None,
             proof: None,
             in_sight: false,
             held: false,
@@ -276,6 +282,8 @@ impl Holder {
             self.let_go(now, Level::Notice, "maintenance is on");
         } else {
             self.released = false;
+            self.yielded_at = None;
+            self.slots.values_mut().for_each(|slot| slot.refused = None);
         }
         self.rounds.hint();
     }

@@ -101,7 +101,7 @@ impl Holder {
         let Some(slot) = self.slots.get_mut(&index) else { return };
         match what {
             Action::Hold { .. } => {
-                slot.refused_at = None;
+                slot.refused = None;
                 if held && !slot.leaving && slot.drops_under_way == 0 {
                     if !slot.on {
                         slot.on = true;
@@ -137,7 +137,7 @@ impl Holder {
             Action::Hold { .. } => {
                 // A failed hold needs no timer: it is retried with each renewal of the lease.
                 slot.on = false;
-                slot.refused_at = Some(now);
+                slot.refused = Some((slot.refused.map_or(now, |(first, _)| first), now));
                 format!("{address} cannot be held: {error}")
             }
             Action::Drop | Action::Suspend => {
@@ -168,7 +168,7 @@ impl Holder {
         let Some(slot) = self.slots.get_mut(&index) else { return };
         let was_hindered = slot.is_foreign() || slot.state.is_some_and(|state| !state.link_up);
         if was_hindered {
-            slot.refused_at = None;
+            slot.refused = None;
         }
         let before = slot.state.replace(state);
         if state.link_up && before.is_some_and(|before| !before.link_up) {
@@ -209,6 +209,9 @@ impl Holder {
         self.end_suspension("another host answers for an address");
         self.probe.claimed(Claim { at: now, index, by });
         if self.probe.is_blocked() {
+            if self.proof.is_some() {
+                self.yielded_at = Some(now);
+            }
             self.warn_of_claim(now, index, by, "it is not taken before that ends");
         }
     }

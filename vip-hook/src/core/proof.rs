@@ -32,6 +32,8 @@ impl Holder {
         if !matches!(role, NodeRole::Gone | NodeRole::Unknown(_)) {
             self.role_known_at = now;
         }
+        let is_unproven = role == NodeRole::Master && self.permitted() && self.proof.is_none();
+        self.unproven_since = is_unproven.then(|| self.unproven_since.unwrap_or(now));
         match role {
             NodeRole::Master | NodeRole::Busy
                 if self.permitted() && (self.held || role == NodeRole::Master) =>
@@ -305,6 +307,7 @@ impl Holder {
     fn take(&mut self, now: Now) {
         let Some(proof) = self.proof else { return };
         self.held = true;
+        self.yielded_at = None;
         self.suspended_until = None;
         self.releasing = false;
         match self.settings.on_conflict {

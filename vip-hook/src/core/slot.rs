@@ -29,8 +29,8 @@ pub(super) struct Slot {
     /// The number of failed removals since the last successful one.
     pub(super) drops_failed: usize,
     pub(super) retry_drop: Option<Now>,
-    /// When the platform last refused to hold the address, unless it has held it since or the cause has gone.
-    pub(super) refused_at: Option<Now>,
+    /// When the platform first and last refused to hold the address, unless it has held it since or the cause has gone.
+    pub(super) refused: Option<(Now, Now)>,
     /// The address's state as netlink last reported it.
     pub(super) state: Option<AddressState>,
     pub(super) restore: Option<Now>,
@@ -59,7 +59,7 @@ impl Slot {
             drops_under_way: 0,
             drops_failed: 0,
             retry_drop: None,
-            refused_at: None,
+            refused: None,
             state: None,
             restore: None,
             last_restore: None,

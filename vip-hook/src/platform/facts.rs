@@ -124,6 +124,10 @@ pub fn findings(address: &VirtualAddress, facts: &Facts) -> Vec<Finding> {
         );
         return findings;
     }
+    let Some(link) = &facts.link else {
+        say(Severity::Error, format!("interface {interface}, for {ip}, is not there: see `ip link`"));
+        return findings;
+    };
     if let Some(better) = &facts.better {
         say(
             Severity::Error,
@@ -133,10 +137,6 @@ pub fn findings(address: &VirtualAddress, facts: &Facts) -> Vec<Finding> {
             ),
         );
     }
-    let Some(link) = &facts.link else {
-        say(Severity::Error, format!("interface {interface}, for {ip}, is not there: see `ip link`"));
-        return findings;
-    };
     if !link.up {
         say(Severity::Warning, format!("interface {interface} is down: ip link set {interface} up"));
     } else if !link.carrier {

@@ -45,14 +45,15 @@ impl Interfaces {
 
     /// The interface for `ip`, which has been on `current` so far: the one with the narrowest network that contains it.
     ///
-    /// The current one wins a tie. It also stays while it has no carrier, since it may have lost its address with that.
+    /// The current one wins a tie. If none is found, it stays while it has no carrier, with which it may have lost its
+    /// address.
     pub fn choose(&self, ip: IpAddr, current: &str) -> Option<&Link> {
         let unplugged = self.named(current).filter(|link| !link.carrier);
         let rank = |link: &&Link| {
             (self.prefix_len(link, ip), link.name == current, link.carrier, Reverse(link.index))
         };
         let is_candidate = |link: &&Link| link.mac.is_some() && self.prefix_len(link, ip).is_some();
-        unplugged.or_else(|| self.links.iter().filter(is_candidate).max_by_key(rank))
+        self.links.iter().filter(is_candidate).max_by_key(rank).or(unplugged)
     }
 
     /// The interface on the network of `ip`, if the `named` one is not on it.
@@ -112,7 +113,9 @@ mod tests {
     fn an_interface_that_loses_its_address_with_its_carrier_stays_chosen() {
         let mut host = host();
         host.links[1].carrier = false;
-        host.assigned.truncate(1);
+        host.assigned.remove(1);
+        assert_eq!(chosen(&host, "10.0.1.100", "one"), Some("two"), "unless another is on the network");
+        host.assigned.clear();
         assert_eq!(chosen(&host, "10.0.1.100", "one"), Some("one"));
         assert_eq!(host.better_than("one", "10.0.1.100".parse().unwrap()), None);
     }

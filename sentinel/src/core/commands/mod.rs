@@ -95,7 +95,7 @@ const SUBCOMMANDS: &[Subcommand] = rows! {
     SIMULATE_FAILURE "[CRASH-AFTER-ELECTION] [CRASH-AFTER-PROMOTION] [HELP]" Core::simulate_failure;
     SLAVES "<master-name>" Core::replicas;
     TRUST "CHALLENGE <ip> <port> <nonce> | PROOF <id> <signature>" Core::trust_command;
-    VOUCH "<master-name> <ip> <port> [RELEASE | REPORT <state> <interface> [<better-interface>]]" Core::vouch_command;
+    VOUCH "<master-name> <ip> <port> [RELEASE | REPORT <state> <interface> [<better-interface> [<addresses>]]]" Core::vouch_command;
 };
 
 impl Core {

@@ -280,8 +280,16 @@ pub(super) static VOUCH: CommandSpec = sub(
         "news",
         &[
             flag("release", "RELEASE"),
-            block("report", &[string("state"), string("interface"), string("better-interface").optional()])
-                .token("REPORT"),
+            block(
+                "report",
+                &[
+                    string("state"),
+                    string("interface"),
+                    string("better-interface").optional(),
+                    string("addresses").optional(),
+                ],
+            )
+            .token("REPORT"),
         ],
     )
     .optional(),

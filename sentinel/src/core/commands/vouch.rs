@@ -9,6 +9,8 @@ use crate::core::agents::Report;
 
 /// The maximum length of a word in a report.
 const LONGEST_WORD: usize = 255;
+/// The number of virtual IPs that are kept of a report.
+const MOST_ADDRESSES: usize = 1024;
 
 /// Reads the words after REPORT. Further words are left to later versions.
 fn parse_report(words: &[String]) -> Option<Report> {
@@ -16,12 +18,13 @@ fn parse_report(words: &[String]) -> Option<Report> {
         (1..=LONGEST_WORD).contains(&word.len()) && !word.contains(|c: char| c.is_control() || c == ' ')
     };
     let [state, interface, rest @ ..] = words else { return None };
-    let better_interface = rest.first().cloned();
-    words.iter().all(is_word).then(|| Report {
-        state: state.clone(),
-        interface: interface.clone(),
-        better_interface,
-    })
+    if !words.iter().take(3).all(is_word) {
+        return None;
+    }
+    let better_interface = rest.first().filter(|name| *name != "-").cloned();
+    let addresses = rest.get(1).into_iter().flat_map(|list| list.split(',')).take(MOST_ADDRESSES);
+    let addresses = addresses.map(|ip| ip.parse().ok()).collect::<Option<_>>()?;
+    Some(Report { state: state.clone(), interface: interface.clone(), better_interface, addresses })
 }
 
 impl Core {
@@ -38,7 +41,7 @@ impl Core {
                 None => {
                     return refuse(
                         call,
-                        "REPORT takes a state and an interface, each one word of at most 255 bytes",
+                        "REPORT takes a state and interfaces of at most 255 bytes each, then IP addresses",
                     );
                 }
                 report => (false, report),

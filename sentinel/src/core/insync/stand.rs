@@ -362,6 +362,9 @@ impl Core {
                 format!("Gave up changing the in-sync set of {name} in epoch {epoch}: {why}"),
             );
         }
+        if is_elected && self.masters[m].insync.cause() == Some(Cause::Stranded) {
+            self.masters[m].stranding.note_failure(now);
+        }
         self.learn_from_failure(m, now);
         if is_failover {
             let event =

@@ -1,5 +1,6 @@
 //! Tests of the whole agent against a node and Sentinels on loopback, on a mock host.
 
+mod reports;
 mod sockets;
 mod stage;
 mod tls;

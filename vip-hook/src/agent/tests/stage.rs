@@ -46,6 +46,8 @@ pub(super) struct Hosted {
     pub(super) watched: BTreeSet<IpAddr>,
     /// The error with which holding an address fails, if it does.
     pub(super) failing: Option<String>,
+    /// The host's interfaces, unless it has only eth0.
+    pub(super) networks: Option<&'static [(&'static str, &'static str, u8)]>,
 }
 
 impl Hosted {
@@ -113,7 +115,7 @@ impl Host for PlayedHost {
     }
 
     fn interfaces(&mut self) -> Result<Interfaces, String> {
-        Ok(Interfaces::played(&[("eth0", "10.0.0.1", 24)]))
+        Ok(Interfaces::played(lock(&self.hosted).networks.unwrap_or(&[("eth0", "10.0.0.1", 24)])))
     }
 
     fn fence(&self, _lease: Duration) -> Fence {

@@ -1,5 +1,6 @@
 //! Tests of one holder, given the answers of its node, its Sentinels and its platform; `stage` mocks these.
 
+mod ability;
 mod stage;
 mod stalls;
 

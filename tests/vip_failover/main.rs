@@ -1,18 +1,21 @@
 //! The virtual address from end to end: hosts in network namespaces, real programs, real frames. Each test breaks
 //! something, and checks that the address moves and that two hosts never answer. `bench vip` measures the outages.
 
+#[path = "../repeats/mod.rs"]
 mod repeats;
+mod stranded;
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use redoubt_lab::binaries::find_in_path;
+use redoubt_lab::deployment::MASTER_NAME;
 use redoubt_lab::netns::isolated;
 use redoubt_lab::scratch::Scratch;
 use redoubt_lab::tls::Tls;
-use redoubt_lab::vip::site::{CLIENT, NODE_PORT, VIP, VIP6};
+use redoubt_lab::vip::site::{CLIENT, NODE_PORT, SENTINEL_PORT, VIP, VIP6};
 use redoubt_lab::vip::{Fault, Mover, Shape, Site};
 
 const LIMIT: Duration = Duration::from_secs(40);
@@ -21,7 +24,12 @@ const LEASE: Duration = Duration::from_millis(410);
 
 /// Runs a test of this name on the hosts of a deployment.
 fn on_site(test: &str, shape: impl FnOnce() -> Shape, body: impl AsyncFnOnce(&mut Site)) {
-    isolated(&format!("with_netns{test}"), || {
+    run_on_site(&format!("with_netns{test}"), shape, body);
+}
+
+/// Like [`on_site`], with the test's whole name.
+fn run_on_site(test: &str, shape: impl FnOnce() -> Shape, body: impl AsyncFnOnce(&mut Site)) {
+    isolated(test, || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
@@ -47,11 +55,18 @@ async fn rounds(site: &mut Site, fault: Fault, count: u64) {
     }
 }
 
+fn set_down_after(site: &Site, ms: &str) {
+    let words = ["SENTINEL", "SET", MASTER_NAME, "down-after-milliseconds", ms];
+    (0..3).for_each(|host| site.ask::<()>(host, SENTINEL_PORT, &words).unwrap());
+}
+
 /// Kills the agent that holds the address. The address must fall silent within the lease, and answer again once the
 /// agent is back.
 async fn kill_and_start_the_agent(site: &mut Site) {
     let holder = site.settled().await.unwrap();
     let mac = site.net.host(holder).mac;
+    // The agent is to be back before the master moves, also on a busy machine.
+    set_down_after(site, "10000");
     let start = Instant::now();
     site.agent(holder).kill().unwrap();
     let killed = Instant::now();
@@ -99,6 +114,29 @@ async fn stall_each_kind(site: &mut Site) {
     assert_eq!(site.holders(start).dual(), Duration::ZERO);
 }
 
+/// The node closes a connection while the lease has run out, by a command and then by its death. The client only waits,
+/// and has to learn of it all the same.
+async fn close_clients_in_a_lapse(site: &mut Site) {
+    for dies in [false, true] {
+        let holder = site.settled().await.unwrap();
+        let mut client = site.net.host(CLIENT).run(|| TcpStream::connect((VIP, NODE_PORT)).unwrap());
+        client.set_read_timeout(Some(LIMIT)).unwrap();
+        client.write_all(b"PING\r\n").unwrap();
+        client.read_exact(&mut [0; 7]).unwrap();
+        (0..3).for_each(|host| site.sentinel(host).signal(Signal::SIGSTOP).unwrap());
+        tokio::time::sleep(2 * LEASE).await;
+        if dies {
+            site.node(holder).kill().unwrap();
+        } else {
+            site.ask::<()>(holder, NODE_PORT, &["CLIENT", "KILL", &client.local_addr().unwrap().to_string()])
+                .unwrap();
+        }
+        (0..3).for_each(|host| site.sentinel(host).signal(Signal::SIGCONT).unwrap());
+        let end = client.read(&mut [0]).map_err(|error| error.kind());
+        assert!(matches!(end, Ok(0) | Err(ErrorKind::ConnectionReset)), "dies: {dies}, {end:?}");
+    }
+}
+
 fn rounds_wanted() -> u64 {
     repeats::count("REDOUBT_VIP_ROUNDS", 2, 5)
 }
@@ -135,7 +173,10 @@ mod with_netns {
     #[test]
     fn stalls_that_cause_no_failover_cost_no_connection() {
         let shape = || Shape { addresses: vec![VIP, VIP6], down_after_ms: 10_000, ..usual() };
-        on_site("::stalls_that_cause_no_failover_cost_no_connection", shape, stall_each_kind);
+        on_site("::stalls_that_cause_no_failover_cost_no_connection", shape, async |site| {
+            stall_each_kind(site).await;
+            close_clients_in_a_lapse(site).await;
+        });
     }
 
     #[test]
