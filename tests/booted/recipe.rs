@@ -108,7 +108,7 @@ async fn sentinels() {
     let mut site = Site::with_packages().await;
     site.follow(START, SENTINELS).await;
     site.desk("echo 'lease-ms: [' >>redoubt-hosts/10.0.0.1/vip-hook.yaml").await;
-    site.refuses("redoubtctl deploy --yes", "keeps its old files").await;
+    site.refuses("redoubtctl deploy --yes", "vip-hook.yaml").await;
     site.desk("sed -i '$d' redoubt-hosts/10.0.0.1/vip-hook.yaml").await;
     site.matches().await;
     site.follow(START, "Connect an application").await;
