@@ -69,7 +69,11 @@ fn with_booted_systemd_and_with_dpkg_and_with_sshd_what_fails_is_taken_back() {
         let (before, load) = (contents(&mut site).await, Load::start(&site, &[VIRTUAL_IP], [0; 3]));
         let master = site.machines[0].show("redoubt-node@6379", "MainPID");
 
+        // The trial of the files must not reach the real ones through a link.
+        site.terminals[2].run("mv /etc/redoubt /etc/linked; ln -s /etc/linked /etc/redoubt").await;
         let said = fails_with(&mut site, "maxmemory-polcy allkeys-lru", "--dry-run").await;
+        site.terminals[2].run("rm /etc/redoubt; mv /etc/linked /etc/redoubt").await;
+        assert_eq!(contents(&mut site).await, before);
         assert!(said.contains("node-6379.conf:") && said.contains("maxmemory-polcy"), "{said}");
         on_all(&mut site, "install -d -o redoubt /var/log/other").await;
         for (line, why) in
@@ -127,6 +131,8 @@ async fn set_up_among_obstacles(site: &mut Site) {
     )).await;
     site.refuses(&deploy, "answers at the virtual IP").await;
     on_all(site, "test ! -e /etc/redoubt; test ! -e /usr/lib/.redoubt*").await;
+    // Debian has no such unit, although the services want it.
+    site.terminals[2].run("systemctl mask --runtime tmp.mount").await;
     site.terminals[1].run("mkfifo hold; dpkg --set-selections <>hold & echo $! >holder").await;
     site.desk(&format!(
         "ip address del 10.0.1.100/32 dev ens4; {deploy} >said 2>&1 &

@@ -13,9 +13,8 @@ use crate::folder::files::{self, AGENT, CTL, Files};
 use crate::folder::includes;
 use crate::folder::key::{Key, is_secret};
 
-/// The settings that commands have changed on a host's members.
-pub fn commanded(now: &Deployment, machine: &Machine) -> BTreeSet<Key> {
-    let members = now.members().filter(|member| machine.has(member));
+/// The settings that commands have changed on these members.
+pub fn commanded<'a>(members: impl Iterator<Item = &'a Member>) -> BTreeSet<Key> {
     let mut keys =
         BTreeSet::from_iter(members.flat_map(|it| it.info.config_differs.split(',').map(Key::from)));
     if keys.contains(&Key::user("default")) {

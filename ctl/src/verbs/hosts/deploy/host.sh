@@ -36,7 +36,7 @@ units() {
         sed 's/\.service .*//'
 }
 
-program_of() { readlink "/proc/$(systemctl show -P MainPID "$1")/exe"; }
+program_of() { readlink "/proc/$(systemctl show --value -p MainPID "$1")/exe"; }
 
 # The programs' user may write into $etc, so root follows no link in it.
 read_file() { dd if="$etc/$1" iflag=nofollow,nonblock status=none; }
@@ -114,16 +114,15 @@ control() {
 
 # prepare UNIT FOLDER UNIT FOLDER...: makes the members' data folders. Each has a file, which is its drop-in or empty.
 prepare() {
-    local at=0 file mount
+    local at=0 file
     while (($#)); do
         file=/etc/systemd/system/$1.service.d/data-folder.conf
         if [[ -s $work/$at ]]; then
             install -D -m 644 "$work/$at" "$file"
             sync "$file"
             systemctl daemon-reload
-            while read -r mount; do
-                systemctl -q start -- "$mount" || fail "The volume of $2 cannot be mounted. See /etc/fstab."
-            done < <(systemctl list-dependencies --plain --full "$1" | grep -E '^  [^ -]\S*\.mount$')
+            systemd-run -q --collect -p Type=oneshot -p "RequiresMountsFor=\"$2\"" true ||
+                fail "The volume of $2 cannot be mounted. See /etc/fstab."
             if [[ ! -L $2 && -z $(first_data "$2") ]]; then install -d -m 750 -o redoubt -g redoubt "$2"; fi
         elif [[ -e $file ]]; then
             rm "$file"

@@ -83,7 +83,7 @@ install_packages() {
     dpkg_install "$work/0" "$work/1"
     # A unit that systemd cannot read never fails, and so would not end the trial.
     for unit; do
-        [[ $(systemctl show -P LoadState "$unit") = loaded ]] || fail "systemd cannot load $unit. See its journal."
+        [[ $(systemctl show --value -p LoadState "$unit") = loaded ]] || fail "systemd cannot load $unit. See its journal."
     done
     trap - EXIT
 }

@@ -22,7 +22,9 @@ impl Run<'_> {
             Step::Adopt | Step::Edit(_) => Ok(()),
             Step::Shrink(_) => self.shrink(),
             Step::GoBack(members) => self.go_back(members),
-            Step::Install(machines) => self.install(machines),
+            Step::Install(machines) => {
+                self.install(machines).map_err(|why| self.take_back_early_installs(why))
+            }
             Step::Certificates => self.change_certificates(),
             Step::Start(machine, names) => self.start(machine, names),
             Step::Remove(leaver) => self.remove(leaver),

@@ -87,6 +87,12 @@ impl Run<'_> {
             if machine.facts.had_data && has_all_data() {
                 self.act(machine, &["allow_empty"])?;
             }
+            if !machine.facts.is_blank()
+                && let Ok(now) = self.ctl.survey()
+            {
+                // A stopped member cannot say which commands it has had, so the others speak for it.
+                self.send_fallback(machine, names, now.members())?;
+            }
             self.copy(machine, names)?;
             if machine.facts.is_blank() {
                 // A new host has nothing to go back to, and without its files its first data would pass for a stranger's.
@@ -94,13 +100,12 @@ impl Run<'_> {
             }
             self.act_on_units(&machine.host, "start")
         });
-        started.map_err(|why| self.take_back_elsewhere(machine, why))
+        started.map_err(|why| self.take_back_early_installs(why))
     }
 
     /// Takes programs that have failed on one host back on the others that have them on trial.
-    fn take_back_elsewhere(&self, failed: &Machine, why: Error) -> Error {
-        let others =
-            self.site.machines.iter().filter(|it| it.host != failed.host && self.site.installs_early(it));
+    pub fn take_back_early_installs(&self, why: Error) -> Error {
+        let others = self.site.machines.iter().filter(|it| self.site.installs_early(it));
         others.fold(why, |why, other| self.trial(other).take_back(why))
     }
 
@@ -132,7 +137,7 @@ impl Run<'_> {
                     },
                 )
             })
-            .map_err(|why| self.take_back_elsewhere(machine, why))?;
+            .map_err(|why| self.take_back_early_installs(why))?;
         }
         // Release 0.2 cannot read a file that is taken over, so this waits until its programs are not needed any more.
         let is_classic =
@@ -155,17 +160,9 @@ impl Run<'_> {
         let needs_others = names.contains(&SENTINEL) || changed.contains(&"lease-ms".into());
         let judges_agent =
             changes_agent && !needs_others && self.check_agent(machine, Duration::ZERO).is_ok();
-        let texts = self.site.fallback(machine, names, &fallback::commanded(&self.ctl.survey()?, machine));
+        let now = self.ctl.survey()?;
         self.prove(machine, |trial| {
-            if !texts.is_empty() {
-                let action =
-                    Vec::from_iter(["fall_back_to"].into_iter().chain(texts.keys().map(String::as_str)));
-                self.ssh.run(
-                    &machine.host.name,
-                    &action,
-                    &Vec::from_iter(texts.values().map(String::as_bytes)),
-                )?;
-            }
+            self.send_fallback(machine, names, now.members().filter(|it| machine.has(it)))?;
             self.reload(machine, names)?;
             if changes_agent && !self.ctl.survey()?.serving().any(|node| machine.has(&node.member)) {
                 // Away from the master, this proof costs nothing.
@@ -228,6 +225,22 @@ impl Run<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Sees to it that taking these files back undoes no command that the members have had.
+    fn send_fallback<'a>(
+        &self,
+        machine: &Machine,
+        names: &[&str],
+        members: impl Iterator<Item = &'a Member>,
+    ) -> Result {
+        let texts = self.site.fallback(machine, names, &fallback::commanded(members));
+        if texts.is_empty() {
+            return Ok(());
+        }
+        let action = Vec::from_iter(["fall_back_to"].into_iter().chain(texts.keys().map(String::as_str)));
+        let files = Vec::from_iter(texts.values().map(String::as_bytes));
+        self.ssh.run(&machine.host.name, &action, &files).map(drop)
     }
 
     fn trial<'a>(&'a self, machine: &'a Machine) -> Trial<'a> {

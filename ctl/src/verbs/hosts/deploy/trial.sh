@@ -29,7 +29,7 @@ rehearse() {
     for address in $2; do probe "$address"; done
     [[ -d $etc ]] || { mkdir "$etc"; made=$etc; }
     copy=$(mktemp -d -p /run)
-    cp -a "$etc" "$copy/etc"
+    cp -a "$etc/." "$copy/etc"
     { functions; declare -p work copy; echo 'check_copy "$@"'; } >"$work/script"
     unshare --mount bash -e "$work/script" $first "${@:3}" >&2
 }
@@ -53,7 +53,7 @@ check_copy() {
     for unit in $2; do
         if [[ $unit != redoubt-vip-agent ]] && ! systemctl -q is-active "$unit"; then
             # The folders of these directives are made only for the start.
-            find "$etc" -type f -exec sed -i -E 's/^\s*(dir|logfile|unixsocket)\s+\S.*//I' {} +
+            find "$etc/" -type f -exec sed -i -E 's/^\s*(dir|logfile|unixsocket)\s+\S.*//I' {} +
         fi
         check "$unit"
     done
