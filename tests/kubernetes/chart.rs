@@ -6,7 +6,7 @@ use std::process::Command;
 
 use redoubt_lab::binaries;
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::{CHART, must, output, root, scratch, script};
 
@@ -17,10 +17,27 @@ fn render(values: &str) -> Result<String, String> {
     script(&format!("tool helm template redoubt {CHART} --set {values}"))
 }
 
-fn object(rendered: &str, kind: &str) -> Value {
-    let mut objects =
+/// Renders the release `shop` of an application whose chart has ours under two aliases.
+fn render_aliases(values: &str) -> Result<String, String> {
+    let scratch = scratch();
+    let alias = |name| json!({"name": "redoubt", "version": "*", "alias": name, "condition": format!("{name}.enabled")});
+    let dependencies = ["cache", "queue"].map(alias);
+    let chart = json!({"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": dependencies});
+    let folder = scratch.path().join("shop");
+    fs::create_dir_all(folder.join("charts")).unwrap();
+    fs::write(folder.join("Chart.yaml"), chart.to_string()).unwrap();
+    must(output(Command::new("cp").args(["-r", CHART]).arg(folder.join("charts"))));
+    script(&format!("tool helm template shop {} --set global.any=1,{values}", folder.display()))
+}
+
+fn objects(rendered: &str) -> impl Iterator<Item = Value> {
+    let documents =
         serde_yaml::Deserializer::from_str(rendered).map(|text| Value::deserialize(text).unwrap());
-    objects.find(|object| object["kind"] == kind).unwrap()
+    documents.filter(Value::is_object)
+}
+
+fn object(rendered: &str, kind: &str) -> Value {
+    objects(rendered).find(|object| object["kind"] == kind).unwrap()
 }
 
 /// The lines of a configuration without its addresses, paths and passwords.
@@ -117,6 +134,7 @@ fn with_helm_wrong_values_are_refused_by_name() {
         ("podLabels.redoubt/role=master", "redoubt/role"),
         ("mode=cluster,masterName=a", "no Sentinels"),
         ("tls.generation=2,tls.existingSecret=t", "only a generated"),
+        ("enabled=false", "condition: redoubt.enabled"),
         ("shards=3", "Only a cluster"),
         ("replicas=2", "three pods"),
         ("mode=cluster,shards=0", "shards"),
@@ -139,4 +157,20 @@ fn with_helm_the_version_and_the_alerts_are_the_projects() {
         rule["spec"] == read("configs/monitoring/alerts.yml"),
         "copy configs/monitoring/alerts.yml into {CHART}"
     );
+}
+
+#[test]
+fn with_helm_aliases_share_no_name_and_a_single_one_keeps_its_own() {
+    let rendered = must(render_aliases("cache.nameOverride=cache,queue.nameOverride=queue"));
+    let mut seen = BTreeSet::new();
+    for object in objects(&rendered) {
+        let name = object["metadata"]["name"].as_str().unwrap();
+        assert!(seen.insert(format!("{} {name}", object["kind"])), "{name}");
+        let label = format!("redoubt-{}", name.split('-').nth(1).unwrap());
+        assert_eq!(object["metadata"]["labels"]["app.kubernetes.io/name"], label);
+    }
+    let single = must(render_aliases("cache.enabled=false,queue.enabled=true"));
+    assert_eq!(objects(&single).count() * 2, seen.len());
+    assert_eq!(object(&single, "StatefulSet")["metadata"]["name"], "shop-redoubt");
+    assert!(render_aliases("cache.enabled=true").unwrap_err().contains("`nameOverride`"));
 }

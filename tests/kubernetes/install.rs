@@ -44,7 +44,7 @@ fn with_kubernetes_the_server_accepts_both_modes_and_the_defaults_serve() {
         until(|| {
             call(&mut astray, "SET k v").err().filter(is_close).ok_or("a writer stays on a replica".into())
         });
-        for values in ["--set mode=cluster", "--set tls.peerName=other"] {
+        for values in ["--set mode=cluster", "--set tls.peerName=other", "--set nameOverride=other"] {
             assert!(release.try_upgrade(values).unwrap_err().contains("cannot change"));
         }
     });

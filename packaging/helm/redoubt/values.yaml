@@ -1,6 +1,8 @@
-# docs/kubernetes.md explains these values. `mode`, `masterName`, `clusterDomain`, `tls.enabled`, `tls.peerName` and
-# `storage` are fixed by the installation, and `helm upgrade` changes all others.
+# docs/kubernetes.md explains these values. `nameOverride`, `mode`, `masterName`, `clusterDomain`, `tls.enabled`,
+# `tls.peerName` and `storage` are fixed by the installation, and `helm upgrade` changes all others.
 
+# With this, the objects are named RELEASE-NAME instead of RELEASE-redoubt. Each alias of the chart needs its own.
+nameOverride: ""
 # `sentinel` for one master under Sentinels, or `cluster`.
 mode: sentinel
 # The number of a cluster's shards. The default is 3.

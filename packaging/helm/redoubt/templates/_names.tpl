@@ -1,7 +1,16 @@
 {{/* The names of a release's parts. ctl/src/kubernetes/layout.rs derives the same ones. */}}
 
 {{- define "redoubt.name" -}}
+{{- if .Values.nameOverride -}}
+{{ .Release.Name }}-{{ .Values.nameOverride }}
+{{- else -}}
 {{ contains "redoubt" .Release.Name | ternary .Release.Name (print .Release.Name "-redoubt") }}
+{{- end }}
+{{- end }}
+
+{{/* The label that tells the aliases in a release from each other, and from the application's other parts. */}}
+{{- define "redoubt.nameLabel" -}}
+redoubt{{ with .Values.nameOverride }}-{{ . }}{{ end }}
 {{- end }}
 
 {{- define "redoubt.domain" -}}
@@ -51,7 +60,7 @@
 
 {{/* The labels of all pods of the release, also those of jobs. */}}
 {{- define "redoubt.release" -}}
-app.kubernetes.io/name: redoubt
+app.kubernetes.io/name: {{ include "redoubt.nameLabel" . }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 

@@ -1,8 +1,16 @@
 {{- /* Refuses the values that the schema cannot judge one by one. */}}
 {{- $name := include "redoubt.name" . }}
 {{- if not (regexMatch "^[a-z][a-z0-9-]{0,43}$" $name) }}
-{{- fail (printf "%s cannot begin the names of Services and pods. Choose a release name of up to 36 letters, digits and dashes that begins with a letter." $name) }}
+{{- fail (printf "%s cannot begin the names of Services and pods. Choose the release's name and `nameOverride` so that it has up to 44 letters, digits and dashes, and begins with a letter." $name) }}
 {{- end }}
+{{- if eq (toString .Values.enabled) "false" }}
+{{- fail (printf "`enabled: false` has no effect by itself. Give the dependency `condition: %s.enabled` in your Chart.yaml." .Chart.Name) }}
+{{- end }}
+{{- /* `.Release` is the only object that all aliases share, so each notes its name there. */}}
+{{- with get .Release (print "redoubt/" $name) }}
+{{- fail (printf "The dependencies %s and %s would both name their objects %s. Give the new one a `nameOverride`." . $.Chart.Name $name) }}
+{{- end }}
+{{- $_ := set .Release (print "redoubt/" $name) .Chart.Name }}
 {{- if and (eq .Values.mode "sentinel") .Values.shards }}
 {{- fail "Only a cluster has `shards`. Set `mode: cluster`, or leave `shards` out." }}
 {{- end }}
@@ -45,6 +53,18 @@
 {{- if not (include "redoubt.fixed" $ | splitList "," | has .) }}
 {{- $cure := hasPrefix "storage.size" . | ternary "and enlarge the volumes by editing their claims" "or install a second release and use `redoubtctl move`" }}
 {{- fail (printf "The installation has %s, which cannot change. Keep that value, %s. %s" . $cure $anew) }}
+{{- end }}
+{{- end }}
+
+{{- /* Under another name, Helm would replace the members with empty ones. */}}
+{{- $sets := (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items | default list }}
+{{- range $sets }}
+{{- $labels := .metadata.labels | default dict }}
+{{- $installed := get $labels "redoubt/member-of" }}
+{{- $isOfRelease := eq (get $labels "app.kubernetes.io/instance") $.Release.Name }}
+{{- $isOfAlias := regexMatch (printf "^%s-[0-9]+[.]" $.Chart.Name) (get $labels "helm.sh/chart") }}
+{{- if and $installed $isOfRelease $isOfAlias (ne $installed $name) (not $former) }}
+{{- fail (printf "The installation is named %s, which cannot change. Keep `nameOverride` as it was. A further deployment needs an alias of its own." $installed) }}
 {{- end }}
 {{- end }}
 
