@@ -174,3 +174,15 @@ fn with_helm_aliases_share_no_name_and_a_single_one_keeps_its_own() {
     assert_eq!(object(&single, "StatefulSet")["metadata"]["name"], "shop-redoubt");
     assert!(render_aliases("cache.enabled=true").unwrap_err().contains("`nameOverride`"));
 }
+
+#[test]
+fn with_helm_nodes_and_jobs_have_a_temporary_folder() {
+    let rendered = must(render(ALL_PARTS));
+    let backup = object(&rendered, "CronJob")["spec"]["jobTemplate"].take();
+    for owner in [object(&rendered, "StatefulSet"), object(&rendered, "Job"), backup] {
+        let pod = &owner["spec"]["template"]["spec"];
+        let mounts = pod["containers"][0]["volumeMounts"].as_array().unwrap();
+        assert!(mounts.contains(&json!({"name": "tmp", "mountPath": "/tmp"})), "{pod}");
+        assert!(pod["volumes"].as_array().unwrap().contains(&json!({"name": "tmp", "emptyDir": {}})));
+    }
+}

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::release::{MEMBERS, Release};
 use crate::writer::{Writers, call};
-use crate::{CHART, Mode, block, containing, must, on_kubernetes, rounds, until};
+use crate::{CHART, Mode, block, containing, must, on_kubernetes, rounds, tasks, until};
 
 in_both_modes!(
     each_one_needs_no_other_command,
@@ -27,6 +27,7 @@ fn with_kubernetes_the_server_accepts_both_modes_and_the_defaults_serve() {
         }
         let notes = release.install("");
         until(|| release.ctl("status --strict"));
+        tasks::move_data_in(&release);
         follow(&release, &notes);
         let writers = Writers::start(&release);
         let is_close = |why: &String| !why.contains("timed out");

@@ -26,6 +26,7 @@ mod chart;
 mod faults;
 mod install;
 mod release;
+mod tasks;
 mod upgrades;
 mod writer;
 

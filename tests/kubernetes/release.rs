@@ -74,9 +74,11 @@ impl Release {
         assert_eq!(self.get("job redoubt-prepare", ".status.failed"), ["1"]);
     }
 
-    /// Runs lines of the shell, in which `kubectl` means this namespace.
+    /// Runs lines of the shell, in which `kubectl` means this namespace, beside the files of [`Release::file`].
     pub fn shell(&self, lines: &str) -> Result<String, String> {
-        let lines = format!("kubectl() {{ command kubectl -n {} \"$@\"; }}\n{lines}", self.namespace);
+        let folder = self.scratch.path().display();
+        let lines =
+            format!("cd '{folder}'\nkubectl() {{ command kubectl -n {} \"$@\"; }}\n{lines}", self.namespace);
         output(Command::new("bash").args(["-eo", "pipefail", "-c", &lines]))
     }
 

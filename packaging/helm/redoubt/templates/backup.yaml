@@ -26,7 +26,9 @@ spec:
               volumeMounts:
                 - {name: files, mountPath: /etc/redoubt}
                 - {name: backups, mountPath: /backups}
+                - {name: tmp, mountPath: /tmp}
           volumes:
             {{- include "redoubt.files" . | nindent 12 }}
+            - {name: tmp, emptyDir: {}}
             - {name: backups, persistentVolumeClaim: {claimName: {{ quote .Values.backup.claim }}}}
 {{- end }}

@@ -88,9 +88,11 @@ spec:
             - {name: files, mountPath: /etc/redoubt}
             - {name: account, mountPath: /run/kubernetes}
             - {name: run, mountPath: /run/redoubt}
+            - {name: tmp, mountPath: /tmp}
       volumes:
         {{- include "redoubt.files" (dict "Values" .Values "Release" .Release "mayLackFiles" (eq $verb "prepare")) | nindent 8 }}
         {{- include "redoubt.account" . | nindent 8 }}
         - {name: run, emptyDir: {}}
+        - {name: tmp, emptyDir: {}}
 {{- end }}
 {{- end }}

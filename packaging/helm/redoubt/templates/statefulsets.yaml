@@ -135,11 +135,14 @@ spec:
             - {name: files, mountPath: /etc/redoubt}
             - {name: settings, mountPath: /etc/redoubt-pod}
             - {name: run, mountPath: /run/redoubt}
+            - {name: tmp, mountPath: /tmp}
       volumes:
         {{- include "redoubt.files" . | nindent 8 }}
         # It outlives a killed container but not a power cut, as `runtime-dir` must.
         - name: run
           emptyDir: {medium: Memory, sizeLimit: 16Mi}
+        # `redoubtctl move` and `restore` buffer snapshots here.
+        - {name: tmp, emptyDir: {}}
         - name: settings
           downwardAPI:
             items:

@@ -1,0 +1,36 @@
+//! An operator's tasks. They share the release of one test, since an installation takes longer than most of them.
+
+use std::net::TcpListener;
+use std::process::{Child, Command, Stdio};
+
+use redoubt_lab::binaries;
+
+use crate::release::Release;
+use crate::writer::Login;
+use crate::{scratch, until};
+
+/// The address at which pods reach the test.
+const HUB: &str = "10.99.0.1";
+
+/// A server outside of Kubernetes.
+struct Source(Child);
+
+impl Drop for Source {
+    fn drop(&mut self) {
+        drop(self.0.kill());
+        drop(self.0.wait());
+    }
+}
+
+pub fn move_data_in(release: &Release) {
+    let (folder, port) = (scratch(), TcpListener::bind((HUB, 0)).unwrap().local_addr().unwrap().port());
+    let line = format!("--bind {HUB} --port {port} --requirepass old --repl-diskless-sync-delay 0 --dir");
+    let mut server = Command::new(binaries::built("redoubt-node").unwrap());
+    let _source =
+        Source(server.args(line.split(' ')).arg(folder.path()).stdout(Stdio::null()).spawn().unwrap());
+    until(|| release.shell(&format!("redis-cli -e -h {HUB} -p {port} -a old SET moved yes")));
+    release.file("old.conf", &format!("address {HUB}:{port}\npassword old\n"));
+    release.as_in_the_manual("redoubtctl move");
+    let login = Login::of(release);
+    assert_eq!(until(|| login.ask(&release.host("redoubt"), "GET moved")), "yes");
+}
