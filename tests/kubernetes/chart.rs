@@ -186,3 +186,18 @@ fn with_helm_nodes_and_jobs_have_a_temporary_folder() {
         assert!(pod["volumes"].as_array().unwrap().contains(&json!({"name": "tmp", "emptyDir": {}})));
     }
 }
+
+#[test]
+fn with_helm_cluster_nodes_announce_the_address_of_their_pod() {
+    let set = object(&must(render("mode=cluster")), "StatefulSet");
+    let node = &set["spec"]["template"]["spec"]["containers"][0];
+    assert!(
+        node["command"]
+            .as_array()
+            .unwrap()
+            .windows(2)
+            .any(|two| two == ["--cluster-announce-ip", "$(POD_IP)"])
+    );
+    let variable = json!({"name": "POD_IP", "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}});
+    assert!(node["env"].as_array().unwrap().contains(&variable));
+}

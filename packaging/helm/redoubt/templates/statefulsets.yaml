@@ -117,10 +117,18 @@ spec:
             - /etc/redoubt-pod/node.conf
             - {{ $hasSentinels | ternary "--replica-announce-ip" "--cluster-announce-hostname" }}
             - {{ $host }}
+            {{- if not $hasSentinels }}
+            # Behind a mesh's proxy, a connection does not show the address of its sender.
+            - --cluster-announce-ip
+            - $(POD_IP)
+            {{- end }}
             - --availability-zone
             - $(ZONE)
           env:
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            {{- if not $hasSentinels }}
+            - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            {{- end }}
             - {name: ZONE, valueFrom: {fieldRef: {fieldPath: {{ quote .Values.zoneField }}}}}
             - {name: XDG_STATE_HOME, value: /run/redoubt}
           ports:
