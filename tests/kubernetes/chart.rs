@@ -8,7 +8,7 @@ use redoubt_lab::binaries;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::{CHART, must, output, root, scratch, script};
+use crate::{CHART, SCRIPT, must, output, root, scratch, script};
 
 const ALL_PARTS: &str =
     "networkPolicy.enabled=true,backup.claim=b,monitoring.podMonitor=true,monitoring.alerts=true";
@@ -200,4 +200,18 @@ fn with_helm_cluster_nodes_announce_the_address_of_their_pod() {
     );
     let variable = json!({"name": "POD_IP", "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}});
     assert!(node["env"].as_array().unwrap().contains(&variable));
+}
+
+#[test]
+fn with_helm_the_notes_warn_unless_a_sentinels_memory_fits_its_clients() {
+    for (values, warns) in [
+        ("mode=sentinel", false),
+        ("resources.sentinel.limits.memory=128Mi", true),
+        ("resources.sentinel.limits.memory=128Mi,sentinelConfig=maxclients 4000", false),
+        ("sentinelConfig=maxclients 50000", true),
+    ] {
+        let words = ["tool", "helm", "install", "redoubt", CHART, "--dry-run=client", "--set", values];
+        let notes = must(output(Command::new(root().join(SCRIPT)).args(words)));
+        assert_eq!(notes.contains("WARNING: A Sentinel"), warns, "{values}");
+    }
 }

@@ -52,9 +52,10 @@ resources:
   node:
     requests: {cpu: 200m, memory: 1Gi}
     limits: {memory: 1Gi}
+  # A Sentinel admits 10,000 clients, and needs about 20 KiB for each.
   sentinel:
     requests: {cpu: 100m, memory: 32Mi}
-    limits: {memory: 128Mi}
+    limits: {memory: 256Mi}
   companion:
     requests: {cpu: 50m, memory: 16Mi}
     limits: {memory: 128Mi}

@@ -36,8 +36,8 @@
 {{- fail "`tls.generation` concerns only a generated certificate. Leave it out." }}
 {{- end }}
 {{- $limit := dig "node" "limits" "memory" "" .Values.resources | toString }}
-{{- with get (dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40) (regexFind "[A-Za-z]+$" $limit) }}
-{{- if and $limit (gt (mulf $.Values.maxmemoryMb 0x1p20) (mulf (regexFind "^[0-9.e+]+" $limit) . 0.8)) }}
+{{- with include "redoubt.bytes" $limit | int64 }}
+{{- if gt (mulf $.Values.maxmemoryMb 0x1p20) (mulf . 0.8) }}
 {{- fail (printf "`maxmemoryMb` is over 80%% of the nodes' limit of %s, so all would be killed when they fill up. Raise `resources.node`." $limit) }}
 {{- end }}
 {{- end }}
