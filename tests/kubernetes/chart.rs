@@ -135,6 +135,7 @@ fn with_helm_wrong_values_are_refused_by_name() {
         ("mode=cluster,masterName=a", "no Sentinels"),
         ("tls.generation=2,tls.existingSecret=t", "only a generated"),
         ("enabled=false", "condition: redoubt.enabled"),
+        ("jobs.podLabels.redoubt/role=master", "redoubt/role"),
         ("shards=3", "Only a cluster"),
         ("replicas=2", "three pods"),
         ("mode=cluster,shards=0", "shards"),
@@ -213,5 +214,28 @@ fn with_helm_the_notes_warn_unless_a_sentinels_memory_fits_its_clients() {
         let words = ["tool", "helm", "install", "redoubt", CHART, "--dry-run=client", "--set", values];
         let notes = must(output(Command::new(root().join(SCRIPT)).args(words)));
         assert_eq!(notes.contains("WARNING: A Sentinel"), warns, "{values}");
+    }
+}
+
+#[test]
+fn with_helm_jobs_have_values_of_their_own_and_the_ids_can_be_left_out() {
+    let values = "backup.claim=b,podLabels.mesh=in,podAnnotations.mesh=in,jobs.podLabels.mesh=out,\
+                  jobs.podAnnotations.mesh=out,affinity.nodeAffinity.a=b,affinity.podAntiAffinity.c=d,\
+                  podSecurityContext.runAsUser=null,podSecurityContext.runAsGroup=null,podSecurityContext.fsGroup=null";
+    for (more, affinity) in [
+        ("", json!({"nodeAffinity": {"a": "b"}})),
+        (",jobs.affinity.podAffinity.e=f", json!({"podAffinity": {"e": "f"}})),
+    ] {
+        let rendered = must(render(&format!("{values}{more}")));
+        let pod_of = |mut owner: Value| owner["spec"]["template"].take();
+        let has = |pod: &Value, mesh: &str| {
+            ["labels", "annotations"].iter().all(|it| pod["metadata"][it]["mesh"] == mesh)
+        };
+        assert!(has(&pod_of(object(&rendered, "StatefulSet")), "in"));
+        let backup = object(&rendered, "CronJob")["spec"]["jobTemplate"].take();
+        for pod in [pod_of(backup), pod_of(object(&rendered, "Job")), object(&rendered, "Pod")] {
+            assert!(has(&pod, "out") && pod["spec"]["affinity"] == affinity, "{pod}");
+        }
+        assert!(!rendered.contains(":999"));
     }
 }

@@ -89,6 +89,14 @@ podSecurityContext:
 terminationGracePeriodSeconds: 120
 clusterDomain: cluster.local
 
+# The pods of hooks, backups and the test.
+jobs:
+  # These two add to the members', and override those of the same name.
+  podLabels: {}
+  podAnnotations: {}
+  # The default is the members' `affinity.nodeAffinity`.
+  affinity: {}
+
 networkPolicy:
   enabled: false
   # Who may reach the nodes and Sentinels, and who the metrics, as `from` of a NetworkPolicy. An empty list admits nobody.

@@ -1,10 +1,27 @@
 {{/* What the pods of members and of jobs share. */}}
 
+{{/* The labels and annotations that the values give to jobs. `--reuse-values` may bring no `jobs`. */}}
+{{- define "redoubt.jobLabels" -}}
+{{ with mergeOverwrite dict (.Values.podLabels | default dict) ((.Values.jobs).podLabels | default dict) }}{{ toYaml . }}{{ end }}
+{{- end }}
+
+{{- define "redoubt.jobAnnotations" -}}
+{{ with mergeOverwrite dict (.Values.podAnnotations | default dict) ((.Values.jobs).podAnnotations | default dict) }}{{ toYaml . }}{{ end }}
+{{- end }}
+
 {{- define "redoubt.jobMetadata" -}}
 labels:
   {{- include "redoubt.release" . | nindent 2 }}
-  {{- with .Values.podLabels }}{{ toYaml . | nindent 2 }}{{ end }}
-annotations: {{ toJson .Values.podAnnotations }}
+  {{- include "redoubt.jobLabels" . | nindent 2 }}
+annotations: {{ include "redoubt.jobAnnotations" . | fromYaml | toJson }}
+{{- end }}
+
+{{/* Of the members' affinity, jobs take only the choice of machines. A rule that keeps members apart could leave them none. */}}
+{{- define "redoubt.jobPod" -}}
+{{ include "redoubt.pod" . }}
+{{- with (.Values.jobs).affinity | default (pick (.Values.affinity | default dict) "nodeAffinity") }}
+affinity: {{ toJson . }}
+{{- end }}
 {{- end }}
 
 {{- define "redoubt.pod" -}}

@@ -15,7 +15,7 @@ spec:
         metadata:
           {{- include "redoubt.jobMetadata" . | nindent 10 }}
         spec:
-          {{- include "redoubt.pod" . | nindent 10 }}
+          {{- include "redoubt.jobPod" . | nindent 10 }}
           restartPolicy: Never
           containers:
             - name: backup

@@ -63,7 +63,7 @@ spec:
     metadata:
       {{- include "redoubt.jobMetadata" . | nindent 6 }}
     spec:
-      {{- include "redoubt.pod" . | nindent 6 }}
+      {{- include "redoubt.jobPod" . | nindent 6 }}
       serviceAccountName: {{ $account }}
       restartPolicy: Never
       # As process 1, the verb would ignore SIGTERM.

@@ -4,13 +4,13 @@ kind: Pod
 metadata:
   name: {{ include "redoubt.name" . }}-test
   {{- include "redoubt.metadata" . | nindent 2 }}
-    {{- with .Values.podLabels }}{{ toYaml . | nindent 4 }}{{ end }}
+    {{- include "redoubt.jobLabels" . | nindent 4 }}
   annotations:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
-    {{- with .Values.podAnnotations }}{{ toYaml . | nindent 4 }}{{ end }}
+    {{- include "redoubt.jobAnnotations" . | nindent 4 }}
 spec:
-  {{- include "redoubt.pod" . | nindent 2 }}
+  {{- include "redoubt.jobPod" . | nindent 2 }}
   restartPolicy: Never
   containers:
     - name: status
