@@ -136,6 +136,8 @@ fn with_helm_wrong_values_are_refused_by_name() {
         ("tls.generation=2,tls.existingSecret=t", "only a generated"),
         ("enabled=false", "condition: redoubt.enabled"),
         ("jobs.podLabels.redoubt/role=master", "redoubt/role"),
+        ("tls.caBundle.secret=b", "needs `tls.existingSecret`"),
+        ("tls.existingSecret=t,tls.caBundle.key=k", "Name either"),
         ("shards=3", "Only a cluster"),
         ("replicas=2", "three pods"),
         ("mode=cluster,shards=0", "shards"),
@@ -237,5 +239,19 @@ fn with_helm_jobs_have_values_of_their_own_and_the_ids_can_be_left_out() {
             assert!(has(&pod, "out") && pod["spec"]["affinity"] == affinity, "{pod}");
         }
         assert!(!rendered.contains(":999"));
+    }
+}
+
+#[test]
+fn with_helm_the_authorities_can_come_from_a_bundle() {
+    for (kind, more, key) in [("configMap", ",tls.caBundle.key=all.pem", "all.pem"), ("secret", "", "ca.crt")]
+    {
+        let rendered = must(render(&format!("tls.existingSecret=t,tls.caBundle.{kind}=b{more}")));
+        for owner in [object(&rendered, "StatefulSet"), object(&rendered, "Job")] {
+            let sources =
+                owner["spec"]["template"]["spec"]["volumes"][0]["projected"]["sources"].as_array().unwrap();
+            let found = Vec::from_iter(sources.iter().filter(|source| source.to_string().contains("ca.crt")));
+            assert_eq!(found, [&json!({kind: {"name": "b", "items": [{"key": key, "path": "ca.crt"}]}})]);
+        }
     }
 }

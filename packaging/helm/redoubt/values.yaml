@@ -38,6 +38,9 @@ tls:
   enabled: true
   # A Secret with tls.crt, tls.key and ca.crt, as cert-manager writes it. Without one, the chart generates them once.
   existingSecret: ""
+  # Takes the trusted authorities from another object than `existingSecret`: {configMap: NAME} or {secret: NAME}, with
+  # `key` unless that is ca.crt.
+  caBundle: {}
   # A name that only the members' certificate has.
   peerName: member.redoubt.internal
   # Change this number to replace the generated certificate and its key. The authority stays.

@@ -71,8 +71,13 @@ securityContext:
       {{- if .Values.tls.enabled }}
       - secret:
           name: {{ include "redoubt.tlsSecret" . | quote }}
-          items: [{key: tls.crt, path: tls.crt}, {key: tls.key, path: tls.key}, {key: ca.crt, path: ca.crt}]
+          items: [{key: tls.crt, path: tls.crt}, {key: tls.key, path: tls.key}{{ if not .Values.tls.caBundle }}, {key: ca.crt, path: ca.crt}{{ end }}]
           optional: {{ and (.mayLackFiles | default false) (not .Values.tls.existingSecret) }}
+      {{- with .Values.tls.caBundle }}
+      - {{ if .secret }}secret{{ else }}configMap{{ end }}:
+          name: {{ .secret | default .configMap | quote }}
+          items: [{key: {{ .key | default "ca.crt" | quote }}, path: ca.crt}]
+      {{- end }}
       {{- end }}
 {{- end }}
 

@@ -32,6 +32,14 @@
 {{- if and .Values.tls.existingSecret (not .Values.tls.enabled) }}
 {{- fail "`tls.existingSecret` needs `tls.enabled: true`." }}
 {{- end }}
+{{- with .Values.tls.caBundle }}
+{{- if not $.Values.tls.existingSecret }}
+{{- fail "`tls.caBundle` needs `tls.existingSecret`, since a generated certificate has its own authority." }}
+{{- end }}
+{{- if eq (empty .configMap) (empty .secret) }}
+{{- fail "Name either a `configMap` or a `secret` in `tls.caBundle`." }}
+{{- end }}
+{{- end }}
 {{- if and (ne (int .Values.tls.generation) 1) (or .Values.tls.existingSecret (not .Values.tls.enabled)) }}
 {{- fail "`tls.generation` concerns only a generated certificate. Leave it out." }}
 {{- end }}
