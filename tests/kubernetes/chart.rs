@@ -77,8 +77,9 @@ fn with_helm_the_members_have_every_setting_that_init_writes() {
             format!("init --mode {mode} --memory {memory} --http-port 9121 10.0.0.1 10.0.0.2 10.0.0.3 --out");
         let folder = scratch.path().join("hosts");
         must(output(Command::new(binaries::built("redoubtctl").unwrap()).args(line.split(' ')).arg(&folder)));
-        let rendered =
-            must(render(&format!("mode={mode},maxmemoryMb={megabytes},resources.node.limits.memory=16Gi")));
+        let rendered = must(render(&format!(
+            "mode={mode},maxmemoryMb={megabytes},resources.node.limits.memory=16Gi,storage.size=40Gi"
+        )));
         let (set, shared) = (object(&rendered, "StatefulSet"), &object(&rendered, "ConfigMap")["data"]);
         let own = &set["spec"]["template"]["metadata"]["annotations"];
         let files = [("node-6379", "node"), ("redoubtctl", "redoubtctl"), ("sentinel", "sentinel")];
@@ -138,6 +139,8 @@ fn with_helm_wrong_values_are_refused_by_name() {
         ("jobs.podLabels.redoubt/role=master", "redoubt/role"),
         ("tls.caBundle.secret=b", "needs `tls.existingSecret`"),
         ("tls.existingSecret=t,tls.caBundle.key=k", "Name either"),
+        ("maxmemoryMb=16384,resources.node.limits.memory=32Gi", "best to 64Gi"),
+        ("storage.size=0.5G", "cannot hold"),
         ("shards=3", "Only a cluster"),
         ("replicas=2", "three pods"),
         ("mode=cluster,shards=0", "shards"),

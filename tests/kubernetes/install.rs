@@ -48,6 +48,9 @@ fn with_kubernetes_the_server_accepts_both_modes_and_the_defaults_serve() {
         for values in ["--set mode=cluster", "--set tls.peerName=other", "--set nameOverride=other"] {
             assert!(release.try_upgrade(values).unwrap_err().contains("cannot change"));
         }
+        tasks::enlarge_the_volumes(&release);
+        writers.check("larger volumes");
+        drop(writers);
     });
 }
 

@@ -7,7 +7,7 @@ use redoubt_lab::binaries;
 
 use crate::release::Release;
 use crate::writer::Login;
-use crate::{scratch, until};
+use crate::{containing, must, scratch, until};
 
 /// The address at which pods reach the test.
 const HUB: &str = "10.99.0.1";
@@ -33,4 +33,16 @@ pub fn move_data_in(release: &Release) {
     release.as_in_the_manual("redoubtctl move");
     let login = Login::of(release);
     assert_eq!(until(|| login.ask(&release.host("redoubt"), "GET moved")), "yes");
+}
+
+pub fn enlarge_the_volumes(release: &Release) {
+    let pods = release.of_pods("metadata.uid");
+    release.kubectl(r#"patch storageclass local -p {"allowVolumeExpansion":true}"#);
+    release.upgrade("--set storage.size=9Gi");
+    let size = "spec.resources.requests.storage";
+    assert_eq!(release.get("statefulset redoubt", &format!(".spec.volumeClaimTemplates[0].{size}")), ["9Gi"]);
+    assert_eq!(release.get("pvc -l redoubt/shard", &format!(".items[*].{size}")), ["9Gi"; 3]);
+    assert_eq!(release.of_pods("metadata.uid"), pods);
+    assert_eq!(release.of_pods("metadata.ownerReferences[0].name"), ["redoubt"; 3]);
+    must(containing(release.try_upgrade("--set storage.size=8Gi").unwrap_err(), "cannot shrink"));
 }

@@ -65,6 +65,27 @@ impl Api {
         self.request("DELETE", &self.path_of(pod), Some(json!({"preconditions": {"uid": uid}}))).map(drop)
     }
 
+    /// Deletes a StatefulSet, and leaves its pods running for its successor to adopt.
+    pub fn orphan(&self, set: &str) -> Result {
+        let path = format!("/apis/apps/v1/namespaces/{}/statefulsets/{set}", self.release.namespace);
+        self.request("DELETE", &path, Some(json!({"propagationPolicy": "Orphan"}))).map(drop)
+    }
+
+    /// The claim of a pod's volume, or null if there is none.
+    pub fn claim(&self, pod: &str) -> Result<Value> {
+        self.request("GET", &self.path_of_claim(pod), None)
+    }
+
+    /// Asks for another size of a pod's volume.
+    pub fn resize(&self, pod: &str, size: &str) -> Result {
+        let change = json!({"spec": {"resources": {"requests": {"storage": size}}}});
+        self.request("PATCH", &self.path_of_claim(pod), Some(change)).map(drop)
+    }
+
+    fn path_of_claim(&self, pod: &str) -> String {
+        format!("/api/v1/namespaces/{}/persistentvolumeclaims/data-{pod}", self.release.namespace)
+    }
+
     fn path_of(&self, pod: &str) -> String {
         format!("/api/v1/namespaces/{}/pods/{pod}", self.release.namespace)
     }

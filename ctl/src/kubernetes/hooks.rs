@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use super::api::Api;
 use super::layout::{Layout, set_of};
 use super::rollout::{self, Pod, State};
-use super::{Log, enter, files, shards};
+use super::{Log, enter, files, shards, volumes};
 use crate::table::size;
 use crate::verbs::hosts::{membership, remove};
 use crate::verbs::maintenance::switchover;
@@ -35,14 +35,28 @@ pub fn prepare(options: &Options, layout: &Layout, fixed: &str) -> Result {
     let api = begin(layout)?;
     let sets = until_done(|| api.sets());
     // The chart checks this too, but cannot under `helm template`.
-    let mut installed =
-        sets.iter().filter_map(|set| set["metadata"]["annotations"]["redoubt/fixed"].as_str());
-    if let Some(values) = installed.find(|values| *values != fixed) {
+    let mut installed = sets.iter().filter_map(volumes::fixed_of).map(volumes::without_size);
+    if let Some(values) = installed.find(|values| *values != volumes::without_size(fixed)) {
         return Err(error!("These values cannot change: {values}. Keep them, or install a second release."));
     }
-    if surplus(&sets, layout).is_empty() {
-        return Ok(());
+    // An upgrade that was interrupted after `make_way` has left pods that no StatefulSet counts.
+    let has_orphans = until_done(|| {
+        let pods = layout.pods().iter().map(|pod| api.pod(pod)).collect::<Result<Vec<_>>>()?;
+        Ok(pods.iter().any(|pod| !pod.is_null() && pod["metadata"]["ownerReferences"].is_null()))
+    });
+    let drops_a_node = |all: Deployment| all.nodes.iter().any(|node| layout.drops(&host_of(node)));
+    if has_orphans && enter(options).and_then(|ctl| ctl.survey()).is_ok_and(drops_a_node) {
+        return Err("An interrupted upgrade has left pods without a StatefulSet. Upgrade with the present `replicas` and `shards` first.".into());
     }
+    if !surplus(&sets, layout).is_empty() {
+        free_surplus_pods(options, layout)?;
+    }
+    until_done(|| volumes::make_way(&api, layout, fixed));
+    Ok(())
+}
+
+/// Takes masters and slots off the pods that the layout drops.
+fn free_surplus_pods(options: &Options, layout: &Layout) -> Result {
     let deployment = until_done(|| enter(options)?.survey());
     layout.shards.map_or(Ok(()), |shards| demand_room(&deployment, shards))?;
     // Surplus pods end together, and the others have to outvote their Sentinels.
@@ -113,6 +127,7 @@ pub fn settle(options: &Options, layout: &Layout) -> Result {
     // A changed pod gets its files at once, and any other within a minute or two.
     let stamp = json!({"annotations": {"redoubt/upgraded": chrono::Utc::now().to_rfc3339()}});
     until_done(|| layout.pods().iter().try_for_each(|pod| api.mark(pod, &stamp)));
+    until_done(|| volumes::enlarge(&api, layout));
     until_done(|| {
         let Some(name) = pass(options, layout, &api)? else { return Ok(()) };
         Err(error!("Replacing the pod {name}."))

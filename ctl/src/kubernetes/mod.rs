@@ -11,6 +11,7 @@ mod layout;
 mod roles;
 mod rollout;
 mod shards;
+mod volumes;
 
 use redoubt_admin::Result;
 use redoubt_admin::options::{Options, Target};

@@ -1,5 +1,5 @@
 # docs/kubernetes.md explains these values. `nameOverride`, `mode`, `masterName`, `clusterDomain`, `tls.enabled`,
-# `tls.peerName` and `storage` are fixed by the installation, and `helm upgrade` changes all others.
+# `tls.peerName` and `storage.className` are fixed by the installation, and `helm upgrade` changes all others.
 
 # With this, the objects are named RELEASE-NAME instead of RELEASE-redoubt. Each alias of the chart needs its own.
 nameOverride: ""
@@ -47,6 +47,7 @@ tls:
   generation: 1
 
 storage:
+  # Plan four times `maxmemoryMb`. An upgrade can raise the size.
   size: 8Gi
   # The default is the default StorageClass.
   className: ""

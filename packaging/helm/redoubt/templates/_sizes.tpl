@@ -11,3 +11,10 @@
 {{- $lines := regexFindAll (printf "(?m)^\\s*%s[ \\t]+\\S+" (first .)) (last . | default "" | lower) -1 -}}
 {{ last $lines | default "" | regexFind "\\S+$" | trimAll "\"'" }}
 {{- end }}
+
+{{/* The bytes of `maxmemory` in a node's configuration. */}}
+{{- define "redoubt.maxmemory" -}}
+{{- $units := dict "" 1 "b" 1 "k" 1e3 "m" 1e6 "g" 1e9 "kb" 0x1p10 "mb" 0x1p20 "gb" 0x1p30 }}
+{{- $size := include "redoubt.setting" (list "maxmemory" .) -}}
+{{ mulf (regexFind "^[0-9]+" $size) (get $units (regexFind "[a-z]+$" $size)) | int64 }}
+{{- end }}

@@ -57,10 +57,14 @@
 {{- if and .Release.IsInstall $size (ne $size (include "redoubt.size" .)) }}
 {{- fail (printf "The volumes of a former installation have %s. Install with that, and upgrade afterwards. %s" $size $anew) }}
 {{- end }}
+{{- $volume := include "redoubt.bytes" .Values.storage.size | int64 }}
 {{- range get $former "redoubt/fixed" | splitList "," | compact }}
-{{- if not (include "redoubt.fixed" $ | splitList "," | has .) }}
-{{- $cure := hasPrefix "storage.size" . | ternary "and enlarge the volumes by editing their claims" "or install a second release and use `redoubtctl move`" }}
-{{- fail (printf "The installation has %s, which cannot change. Keep that value, %s. %s" . $cure $anew) }}
+{{- if hasPrefix "storage.size=" . }}
+{{- if lt $volume (trimPrefix "storage.size=" . | include "redoubt.bytes" | int64) }}
+{{- fail (printf "The installation has %s, and volumes cannot shrink. Keep that value, or undo its growth with `helm rollback`. %s" . $anew) }}
+{{- end }}
+{{- else if not (include "redoubt.fixed" $ | splitList "," | has .) }}
+{{- fail (printf "The installation has %s, which cannot change. Keep that value, or install a second release and use `redoubtctl move`. %s" . $anew) }}
 {{- end }}
 {{- end }}
 
@@ -76,10 +80,19 @@
 {{- end }}
 {{- end }}
 
+{{- /* A release that runs with so much memory already may have claims that were enlarged by hand. */}}
+{{- $memory := include "redoubt.node.conf" . | include "redoubt.maxmemory" | int64 }}
+{{- $first := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "redoubt.sets" . | splitList " " | first) }}
+{{- $formerMemory := dig "spec" "template" "metadata" "annotations" "redoubt/node.conf" "" $first | include "redoubt.maxmemory" }}
+{{- if gt $memory (max $volume $formerMemory) }}
+{{- fail (printf "A volume of %s cannot hold a node's %d MB of data. Raise `storage.size`, best to %dGi." .Values.storage.size (div $memory 0x100000) (divf (mul $memory 4) 0x1p30 | ceil | int)) }}
+{{- end }}
+
 {{- define "redoubt.size" -}}
 {{ if eq .Values.mode "cluster" }}shards={{ include "redoubt.shards" . }},{{ end }}replicas={{ .Values.replicas }}
 {{- end }}
 
+{{- /* `storage.size` may grow. It is listed because the hook of an older revision compares the whole text in a rollback. */}}
 {{- define "redoubt.fixed" }}
 {{- with .Values -}}
 mode={{ .mode }},masterName={{ .masterName }},clusterDomain={{ .clusterDomain }},tls.enabled={{ .tls.enabled }},tls.peerName={{ .tls.peerName }},storage.size={{ .storage.size }},storage.className={{ .storage.className }}

@@ -26,6 +26,18 @@ rules:
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [list]
+  # These two rules let `storage.size` grow.
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    resourceNames: {{ include "redoubt.sets" . | splitList " " | toJson }}
+    verbs: [delete]
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims]
+    resourceNames:
+      {{- range include "redoubt.pods" . | splitList " " }}
+      - data-{{ . }}
+      {{- end }}
+    verbs: [get, patch]
   - apiGroups: [""]
     resources: [pods]
     resourceNames: {{ include "redoubt.pods" . | splitList " " | toJson }}
