@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::release::{MEMBERS, Release};
 use crate::writer::{Writers, call};
-use crate::{CHART, Mode, block, containing, must, on_kubernetes, rounds, tasks, until};
+use crate::{CHART, Mode, block, containing, must, on_kubernetes, rounds, tasks, until, upgrades};
 
 in_both_modes!(
     each_one_needs_no_other_command,
@@ -25,7 +25,10 @@ fn with_kubernetes_the_server_accepts_both_modes_and_the_defaults_serve() {
                 release.file("all.yaml", &must(release.helm(&format!("template redoubt {CHART} {values}"))));
             release.kubectl(&format!("create --dry-run=server --warnings-as-errors -f {}", file.display()));
         }
+        tasks::give_up_a_failed_installation(&release);
         let notes = release.install("");
+        // This checks the names in the certificate.
+        upgrades::certificates(&release);
         until(|| release.ctl("status --strict"));
         tasks::move_data_in(&release);
         follow(&release, &notes);

@@ -7,7 +7,7 @@ use redoubt_lab::binaries;
 
 use crate::release::Release;
 use crate::writer::Login;
-use crate::{containing, must, scratch, until};
+use crate::{CHART, containing, must, scratch, until};
 
 /// The address at which pods reach the test.
 const HUB: &str = "10.99.0.1";
@@ -20,6 +20,16 @@ impl Drop for Source {
         drop(self.0.kill());
         drop(self.0.wait());
     }
+}
+
+/// Installs with wrong values that cannot change, and follows the advice up to the next installation.
+pub fn give_up_a_failed_installation(release: &Release) {
+    let values = "storage.className=missing,clusterDomain=wrong.local";
+    // The hook would only wait until Helm's time is up.
+    must(release.helm(&format!("install redoubt {CHART} --no-hooks --set {values}")));
+    let advice = release.try_upgrade("--set clusterDomain=cluster.local").unwrap_err();
+    must(release.helm("uninstall redoubt"));
+    must(release.shell(advice.split('`').find(|part| part.starts_with("kubectl")).expect(&advice)));
 }
 
 pub fn move_data_in(release: &Release) {

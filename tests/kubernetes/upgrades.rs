@@ -27,7 +27,7 @@ fn passwords(mode: Mode, edition: &str) -> Value {
 }
 
 /// The certificate that each pod shows. OpenSSL checks the pod's name in it, as most libraries do.
-fn certificates(release: &Release) -> Vec<String> {
+pub fn certificates(release: &Release) -> Vec<String> {
     let authority = release.file("ca.crt", &release.secret("redoubt-tls", "ca.crt"));
     let shown = |host: String| {
         let line = format!(

@@ -52,7 +52,8 @@
 
 {{- /* The ConfigMap outlives the release, and says what its volumes belong to. */}}
 {{- $former := lookup "v1" "ConfigMap" .Release.Namespace $name | dig "metadata" "annotations" dict }}
-{{- $anew := printf "To begin without the data, uninstall, and delete the claims and the ConfigMap %s." $name }}
+{{- $selector := printf "app.kubernetes.io/name=%s,app.kubernetes.io/instance=%s" (include "redoubt.nameLabel" .) .Release.Name }}
+{{- $anew := printf "To DELETE THE DATA and begin anew, uninstall, run `kubectl -n %s delete pvc,configmap,job,pod -l %s`, and install." .Release.Namespace $selector }}
 {{- $size := get $former "redoubt/size" }}
 {{- if and .Release.IsInstall $size (ne $size (include "redoubt.size" .)) }}
 {{- fail (printf "The volumes of a former installation have %s. Install with that, and upgrade afterwards. %s" $size $anew) }}

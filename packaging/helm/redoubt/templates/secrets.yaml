@@ -29,7 +29,9 @@ data:
 {{- end }}
 {{- $edition := int .Values.tls.generation | toString }}
 {{- $data := $kept.data }}
-{{- if ne $edition (dig "metadata" "annotations" "redoubt/edition" "" $kept) }}
+{{- /* An installation that begins anew may have another domain or peer name than the kept certificate. */}}
+{{- $beginsAnew := and .Release.IsInstall (not (lookup "v1" "ConfigMap" .Release.Namespace $name)) }}
+{{- if or $beginsAnew (ne $edition (dig "metadata" "annotations" "redoubt/edition" "" $kept)) }}
 {{- if and $data (ne (get $data "ca.crt") (b64enc $authority.Cert)) }}
 {{- fail (printf "The Secret %s-ca lacks the authority that the members trust. Restore it, or use `tls.existingSecret`." $name) }}
 {{- end }}
