@@ -54,6 +54,7 @@ fn with_kubernetes_the_server_accepts_both_modes_and_the_defaults_serve() {
         tasks::enlarge_the_volumes(&release);
         writers.check("larger volumes");
         drop(writers);
+        tasks::ask_for_less_memory_than_data(&release);
     });
 }
 

@@ -56,3 +56,12 @@ pub fn enlarge_the_volumes(release: &Release) {
     assert_eq!(release.of_pods("metadata.ownerReferences[0].name"), ["redoubt"; 3]);
     must(containing(release.try_upgrade("--set storage.size=8Gi").unwrap_err(), "cannot shrink"));
 }
+
+pub fn ask_for_less_memory_than_data(release: &Release) {
+    let (login, master) = (Login::of(release), release.host("redoubt"));
+    for field in 0..40 {
+        until(|| login.ask(&master, &format!("HSET large {field} {}", "x".repeat(500_000))));
+    }
+    release.refuses("--set maxmemoryMb=16", "would refuse writes");
+    until(|| login.ask(&master, "DEL large"));
+}

@@ -17,8 +17,8 @@ use serde_json::{Value, json};
 use super::api::Api;
 use super::layout::{Layout, set_of};
 use super::rollout::{self, Pod, State};
+use super::room::{self, Memory};
 use super::{Log, enter, files, shards, volumes};
-use crate::table::size;
 use crate::verbs::hosts::{membership, remove};
 use crate::verbs::maintenance::switchover;
 
@@ -31,7 +31,7 @@ const CURABLE: [&str; 2] = ["memory-full", "clients-near-limit"];
 /// The risks which show that the members do not run as the release declares.
 const NOT_IN_FORCE: [&str; 2] = ["config-refused", "config-awaits-master"];
 
-pub fn prepare(options: &Options, layout: &Layout, fixed: &str) -> Result {
+pub fn prepare(options: &Options, layout: &Layout, fixed: &str, memory: &Memory) -> Result {
     let api = begin(layout)?;
     let sets = until_done(|| api.sets());
     // The chart checks this too, but cannot under `helm template`.
@@ -44,21 +44,42 @@ pub fn prepare(options: &Options, layout: &Layout, fixed: &str) -> Result {
         let pods = layout.pods().iter().map(|pod| api.pod(pod)).collect::<Result<Vec<_>>>()?;
         Ok(pods.iter().any(|pod| !pod.is_null() && pod["metadata"]["ownerReferences"].is_null()))
     });
-    let drops_a_node = |all: Deployment| all.nodes.iter().any(|node| layout.drops(&host_of(node)));
-    if has_orphans && enter(options).and_then(|ctl| ctl.survey()).is_ok_and(drops_a_node) {
-        return Err("An interrupted upgrade has left pods without a StatefulSet. Upgrade with the present `replicas` and `shards` first.".into());
+    if has_orphans || !sets.is_empty() {
+        match enter(options).and_then(|ctl| ctl.survey()) {
+            Ok(deployment) => {
+                if has_orphans && deployment.nodes.iter().any(|node| layout.drops(&host_of(node))) {
+                    return Err(
+                        "An interrupted upgrade has left pods without a StatefulSet. Upgrade with the \
+                         present `replicas` and `shards` first."
+                            .into(),
+                    );
+                }
+                deployment
+                    .nodes
+                    .iter()
+                    .try_for_each(|node| room::demand_in_node(&node.member.info, memory))?;
+            }
+            // The upgrade may be the cure for members that do not answer.
+            Err(why) => {
+                Log::default()
+                    .say(format_args!("[WARNING] Cannot check that the data fit into `maxmemoryMb`. {why}"));
+            }
+        }
     }
     if !surplus(&sets, layout).is_empty() {
-        free_surplus_pods(options, layout)?;
+        free_surplus_pods(options, layout, memory)?;
     }
     until_done(|| volumes::make_way(&api, layout, fixed));
     Ok(())
 }
 
 /// Takes masters and slots off the pods that the layout drops.
-fn free_surplus_pods(options: &Options, layout: &Layout) -> Result {
+fn free_surplus_pods(options: &Options, layout: &Layout, memory: &Memory) -> Result {
     let deployment = until_done(|| enter(options)?.survey());
-    layout.shards.map_or(Ok(()), |shards| demand_room(&deployment, shards))?;
+    if let Some(shards) = layout.shards {
+        let masters = Vec::from_iter(deployment.serving().map(|master| &master.member.info));
+        room::demand_in_shards(&masters, shards, memory)?;
+    }
     // Surplus pods end together, and the others have to outvote their Sentinels.
     let (wanted, voters) = (layout.pods(), deployment.sentinels.len());
     if wanted.len() * 2 <= voters {
@@ -92,24 +113,6 @@ fn free_surplus_pods(options: &Options, layout: &Layout) -> Result {
         }
     });
     Ok(())
-}
-
-/// Fails if the data cannot fit into so few shards. A cache, which may evict any key, makes room by itself.
-fn demand_room(deployment: &Deployment, shards: u16) -> Result {
-    let masters = deployment.serving();
-    let infos = Vec::from_iter(masters.map(|master| &master.member.info));
-    let data = infos.iter().map(|info| info.used_memory_dataset).fold(0, u64::saturating_add);
-    // A fifth of the memory is left for tables, buffers and the backlog, which that field omits.
-    let share = (data / u64::from(shards) / 4).saturating_mul(5);
-    let keepers = infos.iter().filter(|info| !info.maxmemory_policy.starts_with("allkeys"));
-    match keepers.filter_map(|info| info.maxmemory).find(|limit| (1..share).contains(limit)) {
-        Some(limit) if infos.len() > shards.into() => Err(error!(
-            "With `shards: {shards}`, a node would need {}, and has room for {}. First raise `maxmemoryMb` in an upgrade of its own.",
-            size(share),
-            size(limit)
-        )),
-        _ => Ok(()),
-    }
 }
 
 /// The StatefulSets that have pods which the layout lacks.

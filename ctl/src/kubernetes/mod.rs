@@ -10,6 +10,7 @@ mod hooks;
 mod layout;
 mod roles;
 mod rollout;
+mod room;
 mod shards;
 mod volumes;
 
@@ -30,6 +31,8 @@ pub enum Verb {
         /// The values that cannot change, as the StatefulSets have them in an annotation
         #[arg(long, value_name = "VALUES")]
         fixed: String,
+        #[command(flatten)]
+        memory: room::Memory,
     },
     /// After an installation or upgrade, join new pods, replace outdated ones, and share the slots
     Settle(layout::Layout),
@@ -43,7 +46,7 @@ pub fn run(options: &Options, verb: &Verb) -> Result {
     let options = &Options { json: true, ..options.clone() };
     match verb {
         Verb::Companion(args) => companion::run(options, args),
-        Verb::Prepare { layout, fixed } => hooks::prepare(options, layout, fixed),
+        Verb::Prepare { layout, fixed, memory } => hooks::prepare(options, layout, fixed, memory),
         Verb::Settle(layout) => hooks::settle(options, layout),
     }
 }

@@ -94,7 +94,14 @@ spec:
             {{- if eq .Values.mode "cluster" }}
             - --shards={{ include "redoubt.shards" . }}
             {{- end }}
-          env: [{name: XDG_STATE_HOME, value: /run/redoubt}]
+          # An older image would refuse these settings as options.
+          env:
+            - {name: XDG_STATE_HOME, value: /run/redoubt}
+            {{- if eq $verb "prepare" }}
+            {{- $settings := include "redoubt.node.conf" . }}
+            - {name: REDOUBTCTL_NEW_MAXMEMORY, value: {{ include "redoubt.maxmemory" $settings | quote }}}
+            - {name: REDOUBTCTL_NEW_MAXMEMORY_POLICY, value: {{ include "redoubt.setting" (list "maxmemory-policy" $settings) | quote }}}
+            {{- end }}
           resources: {{ toJson .Values.resources.jobs }}
           volumeMounts:
             - {name: files, mountPath: /etc/redoubt}
