@@ -55,6 +55,7 @@ fn with_kubernetes_the_server_accepts_both_modes_and_the_defaults_serve() {
         writers.check("larger volumes");
         drop(writers);
         tasks::ask_for_less_memory_than_data(&release);
+        tasks::upgrade_beside_a_drained_machine(&release);
     });
 }
 

@@ -65,3 +65,18 @@ pub fn ask_for_less_memory_than_data(release: &Release) {
     release.refuses("--set maxmemoryMb=16", "would refuse writes");
     until(|| login.ask(&master, "DEL large"));
 }
+
+pub fn upgrade_beside_a_drained_machine(release: &Release) {
+    let masters = Login::of(release).masters(release);
+    let pod = release.of_pods("metadata.name").into_iter().find(|pod| !masters.contains(pod)).unwrap();
+    let machine = release.machine_of(&pod);
+    release.kubectl(&format!("cordon node{machine}"));
+    release.kubectl(&format!("delete pod {pod}"));
+    let revision =
+        release.get("secret -l owner=helm,status=deployed", ".items[0].metadata.labels.version").remove(0);
+    release.try_upgrade("--set maxmemoryMb=500,jobs.hookDeadlineSeconds=1").unwrap_err();
+    must(containing(release.kubectl("logs -l job-name"), "`jobs.hookDeadlineSeconds`"));
+    must(release.helm(&format!("rollback redoubt {revision}")));
+    must(containing(release.kubectl("logs job/redoubt-settle"), &format!("no working machine runs {pod}")));
+    release.kubectl(&format!("uncordon node{machine}"));
+}

@@ -18,21 +18,28 @@ use super::api::Api;
 use super::layout::{Layout, set_of};
 use super::rollout::{self, Pod, State};
 use super::room::{self, Memory};
-use super::{Log, enter, files, shards, volumes};
+use super::{Log, enter, files, idle, shards, volumes};
 use crate::verbs::hosts::{membership, remove};
 use crate::verbs::maintenance::switchover;
 
 const PAUSES: Pauses = Pauses::growing(500, 3000, 10);
 const ACCOUNT_INTERVAL: Duration = Duration::from_secs(3);
-/// The longest run of a hook. Usually Helm's `--timeout` ends it, by deleting its account.
-const LIMIT: Duration = Duration::from_secs(24 * 3600);
 /// The findings that must not hold up an upgrade, which may be their cure.
-const CURABLE: [&str; 2] = ["memory-full", "clients-near-limit"];
+pub const CURABLE: [&str; 2] = ["memory-full", "clients-near-limit"];
 /// The risks which show that the members do not run as the release declares.
-const NOT_IN_FORCE: [&str; 2] = ["config-refused", "config-awaits-master"];
+pub const NOT_IN_FORCE: [&str; 2] = ["config-refused", "config-awaits-master"];
 
-pub fn prepare(options: &Options, layout: &Layout, fixed: &str, memory: &Memory) -> Result {
-    let api = begin(layout)?;
+#[derive(Debug, clap::Args)]
+pub struct Hook {
+    #[command(flatten)]
+    layout: Layout,
+    /// The longest run. Usually Helm's `--timeout` ends the hook sooner, by deleting its account
+    #[arg(long = "deadline", env = "REDOUBTCTL_HOOK_DEADLINE", value_name = "SECONDS", default_value_t = 24 * 3600)]
+    deadline_secs: u64,
+}
+
+pub fn prepare(options: &Options, hook: &Hook, fixed: &str, memory: &Memory) -> Result {
+    let (api, layout) = (begin(hook)?, &hook.layout);
     let sets = until_done(|| api.sets());
     // The chart checks this too, but cannot under `helm template`.
     let mut installed = sets.iter().filter_map(volumes::fixed_of).map(volumes::without_size);
@@ -125,22 +132,32 @@ fn surplus<'a>(sets: &'a [Value], layout: &Layout) -> Vec<&'a str> {
     sets.iter().filter_map(name_if_surplus).collect()
 }
 
-pub fn settle(options: &Options, layout: &Layout) -> Result {
-    let api = begin(layout)?;
+pub fn settle(options: &Options, hook: &Hook) -> Result {
+    let (api, layout) = (begin(hook)?, &hook.layout);
     // A changed pod gets its files at once, and any other within a minute or two.
     let stamp = json!({"annotations": {"redoubt/upgraded": chrono::Utc::now().to_rfc3339()}});
     until_done(|| layout.pods().iter().try_for_each(|pod| api.mark(pod, &stamp)));
     until_done(|| volumes::enlarge(&api, layout));
+    // A pod that loses its machine through this hook may have a template that fits on none.
+    let mut has_stopped_a_pod = false;
     until_done(|| {
-        let Some(name) = pass(options, layout, &api)? else { return Ok(()) };
-        Err(error!("Replacing the pod {name}."))
+        let pods = pods(&api, layout)?;
+        let may_be_idle = !has_stopped_a_pod && rollout::awaits_only_machines(&pods);
+        // If the members cannot be asked, the pass says which pod is missing, and why.
+        if may_be_idle && idle::is_as_declared(&enter(options)?, layout, &pods).unwrap_or(false) {
+            let absent = joined(pods.iter().filter(|pod| pod.lacks_machine).map(|pod| &pod.name), ", ");
+            Log::default().say(format_args!("[WARNING] Nothing is left to change, but no working machine runs {absent}. See `kubectl get nodes`."));
+            return Ok(());
+        }
+        let Some(pod) = pass(options, layout, &api, &pods)? else { return Ok(()) };
+        has_stopped_a_pod |= !pod.lacks_machine;
+        Err(error!("Replacing the pod {}.", pod.name))
     });
     Ok(())
 }
 
 /// Takes the next steps of `settle`. Returns the pod that it has deleted, or `None` if all is done. The error says what is awaited.
-fn pass(options: &Options, layout: &Layout, api: &Api) -> Result<Option<String>> {
-    let pods = pods(api, layout)?;
+fn pass<'a>(options: &Options, layout: &Layout, api: &Api, pods: &'a [Pod]) -> Result<Option<&'a Pod>> {
     let wait_for = |states: &[State], what: &str| match pods.iter().find(|pod| states.contains(&pod.state)) {
         Some(Pod { name, complaint: Some(why), .. }) => Err(error!("The pod {name} {what}: {why}")),
         Some(Pod { name, .. }) => {
@@ -148,9 +165,9 @@ fn pass(options: &Options, layout: &Layout, api: &Api) -> Result<Option<String>>
         }
         None => Ok(()),
     };
-    if let Some(pod) = rollout::broken(&pods) {
+    if let Some(pod) = rollout::broken(pods) {
         api.delete(&pod.name, &pod.uid)?;
-        return Ok(Some(pod.name.clone()));
+        return Ok(Some(pod));
     }
     wait_for(&[State::Stuck], "does not end, so its machine may be dead")?;
     wait_for(&[State::Gone, State::Stopped], "does not run yet")?;
@@ -171,12 +188,12 @@ fn pass(options: &Options, layout: &Layout, api: &Api) -> Result<Option<String>>
         }
         return Err("The surplus pods are leaving.".into());
     }
-    demand_health(&deployment, &pods, layout)?;
+    demand_health(&deployment, pods, layout)?;
     ctl.stay_alone("kubernetes settle")?;
     let is_master = |pod: &str| deployment.masters().any(|it| host_of(it) == layout.release.node(pod).host);
-    if let Some(pod) = rollout::next(&pods, is_master) {
+    if let Some(pod) = rollout::next(pods, is_master) {
         api.delete(&pod.name, &pod.uid)?;
-        return Ok(Some(pod.name.clone()));
+        return Ok(Some(pod));
     }
     if let Some(it) = deployment.finding(&NOT_IN_FORCE) {
         return Err(error!("{it}"));
@@ -226,14 +243,17 @@ fn host_of(node: &Node) -> String {
 }
 
 /// Makes sure that the hook ends with its account, also in the middle of a step, so that it never works against the next.
-fn begin(layout: &Layout) -> Result<Api> {
+fn begin(hook: &Hook) -> Result<Api> {
+    let (layout, limit) = (&hook.layout, Duration::from_secs(hook.deadline_secs));
     let (api, start) = (Api::of_this_pod(&layout.release)?, Instant::now());
     std::thread::spawn(move || {
-        while !api.is_logged_out() && start.elapsed() < LIMIT {
+        while !api.is_logged_out() && start.elapsed() < limit {
             std::thread::sleep(ACCOUNT_INTERVAL);
         }
-        Log::default()
-            .say("The time is up. Run `helm upgrade` again with a longer --timeout, or `helm rollback`.");
+        let setting = if start.elapsed() < limit { "--timeout" } else { "`jobs.hookDeadlineSeconds`" };
+        Log::default().say(format_args!(
+            "The time is up. Run `helm upgrade` again with a longer {setting}, or `helm rollback`."
+        ));
         // The signal lets a step lift what it holds.
         let _ = raise(Signal::SIGTERM);
     });

@@ -7,6 +7,7 @@ mod api;
 mod companion;
 mod files;
 mod hooks;
+mod idle;
 mod layout;
 mod roles;
 mod rollout;
@@ -27,7 +28,7 @@ pub enum Verb {
     /// Before an upgrade, take masters and slots off the pods that will go
     Prepare {
         #[command(flatten)]
-        layout: layout::Layout,
+        hook: hooks::Hook,
         /// The values that cannot change, as the StatefulSets have them in an annotation
         #[arg(long, value_name = "VALUES")]
         fixed: String,
@@ -35,7 +36,7 @@ pub enum Verb {
         memory: room::Memory,
     },
     /// After an installation or upgrade, join new pods, replace outdated ones, and share the slots
-    Settle(layout::Layout),
+    Settle(hooks::Hook),
 }
 
 pub fn run(options: &Options, verb: &Verb) -> Result {
@@ -46,8 +47,8 @@ pub fn run(options: &Options, verb: &Verb) -> Result {
     let options = &Options { json: true, ..options.clone() };
     match verb {
         Verb::Companion(args) => companion::run(options, args),
-        Verb::Prepare { layout, fixed, memory } => hooks::prepare(options, layout, fixed, memory),
-        Verb::Settle(layout) => hooks::settle(options, layout),
+        Verb::Prepare { hook, fixed, memory } => hooks::prepare(options, hook, fixed, memory),
+        Verb::Settle(hook) => hooks::settle(options, hook),
     }
 }
 

@@ -27,6 +27,8 @@ pub struct Pod {
     pub uid: String,
     pub state: State,
     pub is_outdated: bool,
+    /// Whether no machine can take the pod, or its machine has stopped reporting.
+    pub lacks_machine: bool,
     /// The reason that Kubernetes gives why the pod has no machine, or why a container does not run.
     pub complaint: Option<String>,
 }
@@ -58,7 +60,21 @@ impl Pod {
         });
         let mut reports = list("conditions").filter(|it| it["type"] == "PodScheduled").chain(failures);
         let complaint = reports.find_map(|it| it["message"].as_str()).map(|text| text.trim().into());
-        Pod { name, uid: metadata["uid"].as_str().unwrap_or_default().into(), state, is_outdated, complaint }
+        let has = |kind: &str, key: &str, value: &str| {
+            list("conditions").any(|it| it["type"] == kind && it[key] == value)
+        };
+        // For a silent machine, Kubernetes withdraws the readiness of the pod, and leaves that of its containers.
+        let is_silent = has("Ready", "status", "False") && has("ContainersReady", "status", "True");
+        let lacks_machine =
+            state == State::Stuck || is_silent || has("PodScheduled", "reason", "Unschedulable");
+        Pod {
+            name,
+            uid: metadata["uid"].as_str().unwrap_or_default().into(),
+            state,
+            is_outdated,
+            lacks_machine,
+            complaint,
+        }
     }
 }
 
@@ -84,6 +100,12 @@ pub fn next(pods: &[Pod], is_master: impl Fn(&str) -> bool) -> Option<&Pod> {
     pods.iter().filter(|pod| pod.is_outdated).min_by_key(|pod| is_master(&pod.name))
 }
 
+/// Whether no pod has to be replaced, and all are ready except for some that lack a machine.
+pub fn awaits_only_machines(pods: &[Pod]) -> bool {
+    let is_done = |pod: &Pod| !pod.is_outdated && (pod.state == State::Ready || pod.lacks_machine);
+    pods.iter().all(is_done) && pods.iter().any(|pod| pod.lacks_machine)
+}
+
 #[cfg(test)]
 mod tests {
     use super::State::*;
@@ -95,6 +117,7 @@ mod tests {
             uid: name.into(),
             state,
             is_outdated,
+            lacks_machine: false,
             complaint: None,
         };
         ["a", "b", "c"].into_iter().zip(all).map(pod).collect()
@@ -131,6 +154,27 @@ mod tests {
             let mut all = pods([(Ready, true), (Stopped, true), (Ready, true)]);
             all[0] = Pod::new("a".into(), &ending, &Value::Null, now.parse().unwrap());
             assert_eq!(broken(&all).is_some(), is_cured);
+        }
+    }
+
+    #[test]
+    fn a_missing_machine_is_excused_only_if_no_pod_has_to_be_replaced() {
+        use serde_json::json;
+        let unready = |containers| json!([{"type": "Ready", "status": "False"}, {"type": "ContainersReady", "status": containers}]);
+        let drained = json!([{"type": "PodScheduled", "reason": "Unschedulable"}]);
+        for (conditions, is_excused) in [(drained, true), (unready("True"), true), (unready("False"), false)]
+        {
+            let mut all = pods([(Ready, false); 3]);
+            assert!(!awaits_only_machines(&all));
+            all[0] = Pod::new(
+                "a".into(),
+                &json!({"status": {"conditions": conditions}}),
+                &Value::Null,
+                Utc::now(),
+            );
+            assert_eq!(awaits_only_machines(&all), is_excused);
+            all[1].is_outdated = true;
+            assert!(!awaits_only_machines(&all));
         }
     }
 

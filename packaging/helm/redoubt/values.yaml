@@ -100,6 +100,8 @@ jobs:
   podAnnotations: {}
   # The default is the members' `affinity.nodeAffinity`.
   affinity: {}
+  # A hook that takes longer fails. Lower this under a tool without Helm's `--timeout`, such as Argo CD.
+  hookDeadlineSeconds: 86400
 
 networkPolicy:
   enabled: false

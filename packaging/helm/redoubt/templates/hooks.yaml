@@ -97,6 +97,9 @@ spec:
           # An older image would refuse these settings as options.
           env:
             - {name: XDG_STATE_HOME, value: /run/redoubt}
+            {{- with (.Values.jobs).hookDeadlineSeconds }}
+            - {name: REDOUBTCTL_HOOK_DEADLINE, value: {{ int . | quote }}}
+            {{- end }}
             {{- if eq $verb "prepare" }}
             {{- $settings := include "redoubt.node.conf" . }}
             - {name: REDOUBTCTL_NEW_MAXMEMORY, value: {{ include "redoubt.maxmemory" $settings | quote }}}
