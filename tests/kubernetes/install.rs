@@ -2,8 +2,6 @@
 
 use std::time::Instant;
 
-use serde_json::json;
-
 use crate::release::{MEMBERS, Release};
 use crate::writer::{Writers, call};
 use crate::{CHART, Mode, block, containing, must, on_kubernetes, rounds, tasks, until, upgrades};
@@ -54,6 +52,7 @@ fn with_kubernetes_the_server_accepts_both_modes_and_the_defaults_serve() {
         tasks::enlarge_the_volumes(&release);
         writers.check("larger volumes");
         drop(writers);
+        tasks::restore_a_file_and_a_chosen_backup(&release);
         tasks::ask_for_less_memory_than_data(&release);
         tasks::upgrade_beside_a_drained_machine(&release);
     });
@@ -76,10 +75,7 @@ fn each_one_needs_no_other_command(mode: Mode) {
 
 fn backups_work_and_the_data_outlive_the_release(mode: Mode) {
     let release = Release::new(mode);
-    release.apply(&json!({
-        "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "backups"},
-        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}},
-    }));
+    release.add_claim_for_backups();
     release.install("--wait --set backup.claim=backups");
     let writers = Writers::start(&release);
     let saved = writers.counts();

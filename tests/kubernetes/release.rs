@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use redoubt_lab::scratch::Scratch;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::{CHART, Mode, block, containing, must, output, root, scratch, script, until};
 
@@ -83,8 +83,14 @@ impl Release {
     }
 
     /// Runs the manual's commands that have these words.
-    pub fn as_in_the_manual(&self, words: &str) {
-        must(self.shell(block(&fs::read_to_string(root().join("docs/kubernetes.md")).unwrap(), words)));
+    pub fn as_in_the_manual(&self, words: &str) -> String {
+        self.as_in_the_manual_with("", words)
+    }
+
+    /// Likewise, after a line that sets the commands' variables.
+    pub fn as_in_the_manual_with(&self, variables: &str, words: &str) -> String {
+        let manual = fs::read_to_string(root().join("docs/kubernetes.md")).unwrap();
+        must(self.shell(&format!("{variables}\n{}", block(&manual, words))))
     }
 
     pub fn helm(&self, line: &str) -> Result<String, String> {
@@ -158,6 +164,13 @@ impl Release {
 
     pub fn apply(&self, object: &Value) {
         self.kubectl(&format!("apply -f {}", self.file("object.json", &object.to_string()).display()));
+    }
+
+    pub fn add_claim_for_backups(&self) {
+        self.apply(&json!({
+            "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "backups"},
+            "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}},
+        }));
     }
 
     /// The option of Helm that passes these values.

@@ -66,6 +66,23 @@ pub fn ask_for_less_memory_than_data(release: &Release) {
     until(|| login.ask(&master, "DEL large"));
 }
 
+pub fn restore_a_file_and_a_chosen_backup(release: &Release) {
+    let (login, master) = (Login::of(release), release.host("redoubt"));
+    until(|| login.ask(&master, "SET from backup"));
+    release.add_claim_for_backups();
+    release.upgrade("--set backup.claim=backups");
+    release.as_in_the_manual("create job backup");
+    release.kubectl("wait job/backup --for condition=Complete --timeout 5m");
+    let list = release.as_in_the_manual("create job shell");
+    release.file("own.aof", "*3\r\n$3\r\nSET\r\n$4\r\nfrom\r\n$4\r\nfile\r\n");
+    release.as_in_the_manual_with("BACKUP=own.aof", "cat >/backups");
+    for (name, value) in [("own.aof", "file"), (list.lines().last().unwrap(), "backup")] {
+        release.as_in_the_manual_with(&format!("BACKUP={name}"), "redoubtctl restore");
+        assert_eq!(until(|| login.ask(&master, "GET from")), value);
+    }
+    release.kubectl("delete job shell");
+}
+
 pub fn upgrade_beside_a_drained_machine(release: &Release) {
     let masters = Login::of(release).masters(release);
     let pod = release.of_pods("metadata.name").into_iter().find(|pod| !masters.contains(pod)).unwrap();
@@ -75,7 +92,7 @@ pub fn upgrade_beside_a_drained_machine(release: &Release) {
     let revision =
         release.get("secret -l owner=helm,status=deployed", ".items[0].metadata.labels.version").remove(0);
     release.try_upgrade("--set maxmemoryMb=500,jobs.hookDeadlineSeconds=1").unwrap_err();
-    must(containing(release.kubectl("logs -l job-name"), "`jobs.hookDeadlineSeconds`"));
+    must(containing(release.kubectl("logs -l job-name,job-name!=shell"), "`jobs.hookDeadlineSeconds`"));
     must(release.helm(&format!("rollback redoubt {revision}")));
     must(containing(release.kubectl("logs job/redoubt-settle"), &format!("no working machine runs {pod}")));
     release.kubectl(&format!("uncordon node{machine}"));
