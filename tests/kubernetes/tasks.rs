@@ -1,4 +1,4 @@
-//! An operator's tasks. They share the release of one test, since an installation takes longer than most of them.
+//! An operator's tasks. Several share one release, since an installation takes longer than most of them.
 
 use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
@@ -96,4 +96,11 @@ pub fn upgrade_beside_a_drained_machine(release: &Release) {
     must(release.helm(&format!("rollback redoubt {revision}")));
     must(containing(release.kubectl("logs job/redoubt-settle"), &format!("no working machine runs {pod}")));
     release.kubectl(&format!("uncordon node{machine}"));
+}
+
+pub fn roll_back_to_the_smaller_volumes(release: &Release) {
+    must(release.helm("rollback redoubt 1"));
+    let size = "spec.resources.requests.storage";
+    assert_eq!(release.get("statefulset redoubt", &format!(".spec.volumeClaimTemplates[0].{size}")), ["8Gi"]);
+    assert_eq!(release.get("pvc -l redoubt/shard", &format!(".items[*].{size}")), ["9Gi"; 3]);
 }
