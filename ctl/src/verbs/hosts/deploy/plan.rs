@@ -245,8 +245,10 @@ impl Site {
             && let Some(at) = steps.iter().position(|step| matches!(step, Step::Remove(_)))
         {
             steps.insert(at, Step::Shrink(now.serving().count() - surplus));
-            // The emptied masters become replicas once it is known which shards lack one.
-            steps.push(Step::Join);
+            // The emptied masters become replicas once it is known which shards lack one, and before any restart.
+            let last = steps.iter().rposition(|step| matches!(step, Step::Remove(_) | Step::Start(..)));
+            steps.insert(last.unwrap_or(at) + 1, Step::Join);
+            steps.dedup_by(|one, other| matches!((one, other), (Step::Join, Step::Join)));
         }
         let moves_masters = steps.iter().any(|step| matches!(step, Step::Remove(_) | Step::Join));
         let is_raised =
