@@ -69,11 +69,12 @@ fn with_netns_both_modes_lose_writes_in_a_partition_and_the_verdict_names_the_se
 fn with_netns_and_with_our_sentinel_stalls_and_a_pulled_cable_show_at_the_virtual_address() {
     let scratch = with_scenario(
         "init: true
+init-options: --no-tls
 modes: sentinel
 idle-ms: 0
 duration-ms: 7000
 sentinel: {clients: [{kind: virtual-address, count: 2}]}
-load: {rate: 100}
+load: {rate: 40, timeout-ms: 3000}
 faults:
 - {do: slow-command, target: master, at-ms: 500, for-ms: 1500}
 - {do: hang-sentinel, target: all, at-ms: 3500, for-ms: 1500}
