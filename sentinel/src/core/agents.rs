@@ -124,7 +124,7 @@ impl Host {
     }
 
     /// Whether the agent's file names the wrong interface, or lacks one of `vips`. That may work, so it moves nothing.
-    fn is_doubtful(&self, vips: &[IpAddr]) -> bool {
+    pub(super) fn is_doubtful(&self, vips: &[IpAddr]) -> bool {
         let Report { better_interface, addresses, .. } = &self.report;
         better_interface.is_some() || (!addresses.is_empty() && !vips.iter().all(|ip| addresses.contains(ip)))
     }

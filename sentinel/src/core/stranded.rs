@@ -88,7 +88,7 @@ impl Core {
         is_agreed && now >= master.stranding.retry_at
     }
 
-    /// The replicas to which a stranded master may hand over.
+    /// The replicas to which a stranded master may hand over. Those on doubtful hosts count only if there is no other.
     pub(super) fn refuges(&self, m: usize, now: Ms) -> impl Iterator<Item = &Replica> {
         let master = &self.masters[m];
         let refuges = master.replicas.iter().filter(move |(name, replica)| {
@@ -97,7 +97,11 @@ impl Core {
                 && self.can_be_promoted(m, name, now)
                 && self.sickness(replica.me.link).is_none()
         });
-        refuges.map(|(_, replica)| replica)
+        let is_doubtful = |replica: &&Replica| {
+            master.host(&replica.me.addr).is_some_and(|host| host.is_doubtful(&master.cfg.vips))
+        };
+        let (doubtful, sound): (Vec<_>, Vec<_>) = refuges.map(|(_, replica)| replica).partition(is_doubtful);
+        if sound.is_empty() { doubtful.into_iter() } else { sound.into_iter() }
     }
 
     /// Judges whether the master is stranded. If so, asks the other Sentinels, and makes room in the set for a refuge.

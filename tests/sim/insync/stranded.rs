@@ -7,6 +7,8 @@ use super::*;
 
 const ABLE: &str = "ready";
 const CUT: &str = "no-carrier";
+/// The state of an agent that is ready, but whose file names the wrong interface.
+const ASTRAY: &str = "ready eth1";
 /// The state of an agent that sends nothing.
 const MUTE: &str = "";
 /// Down-after and two seconds, less a lease.
@@ -19,7 +21,8 @@ fn report_each(w: &mut World, time: Us, state: impl Fn(usize, usize) -> &'static
             for n in 0..w.nodes.len() {
                 if state(s, n) != MUTE && w.sentinels[s].runs() && w.sentinels[s].kind == Kind::Redoubt {
                     let (ips, port) = (format!("192.0.2.1,{}", w.node_ip(n)), NODE_PORT.to_string());
-                    w.command(s, &["SENTINEL", "VOUCH", "m0", &ips, &port, "REPORT", state(s, n), "eth0"]);
+                    let line = format!("SENTINEL VOUCH m0 {ips} {port} REPORT {} eth0", state(s, n));
+                    w.command(s, &Vec::from_iter(line.split(' ')));
                 }
             }
         }
@@ -93,6 +96,17 @@ fn a_spare_joins_the_set_and_takes_over() {
         only_able(w, IN_TIME, spare);
         is_master_after(w, spare, 1);
         until(w, |w| w.members().len() == 2);
+    });
+}
+
+#[test]
+fn a_spare_is_preferred_to_a_member_on_the_wrong_interface() {
+    tell(plan(3, 1), &[], |w| {
+        all_able(w);
+        let (spare, mut states) = (spare(w), [CUT, ASTRAY, ASTRAY]);
+        states[spare] = ABLE;
+        report(w, IN_TIME, &states);
+        is_master_after(w, spare, 1);
     });
 }
 

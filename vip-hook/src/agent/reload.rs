@@ -224,7 +224,7 @@ impl<H: Host> Agent<H> {
     /// Reads the host's interfaces, and chooses those that the file does not name.
     fn choose_interfaces(&mut self) {
         match self.host.interfaces() {
-            Ok(interfaces) => self.interfaces = interfaces,
+            Ok(interfaces) => self.interfaces.update(interfaces),
             Err(error) => log::warning!("The interfaces of this host cannot be read: {error}"),
         }
         let configs = self.masters.values().map(|running| &running.config);

@@ -28,6 +28,17 @@ impl Interfaces {
         Ok(Interfaces { links, assigned })
     }
 
+    /// Takes a newer reading. An interface without a carrier keeps its networks, which network managers remove. Otherwise
+    /// a pulled cable would move the virtual address to a card whose wider network happens to contain it.
+    pub fn update(&mut self, newer: Interfaces) {
+        for old in std::mem::replace(self, newer).assigned {
+            let is_unplugged = self.links.iter().any(|link| link.index == old.interface && !link.carrier);
+            if is_unplugged && self.assigned.iter().all(|new| new.address != old.address) {
+                self.assigned.push(old);
+            }
+        }
+    }
+
     /// The interface of this name.
     pub fn named(&self, name: &str) -> Option<&Link> {
         self.links.iter().find(|link| link.name == name)
@@ -45,15 +56,13 @@ impl Interfaces {
 
     /// The interface for `ip`, which has been on `current` so far: the one with the narrowest network that contains it.
     ///
-    /// The current one wins a tie. If none is found, it stays while it has no carrier, with which it may have lost its
-    /// address.
+    /// In a tie, one with a carrier wins, and then the current one.
     pub fn choose(&self, ip: IpAddr, current: &str) -> Option<&Link> {
-        let unplugged = self.named(current).filter(|link| !link.carrier);
         let rank = |link: &&Link| {
-            (self.prefix_len(link, ip), link.name == current, link.carrier, Reverse(link.index))
+            (self.prefix_len(link, ip), link.carrier, link.name == current, Reverse(link.index))
         };
         let is_candidate = |link: &&Link| link.mac.is_some() && self.prefix_len(link, ip).is_some();
-        self.links.iter().filter(is_candidate).max_by_key(rank).or(unplugged)
+        self.links.iter().filter(is_candidate).max_by_key(rank)
     }
 
     /// The interface on the network of `ip`, if the `named` one is not on it.
@@ -111,11 +120,13 @@ mod tests {
 
     #[test]
     fn an_interface_that_loses_its_address_with_its_carrier_stays_chosen() {
-        let mut host = host();
-        host.links[1].carrier = false;
-        host.assigned.remove(1);
-        assert_eq!(chosen(&host, "10.0.1.100", "one"), Some("two"), "unless another is on the network");
-        host.assigned.clear();
+        let (mut host, mut newer) = (host(), host());
+        newer.links[1].carrier = false;
+        newer.assigned.remove(1);
+        host.update(newer.clone());
+        assert_eq!(chosen(&host, "10.0.1.100", "one"), Some("two"), "unless another is on the same network");
+        newer.assigned.remove(1);
+        host.update(newer);
         assert_eq!(chosen(&host, "10.0.1.100", "one"), Some("one"));
         assert_eq!(host.better_than("one", "10.0.1.100".parse().unwrap()), None);
     }

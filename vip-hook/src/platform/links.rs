@@ -14,6 +14,8 @@ const RTM_GETLINK: u16 = 18;
 
 const IFF_UP: u32 = 0x1;
 const IFF_LOWER_UP: u32 = 0x1_0000;
+/// The operational state of a port that has a link but passes no traffic, as before a login by 802.1X.
+const IF_OPER_DORMANT: u8 = 5;
 /// The size of `struct ifinfomsg`.
 const FIXED_BYTES: usize = 16;
 const AF_UNSPEC: u8 = 0;
@@ -27,7 +29,7 @@ pub struct Link {
     pub name: String,
     /// Whether the interface is up.
     pub up: bool,
-    /// Whether the interface is up and has a carrier.
+    /// Whether the interface is up, has a carrier, and is not dormant.
     pub carrier: bool,
     /// The interface's link-layer address, if it has one of Ethernet's length.
     pub mac: Option<Mac>,
@@ -44,6 +46,7 @@ impl Link {
         const IFLA_ADDRESS: u16 = 1;
         const IFLA_IFNAME: u16 = 3;
         const IFLA_MASTER: u16 = 10;
+        const IFLA_OPERSTATE: u16 = 16;
         const IFLA_LINKINFO: u16 = 18;
         const IFLA_INFO_SLAVE_KIND: u16 = 4;
         let fixed = payload.first_chunk::<FIXED_BYTES>()?;
@@ -66,6 +69,7 @@ impl Link {
                 IFLA_ADDRESS => link.mac = value.try_into().ok(),
                 IFLA_IFNAME => link.name = text(value)?.to_owned(),
                 IFLA_MASTER => link.master = u32_of(value),
+                IFLA_OPERSTATE => link.carrier &= value != [IF_OPER_DORMANT],
                 IFLA_LINKINFO => {
                     link.master_kind = attributes(value)
                         .find(|(kind, _)| *kind == IFLA_INFO_SLAVE_KIND)
@@ -98,6 +102,17 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn a_dormant_port_has_no_carrier() {
+        let attribute =
+            |kind: u16, value: u8| [5_u16.to_ne_bytes(), kind.to_ne_bytes(), [value, 0], [0; 2]].concat();
+        let fixed = [0, 1, IFF_UP | IFF_LOWER_UP, 0].map(u32::to_ne_bytes).concat();
+        for (state, carrier) in [(IF_OPER_DORMANT, false), (6, true)] {
+            let payload = [fixed.clone(), attribute(3, b'a'), attribute(16, state)].concat();
+            assert_eq!(Link::parse(&payload).unwrap().carrier, carrier);
+        }
+    }
 
     proptest! {
         #[test]
