@@ -42,6 +42,16 @@
       when: deployment.tls
       changed_when: false
 
+    - name: Drop the folder's record of the hosts, or `redoubtctl deploy` would take this run for a colleague's
+      ansible.builtin.file:
+        path: "{{ folder }}/.seen.json"
+        state: absent
+      delegate_to: localhost
+      become: false
+      changed_when: false
+      # A folder that cannot be written can be deployed all the same.
+      failed_when: false
+
     - name: Copy the certificates, and all other files but those of the members
       ansible.builtin.copy:
         src: "{{ own }}/{{ item }}"

@@ -443,6 +443,7 @@ async fn playbook(mode: &'static str) {
             REFUSED,
         )
         .await;
+    life.change("a deploy after the playbook", &format!("redoubtctl cert renew; {DEPLOY}")).await;
     life.site.matches().await;
 }
 
