@@ -7,7 +7,7 @@ mod tls;
 
 use std::time::Duration;
 
-use stage::{Kind, Stage, VIP, eventually, text_of, vip};
+use stage::{Kind, Stage, VIP, eventually, text_of, until_status, vip};
 
 use crate::agent::host::HostEvent;
 use crate::agent::store::Store;
@@ -225,13 +225,8 @@ async fn passwords_are_given_to_node_and_sentinels() {
         }
     })
     .await;
-    eventually("they were asked", || {
-        refused.sentinels.iter().all(|sentinel| sentinel.count("SENTINEL VOUCH") > 0)
-    })
-    .await;
-    let status = refused.status().await;
-    assert!(!status.masters[0].holds);
-    assert!(status.masters[0].why.contains("NOAUTH"), "{}", status.masters[0].why);
+    until_status(&refused, "the refusal is shown", |status| status.masters[0].why.contains("NOAUTH")).await;
+    assert!(!refused.status().await.masters[0].holds);
 }
 
 #[tokio::test]

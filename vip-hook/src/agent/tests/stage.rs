@@ -34,6 +34,15 @@ pub(super) async fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
     }
 }
 
+pub(super) async fn until_status(stage: &Stage, what: &str, holds: impl Fn(&Status) -> bool) {
+    let reached = async {
+        while !holds(&stage.status().await) {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), reached).await.expect(what);
+}
+
 /// The record of the actions on the mock host.
 #[derive(Debug, Default)]
 pub(super) struct Hosted {

@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 
 use super::REDOUBT;
-use super::stage::{Stage, VIP};
+use super::stage::{Stage, VIP, until_status};
 use crate::control::Status;
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -27,15 +27,6 @@ fn front(mock: SocketAddr, certificates: &Certificates) -> Ports {
         });
     });
     ports
-}
-
-async fn until_status(stage: &Stage, what: &str, holds: impl Fn(&Status) -> bool) {
-    let reached = async {
-        while !holds(&stage.status().await) {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), reached).await.expect(what);
 }
 
 #[tokio::test]
