@@ -94,6 +94,7 @@ fn with_netns_the_master_leaves_a_flapping_cable_once() {
 }
 
 #[test]
+#[ignore = "needs the programs that tests/released builds"]
 fn with_netns_and_with_released_programs_no_two_hosts_answer() {
     let test = "stranded::with_netns_and_with_released_programs_no_two_hosts_answer";
     run_on_site(
