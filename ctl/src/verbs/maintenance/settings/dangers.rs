@@ -30,7 +30,7 @@ pub fn of_node(deployment: &Deployment, node: &Node, new: &Fields) -> Vec<Danger
     let keeps_nothing = after("appendonly") == "no" && after("save").is_empty();
     if keeps_nothing && (changes("appendonly") || changes("save")) {
         let text = "Nodes without an append-only file and without save points keep nothing on disk, and a restart of all \
-                    loses the data. To keep snapshots, first set `save 3600 1 300 100`.";
+                    loses the data. To keep snapshots, first run `redoubtctl config set save 3600 1 300 100`.";
         all.push(if holder.keys() > 0 { Danger::Loss(text.into()) } else { Danger::Risk(text.into()) });
     }
     let ends_set = changes("target-sync-replicas") && after("target-sync-replicas") == "0";
