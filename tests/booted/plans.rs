@@ -1,4 +1,4 @@
-//! What `redoubtctl deploy` makes of several copies of its folder, of an older one, and of hosts that leave.
+//! Tests of `redoubtctl deploy` with several copies of its folder, an older one, and hosts that leave.
 
 use super::load::Load;
 use super::machine::as_root;

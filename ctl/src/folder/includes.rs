@@ -43,7 +43,7 @@ fn expand<'a>(own: &'a Files, name: &'a str, read: &mut BTreeSet<&'a str>) -> St
     text
 }
 
-/// What CONFIG GET would show on a node that has these lines for a directive. There is no value if it would refuse them.
+/// The value that CONFIG GET would show on a node with these lines for a directive. There is none if it would refuse them.
 pub fn node_value(key: &Key, lines: &[&Line]) -> Option<String> {
     let text = String::from_iter(lines.iter().flat_map(|line| [&*line.text, "\n"]));
     let loaded = Config::load(&parse_text(text.as_bytes(), Path::new("")).ok()?).ok()?;

@@ -1,4 +1,4 @@
-//! What one copy of the folder last saw on each host. By this `deploy` tells its operator's edits from other people's.
+//! The record of the hosts' files as this copy of the folder last saw them. With it, `deploy` notices others' edits.
 //!
 //! The record has digests only, so a revoked password does not live on in it. The folder works without it.
 

@@ -28,7 +28,7 @@ const PARDON_MS: Ms = 3_600_000;
 /// An agent that has not reported this long after it connected is an older one.
 const FIRST_REPORT_MS: Ms = 1000;
 
-/// What an agent says about its host.
+/// An agent's report on its host.
 #[derive(Clone, Debug)]
 pub(super) struct Report {
     pub state: String,

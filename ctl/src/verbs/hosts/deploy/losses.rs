@@ -1,4 +1,4 @@
-//! What the folder's new settings would do to the data that the nodes have. No I/O.
+//! The dangers of the folder's new settings to the nodes' data. No I/O.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! What the hosts' own programs say about a change before it is made. A dry run asks them too.
+//! The rehearsal: the hosts' own programs check a change before it is made, also in a dry run.
 
 use redoubt_admin::terminal::joined;
 use redoubt_admin::{Error, Result, printable_error};

@@ -1,4 +1,4 @@
-//! What `init` prints: the choices, and the commands that set the hosts up without `deploy`.
+//! The output of `init`: the choices, and the commands that set the hosts up without `deploy`.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,4 @@
-//! What new values of directives would do to a running deployment. `config set` and `deploy` both ask here. No I/O.
+//! The dangers of new values of directives to a running deployment. `config set` and `deploy` both ask here. No I/O.
 
 use redoubt_admin::deployment::{Deployment, Node};
 use redoubt_admin::link::Fields;
