@@ -109,7 +109,7 @@ fn start(mut args: Vec<OsString>) -> Result<i32, String> {
         say(&declared::export(directives, &file)?);
         return Ok(0);
     }
-    let (declared, note) =
+    let (declared, notes) =
         is_on(&directives).then(|| Declared::open(&mut directives, sources)).transpose()?.unzip();
     let mut config = Config::new(executable);
     let mut settings = Settings::load(&directives, &mut config).map_err(|e| e.to_string())?;
@@ -118,7 +118,9 @@ fn start(mut args: Vec<OsString>) -> Result<i32, String> {
     config.refuse_virtual_masters(&resolved)?;
     let files = match declared {
         Some(declared) => {
-            settings.suspicions.extend(note.flatten().into_iter().chain(declared.begin(&directives, &file)?));
+            settings
+                .suspicions
+                .extend(notes.into_iter().flatten().chain(declared.begin(&directives, &file)?));
             let state_file = StateFile::new(declared.store.path.clone(), Vec::new());
             Files { state_file, included: Included::default(), declared: Some(declared) }
         }

@@ -39,8 +39,12 @@ struct Site {
 }
 
 fn on_a_site(test: &str, body: impl AsyncFnOnce(&mut Site)) {
+    on_hosts(test, DESK + 1, body);
+}
+
+fn on_hosts(test: &str, hosts: usize, body: impl AsyncFnOnce(&mut Site)) {
     isolated(test, || {
-        let net = Net::new(DESK + 1).unwrap();
+        let net = Net::new(hosts).unwrap();
         let mut site = Site { programs: BTreeMap::new(), net, scratch: scratch(), logins_of: 2 };
         tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(body(&mut site));
     });

@@ -367,3 +367,81 @@ async fn the_stored_states_load_and_go_into_a_file_of_any_syntax() {
         }
     }
 }
+
+/// The state file without its notes, as release 0.3 has it.
+fn drop_notes(path: &Path) {
+    let text = fs::read_to_string(path).unwrap();
+    fs::write(path, String::from_iter(text.split_inclusive('\n').filter(|line| !line.starts_with("#="))))
+        .unwrap();
+}
+
+#[tokio::test]
+async fn a_copy_stays_one_after_its_original_has_ended_until_its_note_is_deleted() {
+    for (program, declared, state) in [(NODE, "", "dump.rdb.state"), (SENTINEL, MONITOR, "sentinel.state")] {
+        let mut original = Member::start(program, declared, &[]).await;
+        original.order(&[if program == NODE { "CONFIG REWRITE" } else { "SENTINEL FLUSHCONFIG" }]).await;
+        let mut copy = Member::start(program, declared, &[]).await;
+        let (from, to) = (original.server.dir().join(state), copy.server.dir().join(state));
+        copy.server.kill().unwrap();
+        fs::copy(&from, &to).unwrap();
+        if program == NODE {
+            let pid = Pid::from_raw(original.server.pid().unwrap() as i32);
+            kill(pid, Signal::SIGSTOP).unwrap();
+            copy.run(&copy.file, &[], 1, "may be a copy");
+            kill(pid, Signal::SIGCONT).unwrap();
+        }
+        copy.run(&copy.file, &[], 1, "is a copy");
+        original.server.kill().unwrap();
+        copy.run(&copy.file, &[], 1, "delete this file's lines '#= home' and '#= sum'");
+        drop_notes(&to);
+        copy.restart(declared).await;
+        // Without its original, the same state is that of a member which has moved.
+        copy.server.kill().unwrap();
+        fs::copy(&from, &to).unwrap();
+        copy.restart(declared).await;
+        copy.run(
+            &copy.file,
+            &["--config-read-only", "no", "--start-apart", "x"],
+            1,
+            "needs 'config-read-only yes'",
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_stored_state_of_a_pod_stops_it_in_another_namespace() {
+    let (there, here) = ("redoubt-1.shop.svc.invalid", "redoubt-0.drill.svc.invalid");
+    let (id, node) = ("a".repeat(40), format!("replica-announce-ip {here}"));
+    let noted =
+        fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../node/tests/stored/home/dump.rdb.state"))
+            .unwrap();
+    for (program, declared, name, state) in [
+        (NODE, node.clone(), "dump.rdb.state", noted),
+        (NODE, node, "dump.rdb.state", format!("replicaof {there} 6379\nend\n")),
+        (
+            NODE,
+            format!("cluster-enabled yes\ncluster-port 1\ncluster-announce-hostname {here}"),
+            "nodes.conf",
+            format!(
+                "{id} 127.0.0.1:1@2,{there} myself,master - 0 0 0 connected\nvars currentEpoch 0 lastVoteEpoch 0\n"
+            ),
+        ),
+        (
+            SENTINEL,
+            format!(
+                "sentinel resolve-hostnames yes\nsentinel announce-ip {here}\nsentinel monitor m {here} 1 2\nsentinel node m {here} 1"
+            ),
+            "sentinel.state",
+            format!("sentinel monitor m {there} 1 2\nsentinel known-sentinel m {there} 2 {id}\nend\n"),
+        ),
+    ] {
+        let mut member = Member::start(program, "", &[]).await;
+        member.server.kill().unwrap();
+        if program == NODE {
+            drop_notes(&member.server.dir().join("dump.rdb.state"));
+        }
+        fs::write(member.server.dir().join(name), state).unwrap();
+        write(&member.scratch, "declared.conf", &declared);
+        member.run(&member.file, &[], 1, "is a copy from redoubt in the namespace shop");
+    }
+}

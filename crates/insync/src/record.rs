@@ -152,6 +152,13 @@ impl<A: Address> Record<A> {
         (self.has(master) && self.settings.replies_wait() && since > 0).then_some(since)
     }
 
+    /// Gives each voter another run id, for a copy of the deployment.
+    pub fn rename_voters(&mut self, rename: impl Fn(&str) -> String) {
+        for seats in [&mut self.seats, &mut self.former_seats] {
+            *seats = seats.iter().map(|seat| Seat { run_id: rename(&seat.run_id), id: seat.id }).collect();
+        }
+    }
+
     /// Whether `seats` are a majority of the record's seats, and of its former seats if it has some.
     pub fn is_majority(&self, seats: &BTreeSet<Seat>) -> bool {
         let most_of = |list: &BTreeSet<Seat>| 2 * list.intersection(seats).count() > list.len();

@@ -9,6 +9,7 @@ pub mod alarm;
 pub mod blocking;
 #[cfg(feature = "tokio")]
 pub mod dial;
+pub mod home;
 #[cfg(feature = "http")]
 pub mod http;
 #[cfg(feature = "tokio")]

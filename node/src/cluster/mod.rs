@@ -4,6 +4,7 @@
 //! writes its files (`file.rs`). Neither takes the engine's lock, so a node answers its peers during a long command, and while its
 //! disk is slow or hangs. A task of the control thread brings the machine's orders to an engine that no client wakes.
 
+pub mod apart;
 mod bus;
 mod copy;
 mod file;
@@ -55,9 +56,7 @@ pub async fn open(
     let path = config.dir.join(&config.cluster_config_file);
     let file = NodesFile::open(&path)?;
     let records = file.read_records(history)?;
-    let has_data =
-        [&config.dbfilename, &config.appenddirname].iter().any(|name| config.dir.join(name).exists());
-    let conf = file.read_nodes(config.tls_cluster, has_data, history)?;
+    let conf = file.read_nodes(config.tls_cluster, has_data(config), history)?;
     config.replicaof = conf.as_ref().and_then(|conf| master_in(conf, config.tls_replication));
     let (go, begins) = mpsc::channel();
     let (made, runtime) = tokio::sync::oneshot::channel();
@@ -144,6 +143,10 @@ async fn bring_orders(shared: Arc<Shared>, bus: Arc<ClusterBus>) {
             (false, _) => bus.ordered.notified().await,
         }
     }
+}
+
+fn has_data(config: &Config) -> bool {
+    [&config.dbfilename, &config.appenddirname].iter().any(|name| config.dir.join(name).exists())
 }
 
 fn master_in(conf: &NodesConf, tls: bool) -> Option<MasterAddress> {

@@ -19,7 +19,7 @@ use redoubt_net::tls::Certificates;
 use redoubt_values::memory::purge;
 use redoubt_wire::acl::Users;
 use redoubt_wire::directives::check::Check;
-use redoubt_wire::directives::declared::{EXPORT, Ledger, read_passwords};
+use redoubt_wire::directives::declared::{EXPORT, Ledger, check_start_apart, read_passwords};
 use redoubt_wire::directives::{CommandLine, ConfigError, Directive};
 use redoubt_wire::replace::{Recovered, recover};
 use redoubt_wire::service::{LOADING, PidFile, Service, daemonize};
@@ -204,6 +204,7 @@ fn start(mut args: Vec<OsString>) -> Result<ExitCode, String> {
 /// Reads directives, and checks that they fit together.
 pub(super) fn load(directives: &[Directive]) -> Result<Loaded, ConfigError> {
     let mut loaded = Config::load(directives)?;
+    check_start_apart(directives)?;
     loaded.config.fit_to_cluster(directives)?;
     loaded.config.check_insync(directives).map(|()| loaded)
 }

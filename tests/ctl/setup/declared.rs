@@ -1,5 +1,7 @@
 //! The files of `init` with `config-read-only yes`, in a folder that is mounted read-only.
 
+mod copies;
+
 use std::io::Read;
 
 use super::*;
@@ -44,10 +46,17 @@ impl Site {
         let made = self.init(line).await;
         // These folders stand for the hosts' own, which no verb keeps true.
         fs::remove_file(self.out().join("deployment.json")).unwrap();
-        self.edit_all(|host, _, text| {
-            text.replace("/etc/redoubt", self.folder(host).to_str().unwrap()).replace("/run/redoubt", "run")
-        });
+        (0..3).for_each(|host| self.move_paths(host));
         made
+    }
+
+    fn move_paths(&self, host: usize) {
+        for name in self.names() {
+            self.edit(host, name, |text| {
+                text.replace("/etc/redoubt", self.folder(host).to_str().unwrap())
+                    .replace("/run/redoubt", "run")
+            });
+        }
     }
 
     fn volume(&self, host: usize) -> PathBuf {

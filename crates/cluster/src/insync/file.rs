@@ -79,6 +79,34 @@ impl Records {
         }
         Ok(Records { node: node.ok_or("the line 'node' is missing")?, kept })
     }
+
+    /// The file's text with other ids for all nodes, for a copy of the cluster.
+    pub fn text_with_ids(mut self, rename: impl Fn(NodeId) -> NodeId) -> String {
+        for record in self.kept.values_mut().filter_map(|kept| kept.record.as_mut()) {
+            let set = &mut Arc::make_mut(record).set;
+            for holder in set.replicas.iter_mut().chain([&mut set.master]) {
+                holder.addr = holder.addr.map(&rename);
+            }
+            set.rename_voters(|word| NodeId::from_word(word).map_or(word.into(), |id| rename(id).word()));
+        }
+        text_of(rename(self.node), &self.kept)
+    }
+}
+
+fn text_of(node: NodeId, kept: &BTreeMap<NodeId, Kept>) -> String {
+    let mut text = format!("{HEADING}\nnode {node}\n");
+    for (shard, Kept { seat, promised, told, record, outlasted, is_given_up, .. }) in kept {
+        let _ = write!(text, "shard {shard} {seat:016x} {promised} {told}");
+        record.iter().for_each(|record| _ = write!(text, " {record}"));
+        text.push('\n');
+        if *outlasted > 0 {
+            let _ = writeln!(text, "#= outlasted {shard} {outlasted}");
+        }
+        if *is_given_up {
+            let _ = writeln!(text, "#= given-up {shard}");
+        }
+    }
+    text
 }
 
 /// Applies a note to the entry of its shard. Notes of other kinds are skipped.
@@ -138,18 +166,7 @@ impl Cluster {
         if self.now.ms < disk.retry_at {
             return self.tend_records_at(disk.retry_at);
         }
-        let mut text = format!("{HEADING}\nnode {}\n", self.id());
-        for (shard, Kept { seat, promised, told, record, outlasted, is_given_up, .. }) in &self.insync.kept {
-            let _ = write!(text, "shard {shard} {seat:016x} {promised} {told}");
-            record.iter().for_each(|record| _ = write!(text, " {record}"));
-            text.push('\n');
-            if *outlasted > 0 {
-                let _ = writeln!(text, "#= outlasted {shard} {outlasted}");
-            }
-            if *is_given_up {
-                let _ = writeln!(text, "#= given-up {shard}");
-            }
-        }
+        let text = text_of(self.id(), &self.insync.kept);
         let disk = &mut self.insync.disk;
         (disk.dirty, disk.writing) = (false, Some(std::mem::take(&mut disk.grants)));
         self.out.push_back(Output::PersistRecords { text });

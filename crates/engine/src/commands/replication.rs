@@ -194,6 +194,14 @@ fn replconf(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         reply.ok();
         return Ok(());
     }
+    // A node with a new address asks this at its former one, to learn whether it is a copy.
+    if let [_, option] = args
+        && is(option, "member-id")
+        && let Some(id) = cx.member_id()
+    {
+        reply.bulk(id.as_bytes());
+        return Ok(());
+    }
     let values = |name| {
         let pairs = args[1..].chunks_exact(2).filter(move |pair| is(pair[0], name));
         pairs.filter_map(|pair| std::str::from_utf8(pair[1]).ok())

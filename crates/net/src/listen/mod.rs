@@ -238,7 +238,7 @@ fn hint(error: &io::Error) -> &'static str {
         io::ErrorKind::PermissionDenied => "Ports below 1024 need a privilege: set another port.",
         io::ErrorKind::AddrNotAvailable => {
             "No interface has this address: correct bind, or write it with a leading '-', \
-             with which it is served whenever it is there."
+             with which it is served whenever it is there. If this host is a copy of another, see 'start-apart' in docs/hosts.md."
         }
         _ => "Correct bind or port.",
     }

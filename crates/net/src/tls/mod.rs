@@ -156,6 +156,11 @@ impl Certificates {
         Ok(certificates)
     }
 
+    /// Certificates that no thread watches, for a connection before the program forks.
+    pub(crate) fn unwatched(checked: Checked) -> Certificates {
+        Certificates(Arc::new(Mutex::new(State { loaded: Some(Arc::new(checked.0)), ..State::default() })))
+    }
+
     /// Installs other TLS files, or none, for all new connections.
     ///
     /// From then on a thread watches the files and warns of their expiry, so a program that forks has to do that first.

@@ -8,6 +8,7 @@
 //! users-unconfirmed            the node began without state, and has not compared its users with a master's
 //! ```
 
+mod home;
 pub(super) mod reload;
 
 use std::path::{Path, PathBuf};
@@ -108,7 +109,8 @@ impl Setup {
         }
         refuse_other_state(&path(&self.config))?;
         // Only a node that waits for an in-sync set is told its role. Any other might come back as a second master.
-        let (store, stored) = Store::open(path(&self.config), self.config.insync().is_on())?;
+        let (store, mut stored) = Store::open(path(&self.config), self.config.insync().is_on())?;
+        self.warnings.extend(home::check(&self.config, &store, &mut stored)?);
         let (state, ledger) = self.overlay(&store, stored)?;
         self.warnings.extend(store.write_at_start(&ledger.text(state.lines()))?);
         Ok(Some((Declared { store, sources, state: state.into() }, ledger)))

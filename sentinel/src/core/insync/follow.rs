@@ -37,7 +37,7 @@ impl Core {
             insync.named_elsewhere = insync.named_elsewhere.max(epoch);
         }
         let record = insync.record.as_ref().filter(|record| is_news && record.config_epoch == epoch);
-        let Some((host, port)) = record.and_then(|record| record.master.addr.clone()) else { return };
+        let Some((host, port)) = record.and_then(|record| record.master.place()) else { return };
         // A host name that has no address yet is tried again with the next report.
         if let Ok(addr) = self.resolve(&host, port) {
             if epoch > self.epoch {
@@ -71,8 +71,7 @@ impl Core {
         let Some(record) = self.masters[m].insync.in_force() else { return };
         let unknown =
             record.holders().filter(|holder| !self.node_links(m).any(|(_, link)| holder.is_at(&link.addr)));
-        let unknown =
-            unknown.filter_map(|holder| holder.addr.clone()).filter(|(host, _)| !self.has_no_address(host));
+        let unknown = unknown.filter_map(Located::place).filter(|(host, _)| !self.has_no_address(host));
         let known = self.masters[m].replicas.len();
         for (host, port) in unknown.collect::<Vec<_>>() {
             if self.resolve(&host, port).is_ok_and(|addr| !addr.same(&self.masters[m].me.addr)) {

@@ -38,7 +38,7 @@ mod stand;
 mod view;
 
 pub use nodes::Seen;
-pub use record::Report;
+pub use record::{NO_PORT, Report};
 use redoubt_insync::CopyId;
 use redoubt_insync::plan::Stopwatch;
 pub use redoubt_insync::record::{Record, Seat};

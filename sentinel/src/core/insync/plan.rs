@@ -323,7 +323,9 @@ impl Core {
     /// The cause for a failover when we do not see the master of `base` serve; `None` if that master may merely be out
     /// of our reach.
     fn why_replace(&self, m: usize, base: &Record, nodes: &[Node<'_>], now: Ms) -> Option<Cause> {
-        if nodes.iter().any(|node| base.master.is_at(node.addr) || node.copy() == base.master.copy) {
+        let is_back =
+            nodes.iter().any(|node| base.master.is_at(node.addr) || node.copy() == base.master.copy);
+        if is_back || base.master.place().is_none() {
             return Some(Cause::Overtaken);
         }
         let entry = &self.masters[m];

@@ -25,20 +25,30 @@ pub struct Report {
     pub(super) record: Option<Record>,
 }
 
+/// The port of a record's master whose address is not known, as in a copy that starts apart. The record's format has no
+/// master without an address.
+pub const NO_PORT: u16 = 0;
+
 /// A member of the in-sync set, as one of the nodes that a Sentinel watches.
 pub(super) trait Located {
+    /// The member's address, if it is known.
+    fn place(&self) -> Option<(String, u16)>;
     fn is_at(&self, addr: &Addr) -> bool;
     /// The member's name in messages: its address, or else its id.
     fn name(&self) -> String;
 }
 
 impl Located for Holder {
+    fn place(&self) -> Option<(String, u16)> {
+        self.addr.clone().filter(|(_, port)| *port != NO_PORT)
+    }
+
     fn is_at(&self, addr: &Addr) -> bool {
         self.addr.as_ref().is_some_and(|(host, port)| addr.is(host, *port))
     }
 
     fn name(&self) -> String {
-        self.addr.as_ref().map_or(self.copy.to_string(), |(host, port)| Addr::of_ip(host, *port).name(true))
+        self.place().map_or(self.copy.to_string(), |(host, port)| Addr::of_ip(&host, port).name(true))
     }
 }
 

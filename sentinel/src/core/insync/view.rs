@@ -67,8 +67,14 @@ impl Core {
             Some(Mistake::RecoversTooEarly) => Some(plan::Mistake::RecoversTooEarly),
             _ => None,
         };
+        let mut roster = base.map(Roster::from).unwrap_or_default();
+        if let Some(base) = base
+            && base.master.place().is_none()
+        {
+            roster.unplaced.0.insert(base.master.copy);
+        }
         View {
-            roster: base.map(Roster::from).unwrap_or_default(),
+            roster,
             nodes: nodes.iter().map(describe).collect(),
             absent: self.node_links(m).map(|(key, _)| key).filter(is_absent).collect(),
             planted: redoubt_planted::Planted::new(mistake),

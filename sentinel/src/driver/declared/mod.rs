@@ -6,6 +6,7 @@
 //! how a classic file's votes and records are imported.
 
 mod damage;
+mod home;
 mod reload;
 
 use std::collections::BTreeSet;
@@ -153,17 +154,21 @@ fn overlay(
 }
 
 impl Declared {
-    /// Adds the state to the declared `directives`. Also returns a line for the log.
+    /// Adds the state to the declared `directives`. Also returns lines for the log.
     pub(crate) fn open(
         directives: &mut Vec<Directive>,
         sources: Sources,
-    ) -> Result<(Declared, Option<String>), String> {
-        let (store, stored) = Store::open(path(), can_start_anew(directives))?;
+    ) -> Result<(Declared, Vec<String>), String> {
+        let (store, mut stored) = Store::open(path(), can_start_anew(directives))?;
+        let apart = home::check(directives, &store, &mut stored)?;
         let mut dormant = stored.state.clone();
         let (ledger, note) = overlay(directives, stored)?;
         dormant.retain(|line| quorum_key_of(line).is_some_and(|key| ledger.wanted(&key).is_empty()));
         let damaged_files = damaged::Tally::default();
-        Ok((Declared { store, ledger, sources, dormant, signals: 0, damaged_files }, note))
+        Ok((
+            Declared { store, ledger, sources, dormant, signals: 0, damaged_files },
+            apart.into_iter().chain(note).collect(),
+        ))
     }
 
     /// Writes the state among `directives`, once they are known to be valid. The first start also takes over the files

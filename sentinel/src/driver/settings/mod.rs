@@ -12,6 +12,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 pub use network::Network;
+use redoubt_wire::directives::declared::check_start_apart;
 use redoubt_wire::directives::{ConfigError, Directive, meant, memory, suspicion};
 use redoubt_wire::log::{Format, Level, syslog};
 use redoubt_wire::service::Supervision;
@@ -46,6 +47,8 @@ pub struct Settings {
     pub network: Network,
     /// The source address of outgoing connections.
     pub bind_source: Option<IpAddr>,
+    /// The name under which a copy becomes a deployment of its own; empty for none.
+    pub start_apart: String,
     /// Whether only the local host may connect while there is no password.
     pub protected_mode: bool,
     /// Path of the Unix socket to listen on.
@@ -101,6 +104,7 @@ impl Default for Settings {
         Settings {
             network: Network::default(),
             bind_source: None,
+            start_apart: String::new(),
             protected_mode: false,
             unixsocket: None,
             unixsocketperm: 0,
@@ -130,7 +134,7 @@ impl Default for Settings {
 }
 
 /// The directives that have an effect and are read in this module.
-const OWN: [&str; 23] = [
+const OWN: [&str; 24] = [
     "bind-source-addr",
     "client-output-buffer-limit",
     "client-query-buffer-limit",
@@ -146,6 +150,7 @@ const OWN: [&str; 23] = [
     "protected-mode",
     "rename-command",
     "requirepass",
+    "start-apart",
     "supervised",
     "tcp-backlog",
     "tcp-keepalive",
@@ -225,6 +230,7 @@ impl Settings {
         errors.sort_by_key(|(at, _)| *at);
         let errors = errors.into_iter().map(|(at, text)| network::blame(&directives[at], text));
         ConfigError::of_all(errors.collect())?;
+        check_start_apart(directives)?;
         Ok(settings)
     }
 
@@ -245,6 +251,7 @@ impl Settings {
             ("dir", &[_]) => {}
             // The program has already added its state to the directives.
             ("config-read-only", &[v]) => _ = flag(v)?,
+            ("start-apart", &[name]) => self.start_apart = name.into(),
             ("logfile", &[path]) => self.logfile = (!path.is_empty()).then(|| path.into()),
             ("loglevel", &[level]) => {
                 let text =

@@ -135,6 +135,11 @@ impl Cx<'_> {
         self.engine.declared_info()
     }
 
+    /// The id in the node's state file, if it has one.
+    pub(crate) fn member_id(&self) -> Option<&str> {
+        Some(&self.engine.settings.ledger.as_ref()?.home.as_ref()?.id)
+    }
+
     /// Sets all statistics to zero.
     pub(crate) fn reset_stats(&mut self) {
         self.engine.figures.stats.reset();

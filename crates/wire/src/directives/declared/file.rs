@@ -1,7 +1,8 @@
 //! The state file, and the way from it back to a classic configuration.
 //!
-//! It has the syntax of `redis.conf`. The program's own lines come first. A kept change has its key, the digest of the
-//! declared value, and its lines. The last line shows that the file is whole, and the first has its [`checksum`].
+//! It has the syntax of `redis.conf`. The note of the [`Home`] and the program's own lines come first. A kept change has its
+//! key, the digest of the declared value, and its lines.
+//! The last line shows that the file is whole, and the first has its [`checksum`].
 //!
 //! ```text
 //! #= sum 160 9d3f0c1e77b2d403
@@ -16,6 +17,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
+use super::home::Home;
 use super::ledger::{Kept, Ledger};
 use super::{DIRECTIVE, EXPORT, directives_of, is_on};
 use crate::acl::Users;
@@ -59,6 +61,7 @@ impl Stored {
         state.pop().filter(|last| last.name == "end").ok_or("its last line is not 'end'")?;
         checksum::check(text).map_err(|damage| damage.to_string())?;
         let mut ledger = Ledger::default();
+        ledger.home = Home::find(text);
         for Directive { args, origin, .. } in state.extract_if(.., |line| line.name == "kept") {
             let mut words = args.iter().map(|word| String::from_utf8_lossy(word).into_owned());
             let (Some(key), Some(over)) = (words.next(), words.next()) else {
@@ -77,7 +80,12 @@ impl Ledger {
             let words = [key, &kept.over].into_iter().chain(&kept.lines);
             words.fold("kept".to_owned(), |line, word| format!("{line} {}", quote(word.as_bytes())))
         });
-        let lines = [HEAD.into()].into_iter().chain(state).chain(kept).chain(["end".into()]);
+        let lines = [HEAD.into()]
+            .into_iter()
+            .chain(self.home.iter().map(Home::note))
+            .chain(state)
+            .chain(kept)
+            .chain(["end".into()]);
         checksum::add(&String::from_iter(lines.map(|line| line + "\n")))
     }
 }
@@ -173,7 +181,7 @@ impl Store {
             format!("Can't write {}: {error}. Run this as a user who may.", path.display())
         };
         let is_first_attempt = is_on(&directives);
-        directives.retain(|line| ![DIRECTIVE, "user", "dir"].contains(&line.name.as_str()));
+        directives.retain(|line| ![DIRECTIVE, "start-apart", "user", "dir"].contains(&line.name.as_str()));
         let folder =
             std::env::current_dir().map_err(|error| format!("The working directory has no name: {error}"))?;
         let mut more = vec![format!("dir {}", quote(folder.as_os_str().as_encoded_bytes()))];

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::home::Home;
 use crate::acl::{PasswordHash, Users};
 use crate::directives::rewrite::KeyOf;
 use crate::directives::{ConfigError, Directive, Origin, Values, parse_line};
@@ -13,6 +14,8 @@ const MOST_NAMED: usize = 50;
 /// The declared and the kept settings of one program.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger {
+    /// Where this state belongs. The files of release 0.3 do not say.
+    pub home: Option<Home>,
     declared: Values,
     declared_users: Values,
     pub(super) kept: BTreeMap<String, Kept>,
@@ -148,6 +151,11 @@ impl Ledger {
         let running = users.values();
         self.kept.retain(|key, _| !is_user(key));
         self.keep_keys(differences(&running, &self.declared_users), &running);
+    }
+
+    /// Ends the kept changes whose keys are `unwanted`.
+    pub fn forget(&mut self, unwanted: impl Fn(&str) -> bool) {
+        self.kept.retain(|key, _| !unwanted(key));
     }
 
     fn keep_keys(&mut self, keys: BTreeSet<String>, running: &Values) {

@@ -7,6 +7,7 @@
 //! imported from the files at the first start, and from then on only the state file counts.
 
 mod file;
+pub mod home;
 mod ledger;
 mod passwords;
 #[cfg(test)]
@@ -29,6 +30,19 @@ pub const EXPORT: &str = "--export-state";
 pub fn is_on(directives: &[Directive]) -> bool {
     let last = directives.iter().rfind(|directive| directive.name == DIRECTIVE);
     last.and_then(|directive| directive.args.first()).is_some_and(|word| word.eq_ignore_ascii_case(b"yes"))
+}
+
+/// Refuses `start-apart` in a configuration that holds the member's state itself.
+///
+/// # Errors
+/// The directive would have no effect.
+pub fn check_start_apart(directives: &[Directive]) -> Result<(), ConfigError> {
+    match directives.iter().rfind(|directive| directive.name == "start-apart") {
+        Some(line) if !is_on(directives) && !line.args.concat().is_empty() => Err(line.error(format!(
+            "'start-apart' needs '{DIRECTIVE} yes'. Without that, copy only the data files into a new deployment."
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// Reads the configuration of a running program again, with its password files.
