@@ -169,7 +169,8 @@ impl Engine {
     /// Logs the client in as `user`. If the password is wrong, logs the denial and returns false. `by` is the command
     /// as it was typed.
     pub(super) fn log_in(&mut self, session: &mut Session, by: &[u8], user: &[u8], password: &[u8]) -> bool {
-        match self.clients.acl.users.log_in(user, password) {
+        let password_only_user = self.settings.config.password_only_user.as_deref();
+        match self.clients.acl.users.log_in_or(password_only_user, user, password) {
             Some(user) => {
                 session.become_user(user);
                 (session.authenticated, session.has_logged_in) = (true, true);

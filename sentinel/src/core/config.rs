@@ -27,6 +27,8 @@ pub struct MasterConfig {
     pub down_on_refused_ms: Ms,
     /// Whether the Sentinels go on with the fullest copy once all nodes of an in-sync set are back from a power cut.
     pub recover_after_power_cut: bool,
+    /// Whether an empty or outdated replica may replace a master that is down.
+    pub promote_any_replica: bool,
     /// The timeout for the steps of a failover, and the base of the pause between failed attempts.
     pub failover_timeout_ms: Ms,
     /// The end of a pause of automatic failover, in seconds since 1970; 0 without a pause.
@@ -62,6 +64,7 @@ impl MasterConfig {
             down_after_ms: timers.default_down_after,
             down_on_refused_ms: 0,
             recover_after_power_cut: false,
+            promote_any_replica: false,
             failover_timeout_ms: timers.default_failover_timeout,
             failover_paused_until_secs: 0,
             parallel_syncs: 1,
@@ -137,6 +140,10 @@ pub struct Globals {
     pub port: u16,
     /// Our own default user's password.
     pub requirepass: Option<String>,
+    /// The user whose password logs in without a name.
+    pub password_only_user: Option<String>,
+    /// The user whose rights a client has before it logs in.
+    pub anonymous_user: Option<String>,
     /// The level of the log, as `SENTINEL CONFIG GET loglevel` shows it.
     pub loglevel: String,
 }

@@ -440,6 +440,16 @@ impl Core {
         self.globals.requirepass.as_deref()
     }
 
+    /// The user whose password logs in without a name.
+    pub fn password_only_user(&self) -> Option<&str> {
+        self.globals.password_only_user.as_deref()
+    }
+
+    /// The user whose rights a client has before it logs in.
+    pub fn anonymous_user(&self) -> Option<&str> {
+        self.globals.anonymous_user.as_deref()
+    }
+
     /// Runs after every input: starts the scripts that can start, and the writes that are due.
     fn finish(&mut self, now: Ms) {
         self.run_scripts(now);

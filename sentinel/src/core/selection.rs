@@ -12,8 +12,8 @@ impl Core {
     /// The replica must be up, have its dataset loaded, have answered lately, and not have refused in this failover. A
     /// master that came back with too little data is replaced only by a replica that holds more; any other master by a
     /// replica that has not been without its master for too long. A failover that promises to lose nothing needs a
-    /// replica whose data are the master's. Only an operator promotes an empty replica, and a replica with another
-    /// deployment's data is never promoted (`strangers.rs`).
+    /// replica whose data are the master's. Without `promote-any-replica`, only an operator promotes an empty replica.
+    /// A replica with another deployment's data is never promoted (`strangers.rs`).
     ///
     /// Data rank before settings: an empty replica comes last, and before it a replica whose data may differ. Next comes
     /// health, and then the lowest priority wins, the highest offset, and the smallest run id. A host that cannot hold the
@@ -33,6 +33,7 @@ impl Core {
         // A master that is shutting down, sick or stranded has no time for a replica that cannot catch up.
         let is_urgent = self.is_leaving(m) || matches!(cause, Cause::Sick | Cause::Stranded);
         let can_catch_up = |r: &Replica| !is_urgent || (r.link_up && r.follows(&master.me.addr));
+        let takes_any = cause == Cause::Down && master.cfg.promote_any_replica;
         let eligible = master.replicas.iter().filter(|(name, r)| {
             let has_data = match has_forgotten {
                 true if self.holds_more(m, name, now) => true,
@@ -44,13 +45,13 @@ impl Core {
                         && master.is_remembered_by(r, now)
                         && is_current(master, r, now)
                 }
-                false => is_current(master, r, now) && can_catch_up(r),
+                false => (takes_any || is_current(master, r, now)) && can_catch_up(r),
             };
             let may_lose = has_forgotten || r.may_differ;
             has_data
                 && !refused(name)
                 && master.successor_named_for(cause).is_none_or(|named| named.same(&r.me.addr))
-                && !(cause == Cause::Down && self.has_nothing(m, r.me.link))
+                && !(cause == Cause::Down && !takes_any && self.has_nothing(m, r.me.link))
                 && self.can_be_promoted(m, name, now)
                 && !(cause.is_coordinated() && may_lose)
                 && !(cause == Cause::Sick && is_sick(r))

@@ -268,7 +268,11 @@ impl Core {
                 master.me.addr.announced(self.globals.announce_hostnames),
                 master.me.addr.port
             )
-        } else if master.o_down_since.is_some() && !self.has_set(m) && self.has_nothing(m, key) {
+        } else if master.o_down_since.is_some()
+            && !master.cfg.promote_any_replica
+            && !self.has_set(m)
+            && self.has_nothing(m, key)
+        {
             format!(
                 "{name} is not promoted: it is empty and has not copied the master, so the other nodes of {of} would lose their data \
                  to it. Bring back a node that has the data, or go on without them: SENTINEL FAILOVER {of}"

@@ -79,7 +79,14 @@ impl Host for Caller<'_> {
 impl LoginHost for Caller<'_> {
     fn log_in(&mut self, command: &[u8], user: &[u8], password: &[u8]) -> bool {
         let client = self.driver.clients.all.get_mut(&self.id).expect(CONNECTED);
-        self.driver.acl.log_in(client, command, user, password, self.now)
+        self.driver.acl.log_in(
+            client,
+            command,
+            user,
+            password,
+            self.driver.core.password_only_user(),
+            self.now,
+        )
     }
 
     fn may_command(&self) -> bool {

@@ -35,6 +35,8 @@ pub(crate) struct Client {
     pub(crate) library: Option<Box<Library>>,
     pub(crate) protocol: Protocol,
     pub(crate) authenticated: bool,
+    /// Whether only `anonymous-user` has let the client in. It may be anybody, so it gets little memory.
+    pub(crate) is_anonymous: bool,
     /// The user that the client is logged in as, with the rules in force.
     pub(crate) user: Arc<User>,
     pub(crate) no_evict: bool,
@@ -237,6 +239,7 @@ impl Clients {
             library: None,
             protocol: Protocol::Resp2,
             authenticated: user.is_open(),
+            is_anonymous: false,
             user: user.clone(),
             no_evict: false,
             reply_mode: ReplyMode::On,

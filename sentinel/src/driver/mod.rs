@@ -235,6 +235,7 @@ impl Driver {
             Event::NewClient(client) => {
                 if let Some(client) = self.clients.add(client, self.acl.default_user(), now) {
                     self.acl.log_in_by_certificate(client, self.settings.network.tls.auth_clients_user, now);
+                    self.acl.admit_anonymous(client, self.core.anonymous_user());
                 }
             }
             Event::Request(client, argv) => self.request(client, argv, now),

@@ -29,7 +29,9 @@ pub(super) enum Then {
     Later,
 }
 
-const NOAUTH: &str = "NOAUTH Authentication required.";
+pub(super) const NOAUTH: &str = "NOAUTH Authentication required.";
+/// This is more than a Sentinel has kinds of event.
+const ANONYMOUS_SUBSCRIPTIONS: usize = 100;
 
 impl Driver {
     /// Carries out one request of a client.
@@ -126,7 +128,7 @@ impl Driver {
     pub(super) fn then(&mut self, id: ClientId, then: Then, now: Ms) {
         let open = self.acl.default_user().is_open();
         if let Some(client) = self.clients.all.get(&id) {
-            let may_command = open || client.authenticated;
+            let may_command = open || (client.authenticated && !client.is_anonymous);
             client.connection.set_may_command(may_command);
             if may_command && self.clients.is_on_trial(id) && reserved::is_sentinel(client) {
                 self.clients.end_trial(id);
@@ -253,6 +255,10 @@ fn admit(
         return Err(NOAUTH.into());
     }
     acl.permit(client, spec, &words, now)?;
+    let subscribes = matches!(spec.name, "subscribe" | "psubscribe");
+    if subscribes && client.is_anonymous && client.subscriptions() >= ANONYMOUS_SUBSCRIPTIONS {
+        return Err(format!("NOAUTH Log in to have more than {ANONYMOUS_SUBSCRIPTIONS} subscriptions."));
+    }
     let in_context = ["subscribe", "unsubscribe", "psubscribe", "punsubscribe", "ping"].contains(&spec.name);
     if client.protocol == Protocol::Resp2 && client.subscriptions() > 0 && !in_context {
         return Err(format!(

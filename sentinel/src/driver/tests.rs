@@ -119,3 +119,13 @@ async fn a_killed_client_leaves_the_table_at_once() {
     bench.request(0, "CLIENT KILL ID 2").await;
     assert_eq!(bench.field("connected_clients"), 2);
 }
+
+#[tokio::test]
+async fn an_anonymous_client_has_few_subscriptions() {
+    let mut bench = Bench::with_clients(1).await;
+    bench.driver.clients.all.get_mut(&ClientId(0)).unwrap().is_anonymous = true;
+    for channel in 0..110 {
+        bench.request(0, &format!("SUBSCRIBE {channel}")).await;
+    }
+    assert_eq!(bench.field("pubsub_channels"), 100);
+}

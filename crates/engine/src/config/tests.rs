@@ -171,6 +171,7 @@ const OTHER_VALUES: &[(&str, &str)] = &[
     ("shutdown-on-sigint", "nosave now force"),
     ("shutdown-on-sigterm", "save"),
     ("requirepass", "\"a \\x00\\xff \\\" b\""),
+    ("password-only-user", "\"application\""),
     ("aclfile", "\"/etc/users.acl\""),
     ("acl-pubsub-default", "allchannels"),
     ("acllog-max-len", "0"),

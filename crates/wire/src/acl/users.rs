@@ -122,6 +122,20 @@ impl Users {
         self.get(name).filter(|user| user.takes_password(password)).cloned()
     }
 
+    /// Like [`Users::log_in`], but a password that the default user refuses may be that of `password_only_user`.
+    /// Libraries that have no user name send `default` in HELLO.
+    pub fn log_in_or(
+        &self,
+        password_only_user: Option<&str>,
+        name: &[u8],
+        password: &[u8],
+    ) -> Option<Arc<User>> {
+        match (self.log_in(name, password), password_only_user) {
+            (None, Some(other)) if name == DEFAULT_USER => self.log_in(other.as_bytes(), password),
+            (user, _) => user,
+        }
+    }
+
     /// ACL SETUSER: creates a user, or gives an existing one more rules; all of them or none.
     ///
     /// # Errors

@@ -22,6 +22,9 @@ const OWN: &[[&str; 3]] = &[
     ["recover-after-power-cut", "0.3", "The Sentinels [restore service by themselves after a power cut](in-sync.md#after-a-power-cut)."],
     ["node", "0.3", "Lists a node, so that [its configuration needs no `replicaof`](#files-that-name-no-role)."],
     ["founders", "0.3", "How many Sentinels must be connected before they choose a new deployment's first master."],
+    ["password-only-user", "0.4", "A client that sends this user's password [needs no user name](security.md#simple-applications)."],
+    ["anonymous-user", "0.4", "A client that has not logged in has this user's rights, with at most 10 words in a command, and about 100 subscriptions."],
+    ["promote-any-replica", "0.4", "Without an in-sync set, an empty or outdated replica is promoted if no better one is up. This suits only [a cache](hosts.md#a-cache)."],
 ];
 
 #[test]

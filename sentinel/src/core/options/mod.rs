@@ -37,7 +37,7 @@ pub struct Row {
 
 bits! {
     /// The rules of an option, as a set.
-    pub struct Rules(u8) {
+    pub struct Rules(u16) {
         /// The Sentinel finds the value out by itself, or it ends by itself. All other options are settings.
         STATE = 0,
         /// A line that states the default stays in the file.
@@ -54,6 +54,8 @@ bits! {
         LOGIN = 6,
         /// Release 0.2 refuses a file with the option.
         SINCE_0_3 = 7,
+        /// Release 0.3 does so too.
+        SINCE_0_4 = 8,
     }
 }
 
@@ -110,6 +112,8 @@ pub static ROWS: &[Row] = rows! {
     "sentinel-user" "<user>" [LISTED LOGIN] Global(field!(Text, sentinel_user));
     "sentinel-pass" "<password>" [LISTED LOGIN] Global(field!(Text, sentinel_pass));
     "trust-secret" "<secret>" [HIDDEN] Global(field!(LongSecret, trust_secret));
+    "password-only-user" "<user>" [SINCE_0_3 SINCE_0_4] Global(field!(Text, password_only_user));
+    "anonymous-user" "<user>" [SINCE_0_3 SINCE_0_4] Global(field!(Text, anonymous_user));
     "loglevel" "<level>" [COMMAND_ONLY LISTED] Global(field!(LogLevel, loglevel));
 
     "quorum" "<master> <number>" [COMMAND_ONLY] OfMaster(field!(Count, quorum));
@@ -133,6 +137,7 @@ pub static ROWS: &[Row] = rows! {
     "vip" "<master> <ip>" [LISTED] List(2, readers::vip, |cfg| cfg.vips.iter().map(|ip| vec![ip.to_string()]).collect());
     "failover-paused-until" "<master> <seconds since 1970>" [STATE LISTED] OfMaster(field!(Moment, failover_paused_until_secs));
     "recover-after-power-cut" "<master> yes|no" [LISTED SINCE_0_3] OfMaster(field!(Flag, recover_after_power_cut));
+    "promote-any-replica" "<master> yes|no" [LISTED SINCE_0_3 SINCE_0_4] OfMaster(field!(Flag, promote_any_replica));
 
     "myid" "<id>" [STATE] Remembered(1..=1, readers::my_id);
     "current-epoch" "<epoch>" [STATE] Remembered(1..=1, readers::current_epoch);

@@ -291,3 +291,13 @@ fn an_empty_replica_is_promoted_once_every_node_is_back_and_empty() {
     solo.run_to("+try-failover");
     assert_eq!(promoted(&mut solo), [1]);
 }
+
+#[test]
+fn a_cache_promotes_an_empty_replica_unless_one_with_data_is_up() {
+    for (nodes, successor) in [(2, 1), (3, 2)] {
+        let mut solo = deployment(nodes, KEYS);
+        solo.ask(&["SENTINEL", "SET", "m", "promote-any-replica", "yes"]);
+        replace(&mut solo, 1, never_synchronised(NO_KEYS));
+        assert_eq!(promoted_after_kill(&mut solo), [successor]);
+    }
+}

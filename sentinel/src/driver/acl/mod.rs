@@ -29,7 +29,7 @@ pub(super) use settings::USUAL_DEFAULT_USER;
 
 use super::caller::Caller;
 use super::clients::Client;
-use super::session::Then;
+use super::session::{NOAUTH, Then};
 use super::{Driver, client_command, command_table};
 use crate::core::timers::Ms;
 use crate::core::{ClientId, Input, StateLine};
@@ -153,6 +153,10 @@ impl Acl {
         now: Ms,
     ) -> Result<(), String> {
         let Err(denied) = check(&client.user, spec, words) else { return Ok(()) };
+        if client.is_anonymous {
+            // By this error other Sentinels and tools know that they have to log in.
+            return Err(NOAUTH.into());
+        }
         let full_name = spec.full_name();
         let object = denied.object(&full_name, words);
         self.log_denial(client, denied.into(), object, client.user.name(), now);
@@ -167,12 +171,13 @@ impl Acl {
         by: &[u8],
         user: &[u8],
         password: &[u8],
+        password_only_user: Option<&str>,
         now: Ms,
     ) -> bool {
-        match self.users.log_in(user, password) {
+        match self.users.log_in_or(password_only_user, user, password) {
             Some(user) => {
                 client.user = user;
-                client.authenticated = true;
+                (client.authenticated, client.is_anonymous) = (true, false);
                 true
             }
             None => {
@@ -194,6 +199,17 @@ impl Acl {
             client.connection.set_may_command(true);
         } else if let Some(name) = names.first() {
             self.log_denial(client, Reason::TlsCert, name.as_bytes(), name.as_bytes(), now);
+        }
+    }
+
+    /// Gives a new client that would have to log in the rights of `anonymous-user`, if that user is enabled.
+    pub(super) fn admit_anonymous(&self, client: &mut Client, name: Option<&str>) {
+        if !client.authenticated
+            && let Some(user) = name.and_then(|name| self.users.get(name.as_bytes()))
+            && user.is_enabled()
+        {
+            client.user = user.clone();
+            (client.authenticated, client.is_anonymous) = (true, true);
         }
     }
 

@@ -8,7 +8,7 @@ use crate::deployment::{Deployment, Member, by_value};
 use crate::terminal::joined;
 
 /// The directives whose change at a failover clients would notice, or that decide what survives a crash.
-const NOTICEABLE: [&str; 24] = [
+const NOTICEABLE: [&str; 25] = [
     "appendfsync",
     "appendonly",
     "busy-reply-threshold",
@@ -25,6 +25,7 @@ const NOTICEABLE: [&str; 24] = [
     "min-replicas-max-lag",
     "min-replicas-to-write",
     "notify-keyspace-events",
+    "password-only-user",
     "proto-max-bulk-len",
     "repl-backlog-size",
     "save",
