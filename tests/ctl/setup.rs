@@ -4,6 +4,7 @@ mod declared;
 mod large;
 mod libraries;
 mod limits;
+mod simple;
 mod verdicts;
 
 use std::collections::BTreeMap;
@@ -77,7 +78,9 @@ impl Site {
                 "vip-hook.yaml" => {
                     ("redoubt-vip-hook", vec!["agent".into(), "--config".into(), file.clone()])
                 }
-                name if name.starts_with("node-") => ("redoubt-node", vec![file.clone()]),
+                name if name.starts_with("node-") && name.ends_with(".conf") => {
+                    ("redoubt-node", vec![file.clone()])
+                }
                 _ => continue,
             };
             let dir = new_folder(self.scratch.path(), &format!("{host}-{name}"));

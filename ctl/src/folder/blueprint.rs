@@ -51,6 +51,9 @@ pub struct Blueprint {
     pub http_port: Option<u16>,
     /// The limit of each node, in bytes.
     pub maxmemory: Option<u64>,
+    /// Whether this is a cache. The nodes' files show that, so it is not stored.
+    #[serde(skip)]
+    pub is_cache: bool,
     pub appendonly: bool,
     /// The default is left out, so that the versions without this choice can read the file.
     #[serde(default, skip_serializing_if = "AppendFsync::is_default")]

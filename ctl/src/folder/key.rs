@@ -82,7 +82,10 @@ impl Key {
     }
 
     pub fn is_since_0_4(&self) -> bool {
-        config::row(self.name.as_bytes()).is_some_and(|row| row.is_since_0_4())
+        match self.name.strip_prefix("sentinel ") {
+            Some(option) => options::row(option).is_some_and(|row| row.rules.has(options::Rules::SINCE_0_4)),
+            None => config::row(self.name.as_bytes()).is_some_and(|row| row.is_since_0_4()),
+        }
     }
 }
 

@@ -70,9 +70,21 @@ impl Folder {
                 file.copy(node, &fresh);
                 // Without an in-sync set a new node takes writes, so only `add` may make it known, once it is found empty.
                 let mut known = fresh.get(replica);
-                known.retain(|line| file.get(replica).contains(line));
+                // A cache has nothing to lose, and its Sentinels have to find all nodes after a loss of their disks.
+                known.retain(|line| blueprint.is_cache || file.get(replica).contains(line));
                 file.replace(replica, known.into_iter().cloned());
             });
+            if blueprint.is_cache {
+                // A node whose disk is emptied takes its first role again, which must not name a host that has left.
+                let name = files::node(blueprint.ports[0]);
+                files::edit(own, &name, |file| {
+                    if file.has("replicaof") {
+                        let before = file.to_string();
+                        file.copy(&"replicaof".into(), &files::settings(&fresh, &name));
+                        file.drop_emptied_paragraphs(&before);
+                    }
+                });
+            }
             let list = blueprint.hosts.iter().map(|host| host.at(sentinels.port)).collect();
             if fresh.contains_key(AGENT)
                 && files::edit(own, AGENT, |file| file.update_list("sentinels", list)) == Some(false)

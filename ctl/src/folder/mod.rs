@@ -10,6 +10,7 @@ pub mod key;
 mod members;
 pub mod seen;
 pub mod settings;
+mod simple_login;
 pub mod texts;
 pub mod virtual_ip;
 pub mod volume;
@@ -96,6 +97,11 @@ impl Folder {
             ..Folder::new(path, blueprint.clone())
         };
         folder.follow_virtual_ip();
+        let first = files::node(blueprint.ports[0]);
+        let with_data = Vec::from_iter(folder.hosts.values().filter(|own| own.contains_key(&first)));
+        folder.blueprint.is_cache = !blueprint.appendonly
+            && !with_data.is_empty()
+            && with_data.iter().all(|own| files::is_cache(&includes::settings(own, &first)));
         Ok(folder)
     }
 

@@ -19,6 +19,7 @@ use super::key::Key;
 
 pub struct Settings {
     is_yaml: bool,
+    line_end: &'static str,
     lines: Vec<Line>,
 }
 
@@ -37,7 +38,9 @@ pub struct Line {
 impl Settings {
     /// Reads the text of the file with this name. A line with a mistake is kept, and left to the program's own check.
     pub fn parse(name: &str, text: &str) -> Settings {
-        let mut file = Settings { is_yaml: is_yaml(Path::new(name)), lines: Vec::new() };
+        let is_from_windows = text.split_once('\n').is_some_and(|(first, _)| first.ends_with('\r'));
+        let line_end = if is_from_windows { "\r\n" } else { "\n" };
+        let mut file = Settings { is_yaml: is_yaml(Path::new(name)), line_end, lines: Vec::new() };
         for text in text.split_inclusive('\n') {
             let above = file.lines.iter().rev().find_map(|line| line.key.as_ref());
             file.lines.push(if file.is_yaml { Line::of_yaml(text, above) } else { Line::of_conf(text) });
@@ -82,14 +85,18 @@ impl Settings {
     /// Puts `lines` in the place of a setting's lines, or else at the end.
     pub fn replace(&mut self, key: &Key, lines: impl IntoIterator<Item = Line>) {
         let is_meant = |line: &Line| line.key.as_ref() == Some(key);
-        let end =
-            if self.lines.first().is_some_and(|line| line.text.ends_with("\r\n")) { "\r\n" } else { "\n" };
+        let at = self.lines.iter().position(is_meant).unwrap_or(self.lines.len());
+        self.lines.retain(|line| !is_meant(line));
+        self.insert(at, lines);
+    }
+
+    /// Inserts lines with the file's own kind of line end.
+    fn insert(&mut self, at: usize, lines: impl IntoIterator<Item = Line>) {
+        let end = self.line_end;
         let ended = |line: &Line| format!("{}{end}", line.text.trim_end_matches(['\r', '\n']));
         if let Some(last) = self.lines.last_mut().filter(|line| !line.text.ends_with('\n')) {
             last.text = ended(last);
         }
-        let at = self.lines.iter().position(is_meant).unwrap_or(self.lines.len());
-        self.lines.retain(|line| !is_meant(line));
         self.lines.splice(at..at, lines.into_iter().map(|line| Line { text: ended(&line), ..line }));
     }
 
@@ -99,6 +106,12 @@ impl Settings {
         if let Some(key) = line.key.clone() {
             self.replace(&key, [line]);
         }
+    }
+
+    /// Begins a paragraph at the end, for the new settings that follow.
+    pub fn begin_paragraph(&mut self, comment: &str) {
+        let lines = [String::new(), format!("# {comment}")].map(|text| Line { text, ..Line::default() });
+        self.insert(self.lines.len(), lines);
     }
 
     /// Replaces the last word of a setting, if the file has that setting.

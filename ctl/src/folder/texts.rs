@@ -36,7 +36,7 @@ pub const RIGHTS: [(&str, &str); 7] = [
     (
         "application",
         "allchannels -@all +ping +role +subscribe +psubscribe +unsubscribe +punsubscribe +client|setname \
-         +client|setinfo +client|tracking +sentinel|get-master-addr-by-name +sentinel|masters +sentinel|master +sentinel|replicas +sentinel|slaves +sentinel|sentinels",
+         +client|setinfo +client|tracking +sentinel|get-master-addr-by-name +sentinel|masters +sentinel|master +sentinel|replicas +sentinel|slaves +sentinel|sentinels +info",
     ),
     (
         "vip",
@@ -90,9 +90,12 @@ fn user_with(name: &str, password: &str, rights: &str) -> String {
     format!("{} {rights}", line(&format!("user {name} on"), &format!(">{password}")))
 }
 
+pub(super) fn rights_of(name: &str) -> &'static str {
+    RIGHTS.iter().find(|(known, _)| *known == name).expect("each user has its rights").1
+}
+
 fn user(name: &str, password: &str) -> String {
-    let (_, rights) = RIGHTS.iter().find(|(known, _)| *known == name).expect("each user has its rights");
-    user_with(name, password, rights)
+    user_with(name, password, rights_of(name))
 }
 
 struct Writer<'a> {
@@ -199,14 +202,21 @@ impl Writer<'_> {
                 [r#"save """#],
             );
         }
+        if blueprint.is_cache {
+            self.cache(&mut text, port);
+        }
         text.add(
             "With huge pages, the kernel ends a killed node sooner, and its successor can take over (docs/in-sync.md).",
             ["disable-thp no"],
         );
         if let Some(limit) = blueprint.maxmemory {
+            let (outcome, policy) = match blueprint.is_cache {
+                true => ("the least recently used keys are evicted", "allkeys-lru"),
+                false => ("writes are refused. The policy allkeys-lru evicts keys instead", "noeviction"),
+            };
             text.add(
-                "Beyond this limit writes are refused. For a cache, choose the policy allkeys-lru.",
-                [format!("maxmemory {}", memory_text(limit)), "maxmemory-policy noeviction".into()],
+                &format!("Beyond this limit {outcome}."),
+                [format!("maxmemory {}", memory_text(limit)), format!("maxmemory-policy {policy}")],
             );
             text.add(
                 "Scripts have this memory besides, and fail beyond it (docs/configuration.md).",
@@ -286,6 +296,21 @@ impl Writer<'_> {
         text.finish()
     }
 
+    /// The lines with which a node of a cache serves again after any loss.
+    fn cache(&self, text: &mut Text, port: u16) {
+        text.add("A cache keeps no keys on disk (docs/hosts.md).", ["appendonly no", r#"save """#]);
+        if self.blueprint.sentinels.is_none() {
+            text.add(
+                "Even an empty replica takes over, and a shard that is down stops no other.",
+                ["cluster-replica-validity-factor 0", "cluster-require-full-coverage no"],
+            );
+            text.add(
+                "The node keeps its place in the cluster beside this file, so it needs nothing from its data folder.",
+                [format!("cluster-config-file /etc/redoubt/{}.cluster", node(port))],
+            );
+        }
+    }
+
     fn sentinel(&self, sentinels: &Sentinels) -> String {
         let (blueprint, name) = (self.blueprint, &sentinels.master_name);
         let mut text = self.server("The Sentinel", sentinels.port, blueprint.ports.len(), None);
@@ -310,6 +335,12 @@ impl Writer<'_> {
         }
         lines.extend(blueprint.virtual_ip().map(|ip| format!("sentinel vip {name} {}", ip.address)));
         text.add("The nodes, and when their master counts as down (docs/concepts.md).", lines);
+        if blueprint.is_cache {
+            text.add(
+                "In a cache, even an empty replica takes over (docs/hosts.md).",
+                [format!("sentinel promote-any-replica {name} yes")],
+            );
+        }
         if blueprint.has_set() && blueprint.appendonly {
             text.add(RECOVERS, [format!("sentinel recover-after-power-cut {name} yes")]);
         }

@@ -98,7 +98,7 @@ impl Site {
         fs::remove_dir_all(self.volume(host)).unwrap();
     }
 
-    fn reload(&self, host: usize) {
+    pub(super) fn reload(&self, host: usize) {
         self.programs[&host].values().for_each(|process| process.signal(Signal::SIGHUP).unwrap());
     }
 

@@ -1,4 +1,4 @@
-//! `init --change`: gives the folder of a deployment a virtual IP, HAProxy's file, or further names in its certificates.
+//! `init --change`: gives the folder of a deployment a virtual IP, HAProxy's file, simple logins, or further names in its certificates.
 
 use std::path::Path;
 
@@ -17,6 +17,16 @@ pub fn run(ctl: &Ctl, path: &Path, entrance: &Entrance) -> Result {
             "--dns-name concerns certificates, and {} has no TLS. Leave it out.",
             path.display()
         ));
+    }
+    if entrance.cache && !folder.blueprint.is_cache {
+        return Err(format!(
+            "--cache would give up the data of {}, so it is only for a new deployment: pass --mode and --out. To make this \
+             one evict keys, run `redoubtctl config set maxmemory-policy allkeys-lru`.",
+            path.display()
+        ));
+    }
+    if entrance.simple_login {
+        folder.allow_simple_login()?;
     }
     let (mut names, mut former) = (entrance.names.clone(), None);
     if let Some(ip) = entrance.virtual_ip()? {

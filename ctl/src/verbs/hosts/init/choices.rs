@@ -87,6 +87,14 @@ pub struct Choices {
 // The choices of how clients reach the deployment, which `--change` takes too.
 #[derive(Debug, clap::Args)]
 pub struct Entrance {
+    /// Make a cache: it evicts keys, keeps none on disk, and comes back by itself after a loss, empty if need be
+    // `--change` takes this option only to say what to do instead.
+    #[arg(long, conflicts_with_all = ["no_maxmemory", "appendfsync"])]
+    pub cache: bool,
+    /// For applications that send no user name, or cannot log in to Sentinels: the application's password alone logs
+    /// in, and Sentinels name the master without a login
+    #[arg(long, help_heading = WAY_IN)]
+    pub simple_login: bool,
     /// An unused address of a network that all hosts with data are in, which then follows the master
     #[arg(long, value_name = "ADDRESS/PREFIX", help_heading = WAY_IN)]
     vip: Option<String>,
@@ -145,10 +153,14 @@ impl Choices {
         if let Some((flag, _)) = of_clusters.iter().find(|(_, is_given)| *is_given && !is_cluster) {
             return Err(format!("{flag} concerns a cluster. Add --mode cluster, or leave it out."));
         }
+        if entrance.cache && self.one_shard {
+            return Err("--one-shard fails over only with an in-sync set, and a cache has none. For a cache with one master, use --mode sentinel.".into());
+        }
+        let in_sync = !self.no_in_sync && !entrance.cache;
         let (has_shape, replicas) =
             (self.shards.is_some() || self.replicas.is_some(), self.replicas.map_or(1, usize::from));
         let ports = match (&self.ports[..], is_cluster && !self.one_shard) {
-            _ if has_shape => self.deal_nodes(&mut hosts, replicas)?,
+            _ if has_shape => self.deal_nodes(&mut hosts, replicas, in_sync)?,
             ([], false) => vec![NODE_PORT],
             ([], true) => vec![NODE_PORT, NODE_PORT + 1],
             (ports, _) => ports.to_vec(),
@@ -159,7 +171,7 @@ impl Choices {
             port: self.sentinel_port.unwrap_or(SENTINEL_PORT),
             master_name: self.master_name.clone().unwrap_or("mymaster".into()),
             trust_secret: (!self.no_strict_trust).then(blueprint::secret),
-            in_sync: !self.no_in_sync,
+            in_sync,
             down_on_refused: !self.no_down_on_refused,
             virtual_ip,
         });
@@ -169,7 +181,8 @@ impl Choices {
             down_after_ms: self.down_after_ms,
             http_port: self.http_port,
             maxmemory,
-            appendonly: !self.no_appendonly,
+            is_cache: entrance.cache,
+            appendonly: !self.no_appendonly && !entrance.cache,
             appendfsync: self.appendfsync.unwrap_or_default(),
             data_dir: self.data_dir.clone(),
             io_threads: self.io_threads,
@@ -177,7 +190,7 @@ impl Choices {
             passwords: (!self.no_passwords).then(Passwords::random),
             sentinels,
             cluster: is_cluster.then_some(blueprint::Cluster {
-                in_sync: !self.no_in_sync,
+                in_sync,
                 down_on_refused: !self.no_down_on_refused,
                 one_shard: self.one_shard,
                 replicas: has_shape.then_some(replicas),
@@ -186,7 +199,7 @@ impl Choices {
     }
 
     /// Deals the nodes of all shards out to the hosts. Returns the ports of a host that gets the most.
-    fn deal_nodes(&self, hosts: &mut [Host], replicas: usize) -> Result<Vec<u16>> {
+    fn deal_nodes(&self, hosts: &mut [Host], replicas: usize, in_sync: bool) -> Result<Vec<u16>> {
         let count = hosts.len();
         let shards = self.shards.map_or(count, usize::from);
         let nodes = shards * (replicas + 1);
@@ -201,9 +214,9 @@ impl Choices {
                 "{nodes} nodes are too few for {count} hosts. Raise --shards or --replicas."
             ));
         }
-        if self.no_in_sync && 2 * shards.div_ceil(count) >= shards {
+        if !in_sync && 2 * shards.div_ceil(count) >= shards {
             return Err(format!(
-                "With --no-in-sync most masters have to outlive a host, and one host would have {} of {shards}. Raise --shards.",
+                "With --cache or --no-in-sync most masters have to outlive a host, and one host would have {} of {shards}. Raise --shards.",
                 shards.div_ceil(count)
             ));
         }

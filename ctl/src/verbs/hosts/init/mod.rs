@@ -96,6 +96,9 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         added.push((host.name.clone(), own));
     }
     folder.hosts.extend(added);
+    if args.entrance.simple_login {
+        folder.allow_simple_login()?;
+    }
     if args.entrance.haproxy {
         change::prepare_for_haproxy(&mut folder)?;
     }

@@ -39,6 +39,11 @@ pub fn describe(ctl: &Ctl, folder: &Folder, hosts: &[Host]) {
     if let Some(limit) = blueprint.maxmemory {
         out.say(format_args!("Each node may hold {} of data (--memory).", memory_text(limit)));
     }
+    if blueprint.is_cache {
+        out.say(
+            "*** A cache evicts keys, and a failure may cost all of them. Keep no queues or locks in it.",
+        );
+    }
     describe_entrance(ctl, folder);
     match (blueprint.tls, &blueprint.passwords, &blueprint.sentinels) {
         (false, None, _) => {
@@ -57,6 +62,18 @@ pub fn describe(ctl: &Ctl, folder: &Folder, hosts: &[Host]) {
 /// Prints how clients reach the deployment.
 pub fn describe_entrance(ctl: &Ctl, folder: &Folder) {
     let (out, blueprint) = (&ctl.out, &folder.blueprint);
+    let is_set = |name: &str, key: &str| {
+        folder
+            .hosts
+            .values()
+            .any(|own| files::settings(own, name).value(key).is_some_and(|it| !it.is_empty()))
+    };
+    if is_set(&files::node(blueprint.ports[0]), "password-only-user") {
+        out.say("The application's password logs in without a user name.");
+    }
+    if is_set(files::SENTINEL, "sentinel anonymous-user") {
+        out.say("Whoever reaches a Sentinel learns the members' addresses without a login.");
+    }
     if blueprint.http_port.is_some() {
         let ports = joined(blueprint.all_http_ports(), ", ");
         out.say(format_args!(

@@ -1,6 +1,7 @@
 //! The verb as far as it needs no server. `tests/ctl/setup.rs` starts its files.
 
 mod layouts;
+mod simple;
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -22,7 +22,7 @@ use crate::folder::key::{Key, is_secret};
 use crate::folder::seen::{Seen, digest};
 
 /// The options of SENTINEL SET. Each has the value that SENTINEL MASTER leaves out, or `None` if it never shows it.
-const OF_A_MASTER: [(&str, Option<&str>); 12] = [
+const OF_A_MASTER: [(&str, Option<&str>); 13] = [
     ("auth-pass", None),
     ("auth-user", None),
     ("client-reconfig-script", Some("")),
@@ -33,6 +33,7 @@ const OF_A_MASTER: [(&str, Option<&str>); 12] = [
     ("master-reboot-down-after-period", None),
     ("notification-script", Some("")),
     ("parallel-syncs", Some("")),
+    ("promote-any-replica", Some("no")),
     ("quorum", Some("")),
     ("vip", Some("")),
 ];
@@ -169,7 +170,8 @@ fn rows<'a>(all: &[(Kind, &'a Member, Fields)]) -> Vec<Row<'a>> {
 /// The settings that a Sentinel reveals: its own, and those for this deployment's master.
 fn settings_of(deployment: &Deployment, sentinel: &Reached<'_>) -> Result<Fields> {
     let mut settings = fields(&sentinel.link.call("SENTINEL CONFIG GET *")?);
-    settings.append(&mut fields(&sentinel.link.try_call("SENTINEL CONFIG GET strict-trust")?));
+    let unlisted = "SENTINEL CONFIG GET strict-trust password-only-user anonymous-user";
+    settings.append(&mut fields(&sentinel.link.try_call(unlisted)?));
     let master = fields(&sentinel.call(&words(["SENTINEL", "MASTER", &deployment.name]))?);
     for (name, unset) in OF_A_MASTER {
         let value = unset.map(|unset| master.get(name).map_or(unset, String::as_str));
@@ -206,7 +208,7 @@ pub(super) fn step<'a>(
 /// Whether this is a parameter of SENTINEL CONFIG that no node has.
 fn is_of_a_sentinel(name: &str) -> bool {
     matches!(options::row(name), Some(options::Row { kind: options::Kind::Global(_), .. }))
-        && name != "loglevel"
+        && !["loglevel", "password-only-user"].contains(&name)
 }
 
 fn is_of_a_master(name: &str) -> bool {

@@ -22,6 +22,8 @@ use super::{Kind, Row, name_unknown, read_secret, rules, show, verdict};
 use crate::ctl::Ctl;
 
 const TRIAL_USER: &str = "redoubtctl-trial";
+const SIMPLE_LOGIN: &str = " The default user is the administrator. For applications that send no user name, or cannot log in \
+    to Sentinels, run `redoubtctl init --change redoubt-hosts --simple-login` (docs/security.md#simple-applications).";
 /// The commands that this program needs in order to survey a deployment, and to take a change back.
 const OWN_COMMANDS: [&str; 11] = [
     "INFO",
@@ -249,8 +251,13 @@ fn change(
     if kind == Kind::Nodes && gains_passwords {
         ctl.out.warn(format!(
             "With the right `config|get`, the user {name} can read `requirepass` and `masterauth`, and log in with them. \
-             Unless it is an administrator, add the rule `-config|get`."
+             Unless it is an administrator, add the rule `-config|get`. Spring Session and redis_exporter can do \
+             without it (docs/security.md#the-least-rights)."
         ));
+    }
+    let drops_password = rules.into_iter().flatten().any(|rule| rule.eq_ignore_ascii_case("nopass"));
+    if name == DEFAULT_USER && drops_password && outcomes.iter().any(|rules| rules::has(rules, "+@all")) {
+        ctl.out.warn(format!("Whoever connects will have all rights.{SIMPLE_LOGIN}"));
     }
     if rules.is_none() {
         warn_of_agents(ctl, deployment, &members, name)?;
@@ -324,13 +331,14 @@ fn try_out(
         Some(login) => Some(login.to_string()),
         None => (is_ours && !rules::take(after.as_deref(), own_password)).then(|| "redoubtctl".into()),
     };
+    let way_forward = if is_ours && name == DEFAULT_USER { SIMPLE_LOGIN } else { "" };
     match (locked_out, lost.map(|at| &needs[at])) {
         (Some(who), _) => Err(error!(
             "That could lock out {who}, which logs in to {member} as {name}. Change passwords with `redoubtctl \
-             password`, or first give it another user."
+             password`, or first give it another user.{way_forward}"
         )),
         (None, Some((who, command))) => Err(error!(
-            "That would lock out {who}: on {member} the user {name} could no longer run {command}."
+            "That would lock out {who}: on {member} the user {name} could no longer run {command}.{way_forward}"
         )),
         (None, None) => Ok(after),
     }

@@ -1,0 +1,172 @@
+//! Simple logins, the manual's user for monitoring, and a cache that loses hosts and disks.
+
+use std::fs;
+
+use redoubt_lab::wait;
+
+use super::{LIMIT, Site, on_a_site};
+use crate::site::TAGS;
+
+const HOSTS: &str = "10.0.0.1 10.0.0.2 10.0.0.3";
+const NODE: &str = "10.0.0.1:6379";
+const SENTINEL: &str = "10.0.0.1:26379";
+const LOOKUP: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
+
+impl Site {
+    fn reload_all(&self) {
+        self.programs.keys().for_each(|host| self.reload(*host));
+    }
+
+    /// The code of the error that a command gets after `login`, or `OK`.
+    fn outcome(&self, address: &str, login: &str, line: &str) -> String {
+        let reply = self.ask_after(address, login, line).unwrap();
+        if reply.error_text().is_none() {
+            return "OK".into();
+        }
+        String::from_utf8_lossy(reply.as_bytes().unwrap()).split(' ').next().unwrap().into()
+    }
+
+    /// Waits until a client that begins at this host can write to each shard.
+    async fn takes_writes(&self, host: usize) {
+        let ip = self.net.host(host).address;
+        for tag in TAGS {
+            let write = format!("SET {tag} cached");
+            if self.programs[&host].contains_key("sentinel.conf") {
+                let attempt =
+                    async || self.ask(&self.ask(&format!("{ip}:26379"), LOOKUP)?.replace(' ', ":"), &write);
+                wait::calmly_until("the master takes a write", LIMIT, attempt).await.unwrap();
+            } else {
+                self.answer(&format!("{ip}:6379"), &write).await;
+            }
+        }
+    }
+
+    /// Kills the `lost` hosts, and starts some again with empty data folders. Those alone have to restore service.
+    async fn survives(&mut self, lost: &[usize], returning: &[usize]) {
+        lost.iter().for_each(|host| drop(self.programs.remove(host)));
+        returning.iter().for_each(|host| self.start(*host));
+        self.takes_writes(returning[0]).await;
+        lost.iter().filter(|host| !returning.contains(host)).for_each(|host| self.start(*host));
+        // A cluster's failover may leave two masters on one host, which only `--strict` minds.
+        self.until("status", 0, "").await;
+    }
+
+    async fn survives_each_loss(&mut self) {
+        self.healthy().await;
+        self.takes_writes(0).await;
+        self.survives(&[0, 1, 2], &[1, 2]).await;
+        for lost in [&[0, 1][..], &[1, 2], &[0, 2], &[0, 1, 2]] {
+            self.survives(lost, lost).await;
+        }
+    }
+}
+
+#[test]
+fn with_netns_a_running_cache_gets_simple_logins_and_evicts() {
+    on_a_site("setup::simple::with_netns_a_running_cache_gets_simple_logins_and_evicts", async |site| {
+        site.init(&format!("--mode sentinel --cache --memory 64mb --down-after 10s {HOSTS} --out")).await;
+        (0..3).for_each(|host| site.start(host));
+        site.healthy().await;
+        let password = fs::read_to_string(site.out().join("application/password")).unwrap();
+        let (auth, hello) =
+            (format!("AUTH {}", password.trim()), format!("HELLO 2 AUTH default {}", password.trim()));
+        assert_eq!(site.outcome(NODE, &auth, "GET key"), "NOAUTH");
+        assert_eq!(site.outcome(SENTINEL, "PING", LOOKUP), "NOAUTH");
+        site.ctl("user set default -@admin --dry-run").await.ends(1, &["--simple-login"]);
+        site.ctl("user set default nopass --sentinels --dry-run").await.ends(0, &["--simple-login"]);
+
+        site.init("--simple-login --change").await;
+        let file = site.scratch.path().join("password").display().to_string();
+        fs::write(&file, "watching").unwrap();
+        site.reload_all();
+        let is_open =
+            async || match [site.outcome(NODE, &auth, "PING"), site.outcome(SENTINEL, "PING", LOOKUP)] {
+                outcomes if outcomes == ["OK"; 2] => Ok(()),
+                outcomes => Err(outcomes.join(" ")),
+            };
+        wait::calmly_until("the members have reloaded", LIMIT, is_open).await.unwrap();
+        for line in include_str!("../../../docs/security.md").lines() {
+            if let Some(rest) = line.strip_prefix("    redoubtctl user set monitoring") {
+                let rest = rest.replace('\\', "").replace("FILE", &file);
+                site.until(&format!("user set monitoring{rest} --yes"), 0, "[OK]").await;
+            }
+        }
+        let watcher = "AUTH monitoring watching";
+        let changes = "SENTINEL RESET *,SENTINEL FAILOVER mymaster,SENTINEL CONFIG GET *,PUBLISH __sentinel__:hello a,ACL LIST,CLIENT LIST";
+        for (address, login, lines, expected) in [
+            (NODE, &*auth, "SET key 1", "OK"),
+            (NODE, &hello, "GET key", "OK"),
+            (NODE, &auth, "CONFIG GET requirepass,REPLICAOF no one", "NOPERM"),
+            (NODE, &auth.replace(' ', " replica "), "PING", "NOAUTH"),
+            (NODE, "AUTH watching", "PING", "NOAUTH"),
+            (NODE, "PING", "GET key", "NOAUTH"),
+            (NODE, watcher, "INFO ALL,LATENCY LATEST,SLOWLOG LEN", "OK"),
+            (NODE, watcher, "GET key,CONFIG GET *,SLOWLOG GET,ACL LIST", "NOPERM"),
+            (SENTINEL, "PING", "HELLO 2,SENTINEL MASTERS,SENTINEL SENTINELS mymaster,PSUBSCRIBE *", "OK"),
+            (SENTINEL, "PING", "INFO,SENTINEL MYID", "NOAUTH"),
+            (SENTINEL, "PING", changes, "NOAUTH"),
+            (SENTINEL, &auth, "INFO", "OK"),
+            (SENTINEL, &auth, changes, "NOPERM"),
+            (SENTINEL, watcher, "INFO ALL,SENTINEL MASTERS,SENTINEL CKQUORUM mymaster", "OK"),
+            (SENTINEL, watcher, changes, "NOPERM"),
+        ] {
+            for line in lines.split(',') {
+                assert_eq!(site.outcome(address, login, line), expected, "{address}: {login}: {line}");
+            }
+        }
+
+        fs::write(&file, "newer").unwrap();
+        for (step, with_the_old) in [("add", "OK"), ("drop-old", "WRONGPASS")] {
+            site.until(&format!("password {step} application --password-file {file} --yes"), 0, "[OK]").await;
+            for address in [NODE, SENTINEL] {
+                assert_eq!(site.outcome(address, "AUTH newer", "INFO"), "OK");
+                assert_eq!(site.outcome(address, "PING", &auth), with_the_old);
+            }
+        }
+        site.until("config set maxmemory 6mb --yes", 0, "[OK]").await;
+        site.reload_all();
+        site.until(&format!("status {SENTINEL}"), 0, "10.0.0.3:6379").await;
+        for key in 0..30 {
+            site.ask(NODE, &format!("SET large{key} {}", "x".repeat(250_000))).unwrap();
+        }
+        assert!(!site.answer(NODE, "INFO stats").await.contains("evicted_keys:0"));
+        site.healthy().await;
+    });
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn with_netns_a_cache_under_sentinels_survives_each_loss() {
+    on_a_site("setup::simple::with_netns_a_cache_under_sentinels_survives_each_loss", async |site| {
+        site.init(&format!("--mode sentinel --cache --simple-login {HOSTS} --out")).await;
+        (0..3).for_each(|host| site.start(host));
+        site.survives_each_loss().await;
+
+        site.programs.remove(&0);
+        site.init("10.0.0.4 --replaces 10.0.0.1 --join").await;
+        site.until("remove 10.0.0.1 --yes", 0, "").await;
+        site.start(3);
+        site.reload_all();
+        site.until("add 10.0.0.4 --yes", 0, "[OK]").await;
+        site.healthy().await;
+        site.survives(&[1, 2, 3], &[1, 2, 3]).await;
+        assert!(site.healthy().await.contains("10.0.0.4:6379"));
+    });
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn with_netns_a_cache_in_a_cluster_survives_each_loss() {
+    on_a_site("setup::simple::with_netns_a_cache_in_a_cluster_survives_each_loss", async |site| {
+        let made = site
+            .init(&format!("--mode cluster --cache --simple-login --no-tls --json {HOSTS} --out"))
+            .await
+            .json();
+        (0..3).for_each(|host| site.start(host));
+        let create = made["commands"]["at_last"][0].as_str().unwrap();
+        site.until(create.trim_start_matches("sudo redoubtctl "), 0, "").await;
+        site.survives_each_loss().await;
+        site.until("cluster rebalance 10.0.0.1:6379 --spread --yes", 0, "").await;
+        site.healthy().await;
+    });
+}
