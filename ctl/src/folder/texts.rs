@@ -298,7 +298,10 @@ impl Writer<'_> {
 
     /// The lines with which a node of a cache serves again after any loss.
     fn cache(&self, text: &mut Text, port: u16) {
-        text.add("A cache keeps no keys on disk (docs/hosts.md).", ["appendonly no", r#"save """#]);
+        text.add(
+            "A cache keeps no keys on disk (docs/hosts.md).",
+            ["appendonly no", r#"save """#, "rdb-del-sync-files yes"],
+        );
         if self.blueprint.sentinels.is_none() {
             text.add(
                 "Even an empty replica takes over, and a shard that is down stops no other.",

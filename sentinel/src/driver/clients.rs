@@ -53,6 +53,11 @@ pub(crate) struct Client {
 }
 
 impl Client {
+    /// Whether `unauthenticated-timeout` applies. An anonymous client escapes it by sending a command.
+    fn owes_login(&self) -> bool {
+        !self.authenticated || (self.is_anonymous && self.last_command.is_none())
+    }
+
     /// The number of channels and patterns that the client subscribes to.
     pub(crate) fn subscriptions(&self) -> usize {
         self.channels.len() + self.patterns.len()
@@ -167,8 +172,7 @@ impl Clients {
             self.turn_away(id);
         }
         while let Some(id) = self.unauthenticated.pop_passed(now) {
-            if let Some(client) =
-                self.all.get(&id).filter(|client| !client.authenticated && !default.is_open())
+            if let Some(client) = self.all.get(&id).filter(|client| client.owes_login() && !default.is_open())
             {
                 redoubt_wire::log::verbose!(
                     "Closing client {}, which has not authenticated",

@@ -32,6 +32,7 @@ pub(super) enum Then {
 pub(super) const NOAUTH: &str = "NOAUTH Authentication required.";
 /// This is more than a Sentinel has kinds of event.
 const ANONYMOUS_SUBSCRIPTIONS: usize = 100;
+const ANONYMOUS_CHANNEL_BYTES: usize = 128;
 
 impl Driver {
     /// Carries out one request of a client.
@@ -256,8 +257,14 @@ fn admit(
     }
     acl.permit(client, spec, &words, now)?;
     let subscribes = matches!(spec.name, "subscribe" | "psubscribe");
-    if subscribes && client.is_anonymous && client.subscriptions() >= ANONYMOUS_SUBSCRIPTIONS {
-        return Err(format!("NOAUTH Log in to have more than {ANONYMOUS_SUBSCRIPTIONS} subscriptions."));
+    let is_large = || {
+        client.subscriptions() >= ANONYMOUS_SUBSCRIPTIONS
+            || words.iter().any(|word| word.len() > ANONYMOUS_CHANNEL_BYTES)
+    };
+    if subscribes && client.is_anonymous && is_large() {
+        return Err(format!(
+            "NOAUTH Log in to have more than {ANONYMOUS_SUBSCRIPTIONS} subscriptions, or long channel names."
+        ));
     }
     let in_context = ["subscribe", "unsubscribe", "psubscribe", "punsubscribe", "ping"].contains(&spec.name);
     if client.protocol == Protocol::Resp2 && client.subscriptions() > 0 && !in_context {

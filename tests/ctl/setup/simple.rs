@@ -105,6 +105,8 @@ fn with_netns_a_running_cache_gets_simple_logins_and_evicts() {
             (SENTINEL, "PING", "HELLO 2,SENTINEL MASTERS,SENTINEL SENTINELS mymaster,PSUBSCRIBE *", "OK"),
             (SENTINEL, "PING", "INFO,SENTINEL MYID", "NOAUTH"),
             (SENTINEL, "PING", changes, "NOAUTH"),
+            (SENTINEL, "AUTH peer wrong", "PING", "NOAUTH"),
+            (SENTINEL, "PING", &format!("SUBSCRIBE {}", "x".repeat(200)), "NOAUTH"),
             (SENTINEL, &auth, "INFO", "OK"),
             (SENTINEL, &auth, changes, "NOPERM"),
             (SENTINEL, watcher, "INFO ALL,SENTINEL MASTERS,SENTINEL CKQUORUM mymaster", "OK"),
@@ -131,6 +133,17 @@ fn with_netns_a_running_cache_gets_simple_logins_and_evicts() {
         }
         assert!(!site.answer(NODE, "INFO stats").await.contains("evicted_keys:0"));
         site.healthy().await;
+        site.until("config set appendonly yes --dry-run", 0, "promote-any-replica no").await;
+        site.until("config set promote-any-replica no --dry-run", 0, "3 Sentinels").await;
+        let replica = site.programs[&1]["node-6379.conf"].pid();
+        assert!(
+            !fs::exists(format!("/proc/{replica}/cwd/dump.rdb")).unwrap(),
+            "a restart would load old keys"
+        );
+
+        site.programs.clear();
+        (1..3).for_each(|host| site.start(host));
+        site.takes_writes(1).await;
     });
 }
 
@@ -138,15 +151,15 @@ fn with_netns_a_running_cache_gets_simple_logins_and_evicts() {
 #[ignore = "takes minutes"]
 fn with_netns_a_cache_under_sentinels_survives_each_loss() {
     on_a_site("setup::simple::with_netns_a_cache_under_sentinels_survives_each_loss", async |site| {
-        site.init(&format!("--mode sentinel --cache --simple-login {HOSTS} --out")).await;
+        site.init(&format!("--mode sentinel --cache --simple-login --no-tls {HOSTS} --out")).await;
         (0..3).for_each(|host| site.start(host));
         site.survives_each_loss().await;
 
         site.programs.remove(&0);
         site.init("10.0.0.4 --replaces 10.0.0.1 --join").await;
         site.until("remove 10.0.0.1 --yes", 0, "").await;
-        site.start(3);
         site.reload_all();
+        site.start(3);
         site.until("add 10.0.0.4 --yes", 0, "[OK]").await;
         site.healthy().await;
         site.survives(&[1, 2, 3], &[1, 2, 3]).await;
@@ -168,5 +181,32 @@ fn with_netns_a_cache_in_a_cluster_survives_each_loss() {
         site.survives_each_loss().await;
         site.until("cluster rebalance 10.0.0.1:6379 --spread --yes", 0, "").await;
         site.healthy().await;
+    });
+}
+
+#[test]
+fn with_netns_only_a_cache_starts_alone_without_its_data() {
+    on_a_site("setup::simple::with_netns_only_a_cache_starts_alone_without_its_data", async |site| {
+        for (options, name, more, starts) in [
+            ("sentinel --cache", "sentinel", "", true),
+            ("sentinel --cache", "node-6379", "", true),
+            ("cluster --cache", "node-6379", "", true),
+            ("sentinel", "sentinel", "", false),
+            ("sentinel --cache", "node-6379", "target-sync-replicas 1", false),
+            ("sentinel --cache", "node-6379", "save 60 1", false),
+            ("cluster --cache", "node-6379", "cluster-config-file nodes.conf", false),
+        ] {
+            site.init(&format!("--mode {options} --no-tls {HOSTS} --out")).await;
+            let etc = site.folder(0).display().to_string();
+            let file = format!("{etc}/{name}.conf");
+            let text = fs::read_to_string(&file).unwrap().replace("/etc/redoubt", &etc);
+            fs::write(&file, format!("{text}dir {etc}/gone\n{more}\n")).unwrap();
+            fs::write(format!("{file}.had-data"), format!("{etc}/gone")).unwrap();
+            let script = include_str!("../../../configs/systemd/data-guard").replace("/etc/redoubt", &etc);
+            let words = ["-c", &script.replace("sleep 3", ""), "data-guard", "check", name];
+            let ended = site.net.host(0).command("bash").args(words).output().unwrap();
+            assert_eq!(ended.status.success(), starts, "{options}, {more}: {ended:?}");
+            fs::remove_dir_all(site.out()).unwrap();
+        }
     });
 }

@@ -182,6 +182,11 @@ impl Acl {
             }
             None => {
                 self.log_denial(client, Reason::Auth, by, user, now);
+                if client.is_anonymous {
+                    // A peer or a tool with a wrong password must not take the next PONG for a welcome.
+                    client.user = self.default_user().clone();
+                    (client.authenticated, client.is_anonymous) = (false, false);
+                }
                 false
             }
         }

@@ -56,7 +56,7 @@ impl Site {
     /// Objections to settings that commands have changed. A member may keep those in its state, where no file of the
     /// folder reaches them.
     pub fn settings_too_new(&self, deployment: &Deployment) -> Vec<String> {
-        let mut all = Vec::new();
+        let mut all = Vec::from_iter(self.logins_too_new());
         for member in deployment.members() {
             if self
                 .place_of(member)
@@ -70,9 +70,35 @@ impl Site {
         }
         all
     }
+
+    /// Objects to leaving out the lines by which applications log in.
+    fn logins_too_new(&self) -> Option<String> {
+        let hosts = self.for_older_programs.keys().map(|host| &self.folder.hosts[host]);
+        let keys = hosts.flat_map(|own| own.keys().flat_map(move |name| newer_keys(own, name)));
+        let logins = BTreeSet::from_iter(keys.filter(|key| key.name.ends_with("-user")));
+        (!logins.is_empty()).then(|| {
+            format!(
+                "Release 0.3 lacks `{}`, and would lock out applications that send no user name or no login. Deploy newer packages, or give the applications a login with a name and remove those lines from the folder.",
+                joined(logins, "`, `")
+            )
+        })
+    }
 }
 
 /// The settings in a file that release 0.3 lacks. Any file may be included by a member's.
 fn newer_keys(own: &Files, name: &str) -> Vec<Key> {
     files::settings(own, name).iter().map(|(key, _)| key.clone()).filter(Key::is_since_0_4).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn simple_logins_are_not_left_out_for_an_older_release() {
+        for (options, objects) in [("sentinel --simple-login", true), ("sentinel --cache", false)] {
+            let mut site = super::super::tests::site(options);
+            site.machines[0].facts.version = "0.3.0".into();
+            site.fit_files_to_programs().unwrap();
+            assert_eq!(site.logins_too_new().is_some(), objects, "{options}");
+        }
+    }
 }

@@ -33,6 +33,19 @@ pub fn of_node(deployment: &Deployment, node: &Node, new: &Fields) -> Vec<Danger
                     loses the data. To keep snapshots, first run `redoubtctl config set save 3600 1 300 100`.";
         all.push(if holder.keys() > 0 { Danger::Loss(text.into()) } else { Danger::Risk(text.into()) });
     }
+    let is_cache = node.setting("appendonly") == "no"
+        && node.setting("save").is_empty()
+        && node.setting("maxmemory-policy").starts_with("allkeys-");
+    if is_cache && !keeps_nothing {
+        let remedy = if deployment.sentinels.is_empty() {
+            "cluster-replica-validity-factor 10"
+        } else {
+            "promote-any-replica no"
+        };
+        all.push(Danger::Risk(format!(
+            "After `init --cache`, even an empty replica takes over. If the data matter now, also run `redoubtctl config set {remedy}`."
+        )));
+    }
     let ends_set = changes("target-sync-replicas") && after("target-sync-replicas") == "0";
     if ends_set {
         all.push(Danger::Risk(
