@@ -238,6 +238,8 @@ pub struct AppendOnly {
     pub rewrite_waits: bool,
     /// A rewrite has claimed the snapshot point, and the driver has yet to begin it.
     pub rewrite_claimed: bool,
+    /// A client in WAITAOF, here or on the master, waits for a sync. The driver takes this after the batch.
+    pub sync_wanted: bool,
     /// Rewrites that were begun since the start.
     pub rewrites: u64,
     /// The number of rewrites that have failed since the last successful one.

@@ -10,11 +10,15 @@
 //! redis-server answers      100, and says 137 only with its next acknowledgement, up to a second later
 //! redoubt-node answers                        137
 //! ```
+//!
+//! For WAITAOF the master sends `REPLCONF GETACK FSYNC`. A replica then syncs its append-only file early, and
+//! acknowledges again. Redis, Valkey and earlier versions ignore the last word.
 
 use super::feed::{Feed, FeedOutput, Replica, ReplicaId, State};
 use super::info::ReplicaInfo;
 
 pub(super) const GETACK: &[u8] = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n";
+pub(super) const GETACK_FSYNC: &[u8] = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$5\r\nFSYNC\r\n";
 
 impl Feed {
     /// Handles REPLCONF ACK from a replica. Returns whether it acknowledged more than before, in which case WAIT and
@@ -56,7 +60,12 @@ impl Feed {
 
     /// Asks all replicas to acknowledge at once. Several requests before the next poll result in one GETACK.
     pub fn request_acks(&mut self) {
-        self.ack_wanted = true;
+        self.wanted_getack.get_or_insert(GETACK);
+    }
+
+    /// Like [`Feed::request_acks`], and also asks the replicas to sync their append-only files.
+    pub fn request_fsyncs(&mut self) {
+        self.wanted_getack = Some(GETACK_FSYNC);
     }
 
     /// The number of online replicas that have applied the stream up to `offset` (WAIT).

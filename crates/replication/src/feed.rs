@@ -227,7 +227,8 @@ pub struct Feed {
     pub(super) snapshot: super::schedule::Snapshot,
     /// The next effect must be preceded by SELECT.
     pub(super) select_needed: bool,
-    pub(super) ack_wanted: bool,
+    /// The GETACK that is to be put into the stream.
+    pub(super) wanted_getack: Option<&'static [u8]>,
     pub(super) counting: super::counts::Counting,
     /// The stream's offset after the last GETACK.
     pub(super) getack_end: u64,
@@ -263,7 +264,7 @@ impl Feed {
             brake: Default::default(),
             snapshot: super::schedule::Snapshot::default(),
             select_needed: true,
-            ack_wanted: false,
+            wanted_getack: None,
             counting: Default::default(),
             getack_end: 0,
             good_replicas: 0,
@@ -494,10 +495,10 @@ impl Feed {
         // A GETACK that is requested during a pause is sent after the pause.
         if self.outputs.is_empty()
             && !self.paused
-            && std::mem::take(&mut self.ack_wanted)
+            && let Some(getack) = self.wanted_getack.take()
             && self.may_inject()
         {
-            return Some(FeedOutput::Append(GETACK));
+            return Some(FeedOutput::Append(getack));
         }
         self.outputs.pop_front()
     }

@@ -340,6 +340,16 @@ fn one_getack_serves_all_who_wait_and_none_goes_out_while_paused() {
 }
 
 #[test]
+fn a_getack_that_asks_for_a_sync_also_serves_those_who_need_none() {
+    let mut bench = Bench::new(|_| {});
+    bench.online(0);
+    bench.feed.request_acks();
+    bench.feed.request_fsyncs();
+    bench.feed.request_acks();
+    assert_eq!(bench.outputs(), ["*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$5\r\nFSYNC\r\n"]);
+}
+
+#[test]
 fn pings_come_once_a_period() {
     let mut bench = Bench::new(|_| {});
     let id = bench.online(0);

@@ -74,6 +74,8 @@ pub struct Replication {
     unit: Unit,
     /// The offset up to which the append-only file is on disk, if there is one.
     fsynced: Option<u64>,
+    /// The offset that a client of the master waits for on this node's disk.
+    awaited_fsync: u64,
     /// The in-sync receipt (copy id and offset) that is sent with acknowledgements on the current connection.
     receipt: Option<Receipt>,
     /// This node's data may differ from its master's, until the next full sync.
@@ -163,6 +165,7 @@ impl Replication {
             ack_after_unit: false,
             unit: Unit::default(),
             fsynced: None,
+            awaited_fsync: 0,
             receipt: None,
             may_differ: false,
             has_other_counts: false,
@@ -541,7 +544,16 @@ impl Replication {
 
     /// Sets the offset up to which the append-only file is on disk; `None` if there is no such file.
     pub fn set_fsynced(&mut self, offset: Option<u64>) {
+        let is_awaited = self.fsynced.unwrap_or(0) < self.awaited_fsync;
+        if is_awaited && offset > self.fsynced {
+            self.with_link(ReplicaLink::request_ack);
+        }
         self.fsynced = offset;
+    }
+
+    /// Reports each sync to the master at once, until all that was applied so far is on disk.
+    pub fn report_fsyncs(&mut self) {
+        self.awaited_fsync = self.feed.lineage().offset();
     }
 
     /// Sets the in-sync receipt (copy id and offset) that the replica acknowledges now. Each change is sent to the

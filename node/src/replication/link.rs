@@ -242,7 +242,8 @@ impl Driver {
         if core.engine.replication.feed.insync.syncs() {
             core.report_disk();
         }
-        let receipt = core.receipt();
+        let (fsynced, receipt) = (core.fsynced(), core.receipt());
+        core.engine.replication.set_fsynced(fsynced);
         core.engine.replication.set_receipt(receipt);
         while let Some(output) = core.engine.replication.poll_output(None) {
             match output {

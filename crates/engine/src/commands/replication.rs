@@ -216,6 +216,10 @@ fn replconf(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     if cx.session.class == Class::Master {
         cx.take_records(args);
         cx.compare_key_counts(args);
+        if values("getack").any(|word| word == "FSYNC") {
+            cx.replication_mut().report_fsyncs();
+            cx.hurry_fsync();
+        }
         if let Some(terms) = values("getack").find_map(Terms::parse).filter(|_| follows_terms) {
             let lease_ms = values("lease").find_map(|ms| ms.parse().ok());
             cx.replication_mut().feed.insync.heard(Beat { terms, lease_ms });
@@ -364,7 +368,14 @@ fn wait_for(cx: &mut Cx<'_>, wait: Wait, reply: &mut Reply) {
     if wait.is_met(have) || cx.in_exec {
         return wait.answer(have, reply);
     }
-    cx.replication_mut().feed.request_acks();
+    if wait.local && !have.local {
+        cx.hurry_fsync();
+    }
+    if wait.done == Done::OnDisk && have.replicas < wait.replicas {
+        cx.replication_mut().feed.request_fsyncs();
+    } else {
+        cx.replication_mut().feed.request_acks();
+    }
     cx.pend(Task::Wait(wait), reply);
 }
 

@@ -7,7 +7,7 @@
 //!   and hold their replies back ([`Shared::on_disk`]), so that one sync serves all that was written meanwhile.
 //! - Otherwise a connection writes the new effects before it answers, for all connections that were ready with it. So
 //!   an acknowledged write outlives the process (`flush.rs`), which the mark proves at the next start (`mark/`). The
-//!   thread syncs once a second.
+//!   thread syncs once a second, or sooner for a client in WAITAOF.
 //!
 //! A master that is alone in its in-sync set may use the first way for a while (`sync-when-alone`). The set then holds its
 //! replies back, so that a write which fails is never acknowledged, and ends no process.
@@ -125,6 +125,8 @@ pub struct Aof {
     /// The stream position beyond which the in-sync set acknowledges only what is synced; `u64::MAX` if it does not wait
     /// for syncs.
     awaited_from: AtomicU64,
+    /// The stream position up to which a client in WAITAOF, here or on the master, waits for a sync.
+    wanted: AtomicU64,
     /// The in-sync set acknowledges only data on disk, so the task that drives replication must be woken after each sync.
     pub(crate) wakes_link: AtomicBool,
     /// The time since which writes have waited for a sync to end, in monotonic ms; 0 if none does.
@@ -187,6 +189,7 @@ impl Aof {
             has_second_copy: AtomicBool::new(false),
             spared: AtomicBool::new(false),
             awaited_from: AtomicU64::new(u64::MAX),
+            wanted: AtomicU64::new(0),
             wakes_link: AtomicBool::new(false),
             postponed_ms: AtomicU64::new(0),
             unsynced: AtomicBool::new(false),
@@ -421,6 +424,10 @@ impl Shared {
         let engine = &mut core.engine;
         let (appendonly, loads) = (engine.settings.config.appendonly, engine.dataset.loading != Loading::No);
         let file = &mut engine.figures.facts.persistence.file;
+        if std::mem::take(&mut file.sync_wanted) {
+            self.aof.wanted.store(engine.replication.feed.stream().end(), Ordering::Release);
+            self.aof.wake();
+        }
         match file.mode {
             FileMode::Off if appendonly && !loads && !core.keeps_damaged_files => {
                 file.stale = false;

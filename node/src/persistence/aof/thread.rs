@@ -61,6 +61,11 @@ impl State {
         State { synced: 0, last_sync: Instant::now() }
     }
 
+    /// Whether a client in WAITAOF waits for more than has been synced.
+    fn is_wanted(&self, aof: &Aof) -> bool {
+        aof.wanted.load(Ordering::Acquire) > self.synced
+    }
+
     /// Writes and syncs whatever is due. Returns the time until there is more to do, unless the thread is woken before.
     pub(super) fn round(&mut self, shared: &Shared) -> Option<Duration> {
         let aof = &shared.aof;
@@ -93,7 +98,8 @@ impl State {
         let is_uncounted =
             is_awaited && !aof.has_gaps() && written > aof.figures.synced.load(Ordering::Acquire);
         let is_new = written > self.synced || is_uncounted;
-        let due = is_awaited || (!spared && (always || (each_second && self.last_sync.elapsed() >= SECOND)));
+        let is_time = self.is_wanted(aof) || self.last_sync.elapsed() >= SECOND;
+        let due = is_awaited || (!spared && (always || (each_second && is_time)));
         if !always || spared {
             // Unless every write is synced, written data count as durable. After a failed write nobody waits for the
             // disk: the next writes are refused.
@@ -109,7 +115,6 @@ impl State {
                 let ms = self.last_sync.elapsed().as_millis() as u64;
                 aof.figures.longest_sync_ms.fetch_max(ms, Ordering::Relaxed);
             }
-            self.synced = written;
             match result {
                 Ok(()) => {
                     // After a failed write the writer's place is ahead of the file.
@@ -118,6 +123,11 @@ impl State {
                 }
                 Err(error) => sync_failed(shared, &file, written, &error, always),
             }
+            if self.is_wanted(aof) {
+                // A replica tells its master of the sync.
+                shared.replication.notify_one();
+            }
+            self.synced = written;
         }
         if at_switch {
             aof.take_switch(&file, written, failed);

@@ -80,6 +80,11 @@ impl Cx<'_> {
         self.engine.promoted();
     }
 
+    /// Asks the driver to bring the append-only file's next periodic sync forward.
+    pub(crate) fn hurry_fsync(&mut self) {
+        self.engine.figures.facts.persistence.file.sync_wanted = true;
+    }
+
     /// Acts on the `message` by which a Sentinel confirms a former master.
     pub(crate) fn confirm_master(&mut self, message: &[u8]) {
         self.engine.confirm_master(message);
