@@ -103,6 +103,22 @@ impl Engine {
         self.end_all_waits();
     }
 
+    /// Makes StackExchange.Redis reconnect to a node that has just been promoted. The library sends no write to a node
+    /// that it knows as a replica, even after MOVED, and by default asks for the role only once a minute.
+    pub(super) fn close_clients_that_remember_the_role(&mut self) {
+        let has_to_reconnect = |session: &&Session| {
+            // A subscriber would miss messages, so it stays. The library's own channel does not count.
+            let subscribes =
+                session.channels.iter().any(|name| !name.ends_with(b"__Booksleeve_MasterChanged"))
+                    || !session.patterns.is_empty()
+                    || !session.shard_channels.is_empty();
+            session.uses_library("SE.Redis") && !subscribes
+        };
+        let clients =
+            Vec::from_iter(self.clients.sessions.iter().filter(has_to_reconnect).map(|session| session.id));
+        clients.into_iter().for_each(|client| self.kill(client));
+    }
+
     /// Notes whether the demotion that is about to happen ends a Sentinel's handover.
     pub(super) fn note_demotion(&mut self) {
         if self.is_master() && self.clients.pauses.is_by_sentinel(self.running.now_ms) {
@@ -259,6 +275,23 @@ mod tests {
         }
         hand_over(&mut h, "sentinel-0123abcd-cmd");
         assert_eq!(h.run("EXEC"), format!("-{RECONNECT}\r\n"));
+    }
+
+    #[test]
+    fn a_promotion_closes_only_stackexchange_redis_and_none_of_its_subscribers() {
+        for (library, line, stays) in [
+            ("SE.Redis", "PING", false),
+            ("SE.Redis-DC", "SUBSCRIBE __Booksleeve_MasterChanged", false),
+            ("SE.Redis", "SUBSCRIBE __Booksleeve_MasterChanged news", true),
+            ("SE.Redis", "PSUBSCRIBE *", true),
+            ("Lettuce", "PING", true),
+        ] {
+            let mut h = Harness::new();
+            h.run(&format!("CLIENT SETINFO LIB-NAME {library}"));
+            h.run(line);
+            h.engine.close_clients_that_remember_the_role();
+            assert_eq!(h.engine.clients.sessions.get(h.client).is_some(), stays, "{library}: {line}");
+        }
     }
 
     #[test]

@@ -141,6 +141,10 @@ impl Engine {
         self.role = Role::Master;
         self.settings.config.replicaof = None;
         self.settle_stream();
+        // Sentinels close all clients of the node that they promote.
+        if self.cluster.is_some() {
+            self.close_clients_that_remember_the_role();
+        }
     }
 
     /// FAILOVER: holds writes back from now on, until a replica has taken over or the failover is given up.
