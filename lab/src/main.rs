@@ -96,7 +96,7 @@ enum Verb {
 enum BenchVerb {
     /// How long clients cannot write when the master or a replica fails, and what they lose.
     Failover(cli::bench_failover::FailoverArgs),
-    /// How much of an outage is the client library's, as installed and with the settings of docs/clients.md.
+    /// How much of an outage is the client library's, as installed and with short timeouts and pauses.
     ///
     /// All libraries write during the same failover. One that is not installed is named and left out.
     Clients(cli::bench_clients::ClientsArgs),

@@ -126,6 +126,13 @@ Sidekiq::CLI.instance.tap { |cli| cli.parse(['-r', './sidekiq.rb', '-c', '1']) }
 
 const RUST: &[Application] = &[("writes.rs", include_str!("../../rust/writes.rs"))];
 
+/// Stand-ins for the libraries that only Maven and NuGet have. The name chooses the library.
+const REPLAY: &str = include_str!("../../python/replays.py");
+const REPLAYS: &[Application] = &[("lettuce.py", REPLAY), ("stackexchange.py", REPLAY)];
+/// These two go on only with the nodes' help, which needs no setting.
+const REDISSON: &[Application] = &[("redisson.py", REPLAY)];
+const STACKEXCHANGE_UNCHECKED: &[Application] = &[("stackexchange_unchecked.py", REPLAY)];
+
 /// Builds the application in Rust, and returns its program.
 fn build_rust(folder: &Path) -> PathBuf {
     for name in ["Cargo.toml", "Cargo.lock"] {
@@ -175,9 +182,13 @@ impl Running {
     }
 
     fn acknowledged(&self) -> Vec<String> {
+        self.printed_after("ok ")
+    }
+
+    fn printed_after(&self, word: &str) -> Vec<String> {
         let log = fs::read_to_string(&self.log).unwrap();
         log.split_inclusive('\n')
-            .filter_map(|line| Some(line.strip_prefix("ok ")?.strip_suffix('\n')?.into()))
+            .filter_map(|line| Some(line.strip_prefix(word)?.strip_suffix('\n')?.into()))
             .collect()
     }
 }
@@ -242,6 +253,44 @@ async fn set_up(site: &mut Site, mode: &str, down_after: &str) {
         site.until(create.strip_prefix("sudo redoubtctl ").unwrap(), 0, "").await;
     }
     site.healthy().await;
+
+    // While an authority is replaced, the one that has signed the hosts' certificates may be the second in the file.
+    let other = site.scratch.path().join("other");
+    let line = ["init", "--mode", mode, "10.0.0.1", "10.0.0.2", "10.0.0.3", "--out", other.to_str().unwrap()];
+    crate::ctl(line).await.ends(0, &[]);
+    let files = [other, site.out()].map(|folder| folder.join("application/ca.crt"));
+    fs::write(&files[1], files.each_ref().map(|file| fs::read(file).unwrap()).concat()).unwrap();
+}
+
+fn host_of(site: &Site, node: &str) -> usize {
+    (0..3).find(|host| node.starts_with(&format!("{}:", site.net.host(*host).address))).unwrap()
+}
+
+/// Prints the longest pause of each replayed library after each fault, with `init`'s own failover timeout.
+async fn replay_each_fault(site: &mut Site, mode: &str) {
+    let is_cluster = mode == "cluster";
+    set_up(site, mode, "3s").await;
+    let mut applications = Vec::from_iter(REPLAYS.iter().map(|each| Running::start(site, *each)));
+    for fault in ["a switchover", "a lost host", "a kill"] {
+        site.healthy().await;
+        all_go_on(&mut applications, &format!("before {fault}")).await;
+        let before = Vec::from_iter(applications.iter().map(|each| each.printed_after("pause ").len()));
+        let old = master(site, is_cluster).await;
+        let host = host_of(site, &old);
+        match fault {
+            "a switchover" => drop(site.until(&format!("switchover --from {old} --yes"), 0, "").await),
+            "a lost host" => site.net.unplug(host).unwrap(),
+            _ => site.programs[&host].values().for_each(|program| program.signal(Signal::SIGKILL).unwrap()),
+        }
+        all_go_on(&mut applications, &format!("after {fault}")).await;
+        for (application, before) in applications.iter().zip(before) {
+            let pauses = application.printed_after("pause ");
+            let longest_ms = pauses[before..].iter().map(|ms| ms.parse::<u64>().unwrap()).max().unwrap();
+            println!("{mode}: {} pauses for {longest_ms} ms after {fault}", application.name);
+        }
+        site.net.plug(host).unwrap();
+    }
+    all_is_kept(site, &applications, &master(site, is_cluster).await, true).await;
 }
 
 async fn go_through_a_switchover_and_a_kill(site: &mut Site, mode: &str, applications: &[&[Application]]) {
@@ -273,7 +322,7 @@ async fn go_through_a_switchover_and(
     }
 
     site.healthy().await;
-    let host = (0..3).find(|host| second.starts_with(&format!("{}:", site.net.host(*host).address))).unwrap();
+    let host = host_of(site, &second);
     site.programs[&host].values().for_each(|program| program.signal(signal).unwrap());
     let third = master(site, is_cluster).await;
     all_go_on(&mut applications, &format!("after {signal}")).await;
@@ -302,14 +351,40 @@ fn refusals(site: &Site) -> Vec<String> {
 #[test]
 fn with_netns_with_python_with_node_js_under_sentinels() {
     on_a_site("setup::libraries::with_netns_with_python_with_node_js_under_sentinels", async |site| {
-        go_through_a_switchover_and_a_kill(site, "sentinel", &[PYTHON_AND_NODE_JS, CELERY]).await;
+        go_through_a_switchover_and_a_kill(
+            site,
+            "sentinel",
+            &[PYTHON_AND_NODE_JS, CELERY, REPLAYS, REDISSON],
+        )
+        .await;
     });
 }
 
 #[test]
 fn with_netns_with_python_with_node_js_in_a_cluster() {
     on_a_site("setup::libraries::with_netns_with_python_with_node_js_in_a_cluster", async |site| {
-        go_through_a_switchover_and_a_kill(site, "cluster", &[PYTHON_AND_NODE_JS]).await;
+        go_through_a_switchover_and_a_kill(
+            site,
+            "cluster",
+            &[PYTHON_AND_NODE_JS, REPLAYS, STACKEXCHANGE_UNCHECKED],
+        )
+        .await;
+    });
+}
+
+#[test]
+#[ignore = "waits for many timeouts"]
+fn with_netns_with_python_replays_under_sentinels() {
+    on_a_site("setup::libraries::with_netns_with_python_replays_under_sentinels", async |site| {
+        replay_each_fault(site, "sentinel").await;
+    });
+}
+
+#[test]
+#[ignore = "waits for many timeouts"]
+fn with_netns_with_python_replays_in_a_cluster() {
+    on_a_site("setup::libraries::with_netns_with_python_replays_in_a_cluster", async |site| {
+        replay_each_fault(site, "cluster").await;
     });
 }
 

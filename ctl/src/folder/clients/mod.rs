@@ -18,13 +18,16 @@ macro_rules! templates {
     ($($name:literal),*) => { [$(($name, include_str!(concat!($name, ".in")))),*] };
 }
 
-const FOR_BOTH_MODES: [(&str, &str); 10] = templates![
+const FOR_BOTH_MODES: [(&str, &str); 13] = templates![
     "urls.env",
     "redis_py.py",
     "ioredis.js",
     "node_redis.js",
     "go_redis.go",
     "Redoubt.java",
+    "RedoubtLettuce.java",
+    "RedoubtSpring.java",
+    "Redoubt.cs",
     "redis_rb.rb",
     "phpredis.php",
     "redis_rs.rs",
@@ -129,5 +132,23 @@ impl Filler<'_> {
         let login =
             self.0.passwords.as_ref().map(|passwords| format!("application:{}@", passwords.application));
         format!("{}://{}{address}", self.value("scheme"), login.unwrap_or_default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The tests that run the other files give them two authorities.
+    #[test]
+    fn the_files_that_no_test_runs_read_all_authorities() {
+        for (name, call) in [
+            ("Redoubt.java", ".generateCertificates("),
+            ("RedoubtLettuce.java", ".trustManager("),
+            ("Redoubt.cs", ".ImportFromPemFile("),
+            ("go_redis.go", ".AppendCertsFromPEM("),
+        ] {
+            assert!(FOR_BOTH_MODES.iter().any(|(file, text)| *file == name && text.contains(call)), "{name}");
+        }
     }
 }

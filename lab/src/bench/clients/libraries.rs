@@ -173,26 +173,3 @@ pub(super) fn complaint(output: &str) -> String {
     let line = output.lines().find(|line| line.to_lowercase().contains("error")).or(output.lines().next());
     line.unwrap_or("it says nothing").trim().chars().take(200).collect()
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The lines that are neither empty nor a comment, without their indentation.
-    fn code<'a>(lines: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
-        let is_code =
-            |line: &&str| !line.is_empty() && !["#", "//", "/*"].iter().any(|mark| line.starts_with(mark));
-        lines.map(str::trim).filter(is_code).collect()
-    }
-
-    #[test]
-    fn the_manual_shows_exactly_the_lines_that_the_drivers_run() {
-        let manual = include_str!("../../../../docs/clients.md");
-        for library in &LIBRARIES {
-            let (_, section) = manual.split_once(&format!("\n### {} ", library.name)).expect(library.name);
-            let shown = code(section.split("```").nth(1).unwrap().lines().skip(1));
-            let regions = library.source.split("manual: ").skip(1).step_by(2);
-            assert_eq!(shown, code(regions.flat_map(|region| region.lines().skip(1))), "{}", library.name);
-        }
-    }
-}

@@ -1,8 +1,7 @@
 //! `redoubt-lab bench clients`: how much of an outage is the client library's.
 //!
 //! Each library has a driver, a small application in its language. All drivers write during the same failover, each once
-//! as installed and once with the settings that `docs/clients.md` recommends. A test compares that page with the marked
-//! lines of the drivers.
+//! as installed and once with short timeouts and pauses, as `docs/clients.md` recommends.
 //!
 //! Without arguments, a driver prints its library's version. As `DRIVER sentinel-installed KEY PORT...`, it pushes 1, 2, 3
 //! and so on onto a list, with pauses of 10 ms, until it is killed. For each write it prints one line:

@@ -33,11 +33,9 @@ fn version() -> Option<&'static str> {
 }
 
 async fn through_sentinels(urls: Vec<String>, key: &str, recommended: bool) -> RedisResult<()> {
-    // manual: begin
     let mut sentinels =
         SentinelClient::build(urls, String::from("mymaster"), None, SentinelServerType::Master)?;
     let config = AsyncConnectionConfig::new().set_connection_timeout(Some(Duration::from_millis(500)));
-    // manual: end
     let config = if recommended { config } else { AsyncConnectionConfig::new() };
     reconnecting(key, async || sentinels.get_async_connection_with_config(&config).await).await
 }
@@ -47,7 +45,6 @@ async fn in_a_cluster(urls: Vec<String>, key: &str, recommended: bool) -> RedisR
         let mut connection = ClusterClient::new(urls)?.get_async_connection().await?;
         return repeat(async |number| connection.rpush(key, number).await).await;
     }
-    // manual: begin
     let limit = Duration::from_millis(500);
     let cluster = ClusterClient::builder(urls)
         .connection_timeout(limit)
@@ -55,7 +52,6 @@ async fn in_a_cluster(urls: Vec<String>, key: &str, recommended: bool) -> RedisR
         .min_retry_wait(10)
         .max_retry_wait(100)
         .build()?;
-    // manual: end
     reconnecting(key, async || cluster.get_async_connection().await).await
 }
 

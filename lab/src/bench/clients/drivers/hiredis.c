@@ -9,14 +9,12 @@
 #include <sys/time.h>
 #include <unistd.h>
 
-/* manual: begin */
 static redisContext *connect_quickly(const char *host, int port) {
     struct timeval limit = {0, 500000};
     redisContext *client = redisConnectWithTimeout(host, port, limit);
     if (client && !client->err) redisSetTimeout(client, limit);
     return client;
 }
-/* manual: end */
 
 static redisContext *(*dial)(const char *host, int port);
 

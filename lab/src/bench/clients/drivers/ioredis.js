@@ -11,7 +11,6 @@ require("./application.js")("ioredis", {
   "sentinel-installed": (addresses) => writer(new Redis({ name: "mymaster", sentinels: addresses })),
   "cluster-installed": (addresses) => writer(new Redis.Cluster(addresses)),
   "sentinel-recommended": (addresses) => {
-    // manual: begin
     const client = new Redis({
       name: "mymaster",
       sentinels: addresses,
@@ -21,16 +20,13 @@ require("./application.js")("ioredis", {
       retryStrategy: (attempt) => Math.min(10 * attempt, 100),
       reconnectOnError: (error) => error.message.startsWith("READONLY"),
     });
-    // manual: end
     return writer(client);
   },
   "cluster-recommended": (addresses) => {
-    // manual: begin
     const client = new Redis.Cluster(addresses, {
       slotsRefreshTimeout: 500,
       redisOptions: { connectTimeout: 500, socketTimeout: 500 },
     });
-    // manual: end
     return writer(client);
   },
 });

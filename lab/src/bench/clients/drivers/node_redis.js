@@ -11,18 +11,15 @@ require("./application.js")("redis", {
   "sentinel-installed": (addresses) => writer(createSentinel({ name: "mymaster", sentinelRootNodes: addresses })),
   "cluster-installed": (addresses) => writer(createCluster({ rootNodes: addresses.map((socket) => ({ socket })) })),
   "sentinel-recommended": (addresses) => {
-    // manual: begin
     const client = createSentinel({
       name: "mymaster",
       sentinelRootNodes: addresses,
       sentinelClientOptions: { socket: { connectTimeout: 500 } },
       nodeClientOptions: { socket: { connectTimeout: 500 } },
     });
-    // manual: end
     return writer(client);
   },
   "cluster-recommended": (addresses) => {
-    // manual: begin
     const client = createCluster({
       rootNodes: addresses.map((socket) => ({ socket })),
       topologyRefreshOnReconnectionAttemptStrategy: 1,
@@ -32,7 +29,6 @@ require("./application.js")("redis", {
         socket: { connectTimeout: 500, socketTimeout: 500, reconnectStrategy: (attempt) => Math.min(10 * attempt, 100) },
       },
     });
-    // manual: end
     return writer(client);
   },
 });

@@ -9,7 +9,6 @@ if ($argc == 1) {
 [, $variant, $key] = $argv;
 $addresses = array_map(fn ($port) => ['127.0.0.1', (int) $port], array_slice($argv, 3));
 
-// manual: begin
 function master(array $addresses, float $timeout = 0.5): Redis
 {
     foreach ($addresses as [$host, $port]) {
@@ -34,7 +33,6 @@ function cluster(array $addresses, float $timeout = 0.5): RedisCluster
 {
     return new RedisCluster(null, array_map(fn ($each) => implode(':', $each), $addresses), $timeout, $timeout);
 }
-// manual: end
 
 for ($number = 1; ; $number++) {
     try {

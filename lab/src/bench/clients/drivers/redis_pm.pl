@@ -18,13 +18,11 @@ my $client;
 if ($variant eq 'sentinel-installed') {
     $client = Redis->new(sentinels => \@addresses, service => 'mymaster');
 } else {
-    # manual: begin
     $client = Redis->new(
         sentinels => \@addresses, service => 'mymaster', no_sentinels_list_update => 1,
         reconnect => 5, every => 50_000,
         cnx_timeout => 0.5, read_timeout => 0.5, write_timeout => 0.5,
     );
-    # manual: end
 }
 
 for (my $number = 1; ; $number++) {

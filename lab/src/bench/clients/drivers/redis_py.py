@@ -17,21 +17,15 @@ if variant == "sentinel-installed":
 elif variant == "cluster-installed":
     client = redis.RedisCluster(startup_nodes=[redis.cluster.ClusterNode(*each) for each in addresses])
 else:
-    # manual: begin
     from redis.backoff import NoBackoff
     from redis.retry import Retry
 
     quick = dict(socket_timeout=0.5, socket_connect_timeout=0.5, retry=Retry(NoBackoff(), 0))
-    # manual: end
     if variant == "sentinel-recommended":
-        # manual: begin
         client = redis.Sentinel(addresses, sentinel_kwargs=quick).master_for("mymaster", **quick)
-        # manual: end
     else:
-        # manual: begin
         nodes = [redis.cluster.ClusterNode(host, port) for host, port in addresses]
         client = redis.RedisCluster(startup_nodes=nodes, **quick)
-        # manual: end
 
 for number in itertools.count(1):
     try:

@@ -16,13 +16,9 @@ when "sentinel-installed"
 when "cluster-installed"
   client = Redis.new(cluster: addresses)
 when "sentinel-recommended"
-  # manual: begin
   client = Redis.new(url: "redis://mymaster", sentinels: addresses, timeout: 0.5, reconnect_attempts: 0)
-  # manual: end
 when "cluster-recommended"
-  # manual: begin
   connect = -> { Redis.new(cluster: addresses.shuffle, timeout: 0.5, reconnect_attempts: 0) }
-  # manual: end
 end
 
 1.step do |number|
