@@ -217,6 +217,8 @@ class Redisson(Lettuce):
     def write(self, number):
         super().write(number)
         replicas = re.search(r"connected_slaves:(\d+)", self.link("INFO", "replication"))[1]
+        if replicas == "0":
+            raise Refused("there is no replica to wait for")
         # With one sync a second, the later of these waits could not succeed.
         for _ in range(3):
             self.link("EVAL", "return redis.call('INCR', KEYS[1])", 1, "{k}lock")

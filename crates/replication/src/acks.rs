@@ -121,3 +121,38 @@ impl Feed {
         self.distinct_replicas().filter(lags).map(describe).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use rand::SeedableRng;
+    use rand::rngs::StdRng;
+
+    use crate::link::{LinkConfig, LinkOutput};
+    use crate::role::{Directives, Input, Replication};
+
+    fn sends(replica: &mut Replication, word: &str) -> bool {
+        let outputs = Vec::from_iter(std::iter::from_fn(|| replica.poll_output(None)));
+        outputs.iter().any(|output| matches!(output, LinkOutput::Send(bytes) if String::from_utf8_lossy(bytes).contains(word)))
+    }
+
+    #[test]
+    fn a_replica_reports_its_syncs_at_once_while_the_master_waits_for_them() {
+        let mut replica = Replication::new(0, Directives::default(), StdRng::seed_from_u64(1));
+        replica.follow(0, LinkConfig::default());
+        replica.handle(0, Input::Connected);
+        while !sends(&mut replica, "PSYNC") {
+            assert_eq!(replica.handle_master_bytes(0, &mut &b"+OK\r\n"[..]), None);
+        }
+        let snapshot = format!("+FULLRESYNC {} 100\r\n$3\r\nabc", "a".repeat(40));
+        let mut input = snapshot.as_bytes();
+        while replica.handle_master_bytes(0, &mut input).is_some() {}
+        assert!(replica.load_succeeded(0, 0));
+        while replica.poll_output(None).is_some() {}
+
+        replica.report_fsyncs();
+        for (offset, is_reported) in [(90, true), (90, false), (100, true), (110, false)] {
+            replica.set_fsynced(Some(offset));
+            assert_eq!(sends(&mut replica, "FACK"), is_reported, "{offset}");
+        }
+    }
+}

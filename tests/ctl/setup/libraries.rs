@@ -130,7 +130,7 @@ const RUST: &[Application] = &[("writes.rs", include_str!("../../rust/writes.rs"
 const REPLAY: &str = include_str!("../../python/replays.py");
 const REPLAYS: &[Application] = &[("lettuce.py", REPLAY), ("stackexchange.py", REPLAY)];
 /// These two go on only with the nodes' help, which needs no setting.
-const REDISSON: &[Application] = &[("redisson.py", REPLAY)];
+const REDISSON: Application = ("redisson.py", REPLAY);
 const STACKEXCHANGE_UNCHECKED: &[Application] = &[("stackexchange_unchecked.py", REPLAY)];
 
 /// Builds the application in Rust, and returns its program.
@@ -270,6 +270,7 @@ fn host_of(site: &Site, node: &str) -> usize {
 async fn replay_each_fault(site: &mut Site, mode: &str) {
     let is_cluster = mode == "cluster";
     set_up(site, mode, "3s").await;
+    all_go_on(&mut [Running::start(site, REDISSON)], "at first").await;
     let mut applications = Vec::from_iter(REPLAYS.iter().map(|each| Running::start(site, *each)));
     for fault in ["a switchover", "a lost host", "a kill"] {
         site.healthy().await;
@@ -351,12 +352,7 @@ fn refusals(site: &Site) -> Vec<String> {
 #[test]
 fn with_netns_with_python_with_node_js_under_sentinels() {
     on_a_site("setup::libraries::with_netns_with_python_with_node_js_under_sentinels", async |site| {
-        go_through_a_switchover_and_a_kill(
-            site,
-            "sentinel",
-            &[PYTHON_AND_NODE_JS, CELERY, REPLAYS, REDISSON],
-        )
-        .await;
+        go_through_a_switchover_and_a_kill(site, "sentinel", &[PYTHON_AND_NODE_JS, CELERY, REPLAYS]).await;
     });
 }
 

@@ -3,6 +3,8 @@
 use std::os::fd::OwnedFd;
 use std::task::{Context, Waker};
 
+use redoubt_wire::resp::reply::{Protocol, Reply};
+
 use super::tests::{files, run};
 use super::thread::State;
 use super::*;
@@ -192,6 +194,29 @@ fn a_sync_that_fails_for_an_import_ends_it_and_has_the_file_rewritten() {
     node.step();
     assert_eq!(node.stage.shared.sync_imports(), Ok(()));
     assert_eq!(node.restarted("GET n"), "$1\r\n1\r\n");
+}
+
+#[test]
+fn waitaof_brings_the_periodic_sync_forward() {
+    for (appendfsync, syncs) in [(AppendFsync::EverySec, true), (AppendFsync::No, false)] {
+        let mut node = Node::new(appendfsync);
+        let end = {
+            let mut core = node.stage.shared.lock();
+            let (client, _) = core.connect("/other:0", "/node:0", -1, clock::unix_ms());
+            for line in ["SET k v", "WAITAOF 1 0 0"] {
+                let mut batch = core.engine.begin(client, clock::unix_ms()).expect("it is connected");
+                batch.execute(
+                    &Vec::from_iter(line.split(' ').map(str::as_bytes)),
+                    &mut Reply::new(Protocol::Resp2),
+                );
+                drop(batch);
+                let _ = node.stage.shared.deliver(&mut core);
+            }
+            core.engine.replication.feed.stream().end()
+        };
+        node.step();
+        assert_eq!(node.stage.shared.aof.figures.synced.load(Ordering::Acquire) >= end, syncs);
+    }
 }
 
 #[test]
