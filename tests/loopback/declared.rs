@@ -442,6 +442,27 @@ async fn the_stored_state_of_a_pod_stops_it_in_another_namespace() {
         }
         fs::write(member.server.dir().join(name), state).unwrap();
         write(&member.scratch, "declared.conf", &declared);
-        member.run(&member.file, &[], 1, "is a copy from redoubt in the namespace shop");
+        member.run(&member.file, &[], 1, "is a copy from redoubt in shop.svc");
+    }
+}
+
+#[tokio::test]
+async fn a_copy_from_before_a_change_of_passwords_stops_and_starts_apart_without_kept_addresses() {
+    let original = Member::start(NODE, "", &[]).await;
+    original
+        .order(&[
+            "CONFIG SET replica-announce-ip 127.0.0.9 hz 30",
+            "CONFIG REWRITE",
+            "CONFIG SET requirepass new",
+        ])
+        .await;
+    let mut copy = Member::start(NODE, "", &[]).await;
+    copy.server.kill().unwrap();
+    fs::copy(original.server.dir().join("dump.rdb.state"), copy.server.dir().join("dump.rdb.state")).unwrap();
+    copy.run(&copy.file, &[], 1, "is a copy");
+    copy.restart("start-apart drill").await;
+    assert_eq!(copy.field("config_differs").await, "hz");
+    for member in [copy, Member::start(SENTINEL, "start-apart drill", &[]).await] {
+        assert_eq!(member.reload("").await["config_awaits_restart"], "");
     }
 }

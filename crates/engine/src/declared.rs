@@ -8,10 +8,11 @@ use crate::config::Config;
 use crate::error::{CommandError, Handled};
 
 impl Config {
-    /// The values that can be declared: all but the role.
+    /// The values that can be declared: all but the role, and `start-apart`, which means nothing to a running node.
     pub fn settings(&self) -> Values {
         let mut values = self.values();
         values.remove("replicaof");
+        values.remove("start-apart");
         values
     }
 }

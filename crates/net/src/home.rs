@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs, UdpSocket};
 use std::time::Duration;
 
 use redoubt_wire::directives::Directive;
-use redoubt_wire::directives::declared::home::{Answer, Home, Verdict, login_mark};
+use redoubt_wire::directives::declared::home::{Answer, Home, Verdict, has_addresses, login_mark};
 use redoubt_wire::directives::declared::{Store, Stored};
 use redoubt_wire::resp::value::Value;
 
@@ -19,6 +19,9 @@ use crate::values::Limits;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest wait for each reply of a server that listens there.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The errors of a server that hangs or ends, as opposed to one with another protocol or certificate.
+const NO_REPLY: [ErrorKind; 4] =
+    [ErrorKind::TimedOut, ErrorKind::ConnectionReset, ErrorKind::BrokenPipe, ErrorKind::UnexpectedEof];
 const LONGEST_REPLY_BYTES: usize = 4096;
 
 /// How a member asks another of its kind for its id.
@@ -50,12 +53,13 @@ pub fn settle(
     mut here: Home,
     former: Home,
     question: Question<'_>,
+    warnings: &mut Vec<String>,
 ) -> Result<bool, String> {
     here.login = login_mark(question.password.unwrap_or_default());
     let mut is_silent = false;
     let verdict = here.judge(&former, || {
         let answer = question.ask(&former);
-        is_silent = answer.as_ref().is_err_and(|error| error.kind() == ErrorKind::TimedOut);
+        is_silent = answer.as_ref().is_err_and(|error| NO_REPLY.contains(&error.kind()));
         answer.unwrap_or(Answer::Unknown)
     });
     // An original that hangs is the one whose place a copy would take at once.
@@ -67,7 +71,7 @@ pub fn settle(
     }
     match verdict {
         Verdict::Copy => {
-            let refusal = former.refusal(&store.path);
+            let refusal = former.refusal(&here, &store.path);
             stored.ledger.home = Some(Home { is_copy: true, ..former });
             let text = stored.ledger.text(stored.state.iter().map(Directive::to_line));
             store.write(&text).map_err(|error| format!("{refusal}\n{error}"))?;
@@ -79,11 +83,15 @@ pub fn settle(
                     "This copy cannot start apart, since its configuration still names {shared}, which is the original's. Give the copy addresses of its own in all its files."
                 ));
             }
+            stored.ledger.forget(has_addresses);
         }
         // A clone that still has the original's `bind` is about to fail, and must not use up its name.
         Verdict::Own if is_missing(&here.host) => {
             (here.apart, here.addresses) = (former.apart, former.addresses)
         }
+        Verdict::Own if !here.apart.is_empty() && here.apart != former.apart => warnings.push(
+            "'start-apart' has no effect, since this state was last used under the same name or address. If it is a copy, stop it, copy the original's folders again, and start them elsewhere with that directive.".into(),
+        ),
         Verdict::Own => {}
     }
     stored.ledger.home = Some(here);
@@ -111,14 +119,12 @@ impl Question<'_> {
         let mut connection = Connection::open([address], REPLY_TIMEOUT, limits, tls.as_ref())?;
         if let Some(password) = self.password {
             connection.send(&[b"AUTH", self.user.unwrap_or("default").as_bytes(), password])?;
-            let is_refused = connection.receive()?.error_text().is_some();
-            if is_refused && tls.is_some() {
-                return Ok(Answer::NewPassword);
-            }
+            connection.receive()?;
         }
         connection.send(&self.command)?;
         Ok(match connection.receive()? {
             Value::Bulk(id) => Answer::Id(String::from_utf8_lossy(&id).into_owned()),
+            Value::Error(text) if text.starts_with(b"NOAUTH") => Answer::NewPassword,
             _ => Answer::Unknown,
         })
     }

@@ -19,7 +19,7 @@ pub fn stored_self(config: &Config) -> Option<NodeLine> {
     NodesConf::parse(&String::from_utf8_lossy(&bytes), config.tls_cluster).ok()?.myself().cloned()
 }
 
-/// Rewrites both files. Returns whether the node has a cluster.
+/// Rewrites both files. Returns whether there was an original to forget.
 pub fn forget_original(config: &Config) -> Result<bool, String> {
     let file = NodesFile::open(&config.dir.join(&config.cluster_config_file))?;
     // The node's history is not open yet. A damaged file is kept, and `status` reports it.
@@ -28,12 +28,16 @@ pub fn forget_original(config: &Config) -> Result<bool, String> {
     let Some(mut conf) = file.read_nodes(config.tls_cluster, super::has_data(config), &history)? else {
         return Ok(false);
     };
-    if conf.nodes.len() > 1 && config.cluster_seeds.is_empty() {
-        return Err("This copy cannot start apart, since its nodes would not find each other. Give each of them 'cluster-seeds HOST:PORT ...' with the copy's own addresses.".into());
-    }
     let rename = |id: NodeId| {
         NodeId::parse(id_apart(id.as_str(), &config.start_apart).as_bytes()).expect("an id keeps its form")
     };
+    // The node has started apart before, and has lost the note of that with its state file.
+    if conf.nodes.iter().any(|node| rename(node.id) == node.id) {
+        return Ok(false);
+    }
+    if conf.nodes.len() > 1 && config.cluster_seeds.is_empty() {
+        return Err("This copy cannot start apart, since its nodes would not find each other. Give each of them 'cluster-seeds HOST:PORT ...' with the copy's own addresses.".into());
+    }
     conf.nodes.retain(|node| !node.flags.any(Flags::HANDSHAKE));
     for node in &mut conf.nodes {
         (node.id, node.master) = (rename(node.id), node.master.map(rename));

@@ -185,7 +185,7 @@ directives! {
     "runtime-dir" [IMMUTABLE] runtime_dir: Option<PathBuf> = None, Text;
     /// With `yes`, the node reloads its configuration file on SIGHUP and never writes that file. The node saves its role and run-time changes in `dir`. Redoubt's own.
     "config-read-only" [IMMUTABLE] config_read_only: bool = false, YesNo;
-    /// Name under which a copy of a deployment's data folders becomes a deployment of its own. Each name acts once, and only on state from elsewhere. Sentinels take it too. Redoubt's own.
+    /// Name under which a copy of a deployment's data folders becomes a deployment of its own. Each name acts once, and not at the address where the folders were last used. Sentinels take it too. Redoubt's own.
     "start-apart" [IMMUTABLE] start_apart: String = String::new(), Text;
     /// Keeps transparent huge pages away from this process. With them it holds some megabytes more, but ends much sooner
     /// when it is killed.

@@ -11,8 +11,9 @@ use redoubt_wire::directives::declared::{Store, Stored};
 use crate::cluster::apart;
 use crate::process::network;
 
-/// Stops a copy, or sets it apart. `config` is the declared one. Returns a line for the log.
-pub(super) fn check(config: &Config, store: &Store, stored: &mut Stored) -> Result<Option<String>, String> {
+/// Stops a copy, or sets it apart. `config` is the declared one. Returns lines for the log.
+pub(super) fn check(config: &Config, store: &Store, stored: &mut Stored) -> Result<Vec<String>, String> {
+    let mut warnings = Vec::new();
     let announced = match config.cluster_enabled {
         true if config.cluster_announce_hostname.is_empty() => &config.cluster_announce_ip,
         true => &config.cluster_announce_hostname,
@@ -36,24 +37,26 @@ pub(super) fn check(config: &Config, store: &Store, stored: &mut Stored) -> Resu
     }
     let tls = if config.tls_replication { network::read_certificates(config) } else { Ok(None) };
     // The start reports files that cannot be read, and the home stays as it is.
-    let Ok(tls) = tls else { return Ok(None) };
+    let Ok(tls) = tls else { return Ok(warnings) };
     let question = Question {
         tls,
         user: config.masteruser.as_deref(),
         password: config.masterauth.as_ref().map(|password| password.0.as_slice()),
         command: ["REPLCONF", "member-id"],
     };
-    if !settle(store, stored, here, former, question)? {
-        return Ok(None);
+    if !settle(store, stored, here, former, question, &mut warnings)? {
+        return Ok(warnings);
     }
     if config.cluster_enabled && !apart::forget_original(config)? {
-        return Ok(None);
+        return Ok(warnings);
     }
     stored.state.retain(|line| line.name != "replicaof");
     if let Some(home) = &mut stored.ledger.home {
         home.id = id_apart(&home.id, &home.apart);
     }
-    Ok(Some("This copy starts apart: it keeps its data, and has forgotten the original's members".into()))
+    warnings
+        .push("This copy starts apart: it keeps its data, and has forgotten the original's members".into());
+    Ok(warnings)
 }
 
 /// The home of state that has no note, as far as its addresses tell.

@@ -16,12 +16,13 @@ use crate::core::insync::NO_PORT;
 use crate::driver::settings::Settings;
 use crate::program::executable;
 
-/// Stops a copy, or sets it apart. Returns a line for the log.
+/// Stops a copy, or sets it apart. Returns lines for the log.
 pub(super) fn check(
     directives: &[Directive],
     store: &Store,
     stored: &mut Stored,
-) -> Result<Option<String>, String> {
+) -> Result<Vec<String>, String> {
+    let mut warnings = Vec::new();
     let (mut declared, mut remembered) = (Config::new(executable), Config::new(executable));
     let settings = Settings::load(directives, &mut declared).map_err(|error| error.to_string())?;
     Settings::load(&stored.state, &mut remembered).map_err(|error| error.to_string())?;
@@ -46,7 +47,7 @@ pub(super) fn check(
     former.addresses.dedup();
     // The start reports files that cannot be read, and the home stays as it is.
     let Ok(tls) = (if network.tls_replication { network.read_files() } else { Ok(None) }) else {
-        return Ok(None);
+        return Ok(warnings);
     };
     let (user, password) = match &globals.sentinel_pass {
         Some(password) => (globals.sentinel_user.as_deref(), Some(password)),
@@ -54,17 +55,15 @@ pub(super) fn check(
     };
     let question =
         Question { tls, user, password: password.map(String::as_bytes), command: ["SENTINEL", "MYID"] };
-    if !settle(store, stored, here, former, question)? {
-        return Ok(None);
+    if !settle(store, stored, here, former, question, &mut warnings)? {
+        return Ok(warnings);
     }
     let lines = state_apart(&settings.start_apart, &declared, &remembered);
     stored.state = directives_of(lines.into_iter().map(|line| line.text), &store.path);
     let is_undeclared = |name: &str| !declared.masters.iter().any(|master| master.cfg.name == name);
-    stored.ledger.forget(|key| {
-        let has_addresses = key.starts_with("sentinel node ") || key.starts_with("sentinel vip ");
-        has_addresses || master_in(key).is_some_and(is_undeclared)
-    });
-    Ok(Some("This copy starts apart: it has forgotten the original's members".into()))
+    stored.ledger.forget(|key| master_in(key).is_some_and(is_undeclared));
+    warnings.push("This copy starts apart: it has forgotten the original's members".into());
+    Ok(warnings)
 }
 
 fn nodes_of(master: &MasterEntry) -> impl Iterator<Item = (&String, u16)> {

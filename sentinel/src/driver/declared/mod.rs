@@ -70,6 +70,8 @@ impl Declaration {
         for line in self.directives.iter().filter(|line| !can_change(&line.name)) {
             values.entry(line.name.clone()).or_default().push(line.to_line());
         }
+        // A running Sentinel is no copy, so a change of this line needs no restart.
+        values.remove("start-apart");
         values
     }
 }
@@ -160,14 +162,14 @@ impl Declared {
         sources: Sources,
     ) -> Result<(Declared, Vec<String>), String> {
         let (store, mut stored) = Store::open(path(), can_start_anew(directives))?;
-        let apart = home::check(directives, &store, &mut stored)?;
+        let warnings = home::check(directives, &store, &mut stored)?;
         let mut dormant = stored.state.clone();
         let (ledger, note) = overlay(directives, stored)?;
         dormant.retain(|line| quorum_key_of(line).is_some_and(|key| ledger.wanted(&key).is_empty()));
         let damaged_files = damaged::Tally::default();
         Ok((
             Declared { store, ledger, sources, dormant, signals: 0, damaged_files },
-            apart.into_iter().chain(note).collect(),
+            warnings.into_iter().chain(note).collect(),
         ))
     }
 

@@ -166,6 +166,12 @@ fn with_netns_a_copy_of_a_cluster_stops_and_starts_apart() {
         site.stops(5, &site.names(), "'cluster-seeds HOST:PORT ...'").await;
         site.edit_copies(|text| text + SEEDS);
         site.copies_run_apart().await;
+        // A node that has lost its note, and has no address to go by, keeps its cluster. So it needs no seeds.
+        site.programs.remove(&5);
+        fs::remove_file(site.volume(5).join(NODE).join("dump.rdb.state")).unwrap();
+        site.edit(5, NODE, |text| text.replace(SEEDS, "cluster-announce-ip 10.0.0.6\n"));
+        site.boot(5);
+        site.shows(&node(5), "CLUSTER INFO", "cluster_state:ok").await;
     });
 }
 

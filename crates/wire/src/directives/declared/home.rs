@@ -1,7 +1,7 @@
 //! The note of where a member's state belongs, and the rules that tell a copy of a member from one that has moved. No I/O.
 //!
 //! A copy has the original's ids and knows its addresses, so it would join it. A member that starts away from its *home* is
-//! a copy if it is a pod of another release, or if it still runs at home too. Otherwise its address has merely changed.
+//! a copy if it is another pod of the chart, or if it still runs at home too. Otherwise its address has merely changed.
 //! With a new name in `start-apart`, it forgets the original instead, and takes new ids.
 
 use std::net::IpAddr;
@@ -43,7 +43,7 @@ pub enum Answer {
     Nobody,
     /// A server listens, and tells no id.
     Unknown,
-    /// A server with a certificate of the deployment refuses the password.
+    /// A server refuses the password. It may be the original after a change, and the bus of a cluster needs no password.
     NewPassword,
     /// A server has this id.
     Id(String),
@@ -65,18 +65,36 @@ pub fn own_host(announced: &str, source: Option<IpAddr>, bind: &[String]) -> Str
     if release_of(announced).is_some() {
         return announced.into();
     }
-    let bound = source.into_iter().chain(bind.iter().filter_map(|address| address.parse().ok()));
-    match bound.filter(|ip| !ip.is_unspecified()).min_by_key(IpAddr::is_loopback) {
-        Some(ip) => ip.to_string(),
-        None => announced.into(),
-    }
+    let mut bound = bind.iter().filter_map(|address| address.parse::<IpAddr>().ok());
+    let outward = source.or(bound.clone().find(|ip| !ip.is_unspecified() && !ip.is_loopback()));
+    let is_loopback =
+        |address: &String| address.trim_start_matches('-').parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    let stays_inside = announced.is_empty() && bind.iter().all(is_loopback);
+    let own = if stays_inside { outward.or(bound.next()) } else { outward };
+    own.map_or(announced.into(), |ip| ip.to_string())
 }
 
-/// The StatefulSet and the namespace in the name of one of the chart's pods, such as `redoubt-0.shop.svc.cluster.local`.
+/// Whether a setting may hold addresses, which a copy must not take over from its original's kept changes.
+pub fn has_addresses(key: &str) -> bool {
+    let starts = [
+        "bind",
+        "replica-announce-",
+        "cluster-announce-",
+        "cluster-seeds",
+        "sentinel announce-ip",
+        "sentinel announce-port",
+        "sentinel node ",
+        "sentinel vip ",
+    ];
+    starts.iter().any(|start| key.starts_with(start))
+}
+
+/// The StatefulSet and the domain in the name of one of the chart's pods, such as `redoubt-0.shop.svc.cluster.local`.
 pub fn release_of(host: &str) -> Option<(&str, &str)> {
-    let [pod, namespace, "svc", ..] = Vec::from_iter(host.split('.'))[..] else { return None };
+    let (pod, domain) = host.split_once('.')?;
     let (set, ordinal) = pod.rsplit_once('-')?;
-    ordinal.parse::<u32>().is_ok().then_some((set, namespace))
+    let is_pod = ordinal.parse::<u32>().is_ok() && domain.split('.').nth(1) == Some("svc");
+    is_pod.then_some((set, domain))
 }
 
 /// A digest that shows a change of the password, and is too short to give it away.
@@ -105,12 +123,13 @@ impl Home {
     /// Judges a start here on the state of `former`. `ask` is called only if the address has changed.
     pub fn judge(&self, former: &Home, ask: impl FnOnce() -> Answer) -> Verdict {
         let releases = release_of(&self.host).zip(release_of(&former.host));
-        let is_at_home = match releases {
-            Some((now, then)) => now == then,
-            None => !self.host.is_empty() && (&self.host, self.port) == (&former.host, former.port),
-        };
-        if is_at_home {
+        if !self.host.is_empty() && (&self.host, self.port) == (&former.host, former.port) {
             return Verdict::Own;
+        }
+        if releases.is_some_and(|(now, then)| now == then) {
+            // A home that was guessed has no login, and may be the name of any pod of the release.
+            let is_other_pod = !former.login.is_empty() && self.host != former.host;
+            return if is_other_pod { Verdict::Copy } else { Verdict::Own };
         }
         if !self.apart.is_empty() && self.apart != former.apart {
             return Verdict::Apart;
@@ -131,15 +150,18 @@ impl Home {
         if is_original { Verdict::Copy } else { Verdict::Own }
     }
 
-    /// The message with which a copy of this member stops. `path` is its state file.
-    pub fn refusal(&self, path: &Path) -> String {
+    /// The message with which a copy of this member stops `here`. `path` is its state file.
+    pub fn refusal(&self, here: &Home, path: &Path) -> String {
         let (path, Home { host, port, .. }) = (path.display(), self);
         match release_of(host) {
-            Some((set, namespace)) => format!(
-                "{path} is a copy from {set} in the namespace {namespace}, and this member would join that deployment. To make the copy a deployment of its own, with its data, give Helm --set startApart=true, which sets 'start-apart'. See docs/kubernetes.md."
+            Some(release) if release_of(&here.host) == Some(release) => format!(
+                "{path} is a copy from the pod {host}, whose ids this pod must not share. If that pod still has its volume, delete this pod and its claim, and it gets the data from its master. Otherwise give the volume back to that pod."
+            ),
+            Some((set, domain)) => format!(
+                "{path} is a copy from {set} in {domain}, and this member would join that deployment. To make the copy a deployment of its own, with its data, give Helm --set startApart=true, which sets 'start-apart'. See docs/kubernetes.md."
             ),
             None => format!(
-                "{path} is a copy from the deployment that was found running at {host} port {port}, and this member would join it. To make the copy a deployment of its own, with its data, give all its nodes and Sentinels 'start-apart NAME', with one new name: see \"Start a copy apart\" in docs/hosts.md. If this member is to replace the original instead, stop that for good, and delete this file's lines '#= home' and '#= sum'."
+                "{path} is a copy from the deployment that was found running at {host} port {port}, and this member would join it. To make the copy a deployment of its own, with its data, give all its nodes and Sentinels 'start-apart NAME', with one new name: see \"Start a copy apart\" in docs/hosts.md. If this member has merely moved, make sure that it never runs at that address again, and delete this file's lines '#= home' and '#= sum'."
             ),
         }
     }
@@ -163,12 +185,15 @@ mod tests {
     fn a_pod_of_another_namespace_or_release_is_a_copy() {
         for (host, verdict) in [
             (POD, Verdict::Own),
-            ("redoubt-2.shop.svc.example", Verdict::Own),
+            ("redoubt-2.shop.svc.cluster.local", Verdict::Copy),
+            ("redoubt-0.shop.svc.example", Verdict::Copy),
             ("redoubt-0.drill.svc.cluster.local", Verdict::Copy),
             ("drill-redoubt-0.shop.svc.cluster.local", Verdict::Copy),
         ] {
             assert_eq!(at(host).judge(&at(POD), unasked), verdict, "{host}");
         }
+        let guessed = Home { host: POD.replace('0', "1"), ..Home::default() };
+        assert_eq!(at(POD).judge(&guessed, unasked), Verdict::Own);
     }
 
     #[test]
@@ -206,6 +231,9 @@ mod tests {
         };
         assert_eq!(host("db1", "127.0.0.1 -10.0.0.100 10.0.0.1"), "10.0.0.1");
         assert_eq!(host("db1", "0.0.0.0 -::*"), "db1");
+        assert_eq!(host("db1", "127.0.0.1 -10.0.0.1"), "db1");
+        assert_eq!(host("", "127.0.0.1 -10.0.0.1"), "");
+        assert_eq!(host("", "127.0.0.1 -::1"), "127.0.0.1");
         assert_eq!(host(POD, "10.0.0.1"), POD);
     }
 }
