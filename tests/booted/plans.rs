@@ -87,6 +87,12 @@ async fn colleagues(site: &mut Site) {
     all_nodes_have(site, "hz", "20").await;
     site.refuses(&format!("{DEPLOY} third --merge"), "cannot be merged").await;
     site.refuses(DEPLOY, "hz: 20 -> (none)").await;
+    // With this ssh, somebody edits a file on the host after `deploy` has read it.
+    site.desk(
+        r#"echo 'ssh "$@" && ssh -n "${@: -2:1}" "echo hz 30 >>/etc/redoubt/node-6379.conf"' >meddler"#,
+    )
+    .await;
+    site.refuses(&format!("{DEPLOY} --overwrite --ssh 'bash meddler'"), "since this run began").await;
     deploy(site, ":", "--overwrite").await;
     all_nodes_have(site, "hz", "10").await;
 

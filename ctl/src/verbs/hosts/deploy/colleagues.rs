@@ -72,6 +72,16 @@ impl Site {
         all
     }
 
+    /// The refusal of a run if a host's files are `now` other than those on which its plan rests.
+    pub fn late_edit(&self, machine: &Machine, now: &Files) -> Option<String> {
+        if !self.has_still_files(machine) {
+            return None;
+        }
+        let name =
+            self.wanted(machine).keys().find(|name| now.get(*name) != machine.facts.files.get(*name))?;
+        Some(format!("Somebody has changed {name} on {} since this run began. Run it again.", machine.host))
+    }
+
     /// Takes other people's changes into the folder, wherever its operator has not changed the same part.
     pub fn merge(&mut self, seen: &Seen) {
         let mut merged = BTreeSet::new();

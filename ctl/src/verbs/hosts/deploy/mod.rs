@@ -125,6 +125,7 @@ pub fn run(ctl: &mut Ctl, args: &Arguments) -> Result {
     if lines.is_empty() {
         run.ctl.out.say("[OK] The hosts match the folder.");
     } else if run.ctl.agree_to(&lines)? {
+        run.demand_same_files().map_err(Error::before_changes)?;
         run.ctl.begin_steps();
         site.save_folder()?;
         site.note_start(&mut seen, &run.all_authorities());
@@ -355,6 +356,15 @@ impl Run<'_> {
             }
         }
         refuse(losses).map_err(|why| why.advise("Change that in the folder, or pass --allow-loss."))
+    }
+
+    /// Refuses a plan that is out of date. The files were read before the lease was taken, and before the operator agreed.
+    fn demand_same_files(&self) -> Result {
+        let (site, ssh) = (self.site, self.ssh);
+        let changes = for_each(&site.machines, |machine| {
+            Facts::of(ssh, &machine.host.name, &[]).map(|now| site.late_edit(machine, &now.files))
+        });
+        refuse(changes.into_iter().collect::<Result<Vec<_>>>()?.into_iter().flatten())
     }
 
     /// Saves the record. A folder that cannot be written can be deployed all the same.

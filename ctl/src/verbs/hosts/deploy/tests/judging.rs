@@ -135,6 +135,27 @@ fn a_colleagues_changes_are_refused_until_they_are_merged() {
 }
 
 #[test]
+fn an_edit_after_the_plan_is_noticed() {
+    let site = site("sentinel");
+    let (machine, mut now) = (&site.machines[1], site.machines[1].facts.files.clone());
+    append(&mut now, "notes", "The folder has no such file.");
+    assert_eq!(site.late_edit(machine, &now), None);
+    append(&mut now, NODE, "hz 20");
+    assert!(site.late_edit(machine, &now).unwrap().contains("node-6379.conf on 10.0.0.2"));
+}
+
+#[test]
+fn a_change_is_taken_back_without_a_restart_of_the_master_or_its_agent() {
+    let site = site("sentinel --vip 10.0.0.100/24");
+    let units = vec![plan::AGENT_UNIT.to_owned(), "redoubt-node@6379".into()];
+    let now = running(&site, ONE_SHARD, 1);
+    assert_eq!(site.free_to_restart(&now, &site.machines[0], units.clone()), [""; 0]);
+    // A node that has failed is needed by nobody.
+    let now = running(&site, &[&ONE_SHARD[0][..2]], 1);
+    assert_eq!(site.free_to_restart(&now, &site.machines[2], units.clone()), units);
+}
+
+#[test]
 fn an_emptied_host_gets_what_a_colleague_has_given_all_others() {
     let mut site = site("sentinel");
     let seen = site.seen_at_end();
