@@ -12,7 +12,7 @@ use super::packages::is_classic;
 use super::plan::{Leaver, Machine, Site, Unit};
 use crate::folder::files::{self, CTL, Files, TRUSTED};
 use crate::folder::key::Key;
-use crate::folder::{Folder, virtual_ip};
+use crate::folder::{Folder, includes, virtual_ip};
 use crate::table::size;
 
 /// `status` objects to clocks that are further apart.
@@ -52,7 +52,9 @@ pub fn has_link(link: &str) -> String {
 pub fn stranger(folder: &Folder, Machine { host, facts }: &Machine) -> Option<String> {
     let fix = "If the data may go, stop its services, and move /etc/redoubt/*, /var/lib/redoubt and what is in any `dir` away.";
     if facts.is_removed {
-        Some(format!("{host} was removed from a deployment, and still has its data. {fix}"))
+        Some(format!(
+            "{host} was removed from a deployment, and still has its data. If a colleague has removed it, use that newer copy of the folder. Otherwise it can join only when it is empty. {fix}"
+        ))
     } else if has_same_origin(folder, facts) != Some(false)
         && !folder.revision().starts_with(&files::revision(&facts.files))
     {
@@ -161,6 +163,9 @@ impl Site {
 
     /// A fault that the hosts have already holds up no other change. Their clients may know the address only by a name.
     fn misfits_of_virtual_ip(&self, machine: &Machine) -> Vec<String> {
+        if machine.host.is_witness() {
+            return Vec::new();
+        }
         let serves = |it: &&Machine| !it.facts.is_blank() && !it.host.is_witness();
         let present = || self.machines.iter().filter(serves).map(|it| &it.facts.files);
         let mut all =
@@ -175,6 +180,12 @@ impl Site {
         for name in units.iter().map(|unit| unit.file.as_str()).chain([CTL]) {
             if !wanted.contains_key(name) {
                 all.push(format!("has no {name} in the folder. Put it back, or run `redoubtctl rebuild`."));
+            }
+        }
+        for name in self.differing(machine).into_iter().filter(|name| files::is_server(name)) {
+            let is_on_the_host = facts.is_configured() && facts.files.contains_key(name);
+            if !is_on_the_host && units.iter().all(|unit| unit.file != name) {
+                all.push(format!("runs no member that would read {name}. Delete that file from its folder."));
             }
         }
         if !wanted.is_empty() && files::revision(wanted) != self.folder.revision() {
@@ -202,8 +213,10 @@ impl Site {
                 "has another program on port {taken}. Stop it, or choose other ports with `init`."
             ));
         }
-        let own = files::settings_of(self.wanted(machine), |_| true);
-        let limits = own.iter().filter_map(|file| memory(file.value("maxmemory")?.as_bytes()));
+        let wanted = self.wanted(machine);
+        let own =
+            files::ports_in(wanted).into_iter().map(|port| includes::settings(wanted, &files::node(port)));
+        let limits = own.filter_map(|file| memory(file.value("maxmemory")?.as_bytes()));
         let needed = limits.fold(0, u64::saturating_add);
         if needed > facts.memory_bytes {
             let (has, needed) = (size(facts.memory_bytes), size(needed));

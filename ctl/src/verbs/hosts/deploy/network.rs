@@ -39,6 +39,11 @@ impl Network {
         })
     }
 
+    fn is_for_clients(&self) -> bool {
+        let is_link_local = matches!(self.address, IpAddr::V6(address) if address.is_unicast_link_local());
+        !self.address.is_loopback() && !is_link_local
+    }
+
     /// The virtual IP itself is no sign of its network: it may be on the wrong interface.
     fn has_neighbour(&self, other: IpAddr) -> bool {
         let common_bits = match (self.address, other) {
@@ -63,11 +68,22 @@ impl Site {
     /// Why clients would not find a virtual IP on this host.
     pub fn misfits_of_interfaces(&self, machine: &Machine) -> Vec<String> {
         let facts = &machine.facts;
+        let networks = facts.networks.iter().filter(|it| it.is_for_clients());
         let choice = format!(
-            "Give it an address in that network, or write one of {} as `interface` into its {AGENT}.",
-            joined(facts.interfaces.iter().filter(|name| *name != "lo"), ", ")
+            "It has {}. If the address is mistyped, correct it with `init --change FOLDER --vip ADDRESS`. Otherwise give \
+             the host an address in that network. Only if a router sends the address to the hosts, add --interface to \
+             that command.",
+            joined(networks.map(|it| format!("{}/{} on {}", it.address, it.prefix, it.interface)), ", ")
         );
+        let new = self.new_addresses(machine);
         let misfit = |Placement { address, interface }| {
+            let is_new = new.iter().any(|it| it.address == address);
+            if is_new && let Some(own) = facts.networks.iter().find(|it| it.address == address) {
+                return Some(format!(
+                    "has {address} on {} already. Free that address, or choose an unused one.",
+                    own.interface
+                ));
+            }
             let fitting = facts.interfaces_for(address);
             match (interface, fitting.first()) {
                 (Some(name), Some(better)) if !fitting.contains(&&*name) => Some(format!(
@@ -84,6 +100,18 @@ impl Site {
             }
         };
         placements(self.wanted(machine)).into_iter().filter_map(misfit).collect()
+    }
+
+    /// A warning for each new virtual IP that is in none of a host's networks.
+    pub fn routed_addresses(&self, machine: &Machine) -> Vec<String> {
+        let (facts, mut new) = (&machine.facts, self.new_addresses(machine));
+        new.retain(|it| !facts.networks.is_empty() && facts.interfaces_for(it.address).is_empty());
+        let warning = |Placement { address, .. }| {
+            format!(
+                "is in no network with {address}, so clients reach that address only if a router sends it there."
+            )
+        };
+        new.into_iter().map(warning).collect()
     }
 
     /// The virtual IPs of a host that no agent has been given yet, so that nobody may answer for them.
@@ -170,6 +198,21 @@ mod tests {
             let said = site.objections().concat();
             assert!(said.contains(why) && said.is_empty() == why.is_empty(), "{flags} {networks}: {said}");
         }
+    }
+
+    #[test]
+    fn a_mistyped_address_is_shown_beside_the_networks_of_the_host() {
+        let said = |flags: &str| {
+            let mut site = site(&format!("sentinel --vip {flags}"));
+            site.machines.iter_mut().for_each(|machine| drop(machine.facts.files.remove(AGENT)));
+            connect(&mut site.machines[1], "lo 127.0.0.1/8,eth1 10.0.1.2/24,eth1 fe80::1/64");
+            (site.objections().concat(), site.routed_addresses(&site.machines[1]).concat())
+        };
+        assert!(said("10.0.2.100").0.contains("It has 10.0.1.2/24 on eth1. If the address is mistyped"));
+        assert!(said("10.0.1.2").0.contains("has 10.0.1.2 on eth1 already"));
+        let (objections, warnings) = said("10.0.2.100 --interface eth1");
+        assert!(objections.is_empty() && warnings.contains("only if a router"), "{objections}");
+        assert_eq!(said("10.0.1.100"), Default::default());
     }
 
     #[test]

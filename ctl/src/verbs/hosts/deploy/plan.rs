@@ -391,9 +391,10 @@ impl Site {
                 self.packages.as_ref().map_or("", |packages| &packages.version),
                 joined(machines.iter().map(|it| &it.host), ", ")
             ),
-            Step::Certificates => {
+            Step::Certificates if self.changes_authority() => {
                 "Change the certificates. All hosts trust a new authority before any uses it.".into()
             }
+            Step::Certificates => "Change the certificates.".into(),
             Step::Start(machine, names) => {
                 format!("On {}, {}start the services.", machine.host, self.copies(machine, names))
             }
@@ -427,6 +428,10 @@ impl Site {
                 "Finish any switchover, and spread masters and replicas if one host's loss would stop service.".into()
             }
         }
+    }
+
+    fn changes_authority(&self) -> bool {
+        self.machines.iter().any(|it| !it.facts.is_blank() && self.differing(it).contains(&files::TRUSTED))
     }
 
     fn copies(&self, machine: &Machine, names: &[&str]) -> String {

@@ -27,6 +27,12 @@ pub struct Arguments {
 }
 
 pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
+    if args.out.join(files::BLUEPRINT).exists() {
+        return Err(printable_error!(
+            "{} has the secrets of a deployment, and stays as it is. Pass --out with another folder.",
+            args.out.display()
+        ));
+    }
     folder::demand_unused(&args.out)?;
     let ssh = Ssh::new(&args.ssh, ctl.timeout)?;
     let all =
@@ -75,7 +81,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     }
     ctl.out.say(format_args!("[OK] The files are in {}. Keep it, and keep it secret.", args.out.display()));
     if folder.blueprint.tls {
-        ctl.out.say("*** No host has the authority's key. Before you add a host, run `redoubtctl cert renew --new-authority` and `deploy`.");
+        ctl.out.say("*** No host has the authority's key. Before you add a host, copy ca.key from an older copy of the folder, or run `redoubtctl cert renew --new-authority` and `deploy`.");
     }
     if lacks_password {
         ctl.out.say(

@@ -13,7 +13,7 @@ impl Run<'_> {
     pub fn rehearse(&self) -> Result {
         let (site, ssh) = (self.site, self.ssh);
         for machine in &site.machines {
-            for why in site.misfits_of_interfaces(machine) {
+            for why in [site.misfits_of_interfaces(machine), site.routed_addresses(machine)].concat() {
                 self.ctl.out.warn(format!("{} {why}", machine.host));
             }
         }

@@ -71,6 +71,24 @@ fn a_new_virtual_ip_has_to_be_in_the_certificates() {
 }
 
 #[test]
+fn the_file_of_a_node_is_refused_for_a_witness() {
+    let mut site = site("sentinel --vip 10.0.0.100 --witness 10.0.0.3");
+    site.folder.hosts.get_mut("10.0.0.3").unwrap().insert(NODE.into(), "timeout 20\n".into());
+    let [said] = &site.objections()[..] else { panic!("{:?}", site.objections()) };
+    assert!(said.contains("10.0.0.3 runs no member that would read node-6379.conf"), "{said}");
+}
+
+#[test]
+fn the_plan_speaks_of_a_new_authority_only_if_there_is_one() {
+    let mut site = site("sentinel");
+    for (name, is_new) in [(files::CERTIFICATE, false), (TRUSTED, true)] {
+        site.machines[0].facts.files.insert(name.into(), "another".into());
+        assert!(plan(&site).contains("Change the certificates."));
+        assert_eq!(plan(&site).contains("new authority"), is_new);
+    }
+}
+
+#[test]
 fn a_common_authority_or_password_does_not_make_a_host_ours() {
     let mut site = site("sentinel");
     let addresses = ["10.0.0.1:26379", "10.0.0.8:26379", "10.0.0.9:26379"];

@@ -4,7 +4,7 @@ use redoubt_admin::terminal::joined;
 
 use super::plan::{Machine, Site};
 use crate::folder::files::{self, Files};
-use crate::folder::volume;
+use crate::folder::{includes, volume};
 use crate::table::size;
 
 const LEAST_DISK_BYTES: u64 = 256 << 20;
@@ -31,7 +31,7 @@ impl Site {
             }
             return all;
         }
-        for name in wanted.keys() {
+        for name in includes::read_by_members(wanted) {
             let (present, new) = (facts.settings(name), files::settings(wanted, name));
             let mut changed =
                 Vec::from_iter(PLACES.into_iter().filter(|key| present.value(*key) != new.value(*key)));
@@ -85,6 +85,14 @@ mod tests {
         assert!(site.objections()[0].contains("all data folders are missing"));
         site.machines[2].facts.filled.insert("/data/node-6379".into());
         assert!(site.objections().is_empty());
+    }
+
+    #[test]
+    fn a_copy_that_no_member_reads_moves_no_data() {
+        let mut site = site("sentinel --data-dir /data");
+        let own = site.folder.hosts.get_mut("10.0.0.1").unwrap();
+        own.insert("node-6379 copy.conf".into(), own["node-6379.conf"].clone());
+        assert_eq!(site.objections(), [""; 0]);
     }
 
     #[test]
