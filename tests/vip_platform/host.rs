@@ -296,3 +296,30 @@ fn with_netns_facts_of_an_interface_are_what_the_kernel_has() {
         assert!(findings(vip()).iter().any(|text| text.starts_with("interface eth0 is a port of a bridge")));
     });
 }
+
+#[test]
+fn with_netns_and_nftables_a_firewall_that_was_saved_beside_the_fence_loads_again() {
+    isolated("host::with_netns_and_nftables_a_firewall_that_was_saved_beside_the_fence_loads_again", || {
+        let net = Net::new(1).unwrap();
+        on(net.host(0), vec![vip()], async |platform| {
+            platform.hold(&vip(), clock::now() + LONG_LEASE).unwrap()
+        });
+        let again = r#"PATH=$PATH:/usr/sbin; nft add table inet own; saved=$(nft list ruleset)
+            nft flush ruleset; nft "$saved"; nft list tables"#;
+        let ran = net.host(0).command("sh").args(["-ec", again]).output().unwrap();
+        let tables = String::from_utf8_lossy(&ran.stdout);
+        assert!(tables.contains("inet own") && tables.contains(fence::TABLE), "{ran:?}");
+    });
+}
+
+#[test]
+fn with_netns_a_new_link_layer_address_is_noticed() {
+    isolated("host::with_netns_a_new_link_layer_address_is_noticed", || {
+        let (net, new) = (Net::new(1).unwrap(), [2, 0, 0, 0, 0xaa, 7]);
+        on(net.host(0), vec![vip()], async |platform| {
+            net.host(0).ip(&["link", "set", INTERFACE, "address", &mac_text(new)]).unwrap();
+            let is_new = |event| matches!(event, Event::Address { state, .. } if state.mac == Some(new));
+            event(platform, |event| is_new(event).then_some(())).await;
+        });
+    });
+}

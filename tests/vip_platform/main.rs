@@ -87,9 +87,9 @@ async fn event<T>(platform: &mut Platform, wanted: impl Fn(Event) -> Option<T>) 
 }
 
 async fn state_becomes(platform: &mut Platform, link_up: bool, present: bool) {
-    let wanted = AddressState { link_up, present, ours: present };
+    let wanted = |mac| AddressState { link_up, present, ours: present, mac };
     event(platform, |event| match event {
-        Event::Address { state, .. } => (state == wanted).then_some(()),
+        Event::Address { state, .. } => (state == wanted(state.mac)).then_some(()),
         Event::Claimed { .. } => None,
     })
     .await;

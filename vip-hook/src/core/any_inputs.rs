@@ -49,7 +49,7 @@ fn any_input() -> impl Strategy<Value = Input> {
         2 => Just(Input::Hint(Hint::Odown)),
         2 => Just(Input::Hint(Hint::SwitchMaster)),
         2 => (index.clone(), state).prop_map(|(index, (link_up, present, ours))| {
-            Input::Address { index, state: AddressState { link_up, present, ours } }
+            Input::Address { index, state: AddressState { link_up, present, ours, mac: None } }
         }),
         1 => index.clone().prop_map(|index| Input::Claimed { index, by: [2; 6] }),
         1 => any::<bool>().prop_map(Input::Maintenance),

@@ -171,7 +171,7 @@ impl Holder {
             slot.refused = None;
         }
         let before = slot.state.replace(state);
-        if state.link_up && before.is_some_and(|before| !before.link_up) {
+        if state.link_up && before.is_some_and(|before| !before.link_up || before.mac != state.mac) {
             if held {
                 slot.announcements.start(now);
             }

@@ -228,6 +228,8 @@ pub struct AddressState {
     pub present: bool,
     /// The address carries this program's mark, so it was added by this agent or a previous one.
     pub ours: bool,
+    /// The interface's link-layer address, which a bond or a bridge may change while it is up.
+    pub mac: Option<[u8; 6]>,
 }
 
 /// An action for the driver or the platform to carry out.

@@ -197,5 +197,6 @@ fn state(links: &HashMap<u32, Link>, assigned: &[Assigned], address: &VirtualAdd
         link_up: link.is_some_and(|link| link.carrier),
         present: assigned.iter().any(|found| is_it(&found)),
         ours: assigned.iter().filter(is_it).any(|found| found.protocol == PROTOCOL),
+        mac: link.and_then(|link| link.mac),
     }
 }

@@ -443,7 +443,7 @@ async fn an_address_that_another_program_removes_is_put_back() {
     stage.until_on().await;
     stage.hosted().on.clear();
     let address = VirtualAddress { address: vip(), prefix_len: 32, interface: "eth0".into() };
-    let state = AddressState { link_up: true, present: false, ours: false };
+    let state = AddressState { link_up: true, present: false, ours: false, mac: None };
     stage.host_events.send(HostEvent::Address { address, state }).unwrap();
     stage.until_on().await;
 }

@@ -19,7 +19,7 @@ async fn each_obstacle_is_reported() {
     let mut stage = Stage::new(&REDOUBT).await;
     let address = VirtualAddress { address: vip(), prefix_len: 32, interface: "eth0".into() };
     for (link_up, words) in [(false, "no-carrier eth0"), (true, "holding eth0")] {
-        let state = AddressState { link_up, present: true, ours: true };
+        let state = AddressState { link_up, present: true, ours: true, mac: None };
         stage.host_events.send(HostEvent::Address { address: address.clone(), state }).unwrap();
         reports(&stage, words).await;
     }

@@ -112,7 +112,7 @@ impl Host for PlayedHost {
 
     fn state(&mut self, address: &VirtualAddress) -> Result<AddressState, String> {
         let present = lock(&self.hosted).on.contains_key(&address.address);
-        Ok(AddressState { link_up: true, present, ours: present })
+        Ok(AddressState { link_up: true, present, ours: present, mac: None })
     }
 
     fn remove_leftovers(&mut self, _keep: &[VirtualAddress]) -> Vec<Result<String, String>> {

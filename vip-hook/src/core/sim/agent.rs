@@ -258,7 +258,8 @@ impl World {
         let index = it.holder.addresses().find(|(_, address)| **address == virtual_address(number));
         let Some((index, _)) = index else { return };
         let kernel = it.kernel[number];
-        let state = AddressState { link_up: it.link_up, present: kernel.present, ours: kernel.ours };
+        let state =
+            AddressState { link_up: it.link_up, present: kernel.present, ours: kernel.ours, mac: None };
         let boot = it.boot;
         let span = self.random.random_range(0..=late_ms * MS);
         self.after(span, Event::Input { host, boot, input: Input::Address { index, state } });

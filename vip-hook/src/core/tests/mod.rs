@@ -14,7 +14,7 @@ use super::types::*;
 
 /// The `kept` argument for a reload that keeps all three Sentinels.
 const ALL: [Option<usize>; 3] = [Some(0), Some(1), Some(2)];
-const LEFT: AddressState = AddressState { link_up: true, present: true, ours: true };
+const LEFT: AddressState = AddressState { link_up: true, present: true, ours: true, mac: None };
 
 fn dropped(stage: &Stage) -> bool {
     stage.actions().contains(&Action::Drop)
@@ -268,6 +268,16 @@ fn announces_five_times_and_anew_when_the_link_comes_up() {
     stage.give(Input::Address { index: 0, state: AddressState { link_up: false, ..LEFT } });
     stage.out.clear();
     stage.give(Input::Address { index: 0, state: LEFT });
+    stage.run(6000);
+    assert_eq!(stage.actions().iter().filter(|action| **action == Action::Announce).count(), 5);
+}
+
+#[test]
+fn a_new_link_layer_address_is_announced() {
+    let mut stage = Stage::holding(settings());
+    stage.run(6000);
+    stage.out.clear();
+    stage.give(Input::Address { index: 0, state: AddressState { mac: Some([2; 6]), ..LEFT } });
     stage.run(6000);
     assert_eq!(stage.actions().iter().filter(|action| **action == Action::Announce).count(), 5);
 }

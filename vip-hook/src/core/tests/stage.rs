@@ -56,7 +56,8 @@ pub(super) fn names(last: u8, epoch: u64) -> Option<Answer> {
 }
 
 /// The state of an address that is not on its interface.
-pub(super) const NOT_THERE: AddressState = AddressState { link_up: true, present: false, ours: false };
+pub(super) const NOT_THERE: AddressState =
+    AddressState { link_up: true, present: false, ours: false, mac: None };
 
 impl Stage {
     pub(in crate::core) fn new(settings: Settings, epoch: Option<u64>) -> Stage {

@@ -181,15 +181,19 @@ impl Kernel {
     /// Installs the fence's rules on `interfaces`, which must exist, and guards exactly `addresses`. An address that
     /// may answer stays so; existing rules are replaced in one transaction.
     pub fn install(&mut self, interfaces: &[&str], addresses: &[IpAddr]) -> Result<()> {
-        let (egress, others) = (self.egress, self.others.clone());
+        let directions: &[bool] = if self.egress { &[false, true] } else { &[false] };
+        let others = self.others.clone();
         let build = || -> Builder {
             let mut batch = Batch::new(TABLE);
             batch.table(TableFamily::Netdev);
             batch.sets(TableFamily::Netdev);
             for interface in interfaces {
-                batch.chain(interface, false);
-                if egress {
-                    batch.chain(interface, true);
+                for &egress in directions {
+                    batch.chain(interface, egress);
+                    // Debian 12's nft cannot read this rule back, and then loads no part of a saved firewall.
+                    if addresses.iter().any(IpAddr::is_ipv6) {
+                        batch.guard_discovery(interface, egress);
+                    }
                 }
             }
             batch.guard(TableFamily::Netdev, addresses);

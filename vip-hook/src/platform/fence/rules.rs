@@ -179,6 +179,15 @@ impl<'a> Batch<'a> {
         self.base_chain(TableFamily::Netdev, &chain_name(interface, egress), hook, Some(interface), rules);
     }
 
+    /// Adds the rule for IPv6's neighbour discovery to a chain at an interface.
+    pub(super) fn guard_discovery(&mut self, interface: &str, egress: bool) {
+        let rule: Rule = match egress {
+            true => |a| neighbour_discovery(a, NEIGHBOUR_ADVERTISEMENT),
+            false => |a| neighbour_discovery(a, NEIGHBOUR_SOLICITATION),
+        };
+        self.rule(TableFamily::Netdev, &chain_name(interface, egress), NLM_F_APPEND, rule);
+    }
+
     /// Puts the rules that reset connections before the others of an interface's ingress.
     pub(super) fn resets(&mut self, interface: &str) {
         for rule in RESETS {
@@ -351,7 +360,7 @@ enum Header {
 type Rule = fn(&mut Attributes<'_>);
 
 /// The rules for frames at an address's interface that would make this host answer for it.
-const INGRESS: [Rule; 4] = [
+const INGRESS: [Rule; 3] = [
     |a| {
         ethertype(a, ETHERTYPE_ARP);
         who_has(a);
@@ -366,7 +375,6 @@ const INGRESS: [Rule; 4] = [
         payload(a, Header::Network, 24, 16);
         drop_unless_live(a, Kind::V6);
     },
-    |a| neighbour_discovery(a, NEIGHBOUR_SOLICITATION),
 ];
 
 /// The rule for ARP requests from any interface.
@@ -397,14 +405,11 @@ const RESETS: [Rule; 4] = [
 ];
 
 /// The rules for outgoing frames that would tell others that this host has an address.
-const EGRESS: [Rule; 2] = [
-    |a| {
-        ethertype(a, ETHERTYPE_ARP);
-        payload(a, Header::Network, 14, 4);
-        drop_unless_live(a, Kind::V4);
-    },
-    |a| neighbour_discovery(a, NEIGHBOUR_ADVERTISEMENT),
-];
+const EGRESS: [Rule; 1] = [|a| {
+    ethertype(a, ETHERTYPE_ARP);
+    payload(a, Header::Network, 14, 4);
+    drop_unless_live(a, Kind::V4);
+}];
 
 /// Matches ARP requests ("who has the address?"). Other hosts' answers and announcements are replies, and pass.
 fn who_has(a: &mut Attributes<'_>) {
