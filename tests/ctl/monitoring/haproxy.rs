@@ -3,6 +3,7 @@
 use redoubt_lab::binaries::Binaries;
 use redoubt_lab::client;
 use redoubt_lab::deployment::{Deployment, Shape};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
 use crate::scratch;
@@ -48,7 +49,7 @@ async fn with_haproxy_clients_follow_a_failover() {
     let (dir, text) = (deployment.scratch().subdir("haproxy").unwrap(), adapted("haproxy.cfg", &changes));
     assert!(!text.contains("10.0.0."), "{text}");
     std::fs::write(dir.join("haproxy.cfg"), text).unwrap();
-    let _haproxy = start("haproxy", &["-db", "-n", "100", "-f", "haproxy.cfg"], &dir);
+    let haproxy = start("haproxy", &["-db", "-n", "100", "-f", "haproxy.cfg"], &dir);
     leads_to(&writing, &[&deployment.nodes[0]]).await;
     leads_to(&reading, &[&deployment.nodes[1], &deployment.nodes[2]]).await;
 
@@ -62,4 +63,16 @@ async fn with_haproxy_clients_follow_a_failover() {
     leads_to(&writing, &[&deployment.nodes[master]]).await;
     leads_to(&reading, &[&deployment.nodes[0], &deployment.nodes[replica]]).await;
     assert_eq!(deployment.nodes[master].ask::<String>(&["GET", "after"]).await.unwrap(), "1");
+
+    // A reload leaves no client with the old process, which would not notice the next failover.
+    let mut old = tokio::net::TcpStream::connect(writing.addr()).await.unwrap();
+    old.write_all(b"PING\r\n").await.unwrap();
+    old.read_exact(&mut [0; 7]).await.unwrap();
+    let former = haproxy.pid().to_string();
+    let _reloaded = start("haproxy", &["-db", "-n", "100", "-f", "haproxy.cfg", "-sf", &former], &dir);
+    for at in [0, replica] {
+        deployment.nodes[at].kill().unwrap();
+    }
+    assert!(tokio::time::timeout(LIMIT, old.read_u8()).await.expect("the connection ends").is_err());
+    leads_to(&reading, &[&deployment.nodes[master]]).await;
 }
