@@ -9,7 +9,7 @@ use redoubt_admin::terminal::joined;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// With fewer hosts, the loss of one leaves no majority.
-const FEWEST_HOSTS: usize = 3;
+pub(super) const FEWEST_HOSTS: usize = 3;
 /// The agents of a virtual IP take no more Sentinels than this.
 const MOST_SENTINELS: usize = 64;
 const BUS_OFFSET: u16 = 10_000;
@@ -252,6 +252,12 @@ impl Blueprint {
         let is_repeated = new.iter().all(|host| self.hosts.contains(host));
         for name in gone {
             match self.hosts.iter().position(|host| host.is_called(name)) {
+                Some(at) if self.hosts[at].is_witness() && !new.iter().any(Host::is_witness) => {
+                    return Err(format!(
+                        "{name} is a witness, so write --witness before its successor. For a host with data instead, leave \
+                         --replaces out, and then run `deploy --remove {name}`."
+                    ));
+                }
                 Some(at) => drop(self.hosts.remove(at)),
                 None if is_repeated => {}
                 None => {

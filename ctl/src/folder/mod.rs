@@ -25,7 +25,7 @@ use redoubt_admin::terminal::{joined, shell_word};
 use redoubt_net::tls::authority::Authority;
 use redoubt_wire::directives::decoded;
 
-use self::blueprint::{Blueprint, Host};
+use self::blueprint::{Blueprint, FEWEST_HOSTS, Host};
 use self::files::{BLUEPRINT, CA_CERTIFICATE, CA_KEY, EARLIER, Files};
 
 pub const USUAL_FOLDER: &str = "redoubt-hosts";
@@ -181,7 +181,17 @@ impl Folder {
                 let hosts = joined(&self.blueprint.hosts, ", ");
                 return Err(format!("--remove {name}: the hosts are {hosts}."));
             }
+            let has_left = !self.blueprint.hosts.iter().chain(&self.on_disk).any(|host| host.is_called(name));
+            if has_left {
+                continue;
+            }
             self.blueprint.hosts.retain(|host| !host.is_called(name));
+            if self.blueprint.hosts.len() < FEWEST_HOSTS {
+                return Err(format!(
+                    "--remove {name}: {FEWEST_HOSTS} hosts have to remain, since a failover needs a majority. Replace it with \
+                     `redoubtctl init --join FOLDER --replaces {name} NEW`."
+                ));
+            }
             self.blueprint.check()?;
             self.list_members(&[], false)?;
         }

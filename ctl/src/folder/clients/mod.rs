@@ -80,7 +80,6 @@ impl Filler<'_> {
             "vip" => self.0.virtual_ip().is_some(),
             "set" => self.0.has_set(),
             "ipv6" => self.0.hosts[0].address.is_ipv6(),
-            "pair" => self.0.data_hosts().count() == 2,
             "open" => !tls && !password,
             "tls" => tls,
             "password" => password,

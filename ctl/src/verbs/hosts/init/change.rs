@@ -57,6 +57,11 @@ pub fn run(ctl: &Ctl, path: &Path, entrance: &Entrance) -> Result {
         ctl.out.say(format_args!(
             "*** Nothing will answer at {address} after `deploy`. Move its clients and DNS names then."
         ));
+        if folder.blueprint.tls {
+            ctl.out.say(format_args!(
+                "After that, `redoubtctl cert renew --drop-name {address}` takes it out of the certificates."
+            ));
+        }
     }
     report::list_changes(ctl, &folder)?;
     if ctl.stops_here() {

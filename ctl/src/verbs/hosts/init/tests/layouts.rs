@@ -73,6 +73,7 @@ fn a_witness_votes_and_has_no_node_also_when_hosts_come_and_go() {
         let made = Made::with(&format!("sentinel{flag} --witness 10.0.0.1 --vip 10.0.1.100/24 --haproxy"));
         made.can_be_rebuilt();
         made.edit(&[NODE], "noeviction", "allkeys-lru");
+        made.refuses("init --join @ --replaces 10.0.0.1 10.0.0.4", "write --witness");
         made.run("init --join @ --replaces 10.0.0.1 --witness 10.0.0.4");
         made.run("init --join @ --replaces 10.0.0.2 10.0.0.5");
         let witness = &made.folder().hosts["10.0.0.4"];
@@ -235,6 +236,25 @@ fn a_further_host_gets_the_addresses_and_the_interface_that_all_agents_have() {
     made.run("init --join @ 10.0.0.5");
     assert!(!made.text("10.0.0.5/vip-hook.yaml").contains("interface"));
     assert_eq!(made.faults(), "");
+}
+
+#[test]
+fn three_hosts_remain_and_the_removal_of_one_that_has_left_changes_no_file() {
+    let (made, third) = (Made::with("sentinel"), ["10.0.0.3".to_owned()]);
+    assert!(made.folder().drop_hosts(&third).unwrap_err().contains("--replaces 10.0.0.3 NEW"));
+    made.run("init --join @ --replaces 10.0.0.3 10.0.0.4");
+    made.folder().retire(&made.folder().former_hosts()[0]).unwrap();
+    let mut folder = made.folder();
+    folder.drop_hosts(&third).unwrap();
+    assert!(folder.changes().unwrap().is_empty());
+}
+
+#[test]
+fn a_former_virtual_ip_leaves_the_certificates() {
+    let made = Made::with("sentinel --vip 10.0.0.100");
+    made.run("init --change @ --vip 10.0.0.101");
+    made.run("cert renew @ --drop-name 10.0.0.100");
+    assert_eq!(["10.0.0.100", "10.0.0.101"].map(|name| made.certificates_with(name)), [0, 3]);
 }
 
 #[test]
