@@ -9,7 +9,9 @@ use redoubt_admin::options::Options;
 use redoubt_admin::pauses::Pauses;
 
 use super::api::Api;
+use super::cache::Takeover;
 use super::files::Reloads;
+use super::founding::{self, Founding};
 use super::layout::{NODE_PORT, Release, set_of};
 use super::roles::{Labels, Roles, Watch};
 use super::shards::Return;
@@ -25,16 +27,21 @@ pub struct Arguments {
     /// The name of this pod
     #[arg(long)]
     pod: String,
+    /// The release is a cache, which gives up keys to get back into service
+    #[arg(long)]
+    cache: bool,
 }
 
 pub struct Companion<'a> {
     pub options: &'a Options,
     pub release: &'a Release,
     pub pod: &'a str,
+    pub is_cache: bool,
 }
 
-pub fn run(options: &Options, Arguments { release, pod }: &Arguments) -> Result {
-    let (companion, api) = (Companion { options, release, pod }, Api::of_this_pod(release)?);
+pub fn run(options: &Options, Arguments { release, pod, cache }: &Arguments) -> Result {
+    let (companion, api) =
+        (Companion { options, release, pod, is_cache: *cache }, Api::of_this_pod(release)?);
     let (has_sentinels, roles) = (set_of(pod) == release.name, Roles::default());
     // A companion that has lost a thread has to end, so that the kubelet starts another.
     let report = std::panic::take_hook();
@@ -48,6 +55,12 @@ pub fn run(options: &Options, Arguments { release, pod }: &Arguments) -> Result 
             scope.spawn(|| repeat(|watch: &mut Watch| watch.step(&companion, &roles)));
             repeat(|labels: &mut Labels| labels.step(&companion, &api, &roles))
         } else {
+            if *pod == founding::first_pod(release) {
+                scope.spawn(|| repeat(|founding: &mut Founding| founding.step(&companion)));
+            }
+            if companion.is_cache {
+                scope.spawn(|| repeat(|takeover: &mut Takeover| takeover.step(&companion)));
+            }
             repeat(|state: &mut Return| state.step(&companion))
         }
     })
@@ -76,10 +89,15 @@ impl Companion<'_> {
         enter(self.options)?.connect(&Address { host: "127.0.0.1".into(), port: NODE_PORT })
     }
 
-    /// The pods of this shard that `redoubtctl.conf` lists, including this one.
-    pub fn shard(&self, ctl: &Ctl) -> Vec<String> {
+    /// The pods that `redoubtctl.conf` lists, including this one.
+    pub fn pods(&self, ctl: &Ctl) -> Vec<String> {
         let admin: &redoubt_admin::Admin = ctl;
         let pods = admin.entry.addresses.iter().filter_map(|address| self.release.pod_at(&address.host));
-        pods.filter(|pod| set_of(pod) == set_of(self.pod)).map(String::from).collect()
+        pods.map(String::from).collect()
+    }
+
+    /// Those of this pod's shard.
+    pub fn shard(&self, ctl: &Ctl) -> Vec<String> {
+        self.pods(ctl).into_iter().filter(|pod| set_of(pod) == set_of(self.pod)).collect()
     }
 }

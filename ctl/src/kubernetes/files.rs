@@ -18,7 +18,7 @@ use super::Log;
 use super::companion::Companion;
 
 /// The kubelet changes all files at once, by replacing this link.
-const FILES: &str = "/etc/redoubt/..data";
+pub const FILES: &str = "/etc/redoubt/..data";
 const PID_FILES: [&str; 2] = ["/run/redoubt/node.pid", "/run/redoubt/sentinel.pid"];
 const INTERVAL: Duration = Duration::from_millis(500);
 /// The intervals within which members notice new certificates by themselves.

@@ -18,7 +18,7 @@ use super::api::Api;
 use super::layout::{Layout, set_of};
 use super::rollout::{self, Pod, State};
 use super::room::{self, Memory};
-use super::{Log, enter, files, idle, shards, volumes};
+use super::{Log, cache, enter, files, founding, idle, shards, volumes};
 use crate::verbs::hosts::{membership, remove};
 use crate::verbs::maintenance::switchover;
 
@@ -173,6 +173,7 @@ fn pass<'a>(options: &Options, layout: &Layout, api: &Api, pods: &'a [Pod]) -> R
     wait_for(&[State::Gone, State::Stopped], "does not run yet")?;
     let mut ctl = enter(options)?;
     if layout.shards.is_some() {
+        founding::demand_over(&ctl, &layout.release)?;
         shards::join(&mut ctl, layout)?;
     }
     wait_for(&[State::Unready], "is not ready yet")?;
@@ -200,6 +201,10 @@ fn pass<'a>(options: &Options, layout: &Layout, api: &Api, pods: &'a [Pod]) -> R
     }
     if layout.shards.is_some() {
         ctl.cluster_verb(Verb::share_slots(&deployment.master_of(0).member.address))?;
+        if let Some(node) = cache::better_master(&deployment) {
+            switchover::to(&mut ctl, node)?;
+            return Err("Spreading the masters over the zones.".into());
+        }
     }
     for set in surplus(&api.sets()?, layout) {
         ctl.out.say(format_args!(

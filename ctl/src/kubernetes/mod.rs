@@ -1,15 +1,18 @@
 //! `kubernetes`: the programs of the Helm chart in `packaging/helm/redoubt`.
 //!
-//! No failover depends on them. The companion in each pod only follows what the members have decided, and the two hooks
-//! run during `helm install`, `upgrade` and `rollback`.
+//! Except in a cache, no failover depends on them: the companion in each pod follows what the members have decided.
+//! The hooks run during `helm install`, `upgrade` and `rollback`.
 
 mod api;
+mod cache;
 mod companion;
 mod files;
+mod founding;
 mod hooks;
 mod idle;
 mod layout;
 mod roles;
+mod rollback;
 mod rollout;
 mod room;
 mod shards;
@@ -23,7 +26,7 @@ use crate::ctl::Ctl;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
-    /// Reload a pod's members when their files change, label the master's pod, and bring an emptied node back
+    /// Reload a pod's members when their files change, label the master's pod, create a cluster, and bring an emptied node back
     Companion(companion::Arguments),
     /// Before an upgrade, take masters and slots off the pods that will go
     Prepare {
@@ -37,6 +40,8 @@ pub enum Verb {
     },
     /// After an installation or upgrade, join new pods, replace outdated ones, and share the slots
     Settle(hooks::Hook),
+    /// Before a rollback, fail if it would bring back former passwords or a former certificate
+    CheckRollback(rollback::Revision),
 }
 
 pub fn run(options: &Options, verb: &Verb) -> Result {
@@ -49,6 +54,7 @@ pub fn run(options: &Options, verb: &Verb) -> Result {
         Verb::Companion(args) => companion::run(options, args),
         Verb::Prepare { hook, fixed, memory } => hooks::prepare(options, hook, fixed, memory),
         Verb::Settle(hook) => hooks::settle(options, hook),
+        Verb::CheckRollback(revision) => rollback::check(revision),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Keeps the Services of the master and of the replicas, which select pods by a label.
 //!
 //! A wrong label costs no write, since a replaced master gets none past its in-sync set. So the node's own word is
-//! enough. A master also takes the label off the other pods, because a machine without power cannot do that.
+//! enough, except in a cache. A master also takes the label off the other pods, because a machine without power cannot.
 //!
 //! A Service changes later than the role, and open connections never follow it. So a replica's companion closes those of
 //! clients that try to write, and after a demotion those of all applications once the Service has moved on.
@@ -84,7 +84,13 @@ impl Watch {
             close(&link, |client| writes.contains(&field(client, "cmd").as_bytes()))?;
         }
         (self.refusals, self.link) = (info.errorstat_READONLY.clone(), Some(link));
-        let serves_as_master = info.is_master() && !info.awaits_set();
+        let mut serves_as_master = info.is_master() && !info.awaits_set();
+        // A cache's former master returns as a master, until the Sentinels notice it.
+        if serves_as_master && companion.is_cache && info.replicas.is_empty() {
+            let (deployment, own) =
+                (enter(companion.options)?.survey()?, companion.release.node(companion.pod));
+            serves_as_master = deployment.masters().any(|master| master.member.address == own);
+        }
         let role = if serves_as_master { Some(MASTER) } else { self.is_cleared.then_some(REPLICA) };
         self.served = role.map(|role| (role, Instant::now()));
         Ok(role)

@@ -12,24 +12,24 @@ use redoubt_wire::slots::SLOT_COUNT;
 
 use super::companion::Companion;
 use super::layout::{Layout, Release, set_of};
-use super::{Log, enter};
+use super::{Log, cache, enter};
 use crate::ctl::Ctl;
 
 /// The interval at which a companion looks whether its node is still the same.
-const INTERVAL: Duration = Duration::from_secs(2);
+pub const INTERVAL: Duration = Duration::from_secs(2);
 
 /// The node in a pod.
-struct Node {
-    pod: String,
-    link: Link,
+pub struct Node {
+    pub pod: String,
+    pub link: Link,
     /// The address of the pod itself, which the bus uses.
     address: Address,
-    me: NodeLine,
+    pub me: NodeLine,
     known: Vec<NodeLine>,
 }
 
 impl Node {
-    fn open(ctl: &Ctl, release: &Release, pod: &str) -> Result<Node> {
+    pub fn open(ctl: &Ctl, release: &Release, pod: &str) -> Result<Node> {
         let link = ctl.connect(&release.node(pod))?;
         let client = text(&link.call("CLIENT INFO")?);
         let address =
@@ -38,15 +38,20 @@ impl Node {
         Ok(Node { pod: pod.into(), link, address, me, known })
     }
 
-    fn has_slots(&self) -> bool {
+    /// The nodes of those pods that answer.
+    pub fn answering(ctl: &Ctl, release: &Release, pods: &[String]) -> Vec<Node> {
+        pods.iter().filter_map(|pod| Node::open(ctl, release, pod).ok()).collect()
+    }
+
+    pub fn has_slots(&self) -> bool {
         !self.me.slots.is_empty()
     }
 
-    fn has_role(&self) -> bool {
+    pub fn has_role(&self) -> bool {
         self.has_slots() || self.me.master.is_some()
     }
 
-    fn is_alone(&self) -> bool {
+    pub fn is_alone(&self) -> bool {
         self.known.len() == 1
     }
 
@@ -59,12 +64,16 @@ impl Node {
     /// Makes this node a replica, which it refuses if it has keys. Unlike `add-node`, this works while members are down.
     fn follow(&self, ctl: &Ctl, master: &Node) -> Result {
         Log::default().say(format_args!("Making {} a replica of {}.", self.pod, master.pod));
-        self.link.call(format!("CLUSTER MEET {} {}", master.address.host, master.address.port))?;
-        ctl.wait(|| {
-            let has_met = lines(&self.link)?.1.iter().any(|line| line.id == master.me.id);
-            Ok((!has_met).then(|| format!("{} has not met {}. See their logs.", self.pod, master.pod)))
-        })?;
+        self.meet(ctl, master)?;
         self.link.call(format!("CLUSTER REPLICATE {}", master.me.id)).map(drop)
+    }
+
+    pub fn meet(&self, ctl: &Ctl, other: &Node) -> Result {
+        self.link.call(format!("CLUSTER MEET {} {}", other.address.host, other.address.port))?;
+        ctl.wait(|| {
+            let has_met = lines(&self.link)?.1.iter().any(|line| line.id == other.me.id);
+            Ok((!has_met).then(|| format!("{} has not met {}. See their logs.", self.pod, other.pod)))
+        })
     }
 }
 
@@ -164,11 +173,15 @@ impl Return {
 /// Returns whether nothing is left to do.
 fn rejoin(companion: &Companion<'_>) -> Result<bool> {
     let mut ctl = enter(companion.options)?;
-    let open = |pod: &str| Node::open(&ctl, companion.release, pod);
-    let own = open(companion.pod)?;
-    let shard = Vec::from_iter(companion.shard(&ctl).iter().filter_map(|pod| open(pod).ok()));
-    let master = master_for(companion.pod, &shard);
-    let Some(former) = own.predecessor(&shard) else { return Ok(master.is_some()) };
+    let own = Node::open(&ctl, companion.release, companion.pod)?;
+    // A cache also returns if only other shards remember this one.
+    let pods = if companion.is_cache { companion.pods(&ctl) } else { companion.shard(&ctl) };
+    let nodes = Node::answering(&ctl, companion.release, &pods);
+    let master = master_for(companion.pod, &nodes);
+    let Some(former) = own.predecessor(&nodes) else { return Ok(master.is_some()) };
+    if companion.is_cache {
+        cache::inherit(&ctl, &own, former, &nodes)?;
+    }
     let master = master.filter(|_| former.slots.is_empty()).ok_or(
         "This pod has lost its volume, and waits until its shard has a master. If that lasts, see `redoubtctl status`.",
     )?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use redoubt_cluster::id::NodeId;
-use redoubt_cluster::message::Flags;
+pub use redoubt_cluster::message::Flags;
 pub use redoubt_cluster::nodes_conf::NodeLine;
 use redoubt_cluster::nodes_conf::NodesConf;
 use redoubt_wire::slot_set::SlotSet;
