@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::path::PathBuf;
 use std::process::Command;
 
 use redoubt_lab::binaries;
+use redoubt_lab::scratch::Scratch;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -17,9 +19,8 @@ fn render(values: &str) -> Result<String, String> {
     script(&format!("tool helm template redoubt {CHART} --set {values}"))
 }
 
-/// Renders the release `shop` of an application whose chart has ours under two aliases.
-fn render_aliases(values: &str) -> Result<String, String> {
-    let scratch = scratch();
+/// Writes the chart of an application, which has ours under two aliases. Returns its folder.
+pub fn application_chart(scratch: &Scratch) -> PathBuf {
     let alias = |name| json!({"name": "redoubt", "version": "*", "alias": name, "condition": format!("{name}.enabled")});
     let dependencies = ["cache", "queue"].map(alias);
     let chart = json!({"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": dependencies});
@@ -27,6 +28,13 @@ fn render_aliases(values: &str) -> Result<String, String> {
     fs::create_dir_all(folder.join("charts")).unwrap();
     fs::write(folder.join("Chart.yaml"), chart.to_string()).unwrap();
     must(output(Command::new("cp").args(["-r", CHART]).arg(folder.join("charts"))));
+    folder
+}
+
+/// Renders that chart as the release `shop`.
+fn render_aliases(values: &str) -> Result<String, String> {
+    let scratch = scratch();
+    let folder = application_chart(&scratch);
     script(&format!("tool helm template shop {} --set global.any=1,{values}", folder.display()))
 }
 
@@ -42,8 +50,16 @@ fn object(rendered: &str, kind: &str) -> Value {
 
 /// The lines of a configuration without its addresses, paths and passwords.
 fn essence(text: &str) -> BTreeSet<String> {
-    let of_places =
-        ["#", "bind", "address", "replicaof", "sentinel known-replica", "sentinel node", "sentinel founders"];
+    let of_places = [
+        "#",
+        "bind",
+        "address",
+        "replicaof",
+        "sentinel known-replica",
+        "sentinel node",
+        "sentinel founders",
+        "cluster-config-file",
+    ];
     let of_passwords = [
         "requirepass",
         "masterauth",
@@ -71,14 +87,26 @@ fn essence(text: &str) -> BTreeSet<String> {
 
 #[test]
 fn with_helm_the_members_have_every_setting_that_init_writes() {
-    for (mode, memory, megabytes) in [("sentinel", "1gb", 614), ("cluster", "32gb", 9830)] {
+    for (mode, options, values) in [
+        ("sentinel", "--memory 1gb", "maxmemoryMb=614"),
+        ("cluster", "--memory 32gb", "maxmemoryMb=9830"),
+        (
+            "sentinel",
+            "--memory 1gb --cache --simple-login",
+            "maxmemoryMb=614,cache=true,auth.simpleLogin=true",
+        ),
+        (
+            "cluster",
+            "--memory 32gb --cache --simple-login",
+            "maxmemoryMb=9830,cache=true,auth.simpleLogin=true",
+        ),
+    ] {
         let scratch = scratch();
-        let line =
-            format!("init --mode {mode} --memory {memory} --http-port 9121 10.0.0.1 10.0.0.2 10.0.0.3 --out");
+        let line = format!("init --mode {mode} {options} --http-port 9121 10.0.0.1 10.0.0.2 10.0.0.3 --out");
         let folder = scratch.path().join("hosts");
         must(output(Command::new(binaries::built("redoubtctl").unwrap()).args(line.split(' ')).arg(&folder)));
         let rendered = must(render(&format!(
-            "mode={mode},maxmemoryMb={megabytes},resources.node.limits.memory=16Gi,storage.size=40Gi"
+            "mode={mode},{values},resources.node.limits.memory=16Gi,storage.size=40Gi"
         )));
         let (set, shared) = (object(&rendered, "StatefulSet"), &object(&rendered, "ConfigMap")["data"]);
         let own = &set["spec"]["template"]["metadata"]["annotations"];
@@ -93,7 +121,7 @@ fn with_helm_the_members_have_every_setting_that_init_writes() {
             let init = essence(&fs::read_to_string(folder.join(format!("10.0.0.1/{file}.conf"))).unwrap());
             assert!(
                 init.len() > 5 && init.is_subset(&chart),
-                "{mode}, {name}: the chart lacks {:?}",
+                "{mode} {options}, {name}: the chart lacks {:?}",
                 &init - &chart
             );
         }
@@ -141,6 +169,11 @@ fn with_helm_wrong_values_are_refused_by_name() {
         ("tls.existingSecret=t,tls.caBundle.key=k", "Name either"),
         ("maxmemoryMb=16384,resources.node.limits.memory=32Gi", "best to 64Gi"),
         ("storage.size=0.5G", "cannot hold"),
+        ("mode=cluster,cache=true,shards=2", "needs three"),
+        ("auth.users.default.keys={k},auth.users.default.rules=+get", "of its own"),
+        ("auth.users.a.keys={admin-password},auth.users.a.rules=+get", "`auth.users.a.keys`"),
+        ("auth.users.a.keys={k},auth.users.a.rules=>secret", "only rights"),
+        ("auth.users.a.keys={k}", "rules"),
         ("shards=3", "Only a cluster"),
         ("replicas=2", "three pods"),
         ("mode=cluster,shards=0", "shards"),
@@ -256,5 +289,20 @@ fn with_helm_the_authorities_can_come_from_a_bundle() {
             let found = Vec::from_iter(sources.iter().filter(|source| source.to_string().contains("ca.crt")));
             assert_eq!(found, [&json!({kind: {"name": "b", "items": [{"key": key, "path": "ca.crt"}]}})]);
         }
+    }
+}
+
+#[test]
+fn with_helm_a_further_user_gets_its_password_and_a_rollback_checks_it() {
+    let rendered =
+        must(render("auth.users.reports.keys={k},auth.users.reports.rules=+get,auth.passwords.k=abc"));
+    assert_eq!(object(&rendered, "Secret")["data"]["k"], "YWJj");
+    assert_eq!(rendered.matches("user reports on password-file=k ").count(), 2);
+    let hook = objects(&rendered)
+        .find(|it| it["metadata"]["annotations"]["helm.sh/hook"] == "pre-rollback")
+        .unwrap();
+    let arguments = hook["spec"]["template"]["spec"]["containers"][0]["args"].as_array().unwrap();
+    for argument in ["--login=reports/k", "--file=k", "--file=admin-password", "--file=tls.crt"] {
+        assert!(arguments.contains(&argument.into()), "{argument}");
     }
 }

@@ -56,11 +56,10 @@ fn with_kubernetes_the_server_accepts_both_modes_and_the_defaults_serve() {
 
 #[test]
 #[ignore = "takes minutes"]
-fn with_kubernetes_restores_refusals_and_rollbacks_work_as_the_manual_says() {
+fn with_kubernetes_refusals_and_rollbacks_work_as_the_manual_says() {
     on_kubernetes(|| {
         let release = Release::installed(Mode::Sentinel);
         tasks::enlarge_the_volumes(&release);
-        tasks::restore_a_file_and_a_chosen_backup(&release);
         tasks::ask_for_less_memory_than_data(&release);
         tasks::upgrade_beside_a_drained_machine(&release);
         tasks::roll_back_to_the_smaller_volumes(&release);

@@ -22,7 +22,9 @@ macro_rules! in_both_modes {
     )*};
 }
 
+mod applications;
 mod chart;
+mod drills;
 mod faults;
 mod install;
 mod release;
@@ -43,6 +45,8 @@ const CHART: &str = "packaging/helm/redoubt";
 const SCRIPT: &str = "tests/kubernetes/cluster";
 const STATE: &str = "REDOUBT_KUBERNETES";
 const INSIDE: &str = "REDOUBT_INSIDE_KUBERNETES";
+/// The commands of Helm 3 and 4.
+const HELMS: [&str; 2] = ["helm3", "helm"];
 const LIMIT: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -56,9 +60,12 @@ fn root() -> PathBuf {
     env::current_dir().unwrap().parent().unwrap().into()
 }
 
+fn target() -> PathBuf {
+    env::current_exe().unwrap().ancestors().nth(3).unwrap().into()
+}
+
 fn scratch() -> Scratch {
-    let target = env::current_exe().unwrap().ancestors().nth(3).unwrap().join("tmp");
-    Scratch::for_test(target.to_str().unwrap()).unwrap()
+    Scratch::for_test(target().join("tmp").to_str().unwrap()).unwrap()
 }
 
 /// Runs a command in the repository, and returns its output, or all that it has said if it fails.

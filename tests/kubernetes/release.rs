@@ -14,17 +14,26 @@ pub const MEMBERS: &str = "-l redoubt/member-of";
 pub struct Release {
     pub mode: Mode,
     pub namespace: String,
-    scratch: Scratch,
+    /// The name with which those of the objects begin.
+    pub name: &'static str,
+    /// One of [`crate::HELMS`].
+    pub helm: &'static str,
+    pub scratch: Scratch,
 }
 
 impl Release {
     pub fn new(mode: Mode) -> Release {
         let namespace = format!("{mode:?}-{:06x}", rand::random::<u32>() >> 8).to_lowercase();
-        let release = Release { mode, namespace: namespace.clone(), scratch: scratch() };
+        let release = Release::at(mode, &namespace, "redoubt");
         release.kubectl(&format!("create namespace {namespace}"));
         release
             .kubectl(&format!("label namespace {namespace} pod-security.kubernetes.io/enforce=restricted"));
         release
+    }
+
+    /// A deployment whose namespace something else creates.
+    pub fn at(mode: Mode, namespace: &str, name: &'static str) -> Release {
+        Release { mode, namespace: namespace.into(), name, helm: "helm", scratch: scratch() }
     }
 
     pub fn installed(mode: Mode) -> Release {
@@ -35,8 +44,12 @@ impl Release {
 
     /// Returns the notes.
     pub fn install(&self, options: &str) -> String {
+        self.install_chart(CHART, options)
+    }
+
+    pub fn install_chart(&self, chart: &str, options: &str) -> String {
         let mode = if self.mode == Mode::Cluster { "--set mode=cluster" } else { "" };
-        must(self.helm(&format!("install redoubt {CHART} --timeout 10m {mode} {options}")))
+        must(self.helm(&format!("install redoubt {chart} --timeout 10m {mode} {options}")))
     }
 
     pub fn try_upgrade(&self, options: &str) -> Result<String, String> {
@@ -74,12 +87,16 @@ impl Release {
         assert_eq!(self.get("job redoubt-prepare", ".status.failed"), ["1"]);
     }
 
-    /// Runs lines of the shell, in which `kubectl` means this namespace, beside the files of [`Release::file`].
+    /// Runs lines of the shell, in which `kubectl` and `helm` mean this namespace, beside the files of [`Release::file`].
     pub fn shell(&self, lines: &str) -> Result<String, String> {
         let folder = self.scratch.path().display();
         let lines =
             format!("cd '{folder}'\nkubectl() {{ command kubectl -n {} \"$@\"; }}\n{lines}", self.namespace);
-        output(Command::new("bash").args(["-eo", "pipefail", "-c", &lines]))
+        output(
+            Command::new("bash")
+                .env("HELM_NAMESPACE", &self.namespace)
+                .args(["-eo", "pipefail", "-c", &lines]),
+        )
     }
 
     /// Runs the manual's commands that have these words.
@@ -90,11 +107,12 @@ impl Release {
     /// Likewise, after a line that sets the commands' variables.
     pub fn as_in_the_manual_with(&self, variables: &str, words: &str) -> String {
         let manual = fs::read_to_string(root().join("docs/kubernetes.md")).unwrap();
-        must(self.shell(&format!("{variables}\n{}", block(&manual, words))))
+        let chart = format!("'{}'", root().join(CHART).display());
+        must(self.shell(&format!("{variables}\n{}", block(&manual, words).replace(CHART, &chart))))
     }
 
     pub fn helm(&self, line: &str) -> Result<String, String> {
-        script(&format!("tool helm -n {} {line}", self.namespace))
+        script(&format!("run {} -n {} {line}", self.helm, self.namespace))
     }
 
     pub fn try_kubectl(&self, line: &str) -> Result<String, String> {
@@ -106,8 +124,8 @@ impl Release {
         must(self.try_kubectl(line))
     }
 
-    pub fn first_pod(&self) -> &str {
-        if self.mode == Mode::Cluster { "redoubt-shard0-0" } else { "redoubt-0" }
+    pub fn first_pod(&self) -> String {
+        format!("{}{}-0", self.name, if self.mode == Mode::Cluster { "-shard0" } else { "" })
     }
 
     pub fn ctl(&self, line: &str) -> Result<String, String> {
@@ -124,6 +142,16 @@ impl Release {
                 status["findings"].as_array().unwrap().iter().find(|it| it["name"] != "data-set-aside");
             trouble.map_or(Ok(()), |finding| Err(finding.to_string()))
         });
+    }
+
+    /// The number of the deployed revision.
+    pub fn revision(&self) -> String {
+        self.get("secret -l owner=helm,status=deployed", ".items[0].metadata.labels.version").remove(0)
+    }
+
+    /// Runs the command of `kubectl` that a message advises.
+    pub fn obey(&self, advice: &str) {
+        must(self.shell(advice.split('`').find(|part| part.starts_with("kubectl")).expect(advice)));
     }
 
     /// The number of a pod's machine.
@@ -154,7 +182,7 @@ impl Release {
 
     /// A field of each member's pod.
     pub fn of_pods(&self, path: &str) -> Vec<String> {
-        self.get(&format!("pod {MEMBERS}"), &format!(".items[*].{path}"))
+        self.get(&format!("pod {MEMBERS}={}", self.name), &format!(".items[*].{path}"))
     }
 
     pub fn secret(&self, name: &str, key: &str) -> String {

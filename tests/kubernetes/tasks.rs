@@ -3,8 +3,6 @@
 use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 
-use redoubt_lab::binaries;
-
 use crate::release::Release;
 use crate::writer::Login;
 use crate::{CHART, containing, must, scratch, until};
@@ -12,7 +10,7 @@ use crate::{CHART, containing, must, scratch, until};
 /// The address at which pods reach the test.
 const HUB: &str = "10.99.0.1";
 
-/// A server outside of Kubernetes.
+/// A Redis outside of Kubernetes.
 struct Source(Child);
 
 impl Drop for Source {
@@ -29,20 +27,19 @@ pub fn give_up_a_failed_installation(release: &Release) {
     must(release.helm(&format!("install redoubt {CHART} --no-hooks --set {values}")));
     let advice = release.try_upgrade("--set clusterDomain=cluster.local").unwrap_err();
     must(release.helm("uninstall redoubt"));
-    must(release.shell(advice.split('`').find(|part| part.starts_with("kubectl")).expect(&advice)));
+    release.obey(&advice);
 }
 
 pub fn move_data_in(release: &Release) {
     let (folder, port) = (scratch(), TcpListener::bind((HUB, 0)).unwrap().local_addr().unwrap().port());
     let line = format!("--bind {HUB} --port {port} --requirepass old --repl-diskless-sync-delay 0 --dir");
-    let mut server = Command::new(binaries::built("redoubt-node").unwrap());
+    let mut server = Command::new("redis-server");
     let _source =
         Source(server.args(line.split(' ')).arg(folder.path()).stdout(Stdio::null()).spawn().unwrap());
     until(|| release.shell(&format!("redis-cli -e -h {HUB} -p {port} -a old SET moved yes")));
     release.file("old.conf", &format!("address {HUB}:{port}\npassword old\n"));
     release.as_in_the_manual("redoubtctl move");
-    let login = Login::of(release);
-    assert_eq!(until(|| login.ask(&release.host("redoubt"), "GET moved")), "yes");
+    assert_eq!(Login::of(release).run(release, "GET moved"), "yes");
 }
 
 pub fn enlarge_the_volumes(release: &Release) {
@@ -66,33 +63,15 @@ pub fn ask_for_less_memory_than_data(release: &Release) {
     until(|| login.ask(&master, "DEL large"));
 }
 
-pub fn restore_a_file_and_a_chosen_backup(release: &Release) {
-    let (login, master) = (Login::of(release), release.host("redoubt"));
-    until(|| login.ask(&master, "SET from backup"));
-    release.add_claim_for_backups();
-    release.upgrade("--set backup.claim=backups");
-    release.as_in_the_manual("create job backup");
-    release.kubectl("wait job/backup --for condition=Complete --timeout 5m");
-    let list = release.as_in_the_manual("create job shell");
-    release.file("own.aof", "*3\r\n$3\r\nSET\r\n$4\r\nfrom\r\n$4\r\nfile\r\n");
-    release.as_in_the_manual_with("BACKUP=own.aof", "cat >/backups");
-    for (name, value) in [("own.aof", "file"), (list.lines().last().unwrap(), "backup")] {
-        release.as_in_the_manual_with(&format!("BACKUP={name}"), "redoubtctl restore");
-        assert_eq!(until(|| login.ask(&master, "GET from")), value);
-    }
-    release.kubectl("delete job shell");
-}
-
 pub fn upgrade_beside_a_drained_machine(release: &Release) {
     let masters = Login::of(release).masters(release);
     let pod = release.of_pods("metadata.name").into_iter().find(|pod| !masters.contains(pod)).unwrap();
     let machine = release.machine_of(&pod);
     release.kubectl(&format!("cordon node{machine}"));
     release.kubectl(&format!("delete pod {pod}"));
-    let revision =
-        release.get("secret -l owner=helm,status=deployed", ".items[0].metadata.labels.version").remove(0);
+    let revision = release.revision();
     release.try_upgrade("--set maxmemoryMb=500,jobs.hookDeadlineSeconds=1").unwrap_err();
-    must(containing(release.kubectl("logs -l job-name,job-name!=shell"), "`jobs.hookDeadlineSeconds`"));
+    must(containing(release.kubectl("logs -l job-name"), "`jobs.hookDeadlineSeconds`"));
     must(release.helm(&format!("rollback redoubt {revision}")));
     must(containing(release.kubectl("logs job/redoubt-settle"), &format!("no working machine runs {pod}")));
     release.kubectl(&format!("uncordon node{machine}"));

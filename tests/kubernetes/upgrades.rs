@@ -1,5 +1,6 @@
 //! What `helm upgrade` and `helm rollback` do by themselves.
 
+use std::fs;
 use std::process::Command;
 
 use redoubt_net::tls::authority::Authority;
@@ -7,9 +8,17 @@ use serde_json::{Value, json};
 
 use crate::release::Release;
 use crate::writer::{Login, Writers};
-use crate::{Mode, containing, must, on_kubernetes, output, rounds, until};
+use crate::{
+    CHART, HELMS, Mode, containing, must, on_kubernetes, output, root, rounds, script, target, until,
+};
 
-in_both_modes!(rollouts_replace_every_pod, it_grows_and_shrinks, secrets_change, a_failed_one_is_rolled_back);
+in_both_modes!(
+    rollouts_replace_every_pod,
+    it_grows_and_shrinks,
+    secrets_change,
+    a_failed_one_is_rolled_back,
+    with_released_the_last_release_keeps_its_writes_and_names
+);
 
 /// The passwords that applications do not know. A cluster has the first two.
 const INNER_KEYS: [&str; 6] = [
@@ -58,6 +67,38 @@ fn rollouts_replace_every_pod(mode: Mode) {
         }
     }
     release.heals();
+}
+
+fn with_released_the_last_release_keeps_its_writes_and_names(mode: Mode) {
+    let programs = target().join("released");
+    let commit = fs::read_to_string(programs.join("commit")).expect("`tests/released` builds the programs");
+    must(script(&format!("image {} released", programs.display())));
+    for helm in HELMS {
+        let mut release = Release::new(mode);
+        release.helm = helm;
+        must(release.shell(&format!(
+            "git -C '{}' archive {} {CHART} | tar -x",
+            root().display(),
+            commit.trim()
+        )));
+        let shape = if mode == Mode::Cluster { ",replicas=2" } else { "" };
+        let chart = release.scratch.path().join(CHART);
+        release.install_chart(chart.to_str().unwrap(), &format!("--set image.tag=released{shape}"));
+        let writers = Writers::start(&release);
+        let kinds = "statefulset,service,pvc,secret,configmap,pdb -l app.kubernetes.io/name=redoubt";
+        let objects = || release.get(kinds, ".items[*].metadata['name','uid']");
+        let before = objects();
+        let check = |tag: &str| {
+            assert!(release.of_pods("spec.containers[0].image").iter().all(|image| image.ends_with(tag)));
+            assert_eq!(objects(), before);
+            until(|| release.ctl("status"));
+            writers.check(&format!("{helm} to the image {tag}"));
+        };
+        release.upgrade("--wait --set image.tag=next");
+        check("next");
+        must(release.helm("rollback redoubt 1 --timeout 10m"));
+        check("released");
+    }
 }
 
 fn it_grows_and_shrinks(mode: Mode) {

@@ -39,10 +39,14 @@ pub struct Login {
 
 impl Login {
     pub fn of(release: &Release) -> Login {
-        let ca_cert_file = Some(release.file("ca.crt", &release.secret("redoubt-tls", "ca.crt")));
+        let ca_cert_file =
+            Some(release.file("ca.crt", &release.secret(&format!("{}-tls", release.name), "ca.crt")));
         let tls =
             Certificates::load(&Settings { ca_cert_file, ..Settings::default() }, Purpose::Client).unwrap();
-        Login { password: Arc::new(release.secret("redoubt-auth", "password").into()), tls: Some(tls) }
+        Login {
+            password: Arc::new(release.secret(&format!("{}-auth", release.name), "password").into()),
+            tls: Some(tls),
+        }
     }
 
     pub fn connect(&self, host: &str, port: u16) -> Result<Connection, String> {
@@ -57,6 +61,11 @@ impl Login {
 
     pub fn ask(&self, host: &str, line: &str) -> Result<String, String> {
         accepted(call(&mut self.connect(host, 6379)?, line)?).map(|reply| text(&reply))
+    }
+
+    /// Repeats a command until the master of its key accepts it.
+    pub fn run(&self, release: &Release, line: &str) -> String {
+        text(&until(|| Client::new(Kind::Cluster, self, release).send_line(0, line)))
     }
 
     /// Those of a writer's first `count` writes that the release lacks.
@@ -105,7 +114,8 @@ struct Client {
 
 impl Client {
     fn new(kind: Kind, login: &Login, release: &Release) -> Client {
-        let service = release.host(if kind == Kind::Sentinel { "redoubt-sentinels" } else { "redoubt" });
+        let suffix = if kind == Kind::Sentinel { "-sentinels" } else { "" };
+        let service = release.host(&format!("{}{suffix}", release.name));
         Client { kind, login: login.clone(), service, owners: BTreeMap::new(), connections: BTreeMap::new() }
     }
 
@@ -120,10 +130,13 @@ impl Client {
 
     /// Makes one attempt at a command, and follows one redirection.
     fn send(&mut self, command: &str, key: usize, rest: &str) -> Result<Value, String> {
-        let line = format!("{command} {:?}:{key}{rest}", self.kind);
+        self.send_line(key, &format!("{command} {:?}:{key}{rest}", self.kind))
+    }
+
+    fn send_line(&mut self, key: usize, line: &str) -> Result<Value, String> {
         let host = self.owners.remove(&key).unwrap_or_else(|| self.service.clone());
-        self.send_to(&host, key, &line).or_else(|why| match Vec::from_iter(why.split([' ', ':']))[..] {
-            ["MOVED", _, host, _] => self.send_to(host, key, &line),
+        self.send_to(&host, key, line).or_else(|why| match Vec::from_iter(why.split([' ', ':']))[..] {
+            ["MOVED", _, host, _] => self.send_to(host, key, line),
             _ => Err(why),
         })
     }

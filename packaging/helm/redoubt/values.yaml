@@ -1,10 +1,12 @@
-# docs/kubernetes.md explains these values. `nameOverride`, `mode`, `masterName`, `clusterDomain`, `tls.enabled`,
-# `tls.peerName` and `storage.className` are fixed by the installation, and `helm upgrade` changes all others.
+# docs/kubernetes.md explains these values. `nameOverride`, `mode`, `cache`, `masterName`, `clusterDomain`,
+# `tls.enabled`, `tls.peerName` and `storage.className` are fixed by the installation. `helm upgrade` changes all others.
 
 # With this, the objects are named RELEASE-NAME instead of RELEASE-redoubt. Each alias of the chart needs its own.
 nameOverride: ""
 # `sentinel` for one master under Sentinels, or `cluster`.
 mode: sentinel
+# A cache evicts keys when it is full, keeps no data on disk, and comes back by itself after any loss.
+cache: false
 # The number of a cluster's shards. The default is 3.
 shards: null
 # The pods of each shard, including its master. A cluster of several shards also works with 2.
@@ -18,6 +20,8 @@ maxmemoryMb: 512
 # Further lines for the nodes and for the Sentinels, which override the chart's. Whoever may read pods can read them.
 nodeConfig: ""
 sentinelConfig: ""
+# Lets members start on copies of another release's volumes, as a deployment of their own.
+startApart: false
 
 image:
   repository: redoubt
@@ -33,6 +37,11 @@ auth:
   passwords: {}
   # The keys of the Secret whose passwords the user `application` accepts. List two while applications change over.
   applicationKeys: [password]
+  # A password without a user name logs in as `application`, and the Sentinels name the master without a login.
+  simpleLogin: false
+  # Further users, each with the keys of its passwords and its ACL rules on the nodes:
+  # {reports: {keys: [reports-password], rules: "~* +@read +@connection -@admin"}}
+  users: {}
 
 tls:
   enabled: true
@@ -47,7 +56,7 @@ tls:
   generation: 1
 
 storage:
-  # Plan four times `maxmemoryMb`. An upgrade can raise the size.
+  # Plan four times `maxmemoryMb`, or twice for a cache, whose replicas receive their copies here. An upgrade can raise the size.
   size: 8Gi
   # The default is the default StorageClass.
   className: ""

@@ -29,26 +29,37 @@ tls-cluster yes
 {{- end }}
 http-port 9121
 pidfile /run/redoubt/node.pid
-runtime-dir /run/redoubt
 shutdown-on-sigterm failover
 include /etc/redoubt/node-members.conf
+{{- if .Values.cache }}
+appendonly no
+save ""
+maxmemory-policy allkeys-lru
+{{- else }}
 appendonly yes
 appendfsync everysec
 {{- if not (regexMatch "(?im)^\\s*appendonly\\s+[\"']?no" .Values.nodeConfig) }}
 save ""
 {{- end }}
+maxmemory-policy noeviction
+runtime-dir /run/redoubt
+target-sync-replicas 1
+sync-when-alone yes
+{{- end }}
 disable-thp no
 maxmemory {{ int .Values.maxmemoryMb }}mb
-maxmemory-policy noeviction
 lua-memory-limit {{ max $share 16 }}mb
 repl-backlog-size {{ $share }}mb
 client-output-buffer-limit replica {{ mul $share 2 | max 256 }}mb {{ max $share 64 }}mb 60
 reported-redis-version 7.4.0
 repl-diskless-sync-delay 0
-target-sync-replicas 1
-sync-when-alone yes
 {{- if eq .Values.mode "cluster" }}
+{{- if .Values.cache }}
+cluster-require-full-coverage no
+cluster-replica-validity-factor 0
+{{- else }}
 recover-after-power-cut yes
+{{- end }}
 cluster-enabled yes
 cluster-node-timeout {{ int .Values.downAfterMs }}
 cluster-down-on-refused 50
@@ -71,7 +82,11 @@ include /etc/redoubt/sentinel-members.conf
 sentinel down-after-milliseconds {{ $master }} {{ int .Values.downAfterMs }}
 sentinel failover-timeout {{ $master }} {{ mul .Values.downAfterMs 3 | max 30000 }}
 sentinel down-on-refused {{ $master }} 50
+{{- if .Values.cache }}
+sentinel promote-any-replica {{ $master }} yes
+{{- else }}
 sentinel recover-after-power-cut {{ $master }} yes
+{{- end }}
 sentinel strict-trust yes
 {{ .Values.sentinelConfig }}
 {{- end }}

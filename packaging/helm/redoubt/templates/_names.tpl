@@ -45,13 +45,25 @@ redoubt{{ with .Values.nameOverride }}-{{ . }}{{ end }}
 {{ .Values.auth.existingSecret | default (print (include "redoubt.name" .) "-auth") }}
 {{- end }}
 
-{{/* The keys that the members need in that Secret, with spaces between them. */}}
-{{- define "redoubt.passwordKeys" -}}
-{{- $keys := concat .Values.auth.applicationKeys (list "admin-password" "replica-password") }}
-{{- if eq .Values.mode "sentinel" }}
-{{- $keys = concat $keys (list "sentinel-admin-password" "sentinel-password" "peer-password" "trust-secret") }}
+{{/* The clients' users as JSON, in the form of `auth.users`. */}}
+{{- define "redoubt.users" -}}
+{{- $application := dict "keys" .Values.auth.applicationKeys "rules" "~* allchannels +@all -@admin +role" -}}
+{{ merge (dict "application" $application) (.Values.auth.users | default dict) | toJson }}
 {{- end }}
-{{- join " " $keys }}
+
+{{/* The keys in that Secret which no client may know, with spaces between them. */}}
+{{- define "redoubt.innerKeys" -}}
+admin-password replica-password
+{{- if eq .Values.mode "sentinel" }} sentinel-admin-password sentinel-password peer-password trust-secret{{ end }}
+{{- end }}
+
+{{/* All keys that the members need there. */}}
+{{- define "redoubt.passwordKeys" -}}
+{{- $keys := list }}
+{{- range include "redoubt.users" . | fromJson }}
+{{- $keys = concat $keys .keys }}
+{{- end }}
+{{- uniq $keys | join " " }} {{ include "redoubt.innerKeys" . }}
 {{- end }}
 
 {{- define "redoubt.tlsSecret" -}}

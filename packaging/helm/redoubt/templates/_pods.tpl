@@ -24,6 +24,15 @@ affinity: {{ toJson . }}
 {{- end }}
 {{- end }}
 
+{{- define "redoubt.hookPolicy" -}}
+# The verb retries by itself, so only a pod that was evicted or killed is replaced. 143 is the end of its time.
+podFailurePolicy:
+  rules:
+    - {action: Ignore, onPodConditions: [{type: DisruptionTarget, status: "True"}]}
+    - {action: FailJob, onExitCodes: {operator: In, values: [1, 2, 3, 143]}}
+ttlSecondsAfterFinished: 86400
+{{- end }}
+
 {{- define "redoubt.pod" -}}
 automountServiceAccountToken: false
 enableServiceLinks: false

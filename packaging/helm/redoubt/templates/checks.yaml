@@ -20,13 +20,26 @@
 {{- if lt (include "redoubt.pods" . | splitList " " | len) 3 }}
 {{- fail "A failover needs three pods. Raise `replicas`." }}
 {{- end }}
+{{- if and .Values.cache (eq .Values.mode "cluster") (lt (include "redoubt.shards" . | int) 3) }}
+{{- fail "In a cache, the masters vote on a failover, which needs three of them. Raise `shards`, or set `mode: sentinel`." }}
+{{- end }}
 {{- if and .Values.auth.existingSecret .Values.auth.passwords }}
 {{- fail "The chart does not write to `auth.existingSecret`. Put `auth.passwords` into that Secret." }}
 {{- end }}
-{{- $keys := include "redoubt.passwordKeys" . | splitList " " }}
-{{- range .Values.auth.applicationKeys }}
-{{- if or (ne (without $keys . | len | add1) (len $keys)) (regexMatch "[.](crt|key|conf)$" .) }}
-{{- fail (printf "The name %s is reserved for the members' own files. Choose another in `auth.applicationKeys`." .) }}
+{{- range $user, $it := .Values.auth.users }}
+{{- if has $user (list "default" "application" "anonymous" "member" "replica" "sentinel" "peer") }}
+{{- fail (printf "The chart has a user %s of its own. Choose another name in `auth.users`." $user) }}
+{{- end }}
+{{- if regexMatch "(?i)(^|\\s)[\"']?([>#]|nopass|password-file=)" $it.rules }}
+{{- fail (printf "`auth.users.%s.rules` takes only rights. The user's `keys` name its passwords in the Secret." $user) }}
+{{- end }}
+{{- end }}
+{{- range $user, $it := include "redoubt.users" . | fromJson }}
+{{- range $it.keys }}
+{{- if or (include "redoubt.innerKeys" $ | splitList " " | has .) (regexMatch "[.](crt|key|conf)$" .) }}
+{{- $value := eq $user "application" | ternary "applicationKeys" (printf "users.%s.keys" $user) }}
+{{- fail (printf "The name %s is reserved for the members' own files. Choose another in `auth.%s`." . $value) }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- if and .Values.tls.existingSecret (not .Values.tls.enabled) }}
@@ -59,7 +72,11 @@
 {{- fail (printf "The volumes of a former installation have %s. Install with that, and upgrade afterwards. %s" $size $anew) }}
 {{- end }}
 {{- $volume := include "redoubt.bytes" .Values.storage.size | int64 }}
-{{- range get $former "redoubt/fixed" | splitList "," | compact }}
+{{- $fixed := get $former "redoubt/fixed" | splitList "," | compact }}
+{{- if and .Values.cache $fixed (not (has "cache=true" $fixed)) }}
+{{- $fixed = append $fixed "cache=false" }}
+{{- end }}
+{{- range $fixed }}
 {{- if hasPrefix "storage.size=" . }}
 {{- if lt $volume (trimPrefix "storage.size=" . | include "redoubt.bytes" | int64) }}
 {{- fail (printf "The installation has %s, and volumes cannot shrink. Keep that value, or undo its growth with `helm rollback`. %s" . $anew) }}
@@ -93,9 +110,9 @@
 {{ if eq .Values.mode "cluster" }}shards={{ include "redoubt.shards" . }},{{ end }}replicas={{ .Values.replicas }}
 {{- end }}
 
-{{- /* `storage.size` may grow. It is listed because the hook of an older revision compares the whole text in a rollback. */}}
+{{- /* In a rollback, an older revision's hook compares the whole text. So it has `storage.size`, which may grow, and no `cache=false`. */}}
 {{- define "redoubt.fixed" }}
 {{- with .Values -}}
-mode={{ .mode }},masterName={{ .masterName }},clusterDomain={{ .clusterDomain }},tls.enabled={{ .tls.enabled }},tls.peerName={{ .tls.peerName }},storage.size={{ .storage.size }},storage.className={{ .storage.className }}
+mode={{ .mode }},masterName={{ .masterName }},clusterDomain={{ .clusterDomain }},tls.enabled={{ .tls.enabled }},tls.peerName={{ .tls.peerName }},storage.size={{ .storage.size }},storage.className={{ .storage.className }}{{ if .cache }},cache=true{{ end }}
 {{- end }}
 {{- end }}

@@ -2,7 +2,9 @@
 {{- $pods := include "redoubt.pods" . | splitList " " }}
 {{- $master := .Values.masterName }}
 {{- $isCluster := eq .Values.mode "cluster" }}
-{{- $passwords := print "password-file=" (join " password-file=" .Values.auth.applicationKeys) -}}
+{{- $users := include "redoubt.users" . | fromJson }}
+{{- $discovery := "allchannels -@all +ping +role +subscribe +psubscribe +unsubscribe +punsubscribe +client|setname +client|setinfo +client|tracking +sentinel|get-master-addr-by-name +sentinel|masters +sentinel|master +sentinel|replicas +sentinel|slaves +sentinel|sentinels" }}
+{{- $apart := printf "start-apart %s/%s" .Release.Namespace (include "redoubt.name" .) -}}
 # The members and their logins. Running pods reload these files, as they do the Secrets.
 apiVersion: v1
 kind: ConfigMap
@@ -16,7 +18,18 @@ metadata:
 data:
   node-members.conf: |
     requirepass-file admin-password
-    user application on {{ $passwords }} ~* allchannels +@all -@admin +role
+    {{- range $user, $it := $users }}
+    user {{ $user }} on{{ range $it.keys }} password-file={{ . }}{{ end }} {{ regexReplaceAll "[\r\n]+" (trim $it.rules) " " }}
+    {{- end }}
+    {{- if .Values.auth.simpleLogin }}
+    password-only-user application
+    {{- end }}
+    {{- if .Values.startApart }}
+    {{ $apart }}
+    {{- if $isCluster }}
+    cluster-seeds{{ range slice $pods 0 (int .Values.replicas) }} {{ . }}.{{ $domain }}:6379{{ end }}
+    {{- end }}
+    {{- end }}
     masterauth-file replica-password
     {{- if $isCluster }}
     masteruser member
@@ -25,12 +38,33 @@ data:
     masteruser replica
     user replica on password-file=replica-password resetchannels -@all +psync +replconf +ping +role
     user sentinel on password-file=sentinel-password allchannels -@all +multi +exec +slaveof +ping +info +role +publish +subscribe +config|rewrite +client|setname +client|kill +client|pause +client|unpause
+  {{- if .Values.cache }}
+  # Without an in-sync set, a new node takes its first role from its own file.
+  {{ first $pods }}.conf: ""
+  {{- range rest $pods }}
+  {{ . }}.conf: replicaof {{ first $pods }}.{{ $domain }} 6379
+  {{- end }}
+  {{- end }}
   sentinel-members.conf: |
-    {{- range $pods }}
-    sentinel node {{ $master }} {{ . }}.{{ $domain }} 6379
+    {{- range $at, $pod := $pods }}
+    {{- if not $.Values.cache }}
+    sentinel node {{ $master }} {{ $pod }}.{{ $domain }} 6379
+    {{- else if $at }}
+    sentinel known-replica {{ $master }} {{ $pod }}.{{ $domain }} 6379
+    {{- end }}
+    {{- end }}
+    {{- if .Values.startApart }}
+    {{ $apart }}
     {{- end }}
     requirepass-file sentinel-admin-password
-    user application on {{ $passwords }} allchannels -@all +ping +role +subscribe +psubscribe +unsubscribe +punsubscribe +client|setname +client|setinfo +client|tracking +sentinel|get-master-addr-by-name +sentinel|masters +sentinel|master +sentinel|replicas +sentinel|slaves +sentinel|sentinels
+    {{- range $user, $it := $users }}
+    user {{ $user }} on{{ range $it.keys }} password-file={{ . }}{{ end }} {{ $discovery }} +info
+    {{- end }}
+    {{- if .Values.auth.simpleLogin }}
+    user anonymous on {{ $discovery }}
+    sentinel password-only-user application
+    sentinel anonymous-user anonymous
+    {{- end }}
     user peer on password-file=peer-password resetchannels &__sentinel__:hello -@all +ping +publish +client|setname +sentinel|myid +sentinel|is-master-down-by-addr +sentinel|epochs +sentinel|insync
     sentinel auth-user {{ $master }} sentinel
     sentinel auth-pass-file {{ $master }} sentinel-password

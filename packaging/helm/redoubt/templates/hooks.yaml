@@ -64,13 +64,9 @@ metadata:
     argocd.argoproj.io/hook: {{ get $phases $verb }}
     # The job stays for a day, since its log may have warnings.
     helm.sh/hook-delete-policy: before-hook-creation
+    helm.sh/hook-output-log-policy: hook-failed
 spec:
-  # The verb retries by itself, so only a pod that was evicted or killed is replaced. 143 is the end of its time.
-  podFailurePolicy:
-    rules:
-      - {action: Ignore, onPodConditions: [{type: DisruptionTarget, status: "True"}]}
-      - {action: FailJob, onExitCodes: {operator: In, values: [1, 2, 3, 143]}}
-  ttlSecondsAfterFinished: 86400
+  {{- include "redoubt.hookPolicy" . | nindent 2 }}
   template:
     metadata:
       {{- include "redoubt.jobMetadata" . | nindent 6 }}

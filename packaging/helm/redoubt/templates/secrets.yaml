@@ -1,11 +1,12 @@
 {{- /* Generated Secrets are read back at each upgrade. Like the volumes, they outlive the release. */}}
 {{- $name := include "redoubt.name" . }}
+{{- $written := dict }}
 {{- if not .Values.auth.existingSecret }}
 {{- $kept := (lookup "v1" "Secret" .Release.Namespace (include "redoubt.authSecret" .)).data | default dict }}
 {{- $keys := include "redoubt.passwordKeys" . | splitList " " }}
 {{- range keys .Values.auth.passwords }}
 {{- if not (has . $keys) }}
-{{- fail (printf "Nothing uses auth.passwords.%s. The keys are: %s." . (join ", " $keys)) }}
+{{- fail (printf "Nothing uses auth.passwords.%s. The keys are: %s. A further user names its keys in `auth.users`." . (join ", " $keys)) }}
 {{- end }}
 {{- end }}
 apiVersion: v1
@@ -17,7 +18,9 @@ metadata:
 data:
   {{- /* An upgrade that forgets a key must not destroy a password that applications use. */}}
   {{- range concat $keys (keys $kept) | uniq | sortAlpha }}
-  {{ quote . }}: {{ coalesce (get $.Values.auth.passwords . | b64enc) (get $kept .) (randAlphaNum 43 | b64enc) | quote }}
+  {{- $password := coalesce (get $.Values.auth.passwords . | b64enc) (get $kept .) (randAlphaNum 43 | b64enc) }}
+  {{- if has . $keys }}{{ $_ := set $written . $password }}{{ end }}
+  {{ quote . }}: {{ quote $password }}
   {{- end }}
 {{- end }}
 
@@ -64,4 +67,7 @@ metadata:
   annotations: {helm.sh/resource-policy: keep, redoubt/edition: {{ quote $edition }}}
 data:
   {{- toYaml $data | nindent 2 }}
+{{- $_ := set $written "tls.crt" (get $data "tls.crt") }}
 {{- end }}
+---
+{{ include "redoubt.rollbackCheck" (list . $written) }}

@@ -83,6 +83,9 @@ spec:
             {{- include "redoubt.arguments" . | nindent 12 }}
             - --pod=$(POD)
             - --timeout=5s
+            {{- if .Values.cache }}
+            - --cache
+            {{- end }}
           env:
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
           resources: {{ toJson .Values.resources.companion }}
@@ -121,6 +124,9 @@ spec:
             # Behind a mesh's proxy, a connection does not show the address of its sender.
             - --cluster-announce-ip
             - $(POD_IP)
+            {{- else if .Values.cache }}
+            - --include
+            - /etc/redoubt/$(POD).conf
             {{- end }}
             - --availability-zone
             - $(ZONE)
