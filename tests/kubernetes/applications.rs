@@ -108,6 +108,10 @@ fn a_cache_returns_after_any_loss(mode: Mode) {
         Vec::from_iter(pods.iter().map(|pod| format!("pvc/data-{pod} pod/{pod}"))).join(" ")
     };
     let pods = release.of_pods("metadata.name");
+    // A replica must not keep the snapshot that it was sent, or a restart would bring back deleted keys.
+    for pod in &pods {
+        assert!(release.kubectl(&format!("exec {pod} -- ls /data")).lines().all(|name| name != "dump.rdb"));
+    }
     survives("all pods", format!("pod {MEMBERS}"));
     survives("the volumes of the first two pods", with_volumes(&pods[..2]));
     survives("all volumes but one", with_volumes(&pods[1..]));

@@ -145,6 +145,8 @@ fn with_helm_jobs_get_the_pods_metadata_a_deadline_and_the_phases_of_argo_cd() {
     {
         assert!(pod["metadata"]["labels"]["a"] == "b" && pod["metadata"]["annotations"]["c"] == "d", "{pod}");
     }
+    let last = objects(&rendered).find(|it| it["metadata"]["name"] == "redoubt-make-way").unwrap();
+    assert_eq!(last["metadata"]["annotations"]["helm.sh/hook-weight"], "10000");
     assert_eq!(backup["activeDeadlineSeconds"], 21600);
     assert!(
         ["PreSync", "Sync"].iter().all(|phase| rendered.contains(&format!("argoproj.io/hook: {phase}\n")))

@@ -10,6 +10,8 @@ in_both_modes!(data_move_in_and_are_restored_also_beside_production);
 
 fn data_move_in_and_are_restored_also_beside_production(mode: Mode) {
     let production = Release::new(mode);
+    // The manual names this namespace, which a failed run may have left.
+    production.kubectl("delete namespace drill --ignore-not-found");
     let shape = if mode == Mode::Cluster { ",replicas=2" } else { "" };
     let values = format!("--set storage.className=network{shape}");
     production.add_claim_for_backups();

@@ -59,7 +59,8 @@ pub fn ask_for_less_memory_than_data(release: &Release) {
     for field in 0..40 {
         until(|| login.ask(&master, &format!("HSET large {field} {}", "x".repeat(500_000))));
     }
-    release.refuses("--set maxmemoryMb=16", "would refuse writes");
+    release.refuses("--set maxmemoryMb=16,storage.size=10Gi", "would refuse writes");
+    release.kubectl("get statefulset redoubt");
     until(|| login.ask(&master, "DEL large"));
 }
 

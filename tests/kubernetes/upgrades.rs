@@ -94,6 +94,10 @@ fn with_released_the_last_release_keeps_its_writes_and_names(mode: Mode) {
             until(|| release.ctl("status"));
             writers.check(&format!("{helm} to the image {tag}"));
         };
+        must(containing(
+            release.try_upgrade("--set auth.simpleLogin=true").unwrap_err(),
+            "without them first",
+        ));
         release.upgrade("--wait --set image.tag=next");
         check("next");
         must(release.helm("rollback redoubt 1 --timeout 10m"));

@@ -1,4 +1,4 @@
-//! `kubernetes prepare` and `settle`: the work of an upgrade that spans pods.
+//! `kubernetes prepare`, `make-way` and `settle`: the work of an upgrade that spans pods.
 //!
 //! Each makes passes until one finds nothing left to do. A pass begins with what Kubernetes and the members say, so a
 //! hook that was interrupted is continued by the next upgrade or rollback.
@@ -76,7 +76,12 @@ pub fn prepare(options: &Options, hook: &Hook, fixed: &str, memory: &Memory) -> 
     if !surplus(&sets, layout).is_empty() {
         free_surplus_pods(options, layout, memory)?;
     }
-    until_done(|| volumes::make_way(&api, layout, fixed));
+    Ok(())
+}
+
+pub fn make_way(hook: &Hook, fixed: &str) -> Result {
+    let api = begin(hook)?;
+    until_done(|| volumes::make_way(&api, &hook.layout, fixed));
     Ok(())
 }
 

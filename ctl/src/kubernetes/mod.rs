@@ -38,6 +38,14 @@ pub enum Verb {
         #[command(flatten)]
         memory: room::Memory,
     },
+    /// Last before an upgrade, delete the StatefulSets whose volumes change their size, and leave their pods running
+    MakeWay {
+        #[command(flatten)]
+        hook: hooks::Hook,
+        /// The values as for `prepare`, which include that size
+        #[arg(long, value_name = "VALUES")]
+        fixed: String,
+    },
     /// After an installation or upgrade, join new pods, replace outdated ones, and share the slots
     Settle(hooks::Hook),
     /// Before a rollback, fail if it would bring back former passwords or a former certificate
@@ -53,6 +61,7 @@ pub fn run(options: &Options, verb: &Verb) -> Result {
     match verb {
         Verb::Companion(args) => companion::run(options, args),
         Verb::Prepare { hook, fixed, memory } => hooks::prepare(options, hook, fixed, memory),
+        Verb::MakeWay { hook, fixed } => hooks::make_way(hook, fixed),
         Verb::Settle(hook) => hooks::settle(options, hook),
         Verb::CheckRollback(revision) => rollback::check(revision),
     }

@@ -14,9 +14,6 @@ use redoubt_wire::input;
 
 use super::files::FILES;
 
-/// The users as which members log in to a node.
-const MEMBERS: [&str; 3] = ["member", "replica", "sentinel"];
-
 /// The revision to which Helm is about to roll back.
 #[derive(Debug, clap::Args)]
 pub struct Revision {
@@ -26,6 +23,9 @@ pub struct Revision {
     /// The release's namespace
     #[arg(long)]
     namespace: String,
+    /// The Secrets that the revision's pods mount
+    #[arg(long, value_name = "NAMES")]
+    secrets: String,
     /// A user of clients, with the key of a password that it accepts
     #[arg(long = "login", value_name = "USER/KEY")]
     logins: Vec<String>,
@@ -55,7 +55,12 @@ fn change(revision: &Revision, folder: &Path) -> Result<Option<String>> {
         Err(why) => Err(error!("Cannot read {name} in {}: {why}", folder.display())),
     };
     if let Some(settings) = read("node-members.conf")? {
-        let present = logins_in(&String::from_utf8_lossy(&settings));
+        let settings = String::from_utf8_lossy(&settings);
+        let secrets = settings.lines().find_map(|line| line.strip_prefix("# Secrets: "));
+        if secrets.is_some_and(|names| names != revision.secrets) {
+            return Ok(Some(format!("go back to the Secrets {}", revision.secrets)));
+        }
+        let present = logins_in(&settings, revision);
         let former = BTreeSet::from_iter(revision.logins.iter().cloned());
         if present != former {
             return Ok(Some(format!(
@@ -74,11 +79,13 @@ fn change(revision: &Revision, folder: &Path) -> Result<Option<String>> {
     Ok(differs.then(|| "bring back a password or certificate that has been replaced".into()))
 }
 
-/// The clients' logins in a node's settings, each as `USER/KEY`.
-fn logins_in(settings: &str) -> BTreeSet<String> {
+/// The logins of the revision's users in a node's settings, each as `USER/KEY`. A later user may go, since a mistake in
+/// its rules may be the reason for the rollback.
+fn logins_in(settings: &str, revision: &Revision) -> BTreeSet<String> {
+    let is_known = |user: &str| revision.logins.iter().any(|login| login.starts_with(&format!("{user}/")));
     let users = settings.lines().filter_map(|line| line.strip_prefix("user ")?.split_once(' '));
     let mut logins = BTreeSet::new();
-    for (user, rules) in users.filter(|(user, _)| !MEMBERS.contains(user)) {
+    for (user, rules) in users.filter(|(user, _)| is_known(user)) {
         let keys = rules.split(' ').filter_map(|rule| rule.strip_prefix("password-file="));
         logins.extend(keys.map(|key| format!("{user}/{key}")));
     }
@@ -94,6 +101,7 @@ mod tests {
         let revision = Revision {
             release: "shop".into(),
             namespace: "a".into(),
+            secrets: "auth".into(),
             logins: vec!["application/password".into()],
             files: vec!["password".into()],
             digest: "3a11e50dcb46e002d9f25a7fd06bbdf1eebf73f7c2c30dccd67cb8c25db6e88d".into(),
@@ -105,7 +113,9 @@ mod tests {
             ("password-file=password", "new", true),
             ("password-file=password password-file=second", "old", true),
             ("password-file=second", "old", true),
-            ("password-file=password\nuser reports on password-file=reports", "old", true),
+            ("password-file=password\nuser reports on password-file=reports", "old", false),
+            ("password-file=password\n# Secrets: auth", "old", false),
+            ("password-file=password\n# Secrets: other", "old", true),
         ] {
             std::fs::write(folder.path().join("node-members.conf"), format!("user application on {rules}"))
                 .unwrap();

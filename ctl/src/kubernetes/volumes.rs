@@ -1,6 +1,6 @@
 //! Lets `storage.size` grow.
 //!
-//! Kubernetes refuses any change to a StatefulSet's template of claims. So `prepare` deletes the StatefulSet without its
+//! Kubernetes refuses any change to a StatefulSet's template of claims. So `make-way` deletes the StatefulSet without its
 //! pods, Helm makes it anew, and `settle` enlarges the claims that exist. No claim is ever made smaller.
 
 use redoubt_admin::{Result, error};

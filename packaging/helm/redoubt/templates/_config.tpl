@@ -34,6 +34,7 @@ include /etc/redoubt/node-members.conf
 {{- if .Values.cache }}
 appendonly no
 save ""
+rdb-del-sync-files yes
 maxmemory-policy allkeys-lru
 {{- else }}
 appendonly yes

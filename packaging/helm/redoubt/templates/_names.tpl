@@ -70,6 +70,10 @@ admin-password replica-password
 {{ .Values.tls.existingSecret | default (print (include "redoubt.name" .) "-tls") }}
 {{- end }}
 
+{{- define "redoubt.secrets" -}}
+{{ include "redoubt.authSecret" . }}{{ if .Values.tls.enabled }},{{ include "redoubt.tlsSecret" . }}{{ end }}
+{{- end }}
+
 {{/* The labels of all pods of the release, also those of jobs. */}}
 {{- define "redoubt.release" -}}
 app.kubernetes.io/name: {{ include "redoubt.nameLabel" . }}

@@ -32,6 +32,7 @@ spec:
           args:
             - --release={{ .Release.Name }}
             - --namespace={{ .Release.Namespace }}
+            - --secrets={{ include "redoubt.secrets" . }}
             {{- range $user, $it := include "redoubt.users" . | fromJson }}
             {{- range $it.keys }}
             - --login={{ $user }}/{{ . }}

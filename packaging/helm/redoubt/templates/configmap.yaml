@@ -17,6 +17,7 @@ metadata:
     redoubt/fixed: {{ include "redoubt.fixed" . | quote }}
 data:
   node-members.conf: |
+    # Secrets: {{ include "redoubt.secrets" . }}
     requirepass-file admin-password
     {{- range $user, $it := $users }}
     user {{ $user }} on{{ range $it.keys }} password-file={{ . }}{{ end }} {{ regexReplaceAll "[\r\n]+" (trim $it.rules) " " }}

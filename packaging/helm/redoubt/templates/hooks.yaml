@@ -1,13 +1,13 @@
 {{- /*
-`prepare` frees the pods that are about to go, and `settle` does all that follows a change. Their account is made anew for
-each hook, which ends a job that an earlier upgrade has left behind.
+`prepare` frees the pods that are about to go, `make-way` lets the volumes grow, and `settle` does all that follows a
+change. Their account is made anew for each hook, which ends a job that an earlier upgrade has left behind.
 */}}
 {{- $account := print (include "redoubt.name" .) "-hooks" }}
-{{- $hooks := dict "prepare" "pre-upgrade,pre-rollback" "settle" "post-install,post-upgrade,post-rollback" }}
+{{- $hooks := dict "prepare" "pre-upgrade,pre-rollback" "make-way" "pre-upgrade,pre-rollback" "settle" "post-install,post-upgrade,post-rollback" }}
 {{- $policy := "before-hook-creation,hook-succeeded" }}
 {{- $always := dict "helm.sh/hook" (print $hooks.prepare "," $hooks.settle) "helm.sh/hook-weight" "-1" "helm.sh/hook-delete-policy" $policy }}
 {{- /* Argo CD would run `settle` only once all pods are ready, which they may not get without it. */}}
-{{- $phases := dict "prepare" "PreSync" "settle" "Sync" }}
+{{- $phases := dict "prepare" "PreSync" "make-way" "PreSync" "settle" "Sync" }}
 {{- $_ := set $always "argocd.argoproj.io/hook" "PreSync,Sync" -}}
 apiVersion: v1
 kind: ServiceAccount
@@ -61,6 +61,10 @@ metadata:
   {{- include "redoubt.metadata" . | nindent 2 }}
   annotations:
     helm.sh/hook: {{ $events }}
+    {{- if eq $verb "make-way" }}
+    # It may delete StatefulSets for Helm to make anew, so all hooks that could stop the upgrade come first.
+    helm.sh/hook-weight: "10000"
+    {{- end }}
     argocd.argoproj.io/hook: {{ get $phases $verb }}
     # The job stays for a day, since its log may have warnings.
     helm.sh/hook-delete-policy: before-hook-creation
@@ -83,7 +87,7 @@ spec:
           command: [redoubtctl, kubernetes, {{ $verb }}, --yes, --probe-timeout=5s]
           args:
             {{- include "redoubt.arguments" . | nindent 12 }}
-            {{- if eq $verb "prepare" }}
+            {{- if ne $verb "settle" }}
             - {{ print "--fixed=" (include "redoubt.fixed" .) | quote }}
             {{- end }}
             - --replicas={{ .Values.replicas }}
@@ -108,7 +112,7 @@ spec:
             - {name: run, mountPath: /run/redoubt}
             - {name: tmp, mountPath: /tmp}
       volumes:
-        {{- include "redoubt.files" (dict "Values" .Values "Release" .Release "mayLackFiles" (eq $verb "prepare")) | nindent 8 }}
+        {{- include "redoubt.files" (dict "Values" .Values "Release" .Release "mayLackFiles" (ne $verb "settle")) | nindent 8 }}
         {{- include "redoubt.account" . | nindent 8 }}
         - {name: run, emptyDir: {}}
         - {name: tmp, emptyDir: {}}
