@@ -20,7 +20,7 @@ pub fn stored_self(config: &Config) -> Option<NodeLine> {
 }
 
 /// Rewrites both files. Returns whether there was an original to forget.
-pub fn forget_original(config: &Config) -> Result<bool, String> {
+pub fn forget_original(config: &Config, knows_home: bool) -> Result<bool, String> {
     let file = NodesFile::open(&config.dir.join(&config.cluster_config_file))?;
     // The node's history is not open yet. A damaged file is kept, and `status` reports it.
     let history = Journal::default();
@@ -31,9 +31,14 @@ pub fn forget_original(config: &Config) -> Result<bool, String> {
     let rename = |id: NodeId| {
         NodeId::parse(id_apart(id.as_str(), &config.start_apart).as_bytes()).expect("an id keeps its form")
     };
+    let has_had_name = conf.nodes.iter().any(|node| rename(node.id) == node.id);
     // The node has started apart before, and has lost the note of that with its state file.
-    if conf.nodes.iter().any(|node| rename(node.id) == node.id) {
+    if has_had_name && !knows_home {
         return Ok(false);
+    }
+    // A start apart that was cut short has left no address.
+    if has_had_name && conf.nodes.iter().any(|node| !node.ip.is_empty()) {
+        return Err("This copy would get the ids of its original, which once started apart under the same name. Choose another name for 'start-apart'.".into());
     }
     if conf.nodes.len() > 1 && config.cluster_seeds.is_empty() {
         return Err("This copy cannot start apart, since its nodes would not find each other. Give each of them 'cluster-seeds HOST:PORT ...' with the copy's own addresses.".into());

@@ -44,10 +44,11 @@ pub(super) fn check(config: &Config, store: &Store, stored: &mut Stored) -> Resu
         password: config.masterauth.as_ref().map(|password| password.0.as_slice()),
         command: ["REPLCONF", "member-id"],
     };
+    let knows_home = !former.host.is_empty();
     if !settle(store, stored, here, former, question, &mut warnings)? {
         return Ok(warnings);
     }
-    if config.cluster_enabled && !apart::forget_original(config)? {
+    if config.cluster_enabled && !apart::forget_original(config, knows_home)? {
         return Ok(warnings);
     }
     stored.state.retain(|line| line.name != "replicaof");

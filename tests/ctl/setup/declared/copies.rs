@@ -172,6 +172,11 @@ fn with_netns_a_copy_of_a_cluster_stops_and_starts_apart() {
         site.edit(5, NODE, |text| text.replace(SEEDS, "cluster-announce-ip 10.0.0.6\n"));
         site.boot(5);
         site.shows(&node(5), "CLUSTER INFO", "cluster_state:ok").await;
+        // These are the files of a further copy, whose original has dropped the line since.
+        site.programs.remove(&5);
+        let state = "#= home {\"host\":\"10.0.0.9\"}\nend\n";
+        fs::write(site.volume(5).join(NODE).join("dump.rdb.state"), state).unwrap();
+        site.stops(5, &site.names()[..1], "Choose another name").await;
     });
 }
 
