@@ -135,6 +135,7 @@ fn with_netns_a_running_cache_gets_simple_logins_and_evicts() {
         site.healthy().await;
         site.until("config set appendonly yes --dry-run", 0, "promote-any-replica no").await;
         site.until("config set promote-any-replica no --dry-run", 0, "3 Sentinels").await;
+        site.until("config set rdb-del-sync-files no --dry-run", 0, "3 nodes").await;
         let replica = site.programs[&1]["node-6379.conf"].pid();
         assert!(
             !fs::exists(format!("/proc/{replica}/cwd/dump.rdb")).unwrap(),

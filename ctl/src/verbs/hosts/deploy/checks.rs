@@ -98,6 +98,7 @@ impl Site {
     pub fn objections(&self) -> Vec<String> {
         let mut all = self.folder.unread.clone();
         all.extend(self.loss_of_all_volumes());
+        all.extend(self.logins_too_new());
         if self.is_new() {
             all.extend(self.obstacles_to_founding());
         }

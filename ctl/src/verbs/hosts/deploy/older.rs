@@ -56,7 +56,7 @@ impl Site {
     /// Objections to settings that commands have changed. A member may keep those in its state, where no file of the
     /// folder reaches them.
     pub fn settings_too_new(&self, deployment: &Deployment) -> Vec<String> {
-        let mut all = Vec::from_iter(self.logins_too_new());
+        let mut all = Vec::new();
         for member in deployment.members() {
             if self
                 .place_of(member)
@@ -72,7 +72,7 @@ impl Site {
     }
 
     /// Objects to leaving out the lines by which applications log in.
-    fn logins_too_new(&self) -> Option<String> {
+    pub fn logins_too_new(&self) -> Option<String> {
         let hosts = self.for_older_programs.keys().map(|host| &self.folder.hosts[host]);
         let keys = hosts.flat_map(|own| own.keys().flat_map(move |name| newer_keys(own, name)));
         let logins = BTreeSet::from_iter(keys.filter(|key| key.name.ends_with("-user")));
@@ -98,7 +98,7 @@ mod tests {
             let mut site = super::super::tests::site(options);
             site.machines[0].facts.version = "0.3.0".into();
             site.fit_files_to_programs().unwrap();
-            assert_eq!(site.logins_too_new().is_some(), objects, "{options}");
+            assert_eq!(site.objections().concat().contains("would lock out"), objects, "{options}");
         }
     }
 }

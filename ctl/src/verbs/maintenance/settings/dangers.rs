@@ -43,7 +43,7 @@ pub fn of_node(deployment: &Deployment, node: &Node, new: &Fields) -> Vec<Danger
             "promote-any-replica no"
         };
         all.push(Danger::Risk(format!(
-            "After `init --cache`, even an empty replica takes over. If the data matter now, also run `redoubtctl config set {remedy}`."
+            "After `init --cache`, even an empty replica takes over, and replaced data are not set aside. If the data matter now, also run `redoubtctl config set {remedy}` and `redoubtctl config set rdb-del-sync-files no`."
         )));
     }
     let ends_set = changes("target-sync-replicas") && after("target-sync-replicas") == "0";
