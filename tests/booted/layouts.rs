@@ -196,3 +196,22 @@ async fn without_deploy() {
     layout.has_data_on_the_volumes_and_none_on_the_witness().await;
     layout.change("redoubtctl cert renew").await;
 }
+
+booted!(
+    #[ignore = "takes minutes"]
+    with_booted_systemd_and_with_dpkg_and_with_sshd_a_cache_returns_without_its_data_folders,
+    cache
+);
+
+async fn cache() {
+    let options = "--mode cluster --cache --simple-login 10.0.0.{1,2,3}";
+    let mut layout = Layout::init(3, options, &["10.0.0.1:6379"]).await;
+    layout.site.desk(DEPLOY).await;
+    layout.site.matches().await;
+    for host in &mut layout.site.terminals[..3] {
+        host.run("systemctl kill --signal STOP 'redoubt-node@*'; rm -r /var/lib/redoubt").await;
+    }
+    layout.site.reboot().await;
+    layout.site.terminals[3].repeat("redoubtctl status").await;
+    layout.serves();
+}
