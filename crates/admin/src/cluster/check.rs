@@ -219,7 +219,7 @@ fn show_nodes(admin: &Admin, survey: &Survey, losses: &[String]) {
     losses.iter().for_each(|loss| admin.out.say(format_args!("*** {loss}")));
     let mut layout = layout(survey);
     if !layout.risks(|_| String::new()).is_empty()
-        && (layout.part_replicas().is_some() || layout.part_masters().is_some())
+        && (layout.part_replicas().is_some() || layout.part_masters(&[]).is_some())
     {
         admin.out.say("*** `redoubtctl cluster rebalance --cluster-spread` places the nodes better.");
     }

@@ -93,10 +93,10 @@ impl Layout {
 
     /// Makes one step towards spreading the masters over hosts. Returns the replicas to promote, in order. One host
     /// then has one master less, and a host that had at least two fewer has one more. The path between the two may lead
-    /// over other hosts.
-    pub fn part_masters(&mut self) -> Option<Vec<usize>> {
+    /// over other hosts. None of the `spares` is promoted.
+    pub fn part_masters(&mut self, spares: &[usize]) -> Option<Vec<usize>> {
         let held = self.masters_by_host();
-        let way = held.keys().find_map(|host| self.way_to_emptier_host(host, &held))?;
+        let way = held.keys().find_map(|host| self.way_to_emptier_host(host, &held, spares))?;
         let promote = |(shard, at): (usize, usize)| {
             self.shards[shard].swap(0, at);
             self.shards[shard][0]
@@ -106,7 +106,12 @@ impl Layout {
 
     /// Searches breadth-first for a host with fewer masters. A step leads from a master's host to that of one of its
     /// replicas, and is given as a shard and an index in it.
-    fn way_to_emptier_host(&self, start: &str, held: &BTreeMap<&str, usize>) -> Option<Vec<(usize, usize)>> {
+    fn way_to_emptier_host(
+        &self,
+        start: &str,
+        held: &BTreeMap<&str, usize>,
+        spares: &[usize],
+    ) -> Option<Vec<(usize, usize)>> {
         let (mut reached, mut ways) = (BTreeSet::from([start]), VecDeque::from([(start, Vec::new())]));
         while let Some((host, way)) = ways.pop_front() {
             if held.get(host).unwrap_or(&0) + 2 <= held[start] {
@@ -116,7 +121,7 @@ impl Layout {
                 self.shards.iter().enumerate().filter(|(_, nodes)| self.hosts[nodes[0]] == host)
             {
                 for (at, node) in nodes.iter().enumerate() {
-                    if reached.insert(&self.hosts[*node]) {
+                    if !spares.contains(node) && reached.insert(&self.hosts[*node]) {
                         ways.push_back((&self.hosts[*node], [&way[..], &[(shard, at)]].concat()));
                     }
                 }
@@ -194,7 +199,7 @@ mod tests {
                 all.sort();
                 let mut layout = Layout::new(all, masters);
                 assert_eq!(layout.crowding(&Vec::from_iter(0..masters)), (0, 0), "{layout:?}");
-                assert_eq!(layout.part_masters(), None, "{layout:?}");
+                assert_eq!(layout.part_masters(&[]), None, "{layout:?}");
             }
         }
     }
@@ -218,8 +223,16 @@ mod tests {
             shards: vec![vec![0, 1], vec![2, 3], vec![4, 5]],
             has_sets: false,
         };
-        assert_eq!(layout.part_masters(), Some(vec![5, 1]));
-        assert_eq!((layout.part_masters(), risks(&layout)), (None, vec![]));
+        assert_eq!(layout.part_masters(&[]), Some(vec![5, 1]));
+        assert_eq!((layout.part_masters(&[]), risks(&layout)), (None, vec![]));
+    }
+
+    #[test]
+    fn no_spare_is_promoted() {
+        let shards = vec![vec![0, 1, 2], vec![3, 4, 5], vec![6, 7]];
+        let mut layout = Layout { hosts: hosts("ABCABCBA"), shards, has_sets: true };
+        assert_eq!(layout.part_masters(&[2, 5]), None);
+        assert_eq!(layout.part_masters(&[2, 4]), Some(vec![5]));
     }
 
     #[test]

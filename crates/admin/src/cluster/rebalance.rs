@@ -78,8 +78,8 @@ fn spread(admin: &Admin, survey: &mut Survey) -> Result {
     };
     loop {
         // A shard misses a spare least, and only a member of its in-sync set can take over.
-        let members = members_of_sets(survey)?;
-        if let Some(changes) = layout.prefer(|node| !members.contains(&node)).part_replicas() {
+        let spares = spares(survey)?;
+        if let Some(changes) = layout.prefer(|node| spares.contains(&node)).part_replicas() {
             let mut changed = Vec::new();
             for (replica, master) in changes {
                 let (replica, master) = (&survey.nodes[replica], &survey.nodes[master]);
@@ -90,7 +90,7 @@ fn spread(admin: &Admin, survey: &mut Survey) -> Result {
             }
             changed.into_iter().try_for_each(|replica| admin.until_copied(&replica.link))?;
             admin.settle(survey)?;
-        } else if let Some(promotions) = layout.prefer(|node| members.contains(&node)).part_masters() {
+        } else if let Some(promotions) = layout.part_masters(&spares) {
             for replica in promotions {
                 if announce(format!("Failing over to {}", survey.nodes[replica])) {
                     let former = survey.nodes[replica].me.master;
@@ -112,16 +112,26 @@ fn spread(admin: &Admin, survey: &mut Survey) -> Result {
     if risks.is_empty() {
         admin.out.say("[OK] Placed so, the cluster survives the loss of any one host.");
     }
+    for replica in layout.part_masters(&[]).into_iter().flatten() {
+        admin.out.say(format_args!(
+            "*** Only members of in-sync sets were promoted. For a more even load, run `redoubtctl switchover --to {}`.",
+            survey.nodes[replica]
+        ));
+    }
     Ok(())
 }
 
-/// The replicas that are in an in-sync set, by their indexes in the survey.
-fn members_of_sets(survey: &Survey) -> Result<Vec<usize>> {
-    let mut ids = String::new();
-    for master in survey.masters() {
-        ids += field(&fields(&master.link.try_call("CLUSTER INSYNC")?), "replicas");
+/// The replicas that are outside of their masters' in-sync sets, by their indexes in the survey.
+fn spares(survey: &Survey) -> Result<Vec<usize>> {
+    let mut spares = Vec::new();
+    for master in survey.masters().filter(|master| master.wants_set() == Ok(true)) {
+        let set = fields(&master.link.try_call("CLUSTER INSYNC")?);
+        let is_spare = |node: &Node| {
+            node.me.master == Some(master.me.id) && !field(&set, "replicas").contains(node.me.id.as_str())
+        };
+        spares.extend((0..survey.nodes.len()).filter(|node| is_spare(&survey.nodes[*node])));
     }
-    Ok((0..survey.nodes.len()).filter(|node| ids.contains(survey.nodes[*node].me.id.as_str())).collect())
+    Ok(spares)
 }
 
 fn promote(admin: &Admin, replica: &mut Node) -> Result {
