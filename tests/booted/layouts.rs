@@ -49,7 +49,7 @@ impl Layout {
     async fn change(&mut self, command: &str) {
         let load = self.load();
         let said = self.site.desk(&format!("{command}; {DEPLOY}")).await;
-        assert!(said.contains("No findings"), "{said}");
+        assert!(said.contains("No findings") && !said.contains("then has no replica"), "{said}");
         self.written = load.stop().0;
     }
 

@@ -48,7 +48,7 @@ fn carry_out(ctl: &mut Ctl, verb: Verb) -> Result {
         Verb::Deploy(args) => deploy::run(ctl, &args),
         Verb::Cert(args) => cert::run(ctl, &args),
         Verb::Rebuild(args) => deploy::rebuild::run(ctl, &args),
-        Verb::Add(args) => add::run(ctl.at(&args.target)?.alone("add")?, &args.host, args.shard),
+        Verb::Add(args) => add::run(ctl.at(&args.target)?.alone("add")?, &args.host, args.shard, &[]),
         Verb::Remove(args) => remove::run(ctl.at(&args.target)?.alone("remove")?, &args.host),
         Verb::Status(args) => status::run(ctl.at(&args.target)?, &args),
         Verb::Recover(target) => recover::run(ctl.at(&target)?),

@@ -37,7 +37,8 @@ struct Newcomer {
     info: Info,
 }
 
-pub fn run(ctl: &Ctl, name: &str, as_shard: bool) -> Result {
+/// Adds the programs at `name`. Their nodes go first to the shards that the `leaving` hosts are about to weaken.
+pub fn run(ctl: &Ctl, name: &str, as_shard: bool, leaving: &[String]) -> Result {
     let deployment = ctl.survey()?;
     let is_cluster = deployment.mode == Mode::Cluster;
     if as_shard && !is_cluster {
@@ -48,7 +49,7 @@ pub fn run(ctl: &Ctl, name: &str, as_shard: bool) -> Result {
         newcomer.check(ctl, &deployment)?;
     }
     let is_done = match is_cluster {
-        true => join_cluster(ctl, &deployment, &newcomers, as_shard)?,
+        true => join_cluster(ctl, &deployment, &newcomers, as_shard, leaving)?,
         false => join_sentinels(ctl, &deployment, &newcomers)?,
     };
     if is_done {
@@ -348,7 +349,13 @@ fn until_copied(ctl: &Ctl, address: &Address) -> Result {
 }
 
 /// Returns `false` in a dry run.
-fn join_cluster(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer], as_shard: bool) -> Result<bool> {
+fn join_cluster(
+    ctl: &Ctl,
+    deployment: &Deployment,
+    newcomers: &[Newcomer],
+    as_shard: bool,
+    leaving: &[String],
+) -> Result<bool> {
     let shards = Vec::from_iter(deployment.serving().filter(|it| it.member.answers()).map(|it| it.shard));
     let first = shards
         .first()
@@ -386,8 +393,8 @@ fn join_cluster(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer], as_s
         steps.push(("Give all masters equal shares of the slots.".into(), Verb::share_slots(entry)));
     }
     let hosts_of = |shard: &usize| {
-        let working = deployment.nodes_of(*shard).filter(|node| node.member.answers());
-        working.map(|node| node.member.host.as_str()).collect()
+        let stays = |node: &&Node| node.member.answers() && !leaving.contains(&node.member.host);
+        deployment.nodes_of(*shard).filter(stays).map(|node| node.member.host.as_str()).collect()
     };
     let mut hosts: Vec<Vec<&str>> = shards.iter().map(hosts_of).collect();
     for node in waiting {

@@ -199,11 +199,12 @@ impl Run<'_> {
         }
         // With an in-sync set, the Sentinels give each listed node its role.
         if blueprint.sentinels.is_none() || !blueprint.has_set() {
+            let leaving = Vec::from_iter(site.leaving.iter().map(|it| it.host.address.to_string()));
             // When an emptied master gets its role, its replica takes over the empty shard, and needs a role too.
             for _ in 0..site.machines.len() * blueprint.ports.len() {
                 let now = until_whole(ctl, &["second-master", "set-incomplete"], |_| None)?;
                 let Some(&machine) = site.outsiders(&now).first() else { break };
-                add::run(ctl, &machine.host.address.to_string(), false)?;
+                add::run(ctl, &machine.host.address.to_string(), false, &leaving)?;
             }
         }
         let outsider = |now: &Deployment| {
