@@ -69,11 +69,16 @@ impl Site {
     pub fn misfits_of_interfaces(&self, machine: &Machine) -> Vec<String> {
         let facts = &machine.facts;
         let networks = facts.networks.iter().filter(|it| it.is_for_clients());
+        let present = match facts.networks.is_empty() {
+            true => facts.interfaces.join(", "),
+            false => {
+                joined(networks.map(|it| format!("{}/{} on {}", it.address, it.prefix, it.interface)), ", ")
+            }
+        };
         let choice = format!(
-            "It has {}. If the address is mistyped, correct it with `init --change FOLDER --vip ADDRESS`. Otherwise give \
+            "It has {present}. If the address is mistyped, correct it with `init --change FOLDER --vip ADDRESS`. Otherwise give \
              the host an address in that network. Only if a router sends the address to the hosts, add --interface to \
-             that command.",
-            joined(networks.map(|it| format!("{}/{} on {}", it.address, it.prefix, it.interface)), ", ")
+             that command."
         );
         let new = self.new_addresses(machine);
         let misfit = |Placement { address, interface }| {
@@ -204,8 +209,10 @@ mod tests {
     fn a_mistyped_address_is_shown_beside_the_networks_of_the_host() {
         let said = |flags: &str| {
             let mut site = site(&format!("sentinel --vip {flags}"));
-            site.machines.iter_mut().for_each(|machine| drop(machine.facts.files.remove(AGENT)));
-            connect(&mut site.machines[1], "lo 127.0.0.1/8,eth1 10.0.1.2/24,eth1 fe80::1/64");
+            for machine in &mut site.machines {
+                machine.facts.files.remove(AGENT);
+                connect(machine, "lo 127.0.0.1/8,eth1 10.0.1.2/24,eth1 fe80::1/64");
+            }
             (site.objections().concat(), site.routed_addresses(&site.machines[1]).concat())
         };
         assert!(said("10.0.2.100").0.contains("It has 10.0.1.2/24 on eth1. If the address is mistyped"));
