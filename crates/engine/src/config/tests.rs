@@ -155,7 +155,7 @@ const OTHER_VALUES: &[(&str, &str)] = &[
     ("pidfile", "\"/run/redoubt.pid\""),
     ("runtime-dir", "\"/run/redoubt\""),
     ("config-read-only", "yes"),
-    ("start-apart", "drill"),
+    ("start-apart", "\"drill\""),
     ("disable-thp", "no"),
     ("supervised", "systemd"),
     ("loglevel", "verbose"),
