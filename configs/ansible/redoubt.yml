@@ -73,7 +73,7 @@
           set -e
           install -D -m 644 /dev/stdin {{ drop_in }}
           systemctl daemon-reload
-          systemd-run -q --wait -p {{ ('RequiresMountsFor="' ~ data ~ '"') | quote }} \
+          systemd-run -q --collect -p Type=oneshot -p {{ ('RequiresMountsFor="' ~ data ~ '"') | quote }} \
             install -d -m 750 -o redoubt -g redoubt {{ data | quote }} || { rm {{ drop_in }}; exit 1; }
         stdin: |-
           [Unit]
