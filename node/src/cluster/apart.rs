@@ -38,7 +38,7 @@ pub fn forget_original(config: &Config, knows_home: bool) -> Result<bool, String
     }
     // A start apart that was cut short has left no address.
     if has_had_name && conf.nodes.iter().any(|node| !node.ip.is_empty()) {
-        return Err("This copy would get the ids of its original, which once started apart under the same name. Choose another name for 'start-apart'.".into());
+        return Err("This copy would get the ids of its original, which once started apart under the same name. Choose another name for 'start-apart', or with Helm another namespace. If this member has merely moved, remove 'start-apart' instead.".into());
     }
     if conf.nodes.len() > 1 && config.cluster_seeds.is_empty() {
         return Err("This copy cannot start apart, since its nodes would not find each other. Give each of them 'cluster-seeds HOST:PORT ...' with the copy's own addresses.".into());
