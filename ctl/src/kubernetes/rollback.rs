@@ -47,7 +47,8 @@ pub fn check(revision: &Revision) -> Result {
     ))
 }
 
-/// What the rollback would change in the files of a folder. It may bring back objects that were deleted.
+/// Describes the change of secrets that forbids the rollback, if there is one. A file that `folder` lacks is no obstacle,
+/// since a rollback may bring back deleted objects.
 fn change(revision: &Revision, folder: &Path) -> Result<Option<String>> {
     let read = |name: &str| match input::read(&folder.join(name)) {
         Ok(bytes) => Ok(Some(bytes)),
