@@ -83,6 +83,11 @@ impl SlotMap {
         self.of_shard.contains(slot)
     }
 
+    /// The slots of this node's shard, without those whose keys are leaving one by one.
+    pub fn whole_slots(&self) -> SlotSet {
+        self.of_shard.without(&self.migrating.iter().map(|(slot, _)| *slot).collect())
+    }
+
     /// Whether this node or its master owns any slot.
     pub fn has_slots(&self) -> bool {
         !self.of_shard.is_empty()

@@ -12,6 +12,7 @@
 //! A replica discards a whole MULTI that holds a command which it does not know. Once a Valkey has followed the node,
 //! the effects that Valkey lacks therefore come after their unit, each as a unit of its own.
 
+use redoubt_replication::stamps::Stamper;
 use redoubt_replication::stream::{Audience, Part, Stretch, join};
 use redoubt_wire::resp::value::encode_command;
 
@@ -36,6 +37,8 @@ pub struct Effects {
     pub reach: Reach,
     /// An effect was appended for which no commit has named a key (`changes.rs`).
     pub(crate) has_unnamed: bool,
+    /// The notes for an archive (`stamps.rs`).
+    pub(crate) stamper: Stamper,
     bytes: Vec<u8>,
     /// The position in `bytes` at which the open unit starts, and the number of effects that it holds.
     unit_start: usize,
@@ -147,6 +150,9 @@ impl Effects {
     }
 
     fn write(&mut self, db: usize, args: &[&[u8]]) {
+        if self.stamper.is_ready() && self.unit_effects == 1 {
+            self.append_stamp();
+        }
         let start = self.bytes.len();
         if self.unit_effects == 1 {
             if self.own {
@@ -181,10 +187,25 @@ impl Effects {
             encode_command(&mut self.bytes, args);
             self.count(start);
             if self.unit_effects == 0 {
-                let db = self.selected.map(|db| db as u32);
-                self.finish(Part::new(Audience::Replicas, db, db));
+                self.finish_bare();
             }
         }
+    }
+
+    /// Appends the stamp that is prepared, if any. No bytes of an open unit may precede it.
+    #[cold]
+    pub(crate) fn append_stamp(&mut self) {
+        if self.stamper.is_ready() && self.wanted && !self.own {
+            let start = self.bytes.len();
+            self.stamper.write(&mut self.bytes);
+            self.count(start);
+            self.finish_bare();
+        }
+    }
+
+    fn finish_bare(&mut self) {
+        let db = self.selected.map(|db| db as u32);
+        self.finish(Part::new(Audience::Replicas, db, db));
     }
 
     fn finish(&mut self, part: Part) {

@@ -112,6 +112,7 @@ impl Engine {
         self.running.last_tick = (self.driver.ticks)();
         if !self.scripts.is_busy() {
             self.take_orders_before(client);
+            self.prepare_stamp(self.running.now_ms);
         }
         let mut session = self.clients.sessions.take(client)?;
         session.active_ms = self.running.now_ms;

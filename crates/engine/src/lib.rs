@@ -65,6 +65,7 @@ pub mod scripts;
 pub mod session;
 pub mod slowlog;
 pub mod snapshot;
+mod stamps;
 pub mod stats;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

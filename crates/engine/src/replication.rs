@@ -57,6 +57,7 @@ impl Engine {
         feed.insync.set_shutting_down(self.figures.facts.process.shutdown.is_some());
         if feed.take_select_needed() {
             self.effects.forget_selected();
+            self.effects.stamper.begin_anew();
         }
         let offset = feed.lineage().offset();
         let is_master = self.role == Role::Master;

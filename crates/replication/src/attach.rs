@@ -11,6 +11,9 @@ use super::backlog::Reader;
 use super::feed::{Feed, FeedOutput, Replica, ReplicaId, State, SyncRequest, Upstream};
 use super::lineage::{Mismatch, ReplId};
 
+const GUARDED: &str =
+    "NOMASTERLINK Can't SYNC while this former master waits to be confirmed (master-rejoin-guard)";
+
 impl Feed {
     /// Handles SYNC or PSYNC. An accepted replica gets an id at once, and everything else later through `poll_output`.
     /// An error is the full reply text without the leading `-`.
@@ -48,7 +51,8 @@ impl Feed {
                 return Err("ERR value is not an integer or out of range".into());
             };
             let is_node = replica.options.wants_introduction && !replica.options.is_observer;
-            let recalled = if is_node { self.try_refill(replid, offset) } else { None };
+            let recalled =
+                if is_node || replica.options.is_archiver { self.try_refill(replid, offset) } else { None };
             let (before_backlog, offset) = match recalled {
                 Some((pieces, start)) => {
                     let (name, bytes) = (replica.name(), start + 1 - offset);
@@ -84,11 +88,15 @@ impl Feed {
                 }
                 return Ok(id);
             }
+            if replica.options.is_archiver && !replica.options.rdb_only {
+                // An archiver decides by itself when a snapshot is worth its cost.
+                return Err("NOBACKLOG The backlog does not have this offset".into());
+            }
             self.stats.partial_err += u64::from(!replid.starts_with(b"?"));
         }
         if self.is_guarded() && !request.options.is_tool() {
             // Refuse the sync: the replica may hold more data than we do, which a snapshot of ours would destroy.
-            return Err("NOMASTERLINK Can't SYNC while this former master waits to be confirmed (master-rejoin-guard)".into());
+            return Err(GUARDED.into());
         }
         self.record_full_sync(request);
         self.next_id += 1;
@@ -124,6 +132,9 @@ impl Feed {
             "NOMASTERLINK Can't SYNC while not connected with my master"
         } else if self.insync.is_waiting() {
             "NOMASTERLINK Can't SYNC while this master waits to be told its in-sync set"
+        } else if self.is_guarded() && request.options.is_observer && !request.options.is_tool() {
+            // An observer that continues is no proof that no replica holds more.
+            GUARDED
         } else if request.pending_output {
             "ERR SYNC and PSYNC are invalid with pending output"
         } else if request.options.filter.is_filtered() && !request.options.capabilities.eof {

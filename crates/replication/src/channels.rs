@@ -164,6 +164,7 @@ impl Feed {
     pub(super) fn distinct_replicas(&self) -> impl Iterator<Item = &Replica> {
         self.replicas
             .values()
+            .filter(|replica| !replica.options.is_archiver)
             .filter(|replica| !replica.options.is_second() || self.partner_of(replica).is_none())
     }
 

@@ -203,6 +203,8 @@ pub struct SyncStats {
 pub struct Feed {
     /// The node's part in the in-sync set.
     pub insync: Member,
+    /// The last news of the archiver, on a master with `repl-stamps`.
+    pub archiving: Option<super::stamps::Archiving>,
     pub(super) config: FeedConfig,
     pub(super) lineage: Lineage,
     /// The stream of all writes, shared by its readers.
@@ -249,6 +251,7 @@ impl Feed {
             guard: Guard::new(now_ms, lineage.replid()),
             lineage,
             insync: Member::new(0, CopyId(rng.next_u64()), true, Settings::default(), Terms::default()),
+            archiving: None,
             config,
             stream: Arc::default(),
             filed: false,

@@ -130,6 +130,43 @@ fn an_acknowledgement_of_all_but_the_getack_is_one_of_everything() {
 }
 
 #[test]
+fn an_archiver_is_not_listed_and_is_dropped_without_slowing_writers() {
+    for is_archiver in [false, true] {
+        let mut bench = Bench::new(|config| {
+            config.output_limit = OutputLimit { hard_bytes: 2 << 20, soft_bytes: 0, soft_ms: 0 };
+            config.diskless_sync_delay_ms = 0;
+        });
+        let options =
+            ReplicaOptions { capabilities: EOF, is_observer: true, is_archiver, ..Default::default() };
+        bench.sync_with(0, &options).expect("accepted");
+        bench.feed.snapshot_started(0).expect("asked for");
+        assert_eq!(bench.feed.replica_infos(0).is_empty(), is_archiver);
+        let mut was_slowed = false;
+        for _ in 0..40 {
+            bench.feed.append(1, &[0; 100_000]);
+            was_slowed |= bench.feed.write_delay_ms() > 0;
+        }
+        assert_eq!(was_slowed, !is_archiver);
+        assert!(bench.outputs().contains(&"close OutputLimit".into()));
+    }
+}
+
+#[test]
+fn an_observer_does_not_lift_the_rejoin_guard() {
+    for is_observer in [false, true] {
+        let mut bench = Bench::new(|_| ());
+        bench.feed.create_backlog();
+        bench.feed.set_guard();
+        let (replid, options) =
+            (bench.feed.lineage().replid(), ReplicaOptions { is_observer, ..Default::default() });
+        let psync = Some((replid.as_str().as_bytes(), &b"1"[..]));
+        let request = SyncRequest { psync, options: &options, peer_ip: "10.0.0.9", pending_output: false };
+        assert_eq!(bench.feed.handle_sync(0, &request).is_err(), is_observer);
+        assert_eq!(bench.feed.is_guarded(), is_observer);
+    }
+}
+
+#[test]
 fn an_observer_counts_as_no_replica_and_nothing_waits_for_it() {
     for is_observer in [false, true] {
         let mut bench = Bench::new(|config| {

@@ -14,6 +14,7 @@ use smallvec::SmallVec;
 
 use super::feed::{Feed, ReplicaId};
 use super::link::{Queued, ReplicaLink, State};
+use super::options::ReplicaOptions;
 
 impl Feed {
     /// Generates a fresh copy id for the in-sync set.
@@ -44,7 +45,7 @@ impl Feed {
         self.replicas.iter().map(move |(id, replica)| {
             let is_out =
                 set.as_ref().zip(replica.receipt).is_some_and(|(set, receipt)| !set.contains(receipt.copy));
-            (*id, is_out)
+            (*id, is_out || replica.options.is_archiver)
         })
     }
 
@@ -56,7 +57,8 @@ impl Feed {
             self.create_backlog();
         }
         let mut links = SmallVec::<[Link<'_>; 4]>::new();
-        for replica in self.replicas.values_mut().filter(|replica| !replica.options.is_second()) {
+        let may_join = |options: &ReplicaOptions| !options.is_second() && !options.is_archiver;
+        for replica in self.replicas.values_mut().filter(|replica| may_join(&replica.options)) {
             if replica.address.is_none() && !replica.is_online() {
                 replica.address = Some(replica.name());
             }

@@ -95,4 +95,5 @@ mod schedule;
 pub mod second;
 #[cfg(test)]
 mod sim;
+pub mod stamps;
 pub mod stream;

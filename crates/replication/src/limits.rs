@@ -3,7 +3,7 @@
 //! A dropped replica comes back for a full synchronisation, which costs more than the writes that it missed. So from
 //! half of `client-output-buffer-limit replica` on, each batch of writes is answered later: at first by a millisecond,
 //! at the limit by `repl-max-write-delay-ms`. The delay settles where the writers are as fast as the replica. Writers
-//! are not slowed for a replica that gives no sign of life.
+//! are not slowed for a replica that gives no sign of life, nor for an archiver.
 
 use redoubt_wire::log::Level;
 
@@ -69,7 +69,7 @@ impl Feed {
 
     fn delay_for(&self, replica: &Replica, now_ms: u64, end: u64) -> u64 {
         let busy = self.partner_of(replica).and_then(|second| self.replicas.get(&second)).unwrap_or(replica);
-        if !busy.shows_life(now_ms) {
+        if replica.options.is_archiver || !busy.shows_life(now_ms) {
             return 0;
         }
         let limit = self.config.output_limit;

@@ -67,6 +67,8 @@ pub struct ReplicaOptions {
     /// `capa observer`: a tool reads the stream and keeps no copy, so it counts for neither WAIT nor
     /// `min-replicas-to-write`, and a shutdown does not wait for it.
     pub is_observer: bool,
+    /// `capa archiver`: an observer that is always there. It is listed as no replica, and no writer is slowed for it.
+    pub is_archiver: bool,
     /// The major number of the replica's `version`; 0 if it has not said.
     pub major_version: u32,
     /// `rdb-channel`: this is a replica's second connection, for a snapshot.
@@ -132,7 +134,8 @@ impl ReplicaOptions {
                     self.speaks_rdb_channel |= value.eq_ignore_ascii_case(b"rdb-channel-repl");
                     self.speaks_dual_channel |= value.eq_ignore_ascii_case(b"dual-channel");
                     self.wants_introduction |= value.eq_ignore_ascii_case(b"introduction");
-                    self.is_observer |= value.eq_ignore_ascii_case(b"observer");
+                    self.is_archiver |= value.eq_ignore_ascii_case(b"archiver");
+                    self.is_observer |= self.is_archiver || value.eq_ignore_ascii_case(b"observer");
                     Ok(())
                 }
                 b"ack" => return acknowledgement(&args[2 * i..]),

@@ -5,7 +5,7 @@
 //!
 //! The file has the changes and their offsets, but no heartbeats and no messages. PINGs of the same length stand in for
 //! those, so that offsets go on counting bytes. Since these are not the bytes that the stream had, they go only to
-//! Redoubt nodes, which need just the data. They make way as the backlog fills.
+//! Redoubt nodes and archivers, which need just the data. They make way as the backlog fills.
 
 use std::collections::VecDeque;
 
@@ -143,6 +143,11 @@ fn pad(pieces: &mut Vec<Vec<u8>>, mut bytes: usize) -> Option<()> {
         pieces.push(ping);
     }
     Some(())
+}
+
+/// Whether a command of the stream stands in for others. A master's own PING has no argument.
+pub fn is_stand_in(args: &[&[u8]]) -> bool {
+    matches!(args, [b"PING", _])
 }
 
 /// One PING of exactly `bytes` bytes.

@@ -149,6 +149,24 @@ impl SlotSet {
     }
 }
 
+/// Formats slots as in `0-99 200-200`.
+pub fn ranges_text(slots: &SlotSet) -> String {
+    slots.ranges().iter().map(|(first, last)| format!("{first}-{last}")).collect::<Vec<_>>().join(" ")
+}
+
+/// Parses the output of [`ranges_text`] for a non-empty set.
+pub fn parse_ranges(text: &str) -> Option<SlotSet> {
+    let mut slots = SlotSet::default();
+    for range in text.split(' ') {
+        let (first, last) = range.split_once('-')?;
+        let (first, last): (u16, u16) = (first.parse().ok()?, last.parse().ok()?);
+        if first > last || last >= SLOT_COUNT || !slots.insert_range(first, last) {
+            return None;
+        }
+    }
+    Some(slots)
+}
+
 impl FromIterator<u16> for SlotSet {
     fn from_iter<I: IntoIterator<Item = u16>>(slots: I) -> Self {
         let mut set = SlotSet::default();

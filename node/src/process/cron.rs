@@ -51,6 +51,7 @@ pub async fn run(shared: Arc<Shared>, mut alarm: Alarm) {
             core.engine.running.now_ms = now_ms;
             core.engine.retry_due_waits();
             core.engine.sample_file_latency();
+            core.engine.stamp_if_idle(clock::unix_ms());
             close_idle(&mut core, now_ms);
             if std::mem::replace(&mut checked_second, now_ms / 1000) != now_ms / 1000 {
                 core.engine.close_unproven(now_ms);

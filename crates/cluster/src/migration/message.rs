@@ -8,7 +8,8 @@ use std::sync::Arc;
 use redoubt_wire::slot_set::SlotSet;
 
 use super::Name;
-use super::record::{Shards, parse_ranges, ranges_text};
+use super::record::Shards;
+use super::{parse_ranges, ranges_text};
 use crate::id::NodeId;
 
 /// The error with which every version replies to a HANDOVER verb that it does not know.

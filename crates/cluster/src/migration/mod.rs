@@ -49,8 +49,9 @@ use std::sync::Arc;
 use job::Saving;
 pub use job::{Job, Outcome, Phase, Progress, Side};
 pub use message::{Answer, Request, Verb};
-pub use record::{Record, Shards, Stage, parse_ranges, ranges_text};
+pub use record::{Record, Shards, Stage};
 use redoubt_wire::slot_set::SlotSet;
+pub use redoubt_wire::slot_set::{parse_ranges, ranges_text};
 
 use super::id::NodeId;
 use super::mistakes::Mistake;

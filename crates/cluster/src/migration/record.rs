@@ -5,8 +5,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use redoubt_wire::slot_set::SlotSet;
-use redoubt_wire::slots::SLOT_COUNT;
+use redoubt_wire::slot_set::{SlotSet, parse_ranges, ranges_text};
 
 use super::Name;
 use crate::id::NodeId;
@@ -94,24 +93,6 @@ impl Record {
         };
         std::str::from_utf8(text).ok()?.lines().map(record).collect()
     }
-}
-
-/// Formats slots as in `0-99 200-200`.
-pub fn ranges_text(slots: &SlotSet) -> String {
-    slots.ranges().iter().map(|(first, last)| format!("{first}-{last}")).collect::<Vec<_>>().join(" ")
-}
-
-/// Parses the output of [`ranges_text`] for a non-empty set.
-pub fn parse_ranges(text: &str) -> Option<SlotSet> {
-    let mut slots = SlotSet::default();
-    for range in text.split(' ') {
-        let (first, last) = range.split_once('-')?;
-        let (first, last): (u16, u16) = (first.parse().ok()?, last.parse().ok()?);
-        if first > last || last >= SLOT_COUNT || !slots.insert_range(first, last) {
-            return None;
-        }
-    }
-    Some(slots)
 }
 
 #[cfg(test)]

@@ -286,6 +286,7 @@ impl Engine {
 
     pub(super) fn route_by(&mut self, map: Arc<SlotMap>) {
         let Some(member) = &mut self.cluster else { return };
+        self.effects.stamper.set_slots(map.whole_slots());
         member.stats.keep_only(|slot| map.is_of_my_shard(slot));
         member.lost = member.lost.without(&self.resharding.recorded());
         // A slot that returns to this node must not contain leftover keys.
@@ -295,6 +296,10 @@ impl Engine {
         (member.map, member.map_is_new) = (map, true);
         for slot in back.iter() {
             self.drop_keys(slot, usize::MAX);
+        }
+        // An archive must learn that slots are gone before their keys are deleted.
+        if self.may_expire() {
+            self.prepare_stamp(self.running.now_ms);
         }
     }
 

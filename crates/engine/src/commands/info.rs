@@ -238,9 +238,28 @@ fn persistence(cx: &Cx<'_>, out: &mut Lines) {
         ("damage_last_time", &(damage_ms.unwrap_or(0) / 1000)),
     ]);
     notes(cx, out);
+    archive(cx, out);
     if let Some(loading) = &p.loading {
         load_progress(loading, cx.now_ms(), out);
     }
+}
+
+/// The archiver's last report. This node computes the ages, so they grow whatever has become of the archiver.
+fn archive(cx: &Cx<'_>, out: &mut Lines) {
+    let Some(archiving) = &cx.replication().feed.archiving else { return };
+    let (report, age_secs) =
+        (&archiving.report, |time_ms| (cx.now_ms() as u64).saturating_sub(time_ms) / 1000);
+    out.fields(&[
+        (
+            "archive_lag_seconds",
+            &age_secs(if report.reach_ms > 0 { report.reach_ms } else { archiving.since_ms }),
+        ),
+        ("archive_silent_seconds", &age_secs(archiving.heard_ms)),
+        ("archive_reach_time", &(report.reach_ms / 1000)),
+        ("archive_gap_time", &(report.gap_ms / 1000)),
+        ("archive_failing", &u8::from(!report.trouble.is_empty())),
+        ("archive_error", &report.trouble),
+    ]);
 }
 
 /// The last notes of `redoubtctl`.

@@ -202,6 +202,19 @@ fn replconf(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         reply.bulk(id.as_bytes());
         return Ok(());
     }
+    if let [_, option, text] = args
+        && is(option, "archived")
+    {
+        let report = redoubt_replication::stamps::Report::parse(text);
+        let report = report
+            .ok_or_else(|| CommandError::new("ERR REPLCONF ARCHIVED takes only an archiver's report"))?;
+        let now_ms = cx.now_ms() as u64;
+        if let Some(archiving) = &mut cx.replication_mut().feed.archiving {
+            (archiving.heard_ms, archiving.report) = (now_ms, report);
+        }
+        reply.ok();
+        return Ok(());
+    }
     let values = |name| {
         let pairs = args[1..].chunks_exact(2).filter(move |pair| is(pair[0], name));
         pairs.filter_map(|pair| std::str::from_utf8(pair[1]).ok())

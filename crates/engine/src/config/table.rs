@@ -338,6 +338,8 @@ directives! {
     "replica-full-sync-buffer-limit" replica_full_sync_buffer_limit: u64 = 0, mem(0, LONG_MAX);
     /// Longest time, in milliseconds, for which a master delays a batch of writes while a replica nears its output buffer limit; 0 for none. Redoubt's own.
     "repl-max-write-delay-ms" repl_max_write_delay_ms: u32 = 50, int(0, 1000);
+    /// A master writes times into its replication stream, which an archive needs, and expects the reports of an archiver. Redoubt's own.
+    "repl-stamps" repl_stamps: bool = false, YesNo;
     /// What follows when a command of the master or of the append-only file fails: ignore, panic, panic-on-replicas.
     "propagation-error-behavior" propagation_error_behavior: PropagationErrors = PropagationErrors::Ignore, OneOf;
     /// Seconds between the pings that a master puts into its stream.

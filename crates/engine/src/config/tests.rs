@@ -225,6 +225,7 @@ const OTHER_VALUES: &[(&str, &str)] = &[
     ("repl-rdb-channel", "no"),
     ("replica-full-sync-buffer-limit", "1000"),
     ("repl-max-write-delay-ms", "0"),
+    ("repl-stamps", "yes"),
     ("propagation-error-behavior", "panic"),
     ("repl-ping-replica-period", "1"),
     ("repl-hold-timeout", "0"),

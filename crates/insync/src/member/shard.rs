@@ -55,6 +55,11 @@ impl Member {
         self.master_state().is_some_and(|master| master.kept >= place)
     }
 
+    /// The offset up to which the in-sync set has acknowledged this master's stream, or 0.
+    pub fn kept(&self) -> u64 {
+        self.master_state().map_or(0, |master| master.kept)
+    }
+
     /// Sets the number of the node's shard. A node that knows another shard's record leaves that set, and continues as
     /// `copy`. It keeps its directives until it meets its new master.
     pub fn enter_shard(&mut self, shard: u64, copy: CopyId) {
