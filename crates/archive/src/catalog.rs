@@ -1,0 +1,203 @@
+//! Finds from the names of an archive's objects what can be restored, and from which of them.
+//!
+//! A point can be restored if segments lead to it from a base without a gap. A failover that loses archived writes makes
+//! a fork, and both branches can be restored.
+
+use std::collections::HashMap;
+use std::ops::{Range, RangeInclusive};
+
+use crate::name::{Base, History, Name, Point, Segment, Tag};
+
+/// The most segments that other archivers end while one segment is open. It bounds the search for a point in a gap.
+const MOST_OVERLAPS: usize = 2000;
+
+/// The result of one complete listing.
+#[derive(Default)]
+pub struct Catalog {
+    /// All bases, by their points.
+    pub bases: Vec<Base>,
+    /// All segments, by their ends.
+    pub segments: Vec<Segment>,
+    /// The times that can be restored.
+    pub spans: Vec<Span>,
+    pub(crate) pieces: Vec<(Tag, u32)>,
+    /// For each segment, how it is reached.
+    roots: Vec<Option<Root>>,
+}
+
+/// A time in which one shard's archive has no gap.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Span {
+    /// Its first moment.
+    pub from_ms: u64,
+    /// The segment with its last moment.
+    pub last: Segment,
+    /// The span follows another without any write between them. Only the clock has leapt.
+    pub continues: bool,
+}
+
+#[derive(Clone, Copy)]
+struct Root {
+    span: u32,
+    /// The segment's start can be restored. Otherwise only its part after a base can.
+    is_linked: bool,
+}
+
+/// The objects from which a point is restored.
+pub struct Path {
+    /// The snapshot that is loaded first.
+    pub base: Base,
+    /// The segments in order, each with the offsets that are replayed.
+    pub legs: Vec<(Segment, Range<u64>)>,
+}
+
+impl Catalog {
+    /// Builds the catalog of the names that `list` hands over, in any order.
+    pub fn of<E>(list: impl FnOnce(&mut dyn FnMut(Name)) -> Result<(), E>) -> Result<Catalog, E> {
+        let mut catalog = Catalog::default();
+        list(&mut |name| match name {
+            Name::Base(base) => catalog.bases.push(base),
+            Name::Segment(segment) => catalog.segments.push(segment),
+            Name::Piece(tag, index) => catalog.pieces.push((tag, index)),
+        })?;
+        catalog.bases.sort_unstable();
+        catalog.segments.sort_unstable();
+        catalog.link();
+        Ok(catalog)
+    }
+
+    /// Follows the segments from the bases on. A segment starts at a higher offset than the one that leads to it.
+    fn link(&mut self) {
+        let mut order = Vec::from_iter(0..self.segments.len());
+        order.sort_unstable_by_key(|at| self.segments[*at].from.offset);
+        self.roots = vec![None; order.len()];
+        let mut reached: HashMap<History, Vec<(RangeInclusive<u64>, u32)>> = HashMap::new();
+        for at in order {
+            let segment = self.segments[at];
+            let mut span_at = |point: Point| {
+                let ranges = reached.entry(point.history).or_default();
+                ranges.iter().rfind(|(range, _)| range.contains(&point.offset)).map(|(_, span)| *span)
+            };
+            let (before, beside) = (span_at(segment.from), span_at(segment.to));
+            let Some((first, from_ms)) = self.start_of(&segment, before.is_some()) else { continue };
+            let known = if segment.is_leap() { beside } else { before.or(beside) };
+            let span = known.unwrap_or_else(|| {
+                self.spans.push(Span {
+                    from_ms: from_ms.min(segment.to_ms + 1),
+                    last: segment,
+                    continues: before.is_some(),
+                });
+                self.spans.len() as u32 - 1
+            });
+            let last = &mut self.spans[span as usize].last;
+            *last = std::cmp::max_by_key(*last, segment, |it| (it.to_ms, it.to.offset));
+            self.roots[at] = Some(Root { span, is_linked: before.is_some() });
+            let ranges = reached.entry(segment.to.history).or_default();
+            match ranges.last_mut() {
+                Some((range, of)) if *of == span && range.contains(&first) => {
+                    *range = *range.start()..=segment.to.offset.max(*range.end());
+                }
+                _ => ranges.push((first..=segment.to.offset, span)),
+            }
+        }
+    }
+
+    /// The first offset of a segment that can be restored, and the first moment that it answers for.
+    fn start_of(&self, segment: &Segment, is_linked: bool) -> Option<(u64, u64)> {
+        let first_ms = if segment.is_leap() { segment.to_ms } else { segment.from_ms + 1 };
+        if is_linked {
+            return Some((segment.from.offset, first_ms));
+        }
+        let base = self.bases_in(segment, segment.to.offset).first()?;
+        Some((base.point.offset, base.time_ms.max(first_ms.min(segment.to_ms))))
+    }
+
+    /// The bases from a segment's start up to an offset.
+    pub(crate) fn bases_in(&self, segment: &Segment, end: u64) -> &[Base] {
+        let [first, last] = [segment.from.offset, end].map(|offset| Point { offset, ..segment.to });
+        let rest = &self.bases[self.bases.partition_point(|base| base.point < first)..];
+        &rest[..rest.partition_point(|base| base.point <= last)]
+    }
+
+    /// The segments with the first stamp at or after a moment, each with its first offset that can be restored.
+    pub(crate) fn covering(&self, moment_ms: u64) -> impl Iterator<Item = (&Segment, u64)> {
+        self.segments.iter().zip(&self.roots).filter_map(move |(segment, root)| {
+            let (first, first_ms) = self.start_of(segment, root.as_ref()?.is_linked)?;
+            let covers =
+                (first_ms..=segment.to_ms).contains(&moment_ms) && !self.bypasses(segment, moment_ms);
+            covers.then_some((segment, first))
+        })
+    }
+
+    /// Whether this is a bridge whose former master went on until the moment, with writes that the bridge may lack.
+    fn bypasses(&self, segment: &Segment, moment_ms: u64) -> bool {
+        let later = &self.segments[self.segments.partition_point(|other| other.to <= segment.from)..];
+        let mut of_former = later.iter().take_while(|other| other.to.history == segment.from.history);
+        segment.is_bridge() && of_former.any(|other| other.to_ms >= moment_ms)
+    }
+
+    /// The segments through which a point can be restored, the one that ends first before the others.
+    fn through(&self, point: Point) -> impl Iterator<Item = (&Segment, Root)> {
+        let start = self.segments.partition_point(|segment| segment.to < point);
+        let later = self.segments[start..].iter().zip(&self.roots[start..]).take(MOST_OVERLAPS);
+        later.take_while(move |(segment, _)| segment.to.history == point.history).filter_map(
+            move |(segment, root)| {
+                let (first, _) = self.start_of(segment, root.as_ref()?.is_linked)?;
+                (first <= point.offset).then_some((segment, (*root)?))
+            },
+        )
+    }
+
+    /// The segment with the command at a point that can be restored, or else one that ends there.
+    pub(crate) fn segment_at(&self, point: Point) -> Option<&Segment> {
+        self.through(point).map(|(segment, _)| segment).max_by_key(|segment| segment.to.offset > point.offset)
+    }
+
+    /// The span of a point that can be restored.
+    pub fn span_of(&self, point: Point) -> Option<&Span> {
+        self.through(point).next().map(|(_, root)| &self.spans[root.span as usize])
+    }
+
+    /// The way to a point from the last base before it.
+    pub fn path_to(&self, point: Point) -> Option<Path> {
+        self.path(point, point.offset)
+    }
+
+    /// The way to the point of a base from an earlier one.
+    pub fn path_before(&self, base: &Base) -> Option<Path> {
+        self.path(base.point, base.point.offset.checked_sub(1)?)
+    }
+
+    /// The way to a point from the last base at or below the offset `highest`.
+    fn path(&self, mut point: Point, highest: u64) -> Option<Path> {
+        let mut legs = Vec::new();
+        // Only names that no archiver has written could lead in a circle.
+        while legs.len() <= self.segments.len() {
+            let base_in = |segment| self.bases_in(segment, point.offset.min(highest)).last().copied();
+            let (segment, base) = self.through(point).find_map(|(segment, root)| {
+                let (base, leads_back) = (base_in(segment), root.is_linked && segment.from != point);
+                (base.is_some() || leads_back).then_some((segment, base))
+            })?;
+            legs.push((*segment, base.map_or(segment.from, |base| base.point).offset..point.offset));
+            if let Some(base) = base {
+                legs.reverse();
+                return Some(Path { base, legs });
+            }
+            point = segment.from;
+        }
+        None
+    }
+}
+
+impl Path {
+    /// The names of its base and segments.
+    pub fn names(&self) -> impl Iterator<Item = Name> {
+        std::iter::once(Name::Base(self.base))
+            .chain(self.legs.iter().map(|(segment, _)| Name::Segment(*segment)))
+    }
+
+    /// The size of all that is read.
+    pub fn bytes(&self) -> u64 {
+        self.legs.iter().map(|(segment, _)| segment.bytes()).fold(self.base.bytes, u64::saturating_add)
+    }
+}

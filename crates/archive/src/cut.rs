@@ -1,0 +1,228 @@
+//! Chooses a point of each shard, which together are the deployment at one moment.
+//!
+//! Each shard is cut at its first stamp at or after the moment. **Each slot must have exactly one owner at the cut**, and
+//! only that owner's keys count. A shard whose archive lacks the moment owns nothing. This one rule covers gaps, forks,
+//! migrations, and shards that come and go, so the archive needs no list of shards.
+
+use std::sync::Arc;
+
+use redoubt_replication::refill::is_stand_in;
+use redoubt_replication::stamps::TICK_MS;
+use redoubt_wire::slot_set::SlotSet;
+
+use crate::catalog::{Catalog, Span};
+use crate::content::{Step, is_any, is_change};
+use crate::name::{Point, Segment};
+use crate::{Archive, Result};
+
+/// A client empties a cluster with one command to each shard. Those within this time count as one mistake.
+const FLUSH_MS: u64 = 10_000;
+const FLUSHES: [&str; 2] = ["flushall", "flushdb"];
+
+/// One shard at a cut.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Part {
+    /// The place up to which its stream is replayed.
+    pub point: Point,
+    /// The time at that place.
+    pub time_ms: u64,
+    /// The slots whose keys count.
+    pub slots: Arc<SlotSet>,
+    /// The number of its keys, if a stamp at this place says it.
+    pub keys: Option<u64>,
+    /// The next command is FLUSHALL or FLUSHDB.
+    pub precedes_flush: bool,
+}
+
+/// The whole deployment at one moment.
+#[derive(Debug)]
+pub struct Cut {
+    /// The moment, in ms since 1970.
+    pub moment_ms: u64,
+    /// The shards that own slots, by their first slot.
+    pub parts: Vec<Part>,
+}
+
+/// The reason why there is no cut.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// No unit that can be restored begins at this position.
+    NoPosition(Point),
+    /// At this moment, so many slots have no owner.
+    Unowned(u64, usize),
+    /// At this moment, these two own the same slots.
+    Disputed(u64, [Point; 2]),
+}
+
+/// A cut, or the reason why a sound archive has none.
+pub type Outcome = std::result::Result<Cut, Refusal>;
+
+/// An archive with its catalog.
+pub struct Listed<'a> {
+    /// The reader of segments.
+    pub archive: &'a Archive,
+    /// The objects that the archive had when it was listed.
+    pub catalog: Catalog,
+}
+
+impl Part {
+    fn before(step: &Step<'_>) -> Part {
+        let (slots, precedes_flush) = (step.context.slots.clone(), is_any(step.args, &FLUSHES));
+        Part { point: step.unit, time_ms: step.time_ms, slots, keys: None, precedes_flush }
+    }
+
+    fn at_stamp(step: &Step<'_>) -> Option<Part> {
+        let keys = Some(step.stamp?.keys);
+        Some(Part { point: Point { offset: step.end, ..step.unit }, keys, ..Part::before(step) })
+    }
+
+    fn overlaps(&self, other: &Part) -> bool {
+        !self.slots.common(&other.slots).is_empty()
+    }
+}
+
+impl Listed<'_> {
+    /// The cut at a moment.
+    pub fn at(&self, moment_ms: u64) -> Result<Outcome> {
+        self.complete(moment_ms, Vec::new())
+    }
+
+    /// The cut just before these positions. Other shards are cut at the time of the earliest.
+    pub fn before(&self, positions: &[Point]) -> Result<Outcome> {
+        let mut parts = Vec::new();
+        for position in positions {
+            match self.part_before(*position)? {
+                Some(part) => parts.push(part),
+                None => return Ok(Err(Refusal::NoPosition(*position))),
+            }
+        }
+        let flush_ms = parts.iter().find(|part| part.precedes_flush).map(|part| part.time_ms);
+        if let Some(flush_ms) = flush_ms {
+            for flush in self.flushes_around(flush_ms)? {
+                if !parts.iter().any(|part| part.overlaps(&flush)) {
+                    parts.push(flush);
+                }
+            }
+        }
+        // The writes of the same tick on other shards may belong to the mistake, unless all its commands are known.
+        let tick = parts.iter().map(|part| part.time_ms / TICK_MS).min().unwrap_or(0);
+        self.complete((tick + u64::from(flush_ms.is_some())) * TICK_MS, parts)
+    }
+
+    /// A cut at this moment or before it: at the end of a span, or else found in ever longer steps back.
+    pub fn at_or_before(&self, moment_ms: u64) -> Result<Option<Cut>> {
+        let ends = Vec::from_iter(self.catalog.spans.iter().map(|span| span.last.to_ms));
+        let (mut next, mut step_ms) = (Some(moment_ms), TICK_MS);
+        while let Some(moment_ms) = next {
+            if let Ok(cut) = self.at(moment_ms)? {
+                return Ok(Some(cut));
+            }
+            let end = ends.iter().copied().filter(|end_ms| *end_ms < moment_ms).max();
+            next = end.max(moment_ms.checked_sub(step_ms));
+            step_ms = if next == end { TICK_MS } else { step_ms.saturating_mul(2) };
+        }
+        Ok(None)
+    }
+
+    /// The slots at the end of a span.
+    pub fn slots_of(&self, span: &Span) -> Result<Arc<SlotSet>> {
+        Ok(self.archive.content(&span.last)?.last_context()?.slots)
+    }
+
+    /// The start of the gap that ends with this span's start, if its slots were archived earlier.
+    pub fn gap_before(&self, span: &Span) -> Result<Option<u64>> {
+        let spans = &self.catalog.spans;
+        // A span that another continues ends in no gap.
+        let is_continued = |other: &Span| self.catalog.segments.iter().any(|next| next.from == other.last.to);
+        let mut earlier =
+            Vec::from_iter(spans.iter().filter(|it| *it != span && it.last.to_ms < span.from_ms));
+        if span.continues || earlier.is_empty() {
+            return Ok(None);
+        }
+        earlier.sort_by_key(|other| other.last.to_ms);
+        let slots = self.slots_of(span)?;
+        for other in earlier.into_iter().rev().filter(|other| !is_continued(other)) {
+            if !self.slots_of(other)?.common(&slots).is_empty() {
+                return Ok(Some(other.last.to_ms));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Adds the shards that `parts` lack.
+    fn complete(&self, moment_ms: u64, mut parts: Vec<Part>) -> Result<Outcome> {
+        // A successor answers for the time before its promotion only where its predecessor's own stamps do not.
+        for is_bridge in [false, true] {
+            let settled = parts.len();
+            for (segment, first) in
+                self.catalog.covering(moment_ms).filter(|(it, _)| it.is_bridge() == is_bridge)
+            {
+                let found = self.part_at(segment, first, moment_ms)?;
+                parts.extend(found.filter(|found| !parts[..settled].iter().any(|part| part.overlaps(found))));
+            }
+        }
+        parts.retain(|part| !part.slots.is_empty());
+        parts.sort_by_key(|part| (part.slots.iter().next(), part.point));
+        parts.dedup_by_key(|part| part.point);
+        for (at, part) in parts.iter().enumerate() {
+            if let Some(other) = parts[..at].iter().find(|other| other.overlaps(part)) {
+                return Ok(Err(Refusal::Disputed(moment_ms, [other.point, part.point])));
+            }
+        }
+        match parts.iter().fold(SlotSet::full(), |rest, part| rest.without(&part.slots)).len() {
+            0 => Ok(Ok(Cut { moment_ms, parts })),
+            count => Ok(Err(Refusal::Unowned(moment_ms, count))),
+        }
+    }
+
+    /// The first stamp at or after the moment, from the offset `first` on. A restarted node passes on writes without their
+    /// stamps. Those may be later than the moment, so the stamp after them answers only for its own time.
+    fn part_at(&self, segment: &Segment, first: u64, moment_ms: u64) -> Result<Option<Part>> {
+        let (mut found, mut lacks_stamps, mut has_undated_writes) = (None, false, false);
+        self.archive.content(segment)?.visit(|step| match step.stamp {
+            _ if found.is_some() => {}
+            Some(stamp) if stamp.time_ms >= moment_ms && step.end >= first => found = Part::at_stamp(step),
+            Some(_) => (lacks_stamps, has_undated_writes) = (false, false),
+            None => {
+                lacks_stamps |= is_stand_in(step.args);
+                has_undated_writes |= lacks_stamps && is_change(step.args);
+            }
+        })?;
+        Ok(found.filter(|part| !has_undated_writes || part.time_ms == moment_ms))
+    }
+
+    fn part_before(&self, position: Point) -> Result<Option<Part>> {
+        let Some(segment) = self.catalog.segment_at(position) else { return Ok(None) };
+        let content = self.archive.content(segment)?;
+        let Segment { from, from_ms: time_ms, .. } = *segment;
+        let slots = content.context.slots.clone();
+        // The state before a unit is that after the command before it.
+        let mut part = Part { point: position, time_ms, slots, keys: None, precedes_flush: false };
+        let mut is_between_units = position == segment.to || position.offset == from.offset;
+        content.visit(|step| {
+            if step.end == position.offset {
+                (part.time_ms, part.slots) = (step.time_ms, step.context.slots.clone());
+            } else if step.unit == position {
+                is_between_units = true;
+                part.precedes_flush |= is_any(step.args, &FLUSHES);
+            }
+        })?;
+        Ok(is_between_units.then_some(part))
+    }
+
+    /// The places before the flushes of about this time, the nearest first.
+    fn flushes_around(&self, time_ms: u64) -> Result<Vec<Part>> {
+        let is_near = |it: &&Segment| it.from_ms <= time_ms + FLUSH_MS && time_ms <= it.to_ms + FLUSH_MS;
+        let mut flushes = Vec::new();
+        for segment in self.catalog.segments.iter().filter(is_near) {
+            self.archive.content(segment)?.visit(|step| {
+                if is_any(step.args, &FLUSHES) && step.time_ms.abs_diff(time_ms) <= FLUSH_MS {
+                    flushes.push(Part::before(step));
+                }
+            })?;
+        }
+        flushes.retain(|part| self.catalog.span_of(part.point).is_some());
+        flushes.sort_by_key(|part| (part.time_ms.abs_diff(time_ms), part.point));
+        Ok(flushes)
+    }
+}

@@ -1,0 +1,195 @@
+//! Reads and writes the bases and segments of an archive, and the marker that says whose it is.
+//!
+//! The object with the name of a base or segment ends with the number of the pieces before it, in four bytes.
+
+use crate::catalog::Catalog;
+use crate::content::Content;
+use crate::cut::Listed;
+use crate::name::{BASES, Base, Name, Point, Segment, segments_at};
+use crate::seal::Secret;
+use crate::store::{MARKER, Store};
+use crate::{Error, Result};
+
+/// The size of a piece. An upload has about twice this in memory.
+pub(crate) const PIECE_BYTES: usize = if cfg!(test) { 2000 } else { 8 << 20 };
+/// The start of the marker. An empty sealed object follows, which only this deployment's secret opens.
+const FORMAT: &[u8] = b"An archive of Redoubt, format 1.\n";
+
+/// A store, and the secret of its objects.
+pub struct Archive {
+    store: Box<dyn Store>,
+    secret: Secret,
+}
+
+/// A base or segment that is being written. It does not exist until it is finished.
+pub struct Upload<'a> {
+    archive: &'a Archive,
+    name: Name,
+    pieces: u32,
+    buffer: Vec<u8>,
+    tries_again: &'a mut dyn FnMut(&Error) -> bool,
+}
+
+impl std::fmt::Display for Archive {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.store.fmt(f)
+    }
+}
+
+impl Archive {
+    /// The archive in a store, which is not contacted yet.
+    pub fn new(store: Box<dyn Store>, secret: Secret) -> Archive {
+        Archive { store, secret }
+    }
+
+    /// Writes the marker, unless it is there. Returns whether it was missing.
+    pub fn create(&self) -> Result<bool> {
+        if self.store.get(MARKER)?.is_some() {
+            return self.check().map(|()| false);
+        }
+        // Objects that have lost their marker must not become another deployment's, which would prune them.
+        if let Some(base) = self.bases()?.last() {
+            let name = Name::Base(*base).to_string();
+            self.store
+                .get(&name)?
+                .and_then(|object| self.secret.open(&name, object))
+                .ok_or_else(|| self.foreign())?;
+        }
+        self.store.put(MARKER, &[FORMAT, &self.secret.seal(MARKER, b"")].concat()).map(|()| true)
+    }
+
+    /// Fails unless the store holds this deployment's archive.
+    pub fn check(&self) -> Result {
+        let marker = self.store.get(MARKER)?.ok_or_else(|| crate::store::no_marker(self))?;
+        let Some(proof) = marker.strip_prefix(FORMAT) else {
+            return Err(Error::Store(format!(
+                "The object {MARKER} in {self} is of a later release, or damaged. Upgrade redoubtctl. If it is damaged, \
+                 delete it and run `redoubtctl archive create`."
+            )));
+        };
+        self.secret.open(MARKER, proof.into()).map(drop).ok_or_else(|| self.foreign())
+    }
+
+    fn foreign(&self) -> Error {
+        Error::Store(format!(
+            "The archive {self} belongs to another deployment, or the secret is wrong. To read it, pass --archive with the \
+             folder of `init` that made it. A new deployment needs a URL of its own."
+        ))
+    }
+
+    fn names(&self, folder: &str, after: &str, take: &mut dyn FnMut(Name)) -> Result {
+        self.store.list(folder, after, &mut |name| Name::parse(name).into_iter().for_each(&mut *take))
+    }
+
+    /// Checks the marker, and lists all objects.
+    pub fn list(&self) -> Result<Listed<'_>> {
+        self.check()?;
+        Ok(Listed { archive: self, catalog: Catalog::of(|take| self.names("", "", take))? })
+    }
+
+    /// Lists only the bases.
+    pub fn bases(&self) -> Result<Vec<Base>> {
+        Ok(Catalog::of(|take| self.names(BASES, "", take))?.bases)
+    }
+
+    /// The last segment that a master can continue, which holds each of these histories up to its offset. Only those that
+    /// end at the offset `lowest` or later are listed.
+    pub fn end_within(&self, histories: &[Point], lowest: u64) -> Result<Option<Segment>> {
+        let mut end: Option<Segment> = None;
+        for limit in histories.iter().filter(|limit| limit.offset >= lowest) {
+            let (folder, after) = segments_at(Point { offset: lowest, ..*limit });
+            self.names(&folder, &after, &mut |name| {
+                if let Name::Segment(segment) = name
+                    && (end.map_or(lowest, |end| end.to.offset)..=limit.offset).contains(&segment.to.offset)
+                {
+                    end = Some(segment);
+                }
+            })?;
+        }
+        Ok(end)
+    }
+
+    /// Begins to write a base or segment. After each failure, `tries_again` pauses and says whether to go on.
+    pub fn upload<'a>(&'a self, name: Name, tries_again: &'a mut dyn FnMut(&Error) -> bool) -> Upload<'a> {
+        Upload { archive: self, name, pieces: 0, buffer: Vec::new(), tries_again }
+    }
+
+    /// Hands a base or segment to `take`, a piece at a time.
+    pub fn read<E: From<Error>>(
+        &self,
+        name: Name,
+        mut take: impl FnMut(Vec<u8>) -> std::result::Result<(), E>,
+    ) -> std::result::Result<(), E> {
+        let open = |object: Name| {
+            let damaged = |how| match object {
+                Name::Piece(..) => Error::damaged(&name, format!("needs {object}, which {how}")),
+                _ => Error::damaged(&name, how),
+            };
+            let sealed = self.store.get(&object.to_string())?.ok_or_else(|| damaged("is missing"))?;
+            self.secret
+                .open(&object.to_string(), sealed)
+                .ok_or_else(|| damaged("is damaged, or of another archive"))
+        };
+        let mut last = open(name)?;
+        let count = *last.last_chunk().ok_or_else(|| Error::damaged(&name, "is too short"))?;
+        for index in 0..u32::from_be_bytes(count) {
+            take(open(Name::Piece(name.tag(), index))?)?;
+        }
+        last.truncate(last.len() - count.len());
+        take(last)
+    }
+
+    /// Checks that a base or segment is as it was written.
+    pub fn read_back(&self, name: Name) -> Result {
+        self.read(name, |_| Ok(()))
+    }
+
+    /// Reads a segment.
+    pub fn content(&self, segment: &Segment) -> Result<Content> {
+        let mut bytes = Vec::new();
+        self.read(Name::Segment(*segment), |piece| {
+            if bytes.is_empty() {
+                bytes = piece
+            } else {
+                bytes.extend(piece)
+            }
+            Result::Ok(())
+        })?;
+        Content::parse(*segment, bytes)
+    }
+
+    /// Deletes one object.
+    pub fn delete(&self, name: Name) -> Result {
+        self.store.delete(&name.to_string())
+    }
+}
+
+impl Upload<'_> {
+    /// Adds bytes.
+    pub fn write(&mut self, mut bytes: &[u8]) -> Result {
+        while let Some((head, rest)) = bytes.split_at_checked(PIECE_BYTES - self.buffer.len()) {
+            self.buffer.extend_from_slice(head);
+            self.put(Name::Piece(self.name.tag(), self.pieces))?;
+            (self.pieces, bytes) = (self.pieces + 1, rest);
+        }
+        self.buffer.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    /// Writes the object that makes the base or segment exist.
+    pub fn finish(mut self) -> Result {
+        self.buffer.extend(self.pieces.to_be_bytes());
+        self.put(self.name)
+    }
+
+    fn put(&mut self, name: Name) -> Result {
+        let name = name.to_string();
+        let object = self.archive.secret.seal(&name, &std::mem::take(&mut self.buffer));
+        loop {
+            match self.archive.store.put(&name, &object) {
+                Err(error) if (self.tries_again)(&error) => {}
+                outcome => return outcome,
+            }
+        }
+    }
+}

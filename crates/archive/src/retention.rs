@@ -1,0 +1,90 @@
+//! Decides which objects an archive no longer needs.
+//!
+//! It keeps all that is needed to restore:
+//!
+//! - the time of `keep`, and up to a day before it, from which a restore may still be reading;
+//! - whatever the clocks say, each slot's last state, and its way there from the third newest base;
+//! - the last state in which the deployment had keys.
+
+use std::collections::HashSet;
+use std::ops::RangeInclusive;
+
+use redoubt_wire::slot_set::SlotSet;
+
+use crate::Result;
+use crate::catalog::Path;
+use crate::cut::Listed;
+use crate::name::{Name, Point, Segment, Tag};
+
+const HOUR_MS: u64 = 3_600_000;
+const DAY_MS: u64 = 24 * HOUR_MS;
+const LEAST_BASES: usize = 3;
+
+impl Listed<'_> {
+    /// The objects that may go, in the order in which they have to. `own` is the end of the caller's own shard.
+    pub fn surplus(&self, own: Point, now_ms: u64, keep_ms: u64) -> Result<Vec<Name>> {
+        let (catalog, ends) = (&self.catalog, self.last_of_each_slot()?);
+        let horizon_ms = now_ms.saturating_sub(keep_ms + keep_ms.min(DAY_MS));
+        // A shard's state is of use only with those of the others, which end a little sooner or later.
+        let around =
+            |time_ms: u64| time_ms.saturating_sub(keep_ms.min(HOUR_MS))..=time_ms + keep_ms.min(HOUR_MS);
+        let with_keys = catalog.segments.iter().filter(|it| it.keys > 0 && catalog.span_of(it.to).is_some());
+        let last_times = ends.iter().chain(with_keys.max_by_key(|it| it.to_ms)).map(|it| around(it.to_ms));
+        let times: Vec<RangeInclusive<u64>> = last_times.chain([horizon_ms..=u64::MAX]).collect();
+        let is_wanted = |from_ms: u64, to_ms| {
+            times.iter().any(|it| from_ms.min(to_ms) <= *it.end() && *it.start() <= to_ms)
+        };
+
+        let mut needed = Needed::default();
+        for end in ends.iter().map(|segment| segment.to).chain([own]) {
+            let paths = std::iter::successors(catalog.path_to(end), |path| catalog.path_before(&path.base));
+            paths.take(LEAST_BASES).for_each(|path| needed.add(&path));
+        }
+        // The later segments of a history come first, since the way to them settles the earlier ones.
+        for segment in catalog.segments.iter().rev().filter(|it| is_wanted(it.from_ms, it.to_ms)) {
+            if !needed.linked.contains(&segment.tag) {
+                catalog.path_to(segment.from).iter().for_each(|path| needed.add(path));
+            }
+            needed.tags.insert(segment.tag);
+            needed.tags.extend(catalog.bases_in(segment, segment.to.offset).iter().map(|base| base.tag));
+        }
+        let bases = catalog.bases.iter().map(|base| Name::Base(*base));
+        let segments = catalog.segments.iter().map(|segment| Name::Segment(*segment));
+        let pieces = catalog.pieces.iter().map(|(tag, index)| Name::Piece(*tag, *index));
+        // A young object may belong to an upload that has not ended.
+        let is_surplus =
+            |name: &Name| name.tag().time_ms() + 1000 < horizon_ms && !needed.tags.contains(&name.tag());
+        Ok(bases.chain(segments).chain(pieces).filter(is_surplus).collect())
+    }
+
+    /// The ends of those spans that have the last state of some slot.
+    fn last_of_each_slot(&self) -> Result<Vec<Segment>> {
+        let (mut spans, mut rest, mut ends) = (self.catalog.spans.clone(), SlotSet::full(), Vec::new());
+        spans.sort_by_key(|span| span.last.to_ms);
+        while !rest.is_empty()
+            && let Some(span) = spans.pop()
+        {
+            let slots = self.slots_of(&span)?.common(&rest);
+            if !slots.is_empty() {
+                ends.push(span.last);
+                rest = rest.without(&slots);
+            }
+        }
+        Ok(ends)
+    }
+}
+
+/// The bases and segments that stay.
+#[derive(Default)]
+struct Needed {
+    tags: HashSet<Tag>,
+    /// The segments to whose start a way stays.
+    linked: HashSet<Tag>,
+}
+
+impl Needed {
+    fn add(&mut self, path: &Path) {
+        self.tags.extend(path.names().map(|name| name.tag()));
+        self.linked.extend(path.legs.iter().skip(1).map(|(segment, _)| segment.tag));
+    }
+}

@@ -1,0 +1,275 @@
+//! An archive in a bucket of S3, or of a server that speaks its protocol.
+//!
+//! The client contacts only the endpoint that it was given: it follows no redirection, takes no proxy from the environment,
+//! and asks no metadata service. Its URLs are signed, and a server's messages may quote them, so errors show neither.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use md5::{Digest, Md5};
+use redoubt_wire::{directives, input};
+use rusty_s3::actions::ListObjectsV2;
+use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
+use ureq::http::Response;
+use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
+use ureq::{Agent, Body};
+
+use super::Store;
+use crate::seal::OBJECT_BYTES;
+use crate::{Error, Result};
+
+/// The names of the lines with keys.
+pub const KEY_NAMES: [&str; 3] = ["aws_access_key_id", "aws_secret_access_key", "aws_session_token"];
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+const SIGNATURE_LIFE: Duration = Duration::from_secs(900);
+/// The pauses before a request is repeated.
+const PAUSES_MS: [u64; 3] = [100, 400, 1600];
+/// The files in which the families of Linux keep the authorities that they trust.
+const SYSTEM_AUTHORITIES: [&str; 3] =
+    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem"];
+
+/// A bucket, and the start of the archive's names in it.
+#[derive(Clone, Debug)]
+pub struct Place {
+    bucket: Bucket,
+    prefix: String,
+}
+
+/// A client of one place.
+pub struct S3 {
+    place: Place,
+    key_file: PathBuf,
+    agent: Agent,
+}
+
+impl Place {
+    /// Reads `BUCKET[/PREFIX]?OPTION=VALUE&…`, the part of a URL after `s3://`. An error quotes none of it.
+    pub fn parse(text: &str) -> std::result::Result<Place, &'static str> {
+        if text.contains('@') {
+            return Err("The URL must hold no keys. They belong into archive.conf.");
+        }
+        let (path, query) = text.split_once('?').unwrap_or((text, ""));
+        let (name, prefix) = path.split_once('/').unwrap_or((path, ""));
+        let is_plain =
+            |word: &str| word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+        if name.is_empty() || !path.split('/').all(|word| is_plain(word) && word != "." && word != "..") {
+            return Err(
+                "Write s3://BUCKET/PREFIX with letters, digits, dots and dashes. A server goes after ?endpoint=.",
+            );
+        }
+        let (mut endpoint, mut region, mut style) = (None, None, None);
+        for option in query.split_terminator('&') {
+            match option.split_once('=') {
+                Some(("endpoint", url)) => {
+                    endpoint = Some(percent_encoding::percent_decode_str(url).decode_utf8_lossy())
+                }
+                Some(("region", word)) if is_plain(word) && !word.is_empty() => region = Some(word),
+                Some(("addressing", "path")) => style = Some(UrlStyle::Path),
+                Some(("addressing", "host")) => style = Some(UrlStyle::VirtualHost),
+                _ => {
+                    return Err("The URL takes only endpoint=URL, region=NAME, and addressing=path or host.");
+                }
+            }
+        }
+        // Amazon's certificates do not cover the host name of a bucket with a dot.
+        let usual_style =
+            if endpoint.is_some() || name.contains('.') { UrlStyle::Path } else { UrlStyle::VirtualHost };
+        let endpoint = endpoint.or(region.map(|region| format!("https://s3.{region}.amazonaws.com").into()));
+        let endpoint = endpoint
+            .ok_or("Add ?region=NAME to the URL for Amazon, or ?endpoint=https://HOST for another store.")?;
+        let (style, region) = (style.unwrap_or(usual_style), region.unwrap_or("us-east-1").to_owned());
+        let bucket =
+            endpoint.parse().ok().and_then(|url| Bucket::new(url, style, name.to_owned(), region).ok());
+        Ok(Place {
+            bucket: bucket.ok_or(
+                "Write the endpoint as https://HOST[:PORT]. With addressing=host it has to be a name.",
+            )?,
+            prefix: prefix.split('/').filter(|word| !word.is_empty()).flat_map(|word| [word, "/"]).collect(),
+        })
+    }
+}
+
+/// Reads the keys from lines such as `aws_access_key_id = …`, with or without the equals sign.
+fn keys_in(file: &Path) -> Result<Credentials> {
+    let text = String::from_utf8_lossy(&directives::decoded(&read_file(file)?)).into_owned();
+    let values = |name: &str| {
+        let pairs = text
+            .lines()
+            .filter_map(|line| line.trim().trim_start_matches("export ").split_once(['=', ' ', '\t']));
+        let named = pairs.filter(|(key, _)| key.trim().eq_ignore_ascii_case(name));
+        Vec::from_iter(
+            named.map(|(_, value)| value.trim_start_matches(['=', ' ', '\t']).trim_matches(['"', '\''])),
+        )
+    };
+    match KEY_NAMES.map(values).each_ref().map(Vec::as_slice) {
+        [[id], [secret], []] => Ok(Credentials::new(*id, *secret)),
+        [[id], [secret], [token]] => Ok(Credentials::new_with_token(*id, *secret, *token)),
+        _ => Err(Error::Store(format!(
+            "{} needs exactly one line `aws_access_key_id = …`, and one `aws_secret_access_key = …`.",
+            file.display()
+        ))),
+    }
+}
+
+impl S3 {
+    /// A client that trusts the authorities in `cacert`, or else those of the system. It reads `key_file` for each
+    /// request, so another program can renew the keys.
+    pub fn new(place: Place, key_file: PathBuf, cacert: Option<&Path>) -> Result<S3> {
+        let mut authorities = Vec::new();
+        if let Some(file) =
+            cacert.or_else(|| SYSTEM_AUTHORITIES.map(Path::new).into_iter().find(|it| it.exists()))
+        {
+            for item in parse_pem(&directives::decoded(&read_file(file)?)).map_while(|item| item.ok()) {
+                if let PemItem::Certificate(certificate) = item {
+                    authorities.push(certificate);
+                }
+            }
+        }
+        if authorities.is_empty() && place.bucket.base_url().scheme() == "https" {
+            let text = "No certificate authority is known for the archive's store. Install ca-certificates, or name a PEM file \
+                        as `cacert` in archive.conf.";
+            return Err(Error::Store(text.into()));
+        }
+        #[allow(deprecated, reason = "ring lacks post-quantum algorithms, but needs nothing installed")]
+        let tls = TlsConfig::builder()
+            .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .root_certs(RootCerts::new_with_certs(&authorities));
+        let config = Agent::config_builder()
+            .tls_config(tls.build())
+            .proxy(None)
+            .max_redirects(0)
+            .http_status_as_error(false)
+            .max_idle_connections_per_host(10)
+            .timeout_connect(Some(CONNECT_TIMEOUT))
+            .timeout_global(Some(REQUEST_TIMEOUT));
+        Ok(S3 { place, key_file, agent: config.build().into() })
+    }
+
+    fn key(&self, name: &str) -> String {
+        format!("{}{name}", self.place.prefix)
+    }
+
+    /// Sends a request, again after a passing fault. Returns the reply's body, or `None` if there is no such object.
+    fn call(
+        &self,
+        verb: &str,
+        send: impl Fn(&Credentials) -> std::result::Result<Response<Body>, ureq::Error>,
+    ) -> Result<Option<Vec<u8>>> {
+        let mut pauses = PAUSES_MS.into_iter();
+        loop {
+            let reply = send(&keys_in(&self.key_file)?).and_then(|mut reply| {
+                Ok((
+                    reply.status().as_u16(),
+                    reply.body_mut().with_config().limit(OBJECT_BYTES).read_to_vec()?,
+                ))
+            });
+            let (is_passing, why) = match reply {
+                Ok((200..300, body)) => return Ok(Some(body)),
+                Ok((404, body)) if error_code(&body) == "NoSuchKey" => return Ok(None),
+                Ok((status, body)) => (
+                    matches!(status, 408 | 429 | 500 | 502..=504),
+                    format!("it replies {status} {}. {}", error_code(&body), advice(status)),
+                ),
+                Err(ureq::Error::BadUri(_)) => (false, "its URL is not valid.".into()),
+                Err(error) => {
+                    (true, format!("{error}. Check the endpoint, the network, and `cacert` in archive.conf."))
+                }
+            };
+            match pauses.next() {
+                Some(pause_ms) if is_passing => std::thread::sleep(Duration::from_millis(pause_ms)),
+                _ => return Err(self.cannot(verb, &why)),
+            }
+        }
+    }
+
+    fn cannot(&self, verb: &str, why: &str) -> Error {
+        Error::Store(format!("Cannot {verb} {self} at {}: {why}", self.place.bucket.base_url().authority()))
+    }
+}
+
+impl std::fmt::Display for S3 {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "s3://{}/{}", self.place.bucket.name(), self.place.prefix.trim_end_matches('/'))
+    }
+}
+
+impl Store for S3 {
+    fn put(&self, name: &str, bytes: &[u8]) -> Result {
+        // A bucket with Object Lock demands this sum.
+        let (key, sum) = (self.key(name), BASE64_STANDARD.encode(Md5::digest(bytes)));
+        let reply = self.call("write to", |keys| {
+            let mut action = self.place.bucket.put_object(Some(keys), &key);
+            action.headers_mut().insert("content-md5", &sum);
+            self.agent.put(action.sign(SIGNATURE_LIFE).as_str()).header("content-md5", &sum).send(bytes)
+        })?;
+        reply.map(drop).ok_or_else(|| self.cannot("write to", advice(404)))
+    }
+
+    fn get(&self, name: &str) -> Result<Option<Vec<u8>>> {
+        let (key, bucket) = (self.key(name), &self.place.bucket);
+        self.call("read", |keys| {
+            self.agent.get(bucket.get_object(Some(keys), &key).sign(SIGNATURE_LIFE).as_str()).call()
+        })
+    }
+
+    fn list(&self, folder: &str, after: &str, take: &mut dyn FnMut(&str)) -> Result {
+        let mut token: Option<String> = None;
+        loop {
+            let body = self.call("list", |keys| {
+                let mut action = self.place.bucket.list_objects_v2(Some(keys));
+                action.with_prefix(self.key(folder));
+                match &token {
+                    Some(token) => action.with_continuation_token(token),
+                    None if after.is_empty() => {}
+                    None => action.with_start_after(self.key(after)),
+                }
+                self.agent.get(action.sign(SIGNATURE_LIFE).as_str()).call()
+            })?;
+            let page = body.and_then(|body| ListObjectsV2::parse_response(str::from_utf8(&body).ok()?).ok());
+            let page = page.filter(|page| token.is_none() || page.next_continuation_token != token);
+            let page = page.ok_or_else(|| {
+                self.cannot("list", "its reply is no page of a listing. Check the endpoint.")
+            })?;
+            page.contents
+                .iter()
+                .filter_map(|object| object.key.strip_prefix(&self.place.prefix))
+                .for_each(&mut *take);
+            token = page.next_continuation_token;
+            if token.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    fn delete(&self, name: &str) -> Result {
+        let (key, bucket) = (self.key(name), &self.place.bucket);
+        let send = |keys: &Credentials| {
+            self.agent.delete(bucket.delete_object(Some(keys), &key).sign(SIGNATURE_LIFE).as_str()).call()
+        };
+        self.call("delete from", send).map(drop)
+    }
+}
+
+/// The word in the element `Code` of an error reply.
+fn error_code(body: &[u8]) -> String {
+    let text = String::from_utf8_lossy(body);
+    let rest = text.split_once("<Code>").map_or("", |(_, rest)| rest);
+    rest.chars().take_while(char::is_ascii_alphanumeric).take(64).collect()
+}
+
+fn advice(status: u16) -> &'static str {
+    match status {
+        300..=400 => "Check the region and the endpoint in the URL, and that the keys have not expired.",
+        401 | 403 => "Check the keys in archive.conf, their rights, and this machine's clock.",
+        404 => "Create the bucket, or correct the URL.",
+        _ => "Check the store's health and free space.",
+    }
+}
+
+fn read_file(file: &Path) -> Result<Vec<u8>> {
+    input::read(file)
+        .map_err(|why| Error::Store(format!("Cannot read {} for the archive: {why}", file.display())))
+}

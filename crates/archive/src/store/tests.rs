@@ -1,0 +1,126 @@
+//! Tests of the folder, and of the S3 client against a server that gives prepared replies.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
+use std::sync::mpsc::{Receiver, channel};
+
+use super::folder::Folder;
+use super::s3::{Place, S3};
+use super::*;
+
+fn names(store: &dyn Store, folder: &str, after: &str) -> Result<Vec<String>> {
+    let mut names = Vec::new();
+    store.list(folder, after, &mut |name| names.push(name.to_owned()))?;
+    names.sort();
+    Ok(names)
+}
+
+/// A client whose server gives these replies, and the heads of the requests. Status 0 closes the connection.
+fn client(keys: Option<&std::path::Path>, replies: &[(u16, &str)]) -> (S3, Receiver<String>) {
+    let (listener, (heard, requests)) = (TcpListener::bind("127.0.0.1:0").unwrap(), channel());
+    let address = listener.local_addr().unwrap();
+    let replies = Vec::from_iter(replies.iter().map(|(status, body)| (*status, body.to_string())));
+    let usual = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&usual, "aws_access_key_id made-up\naws_secret_access_key hidden").unwrap();
+    let keys = keys.unwrap_or(usual.path()).to_owned();
+    std::thread::spawn(move || {
+        let _kept = usual;
+        for (status, body) in replies {
+            let (mut stream, mut head) = (BufReader::new(listener.accept().unwrap().0), String::new());
+            while stream.read_line(&mut head).unwrap() > 2 {}
+            let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+            stream.read_exact(&mut vec![0; length.unwrap_or(0)]).unwrap();
+            heard.send(head).unwrap();
+            let headers =
+                format!("Connection: close\r\nLocation: http://{address}/\r\nContent-Length: {}", body.len());
+            if status > 0 {
+                write!(stream.get_mut(), "HTTP/1.1 {status} X\r\n{headers}\r\n\r\n{body}").unwrap();
+            }
+        }
+    });
+    let place = Place::parse(&format!("bucket/p?endpoint=http://{address}")).unwrap();
+    (S3::new(place, keys, None).unwrap(), requests)
+}
+
+#[test]
+fn a_folder_takes_objects_only_beside_its_marker() {
+    let scratch = tempfile::tempdir().unwrap();
+    let folder = Folder(scratch.path().join("not/yet"));
+    assert!(folder.put("stream/a/1", b"x").unwrap_err().to_string().contains("is mounted"));
+    assert!(!folder.0.exists());
+    [MARKER, "stream/a/1", "stream/a/2", "bases/1"].iter().for_each(|name| folder.put(name, b"x").unwrap());
+    assert_eq!(names(&folder, "stream/a/", "stream/a/1").unwrap(), ["stream/a/2"]);
+    ["stream/a/1", "stream/a/1"].iter().for_each(|name| folder.delete(name).unwrap());
+    assert_eq!(names(&folder, "", "").unwrap(), ["bases/1", MARKER, "stream/a/2"]);
+    assert_eq!((folder.get("stream/a/1"), folder.get("bases/1")), (Ok(None), Ok(Some(b"x".into()))));
+}
+
+#[test]
+fn a_put_has_its_sum_and_is_repeated_after_passing_faults() {
+    let (store, requests) = client(None, &[(503, ""), (0, ""), (200, "")]);
+    store.put("name", b"abc").unwrap();
+    let is_right = |head: &String| {
+        head.starts_with("PUT /bucket/p/name?") && head.contains("md5: kAFQmDzST7DWlj99KOF/cg==")
+    };
+    assert_eq!(requests.try_iter().filter(is_right).count(), 3);
+}
+
+#[test]
+fn a_listing_goes_on_after_a_short_page_and_a_fault_is_no_empty_listing() {
+    let page = |key: &str, rest: &str| {
+        let start = r#"<ListBucketResult xmlns="http://s3.amazonaws.com/doc/2006-03-01/">"#;
+        format!("{start}<Contents><Key>p/{key}</Key></Contents>{rest}</ListBucketResult>")
+    };
+    let first = page("a", "<IsTruncated>true</IsTruncated><NextContinuationToken>on</NextContinuationToken>");
+    let (store, requests) = client(None, &[(200, &first), (200, &page("b", ""))]);
+    assert_eq!(names(&store, "", "").unwrap(), ["a", "b"]);
+    assert!(requests.try_iter().last().unwrap().contains("continuation-token=on"));
+    for second in [(403, ""), (200, "<html></html>"), (200, &first), (404, "<Code>NoSuchKey</Code>")] {
+        let (store, _requests) = client(None, &[(200, &first), second]);
+        assert!(names(&store, "", "").is_err(), "{second:?}");
+    }
+}
+
+#[test]
+fn an_error_shows_its_code_and_no_key_and_no_redirection_is_followed() {
+    for (status, code) in [(403, "RequestTimeTooSkewed"), (404, "NoSuchBucket"), (307, "TemporaryRedirect")] {
+        let (store, _requests) = client(None, &[(status, &format!("<Code>{code}</Code><Id>made-up</Id>"))]);
+        let text = store.get("name").unwrap_err().to_string();
+        assert!(
+            text.contains(code) && !["made-up", "hidden", "X-Amz"].iter().any(|it| text.contains(it)),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn keys_are_read_again_from_a_file_as_people_save_it() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let (store, requests) = client(Some(file.path()), &[(404, "<Code>NoSuchKey</Code>"); 2]);
+    assert!(store.get("name").unwrap_err().to_string().contains("needs exactly one line"));
+    for (text, sent) in [
+        ("[default]\r\naws_access_key_id = one\r\naws_secret_access_key = s\r\n", "Credential=one%2F"),
+        (
+            "\u{feff}export AWS_ACCESS_KEY_ID='two'\nAWS_SECRET_ACCESS_KEY=s\nAWS_SESSION_TOKEN=\"t=\"",
+            "Token=t%3D&",
+        ),
+    ] {
+        std::fs::write(&file, text).unwrap();
+        assert_eq!(store.get("name"), Ok(None));
+        assert!(requests.recv().unwrap().contains(sent));
+    }
+}
+
+#[test]
+fn a_url_has_to_say_where_the_store_is() {
+    for text in
+        ["b", "/p?region=r", "id:key@b?region=r", "b/../c?region=r", "b?endpoint=host", "b?region=r&acl=1"]
+    {
+        assert!(Place::parse(text).is_err(), "{text}");
+    }
+    for (text, host) in
+        [("b/p?region=r", "b.s3.r.amazonaws.com"), ("b?endpoint=https://s.test&addressing=host", "b.s.test")]
+    {
+        assert!(format!("{:?}", Place::parse(text).unwrap()).contains(host), "{text}");
+    }
+}
