@@ -104,6 +104,21 @@ groups:
           summary: "{{ $labels.instance }} has given up its data for another history"
           description: "The old data are in the file that aside_file in INFO names. Check whether you need them: the next such file replaces this one."
 
+      - alert: RedoubtArchiveBehind
+        expr: redoubt_archive_lag_seconds > 120 or redoubt_archive_silent_seconds > 30 or redoubt_archive_failing == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The archiver of {{ $labels.instance }} is behind, silent or failing"
+          description: "Run redoubtctl status, and see journalctl -u redoubt-archive on that host."
+
+      - alert: RedoubtArchiveGap
+        expr: time() - redoubt_archive_gap_timestamp_seconds < 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The archive of {{ $labels.instance }} has a gap"
+          description: "redoubtctl archive list shows what can be restored. The alert ends a day after the gap."
+
       - alert: RedoubtBackupOld
         expr: >-
           min without (instance) (time() - redoubt_backup_last_timestamp_seconds)

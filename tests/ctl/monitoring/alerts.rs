@@ -163,6 +163,7 @@ impl Site {
     async fn troubles_of_single_members(&mut self) {
         let (nodes, folder) = (&self.deployment.nodes, self.deployment.scratch().path());
         say(&self.lone, "CLUSTER DELSLOTS 0").await;
+        say(&self.lone, "CONFIG SET repl-stamps yes").await;
         let soon = SystemTime::now() + Duration::from_secs(86_400);
         self.authority
             .issue_until("lone", &["127.0.0.1"], soon)
@@ -193,7 +194,11 @@ impl Site {
         let other = other.start(self.deployment.scratch()).await.unwrap();
         say(&self.spare, &format!("REPLICAOF 127.0.0.1 {}", other.port())).await;
         say(&self.spare, r#"REPLCONF NOTE {"event":"backup","max_age_secs":1}"#).await;
+        let report = format!("1000 {} ", SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis());
+        self.lone.ask::<()>(&["REPLCONF", "ARCHIVED", &report]).await.unwrap();
         self.prometheus.fires("RedoubtBackupOld", None).await;
+        self.prometheus.fires("RedoubtArchiveBehind", Some(&self.of_lone)).await;
+        self.prometheus.fires("RedoubtArchiveGap", Some(&self.of_lone)).await;
         self.prometheus.fires("RedoubtCertificateNotReloaded", Some(&self.of_lone)).await;
         self.prometheus.fires("RedoubtDataSetAside", Some(&self.of_nodes[3])).await;
 

@@ -64,6 +64,10 @@ record! {
         u32: backup_max_age;
         String: aside_file;
         u64: damaged_files, damage_last_time;
+        // The archive. Each master that expects an archiver has the first.
+        Option<u64>: archive_lag_seconds;
+        u64: archive_silent_seconds, archive_reach_time, archive_gap_time;
+        String: archive_error;
         // Replication, as a master.
         Option<Role>: role;
         String: master_replid, master_replid2, master_failover_state, master_rejoin_guard;

@@ -68,6 +68,7 @@ impl Render for Verdict<'_> {
                     p {
                         (prose(&self.meaning))
                         @if is_async { " Replication is asynchronous, so a failover can lose the latest writes." }
+                        @if board.failure.is_none() { " " (deployment.protection().join(" ")) }
                     }
                     @if is_refused {
                         p { (Tone::Note) " The console logs in as it did at its start. If a password has changed, restart the console." }

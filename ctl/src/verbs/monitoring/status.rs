@@ -5,7 +5,6 @@ use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
 use redoubt_admin::deployment::findings::{Finding, Gravity, by_cause};
-use redoubt_admin::deployment::maintenance::span;
 use redoubt_admin::deployment::replica::Flaw;
 use redoubt_admin::deployment::{Absence, Deployment, Member, Mode, Node};
 use redoubt_admin::options::Target;
@@ -142,8 +141,7 @@ fn as_text(deployment: &Deployment, findings: &[Finding], in_full: bool) -> Stri
     lines.extend(
         (!commits.is_empty()).then(|| wrapped("Built from", &format!("commit {}.", joined(commits, ", ")))),
     );
-    let age = deployment.last_backup().map(|backup| span(backup.age_secs));
-    lines.extend(age.map(|age| format!("The last backup is {age} old.")));
+    lines.extend(deployment.protection());
     lines.push(String::new());
     lines.extend(advice(findings, in_full));
     if findings.is_empty() {
@@ -185,7 +183,7 @@ fn node_row(deployment: &Deployment, node: &Node) -> Vec<String> {
     row
 }
 
-fn as_json(deployment: &Deployment, findings: &[Finding]) -> [(&'static str, Value); 10] {
+fn as_json(deployment: &Deployment, findings: &[Finding]) -> [(&'static str, Value); 11] {
     let node = |node: &Node| {
         let (member, is_master) = (&node.member, deployment.is_master(node));
         let owns_slots = deployment.mode == Mode::Cluster && is_master;
@@ -229,6 +227,7 @@ fn as_json(deployment: &Deployment, findings: &[Finding]) -> [(&'static str, Val
         ("sentinels", sentinels.collect()),
         ("virtual_ips", virtual_ips.collect()),
         ("last_backup", json!(deployment.last_backup())),
+        ("archive_lag_secs", json!(deployment.archive_lag_secs())),
         ("hosts", hosts.collect()),
         ("findings", json!(findings)),
         ("skipped_checks", json!(deployment.skipped_checks())),

@@ -3,6 +3,7 @@
 //! Each file has the rules for one subject. The names of findings are stable, because scripts and alerts match them, and
 //! `kinds.rs` lists them all.
 
+mod archive;
 mod causes;
 mod cluster;
 mod damage;
@@ -92,6 +93,7 @@ impl Deployment {
         logins::judge(self, &mut found);
         maintenance::judge(self, &mut found);
         notes::judge(self, &mut found);
+        archive::judge(self, &mut found);
         virtual_ip::judge(self, &mut found);
         places::judge(self, &mut found);
         members::put_off_removals(self, &mut found);
