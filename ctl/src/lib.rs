@@ -10,6 +10,7 @@ mod console;
 mod ctl;
 mod folder;
 mod kubernetes;
+mod moment;
 mod table;
 mod transfer;
 mod verbs;

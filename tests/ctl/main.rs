@@ -5,6 +5,7 @@ mod interpreters;
 #[path = "../repeats/mod.rs"]
 mod repeats;
 
+mod archive;
 mod backup;
 mod bench_move;
 mod check_config;

@@ -35,8 +35,13 @@ impl Pauses {
 
     /// Sleeps for the next pause.
     pub fn sleep(&mut self) {
-        std::thread::sleep(self.next);
-        self.next = (self.next * (100 + self.growth_percent) / 100).min(self.longest);
+        std::thread::sleep(self.advance());
+    }
+
+    /// Takes the next pause, for a caller that waits in its own way.
+    pub fn advance(&mut self) -> Duration {
+        let longer = (self.next * (100 + self.growth_percent) / 100).min(self.longest);
+        std::mem::replace(&mut self.next, longer)
     }
 }
 

@@ -27,7 +27,7 @@ const GROUPS: [(&str, &str); 10] = [
     ("The console", "console"),
     ("Maintenance", "switchover drain undrain pause resume restart config user password"),
     ("Troubleshooting", "recover"),
-    ("Backups", "backup restore"),
+    ("Backups", "archive backup restore"),
     ("Migrating", "move verify"),
     ("Cluster", "cluster"),
     ("Kubernetes", "kubernetes"),
@@ -97,9 +97,11 @@ pub enum Verb {
     Console(super::console::Arguments),
     /// Say whether a host may be stopped now
     CanStop(super::can_stop::Arguments),
+    /// Show, search and check the archive, which has every write
+    Archive(super::archive::Arguments),
     /// Save all data of one moment into a folder, and check the files
     Backup(super::backup::Arguments),
-    /// Replace the data with those of a backup, a snapshot or an append-only file
+    /// Bring data back from a moment of the archive, a backup, a snapshot or an append-only file
     Restore(super::restore::Arguments),
     /// Compare the data of two deployments, or of each master and its replicas
     Verify(super::verify::Arguments),
@@ -145,6 +147,22 @@ mod tests {
             assert!(
                 read(&format!("ctl {verb} b --yes")).is_ok() && read(&format!("ctl {verb} a b c")).is_err()
             );
+        }
+    }
+
+    #[test]
+    fn a_restore_takes_exactly_one_of_a_source_a_time_and_positions() {
+        let read = |line: &str| {
+            Cli::read(&Vec::from_iter(format!("ctl restore {line}").split(' ').map(OsString::from)))
+        };
+        for line in
+            ["a:1 --to 5m", "--to 5m a:1", "a:1 --before 0123456789abcdef:1 --before 0123456789abcdef:2"]
+        {
+            let Verb::Restore(args) = read(line).unwrap().verb else { panic!("{line}") };
+            assert_eq!(args.target.address(), Ok(Some("a:1")));
+        }
+        for line in ["--yes", "a:1 b --to 5m", "--before 14:30", "b --shift-expiry", "b --archive c"] {
+            assert!(read(line).is_err(), "{line}");
         }
     }
 

@@ -11,7 +11,7 @@ use redoubt_admin::access::Access;
 use redoubt_admin::{Result, cluster, options};
 
 use crate::ctl::Ctl;
-use crate::verbs::backups::{backup, restore};
+use crate::verbs::backups::{archive, backup, restore};
 use crate::verbs::hosts::{add, deploy, init, remove};
 use crate::verbs::maintenance::settings::{config, password, user};
 use crate::verbs::maintenance::{drain, pause, restart, switchover};
@@ -55,6 +55,7 @@ fn carry_out(ctl: &mut Ctl, verb: Verb) -> Result {
         Verb::History(args) => history::run(ctl.at(&args.target)?, &args),
         Verb::Console(args) => console::run(ctl.at(&args.target)?, &args),
         Verb::CanStop(args) => can_stop::run(ctl.at(&args.target)?, &args),
+        Verb::Archive(args) => archive::run(ctl, &args),
         Verb::Backup(args) => backup::run(ctl.at_all_databases(&args.target)?, &args),
         Verb::Restore(args) => restore::run(ctl.at_all_databases(&args.target)?.alone("restore")?, &args),
         Verb::Verify(args) => verify::run(ctl, &args),

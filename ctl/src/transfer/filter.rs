@@ -1,4 +1,4 @@
-//! The choice of keys by pattern and database, for the verbs that work on the data of two deployments.
+//! The choice of keys by pattern and database, for the verbs that move, compare and restore data.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
@@ -54,6 +54,13 @@ impl Filter {
                 "The second URL names database {db}, which takes the keys of one database. Name that with --db, or leave /{db} out."
             )),
         }
+    }
+
+    /// The options, as words of a command line. There are none if all keys are chosen.
+    pub fn words(&self) -> Vec<String> {
+        let patterns = self.patterns.iter().map(|it| format!("--match={}", it.display()));
+        let exceptions = self.exceptions.iter().map(|it| format!("--except={}", it.display()));
+        patterns.chain(exceptions).chain(self.databases.iter().map(|db| format!("--db={db}"))).collect()
     }
 
     pub fn takes_database(&self, db: u32) -> bool {

@@ -11,6 +11,7 @@ use redoubt_admin::transfer::backup::{SUMMARY, Summary, TABLE};
 use redoubt_admin::transfer::source::Source;
 use redoubt_admin::{Result, error};
 
+use super::archive::{Location, Moment, rebuild};
 use super::replay;
 use crate::ctl::Ctl;
 use crate::transfer::series;
@@ -45,6 +46,12 @@ impl Origin {
             let name = format!("the snapshot {}", path.display());
             return Ok(Origin { source: Source::of_named_snapshot(&path)?, path, manifest: None, name });
         }
+        if path.join(redoubt_archive::store::MARKER).is_file() {
+            return Err(error!(
+                "{} is an archive. `redoubtctl archive list` shows how to restore from it.",
+                path.display()
+            ));
+        }
         if path.join(TABLE).exists() || path.join(SUMMARY).exists() {
             return Origin::of_backup(ctl, path);
         }
@@ -74,6 +81,27 @@ impl Origin {
         }
     }
 
+    /// Rebuilds a moment of an archive in temporary files without names.
+    pub fn of_archive(ctl: &Ctl, location: &Location, moment: &Moment) -> Result<Origin> {
+        let settings = location.settings(ctl)?;
+        let archive = settings.archive()?;
+        ctl.out.say(format_args!(">>> Listing the archive {archive}"));
+        let listed = archive.list()?;
+        let (cut, mut files) = (moment.cut(&listed)?, Vec::new());
+        for part in &cut.parts {
+            let mut file = tempfile::tempfile().map_err(replay::no_room)?;
+            rebuild::write_part(ctl, &listed, part, moment.shift_expiry, &mut file)?;
+            files.push(file);
+        }
+        let name = format!("the archive {archive} at {}", crate::moment::text(cut.moment_ms));
+        Ok(Origin {
+            source: Source::of_open_snapshots(&settings.file, files)?,
+            path: settings.file,
+            manifest: None,
+            name,
+        })
+    }
+
     fn of_backup(ctl: &Ctl, path: PathBuf) -> Result<Origin> {
         let (source, strays) = Source::of_backup(ctl, &path)?;
         if let count @ 1.. = strays.count_keys(ctl)? {
@@ -90,7 +118,7 @@ impl Origin {
 
     fn of_append_only_file(ctl: &Ctl, file: PathBuf) -> Result<Origin> {
         ctl.out.say(format_args!(">>> Replaying {}", file.display()));
-        let source = Source::of_open_snapshot(&file, replay::into_snapshot(ctl, &file)?)?;
+        let source = Source::of_open_snapshots(&file, vec![replay::into_snapshot(ctl, &file)?])?;
         let name = format!("the append-only file {}", file.display());
         let folder = file.parent().filter(|_| replay::is_manifest(&file)).map(Path::to_owned);
         let manifest = folder.is_some().then(|| file.clone());

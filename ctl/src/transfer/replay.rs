@@ -1,11 +1,11 @@
-//! Turns an append-only file into a snapshot, by running its commands in an engine of this program's own.
+//! Turns an append-only file, or a part of an archive, into a snapshot, by running its commands in an engine of this program's own.
 //!
 //! The commands cannot simply be sent to the target. They may span slots, keys would expire between them, and a fault
 //! would show only when the old data are gone. A node forgives a file that a crash has cut off, but a restore does not,
 //! since a copy that was cut short looks the same.
 
 use std::fs::File;
-use std::io::{Read, Seek, SeekFrom, Write};
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use indicatif::ProgressBar;
@@ -13,11 +13,11 @@ use redoubt_admin::terminal::printable;
 use redoubt_admin::{Result, error};
 use redoubt_engine::Engine;
 use redoubt_engine::config::Config;
-use redoubt_engine::load::{Loaded, Loading, ReplayError};
+use redoubt_engine::load::{Loaded, Loading, ReplayError, Replayer};
 use redoubt_engine::request::Output;
 use redoubt_persist::aof::Folder;
 use redoubt_persist::aof::scan::{Ending, Scanner, Step};
-use redoubt_persist::rdb::{COMMON_VERSION, Item, Preamble, RdbLoader, ReadOptions, WriteOptions};
+use redoubt_persist::rdb::{COMMON_VERSION, Item, Preamble, RdbLoader, RdbWriter, ReadOptions, WriteOptions};
 
 use crate::ctl::Ctl;
 
@@ -30,12 +30,95 @@ const LONGEST_ARGUMENT: u64 = 1 << 40;
 const SPARE_MEMORY_KIB: u64 = 512 * 1024;
 
 /// The reason why a replay ends early.
-enum Stop {
+pub enum Stop {
     NoMemory,
     Damaged(String),
 }
 
 type Replayed<T = ()> = std::result::Result<T, Stop>;
+
+impl std::fmt::Display for Stop {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Stop::NoMemory => {
+                "this machine is running out of memory. Run the restore on a machine with as much free memory as the node \
+                 needed"
+            }
+            Stop::Damaged(why) => why,
+        })
+    }
+}
+
+/// An engine in which nothing expires.
+pub struct Replay {
+    pub engine: Engine,
+    replayer: Replayer,
+}
+
+impl Replay {
+    pub fn new() -> Replay {
+        // If memory runs out all the same, as under a container's limit, the kernel is to end this process and not a node.
+        let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
+        let config =
+            Config { databases: DATABASES, proto_max_bulk_len: LONGEST_ARGUMENT, ..Config::default() };
+        let mut engine = Engine::new(config, rand::random(), || 0);
+        engine.dataset.loading = Loading::Exclusive;
+        Replay { replayer: engine.replayer(), engine }
+    }
+
+    pub fn read_options(&self) -> ReadOptions {
+        ReadOptions::with_limits(self.engine.settings.value_limits())
+    }
+
+    /// Takes an item of the snapshot that the commands follow.
+    pub fn load(&mut self, item: Item) -> Replayed {
+        match item {
+            Item::Key(key) => match self.engine.load_base_key(key, 0) {
+                Loaded::Refused => {
+                    Err(damaged(format!("it has a key twice, or more than {DATABASES} databases")))
+                }
+                Loaded::Kept | Loaded::Expired => Ok(()),
+            },
+            Item::Function(code) => self.engine.load_library(&code).map(drop).map_err(damaged),
+            _ => Ok(()),
+        }
+    }
+
+    pub fn run(&mut self, args: &[&[u8]], offset: u64, now_ms: i64) -> Replayed {
+        self.engine.replay(&mut self.replayer, args, now_ms).map_err(|error| {
+            let (ReplayError::Unknown(why) | ReplayError::Database(why) | ReplayError::Failed(why)) = error;
+            damaged(format!("the command at offset {offset} fails with '{}'", why.0))
+        })
+    }
+
+    /// Frees what the commands have deleted, and fails before the replay takes the memory that a node on this machine needs.
+    pub fn tidy(&mut self) -> Replayed {
+        drop((self.engine.take_outputs(), self.engine.take_trash()));
+        let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+        if is_memory_low(&meminfo) { Err(Stop::NoMemory) } else { Ok(()) }
+    }
+
+    /// Writes the data, which may be none.
+    pub fn write_snapshot(mut self, file: &mut impl Write) -> io::Result<()> {
+        self.engine.give_up_data();
+        let options = WriteOptions { version: COMMON_VERSION, ..WriteOptions::default() };
+        let redis_version = redoubt_wire::REDIS_VERSION;
+        let preamble =
+            Preamble { redis_version, ctime_s: 0, used_memory: 0, replication: None, aof_base: false };
+        for output in self.engine.take_outputs() {
+            if let Output::SetAside(data) = output {
+                return data.encode(&options, &preamble, &mut |chunk| file.write_all(chunk));
+            }
+        }
+        let mut empty = RdbWriter::new(&options);
+        empty.preamble(&preamble);
+        file.write_all(&empty.finish())
+    }
+}
+
+pub fn no_room(why: io::Error) -> String {
+    format!("Cannot write a temporary snapshot: {why}. Set TMPDIR to a folder with room.")
+}
 
 /// Whether a file is named as a manifest. One that a rewrite has not yet put into force does not count.
 pub fn is_manifest(file: &Path) -> bool {
@@ -58,43 +141,25 @@ pub fn demand_whole(file: &Path) -> Result {
 
 /// Replays the files that a manifest names, or a single file. Returns a snapshot in a temporary file without a name.
 pub fn into_snapshot(ctl: &Ctl, file: &Path) -> Result<File> {
-    // If memory runs out all the same, as under a container's limit, the kernel is to end this process and not a node.
-    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     let files = if is_manifest(file) { files_of(file)? } else { vec![file.to_owned()] };
-    let config = Config { databases: DATABASES, proto_max_bulk_len: LONGEST_ARGUMENT, ..Config::default() };
-    let mut engine = Engine::new(config, rand::random(), || 0);
-    engine.dataset.loading = Loading::Exclusive;
     let bytes = files.iter().filter_map(|path| path.metadata().ok()).map(|found| found.len()).sum();
-    let bar = ctl.out.progress(bytes, "bytes");
+    let (mut replay, bar) = (Replay::new(), ctl.out.progress(bytes, "bytes"));
     for path in &files {
-        load(&mut engine, path, &bar).map_err(|why| {
+        load(&mut replay, path, &bar).map_err(|why| {
             let fix = match why {
-                Stop::NoMemory => {
-                    "this machine is running out of memory. Run the restore on a machine with as much free \
-                                   memory as the node needed."
-                        .into()
+                Stop::NoMemory => "",
+                Stop::Damaged(_) => {
+                    " `redoubt-node check-aof --fix` on a copy keeps what comes before a damaged place."
                 }
-                Stop::Damaged(why) => format!(
-                    "{}. `redoubt-node check-aof --fix` on a copy keeps what comes before a damaged place.",
-                    printable(&why)
-                ),
             };
-            error!("Cannot read {}: {fix}", path.display())
+            error!("Cannot read {}: {}.{fix}", path.display(), printable(&why))
         })?;
     }
-    engine.give_up_data();
-    let data = engine.take_outputs().into_iter().find_map(|output| match output {
-        Output::SetAside(data) => Some(data),
-        _ => None,
-    });
-    let data = data.ok_or_else(|| format!("{} holds no keys and no functions.", file.display()))?;
-    let no_room =
-        |error| format!("Cannot write a temporary snapshot: {error}. Set TMPDIR to a folder with room.");
+    if !replay.engine.has_data() {
+        return Err(error!("{} holds no keys and no functions.", file.display()));
+    }
     let mut snapshot = tempfile::tempfile().map_err(no_room)?;
-    let options = WriteOptions { version: COMMON_VERSION, ..WriteOptions::default() };
-    let redis_version = redoubt_wire::REDIS_VERSION;
-    let preamble = Preamble { redis_version, ctime_s: 0, used_memory: 0, replication: None, aof_base: false };
-    data.encode(&options, &preamble, &mut |chunk| snapshot.write_all(chunk)).map_err(no_room)?;
+    replay.write_snapshot(&mut snapshot).map_err(no_room)?;
     Ok(snapshot)
 }
 
@@ -107,29 +172,26 @@ fn files_of(manifest: &Path) -> Result<Vec<PathBuf>> {
 }
 
 /// Loads one file: the snapshot that it may begin with, and the commands after that.
-fn load(engine: &mut Engine, path: &Path, bar: &ProgressBar) -> Replayed {
+fn load(replay: &mut Replay, path: &Path, bar: &ProgressBar) -> Replayed {
     let (mut file, mut signature) = (File::open(path).map_err(damaged)?, Vec::new());
     (&mut file).take(6).read_to_end(&mut signature).map_err(damaged)?;
     let has_snapshot = signature.starts_with(b"REDIS") || signature == b"VALKEY";
-    let start = if has_snapshot { load_snapshot(engine, path)? } else { 0 };
+    let start = if has_snapshot { load_snapshot(replay, path)? } else { 0 };
     // A node writes a base in this format whole, even for an empty dataset.
     if !has_snapshot && path.extension().is_some_and(|ending| ending == "rdb") {
         return Err(damaged("it does not begin as a snapshot does"));
     }
     bar.inc(file.seek(SeekFrom::Start(start)).map_err(damaged)?);
-    let (mut scanner, mut replayer) = (Scanner::new(start, LONGEST_ARGUMENT), engine.replayer());
+    let mut scanner = Scanner::new(start, LONGEST_ARGUMENT);
+    // Each file begins in database 0.
+    replay.replayer = replay.engine.replayer();
     let now_ms = chrono::Utc::now().timestamp_millis();
     loop {
         match scanner.next().map_err(damaged)? {
-            Step::Command => engine.replay(&mut replayer, &scanner.args(), now_ms).map_err(|error| {
-                let (ReplayError::Unknown(why) | ReplayError::Database(why) | ReplayError::Failed(why)) =
-                    error;
-                damaged(format!("the command at offset {} fails with '{}'", scanner.offset(), why.0))
-            })?,
+            Step::Command => replay.run(&scanner.args(), scanner.offset(), now_ms)?,
             Step::Annotation(_) => {}
             Step::More => {
-                drop((engine.take_outputs(), engine.take_trash()));
-                demand_memory()?;
+                replay.tidy()?;
                 match scanner.read_from(&mut file).map_err(damaged)? {
                     0 => break,
                     read => bar.inc(read as u64),
@@ -147,33 +209,13 @@ fn load(engine: &mut Engine, path: &Path, bar: &ProgressBar) -> Replayed {
 }
 
 /// Loads the snapshot at the start of a file. Returns the offset of its end.
-fn load_snapshot(engine: &mut Engine, path: &Path) -> Replayed<u64> {
-    let options = ReadOptions::with_limits(engine.settings.value_limits());
-    let mut loader = RdbLoader::open(path, &options).map_err(damaged)?;
+fn load_snapshot(replay: &mut Replay, path: &Path) -> Replayed<u64> {
+    let mut loader = RdbLoader::open(path, &replay.read_options()).map_err(damaged)?;
     for items in loader.by_ref() {
-        demand_memory()?;
-        for item in items.map_err(damaged)? {
-            match item {
-                Item::Key(key) => match engine.load_base_key(key, 0) {
-                    Loaded::Refused => {
-                        return Err(damaged(format!(
-                            "it has a key twice, or more than {DATABASES} databases"
-                        )));
-                    }
-                    Loaded::Kept | Loaded::Expired => {}
-                },
-                Item::Function(code) => drop(engine.load_library(&code).map_err(damaged)?),
-                _ => {}
-            }
-        }
+        replay.tidy()?;
+        items.map_err(damaged)?.into_iter().try_for_each(|item| replay.load(item))?;
     }
     Ok(loader.progress().read)
-}
-
-/// Fails before the replay takes the memory that a node on this machine needs.
-fn demand_memory() -> Replayed {
-    let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    if is_memory_low(&meminfo) { Err(Stop::NoMemory) } else { Ok(()) }
 }
 
 fn is_memory_low(meminfo: &str) -> bool {
@@ -185,7 +227,7 @@ fn is_memory_low(meminfo: &str) -> bool {
     found.is_some_and(|(available, total)| available < SPARE_MEMORY_KIB.min(total / 20))
 }
 
-fn damaged(why: impl std::fmt::Display) -> Stop {
+pub fn damaged(why: impl std::fmt::Display) -> Stop {
     Stop::Damaged(why.to_string())
 }
 

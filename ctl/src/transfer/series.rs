@@ -17,6 +17,8 @@ use redoubt_admin::{Result, error};
 
 /// The start of the name of a backup that `restore` takes of what it replaces.
 pub const BEFORE_RESTORE: &str = "before-restore-";
+/// The start of the name of a backup that was taken from an archive.
+pub const EXTRACT: &str = "extract-";
 /// The time in a name has no colons, which scp and some file systems do not take.
 const TIME: &str = "%Y-%m-%dT%H-%M-%SZ";
 const UNFINISHED: &str = ".partial";
@@ -62,10 +64,9 @@ impl Series {
             Err(TryLockError::Error(error)) => return Err(cannot_write(folder)(error)),
         }
         for (name, path) in folders_in(folder) {
-            if name
-                .strip_suffix(UNFINISHED)
-                .is_some_and(|name| is_time(name.trim_start_matches(BEFORE_RESTORE)))
-            {
+            if name.strip_suffix(UNFINISHED).is_some_and(|name| {
+                is_time(name.trim_start_matches(BEFORE_RESTORE).trim_start_matches(EXTRACT))
+            }) {
                 // A leftover folder that cannot be removed must not stop a new backup.
                 let _ = remove(&path);
             }

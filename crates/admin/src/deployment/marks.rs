@@ -25,6 +25,9 @@ pub const HAS_DEFERRED_TIMES: &str = "These data were saved while a move into th
 /// The warning for a source that holds [`RESTORE`].
 pub const HAS_PART_OF_A_RESTORE: &str =
     "These data were saved while a restore was unfinished, and may lack keys.";
+/// The options of a restore that name a moment of an archive, and those that choose keys.
+const MOMENTS: [&str; 2] = ["--to=", "--before="];
+const CHOICES: [&str; 3] = ["--match=", "--except=", "--db="];
 /// The longest wait for a mark. A master that holds replies back has findings of its own.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The most characters of a mark that are used. Any client could have written it.
@@ -62,13 +65,22 @@ impl Restore {
 
     /// Reads a mark. Unknown options are left out, since an operator is advised to run the result.
     pub fn parse(mark: &str) -> Restore {
-        let known = [Restore::OF_CLUSTER, "--merge", "--cluster-replace", "--cluster-merge-stray-keys"];
+        let known = [
+            Restore::OF_CLUSTER,
+            "--merge",
+            "--cluster-replace",
+            "--cluster-merge-stray-keys",
+            "--shift-expiry",
+        ];
+        let with_values = [&["--database="][..], &MOMENTS, &CHOICES].concat();
         let mut words = mark.split('\0').map(String::from);
         let source = words.next().unwrap_or_default();
         Restore {
             source,
             options: words
-                .filter(|word| known.contains(&word.as_str()) || word.starts_with("--database="))
+                .filter(|word| {
+                    known.contains(&word.as_str()) || with_values.iter().any(|it| word.starts_with(it))
+                })
                 .collect(),
         }
     }
@@ -78,9 +90,18 @@ impl Restore {
         crate::terminal::joined([&self.source].into_iter().chain(&self.options), "\0")
     }
 
-    /// Whether the restore begins by deleting all keys. The others only add some.
+    /// Whether the restore begins by deleting all keys. The others only add or replace some.
     pub fn empties(&self) -> bool {
-        !self.options.iter().any(|word| word == "--merge" || word == Restore::OF_CLUSTER)
+        !self.has_any(&["--merge", Restore::OF_CLUSTER]) && !self.has_any(&CHOICES)
+    }
+
+    /// Whether the source is an archive's file of settings.
+    pub fn is_of_archive(&self) -> bool {
+        self.has_any(&MOMENTS)
+    }
+
+    fn has_any(&self, options: &[&str]) -> bool {
+        self.options.iter().any(|word| options.iter().any(|option| word.starts_with(option)))
     }
 
     /// The error of a verb whose `result` would pass off a part of the data as whole.

@@ -1,11 +1,13 @@
-//! Receives a master's snapshot as a replica does, for `backup` and `move`.
+//! Receives a master's snapshot and its stream as a replica does, for `backup`, `move` and the archive.
 //!
 //! A snapshot comes in one of two frames: `$<length>` and that many bytes, or `$EOF:<mark>` and bytes until the same forty
 //! characters come again. The link has asked for no stream, so nothing follows the mark.
 
-use std::io::{BufRead, Read};
+use std::convert::Infallible;
+use std::io::{self, BufRead, ErrorKind, Read};
 use std::time::{Duration, Instant};
 
+use redoubt_net::blocking::Connection;
 use redoubt_wire::resp::value::Value;
 
 use crate::link::Link;
@@ -14,6 +16,7 @@ use crate::terminal::printable;
 use crate::{Error, Kind, Result};
 
 const CHUNK_BYTES: usize = 256 << 10;
+const ACK_PERIOD: Duration = Duration::from_secs(1);
 const LINE_BYTES: u64 = 1024;
 const MARK_BYTES: usize = 40;
 
@@ -58,6 +61,28 @@ pub fn download(link: &Link, announce: impl FnOnce(u64), mut take: impl FnMut(&[
         buffer.copy_within(filled - kept_back..filled, 0);
     }
     Ok(())
+}
+
+/// Hands the stream to `take` until either fails, and no bytes after each second of silence. It acknowledges only the
+/// offset 0, which satisfies no WAIT.
+pub fn follow(
+    stream: &mut Connection,
+    mut take: impl FnMut(&[u8]) -> io::Result<()>,
+) -> io::Result<Infallible> {
+    stream.set_timeouts(ACK_PERIOD, 10 * ACK_PERIOD)?;
+    let (mut buffer, mut ack_due) = (vec![0; CHUNK_BYTES], Instant::now());
+    loop {
+        if ack_due <= Instant::now() {
+            ack_due = Instant::now() + ACK_PERIOD;
+            stream.send(&["REPLCONF", "ACK", "0"])?;
+        }
+        match stream.read(&mut buffer) {
+            Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
+            Ok(len) => take(&buffer[..len])?,
+            Err(error) if matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::Interrupted) => take(&[])?,
+            Err(error) => return Err(error),
+        }
+    }
 }
 
 /// Reads the next line that is not empty. A master sends empty ones while it prepares a snapshot.

@@ -31,6 +31,9 @@ const MEMORY_SAMPLES: usize = 16;
 const PRODUCERS_LEFT_OUT: &str = "Streams get their entries and groups, but not the records and settings of XADD IDMP: a \
                                   member lacks that feature. A message that a producer repeats is added again.";
 
+/// A test of a key, as its snapshot has it.
+pub type Choice = Box<dyn Fn(&Key) -> bool + Send>;
+
 /// Snapshots that together hold a dataset.
 #[derive(Default)]
 pub struct Source {
@@ -38,6 +41,8 @@ pub struct Source {
     pub(crate) parts: Vec<Part>,
     /// If set, only the keys of the first database are read, and they count as keys of the second.
     pub database: Option<(u32, u32)>,
+    /// If set, only the keys that it chooses are read.
+    pub choice: Option<Choice>,
     /// The warnings that a reading has found reasons for.
     warnings: RefCell<BTreeSet<String>>,
 }
@@ -76,10 +81,13 @@ impl Source {
         Ok(Source::of(vec![Part::open(path.into(), slots)?]))
     }
 
-    /// All keys of an RDB file that is open already. Errors name `path`.
-    pub fn of_open_snapshot(path: &Path, file: File) -> Result<Source> {
-        let spool = Spool::of_file(file).map_err(cannot_read(path))?;
-        Ok(Source::of(vec![Part { path: path.into(), spool, slots: SlotSet::full() }]))
+    /// All keys of RDB files that are open already. Errors name `path`.
+    pub fn of_open_snapshots(path: &Path, files: Vec<File>) -> Result<Source> {
+        let part = |file| {
+            let spool = Spool::of_file(file).map_err(cannot_read(path))?;
+            Ok(Part { path: path.into(), spool, slots: SlotSet::full() })
+        };
+        Ok(Source::of(files.into_iter().map(part).collect::<Result<_>>()?))
     }
 
     /// Checks a backup's files against their sums. Returns the keys that clients could reach, and the stray keys: those
@@ -259,6 +267,9 @@ impl Source {
             self.warn(marks::HAS_DEFERRED_TIMES);
         } else if marks::is_of_restore(&key.name) {
             self.warn(marks::HAS_PART_OF_A_RESTORE);
+            return false;
+        }
+        if self.choice.as_ref().is_some_and(|chooses| !chooses(key)) {
             return false;
         }
         let (from, to) = self.database.unwrap_or((key.db, key.db));

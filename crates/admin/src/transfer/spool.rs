@@ -74,11 +74,12 @@ pub struct Command {
 impl Spool {
     /// An empty spool, whose first byte will have this offset.
     pub fn new(offset: u64) -> Arc<Spool> {
-        Arc::new(Spool(Mutex::new(Files {
-            files: VecDeque::new(),
-            file_bytes: FILE_BYTES,
-            range: offset..offset,
-        })))
+        Spool::with_files_of(FILE_BYTES, offset)
+    }
+
+    /// Like [`Spool::new`], with files of another size.
+    pub fn with_files_of(file_bytes: u64, offset: u64) -> Arc<Spool> {
+        Arc::new(Spool(Mutex::new(Files { files: VecDeque::new(), file_bytes, range: offset..offset })))
     }
 
     /// A spool that reads an existing file.

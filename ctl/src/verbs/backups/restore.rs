@@ -1,11 +1,12 @@
-//! `restore`: replaces the data of a running deployment with those of a backup, a snapshot or an append-only file.
+//! `restore`: replaces the data of a running deployment with those of an archive, a backup, a snapshot or an append-only
+//! file.
 //!
 //! The source is read to its end, and the target is checked, before anything changes. The masters are then emptied and
 //! get the keys as ordinary writes. So no node restarts, no role changes, and to the guard, an in-sync set and the
 //! Sentinels a restore looks like any other load.
 //!
 //! Until a restore has finished, the key `redoubtctl-restore:source` marks the data as incomplete, and `backup` and `move`
-//! refuse to run. During `restore --merge` or `cluster restore`, which delete nothing, they only warn.
+//! refuse to run. During a restore that does not empty the masters, they only warn.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -27,25 +28,32 @@ use redoubt_persist::rdb::{EncodeOptions, dump_libraries};
 use redoubt_wire::slots::SLOT_COUNT;
 
 use crate::ctl::Ctl;
+use crate::transfer::archive::{Location, Moment};
+use crate::transfer::filter::Filter;
 use crate::transfer::origin::{Origin, warn_of_clocks};
 use crate::transfer::series::{BEFORE_RESTORE, Series, before_restores};
 use crate::verbs::backups::backup::{self, PAUSE_MS};
 
 #[derive(Debug, clap::Args)]
-#[command(allow_missing_positional = true)]
+#[command(allow_missing_positional = true, group = clap::ArgGroup::new("what").required(true))]
 pub struct Arguments {
     #[command(flatten)]
     pub target: Target,
     /// A backup; a folder of backups, for its newest; a snapshot; or the folder of an append-only file
-    #[arg(value_name = "FOLDER|FILE", value_parser = no_url::<PathBuf>)]
-    source: PathBuf,
+    #[arg(value_name = "FOLDER|FILE", value_parser = no_url::<PathBuf>, group = "what")]
+    #[arg(conflicts_with_all = ["archive", "shift_expiry"])]
+    source: Option<PathBuf>,
+    #[command(flatten)]
+    moment: Moment,
+    #[command(flatten)]
+    location: Location,
     /// Only add the keys and function libraries that the deployment lacks, and replace nothing
     #[arg(long)]
     merge: bool,
     /// Take only this database of the source. In a cluster its keys go into database 0
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", conflicts_with = "databases")]
     database: Option<u32>,
-    /// Where to put the backup of what is replaced [default: beside the source]
+    /// Where to put the backup of what is replaced [default: beside the source; for an archive, the current folder]
     #[arg(long, value_name = "FOLDER", conflicts_with_all = ["merge", "no_backup"])]
     backup_to: Option<PathBuf>,
     /// Take no backup of what is replaced
@@ -54,15 +62,29 @@ pub struct Arguments {
     /// Go on although the data may not fit into memory
     #[arg(long)]
     skip_memory_check: bool,
+    #[command(flatten)]
+    filter: Filter,
+}
+
+impl Arguments {
+    /// Whether only some keys are restored. All others then stay as they are, and so do the functions.
+    fn chooses_keys(&self) -> bool {
+        !self.filter.words().is_empty()
+    }
+
+    fn empties(&self) -> bool {
+        !self.merge && !self.chooses_keys()
+    }
 }
 
 pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     let unchanged = Error::before_changes;
     let planned = ctl.survey()?;
     let (origin, contents, packer) = examine(ctl, &planned, args).map_err(unchanged)?;
-    let beside = origin.path.parent().unwrap_or(Path::new("/"));
+    let here = std::env::current_dir().unwrap_or_else(|_| ".".into());
+    let beside = if args.source.is_some() { origin.path.parent().unwrap_or(Path::new("/")) } else { &here };
     let backups = (!args.no_backup && !args.merge).then(|| args.backup_to.as_deref().unwrap_or(beside));
-    if !ctl.agree_to(&plan(&planned, &origin, &contents, backups, args.merge))? {
+    if !ctl.agree_to(&plan(&planned, &origin, &contents, backups, args))? {
         return Ok(());
     }
     let (mut saved, older) = (None, backups.map(before_restores).unwrap_or_default());
@@ -86,7 +108,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         let places = joined(older.iter().map(|path| path.display()), ", ");
         ctl.out.say(format_args!("*** For the data from before the unfinished restore, see {places}."));
     }
-    if !args.merge {
+    if args.empties() {
         // A tool that is killed can say nothing afterwards.
         ctl.out.say(format_args!(
             "*** From now on the data are incomplete. If this is interrupted, run it again.{way_back}"
@@ -107,7 +129,10 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
 /// Reads the whole source, and checks that the deployment can take it.
 fn examine(ctl: &Ctl, deployment: &Deployment, args: &Arguments) -> Result<(Origin, Contents, Packer)> {
     demand_service(deployment)?;
-    let mut origin = Origin::open(ctl, &args.source)?;
+    let mut origin = match &args.source {
+        Some(source) => Origin::open(ctl, source)?,
+        None => Origin::of_archive(ctl, &args.location, &args.moment)?,
+    };
     origin.demand_at_rest(deployment)?;
     let missing = origin.source.missing_slots().len();
     if missing > 0 && !args.merge {
@@ -116,7 +141,10 @@ fn examine(ctl: &Ctl, deployment: &Deployment, args: &Arguments) -> Result<(Orig
             "{missing} of {SLOT_COUNT} slots are missing in {name}. --merge adds what it has."
         ));
     }
-    if deployment.shards.len() > 1 && !args.merge && origin.path.extension().is_some_and(|it| it == "aside") {
+    if deployment.shards.len() > 1
+        && args.empties()
+        && origin.path.extension().is_some_and(|it| it == "aside")
+    {
         return Err(error!(
             "{} has only the slots of one shard, and the others would be emptied. --merge adds what it has.",
             origin.path.display()
@@ -124,8 +152,16 @@ fn examine(ctl: &Ctl, deployment: &Deployment, args: &Arguments) -> Result<(Orig
     }
     origin.source.database =
         args.database.map(|db| (db, if deployment.mode == Mode::Cluster { 0 } else { db }));
+    if args.chooses_keys() {
+        let filter = args.filter.clone();
+        origin.source.choice =
+            Some(Box::new(move |key| filter.takes_database(key.db) && filter.takes_key(&key.name)));
+    }
     ctl.out.say(format_args!(">>> Reading {}", origin.name));
     let (mut contents, packer) = origin.source.examine(ctl, deployment)?;
+    if args.chooses_keys() {
+        contents.libraries.clear();
+    }
     let mut libraries = BTreeMap::new();
     for code in std::mem::take(&mut contents.libraries) {
         let (name, _) = library_name(&code).map_err(|why| format!("A library is damaged: {why}"))?;
@@ -144,18 +180,27 @@ fn examine(ctl: &Ctl, deployment: &Deployment, args: &Arguments) -> Result<(Orig
     ctl.out.record("keys", contents.keys());
     ctl.out.record("expired", contents.expired);
     if contents.expired > 0 {
-        ctl.out.say(format_args!("*** {} keys have expired since, and are not counted.", contents.expired));
+        let can_shift = args.source.is_none() && !args.moment.shift_expiry;
+        let hint = if can_shift { " --shift-expiry gives them the time that they had left." } else { "" };
+        ctl.out.say(format_args!(
+            "*** {} keys have expired since, and are not counted.{hint}",
+            contents.expired
+        ));
+    }
+    if contents.keys() == 0 && args.chooses_keys() {
+        return Err(error!("No key of {} is chosen. Check --match, --except and --db.", origin.name));
     }
     if contents.keys() == 0 && (contents.libraries.is_empty() || args.database.is_some()) {
         let place = args.database.map_or(String::new(), |db| format!("database {db} of "));
         return Err(error!(
-            "There are no keys in {place}{}. Name an older backup, or empty a deployment with FLUSHALL.",
-            origin.name
+            "There are no keys in {place}{}. Name an {}, or empty a deployment with FLUSHALL.",
+            origin.name,
+            if args.source.is_some() { "older backup" } else { "earlier moment" }
         ));
     }
     let fit = Fit {
         contents: &[&contents],
-        empties: !args.merge,
+        empties: args.empties(),
         checks_memory: !args.skip_memory_check,
         trial_key: TRIAL_KEY,
         fewer_databases: "--database restores one of them",
@@ -182,8 +227,9 @@ fn demand_service(deployment: &Deployment) -> Result {
 /// Asks whether the commands that cannot be tried exist, and are allowed. A server may not tell.
 fn refuses_commands(ctl: &Ctl, link: &Link, contents: &Contents, args: &Arguments) -> Result<Option<String>> {
     let user = ctl.login.user.as_deref().unwrap_or("default");
-    let needed: &[&str] = match (args.merge, contents.libraries.is_empty()) {
-        (true, true) => &[],
+    let needed: &[&str] = match (!args.empties(), contents.libraries.is_empty()) {
+        (true, true) if args.merge => &[],
+        (true, true) => &["MULTI", "EXEC", "UNLINK key"],
         (true, false) => &["FUNCTION LOAD code"],
         (false, true) => &["FLUSHALL", "FUNCTION FLUSH"],
         (false, false) => &["FLUSHALL", "FUNCTION RESTORE payload"],
@@ -204,7 +250,7 @@ fn plan(
     origin: &Origin,
     contents: &Contents,
     backups: Option<&Path>,
-    merge: bool,
+    args: &Arguments,
 ) -> Vec<String> {
     let held: u64 = deployment.masters().map(Node::keys).sum();
     let masters = printable(&joined(serving(deployment).map(|master| &master.member), ", "));
@@ -213,8 +259,17 @@ fn plan(
     if let Some(folder) = backups.filter(|_| holds_data(deployment)) {
         steps.push(format!("Back up the present data into {}.", folder.display()));
     }
-    if merge {
+    if args.merge {
         steps.push(format!("Add to {masters} what they lack of the {what} in {}.", origin.name));
+    } else if args.chooses_keys() {
+        let (keys, name) = (contents.keys(), &origin.name);
+        steps.push(format!("OVERWRITE on {masters} the {keys} chosen keys of {name}."));
+        if contents.expired > 0 {
+            steps.push(format!(
+                "DELETE the {} chosen keys whose values of then have expired.",
+                contents.expired
+            ));
+        }
     } else {
         steps.push(format!("DELETE all {held} keys, in all databases, and all functions on {masters}."));
         steps.push(format!("Write the {what} of {}.", origin.name));
@@ -258,25 +313,23 @@ fn replace(
 ) -> Result {
     let masters = serving(deployment).map(|master| Ok((master, ctl.connect(&master.member.address)?)));
     let masters = masters.collect::<Result<Vec<_>>>()?;
-    let sender = Sender::new(
-        ctl,
-        deployment,
-        packer,
-        if args.merge { Existing::Kept } else { Existing::Overwritten },
-    )?;
-    let keeper = deployment.owner_of(marks::RESTORE).filter(|_| !args.merge);
+    let replaced = if args.empties() { Existing::Overwritten } else { Existing::Unlinked };
+    let sender = Sender::new(ctl, deployment, packer, if args.merge { Existing::Kept } else { replaced })?;
+    let keeper = deployment.owner_of(marks::RESTORE).filter(|_| args.empties());
     let keeper = masters.iter().find(|(master, _)| keeper.is_some_and(|keeper| keeper.shard == master.shard));
     let database = args.database.map(|db| format!("--database={db}"));
-    let restore = marks::Restore::new(&origin.path, [args.merge.then_some("--merge"), database.as_deref()]);
-    match args.merge {
-        true => {
+    let mut restore =
+        marks::Restore::new(&origin.path, [args.merge.then_some("--merge"), database.as_deref()]);
+    restore.options.extend([args.moment.words(), args.filter.words()].concat());
+    match args.empties() {
+        false => {
             masters.iter().try_for_each(|(_, link)| send_libraries(link, contents.libraries.iter(), false))?
         }
-        false => empty(ctl, &masters, keeper.map(|(_, link)| (link, restore.mark())), contents)?,
+        true => empty(ctl, &masters, keeper.map(|(_, link)| (link, restore.mark())), contents)?,
     }
     ctl.out.say(format_args!(">>> Writing {} keys", contents.keys()));
     let send = || sender.send_all(ctl, &origin.source);
-    let kept = if args.merge { ctl.marked(deployment, &restore, send) } else { send() }?;
+    let kept = if args.empties() { send() } else { ctl.marked(deployment, &restore, send) }?;
     let mut equal = Vec::new();
     for (master, link) in &masters {
         equal.push(&master.member);
@@ -397,7 +450,7 @@ fn count(
         let evicted_by = |node: &Node| node.member.info.evicted_keys;
         let evicted = evicted_by(master).saturating_sub(evicted_by(before.master_of(master.shard)));
         let has_mark =
-            !args.merge && after.owner_of(marks::RESTORE).is_some_and(|it| it.shard == master.shard);
+            args.empties() && after.owner_of(marks::RESTORE).is_some_and(|it| it.shard == master.shard);
         let held = master.keys().saturating_sub(has_mark.into());
         let (name, Share { keys, lasting, .. }) =
             (&master.member, contents.share_of(&after.shards[master.shard].slots));

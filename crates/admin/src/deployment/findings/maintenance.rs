@@ -42,11 +42,14 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
 
 fn judge_inspection(deployment: &Deployment, found: &mut Found) {
     let inspection = &deployment.inspection;
-    if let Some(Restore { source, options }) = &inspection.unfinished.restore {
+    if let Some(restore @ Restore { source, options }) = &inspection.unfinished.restore {
         let text = format!("The restore of {source} has not ended, so keys may be missing.");
         let rerun = match &Vec::from_iter(options.iter().map(String::as_str))[..] {
             [Restore::OF_CLUSTER, options @ ..] => {
                 deployment.cluster_verb("restore", &[&[source.as_str()], options].concat())
+            }
+            options if restore.is_of_archive() => {
+                Act::run([&["restore", "--archive", source], options].concat())
             }
             options => Act::run([&["restore", source], options].concat()),
         };

@@ -158,7 +158,7 @@ pub fn local_host_of(table: &[Entry]) -> Option<String> {
 /// The content of `backup.json`.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Summary {
-    /// When the backup was finished, in seconds since 1970.
+    /// When the backup was finished, or the moment that was taken from an archive, in seconds since 1970.
     pub time: u64,
     /// The number of keys, if all snapshots could be read.
     pub keys: Option<u64>,
@@ -223,6 +223,27 @@ impl Summary {
     }
 }
 
+/// Makes a backup of shards that have no node. `write` fills the snapshot of each, and returns the number of its keys.
+/// Returns their sum.
+pub fn assemble<'a>(
+    directory: &Path,
+    time: u64,
+    shards: impl Iterator<Item = &'a SlotSet>,
+    mut write: impl FnMut(usize, &mut File) -> Result<u64>,
+) -> Result<u64> {
+    let (address, mut table, mut keys) = (Address { host: "archive".into(), port: 0 }, Vec::new(), 0);
+    for (at, slots) in shards.enumerate() {
+        let entry = Entry::new(format!("shard{at}"), &address, None, slots);
+        let mut file = File::create(partial(&entry.file(directory))).map_err(cannot_write(directory))?;
+        keys += write(at, &mut file)?;
+        file.sync_all().map_err(cannot_write(directory))?;
+        table.push(entry);
+    }
+    let mut summary = Summary { time, keys: Some(keys), ..Summary::default() };
+    publish(directory, &table, &mut summary).map_err(cannot_write(directory))?;
+    Ok(keys)
+}
+
 /// Gives the files their final names, and describes them in `summary`. An earlier backup's node table is deleted first,
 /// so that it never describes a mix of old and new snapshots.
 pub(crate) fn publish(directory: &Path, table: &[Entry], summary: &mut Summary) -> io::Result<()> {
@@ -234,7 +255,9 @@ pub(crate) fn publish(directory: &Path, table: &[Entry], summary: &mut Summary) 
         summary.files.insert(name.into_owned(), Seal::of(&partial(file))?);
     }
     summary.local_host = local_host_of(table);
-    summary.time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    if summary.time == 0 {
+        summary.time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    }
     write_json(&partial(&summary_path), summary)?;
     files.push(summary_path);
     let folder = File::open(directory)?;

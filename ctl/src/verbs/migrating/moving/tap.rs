@@ -6,14 +6,14 @@
 //! and promote it, and acknowledges only the offset 0, which satisfies no WAIT. A redoubt-node is also told outright.
 
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind};
 use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use redoubt_admin::deployment::side::Side;
-use redoubt_admin::link::sync::{place_of_snapshot, read_line, want_snapshot};
+use redoubt_admin::link::sync::{follow, place_of_snapshot, read_line, want_snapshot};
 use redoubt_admin::link::{Address, Batch, Link};
 use redoubt_admin::pauses::Pauses;
 use redoubt_admin::transfer::spool::Spool;
@@ -22,8 +22,6 @@ use redoubt_net::blocking::Connection;
 
 use super::position::{History, Lineage};
 
-const CHUNK_BYTES: usize = 256 << 10;
-const ACK_PERIOD: Duration = Duration::from_secs(1);
 /// The pauses of the search for the master that continues a stream.
 const PAUSES: Pauses = Pauses::doubling(20, 500);
 
@@ -173,27 +171,7 @@ fn find_successor(side: &Side, feed: &Feed) -> Option<Link> {
 
 fn pump(stream: &mut Connection, feed: &Feed) -> io::Result<()> {
     feed.state().socket = Some(stream.stream().tcp().try_clone()?);
-    stream.set_timeouts(ACK_PERIOD, 10 * ACK_PERIOD)?;
-    let (mut buffer, mut ack_due) = (vec![0; CHUNK_BYTES], Instant::now());
-    let ended = loop {
-        if ack_due <= Instant::now() {
-            ack_due = Instant::now() + ACK_PERIOD;
-            if let Err(error) = stream.send(&["REPLCONF", "ACK", "0"]) {
-                break error;
-            }
-        }
-        let appended = match stream.read(&mut buffer) {
-            Ok(0) => Err(ErrorKind::UnexpectedEof.into()),
-            Ok(len) => feed.append(&buffer[..len]),
-            Err(error) if matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::Interrupted) => {
-                feed.append(&[])
-            }
-            Err(error) => Err(error),
-        };
-        if let Err(error) = appended {
-            break error;
-        }
-    };
+    let Err(ended) = follow(stream, |bytes| feed.append(bytes));
     feed.state().socket = None;
     Err(ended)
 }

@@ -1,9 +1,7 @@
 //! `history`: what happened in a deployment, from the records of all its members.
 //!
 //! This file asks the members and prints. `timeline.rs` merges their records, `words.rs` puts an entry into words, and
-//! `moment.rs` reads the times of `--since` and `--until`.
 
-mod moment;
 mod timeline;
 pub mod words;
 
@@ -22,6 +20,7 @@ use serde_json::{Value, json};
 pub use timeline::Entry;
 
 use crate::ctl::{Ctl, side_by_side};
+use crate::moment;
 use crate::table::table;
 
 /// `status` tells of a possible loss for this long.

@@ -1,0 +1,122 @@
+//! An archive as a source of data: the options that name it and a moment in it, and the cut that they mean.
+
+pub mod rebuild;
+pub mod settings;
+
+use std::path::PathBuf;
+
+use redoubt_admin::access::Access;
+use redoubt_admin::{Result, error};
+use redoubt_archive::cut::{Cut, Listed, Refusal};
+use redoubt_archive::name::Point;
+use redoubt_archive::store::MARKER;
+use redoubt_wire::slots::SLOT_COUNT;
+use settings::{FILE, Settings};
+
+use crate::ctl::Ctl;
+use crate::moment;
+
+// These structs have no doc comments, because those would become the help text of the verbs.
+#[derive(Debug, clap::Args)]
+pub struct Location {
+    /// The archive's file of settings, or the folder of `init` [default: archive.conf beside redoubtctl.conf]
+    #[arg(long, global = true, value_name = "FILE")]
+    archive: Option<PathBuf>,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Moment {
+    /// The archive's data as they were at this time, such as 10m, 14:30, "yesterday 14:30" or "2026-12-24 14:30 UTC"
+    #[arg(long, value_name = "TIME", value_parser = moment::parse, group = "what")]
+    to: Option<u64>,
+    /// The archive's data just before a command that `archive log` has shown; may be repeated for other shards
+    #[arg(long, value_name = "POSITION", group = "what")]
+    before: Vec<Point>,
+    /// Give keys and hash fields the time to live that they had left at that moment
+    #[arg(long)]
+    pub shift_expiry: bool,
+}
+
+impl Location {
+    pub fn settings(&self, ctl: &Ctl) -> Result<Settings> {
+        let file = match &self.archive {
+            Some(file) if !file.is_dir() => return Settings::load(file),
+            Some(folder) if folder.join(FILE).exists() => Some(folder.join(FILE)),
+            Some(folder) if folder.join(MARKER).exists() => {
+                return Err(error!(
+                    "{} is encrypted. Name the {FILE} with its secret, or the folder of `init`.",
+                    folder.display()
+                ));
+            }
+            named => Access::load(named.as_deref().or(ctl.options.config.as_deref()))?
+                .file
+                .map(|it| it.with_file_name(FILE)),
+        };
+        match file {
+            // The installation leaves an empty file.
+            Some(file) if file.metadata().is_ok_and(|it| it.len() > 0) => Settings::load(&file),
+            _ => Err(error!(
+                "No archive is set up: there is no {FILE} beside redoubtctl.conf. Pass --config or --archive with the folder \
+                 of `init`. To begin an archive, see `redoubtctl init --archive`."
+            )),
+        }
+    }
+
+    /// The options with which a further command finds the same archive.
+    pub fn words(&self, ctl: &Ctl) -> String {
+        let options = [("config", &ctl.options.config), ("archive", &self.archive)];
+        let word = |path: &PathBuf| redoubt_admin::terminal::shell_word(&path.to_string_lossy());
+        options
+            .iter()
+            .filter_map(|(name, path)| Some(format!(" --{name} {}", word(path.as_ref()?))))
+            .collect()
+    }
+}
+
+impl Moment {
+    /// The options that mean the same at any later time.
+    pub fn words(&self) -> Vec<String> {
+        let times = self.to.iter().map(|time_ms| format!("--to={}", moment::text(*time_ms)));
+        let positions = self.before.iter().map(|position| format!("--before={position}"));
+        times.chain(positions).chain(self.shift_expiry.then(|| "--shift-expiry".into())).collect()
+    }
+
+    /// The cut. There is no default, since the newest state may be that of nodes that have started empty.
+    pub fn cut(&self, listed: &Listed<'_>) -> Result<Cut> {
+        let outcome = match self.to {
+            Some(time_ms) => listed.at(time_ms)?,
+            None => listed.before(&self.before)?,
+        };
+        let (time_ms, why) = match outcome {
+            Ok(cut) => return Ok(cut),
+            Err(Refusal::NoPosition(position)) => {
+                return Err(error!(
+                    "No command that can be restored begins at {position}. Take a position from `redoubtctl archive log`, at \
+                     a time that `redoubtctl archive list` shows."
+                ));
+            }
+            Err(Refusal::Disputed(time_ms, [one, other])) => (
+                time_ms,
+                format!(
+                    "it has two states of the same slots. They were changing hands, there were two masters, or a clock was \
+                     set back. Choose with --before {one} or --before {other}"
+                ),
+            ),
+            Err(Refusal::Unowned(time_ms, _)) if listed.catalog.spans.iter().all(|it| it.last.to_ms < time_ms) => {
+                (time_ms, "it ends earlier. Writes arrive there within seconds, and a time without any within a minute".into())
+            }
+            Err(Refusal::Unowned(time_ms, count)) => (
+                time_ms,
+                format!(
+                    "it lacks {count} of {SLOT_COUNT} slots at that moment. That is so outside of the times that `redoubtctl \
+                     archive list` shows, while slots move, and for seconds before a master's restart"
+                ),
+            ),
+        };
+        let offer = match listed.at_or_before(time_ms)? {
+            Some(cut) => format!("This earlier moment can be restored: --to {}", moment::text(cut.moment_ms)),
+            None => "No earlier moment can be restored either.".into(),
+        };
+        Err(error!("The archive cannot restore {}: {why}.\n{offer}", moment::text(time_ms)))
+    }
+}

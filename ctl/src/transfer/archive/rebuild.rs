@@ -1,0 +1,154 @@
+//! Rebuilds the data of a cut in this process, one shard at a time.
+//!
+//! Nothing expires on the way, and keys are chosen only afterwards, since a command may make one key from others.
+
+use std::io::Write;
+
+use indicatif::ProgressBar;
+use redoubt_admin::terminal::printable;
+use redoubt_admin::transfer::now_ms;
+use redoubt_admin::{Error, Result, error};
+use redoubt_archive::Archive;
+use redoubt_archive::catalog::Path;
+use redoubt_archive::content::{Content, is_any, is_change};
+use redoubt_archive::cut::{Listed, Part};
+use redoubt_archive::name::{Name, Segment};
+use redoubt_keyspace::object::{Object, ValueRef};
+use redoubt_persist::rdb::{RdbReader, Step};
+use redoubt_wire::slots::key_slot;
+
+use crate::ctl::{Ctl, side_by_side};
+use crate::moment;
+use crate::table::size;
+use crate::transfer::replay::{Replay, Stop, damaged};
+
+/// A day has thousands of small segments, so this many are fetched at once.
+const FETCHES: usize = 8;
+
+/// Writes the snapshot of one shard, and returns the number of its keys.
+pub fn write_part(
+    ctl: &Ctl,
+    listed: &Listed<'_>,
+    part: &Part,
+    shifts_expiry: bool,
+    file: &mut impl Write,
+) -> Result<u64> {
+    let path =
+        listed.catalog.path_to(part.point).ok_or_else(|| error!("No snapshot leads to {}.", part.point))?;
+    ctl.out.say(format_args!(
+        ">>> Rebuilding {} slots as of {}{}, from {}",
+        part.slots.len(),
+        moment::text(part.time_ms),
+        if part.precedes_flush { ", just before they were flushed" } else { "" },
+        size(path.bytes())
+    ));
+    let mut replay = replayed(listed.archive, &path, &ctl.out.progress(path.bytes(), "bytes"))?;
+    let failed = |why| error!("Cannot adapt the rebuilt data: {why}.");
+    for (db, key) in keys_where(&replay, |object| !part.slots.contains(key_slot(object.key()))) {
+        run_in(&mut replay, db, &[b"DEL", &key]).map_err(failed)?;
+    }
+    if shifts_expiry {
+        shift_expiry(&mut replay, (now_ms() - part.time_ms as i64).max(0)).map_err(failed)?;
+    }
+    let keys = replay.engine.keyspace().len() as u64;
+    let no_room =
+        |why| error!("Cannot write the rebuilt data: {why}. Make room; `restore` needs it in TMPDIR.");
+    replay.write_snapshot(file).map_err(no_room)?;
+    Ok(keys)
+}
+
+/// Loads a path's base, and replays its segments.
+pub fn replayed(archive: &Archive, path: &Path, bar: &ProgressBar) -> Result<Replay> {
+    let (mut replay, base) = (Replay::new(), Name::Base(path.base));
+    let (mut reader, mut is_whole) = (RdbReader::new(&replay.read_options()), false);
+    archive.read(base, |piece| {
+        bar.inc(piece.len() as u64);
+        reader.feed(piece);
+        is_whole = load(&mut replay, &mut reader).map_err(cannot_replay(base))?;
+        Result::Ok(())
+    })?;
+    if !is_whole {
+        return Err(cannot_replay(base)(damaged(reader.short_read())));
+    }
+    let segments = Vec::from_iter(path.legs.iter().map(|(segment, _)| *segment));
+    for (content, (segment, offsets)) in contents(archive, &segments).zip(&path.legs) {
+        let failed = cannot_replay(Name::Segment(*segment));
+        content?.walk(|step| {
+            let matters = is_change(step.args) || is_any(step.args, &["select"]);
+            if matters && offsets.contains(&step.unit.offset) {
+                replay.run(step.args, step.unit.offset, step.time_ms as i64).map_err(&failed)?;
+            }
+            Result::Ok(())
+        })?;
+        replay.tidy().map_err(failed)?;
+        bar.inc(segment.bytes());
+    }
+    Ok(replay)
+}
+
+/// Reads segments in their order.
+pub fn contents(
+    archive: &Archive,
+    segments: &[Segment],
+) -> impl Iterator<Item = redoubt_archive::Result<Content>> {
+    segments.chunks(FETCHES).flat_map(|some| side_by_side(some, FETCHES, |segment| archive.content(segment)))
+}
+
+/// Loads all that the reader was fed. Returns whether the snapshot has ended.
+fn load(replay: &mut Replay, reader: &mut RdbReader) -> std::result::Result<bool, Stop> {
+    replay.tidy()?;
+    loop {
+        match reader.next().map_err(damaged)? {
+            Step::Item(item) => replay.load(item)?,
+            Step::NeedMore => return Ok(false),
+            Step::End => return Ok(true),
+        }
+    }
+}
+
+fn cannot_replay(name: Name) -> impl Fn(Stop) -> Error {
+    move |why| match why {
+        Stop::NoMemory => error!("Cannot rebuild the data: {why}."),
+        Stop::Damaged(why) => error!(
+            "Cannot replay the archive's object {name}: {}. Use a redoubtctl that is as new as the nodes, or an earlier moment.",
+            printable(&why)
+        ),
+    }
+}
+
+fn keys_where(replay: &Replay, is_wanted: impl Fn(&Object) -> bool) -> Vec<(usize, Vec<u8>)> {
+    let (keyspace, mut keys) = (replay.engine.keyspace(), Vec::new());
+    for db in (0..keyspace.databases()).filter(|db| !keyspace.table(*db).is_empty()) {
+        let mut note = |object: &Object| keys.extend(is_wanted(object).then(|| (db, object.key().to_vec())));
+        let mut cursor = keyspace.table(db).scan(0, &mut note);
+        while cursor != 0 {
+            cursor = keyspace.table(db).scan(cursor, &mut note);
+        }
+    }
+    keys
+}
+
+fn expiring_fields(object: &Object) -> Vec<(Vec<u8>, i64)> {
+    let ValueRef::Hash(hash) = object.value() else { return Vec::new() };
+    hash.expiries().map(|(field, at_ms)| (field.with_bytes(<[u8]>::to_vec), at_ms)).collect()
+}
+
+fn shift_expiry(replay: &mut Replay, shift_ms: i64) -> std::result::Result<(), Stop> {
+    let shifted = |at_ms: i64| at_ms.saturating_add(shift_ms).to_string().into_bytes();
+    for (db, key) in keys_where(replay, |object| object.expires() || !expiring_fields(object).is_empty()) {
+        let Some(object) = replay.engine.keyspace().find(db, &key) else { continue };
+        let (expiry_ms, fields) = (object.expiry_ms(), expiring_fields(object));
+        if let Some(at_ms) = expiry_ms {
+            run_in(replay, db, &[b"PEXPIREAT", &key, &shifted(at_ms)])?;
+        }
+        for (field, at_ms) in fields {
+            run_in(replay, db, &[b"HPEXPIREAT", &key, &shifted(at_ms), b"FIELDS", b"1", &field])?;
+        }
+    }
+    Ok(())
+}
+
+fn run_in(replay: &mut Replay, db: usize, args: &[&[u8]]) -> std::result::Result<(), Stop> {
+    replay.run(&[b"SELECT", db.to_string().as_bytes()], 0, 0)?;
+    replay.run(args, 0, 0)
+}

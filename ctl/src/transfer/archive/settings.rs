@@ -1,0 +1,180 @@
+//! `archive.conf`, which says where an archive is and how it is kept.
+//!
+//! It lies beside `redoubtctl.conf`, and is a file of its own because older releases refuse directives that they lack.
+
+use std::path::{Path, PathBuf};
+
+use redoubt_admin::{Result, error, span};
+use redoubt_archive::Archive;
+use redoubt_archive::seal::Secret;
+use redoubt_archive::store::Store;
+use redoubt_archive::store::folder::Folder;
+use redoubt_archive::store::s3::{KEY_NAMES, Place, S3};
+use redoubt_wire::directives::{self, Directive};
+
+pub const FILE: &str = "archive.conf";
+const DIRECTIVES: [&str; 9] = [
+    "url",
+    "secret",
+    "host",
+    "keep",
+    "interval",
+    "base-interval",
+    "spool-limit",
+    "credentials-file",
+    "cacert",
+];
+const SECRET_CHARS: usize = 32;
+const DAY_MS: u64 = 86_400_000;
+
+/// The place of an archive.
+pub enum Url {
+    Folder(PathBuf),
+    Bucket(Box<Place>),
+}
+
+#[derive(PartialEq)]
+pub struct Settings {
+    pub file: PathBuf,
+    url: String,
+    secret: String,
+    credentials_file: PathBuf,
+    cacert: Option<PathBuf>,
+    /// The archiver follows only the nodes at this address.
+    pub host: Option<String>,
+    pub keep_ms: u64,
+    /// The time between two segments with writes.
+    pub interval_ms: u64,
+    pub base_interval_ms: u64,
+    /// The most bytes of one master's stream that wait on disk.
+    pub spool_bytes: u64,
+}
+
+impl Url {
+    pub fn parse(text: &str) -> Result<Url> {
+        match (text.strip_prefix("s3://"), text.strip_prefix("file://").unwrap_or(text)) {
+            (Some(rest), _) => Ok(Url::Bucket(Place::parse(rest)?.into())),
+            (None, path) if path.starts_with('/') => Ok(Url::Folder(path.into())),
+            _ => {
+                Err("An archive's URL is the absolute path of a folder, s3://BUCKET/PREFIX?region=NAME, or \
+                      s3://BUCKET/PREFIX?endpoint=https://HOST."
+                    .into())
+            }
+        }
+    }
+}
+
+impl Settings {
+    pub fn load(file: &Path) -> Result<Settings> {
+        let file = &std::path::absolute(file).unwrap_or_else(|_| file.into());
+        let mut settings = Settings {
+            file: file.into(),
+            url: String::new(),
+            secret: String::new(),
+            credentials_file: file.into(),
+            cacert: None,
+            host: None,
+            keep_ms: 7 * DAY_MS,
+            interval_ms: 5000,
+            base_interval_ms: DAY_MS,
+            spool_bytes: 1 << 30,
+        };
+        // No error quotes a line, which may hold a secret.
+        for directive in directives::load(file).map_err(|error| error.brief())? {
+            let origin = &directive.origin;
+            settings
+                .apply(&directive)
+                .map_err(|why| error!("{}:{}: {why}", origin.file.display(), origin.line))?;
+        }
+        if settings.url.is_empty() || settings.secret.len() < SECRET_CHARS {
+            return Err(error!(
+                "{} needs a line `url`, and a line `secret` with {SECRET_CHARS} or more random characters.",
+                file.display()
+            ));
+        }
+        Ok(settings)
+    }
+
+    fn apply(&mut self, directive: &Directive) -> Result {
+        let name = directive.name.as_str();
+        // The store reads its keys by itself, for each request.
+        if KEY_NAMES.iter().any(|key| name.split('=').next() == Some(key)) {
+            return Ok(());
+        }
+        let word = || match &directive.args[..] {
+            [word] => Ok(String::from_utf8_lossy(word).into_owned()),
+            _ => Err(error!("`{name}` takes one value. Put a value with spaces into quotes.")),
+        };
+        let path = || word().map(|word| directive.origin.file.with_file_name("").join(word));
+        let time = |most: &str| {
+            let ms = span::with_unit(&word()?).filter(|ms| *ms >= 1000 && Some(*ms) <= span::with_unit(most));
+            ms.ok_or_else(|| error!("`{name}` takes a number with s, m, h or d, from 1s to {most}."))
+        };
+        match name {
+            "url" => self.url = Url::parse(&word()?).and(word())?,
+            "secret" => self.secret = word()?,
+            "host" => self.host = Some(word()?),
+            "keep" => self.keep_ms = time("365d")?,
+            "interval" => self.interval_ms = time("60s")?,
+            "base-interval" => self.base_interval_ms = time("7d")?,
+            "spool-limit" => {
+                let bytes = directives::memory(word()?.as_bytes())
+                    .filter(|bytes| (1 << 20..=1 << 40).contains(bytes));
+                self.spool_bytes = bytes.ok_or("`spool-limit` takes a size from 1mb to 1024gb.")?;
+            }
+            "credentials-file" => self.credentials_file = path()?,
+            "cacert" => self.cacert = Some(path()?),
+            _ => {
+                return Err(error!(
+                    "Unknown directive. There are: {}, {}.",
+                    DIRECTIVES.join(", "),
+                    KEY_NAMES.join(", ")
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// The archive, which is not contacted yet.
+    pub fn archive(&self) -> Result<Archive> {
+        let store: Box<dyn Store> = match Url::parse(&self.url)? {
+            Url::Folder(path) => Box::new(Folder(path)),
+            Url::Bucket(place) => {
+                Box::new(S3::new(*place, self.credentials_file.clone(), self.cacert.as_deref())?)
+            }
+        };
+        Ok(Archive::new(store, Secret(self.secret.clone())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wrong_line_is_named_and_not_quoted() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let load = |line: &str| {
+            std::fs::write(&file, format!("\u{feff}url file:///a\r\nsecret {}\r\n{line}", "s".repeat(32)))
+                .unwrap();
+            Settings::load(file.path())
+        };
+        assert_eq!(
+            load("KEEP 2h\naws_access_key_id = a\nAWS_SECRET_ACCESS_KEY=b").ok().unwrap().keep_ms,
+            7_200_000
+        );
+        for line in [
+            "hidden",
+            "secret \"hidden",
+            "secret a hidden",
+            "url s3://a:hidden@b",
+            "url b",
+            "keep 7",
+            "interval 2m",
+        ] {
+            let text = load(line).err().unwrap().to_string();
+            assert!(text.contains(":3: ") && !text.contains("hidden"), "{text}");
+        }
+        assert!(load("secret short").is_err());
+    }
+}

@@ -1,0 +1,91 @@
+//! `archive`: the verbs that fill an archive and look into it. All but `run` work without any node.
+
+mod list;
+mod log;
+mod verify;
+
+use std::path::{Path, PathBuf};
+
+use redoubt_admin::Result;
+use redoubt_admin::options::Target;
+use redoubt_admin::transfer::backup::assemble;
+use redoubt_archive::Archive;
+use redoubt_archive::cut::Listed;
+
+use super::archiver;
+use crate::ctl::Ctl;
+use crate::moment;
+use crate::transfer::archive::rebuild::write_part;
+use crate::transfer::archive::{Location, Moment};
+use crate::transfer::series::{EXTRACT, Series};
+
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
+    #[command(subcommand)]
+    verb: Verb,
+    #[command(flatten)]
+    location: Location,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Verb {
+    /// Show the times that can be restored, and the gaps between them
+    List,
+    /// Find writes by command, key and time, and show their positions for `restore --before`
+    Log(log::Arguments),
+    /// Write the data of one moment as an ordinary backup
+    #[command(group = clap::ArgGroup::new("what").required(true))]
+    Extract {
+        /// The backup gets a folder in this one; made if it is missing
+        folder: PathBuf,
+        #[command(flatten)]
+        moment: Moment,
+    },
+    /// Read all objects, replay from each snapshot to the next, and compare the data
+    Verify,
+    /// Begin an archive in an empty place; `deploy` does this for you
+    Create,
+    /// Send the masters' snapshots and writes to the archive until stopped, as the service redoubt-archive does
+    Run(Target),
+}
+
+pub fn run(ctl: &mut Ctl, Arguments { verb, location }: &Arguments) -> Result {
+    let settings = location.settings(ctl)?;
+    let archive = settings.archive()?;
+    ctl.out.record("archive", archive.to_string());
+    match verb {
+        Verb::List => list::run(ctl, &archive.list()?, location),
+        Verb::Log(args) => log::run(ctl, &archive.list()?, args, location),
+        Verb::Extract { folder, moment } => extract(ctl, &archive.list()?, moment, folder),
+        Verb::Verify => verify::run(ctl, &archive.list()?),
+        Verb::Create => create(ctl, &archive),
+        Verb::Run(target) => archiver::run(ctl, target, settings, archive),
+    }
+}
+
+fn create(ctl: &Ctl, archive: &Archive) -> Result {
+    if !ctl.stops_here() {
+        let state = if archive.create()? { "is created" } else { "exists, and is this deployment's" };
+        ctl.out.say(format_args!("[OK] The archive {archive} {state}."));
+    }
+    Ok(())
+}
+
+fn extract(ctl: &Ctl, listed: &Listed<'_>, moment: &Moment, folder: &Path) -> Result {
+    let cut = moment.cut(listed)?;
+    let time = moment::text(cut.moment_ms);
+    ctl.out.say(format_args!(">>> Extracting {time} into {}", folder.display()));
+    if ctl.stops_here() {
+        return Ok(());
+    }
+    let (path, keys) = Series::lock(folder)?.add(EXTRACT, |directory, _| {
+        let slots = cut.parts.iter().map(|part| &*part.slots);
+        assemble(directory, cut.moment_ms / 1000, slots, |at, file| {
+            write_part(ctl, listed, &cut.parts[at], moment.shift_expiry, file)
+        })
+    })?;
+    ctl.out.record("backup", &path);
+    ctl.out.record("keys", keys);
+    ctl.out.say(format_args!("[OK] {} has the {keys} keys of {time}. It is not encrypted.", path.display()));
+    Ok(())
+}

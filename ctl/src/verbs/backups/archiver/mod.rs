@@ -1,0 +1,144 @@
+//! `archive run`: sends the snapshots and streams of one host's masters, or of all, to the archive.
+//!
+//! ```text
+//! master ─► tap ─► spool ─► stream ─► segments       post:   asks a node for its role, and reports to it
+//!    └────► snapshot ─────► keeper ─► bases          start:  finds the archive's end in the master's backlog
+//! ```
+//!
+//! The archiver fails over with the master, and so needs no election. It has no state but the archive itself. Each arrow
+//! from the master ends on disk, so the store never keeps a node waiting.
+
+mod keeper;
+mod post;
+mod start;
+mod stream;
+mod tap;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use post::Post;
+use redoubt_admin::interrupt::{self, Careful};
+use redoubt_admin::link::Address;
+use redoubt_admin::link::dialer::Dialer;
+use redoubt_admin::options::Target;
+use redoubt_admin::pauses::Pauses;
+use redoubt_admin::{Result, error};
+use redoubt_archive::Archive;
+
+use crate::ctl::Ctl;
+use crate::transfer::archive::settings::Settings;
+
+/// The pauses after which the files are read again, and the deployment is asked for its nodes.
+const SURVEYS: Pauses = Pauses::growing(1000, 15_000, 50);
+/// The time for the last uploads before the program ends.
+const FAREWELL: Duration = Duration::from_secs(5);
+/// The pause of a thread that waits for another.
+const POLL: Duration = Duration::from_millis(100);
+
+/// The state that the threads of all nodes share.
+struct Shared {
+    archive: Archive,
+    settings: Settings,
+    dialer: Mutex<Dialer>,
+}
+
+struct Archiver {
+    shared: Arc<Shared>,
+    posts: BTreeMap<Address, (Arc<Post>, JoinHandle<()>)>,
+}
+
+pub fn run(ctl: &mut Ctl, target: &Target, settings: Settings, archive: Archive) -> Result {
+    ctl.at(target)?;
+    if ctl.stops_here() {
+        return Ok(archive.check()?);
+    }
+    // After a panic in one thread the others would go on reporting. The service's manager starts the program again.
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        print(panic);
+        std::process::exit(1)
+    }));
+    let _careful = Careful::begin();
+    let (mut archiver, mut pauses, mut last_error) = (Archiver::new(ctl, settings, archive), SURVEYS, None);
+    loop {
+        let errors = [archiver.reread(ctl, target).err(), archiver.find_nodes(ctl).err()];
+        if last_error.as_ref() != Some(&errors) {
+            last_error.insert(errors).iter().flatten().for_each(|error| ctl.out.warn(error.to_string()));
+        }
+        if wait_until(pauses.advance(), || interrupt::check().is_err()) {
+            return Ok(());
+        }
+    }
+}
+
+/// Waits for a condition for at most this long, and returns whether it holds.
+fn wait_until(limit: Duration, mut holds: impl FnMut() -> bool) -> bool {
+    let start = Instant::now();
+    while !holds() {
+        if start.elapsed() >= limit {
+            return false;
+        }
+        std::thread::sleep(POLL);
+    }
+    true
+}
+
+impl Archiver {
+    fn new(ctl: &Ctl, settings: Settings, archive: Archive) -> Archiver {
+        let place = settings.host.as_deref().unwrap_or("all hosts");
+        ctl.out.say(format_args!(">>> Archiving the masters on {place} into {archive}"));
+        Archiver {
+            shared: Arc::new(Shared { archive, settings, dialer: ctl.dialer.clone().into() }),
+            posts: BTreeMap::new(),
+        }
+    }
+
+    /// Takes new passwords, certificates and settings.
+    fn reread(&mut self, ctl: &mut Ctl, target: &Target) -> Result {
+        if !ctl.options.askpass {
+            *self.shared.dialer.lock() = ctl.at(target)?.dialer.clone();
+        }
+        let settings = Settings::load(&self.shared.settings.file)?;
+        if settings != self.shared.settings {
+            let archive = settings.archive()?;
+            *self = Archiver::new(ctl, settings, archive);
+        }
+        Ok(())
+    }
+
+    /// Gives each node a post, since any may become a master.
+    fn find_nodes(&mut self, ctl: &Ctl) -> Result {
+        let (deployment, host) = (ctl.survey()?, self.shared.settings.host.as_ref());
+        let members = deployment
+            .node_members()
+            .filter(|it| host.is_none_or(|host| [&it.host, &it.address.host].contains(&host)));
+        let nodes = Vec::from_iter(members.map(|member| &member.address));
+        // A survey in a partition may miss a master.
+        for (_, (post, _)) in
+            self.posts.iter().filter(|(address, (post, _))| !nodes.contains(address) && post.is_idle())
+        {
+            post.close();
+        }
+        self.posts.retain(|_, (_, thread)| !thread.is_finished());
+        for address in nodes {
+            self.posts.entry(address.clone()).or_insert_with(|| Post::open(&self.shared, address));
+        }
+        match host {
+            Some(host) if self.posts.is_empty() => {
+                Err(error!("No node is a member at {host}. If that lasts, correct `host` in archive.conf."))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Drop for Archiver {
+    fn drop(&mut self) {
+        self.posts.values().for_each(|(post, _)| post.close());
+        wait_until(FAREWELL, || self.posts.values().all(|(_, thread)| thread.is_finished()));
+    }
+}

@@ -1,0 +1,215 @@
+//! The archiver's post at one node. One thread asks the node for its role and reports to it, whatever the store does.
+//! Another archives it for as long as it is a master.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::io::Write;
+use std::ops::Range;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, MutexGuard};
+use redoubt_admin::link::info::Health;
+use redoubt_admin::link::{Address, Link};
+use redoubt_admin::pauses::Pauses;
+use redoubt_admin::terminal::printable;
+use redoubt_admin::transfer::now_ms;
+use redoubt_admin::transfer::spool::{Extent, Spool};
+use redoubt_admin::{Error, Result};
+use redoubt_archive::name::{Name, Segment, Tag};
+use redoubt_replication::stamps::Report;
+
+use super::{Shared, start, stream, wait_until};
+
+const REPORT_PERIOD: Duration = Duration::from_secs(1);
+/// The pauses after a failure of the node or of the store.
+pub const RETRIES: Pauses = Pauses::doubling(200, 4000);
+/// The pauses between snapshots that have not helped. Each costs the master work, and keeps replicas waiting.
+pub const SNAPSHOTS: Pauses = Pauses::doubling(1000, 600_000);
+/// A stream that has lasted this long lets the pauses begin anew.
+const STEADY: Duration = Duration::from_secs(60);
+
+pub struct Post {
+    pub shared: Arc<Shared>,
+    address: Address,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+pub struct State {
+    /// Whether the node is a master that wants an archive. `None` while it does not answer.
+    pub is_wanted: Option<bool>,
+    pub is_closed: bool,
+    pub is_streaming: bool,
+    /// About the room that the node needs to rewrite its files.
+    pub dataset_bytes: u64,
+    /// The archive's last segment of the present stream.
+    pub end: Option<Segment>,
+    /// The keeper has seen that a base leads to `end`.
+    pub is_restorable: bool,
+    /// The shard owns slot 0, so its archiver prunes.
+    pub prunes: bool,
+    /// The stream after the archive's end cannot be used, even if the master still has it.
+    pub needs_snapshot: bool,
+    pub report: Report,
+    troubles: BTreeMap<Job, String>,
+}
+
+/// The jobs that can fail. A report names the trouble of the first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Job {
+    Segments,
+    Stream,
+    Bases,
+    ReadBack,
+    Pruning,
+    Reports,
+}
+
+/// The tag of an upload that begins now.
+pub fn new_tag() -> Tag {
+    Tag::new(now_ms() as u64, rand::random())
+}
+
+impl Post {
+    /// Starts the threads. The one that is returned ends when the post is closed and has uploaded all that it can.
+    pub fn open(shared: &Arc<Shared>, address: &Address) -> (Arc<Post>, JoinHandle<()>) {
+        let post =
+            Arc::new(Post { shared: shared.clone(), address: address.clone(), state: Mutex::default() });
+        let (watcher, worker) = (post.clone(), post.clone());
+        std::thread::spawn(move || watcher.watch());
+        (post, std::thread::spawn(move || worker.work()))
+    }
+
+    pub fn close(&self) {
+        self.state().is_closed = true;
+    }
+
+    pub fn is_idle(&self) -> bool {
+        let state = self.state();
+        state.is_wanted != Some(true) && !state.is_streaming
+    }
+
+    pub fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock()
+    }
+
+    /// Connects to the node, up to the point where a replica sends PSYNC.
+    pub fn connect(&self) -> Result<Link> {
+        let dialer = self.shared.dialer.lock().clone();
+        let link = dialer.connect_node(&self.address)?;
+        link.call("REPLCONF capa eof capa psync2 capa observer capa archiver capa introduction")?;
+        Ok(link)
+    }
+
+    pub fn say(&self, text: impl Display) {
+        // A log that cannot be written must not stop the archive.
+        let _ = writeln!(std::io::stderr(), "{}", printable(&format_args!("{}: {text}", self.address)));
+    }
+
+    /// Keeps a job's error for the reports until the job succeeds, and logs it once.
+    pub fn note<T>(&self, job: Job, outcome: std::result::Result<T, impl Display>) -> Option<T> {
+        let earlier = self.state().troubles.remove(&job);
+        match &outcome {
+            Ok(_) if earlier.is_some() && job == Job::Segments => self.say("The store works again."),
+            Ok(_) => {}
+            Err(error) => {
+                self.state().troubles.insert(job, error.to_string());
+                if earlier != Some(error.to_string()) {
+                    self.say(format_args!("[WARNING] {error}"));
+                }
+            }
+        }
+        outcome.ok()
+    }
+
+    /// Sleeps, and returns whether the post is still open.
+    pub fn pause(&self, time: Duration) -> bool {
+        !wait_until(time, || self.state().is_closed)
+    }
+
+    /// Uploads a line and a part of a spool. It gives up only when the post is closed.
+    pub fn upload(&self, job: Job, name: Name, line: &str, spool: &Arc<Spool>, range: Range<u64>) -> Result {
+        let mut pauses = RETRIES;
+        let mut tries_again = |error: &redoubt_archive::Error| {
+            self.note::<()>(job, Err(error));
+            self.pause(pauses.advance())
+        };
+        let mut upload = self.shared.archive.upload(name, &mut tries_again);
+        upload.write(line.as_bytes())?;
+        Extent::new(spool, range).read(|bytes| upload.write(bytes).map_err(Error::from))?;
+        upload.finish()?;
+        self.note(job, Result::Ok(()));
+        Ok(())
+    }
+
+    fn work(self: Arc<Post>) {
+        let (mut retries, mut snapshots, mut snapshot_due) = (RETRIES, SNAPSHOTS, Instant::now());
+        while self.pause(super::POLL) {
+            if self.state().is_wanted != Some(true) {
+                retries = RETRIES;
+                continue;
+            }
+            let began = Instant::now();
+            let start = start::resume(&self).transpose().unwrap_or_else(|| {
+                self.pause(snapshot_due.saturating_duration_since(Instant::now()));
+                snapshot_due = Instant::now() + snapshots.advance();
+                start::afresh(&self)
+            });
+            if let Some(start) = self.note(Job::Stream, start) {
+                let Err(why) = stream::archive(&self, start);
+                self.say(format_args!("The stream has ended. {why}"));
+                if began.elapsed() > STEADY && self.state().is_restorable {
+                    (retries, snapshots) = (RETRIES, SNAPSHOTS);
+                }
+            }
+            self.pause(retries.advance());
+        }
+    }
+
+    fn watch(&self) {
+        let mut pauses = RETRIES;
+        loop {
+            let watched = self.connect().and_then(|link| {
+                while self.exchange(&link).map(|()| self.pause(REPORT_PERIOD))? {
+                    pauses = RETRIES;
+                }
+                Ok(())
+            });
+            self.state().is_wanted = None;
+            self.note(Job::Reports, watched);
+            if !self.pause(pauses.advance()) {
+                return;
+            }
+        }
+    }
+
+    /// Reads the node's role, and gives a master the report.
+    fn exchange(&self, link: &Link) -> Result {
+        let info = link.info("INFO replication persistence memory cluster keyspace")?;
+        // A node that has not joined its cluster yet is an empty master, and may be meant for a replica.
+        let is_new = info.cluster_enabled && info.databases.is_empty() && !self.state().is_streaming;
+        let has_joined = !is_new || link.info("CLUSTER INFO")?.cluster_state == Health::Good;
+        let is_master = info.is_master() && has_joined && info.master_rejoin_guard != "waiting";
+        let has_stamps = info.archive_lag_seconds.is_some();
+        let lack =
+            "This master writes no stamps. If that lasts, run `redoubtctl config set repl-stamps yes`.";
+        self.note(Job::Reports, if is_master && !has_stamps { Err(lack) } else { Ok(()) });
+        let mut state = self.state();
+        (state.is_wanted, state.dataset_bytes) = (Some(is_master && has_stamps), info.used_memory_dataset);
+        if !(is_master && has_stamps) {
+            // The figures would be out of date by the node's next turn as the master.
+            state.report = Report::default();
+            state.troubles.retain(|job, _| matches!(job, Job::Reports | Job::Segments));
+            return Ok(());
+        }
+        if let (Some(end), true) = (state.end, state.is_restorable && state.is_streaming) {
+            state.report.reach_ms = end.to_ms;
+        }
+        state.report.trouble = state.troubles.values().next().cloned().unwrap_or_default();
+        let report = state.report.to_string();
+        drop(state);
+        link.call_words(&[b"REPLCONF", b"ARCHIVED", report.as_bytes()]).map(drop)
+    }
+}

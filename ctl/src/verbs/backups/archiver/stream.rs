@@ -1,0 +1,88 @@
+//! Uploads a master's stream from its spool, in the segments that the cutter chooses.
+
+use std::convert::Infallible;
+use std::time::{Duration, Instant};
+
+use redoubt_admin::Result;
+use redoubt_admin::transfer::spool::{Command, Cursor};
+use redoubt_archive::cutter::Cutter;
+use redoubt_archive::name::{Name, Segment};
+
+use super::post::{Job, Post, new_tag};
+use super::start::Start;
+use super::tap::{Ending, Tap};
+use super::{POLL, keeper};
+
+/// The time between two segments that are not urgent. Each upload costs money.
+const QUIET_INTERVAL: Duration = Duration::from_secs(60);
+
+struct Stream<'a> {
+    post: &'a Post,
+    tap: Tap,
+    cutter: Cutter,
+    last_upload: Option<Instant>,
+}
+
+/// Archives a stream with its bases until it ends, and returns the reason.
+pub fn archive(post: &Post, Start { tap, cutter, offset, end, snapshot }: Start) -> Result<Infallible> {
+    let mut state = post.state();
+    (state.end, state.is_streaming, state.is_restorable, state.prunes) = (end, true, false, false);
+    drop(state);
+    std::thread::scope(|scope| {
+        scope.spawn(|| keeper::run(post, snapshot));
+        let ending = Stream { post, tap, cutter, last_upload: None }.run(offset);
+        post.state().is_streaming = false;
+        ending
+    })
+}
+
+impl Stream<'_> {
+    fn run(mut self, offset: u64) -> Result<Infallible> {
+        let (post, ending) = (self.post, self.tap.ending.clone());
+        let (mut cursor, mut command) = (Cursor::new(&self.tap.spool, offset), Command::default());
+        let interval = Duration::from_millis(post.shared.settings.interval_ms);
+        loop {
+            let ending = ending.get();
+            cursor.end = self.tap.spool.range().end;
+            // If the master has got this part from a node that had restarted, the archive's end may lie within a stand-in.
+            while cursor.command(&mut command).inspect_err(|_| post.state().needs_snapshot = true)? {
+                self.cutter.handle(&command.args(), cursor.at);
+                self.upload()?;
+            }
+            let interval = if self.cutter.is_urgent() { interval } else { QUIET_INTERVAL };
+            if ending.is_some() || self.last_upload.is_none_or(|last| last.elapsed() >= interval) {
+                self.cutter.close();
+                self.upload()?;
+            }
+            match ending {
+                // The rest is not known to be kept. The next master has it if it is.
+                Some(Ending::Closed(why)) => return Err(why.clone()),
+                Some(Ending::Full(why)) => {
+                    // A transaction that is larger than the spool would end each further attempt too.
+                    post.state().needs_snapshot = self.last_upload.is_none();
+                    return Err(why.clone());
+                }
+                None if !post.pause(POLL) || post.state().is_wanted == Some(false) => self.tap.stop(),
+                None => {}
+            }
+        }
+    }
+
+    fn upload(&mut self) -> Result {
+        while let Some((segment, context)) = self.cutter.poll_output() {
+            self.last_upload = Some(Instant::now());
+            let (segment, spool) = (Segment { tag: new_tag(), ..segment }, &self.tap.spool);
+            self.post.upload(
+                Job::Segments,
+                Name::Segment(segment),
+                &context.line(),
+                spool,
+                segment.from.offset..segment.to.offset,
+            )?;
+            spool.release(segment.to.offset);
+            let mut state = self.post.state();
+            (state.end, state.prunes) = (Some(segment), self.cutter.owns(0));
+        }
+        Ok(())
+    }
+}

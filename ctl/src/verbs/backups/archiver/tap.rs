@@ -1,0 +1,136 @@
+//! Receives a master's stream and its snapshots into spools, which never take the room that the node needs.
+
+use std::io::{self, ErrorKind};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use redoubt_admin::link::sync::{download, follow, no_snapshot, place_of_snapshot, read_line};
+use redoubt_admin::link::{Batch, Link};
+use redoubt_admin::transfer::spool::Spool;
+use redoubt_admin::{Error, Result, error};
+use redoubt_archive::name::{Base, History, Name, Point};
+use redoubt_replication::lineage::ReplId;
+
+use super::post::{Job, Post, new_tag};
+use crate::table::size;
+
+/// A stream's spool has this many files when it is full, and gives its room back one at a time.
+const SPOOL_FILES: u64 = 128;
+/// A spool up to this size does not ask for the disk's free space.
+const SMALL_SPOOL_BYTES: u64 = 32 << 20;
+/// The free space that a larger one leaves, besides the size of the node's data.
+const SPARE_BYTES: u64 = 256 << 20;
+
+/// A thread that appends the stream to a spool, until this is dropped.
+pub struct Tap {
+    pub spool: Arc<Spool>,
+    /// The reason why no more is appended.
+    pub ending: Arc<OnceLock<Ending>>,
+}
+
+pub enum Ending {
+    Full(Error),
+    Closed(Error),
+}
+
+/// A snapshot that a master has begun to send.
+pub struct Snapshot {
+    link: Link,
+    pub replid: ReplId,
+    pub base: Base,
+}
+
+impl Tap {
+    /// Asks for the stream from an offset on. Returns `None` if the master no longer has that.
+    pub fn open(post: &Arc<Post>, link: Link, replid: ReplId, offset: u64) -> Result<Option<Tap>> {
+        link.send(&Batch::from_iter([format!("PSYNC {replid} {}", offset + 1)]))?;
+        match read_line(&link, Duration::from_secs(60))? {
+            line if line.starts_with("+CONTINUE") => {}
+            line if line.starts_with("-NOBACKLOG") => return Ok(None),
+            line => return Err(error!("The master refuses PSYNC: {}", line.trim_start_matches('-'))),
+        }
+        let limit = post.shared.settings.spool_bytes;
+        let tap = Tap { spool: Spool::with_files_of(limit / SPOOL_FILES, offset), ending: Arc::default() };
+        let (post, spool, ending) = (post.clone(), tap.spool.clone(), tap.ending.clone());
+        std::thread::spawn(move || {
+            let take = |bytes: &[u8]| {
+                if let Err(why) = append(&post, &spool, bytes, limit) {
+                    ending.get_or_init(|| Ending::Full(why));
+                }
+                if ending.get().is_some() { Err(io::Error::from(ErrorKind::Interrupted)) } else { Ok(()) }
+            };
+            let Err(why) = link.with_stream(|stream| follow(stream, take));
+            ending.get_or_init(|| Ending::Closed(why));
+        });
+        Ok(Some(tap))
+    }
+
+    /// Ends the thread, unless it has ended for another reason.
+    pub fn stop(&self) {
+        self.ending
+            .get_or_init(|| Ending::Closed("The archiver stops, or the node no longer wants it.".into()));
+    }
+}
+
+impl Drop for Tap {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+impl Snapshot {
+    /// Waits until the master takes a snapshot. Its place is the one that FULLRESYNC names: any other reply is of another moment.
+    pub fn begin(post: &Post) -> Result<Snapshot> {
+        let link = post.connect()?;
+        link.call("REPLCONF rdb-only 1")?;
+        link.send(&Batch::from_iter(["PSYNC ? -1"]))?;
+        let line = read_line(&link, Duration::MAX)?;
+        let place = place_of_snapshot(&line).and_then(|(replid, offset)| {
+            let replid = ReplId::parse(replid.as_bytes())?;
+            Some((replid, Point { history: History::of(replid)?, offset }))
+        });
+        let (replid, point) = place.ok_or_else(|| no_snapshot(&link, &line))?;
+        let info = post.connect()?.info("INFO server replication")?;
+        // The stream does not name its database and slots anew after the snapshot of a replica.
+        let (Some(time_us), true) =
+            (info.server_time_usec, info.is_master() && info.master_replid == replid.as_str())
+        else {
+            return Err("The node is no longer the master.".into());
+        };
+        Ok(Snapshot { link, replid, base: Base { point, time_ms: time_us / 1000, bytes: 0, tag: new_tag() } })
+    }
+
+    /// Receives all of the snapshot, and only then uploads it: a node has one at a time, and replicas may be waiting.
+    pub fn store(self, post: &Post) -> Result<Base> {
+        let spool = Spool::new(0);
+        download(&self.link, |_| (), |bytes| append(post, &spool, bytes, u64::MAX))?;
+        let base = Base { bytes: spool.range().end, ..self.base };
+        post.upload(Job::Bases, Name::Base(base), "", &spool, spool.range())?;
+        post.say(format_args!("A snapshot of {} is archived.", size(base.bytes)));
+        Ok(base)
+    }
+}
+
+fn append(post: &Post, spool: &Spool, bytes: &[u8], limit: u64) -> Result {
+    let range = spool.range();
+    let held = range.end - range.start + bytes.len() as u64;
+    if held > limit {
+        return Err(error!(
+            "More than {} of writes waited for the store. See `spool-limit` in archive.conf.",
+            size(limit)
+        ));
+    }
+    if held > SMALL_SPOOL_BYTES {
+        let (folder, needed) = (std::env::temp_dir(), post.state().dataset_bytes + SPARE_BYTES);
+        let free =
+            nix::sys::statvfs::statvfs(&folder).map_or(0, |it| it.blocks_available() * it.fragment_size());
+        if free < needed {
+            return Err(error!(
+                "The archiver leaves the last {} in {} to the node. Make room there, or set TMPDIR for redoubt-archive.",
+                size(needed),
+                folder.display()
+            ));
+        }
+    }
+    spool.append(bytes)
+}

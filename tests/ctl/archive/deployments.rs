@@ -1,0 +1,324 @@
+//! `init`'s deployments with an archiver on each host, under a writer that records what was acknowledged.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use redoubt_lab::compare::results::Mode;
+use redoubt_lab::compare::rig::{End, Rig};
+use redoubt_lab::{client, wait};
+use serde_json::{Value, json};
+use tokio::process::{Child, Command};
+
+use super::{LIMIT, SECRET, Vault, moment, now_ms, to, until};
+use crate::run;
+use crate::site::{Site, TAGS};
+
+/// The slot of each of [`TAGS`].
+const SLOTS: [u16; 3] = [3300, 7365, 15495];
+/// The precision of a stamp.
+const TICK_MS: u64 = 10;
+
+/// A transaction that has raised a tag's counter, and added an element to its list.
+struct Write {
+    sent_ms: u64,
+    acknowledged_ms: u64,
+    count: u64,
+}
+
+/// The acknowledged writes of each tag.
+#[derive(Default)]
+struct Ledger(RefCell<[Vec<Write>; 3]>);
+
+struct Archived {
+    archivers: Vec<Child>,
+    site: Site,
+    vault: Vault,
+}
+
+impl Ledger {
+    /// Writes to all shards, about thirty times a second, while `work` runs.
+    async fn write_during<T>(&self, nodes: Vec<SocketAddr>, work: impl Future<Output = T>) -> T {
+        let write = async |at: usize| {
+            let (mut links, mut commands) = (HashMap::new(), redis::pipe());
+            commands
+                .atomic()
+                .incr(format!("{}count", TAGS[at]), 1)
+                .rpush(format!("{}list", TAGS[at]), "plain-value");
+            for node in nodes.iter().cycle() {
+                let mut link = match links.remove(node) {
+                    Some(link) => Ok(link),
+                    None => client::connect(*node, Duration::from_secs(5)).await,
+                };
+                loop {
+                    tokio::time::sleep(Duration::from_millis(30)).await;
+                    let (sent_ms, Ok(open)) = (now_ms(), &mut link) else { break };
+                    match commands.query_async::<(u64, u64)>(open).await {
+                        Ok((count, _)) => {
+                            self.0.borrow_mut()[at].push(Write { sent_ms, acknowledged_ms: now_ms(), count })
+                        }
+                        Err(error) => {
+                            links.extend((!error.is_io_error()).then(|| (*node, open.clone())));
+                            break;
+                        }
+                    }
+                }
+            }
+        };
+        tokio::select! {
+            done = work => done,
+            _ = async { tokio::join!(write(0), write(1), write(2)) } => unreachable!("the writers never end"),
+        }
+    }
+
+    /// Waits until each shard has acknowledged a further write.
+    async fn advances(&self) {
+        let start_ms = now_ms();
+        let has_new = |writes: &Vec<Write>| writes.last().is_some_and(|write| write.sent_ms > start_ms);
+        let all_have = async || self.0.borrow().iter().all(has_new).then_some(()).ok_or("one has not");
+        wait::calmly_until("all shards take writes", LIMIT, all_have).await.unwrap();
+    }
+
+    /// Requires that each tag is on one of the nodes as it was at a moment: with whole transactions, with all that were
+    /// acknowledged before, and with none that was sent a tick later.
+    async fn check(&self, nodes: &[SocketAddr], time_ms: u64) {
+        for (at, tag) in TAGS.iter().enumerate() {
+            let mut found = None;
+            for node in nodes {
+                let count = client::ask::<u64>(*node, LIMIT, &["GET", &format!("{tag}count")]).await;
+                let length = client::ask::<u64>(*node, LIMIT, &["LLEN", &format!("{tag}list")]).await;
+                found = found.or(count.ok().zip(length.ok()));
+            }
+            let ((count, length), writes) = (found.expect(tag), &self.0.borrow()[at]);
+            let least =
+                writes.iter().rfind(|write| write.acknowledged_ms < time_ms).map_or(0, |write| write.count);
+            let next = writes
+                .iter()
+                .find(|write| write.sent_ms > time_ms + TICK_MS)
+                .map_or(u64::MAX, |write| write.count);
+            assert!(
+                count == length && (least..next).contains(&count),
+                "{tag} at {time_ms}: {count}, {length}, not {least}..{next}"
+            );
+        }
+    }
+}
+
+impl Archived {
+    async fn start(mode: Mode, lines: &str) -> Archived {
+        let mut it =
+            Archived { archivers: Vec::new(), site: Site::start(mode).await, vault: Vault::new(lines).await };
+        it.until("status", "No archive or backup").await;
+        for node in it.site.rig.nodes() {
+            node.ask::<()>(&["CONFIG", "SET", "repl-stamps", "yes"]).await.unwrap();
+        }
+        it.archivers = Rig::HOSTS.map(|host| it.archiver(host)).into();
+        it.until("status", "The archive reaches to").await;
+        it
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = self.vault.command(line);
+        command.env("REDOUBTCTL_CONFIG", self.site.rig.ctl_file());
+        command
+    }
+
+    async fn until(&self, line: &str, text: &str) -> crate::Run {
+        until(&mut self.command(line), |run| run.code == 0 && run.out.contains(text)).await
+    }
+
+    fn archiver(&self, host: usize) -> Child {
+        let (file, address) =
+            (format!("host{host}.conf"), self.site.rig.servers_on(&[host]).next().unwrap().host());
+        let common = std::fs::read_to_string(self.vault.path("archive.conf")).unwrap();
+        std::fs::write(self.vault.path(&file), format!("{common}host {address}\n")).unwrap();
+        self.vault.start(&mut self.command(&format!("archive run --archive {file}")))
+    }
+
+    /// The masters, as `status` describes them.
+    async fn masters(&self) -> Vec<Value> {
+        let status = self.until("status --json", "").await.json();
+        status["nodes"].as_array().unwrap().iter().filter(|node| node["role"] == "master").cloned().collect()
+    }
+
+    /// Ends the host of a master with its archiver. Boots it once others have taken over, or at once.
+    async fn end_host(&mut self, end: End, ledger: Option<&Ledger>, random: &mut StdRng) {
+        let masters = self.masters().await;
+        let address = &masters[random.random_range(0..masters.len())]["address"];
+        let has_it =
+            |host: &usize| self.site.rig.servers_on(&[*host]).any(|it| *address == it.addr().to_string());
+        let host = Rig::HOSTS.into_iter().find(has_it).unwrap();
+        self.archivers[host].kill().await.unwrap();
+        self.site.rig.end(&[host], end, random).await.unwrap();
+        if let Some(ledger) = ledger {
+            ledger.advances().await;
+        }
+        self.site.rig.boot(&[host]).await.unwrap();
+        self.archivers[host] = self.archiver(host);
+        self.site.rig.whole(LIMIT).await.unwrap();
+    }
+
+    /// Moves a slot to another shard.
+    async fn reshard(&self, slot: u16) {
+        let (slot, text) = (Some(u64::from(slot)), slot.to_string());
+        let has = |range: &Value| (range[0].as_u64()..=range[1].as_u64()).contains(&slot);
+        let owns = |master: &Value| master["slots"].as_array().unwrap().iter().any(has);
+        let target = self.masters().await.into_iter().find(|master| !owns(master)).unwrap();
+        let moved = async || {
+            let owner = self.masters().await.into_iter().find(owns).ok_or("it has no owner".to_owned())?;
+            if owner["id"] == target["id"] {
+                return Ok(());
+            }
+            let words = [
+                "CLUSTER",
+                "MIGRATESLOTS",
+                "SLOTSRANGE",
+                &text,
+                &text,
+                "NODE",
+                target["id"].as_str().unwrap(),
+            ];
+            Err(format!("{:?}", client::ask::<()>(address_of(&owner), LIMIT, &words).await))
+        };
+        wait::calmly_until("the slot has moved", LIMIT, moved).await.unwrap();
+    }
+
+    /// Restores a moment into the single node, or else the earlier one that is offered. Returns whether it was the first.
+    async fn check_moment(&self, ledger: &Ledger, mut time_ms: u64) -> bool {
+        let restore =
+            async |time_ms: u64| self.vault.ctl(&format!("restore --yes --no-backup {}", to(time_ms))).await;
+        let mut run = restore(time_ms).await;
+        let offer = run
+            .err
+            .split_once("restored: --to ")
+            .and_then(|(_, rest)| rest.lines().next())
+            .map(str::to_owned);
+        if let Some(offer) = &offer {
+            println!("{}", run.err);
+            time_ms = chrono::DateTime::parse_from_rfc3339(offer).unwrap().timestamp_millis() as u64;
+            run = restore(time_ms).await;
+        }
+        run.ends(0, &["Restored 6 keys"]);
+        ledger.check(&[self.vault.node.addr()], time_ms).await;
+        offer.is_none()
+    }
+}
+
+fn address_of(node: &Value) -> SocketAddr {
+    node["address"].as_str().unwrap().parse().unwrap()
+}
+
+/// A failover, a reshard, a FLUSHALL, and the loss of all hosts.
+pub async fn story(mode: Mode, lines: &str) {
+    let (mut it, ledger, mut random) =
+        (Archived::start(mode, lines).await, Ledger::default(), StdRng::seed_from_u64(0));
+    let nodes = it.site.running();
+    let faults = async {
+        ledger.advances().await;
+        let early_ms = moment().await;
+        it.end_host(End::Kill, Some(&ledger), &mut random).await;
+        if mode == Mode::Cluster {
+            it.reshard(SLOTS[0]).await;
+        }
+        ledger.advances().await;
+        early_ms
+    };
+    let early_ms = ledger.write_during(nodes.clone(), faults).await;
+
+    let (masters, flush_ms) = (Vec::from_iter(it.masters().await.iter().map(address_of)), now_ms());
+    for master in &masters {
+        client::ask::<()>(*master, LIMIT, &["FLUSHALL"]).await.unwrap();
+    }
+    let is_complete = |run: &crate::Run| run.out.matches("FLUSHALL").count() == masters.len();
+    let log = until(&mut it.command("archive log flushall --archive archive.conf"), is_complete).await.out;
+    let advice = &log[log.rfind("--archive").unwrap()..];
+    run(&mut it.command(&format!("restore --yes {}", advice.trim()))).await.ends(0, &["Restored 6 keys"]);
+    ledger.check(&masters, flush_ms).await;
+
+    let loss = async {
+        ledger.advances().await;
+        it.vault.reaches(now_ms()).await;
+        for archiver in &mut it.archivers {
+            archiver.kill().await.unwrap();
+        }
+        let loss_ms = now_ms();
+        it.site.rig.end(&Rig::HOSTS, End::Kill, &mut random).await.unwrap();
+        loss_ms
+    };
+    let loss_ms = ledger.write_during(nodes, loss).await;
+    let list = it.vault.reaches(0).await;
+    assert_eq!(list["gaps"], json!([]), "{list}");
+    let end_ms = list["ends"].as_array().unwrap().last().unwrap()["time_ms"].as_u64().unwrap();
+    println!("{mode:?}: the loss of all hosts has cost {} ms", loss_ms - end_ms);
+    assert!(it.check_moment(&ledger, end_ms).await && it.check_moment(&ledger, early_ms).await);
+    it.vault.ctl("archive verify").await.ends(0, &[]);
+    it.vault.hides(&[SECRET, "plain-value"]);
+}
+
+#[tokio::test]
+async fn under_sentinels_a_folder_undoes_a_flush_and_the_loss_of_all_hosts() {
+    story(Mode::Sentinel, "interval 5s").await;
+}
+
+#[tokio::test]
+#[ignore = "each mode and each store has a test that always runs"]
+async fn in_a_cluster_a_folder_undoes_a_flush_and_the_loss_of_all_hosts() {
+    story(Mode::Cluster, "interval 5s").await;
+}
+
+async fn random_faults(mode: Mode) {
+    let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
+    let (rounds, seed) = (
+        number("REDOUBT_ARCHIVE_ROUNDS").unwrap_or(20),
+        number("REDOUBT_ARCHIVE_SEED").unwrap_or_else(rand::random),
+    );
+    println!("{mode:?}: REDOUBT_ARCHIVE_SEED={seed}");
+    let (mut it, ledger) = (Archived::start(mode, "base-interval 15s").await, Ledger::default());
+    let (nodes, mut random) = (it.site.running(), StdRng::seed_from_u64(seed));
+    let faults = async {
+        ledger.advances().await;
+        let first_ms = moment().await;
+        for _ in 0..rounds {
+            // A restart may cost the times of writes that are not archived yet, and a full synchronisation the writes.
+            it.vault.reaches(now_ms()).await;
+            let (fault, at) = (random.random_range(0..6), random.random_range(0..3));
+            println!("{mode:?}: fault {fault} at {}", to(now_ms()));
+            match fault {
+                0 => it.end_host(End::Kill, Some(&ledger), &mut random).await,
+                1 => it.end_host(End::Kill, None, &mut random).await,
+                2 => it.end_host(End::Stop, None, &mut random).await,
+                3 | 4 if mode == Mode::Cluster => it.reshard(SLOTS[at]).await,
+                3 => drop(it.until("switchover --yes", "").await),
+                _ => it.archivers = Rig::HOSTS.map(|host| it.archiver(host)).into(),
+            }
+            ledger.advances().await;
+        }
+        let last_ms = now_ms();
+        (first_ms..last_ms, it.vault.reaches(last_ms).await)
+    };
+    let (times, list) = ledger.write_during(nodes, faults).await;
+    assert_eq!(list["gaps"], json!([]), "{list}");
+    it.archivers.clear();
+    let (restores, mut exact) = (rounds.max(20), 0);
+    for _ in 0..restores {
+        exact += u64::from(it.check_moment(&ledger, random.random_range(times.clone())).await);
+    }
+    println!("{mode:?}: {exact} of {restores} moments were restored as named, and the others as offered");
+    assert!(exact > restores / 2);
+    it.vault.ctl("archive verify").await.ends(0, &[]);
+}
+
+#[tokio::test]
+#[ignore = "takes minutes"]
+async fn under_sentinels_random_faults_leave_true_moments() {
+    random_faults(Mode::Sentinel).await;
+}
+
+#[tokio::test]
+#[ignore = "takes minutes"]
+async fn in_a_cluster_random_faults_leave_true_moments() {
+    random_faults(Mode::Cluster).await;
+}
