@@ -80,7 +80,7 @@ demo: quick
 .PHONY: up
 up: quick
 	@printf 'To use the programs below in another terminal:\n  export PATH="%s:$$PATH"\n' "$$(realpath "$(TARGET)/debug")"
-	@"$(TARGET)/debug/redoubt-lab" up --init --mode $(MODE) --console --restart-after-ms 15000
+	@"$(TARGET)/debug/redoubt-lab" up --init --mode $(MODE) --console --archive --restart-after-ms 15000
 
 .PHONY: screenshot
 screenshot: export PATH := $(PATH):$(shell realpath -m "$(TARGET)/peers/path")

@@ -5,6 +5,7 @@
 //! tests out.
 
 mod agent;
+mod archive;
 mod containers;
 mod deploy;
 mod layouts;

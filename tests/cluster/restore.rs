@@ -15,7 +15,7 @@ use crate::typing::{Said, calm, count_up, logs, tell};
 
 const AS_SHIPPED: &str = "shutdown-on-sigterm failover\nsave 3600 1";
 const RESTORE: &str = "Start a master from a snapshot";
-const MOMENT: &str = "Back to a moment before a mistake";
+const MOMENT: &str = "Cut an append-only file";
 
 /// The blocks of commands in a section, each with the last bold label before it, which says where to type it.
 fn blocks(heading: &str) -> Vec<(String, Vec<String>)> {

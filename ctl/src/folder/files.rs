@@ -21,6 +21,7 @@ pub const EARLIER: &str = ".earlier";
 pub const SHARED_NAMES: [&str; 4] = [BLUEPRINT, CA_CERTIFICATE, CA_KEY, APPLICATION];
 pub const SENTINEL: &str = "sentinel.conf";
 pub const AGENT: &str = "vip-hook.yaml";
+pub const ARCHIVE: &str = "archive.conf";
 pub const CTL: &str = "redoubtctl.conf";
 /// A random line from `init`, and one for each later change of secrets. By these `deploy` knows an old copy of the folder.
 pub const REVISION: &str = "revision";

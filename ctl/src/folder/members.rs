@@ -47,6 +47,7 @@ impl Folder {
             }
         }
         virtual_ip::pass_on(&with_data, new);
+        self.pass_archive_on(new);
     }
 
     /// Writes the blueprint's hosts into the lists of all hosts, and into the files for applications.

@@ -1,6 +1,7 @@
 //! The folder of `init` on disk. Its secrets may be the last copy, so each file is replaced in one step, and none is deleted.
 
 pub mod adopt;
+pub mod archive;
 pub mod blueprint;
 pub mod certificates;
 mod clients;

@@ -18,6 +18,20 @@ pub fn of_member(own: &Files, name: &str) -> String {
 
 /// The drop-in `/etc/systemd/system/UNIT.service.d/data-folder.conf`, or why no unit can use this folder.
 pub fn drop_in(folder: &str) -> Result<String, &'static str> {
+    let access = access_to(folder)?;
+    Ok(format!(
+        r#"# redoubtctl derives this file from the member's `dir`.
+[Unit]
+RequiresMountsFor="{folder}"
+[Service]
+Environment="DATA_FOLDER={folder}"
+ExecStartPre=+/bin/sh -c 'test -e "$$0" || install -d -m 750 -o redoubt -g redoubt "$$0"' "{folder}"
+{access}"#
+    ))
+}
+
+/// The lines that let a unit write to a folder, or why none can.
+pub fn access_to(folder: &str) -> Result<String, &'static str> {
     let is_in = |places: &[&str]| places.iter().any(|place| std::path::Path::new(folder).starts_with(place));
     if folder.contains(|it: char| it.is_control() || "\"'\\$%".contains(it)) || folder.contains("/..") {
         return Err("systemd gives quotes, backslashes, `$`, `%` and `..` a meaning of their own");
@@ -29,16 +43,7 @@ pub fn drop_in(folder: &str) -> Result<String, &'static str> {
         return Err("a reboot, a purge of the package or `deploy` would delete or copy them there");
     }
     let home = if is_in(&["/home"]) { "ProtectHome=read-only\n" } else { "" };
-    Ok(format!(
-        r#"# redoubtctl derives this file from the member's `dir`.
-[Unit]
-RequiresMountsFor="{folder}"
-[Service]
-Environment="DATA_FOLDER={folder}"
-ExecStartPre=+/bin/sh -c 'test -e "$$0" || install -d -m 750 -o redoubt -g redoubt "$$0"' "{folder}"
-ReadWritePaths="-{folder}"
-{home}"#
-    ))
+    Ok(format!("ReadWritePaths=\"-{folder}\"\n{home}"))
 }
 
 #[cfg(test)]

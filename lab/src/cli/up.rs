@@ -28,6 +28,9 @@ pub struct UpArgs {
     /// Start `redoubtctl console` too, and print its address
     #[arg(long, requires = "init")]
     console: bool,
+    /// Archive all writes in a folder, so that `redoubtctl restore` can go back to any moment
+    #[arg(long, requires = "init")]
+    archive: bool,
     /// Start a server again this long after it was killed [default: never]
     #[arg(long, value_name = "MS")]
     restart_after_ms: Option<u64>,
@@ -65,6 +68,7 @@ pub async fn run(args: UpArgs) -> Result<()> {
         sentinels,
         node_config,
         console,
+        archive,
         restart_after_ms,
     } = args;
     match mode {
@@ -81,6 +85,6 @@ pub async fn run(args: UpArgs) -> Result<()> {
             "`init` gives each node a Sentinel: leave out --sentinels, and choose --replicas".into(),
         ));
     }
-    let extras = up::Extras { console, restart_after: restart_after_ms.map(Duration::from_millis) };
+    let extras = up::Extras { console, archive, restart_after: restart_after_ms.map(Duration::from_millis) };
     up::up(scenario, deployment.system(mode)?, Scratch::new(deployment.keep)?, extras).await
 }

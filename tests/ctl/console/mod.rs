@@ -263,10 +263,10 @@ async fn slots_that_move_are_shown_in_both_ways_of_moving() {
 async fn the_deployment_of_make_up_has_a_console_and_heals_after_the_kill_that_it_suggests() {
     let scratch = scratch();
     let mut up = Command::new(built("redoubt-lab").unwrap());
-    up.args("up --init --console --restart-after-ms 100".split(' ')).env_remove("CARGO");
+    up.args("up --init --console --archive --restart-after-ms 100".split(' ')).env_remove("CARGO");
     up.env("REDOUBTCTL_PROBE_TIMEOUT", "5s");
     let console = Console::started_by(up.env("TMPDIR", scratch.path()).env("REDISCLI_AUTH", "another")).await;
-    console.shows("", &["All is well", "In-sync replica", "Spare"]).await;
+    console.shows("", &["All is well", "In-sync replica", "Spare", "The archive reaches to"]).await;
     let kill = console.said.lines().find(|line| line.contains("kill -9")).unwrap();
     crate::run(Command::new("sh").args(["-c", kill])).await.ends(0, &[]);
     console.shows("history", &["All is well", "Restart after a crash"]).await;

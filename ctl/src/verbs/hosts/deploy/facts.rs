@@ -43,6 +43,9 @@ pub struct Facts {
     /// The units that run, each with whether its program has been replaced since its start.
     pub running: BTreeMap<String, bool>,
     pub enabled: BTreeSet<String>,
+    /// The archiver is enabled, and runs the program that is installed.
+    pub has_current_archiver: bool,
+    pub archive_drop_in: String,
     pub files: Files,
     /// The symbolic links among the files, which are not read.
     pub links: Vec<String>,
@@ -90,9 +93,11 @@ impl Facts {
                 "removed" => facts.is_removed = true,
                 "runs" => drop(facts.running.insert(value.into(), more.ends_with(" (deleted)"))),
                 "enabled" => drop(facts.enabled.insert(value.into())),
+                "archiver" => facts.has_current_archiver = !value.ends_with(" (deleted)"),
+                "archive-drop-in" => facts.archive_drop_in = value.into(),
                 "link" => facts.links.push(value.into()),
-                // The installation leaves these two empty.
-                "file" if more.is_empty() && [CTL, files::AGENT].contains(&value) => {}
+                // The installation leaves these empty.
+                "file" if more.is_empty() && [CTL, files::AGENT, files::ARCHIVE].contains(&value) => {}
                 "file" if files::is_managed(value) => drop(facts.files.insert(value.into(), more.into())),
                 "clock" => {
                     return Some(Facts {

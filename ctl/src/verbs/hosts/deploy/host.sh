@@ -5,6 +5,7 @@
 # `trial.sh` and `packages.sh` are sent with it.
 export LC_ALL=C PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 etc=/etc/redoubt lib=/var/lib/redoubt
+archive_drop_in=/etc/systemd/system/redoubt-archive.service.d/store.conf
 umask 077
 
 # run 'SIZE...' ACTION ARGUMENT...: receives the files as $work/0, $work/1 and so on, and takes the action.
@@ -81,6 +82,10 @@ facts() {
         ! program=$(program_of "$unit") || fact runs "$unit" "$program"
         ! systemctl -q is-enabled "$unit" || fact enabled "$unit"
     done
+    if [[ -e $archive_drop_in ]]; then
+        fact archive-drop-in "$(<$archive_drop_in)"
+        if systemctl -q is-enabled redoubt-archive && program=$(program_of redoubt-archive); then fact archiver "$program"; fi
+    fi
     find $etc/ -type l -printf 'link\0%P\0\0' || true
     find $etc/ -type f -size -4096k -printf '%P\0' | while IFS= read -r -d '' file; do
         printf 'file\0%s\0' "$file"
@@ -195,8 +200,31 @@ make_classic() {
     as_member sed -i -E "/^\s*($1)\s/Id" "$etc/$name.conf"
 }
 
+# start_archiver yes|no FOLDER: creates the archive if asked to, and checks it. The file is the unit's drop-in.
+start_archiver() {
+    local archive=(redoubtctl archive --config "$etc/redoubtctl.conf")
+    # A server of NFS may not let root do this, and then its administrator has to.
+    if [[ $1 = yes && $2 && -z $(first_data "$2") ]]; then install -d -o redoubt -g redoubt "$2" 2>/dev/null || true; fi
+    [[ -z $2 ]] || as_member test -w "$2" ||
+        fail "The user redoubt cannot write to $2. Mount the shared folder there, and give that user the same id on all hosts."
+    umask 027
+    [[ $1 = no ]] || as_member timeout 40 "${archive[@]}" create || fail "The archive could not be created."
+    as_member timeout 40 "${archive[@]}" run --dry-run || fail "This host does not reach the archive that all have to share."
+    install -D -m 644 "$work/0" $archive_drop_in
+    systemctl daemon-reload
+    control restart redoubt-archive
+    control enable redoubt-archive
+}
+
+# An older release has no such unit.
+stop_archiver() {
+    systemctl -q stop redoubt-archive 2>/dev/null || true
+    rm -f /etc/systemd/system/*.wants/redoubt-archive.service $archive_drop_in
+}
+
 retire() {
     end_trial
+    stop_archiver
     systemctl -q disable --now "$@" redoubt-vip-agent.socket redoubt-backup.timer
     mkdir -p $lib
     echo "redoubtctl deploy has taken this host out of its deployment." >$lib/removed

@@ -3,6 +3,7 @@
 //! It asks each host for its `facts` over `ssh`, and surveys the members. `checks` and `plan` judge both without I/O, and
 //! `steps` acts. Nothing changes before all checks have passed, and no step deletes or overwrites the last copy of any data.
 
+mod archivers;
 mod certificates;
 mod changes;
 mod checks;
@@ -55,7 +56,7 @@ use crate::verbs::monitoring::status;
 /// The time for findings to pass after the last step, such as an agent that has not reached a new Sentinel yet.
 const TIME_TO_SETTLE: Duration = Duration::from_secs(30);
 /// The findings that no wait ends.
-const LASTING: [&str; 3] = ["data-set-aside", "files-damaged", "backup-old"];
+const LASTING: [&str; 4] = ["archive-gap", "data-set-aside", "files-damaged", "backup-old"];
 const TIME_TO_CONNECT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, clap::Args)]
@@ -245,6 +246,7 @@ fn look(ctl: &Ctl, ssh: &Ssh, args: &Arguments) -> Result<(Site, Seen)> {
     if let Some(warning) = site.fit_files_to_programs() {
         ctl.out.say(warning);
     }
+    refuse(site.lost_archive_secrets())?;
     refuse(site.objections()).map(|()| (site, seen))
 }
 

@@ -79,6 +79,9 @@ pub enum Step<'a> {
     RaiseQuorum,
     /// Ends what an interrupted switchover has left, and spreads a cluster's masters.
     Settle,
+    /// Starts or restarts the archiver, for this URL.
+    StartArchiver(&'a Machine, String),
+    StopArchiver(&'a Machine),
 }
 
 impl Machine {
@@ -257,6 +260,7 @@ impl Site {
         if is_cluster && moves_masters || deployment.is_some_and(|now| is_raised(now) || is_lopsided(now)) {
             steps.push(Step::Settle);
         }
+        steps.extend(self.archivers());
         steps
     }
 
@@ -360,7 +364,7 @@ impl Site {
         let changes_settings = steps.iter().any(|step| match step {
             Step::Reload(machine, names) | Step::Start(machine, names) => {
                 !machine.facts.is_blank()
-                    && names.iter().any(|name| ![CTL, AGENT, files::REVISION].contains(name))
+                    && names.iter().any(|name| ![CTL, AGENT, files::ARCHIVE, files::REVISION].contains(name))
             }
             _ => false,
         });
@@ -424,6 +428,8 @@ impl Site {
             Step::RestartAwaiting => {
                 "If a new setting needs a restart, restart those members one at a time, each before the next host gets it.".into()
             }
+            Step::StartArchiver(machine, _) => format!("On {}, check the archive, and start its service.", machine.host),
+            Step::StopArchiver(machine) => format!("On {}, stop archiving. The archive stays.", machine.host),
             Step::Settle => {
                 "Finish any switchover, and spread masters and replicas if one host's loss would stop service.".into()
             }

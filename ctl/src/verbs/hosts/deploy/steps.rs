@@ -39,6 +39,8 @@ impl Run<'_> {
                     membership::set_quorum(self.ctl, &now, [sentinel].into_iter(), quorum)
                 })
             }
+            Step::StartArchiver(machine, url) => self.start_archiver(machine, url),
+            Step::StopArchiver(machine) => self.act(machine, &["stop_archiver"]),
             Step::Settle => {
                 let now = until_whole(self.ctl, &[], |_| None)?;
                 handover::lower_sets(self.ctl, &now)?;
@@ -99,8 +101,9 @@ impl Run<'_> {
 
     /// The units that may read one of these files. Without files, all are meant.
     fn readers(&self, machine: &Machine, names: &[&str]) -> Vec<Unit> {
-        let may_be_included =
-            |name: &&str| !files::is_server(name) && ![CTL, AGENT, files::REVISION].contains(name);
+        let may_be_included = |name: &&str| {
+            !files::is_server(name) && ![CTL, AGENT, files::ARCHIVE, files::REVISION].contains(name)
+        };
         let mut units = self.site.units(&machine.host);
         units.retain(|unit| {
             names.is_empty() || names.contains(&&*unit.file) || names.iter().any(may_be_included)

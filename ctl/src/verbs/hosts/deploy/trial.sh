@@ -70,7 +70,7 @@ place() {
     fi
     # The agent is in the group redoubt, and must not read the members' passwords.
     local rights=(-m 600 -o "$user")
-    case $2 in tls/* | vip-* | redoubtctl.conf) rights=(-m 640) ;; esac
+    case $2 in tls/* | vip-* | redoubtctl.conf | archive.conf) rights=(-m 640) ;; esac
     new=$(mktemp -d "$etc/.new.XXXXXX")
     if ! { install "${rights[@]}" -g $user "$1" "$new/file" && sync "$new/file" && mv -fT "$new/file" "$etc/$2"; }; then
         rm -r "$new"

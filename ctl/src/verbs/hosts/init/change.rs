@@ -1,9 +1,9 @@
-//! `init --change`: gives the folder of a deployment a virtual IP, HAProxy's file, simple logins, or further names in its certificates.
+//! `init --change`: gives the folder of a deployment an archive, a virtual IP, HAProxy's file, simple logins, or further names in its certificates.
 
 use std::path::Path;
 
 use super::choices::Entrance;
-use super::report;
+use super::{archive, report};
 use crate::ctl::Ctl;
 use crate::folder::{self, Folder, Result, certificates, files, texts, virtual_ip};
 
@@ -33,6 +33,9 @@ pub fn run(ctl: &Ctl, path: &Path, entrance: &Entrance) -> Result {
         former = folder.blueprint.virtual_ip().map(|old| old.address).filter(|old| *old != ip.address);
         names.push(ip.address.to_string());
         folder.set_virtual_ip(ip, entrance.interface.is_none())?;
+    }
+    if let Some(url) = &entrance.archive {
+        archive::set(ctl, &mut folder, url)?;
     }
     if entrance.haproxy {
         prepare_for_haproxy(&mut folder)?;

@@ -84,9 +84,13 @@ pub struct Choices {
     no_down_on_refused: bool,
 }
 
-// The choices of how clients reach the deployment, which `--change` takes too.
+// The choices that `--change` takes too. Most are of how clients reach the deployment.
 #[derive(Debug, clap::Args)]
 pub struct Entrance {
+    /// Keep every write for a week, in a folder that all hosts mount, in s3://BUCKET/PREFIX?region=NAME, or with
+    /// ?endpoint=URL at another provider. A bucket's keys come from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+    #[arg(long, value_name = "URL")]
+    pub archive: Option<String>,
     /// Make a cache: it evicts keys, keeps none on disk, and comes back by itself after a loss, empty if need be
     // `--change` takes this option only to say what to do instead.
     #[arg(long, conflicts_with_all = ["no_maxmemory", "appendfsync"])]

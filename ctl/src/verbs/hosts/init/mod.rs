@@ -3,6 +3,7 @@
 //! The command line becomes a [`Blueprint`], from which `texts` derives every host's files. The blueprint stays in the
 //! folder, so that `--join` can give a later host the same settings and secrets.
 
+mod archive;
 mod change;
 mod choices;
 mod report;
@@ -37,7 +38,7 @@ pub struct Arguments {
     /// With --join: a host that is gone or shall go, which the next `deploy` removes
     #[arg(long, value_name = "HOST", requires = "join", conflicts_with = "Choices")]
     replaces: Vec<String>,
-    /// Change how clients reach the deployment that was made in this folder, with the options under "The way in"
+    /// Change the deployment that was made in this folder, with --archive or the options under "The way in"
     #[arg(long, value_name = "FOLDER", requires = "Entrance", conflicts_with_all = ["Choices", "join", "replaces", "hosts", "witnesses"])]
     change: Option<PathBuf>,
     #[command(flatten)]
@@ -98,6 +99,9 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     folder.hosts.extend(added);
     if args.entrance.simple_login {
         folder.allow_simple_login()?;
+    }
+    if let Some(url) = &args.entrance.archive {
+        archive::set(ctl, &mut folder, url)?;
     }
     if args.entrance.haproxy {
         change::prepare_for_haproxy(&mut folder)?;

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::ctl::Ctl;
 use crate::folder::blueprint::{Host, VirtualIp};
-use crate::folder::{Folder, Result, files, volume};
+use crate::folder::{Folder, Result, archive, files, volume};
 
 /// Prints what was chosen, and above all what was assumed.
 pub fn describe(ctl: &Ctl, folder: &Folder, hosts: &[Host]) {
@@ -139,6 +139,9 @@ pub fn print_commands(ctl: &Ctl, folder: &Folder, hosts: &[Host], gone: &[IpAddr
             joined(nodes, " ")
         ));
     }
+    if is_new && folder.hosts.values().any(|own| archive::url_in(own).is_some()) {
+        last.push("sudo -u redoubt redoubtctl archive create".into());
+    }
     last.push("sudo redoubtctl status --strict".into());
     let mut record = json!({"here": copies, "at_last": last});
     let mut parts = vec![(
@@ -168,6 +171,13 @@ pub fn print_commands(ctl: &Ctl, folder: &Folder, hosts: &[Host], gone: &[IpAddr
     }
 }
 
+fn write_drop_in(unit: &str, name: &str, text: &str) -> String {
+    let lines = joined(text.lines().map(shell_word), " ");
+    format!(
+        "printf '%s\\n' {lines} | sudo install -D -m 644 /dev/stdin /etc/systemd/system/{unit}.service.d/{name}.conf"
+    )
+}
+
 /// The commands that start a host's services, once it has its files.
 fn starts(folder: &Folder, host: &Host) -> Vec<String> {
     let (blueprint, mut units) = (&folder.blueprint, Vec::new());
@@ -177,15 +187,19 @@ fn starts(folder: &Folder, host: &Host) -> Vec<String> {
         if let Some(dir) = volume::named_in(&folder.hosts[&host.name], &files::node(*port))
             && let Ok(text) = volume::drop_in(&dir)
         {
-            commands.push(format!(
-                "printf '%s\\n' {} | sudo install -D -m 644 /dev/stdin /etc/systemd/system/{unit}.service.d/data-folder.conf",
-                joined(text.lines().map(shell_word), " ")
-            ));
+            commands.push(write_drop_in(&unit, "data-folder", &text));
         }
         units.push(unit);
     }
     units.extend(blueprint.virtual_ip_of(host).map(|_| "redoubt-vip-agent".into()));
     units.extend(blueprint.sentinels.as_ref().map(|_| "redoubt-sentinel".into()));
+    if let Some(url) = archive::url_in(&folder.hosts[&host.name]) {
+        commands.extend(
+            archive::folder_of(&url).map(|dir| format!("sudo install -d -o redoubt {}", shell_word(dir))),
+        );
+        commands.extend(archive::drop_in(&url).map(|text| write_drop_in(archive::UNIT, "store", &text)));
+        units.push(archive::UNIT.into());
+    }
     commands.push(format!("sudo systemctl enable --now {}", units.join(" ")));
     commands
 }

@@ -1,0 +1,87 @@
+//! The archivers' services. They are no members, so they come after all other steps, and a store that fails holds none up.
+
+use redoubt_admin::{Result, error};
+
+use super::Run;
+use super::plan::{Machine, Site, Step};
+use crate::folder::archive;
+use crate::folder::files::{self, ARCHIVE};
+
+impl Site {
+    fn archive_of(&self, machine: &Machine) -> Option<String> {
+        if self.goes_back() { None } else { archive::url_in(self.wanted(machine)) }
+    }
+
+    /// The steps for the archivers that do not run as the folder says.
+    pub fn archivers(&self) -> impl Iterator<Item = Step<'_>> {
+        self.machines.iter().filter_map(|machine| {
+            let facts = &machine.facts;
+            let Some(url) = self.archive_of(machine) else {
+                return (!facts.archive_drop_in.is_empty()).then_some(Step::StopArchiver(machine));
+            };
+            let is_current = facts.has_current_archiver && !self.lacks_packages(machine);
+            let has_files = has_drop_in(machine, &url) && !self.differing(machine).contains(&ARCHIVE);
+            (!is_current || !has_files).then_some(Step::StartArchiver(machine, url))
+        })
+    }
+
+    /// Objections to files that would take the secret of an archive from a host, which may have its last copy.
+    pub fn lost_archive_secrets(&self) -> impl Iterator<Item = String> {
+        self.machines.iter().filter_map(|machine| {
+            let (old, new) = (machine.facts.settings(ARCHIVE), files::settings(self.wanted(machine), ARCHIVE));
+            let is_used = new.value("url").is_some_and(|url| has_drop_in(machine, &url));
+            (is_used && old.has("secret") && old.value("secret") != new.value("secret")).then(|| {
+                format!(
+                    "{} has another secret in {ARCHIVE}, without which its archive cannot be read. Copy that line into the \
+                     folder. A new secret needs a new URL.",
+                    machine.host
+                )
+            })
+        })
+    }
+}
+
+/// Whether an archiver of this host has found the archive at this URL.
+fn has_drop_in(machine: &Machine, url: &str) -> bool {
+    archive::drop_in(url).is_ok_and(|text| text.trim() == machine.facts.archive_drop_in)
+}
+
+impl Run<'_> {
+    /// Only one host creates the archive, and only once. So a folder that is not shared, or not mounted, is noticed.
+    pub fn start_archiver(&self, machine: &Machine, url: &str) -> Result {
+        let machines = &self.site.machines;
+        let drop_in =
+            archive::drop_in(url).map_err(|why| error!("The `url` in {ARCHIVE} cannot be used: {why}."))?;
+        let first = machines.iter().find(|it| self.site.archive_of(it).is_some());
+        let creates = first.is_some_and(|it| it.host == machine.host)
+            && !machines.iter().any(|it| has_drop_in(it, url));
+        let action =
+            ["start_archiver", if creates { "yes" } else { "no" }, archive::folder_of(url).unwrap_or("")];
+        self.ssh.run(&machine.host.name, &action, &[drop_in.as_bytes()]).map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::verbs::hosts::deploy::tests::site;
+
+    #[test]
+    fn archivers_start_once_stop_for_an_older_release_and_keep_their_secret() {
+        let mut site = site("sentinel --archive /mnt/a --witness 10.0.0.3");
+        assert!(matches!(
+            site.plan(None)[..],
+            [Step::Join, Step::StartArchiver(..), Step::StartArchiver(..)]
+        ));
+        for Machine { facts, .. } in &mut site.machines[..2] {
+            facts.archive_drop_in = archive::drop_in("/mnt/a").unwrap().trim().into();
+            facts.has_current_archiver = true;
+        }
+        assert_eq!((site.archivers().count(), site.lost_archive_secrets().count()), (0, 0));
+        site.machines[0].facts.version = "0.3.0".into();
+        site.fit_files_to_programs().unwrap();
+        assert!(matches!(Vec::from_iter(site.archivers())[..], [Step::StopArchiver(_)]));
+        files::edit(&mut site.machines[1].facts.files, ARCHIVE, |file| file.update("secret", "earlier"));
+        assert_eq!(site.lost_archive_secrets().count(), 1);
+    }
+}
