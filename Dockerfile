@@ -3,7 +3,7 @@
 #     docker build -t redoubt .
 #     docker build -t redoubt --build-context programs=target/dist .    # with the programs that `make` has built
 
-# The base needs a C library that is no older than the builder's, and redis-cli or else apt-get.
+# The base needs a C library that is no older than the builder's, and redis-cli and ca-certificates or else apt-get.
 ARG BASE=docker.io/library/debian:bookworm-slim
 ARG BUILDER=docker.io/library/rust:1-bookworm
 
@@ -21,7 +21,7 @@ COPY --from=build /src/target/dist/redoubt-node /src/target/dist/redoubt-sentine
 
 FROM $BASE
 # The ids are fixed, since volumes outlive an image.
-RUN { command -v redis-cli || { apt-get update && apt-get install -y --no-install-recommends redis-tools; }; } \
+RUN { command -v redis-cli || { apt-get update && apt-get install -y --no-install-recommends ca-certificates redis-tools; }; } \
     && rm -rf /var/lib/apt/lists/* \
     && groupadd --gid 999 redoubt && useradd --system --uid 999 --gid redoubt redoubt \
     && install -d -o redoubt -g redoubt /data /etc/redoubt /run/redoubt

@@ -3,10 +3,10 @@
 use chrono::{DateTime, Days, FixedOffset, Local, NaiveDate, NaiveDateTime, NaiveTime, TimeZone};
 use redoubt_admin::Result;
 
-/// Reads an age, or a time with or without a date and a zone, as Unix time in ms.
+/// Reads an age, Unix seconds after `@`, or a time with or without a date and a zone, as Unix time in ms.
 pub fn parse(text: &str) -> Result<u64> {
     before(text.trim(), &Local::now()).map(|ms| ms.max(0) as u64).ok_or_else(|| {
-        "write an age (90s, 30m, 2h, 7d), or a time that exists here (03:00, 2026-12-24, \"2026-12-24 03:00\"), with UTC or +01:00 for another zone".into()
+        "write an age (90s, 30m, 2h, 7d), Unix time (@1766077200), or a time that exists here (03:00, 2026-12-24, \"2026-12-24 03:00\"), with UTC or +01:00 for another zone".into()
     })
 }
 
@@ -43,6 +43,9 @@ fn before<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Option<i64> {
     if let Some(age_ms) = age(text) {
         return Some(now.timestamp_millis() - age_ms as i64);
     }
+    if let Some(unix_secs) = text.strip_prefix('@') {
+        return Some(i64::from(unix_secs.parse::<u32>().ok()?) * 1000);
+    }
     if let Some((time, zone)) = without_zone(text) {
         return before(time, &now.with_timezone(&zone));
     }
@@ -75,6 +78,7 @@ mod tests {
             ("03:00 UTC", "2026-12-26T04:00:00+01:00"),
             ("2026-12-24 03:00 -05", "2026-12-24T09:00:00+01:00"),
             (super::text(1250).as_str(), "1970-01-01T00:00:01.25Z"),
+            ("@60", "1970-01-01T00:01:00Z"),
             ("2d", "2026-12-24T09:30:00+01:00"),
             ("03:00", "2026-12-26T03:00:00+01:00"),
             ("23:15:10", "2026-12-25T23:15:10+01:00"),

@@ -121,6 +121,8 @@ enum BenchVerb {
     /// All systems run the files of `redoubtctl init` under Sentinels, and take turns. The others also get
     /// `repl-diskless-load on-empty-db`. A replica is copied and restarted, and the master rewrites its append-only file.
     Size(cli::bench_size::SizeArgs),
+    /// What an archive costs a master, how much memory its archiver takes, and how long a moment takes to rebuild.
+    Archive(cli::bench_archive::ArchiveArgs),
     /// How long slots take to move between two masters of a cluster, and what clients notice.
     Reshard(cli::bench_reshard::ReshardArgs),
     /// How long a client that knows a virtual address cannot write when the master's host fails, and for how long two
@@ -158,7 +160,7 @@ impl Verb {
             Verb::Bench(BenchVerb::Clients(_)) => Some("the libraries in `bench clients` connect without it"),
             Verb::Bench(BenchVerb::Watch(_)) => Some("the masters that `bench watch` plays do not encrypt"),
             Verb::Bench(BenchVerb::Move(_)) => Some("`bench move` gives redoubtctl no certificates"),
-            Verb::Bench(BenchVerb::Throughput(_) | BenchVerb::Size(_)) => {
+            Verb::Bench(BenchVerb::Throughput(_) | BenchVerb::Size(_) | BenchVerb::Archive(_)) => {
                 Some("the files of `redoubtctl init` have TLS already")
             }
             Verb::Bench(BenchVerb::Speed(args)) if args.floor => Some("the loop of --floor does not encrypt"),
@@ -283,6 +285,7 @@ async fn dispatch(verb: Verb) -> Result<()> {
         Verb::Bench(BenchVerb::Restarts(args)) => cli::bench_restarts::run(args).await,
         Verb::Bench(BenchVerb::Insync(args)) => cli::bench_insync::run(args).await,
         Verb::Bench(BenchVerb::Throughput(args)) => cli::bench_throughput::run(args).await,
+        Verb::Bench(BenchVerb::Archive(args)) => cli::bench_archive::run(args).await,
         Verb::Bench(BenchVerb::Size(args)) => cli::bench_size::run(args).await,
         Verb::Compare(args) => cli::compare::run(args).await,
         Verb::RunRound => redoubt_lab::compare::round::run().await,

@@ -13,7 +13,7 @@ use crate::compare::round::Order;
 use crate::compare::scenario::Scenario;
 use crate::compare::stage::Stage;
 use crate::deployment::MASTER_NAME;
-use crate::error::{LabError, Result};
+use crate::error::Result;
 use crate::logins::{Login, User};
 use crate::process::Process;
 use crate::scratch::Scratch;
@@ -36,9 +36,7 @@ pub struct Extras {
 /// dropped.
 pub async fn up(mut scenario: Scenario, system: System, scratch: Scratch, extras: Extras) -> Result<()> {
     println!("{}", starting(&scenario));
-    if extras.archive {
-        scenario.init_options.push("--archive /archive".into());
-    }
+    scenario.node_config.extend(extras.archive.then(|| "repl-stamps yes".into()));
     let (mode, is_from_init) = (scenario.modes[0], scenario.init);
     let stage = Stage::start(&Order::here(scenario, system, mode), scratch.path()).await?;
     let application = Application::of(&stage.nodes()[0], &scratch.path().join(OUTPUT).join("application"));
@@ -65,7 +63,12 @@ pub async fn up(mut scenario: Scenario, system: System, scratch: Scratch, extras
     if let Some(delay) = extras.restart_after {
         println!("A server that you kill starts again after {delay:?}.");
     }
-    let archiver = if extras.archive { Some(start_archiver(&stage, scratch.path()).await?) } else { None };
+    let archiver = if extras.archive {
+        println!("Undo a FLUSHALL, with the command that this prints:\n  redoubtctl archive log FLUSHALL");
+        Some(stage.start_archiver(&ctl_built(None)?, &scratch.path().join("archive")).await?)
+    } else {
+        None
+    };
     let console = if extras.console { Some(start_console(&stage, scratch.path()).await?) } else { None };
     let mut ended = HashMap::new();
     let tend = async |(stage, _): &mut (Stage, [Option<Process>; 2])| {
@@ -78,39 +81,10 @@ pub async fn up(mut scenario: Scenario, system: System, scratch: Scratch, extras
         .await
 }
 
-fn start_ctl(stage: &Stage, verb: &str, folder: &Path, log: &Path) -> Result<Process> {
-    // The user's own address and passwords would override those in the deployment's file.
-    let unset = ["REDOUBTCTL_ADDRESS", "REDISCLI_AUTH", "REDOUBTCTL_SENTINEL_AUTH"];
-    let mut words = Vec::from_iter(unset.map(|name| format!("-u{name}")));
-    let [ctl, file] = [ctl_built(None)?, stage.ctl_file()].map(|path| path.display().to_string());
-    words.extend([ctl, "--config".into(), file].into_iter().chain(verb.split(' ').map(String::from)));
-    Process::spawn(Path::new("/usr/bin/env"), &words, None, folder, log)
-}
-
-/// Starts one archiver for all hosts, with a folder beside theirs, and waits until it has each master's snapshot.
-async fn start_archiver(stage: &Stage, folder: &Path) -> Result<Process> {
-    let (file, log) = (stage.ctl_file().with_file_name("archive.conf"), folder.join("archiver.log"));
-    let text = std::fs::read_to_string(&file).map_err(LabError::file("read", &file))?;
-    let kept =
-        text.split_inclusive('\n').filter(|line| !line.starts_with("host ") && !line.starts_with("url "));
-    let url = redoubt_wire::quoting::quote(folder.join("archive").as_os_str().as_encoded_bytes());
-    std::fs::write(&file, format!("{}url {url}\n", String::from_iter(kept)))
-        .map_err(LabError::file("write", &file))?;
-    start_ctl(stage, "archive create", folder, &log)?.ended(LIMIT).await?;
-    let archiver = start_ctl(stage, "archive run", folder, &log)?;
-    let has_begun = async || {
-        let said = std::fs::read_to_string(&log).unwrap_or_default();
-        if said.matches("is archived").count() >= stage.masters.len() { Ok(()) } else { Err(said) }
-    };
-    wait::calmly_until("the archive has begun", LIMIT, has_begun).await?;
-    println!("Undo a FLUSHALL, with the command that this prints:\n  redoubtctl archive log FLUSHALL");
-    Ok(archiver)
-}
-
 /// Starts `redoubtctl console`, and prints its address.
 async fn start_console(stage: &Stage, folder: &Path) -> Result<Process> {
     let log = folder.join("console.log");
-    let console = start_ctl(stage, "console", folder, &log)?;
+    let console = stage.start_ctl(&ctl_built(None)?, "console", &log)?;
     let url = wait::calmly_until("`redoubtctl console` prints its address", LIMIT, async || {
         let said = std::fs::read_to_string(&log).unwrap_or_default();
         let url = said.split_whitespace().find(|word| word.starts_with("http://")).map(String::from);

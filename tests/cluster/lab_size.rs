@@ -58,6 +58,15 @@ fn with_redis_server_the_work_that_grows_with_the_data_is_measured_beside_a_peer
     assert!(times.all(|sample| sample["ms"].as_f64() > Some(0.0)), "{samples:?}");
 }
 
+#[test]
+fn the_costs_of_an_archive_are_measured() {
+    let scratch = crate::scratch();
+    scratch.subdir("run").unwrap();
+    let line = "bench archive --keys 2000 --duration-ms 100 --rounds 1 --json run/results.json";
+    let [samples]: [[Value; 5]; 1] = results(&scratch, line);
+    assert!(samples.iter().all(|sample| sample["with_archive"].as_f64() > Some(0.0)), "{samples:?}");
+}
+
 /// Repeats a fault of masters on the deployments of `init` in both modes, under writes and with keys that expire. No
 /// append-only file grows enough to be rewritten, and no backlog runs out.
 fn failovers_cost_no_copy(action: &str) {

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 
 use crate::{CHART, SCRIPT, must, output, root, scratch, script};
 
-const ALL_PARTS: &str =
-    "networkPolicy.enabled=true,backup.claim=b,monitoring.podMonitor=true,monitoring.alerts=true";
+const ALL_PARTS: &str = "networkPolicy.enabled=true,backup.claim=b,monitoring.podMonitor=true,monitoring.alerts=true,\
+    archive.url=/archive,archive.claim=a,archive.existingSecret=s";
 
 fn render(values: &str) -> Result<String, String> {
     script(&format!("tool helm template redoubt {CHART} --set {values}"))
@@ -89,7 +89,11 @@ fn essence(text: &str) -> BTreeSet<String> {
 fn with_helm_the_members_have_every_setting_that_init_writes() {
     for (mode, options, values) in [
         ("sentinel", "--memory 1gb", "maxmemoryMb=614"),
-        ("cluster", "--memory 32gb", "maxmemoryMb=9830"),
+        (
+            "cluster",
+            "--memory 32gb --archive /mnt/a",
+            "maxmemoryMb=9830,archive.url=s3://b?region=r,archive.existingSecret=s",
+        ),
         (
             "sentinel",
             "--memory 1gb --cache --simple-login",
@@ -170,6 +174,9 @@ fn with_helm_wrong_values_are_refused_by_name() {
         ("tls.caBundle.secret=b", "needs `tls.existingSecret`"),
         ("tls.existingSecret=t,tls.caBundle.key=k", "Name either"),
         ("maxmemoryMb=16384,resources.node.limits.memory=32Gi", "best to 64Gi"),
+        ("archive.url=/archive", "needs `archive.existingSecret`"),
+        ("archive.url=/archive,archive.existingSecret=s", "Name an `archive.claim`"),
+        ("archive.claim=c", "without `archive.url`"),
         ("storage.size=0.5G", "cannot hold"),
         ("mode=cluster,cache=true,shards=2", "needs three"),
         ("auth.users.default.keys={k},auth.users.default.rules=+get", "of its own"),

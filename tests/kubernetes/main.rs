@@ -23,6 +23,7 @@ macro_rules! in_both_modes {
 }
 
 mod applications;
+mod archive;
 mod chart;
 mod drills;
 mod faults;

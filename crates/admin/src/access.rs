@@ -192,7 +192,8 @@ fn file_in(folder: &Path) -> Result<PathBuf> {
     })
 }
 
-fn password_in(file: &Path) -> Result<String> {
+/// Reads a file that holds one line, with a password or another secret.
+pub fn password_in(file: &Path) -> Result<String> {
     let text = redoubt_wire::input::read_text(file)
         .map_err(|why| error!("Cannot read {}: {why}", file.display()))?;
     match Vec::from_iter(redoubt_wire::input::password_text(&text, file).lines())[..] {

@@ -131,9 +131,13 @@ impl Catalog {
 
     /// Whether this is a bridge whose former master went on until the moment, with writes that the bridge may lack.
     fn bypasses(&self, segment: &Segment, moment_ms: u64) -> bool {
-        let later = &self.segments[self.segments.partition_point(|other| other.to <= segment.from)..];
-        let mut of_former = later.iter().take_while(|other| other.to.history == segment.from.history);
-        segment.is_bridge() && of_former.any(|other| other.to_ms >= moment_ms)
+        self.lost_branch(segment).is_some_and(|last| last.to_ms >= moment_ms)
+    }
+
+    /// The last segment of a bridge's former master, if that went on beyond the bridge's start.
+    pub(crate) fn lost_branch(&self, bridge: &Segment) -> Option<&Segment> {
+        let end = self.segments.partition_point(|other| other.to.history <= bridge.from.history);
+        self.segments[..end].last().filter(|last| bridge.is_bridge() && last.to > bridge.from)
     }
 
     /// The segments through which a point can be restored, the one that ends first before the others.

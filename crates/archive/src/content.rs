@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use redoubt_replication::refill::is_stand_in;
 use redoubt_replication::stamps::{Note, Stamp, parse_slots};
 use redoubt_wire::resp::request::{Limits, Parsed, RequestParser};
 use redoubt_wire::slot_set::{SlotSet, ranges_text};
+use redoubt_wire::slots::SLOT_COUNT;
 
 use crate::name::{Name, Point, Segment};
 use crate::{Error, Result};
@@ -59,6 +61,10 @@ impl Context {
     pub(crate) fn follow(&mut self, args: &[&[u8]]) -> Option<Stamp> {
         if let ([_, db], true) = (args, is_any(args, &["select"])) {
             self.db = str::from_utf8(db).ok()?.parse().ok()?;
+        }
+        // In a cluster, a note of other slots may be among the commands that a stand-in replaces.
+        if is_stand_in(args) && self.slots.len() < usize::from(SLOT_COUNT) {
+            self.slots = Arc::default();
         }
         match Note::parse(args)? {
             Note::Slots(slots) => self.slots = slots.into(),

@@ -17,6 +17,8 @@ use crate::{Archive, Result};
 
 /// A client empties a cluster with one command to each shard. Those within this time count as one mistake.
 const FLUSH_MS: u64 = 10_000;
+/// Stamps pause for a failover. After a longer pause, the writes before it may be those of a master without `repl-stamps`.
+const PAUSE_MS: u64 = 15_000;
 const FLUSHES: [&str; 2] = ["flushall", "flushdb"];
 
 /// One shard at a cut.
@@ -48,7 +50,9 @@ pub struct Cut {
 pub enum Refusal {
     /// No unit that can be restored begins at this position.
     NoPosition(Point),
-    /// At this moment, so many slots have no owner.
+    /// The time of this position is not known, and other shards would have to be cut at that time.
+    Undated(Point),
+    /// At this moment, so many slots have no owner, or are changing hands.
     Unowned(u64, usize),
     /// At this moment, these two own the same slots.
     Disputed(u64, [Point; 2]),
@@ -81,6 +85,11 @@ impl Part {
     }
 }
 
+/// The number of slots that none of the parts has.
+fn unowned(parts: &[Part]) -> usize {
+    parts.iter().fold(SlotSet::full(), |rest, part| rest.without(&part.slots)).len()
+}
+
 impl Listed<'_> {
     /// The cut at a moment.
     pub fn at(&self, moment_ms: u64) -> Result<Outcome> {
@@ -96,17 +105,28 @@ impl Listed<'_> {
                 None => return Ok(Err(Refusal::NoPosition(*position))),
             }
         }
-        let flush_ms = parts.iter().find(|part| part.precedes_flush).map(|part| part.time_ms);
-        if let Some(flush_ms) = flush_ms {
-            for flush in self.flushes_around(flush_ms)? {
-                if !parts.iter().any(|part| part.overlaps(&flush)) {
-                    parts.push(flush);
+        if unowned(&parts) > 0 {
+            for part in &parts {
+                if self.is_undated(part)? {
+                    return Ok(Err(Refusal::Undated(part.point)));
+                }
+            }
+        }
+        let flush = parts.iter().find(|part| part.precedes_flush).cloned();
+        if let Some(chosen) = &flush {
+            // A client may have repeated the round, so the first flush of one shard goes with the first of each other.
+            let all = self.flushes_around(chosen.time_ms)?;
+            let rank =
+                all.iter().filter(|it| it.overlaps(chosen) && it.point.offset < chosen.point.offset).count();
+            for other in &all {
+                if !parts.iter().any(|part| part.overlaps(other)) {
+                    parts.extend(all.iter().filter(|it| it.overlaps(other)).take(rank + 1).last().cloned());
                 }
             }
         }
         // The writes of the same tick on other shards may belong to the mistake, unless all its commands are known.
         let tick = parts.iter().map(|part| part.time_ms / TICK_MS).min().unwrap_or(0);
-        self.complete((tick + u64::from(flush_ms.is_some())) * TICK_MS, parts)
+        self.complete((tick + u64::from(flush.is_some())) * TICK_MS, parts)
     }
 
     /// A cut at this moment or before it: at the end of a span, or else found in ever longer steps back.
@@ -166,10 +186,14 @@ impl Listed<'_> {
         parts.dedup_by_key(|part| part.point);
         for (at, part) in parts.iter().enumerate() {
             if let Some(other) = parts[..at].iter().find(|other| other.overlaps(part)) {
-                return Ok(Err(Refusal::Disputed(moment_ms, [other.point, part.point])));
+                return Ok(Err(if other.slots == part.slots {
+                    Refusal::Disputed(moment_ms, [other.point, part.point])
+                } else {
+                    Refusal::Unowned(moment_ms, other.slots.common(&part.slots).len())
+                }));
             }
         }
-        match parts.iter().fold(SlotSet::full(), |rest, part| rest.without(&part.slots)).len() {
+        match unowned(&parts) {
             0 => Ok(Ok(Cut { moment_ms, parts })),
             count => Ok(Err(Refusal::Unowned(moment_ms, count))),
         }
@@ -178,17 +202,37 @@ impl Listed<'_> {
     /// The first stamp at or after the moment, from the offset `first` on. A restarted node passes on writes without their
     /// stamps. Those may be later than the moment, so the stamp after them answers only for its own time.
     fn part_at(&self, segment: &Segment, first: u64, moment_ms: u64) -> Result<Option<Part>> {
-        let (mut found, mut lacks_stamps, mut has_undated_writes) = (None, false, false);
+        let (mut found, mut last_ms, mut has_writes) = (None, segment.from_ms, false);
+        let (mut lacks_stamps, mut has_undated_writes) = (false, false);
         self.archive.content(segment)?.visit(|step| match step.stamp {
             _ if found.is_some() => {}
-            Some(stamp) if stamp.time_ms >= moment_ms && step.end >= first => found = Part::at_stamp(step),
-            Some(_) => (lacks_stamps, has_undated_writes) = (false, false),
+            Some(stamp) if stamp.time_ms >= moment_ms && step.end >= first => {
+                has_undated_writes |= has_writes && stamp.time_ms.abs_diff(last_ms) > PAUSE_MS;
+                found = Part::at_stamp(step);
+            }
+            Some(stamp) => {
+                (last_ms, has_writes) = (stamp.time_ms, false);
+                (lacks_stamps, has_undated_writes) = (false, false);
+            }
             None => {
                 lacks_stamps |= is_stand_in(step.args);
+                has_writes |= is_change(step.args);
                 has_undated_writes |= lacks_stamps && is_change(step.args);
             }
         })?;
         Ok(found.filter(|part| !has_undated_writes || part.time_ms == moment_ms))
+    }
+
+    /// Whether a place lies between two stamps that are far apart.
+    fn is_undated(&self, part: &Part) -> Result<bool> {
+        let Some(segment) = self.catalog.segment_at(part.point) else { return Ok(true) };
+        let mut next = None;
+        self.archive.content(segment)?.visit(|step| {
+            if step.end >= part.point.offset {
+                next = next.or(step.stamp);
+            }
+        })?;
+        Ok(next.is_some_and(|stamp| stamp.time_ms.abs_diff(part.time_ms) > PAUSE_MS))
     }
 
     fn part_before(&self, position: Point) -> Result<Option<Part>> {
@@ -210,7 +254,7 @@ impl Listed<'_> {
         Ok(is_between_units.then_some(part))
     }
 
-    /// The places before the flushes of about this time, the nearest first.
+    /// The places before the flushes of about this time, the earliest first.
     fn flushes_around(&self, time_ms: u64) -> Result<Vec<Part>> {
         let is_near = |it: &&Segment| it.from_ms <= time_ms + FLUSH_MS && time_ms <= it.to_ms + FLUSH_MS;
         let mut flushes = Vec::new();
@@ -222,7 +266,8 @@ impl Listed<'_> {
             })?;
         }
         flushes.retain(|part| self.catalog.span_of(part.point).is_some());
-        flushes.sort_by_key(|part| (part.time_ms.abs_diff(time_ms), part.point));
+        flushes.sort_by_key(|part| (part.time_ms, part.point));
+        flushes.dedup();
         Ok(flushes)
     }
 }

@@ -16,7 +16,7 @@ pub use redoubt_replication::stamps::History;
 /// The start of the names of all bases.
 pub const BASES: &str = "bases/";
 /// Stamps that are further apart than this do not vouch for the time between them, since a clock may have jumped.
-pub(crate) const LEAP_MS: u64 = 600_000;
+pub(crate) const LEAP_MS: u64 = 120_000;
 
 /// A place in a replication history. Operators know it as a *position*.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -4,10 +4,11 @@
 //!
 //! - the time of `keep`, and up to a day before it, from which a restore may still be reading;
 //! - whatever the clocks say, each slot's last state, and its way there from the third newest base;
-//! - the last state in which the deployment had keys.
+//! - the last state in which the deployment had keys;
+//! - the last state before a gap, until that time has passed since the gap and three bases follow it. After the loss of all
+//!   hosts, this is the state that the operator is about to restore.
 
 use std::collections::HashSet;
-use std::ops::RangeInclusive;
 
 use redoubt_wire::slot_set::SlotSet;
 
@@ -21,25 +22,33 @@ const DAY_MS: u64 = 24 * HOUR_MS;
 const LEAST_BASES: usize = 3;
 
 impl Listed<'_> {
-    /// The objects that may go, in the order in which they have to. `own` is the end of the caller's own shard.
-    pub fn surplus(&self, own: Point, now_ms: u64, keep_ms: u64) -> Result<Vec<Name>> {
+    /// The objects that may go, in the order in which they have to. `own` is the end of the caller's own shard, if it has one.
+    pub fn surplus(&self, own: Option<Point>, now_ms: u64, keep_ms: u64) -> Result<Vec<Name>> {
         let (catalog, ends) = (&self.catalog, self.last_of_each_slot()?);
         let horizon_ms = now_ms.saturating_sub(keep_ms + keep_ms.min(DAY_MS));
-        // A shard's state is of use only with those of the others, which end a little sooner or later.
-        let around =
-            |time_ms: u64| time_ms.saturating_sub(keep_ms.min(HOUR_MS))..=time_ms + keep_ms.min(HOUR_MS);
         let with_keys = catalog.segments.iter().filter(|it| it.keys > 0 && catalog.span_of(it.to).is_some());
-        let last_times = ends.iter().chain(with_keys.max_by_key(|it| it.to_ms)).map(|it| around(it.to_ms));
-        let times: Vec<RangeInclusive<u64>> = last_times.chain([horizon_ms..=u64::MAX]).collect();
-        let is_wanted = |from_ms: u64, to_ms| {
-            times.iter().any(|it| from_ms.min(to_ms) <= *it.end() && *it.start() <= to_ms)
-        };
-
+        let mut states =
+            Vec::from_iter(ends.iter().chain(with_keys.max_by_key(|it| it.to_ms)).map(|it| it.to_ms));
+        let mut young = Vec::from_iter(catalog.spans.iter().filter(|span| span.from_ms >= horizon_ms));
         let mut needed = Needed::default();
-        for end in ends.iter().map(|segment| segment.to).chain([own]) {
+        for end in ends.iter().map(|segment| segment.to).chain(own) {
             let paths = std::iter::successors(catalog.path_to(end), |path| catalog.path_before(&path.base));
-            paths.take(LEAST_BASES).for_each(|path| needed.add(&path));
+            let paths = Vec::from_iter(paths.take(LEAST_BASES));
+            paths.iter().for_each(|path| needed.add(path));
+            if paths.len() < LEAST_BASES {
+                young.extend(catalog.span_of(end));
+            }
         }
+        for span in young {
+            states.extend(self.gap_before(span)?);
+        }
+        // A shard's state is of use only with those of the others, which end a little sooner or later.
+        let margin_ms = keep_ms.min(HOUR_MS);
+        let is_wanted = |from_ms: u64, to_ms| {
+            let is_near =
+                |state_ms: &u64| from_ms.min(to_ms) <= state_ms + margin_ms && *state_ms <= to_ms + margin_ms;
+            to_ms >= horizon_ms || states.iter().any(is_near)
+        };
         // The later segments of a history come first, since the way to them settles the earlier ones.
         for segment in catalog.segments.iter().rev().filter(|it| is_wanted(it.from_ms, it.to_ms)) {
             if !needed.linked.contains(&segment.tag) {
@@ -48,6 +57,9 @@ impl Listed<'_> {
             needed.tags.insert(segment.tag);
             needed.tags.extend(catalog.bases_in(segment, segment.to.offset).iter().map(|base| base.tag));
         }
+        // Without the end of a lost branch, a bridge would answer for the moments of that branch. The bridge goes first.
+        let bridges = catalog.segments.iter().filter(|it| it.is_bridge());
+        needed.tags.extend(bridges.filter_map(|bridge| Some(catalog.lost_branch(bridge)?.tag)));
         let bases = catalog.bases.iter().map(|base| Name::Base(*base));
         let segments = catalog.segments.iter().map(|segment| Name::Segment(*segment));
         let pieces = catalog.pieces.iter().map(|(tag, index)| Name::Piece(*tag, *index));

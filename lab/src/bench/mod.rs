@@ -1,6 +1,7 @@
 //! Measurements that repeat: failover, resharding, a virtual address, watching many masters, speed, memory, pauses, saves,
 //! TLS; each against peers in the same run.
 
+pub mod archive;
 pub mod bare_loop;
 pub mod clients;
 pub mod failover;

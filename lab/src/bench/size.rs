@@ -4,7 +4,6 @@
 //! from the socket, which is their fastest way. A rewrite and a backup run beside a load of a fixed rate, and latencies
 //! count from when a request was due.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
@@ -91,16 +90,17 @@ impl Loaded {
         let (synchronisation, restart) = (self.synchronise(keys).await?, self.restart(keys).await?);
         let (rewrite, in_rewrite) = self.under_load(Loaded::rewrite).await?;
         let folder = self.stage.ctl_file().with_file_name("backups");
-        let (backup, in_backup) = self.under_load(async |own| own.back_up(&folder).await).await?;
+        let (backup, in_backup) =
+            self.under_load(async |own| own.ctl(&["backup", &folder.to_string_lossy()]).await).await?;
         std::fs::remove_dir_all(&folder).map_err(LabError::file("remove", &folder))?;
         Ok([synchronisation, restart, rewrite, in_rewrite, backup, in_backup])
     }
 
-    fn master(&self) -> &Server {
+    pub(super) fn master(&self) -> &Server {
         &self.stage.nodes()[self.stage.masters[0]]
     }
 
-    fn replica(&mut self) -> &mut Server {
+    pub(super) fn replica(&mut self) -> &mut Server {
         let seat = usize::from(self.stage.masters[0] == 0);
         self.stage.servers_mut().nth(seat).expect("a master has a replica").1
     }
@@ -125,7 +125,7 @@ impl Loaded {
     }
 
     /// The time from the start of a replica's process until it has loaded its files.
-    async fn restart(&mut self, keys: u64) -> Result<f64> {
+    pub(super) async fn restart(&mut self, keys: u64) -> Result<f64> {
         let replica = self.replica();
         replica.terminate().await?;
         let start = Instant::now();
@@ -171,13 +171,14 @@ impl Loaded {
         wait::until("the rewrite has ended", LIMIT, has_ended).await
     }
 
-    async fn back_up(&self, folder: &Path) -> Result<()> {
-        let output = self.stage.ctl(&self.order.system, &["backup", &folder.to_string_lossy()]).await?;
+    /// Runs a verb of `redoubtctl` that has to succeed.
+    pub(super) async fn ctl(&self, words: &[&str]) -> Result<()> {
+        let output = self.stage.ctl(&self.order.system, words).await?;
         if output.status.success() {
             return Ok(());
         }
         let said = String::from_utf8_lossy(&output.stderr);
-        Err(LabError::Other(format!("`redoubtctl backup` has failed:\n{}", said.trim())))
+        Err(LabError::Other(format!("`redoubtctl {}` has failed:\n{}", words[0], said.trim())))
     }
 }
 

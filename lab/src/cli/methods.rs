@@ -39,6 +39,13 @@ const METHODS: &[(&str, &str)] = &[
          doubt\" were sent and got no clear answer. The \"pause\" of a restart is the longest wait for an acknowledgement.",
     ),
     (
+        "bench archive",
+        "The deployment of `redoubtctl init` gets SETs of 100 bytes, in turns without an archive and with a new one in a \
+         folder. The master's times leave out its daily snapshot, and it rewrites no append-only file meanwhile. \
+         `archive extract` then rebuilds the last moment and writes it to disk, and a replica restarts from the same snapshot \
+         and writes.",
+    ),
+    (
         "bench insync",
         "Clients send SET without pipelining, alternately to a master that waits for its replica and to one that does not.",
     ),

@@ -1,5 +1,6 @@
 //! One file for each verb: its arguments, and the function that runs it.
 
+pub mod bench_archive;
 pub mod bench_clients;
 pub mod bench_failover;
 pub mod bench_insync;

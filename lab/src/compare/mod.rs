@@ -24,6 +24,7 @@ pub mod round;
 pub(crate) mod runner;
 pub mod scenario;
 pub mod schedule;
+mod services;
 mod spelling;
 pub(crate) mod stage;
 mod system;

@@ -65,7 +65,7 @@ impl System {
     }
 
     /// The `redoubtctl` that writes the system's files: its own if it has one, since another version may write others.
-    pub(super) fn ctl(&self) -> Result<PathBuf> {
+    pub(crate) fn ctl(&self) -> Result<PathBuf> {
         let own = Some(self.node.with_file_name("redoubtctl")).filter(|ctl| self.is_ours() && ctl.is_file());
         match own.map_or_else(|| built("redoubtctl"), Ok)? {
             ctl if ctl.is_file() => Ok(ctl),

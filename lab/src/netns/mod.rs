@@ -47,7 +47,7 @@ pub const INTERFACE: &str = "eth0";
 /// Panics if the test fails in its namespaces, or if namespaces are not available; `tests/run --full` leaves such tests out by
 /// their names, which begin with `with_netns`.
 pub fn isolated(test: &str, body: impl FnOnce()) {
-    isolated_by(&["--map-root-user", "--net"], test, body);
+    isolated_by(&["--map-root-user", "--net", "--mount"], test, body);
 }
 
 /// Like `isolated`, for what root of a user namespace may not do, such as booting a systemd. Must be called as root.

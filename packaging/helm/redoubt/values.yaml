@@ -72,7 +72,7 @@ resources:
   companion:
     requests: {cpu: 50m, memory: 16Mi}
     limits: {memory: 128Mi}
-  # Hooks, backups and the test.
+  # Hooks, backups, the test and the archiver. A restore from the archive needs as much memory as a node.
   jobs:
     requests: {cpu: 200m, memory: 64Mi}
     limits: {memory: 1Gi}
@@ -102,7 +102,7 @@ podSecurityContext:
 terminationGracePeriodSeconds: 120
 clusterDomain: cluster.local
 
-# The pods of hooks, backups and the test.
+# The pods of hooks, backups, the test and the archiver.
 jobs:
   # These two add to the members', and override those of the same name.
   podLabels: {}
@@ -124,6 +124,16 @@ monitoring:
   alerts: false
   # The labels by which your Prometheus selects the two.
   labels: {}
+
+archive:
+  # Where every write is kept: s3://BUCKET/PREFIX?region=NAME, the same with ?endpoint=URL, or a folder below /archive.
+  url: ""
+  # A Secret of yours with the key `secret`, and for a bucket `credentials`. It is mounted at /etc/redoubt-archive.
+  existingSecret: ""
+  # The PersistentVolumeClaim that is mounted at /archive.
+  claim: ""
+  # Further lines for archive.conf, such as `keep 30d`.
+  config: ""
 
 backup:
   # A PersistentVolumeClaim of yours. Naming one turns backups on.

@@ -213,8 +213,11 @@ fn address_of(node: &Value) -> SocketAddr {
 
 /// A failover, a reshard, a FLUSHALL, and the loss of all hosts.
 pub async fn story(mode: Mode, lines: &str) {
-    let (mut it, ledger, mut random) =
-        (Archived::start(mode, lines).await, Ledger::default(), StdRng::seed_from_u64(0));
+    let (mut it, ledger, mut random) = (
+        Archived::start(mode, &format!("{lines}\ninterval 5s")).await,
+        Ledger::default(),
+        StdRng::seed_from_u64(0),
+    );
     let nodes = it.site.running();
     let faults = async {
         ledger.advances().await;
@@ -241,6 +244,8 @@ pub async fn story(mode: Mode, lines: &str) {
     let loss = async {
         ledger.advances().await;
         it.vault.reaches(now_ms()).await;
+        // The loss costs most just before the next upload.
+        tokio::time::sleep(Duration::from_secs(4)).await;
         for archiver in &mut it.archivers {
             archiver.kill().await.unwrap();
         }
@@ -260,30 +265,29 @@ pub async fn story(mode: Mode, lines: &str) {
 
 #[tokio::test]
 async fn under_sentinels_a_folder_undoes_a_flush_and_the_loss_of_all_hosts() {
-    story(Mode::Sentinel, "interval 5s").await;
+    story(Mode::Sentinel, "").await;
 }
 
 #[tokio::test]
 #[ignore = "each mode and each store has a test that always runs"]
 async fn in_a_cluster_a_folder_undoes_a_flush_and_the_loss_of_all_hosts() {
-    story(Mode::Cluster, "interval 5s").await;
+    story(Mode::Cluster, "").await;
 }
 
-async fn random_faults(mode: Mode) {
+pub async fn random_faults(mode: Mode, lines: &str) {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
     let (rounds, seed) = (
         number("REDOUBT_ARCHIVE_ROUNDS").unwrap_or(20),
         number("REDOUBT_ARCHIVE_SEED").unwrap_or_else(rand::random),
     );
     println!("{mode:?}: REDOUBT_ARCHIVE_SEED={seed}");
-    let (mut it, ledger) = (Archived::start(mode, "base-interval 15s").await, Ledger::default());
+    let (mut it, ledger) =
+        (Archived::start(mode, &format!("{lines}\ninterval 5s\nbase-interval 15s")).await, Ledger::default());
     let (nodes, mut random) = (it.site.running(), StdRng::seed_from_u64(seed));
     let faults = async {
         ledger.advances().await;
         let first_ms = moment().await;
         for _ in 0..rounds {
-            // A restart may cost the times of writes that are not archived yet, and a full synchronisation the writes.
-            it.vault.reaches(now_ms()).await;
             let (fault, at) = (random.random_range(0..6), random.random_range(0..3));
             println!("{mode:?}: fault {fault} at {}", to(now_ms()));
             match fault {
@@ -314,11 +318,11 @@ async fn random_faults(mode: Mode) {
 #[tokio::test]
 #[ignore = "takes minutes"]
 async fn under_sentinels_random_faults_leave_true_moments() {
-    random_faults(Mode::Sentinel).await;
+    random_faults(Mode::Sentinel, "").await;
 }
 
 #[tokio::test]
 #[ignore = "takes minutes"]
 async fn in_a_cluster_random_faults_leave_true_moments() {
-    random_faults(Mode::Cluster).await;
+    random_faults(Mode::Cluster, "").await;
 }

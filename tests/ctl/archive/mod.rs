@@ -92,6 +92,10 @@ impl Vault {
         command.stdout(log()).stderr(log()).spawn().unwrap()
     }
 
+    fn log(&self) -> String {
+        fs::read_to_string(self.path("archivers.log")).unwrap()
+    }
+
     fn archiver(&self) -> Child {
         self.start(&mut self.command("archive run"))
     }

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use redoubt_lab::compare::results::Mode;
 use redoubt_lab::netns::isolated;
@@ -12,7 +13,7 @@ use redoubt_net::tls::authority::Authority;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::deployments::story;
+use super::deployments::{random_faults, story};
 use super::{LIMIT, Vault, to};
 use crate::scratch;
 
@@ -39,7 +40,9 @@ fn with_server(test: &str, body: impl AsyncFnOnce(&str)) {
         server.args(["--mount", "sh", "-c", SERVER]).arg(weed).current_dir(folder).kill_on_drop(true);
         server.env("AWS_ACCESS_KEY_ID", "made-up-id").env("AWS_SECRET_ACCESS_KEY", "made-up-key");
         let _server = server.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap();
-        wait::calmly_until("the bucket is made", LIMIT, async || make_bucket().await).await.unwrap();
+        wait::calmly_until("the bucket is made", LIMIT, async || in_the_bucket("POST", "").await)
+            .await
+            .unwrap();
         body(&format!(
             "url s3://bucket/a/b?endpoint=https://127.0.0.1:9443\ncacert \"{}/ca.crt\"\n{KEYS}",
             folder.display()
@@ -51,48 +54,77 @@ fn with_server(test: &str, body: impl AsyncFnOnce(&str)) {
     });
 }
 
-/// A bucket is a folder of the server's file service.
-async fn make_bucket() -> std::io::Result<()> {
+/// Sends a request without content to the server's file service, in which the bucket is a folder.
+async fn in_the_bucket(verb: &str, path: &str) -> std::io::Result<()> {
     let (mut link, mut reply) = (TcpStream::connect("127.0.0.1:8888").await?, String::new());
-    link.write_all(b"POST /buckets/bucket/ HTTP/1.0\r\nContent-Length: 0\r\n\r\n").await?;
+    link.write_all(format!("{verb} /buckets/bucket/{path} HTTP/1.0\r\nContent-Length: 0\r\n\r\n").as_bytes())
+        .await?;
     link.read_to_string(&mut reply).await?;
-    if reply.contains(" 201 ") { Ok(()) } else { Err(std::io::Error::other(reply)) }
+    if reply.starts_with("HTTP/1.0 20") { Ok(()) } else { Err(std::io::Error::other(reply)) }
 }
 
-/// Passes port 9001 on to the server, and returns all that clients have sent.
-async fn overhear() -> Arc<Mutex<String>> {
-    let (listener, heard) =
-        (TcpListener::bind("127.0.0.1:9001").await.unwrap(), Arc::<Mutex<String>>::default());
-    let shared = heard.clone();
-    tokio::spawn(async move {
+/// A relay from port 9001 to the server.
+#[derive(Default)]
+struct Relay {
+    /// All that clients have sent.
+    heard: String,
+    /// The requests with this verb get this status, or without one are held back.
+    fault: Option<(&'static str, Option<u16>)>,
+}
+
+impl Relay {
+    async fn start() -> Arc<Mutex<Relay>> {
+        let (listener, relay) =
+            (TcpListener::bind("127.0.0.1:9001").await.unwrap(), Arc::<Mutex<Relay>>::default());
+        let shared = relay.clone();
+        tokio::spawn(async move {
+            loop {
+                tokio::spawn(Relay::serve(shared.clone(), listener.accept().await.unwrap().0));
+            }
+        });
+        relay
+    }
+
+    async fn serve(relay: Arc<Mutex<Relay>>, mut client: TcpStream) -> std::io::Result<()> {
+        let mut server = TcpStream::connect("127.0.0.1:9000").await?;
         loop {
-            let (mut from_client, mut to_client) = listener.accept().await.unwrap().0.into_split();
-            let (mut from_server, mut to_server) =
-                TcpStream::connect("127.0.0.1:9000").await.unwrap().into_split();
-            let (heard, mut buffer) = (shared.clone(), vec![0; 1 << 16]);
-            tokio::spawn(async move { tokio::io::copy(&mut from_server, &mut to_client).await });
-            tokio::spawn(async move {
-                while let Ok(len @ 1..) = from_client.read(&mut buffer).await {
-                    heard.lock().unwrap().push_str(&String::from_utf8_lossy(&buffer[..len]));
-                    drop(to_server.write_all(&buffer[..len]).await);
+            let (mut request, mut reply) = (Vec::with_capacity(1 << 16), Vec::with_capacity(1 << 16));
+            let read = tokio::select! {
+                read = client.read_buf(&mut request) => read?,
+                read = server.read_buf(&mut reply) => read?,
+            };
+            if read == 0 {
+                return Ok(());
+            }
+            relay.lock().unwrap().heard.push_str(&String::from_utf8_lossy(&request));
+            let fault =
+                || relay.lock().unwrap().fault.filter(|(verb, _)| request.starts_with(verb.as_bytes()));
+            while let Some((_, status)) = fault() {
+                if let Some(status) = status {
+                    let refusal =
+                        format!("HTTP/1.1 {status} No\r\nConnection: close\r\nContent-Length: 0\r\n\r\n");
+                    client.write_all(refusal.as_bytes()).await?;
+                    return client.read_to_end(&mut reply).await.map(drop);
                 }
-            });
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+            server.write_all(&request).await?;
+            client.write_all(&reply).await?;
         }
-    });
-    heard
+    }
 }
 
-/// Uploads cause no listings, a key that is refused for a while costs nothing, and old objects are deleted.
+/// Uploads cause no listings, a store that is slow or full or refuses the key for a while costs nothing, and old objects go.
 async fn single_node() {
     let lines = |endpoint: &str| format!("url s3://bucket/single?endpoint={endpoint}\n{KEYS}");
-    let (direct, heard) = (lines("http://127.0.0.1:9000"), overhear().await);
+    let (direct, relay) = (lines("http://127.0.0.1:9000"), Relay::start().await);
     let vault = Vault::new(&direct).await;
     let overheard = lines("http://127.0.0.1:9001");
     vault.configure(&overheard);
     // Nothing listens at the proxy's port.
-    let _archiver = vault.start(vault.command("archive run").env("ALL_PROXY", "http://127.0.0.1:9002"));
+    let mut archiver = vault.start(vault.command("archive run").env("ALL_PROXY", "http://127.0.0.1:9002"));
     vault.has_begun().await;
-    let count = |text: &str| heard.lock().unwrap().matches(text).count();
+    let count = |text: &str| relay.lock().unwrap().heard.matches(text).count();
     let write_until = async |text: &str, least: usize| {
         let write = async || {
             vault.say("INCR ticks").await;
@@ -100,10 +132,16 @@ async fn single_node() {
         };
         wait::calmly_until(text, LIMIT, write).await.unwrap();
     };
-    heard.lock().unwrap().clear();
+    relay.lock().unwrap().heard.clear();
     write_until("PUT /", 4).await;
     assert!(count("list-type") <= 1);
 
+    relay.lock().unwrap().fault = Some(("PUT /", None));
+    write_until("PUT /", count("PUT /") + 1).await;
+    vault.say("INCR ticks").await;
+    relay.lock().unwrap().fault = Some(("PUT /", Some(507)));
+    vault.finds(&["archive-failing", "507", "free space"]).await;
+    relay.lock().unwrap().fault = Some(("DELETE /", Some(403)));
     vault.configure(&overheard.replace("made-up-key", "made-up-wrong"));
     vault.say("SET key plain-value").await;
     vault.finds(&["archive-failing", "403 SignatureDoesNotMatch"]).await;
@@ -113,10 +151,24 @@ async fn single_node() {
     vault.ctl(&format!("restore --yes --no-backup {}", to(time_ms))).await.ends(0, &["Restored 2 keys"]);
 
     vault.configure(&format!("{overheard}\nkeep 1s\nbase-interval 1s"));
-    write_until("DELETE /", 2).await;
-    vault
-        .until("archive list --json", |run| run.json()["spans"][0]["from_ms"].as_u64() > Some(time_ms))
-        .await;
+    write_until("DELETE /", 1).await;
+    let last_ms = vault.archived("PING").await;
+    vault.finds(&["archive-failing", "Cannot delete"]).await;
+    archiver.kill().await.unwrap();
+    relay.lock().unwrap().fault = Some(("PUT /", Some(507)));
+    let first_ms = async || vault.reaches(last_ms).await["spans"][0]["from_ms"].as_u64();
+    let before = first_ms().await;
+    vault.ctl("archive prune --yes").await.ends(0, &["Deleted"]);
+    assert!(first_ms().await > before);
+
+    let heard = relay.lock().unwrap().heard.clone();
+    let bases = heard.split("PUT /bucket/").filter_map(|rest| Some(rest.split_once('?')?.0));
+    for (verb, why) in [("PUT", "is damaged"), ("DELETE", "cannot restore")] {
+        for base in bases.clone().filter(|name| name.starts_with("single/bases/")) {
+            in_the_bucket(verb, base).await.unwrap();
+        }
+        vault.ctl(&format!("restore --yes {}", to(last_ms))).await.ends(1, &[why, "Nothing was changed"]);
+    }
     assert_eq!(count("plain-value") + count("made-up-key"), 0);
     vault.hides(&["made-up", "X-Amz"]);
     vault.configure(&lines("https://127.0.0.1:9443"));
@@ -138,5 +190,18 @@ fn with_netns_and_seaweedfs_a_cluster_and_a_single_node_are_archived() {
 fn with_netns_and_seaweedfs_sentinels_are_archived() {
     with_server("archive::s3::with_netns_and_seaweedfs_sentinels_are_archived", async |lines| {
         story(Mode::Sentinel, lines).await
+    });
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn with_netns_and_seaweedfs_random_faults_leave_true_moments() {
+    with_server("archive::s3::with_netns_and_seaweedfs_random_faults_leave_true_moments", async |lines| {
+        // The second page of each listing has the archive's own objects.
+        for number in 0..1100 {
+            in_the_bucket("PUT", &format!("a/b/another-{number}")).await.unwrap();
+        }
+        let beside = lines.replace("/a/b", "/a/c");
+        tokio::join!(random_faults(Mode::Sentinel, lines), random_faults(Mode::Cluster, &beside));
     });
 }

@@ -1,7 +1,11 @@
 //! The archive of a single node in a folder: choices of keys, and all that can go wrong with a store.
 
 use std::fs;
+use std::process::Command;
 
+use redoubt_lab::netns::isolated;
+use redoubt_lab::server::ServerSpec;
+use redoubt_lab::tool::output_of;
 use redoubt_lab::wait;
 
 use super::{LIMIT, SECRET, Vault, files_below, moment, now_ms, to};
@@ -141,6 +145,10 @@ async fn a_store_that_is_away_or_hangs_holds_up_no_write_and_fills_no_disk() {
     fs::rename(&marker, &away).unwrap();
     vault.say(&format!("{large};{large}")).await;
     vault.finds(&["archive-failing", "is mounted"]).await;
+    // A changed setting must not cost the writes that wait.
+    vault.configure("spool-limit 4mb\nkeep 8d");
+    let has_read = async || vault.log().contains("has changed").then_some(()).ok_or("not yet");
+    wait::calmly_until("the archiver has its new settings", LIMIT, has_read).await.unwrap();
     fs::copy(&away, &marker).unwrap();
     let before = vault.archived("SET key before").await;
     assert_eq!(vault.reaches(before).await["gaps"], serde_json::json!([]));
@@ -232,4 +240,42 @@ async fn snapshots_under_writes_equal_their_replay_and_are_read_back_and_pruned(
         () = checks => {}
         _ = writes => {}
     }
+}
+
+#[tokio::test]
+async fn a_copy_writes_only_to_an_archive_of_its_own() {
+    let mut vault = Vault::new("").await;
+    let directives =
+        ["config-read-only yes", "start-apart drill", "repl-stamps yes", "repl-diskless-sync-delay 0"];
+    vault.node =
+        ServerSpec::with_file("copy", &crate::node(), &directives).start(&vault.scratch).await.unwrap();
+    vault.configure("");
+    let _archiver = vault.archiver();
+    vault.finds(&["archive-failing", "ends in /drill"]).await;
+    vault.configure(&format!("url {:?}", vault.path("drill")));
+    vault.ctl("archive create").await.ends(0, &[]);
+    vault.has_begun().await;
+    assert_eq!(files_below(&vault.path("store")), [vault.path("store/redoubt-archive")]);
+}
+
+#[test]
+fn with_netns_a_snapshot_fills_no_host_and_waits_for_a_full_folder() {
+    let run = async {
+        let shell = |line: &str| output_of(Command::new("sh").args(["-ec", line]), "").unwrap();
+        shell("ip link set lo up; mount -t tmpfs none /dev/shm; cd /dev/shm; mkdir spool store");
+        shell(
+            "mount -t tmpfs -o size=100m none /dev/shm/spool; mount -t tmpfs -o size=4k none /dev/shm/store",
+        );
+        let vault = Vault::new("url /dev/shm/store").await;
+        vault.say("CONFIG SET rdbcompression no;SETRANGE large 40000000 x").await;
+        let _archiver = vault.start(vault.command("archive run").env("TMPDIR", "/dev/shm/spool"));
+        vault.finds(&["archive-failing", "No space left"]).await;
+        shell("mount -o remount,size=100m /dev/shm/store");
+        vault.finds(&["archive-failing", "leaves the last"]).await;
+        shell("mount -o remount,size=1g /dev/shm/spool");
+        vault.has_begun().await;
+    };
+    isolated("archive::troubles::with_netns_a_snapshot_fills_no_host_and_waits_for_a_full_folder", || {
+        tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(run)
+    });
 }

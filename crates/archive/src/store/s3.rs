@@ -23,10 +23,14 @@ use crate::{Error, Result};
 /// The names of the lines with keys.
 pub const KEY_NAMES: [&str; 3] = ["aws_access_key_id", "aws_secret_access_key", "aws_session_token"];
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time for a whole request. A restore fetches several objects of some megabytes at once, perhaps over a slow line.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
 const SIGNATURE_LIFE: Duration = Duration::from_secs(900);
 /// The pauses before a request is repeated.
-const PAUSES_MS: [u64; 3] = [100, 400, 1600];
+const PAUSES_MS: [u64; 6] = [100, 400, 1600, 6400, 15_000, 30_000];
+/// The repetitions after a fault that may last. Only a store that asks us to slow down gets all.
+const FEW_REPEATS: usize = 3;
 /// The files in which the families of Linux keep the authorities that they trust.
 const SYSTEM_AUTHORITIES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem"];
@@ -144,6 +148,8 @@ impl S3 {
             .http_status_as_error(false)
             .max_idle_connections_per_host(10)
             .timeout_connect(Some(CONNECT_TIMEOUT))
+            .timeout_per_read(Some(SILENCE_TIMEOUT))
+            .timeout_per_write(Some(SILENCE_TIMEOUT))
             .timeout_global(Some(REQUEST_TIMEOUT));
         Ok(S3 { place, key_file, agent: config.build().into() })
     }
@@ -158,7 +164,7 @@ impl S3 {
         verb: &str,
         send: impl Fn(&Credentials) -> std::result::Result<Response<Body>, ureq::Error>,
     ) -> Result<Option<Vec<u8>>> {
-        let mut pauses = PAUSES_MS.into_iter();
+        let mut pauses = PAUSES_MS.into_iter().enumerate();
         loop {
             let reply = send(&keys_in(&self.key_file)?).and_then(|mut reply| {
                 Ok((
@@ -166,20 +172,27 @@ impl S3 {
                     reply.body_mut().with_config().limit(OBJECT_BYTES).read_to_vec()?,
                 ))
             });
-            let (is_passing, why) = match reply {
+            let (repeats, why) = match reply {
                 Ok((200..300, body)) => return Ok(Some(body)),
                 Ok((404, body)) if error_code(&body) == "NoSuchKey" => return Ok(None),
                 Ok((status, body)) => (
-                    matches!(status, 408 | 429 | 500 | 502..=504),
+                    match (status, error_code(&body).as_str()) {
+                        (429, _) | (_, "SlowDown") => PAUSES_MS.len(),
+                        (408 | 500 | 502..=504, _) | (_, "RequestTimeout") => FEW_REPEATS,
+                        _ => 0,
+                    },
                     format!("it replies {status} {}. {}", error_code(&body), advice(status)),
                 ),
-                Err(ureq::Error::BadUri(_)) => (false, "its URL is not valid.".into()),
-                Err(error) => {
-                    (true, format!("{error}. Check the endpoint, the network, and `cacert` in archive.conf."))
-                }
+                Err(ureq::Error::BadUri(_)) => (0, "its URL is not valid.".into()),
+                Err(error) => (
+                    FEW_REPEATS,
+                    format!("{error}. Check the endpoint, the network, and `cacert` in archive.conf."),
+                ),
             };
             match pauses.next() {
-                Some(pause_ms) if is_passing => std::thread::sleep(Duration::from_millis(pause_ms)),
+                Some((done, pause_ms)) if done < repeats => {
+                    std::thread::sleep(Duration::from_millis(pause_ms))
+                }
                 _ => return Err(self.cannot(verb, &why)),
             }
         }

@@ -57,12 +57,13 @@ fn a_folder_takes_objects_only_beside_its_marker() {
 
 #[test]
 fn a_put_has_its_sum_and_is_repeated_after_passing_faults() {
-    let (store, requests) = client(None, &[(503, ""), (0, ""), (200, "")]);
+    let (store, requests) =
+        client(None, &[(503, ""), (0, ""), (400, "<Code>RequestTimeout</Code>"), (200, "")]);
     store.put("name", b"abc").unwrap();
     let is_right = |head: &String| {
         head.starts_with("PUT /bucket/p/name?") && head.contains("md5: kAFQmDzST7DWlj99KOF/cg==")
     };
-    assert_eq!(requests.try_iter().filter(is_right).count(), 3);
+    assert_eq!(requests.try_iter().filter(is_right).count(), 4);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 pub mod rebuild;
 pub mod settings;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use redoubt_admin::access::Access;
 use redoubt_admin::{Result, error};
@@ -48,9 +48,9 @@ impl Location {
                     folder.display()
                 ));
             }
-            named => Access::load(named.as_deref().or(ctl.options.config.as_deref()))?
-                .file
-                .map(|it| it.with_file_name(FILE)),
+            named => {
+                Access::load(named.as_deref().or(ctl.options.config.as_deref()))?.file.map(|it| beside(&it))
+            }
         };
         match file {
             // The installation leaves an empty file.
@@ -71,6 +71,16 @@ impl Location {
             .filter_map(|(name, path)| Some(format!(" --{name} {}", word(path.as_ref()?))))
             .collect()
     }
+}
+
+/// The settings that go with a `redoubtctl.conf`. In the folder of `init` that may be a witness's, which has none.
+fn beside(file: &Path) -> PathBuf {
+    let (own, folder) = (file.with_file_name(FILE), file.with_file_name(".."));
+    if own.exists() || !folder.join("deployment.json").exists() {
+        return own;
+    }
+    let hosts = folder.read_dir().into_iter().flatten().flatten();
+    hosts.map(|host| host.path().join(FILE)).filter(|it| it.exists()).min().unwrap_or(own)
 }
 
 impl Moment {
@@ -95,10 +105,16 @@ impl Moment {
                      a time that `redoubtctl archive list` shows."
                 ));
             }
+            Err(Refusal::Undated(position)) => {
+                return Err(error!(
+                    "The time of the command at {position} is not known, since the stamps of its shard pause there. Name a \
+                     position of each shard with further --before, or a time with --to."
+                ));
+            }
             Err(Refusal::Disputed(time_ms, [one, other])) => (
                 time_ms,
                 format!(
-                    "it has two states of the same slots. They were changing hands, there were two masters, or a clock was \
+                    "it has two states of the same slots. There were two masters, or a clock was \
                      set back. Choose with --before {one} or --before {other}"
                 ),
             ),

@@ -4,6 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
+use redoubt_admin::access::password_in;
 use redoubt_admin::{Result, error, span};
 use redoubt_archive::Archive;
 use redoubt_archive::seal::Secret;
@@ -13,9 +14,10 @@ use redoubt_archive::store::s3::{KEY_NAMES, Place, S3};
 use redoubt_wire::directives::{self, Directive};
 
 pub const FILE: &str = "archive.conf";
-const DIRECTIVES: [&str; 9] = [
+const DIRECTIVES: [&str; 10] = [
     "url",
     "secret",
+    "secret-file",
     "host",
     "keep",
     "interval",
@@ -113,6 +115,7 @@ impl Settings {
         match name {
             "url" => self.url = Url::parse(&word()?).and(word())?,
             "secret" => self.secret = word()?,
+            "secret-file" => self.secret = password_in(&path()?)?,
             "host" => self.host = Some(word()?),
             "keep" => self.keep_ms = time("365d")?,
             "interval" => self.interval_ms = time("60s")?,
@@ -133,6 +136,17 @@ impl Settings {
             }
         }
         Ok(())
+    }
+
+    /// Whether both name the same archive, and reach it in the same way.
+    pub fn has_store_of(&self, other: &Settings) -> bool {
+        let [own, other] = [self, other].map(|it| (&it.url, &it.secret, &it.credentials_file, &it.cacert));
+        own == other
+    }
+
+    /// Whether the URL's path ends in this name.
+    pub fn is_named(&self, name: &str) -> bool {
+        Path::new(self.url.split('?').next().unwrap_or_default()).ends_with(name)
     }
 
     /// The archive, which is not contacted yet.

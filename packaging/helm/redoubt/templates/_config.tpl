@@ -54,6 +54,9 @@ repl-backlog-size {{ $share }}mb
 client-output-buffer-limit replica {{ mul $share 2 | max 256 }}mb {{ max $share 64 }}mb 60
 reported-redis-version 7.4.0
 repl-diskless-sync-delay 0
+{{- if (.Values.archive).url }}
+repl-stamps yes
+{{- end }}
 {{- if eq .Values.mode "cluster" }}
 {{- if .Values.cache }}
 cluster-require-full-coverage no

@@ -56,6 +56,16 @@
 {{- if and (ne (int .Values.tls.generation) 1) (or .Values.tls.existingSecret (not .Values.tls.enabled)) }}
 {{- fail "`tls.generation` concerns only a generated certificate. Leave it out." }}
 {{- end }}
+{{- if (.Values.archive).url }}
+{{- if not .Values.archive.existingSecret }}
+{{- fail "An archive needs `archive.existingSecret`, since its secret has to outlast this Kubernetes. See docs/kubernetes.md." }}
+{{- end }}
+{{- if eq (hasPrefix "/" .Values.archive.url) (empty .Values.archive.claim) }}
+{{- fail "Name an `archive.claim` if `archive.url` is a folder, and none if it is a bucket." }}
+{{- end }}
+{{- else if or (.Values.archive).claim (.Values.archive).existingSecret }}
+{{- fail "Nothing is archived without `archive.url`. Set it, or leave the other values of `archive` out." }}
+{{- end }}
 {{- $limit := dig "node" "limits" "memory" "" .Values.resources | toString }}
 {{- with include "redoubt.bytes" $limit | int64 }}
 {{- if gt (mulf $.Values.maxmemoryMb 0x1p20) (mulf . 0.8) }}

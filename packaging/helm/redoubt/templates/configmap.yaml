@@ -73,6 +73,13 @@ data:
     sentinel sentinel-pass-file peer-password
     sentinel trust-secret-file trust-secret
     {{- end }}
+  {{- if (.Values.archive).url }}
+  archive.conf: |
+    url {{ quote .Values.archive.url }}
+    secret-file /etc/redoubt-archive/secret
+    credentials-file /etc/redoubt-archive/credentials
+    {{- .Values.archive.config | default "" | nindent 4 }}
+  {{- end }}
   redoubtctl.conf: |
     {{- range $pods }}
     address {{ . }}.{{ $domain }}:{{ $isCluster | ternary 6379 26379 }}

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use redoubt_admin::Result;
 use redoubt_admin::options::Target;
 use redoubt_admin::transfer::backup::assemble;
+use redoubt_admin::transfer::now_ms;
 use redoubt_archive::Archive;
 use redoubt_archive::cut::Listed;
 
@@ -43,6 +44,8 @@ enum Verb {
     },
     /// Read all objects, replay from each snapshot to the next, and compare the data
     Verify,
+    /// Delete what is older than `keep` now, as for a store that is full; the archiver does this after each snapshot
+    Prune,
     /// Begin an archive in an empty place; `deploy` does this for you
     Create,
     /// Send the masters' snapshots and writes to the archive until stopped, as the service redoubt-archive does
@@ -58,6 +61,7 @@ pub fn run(ctl: &mut Ctl, Arguments { verb, location }: &Arguments) -> Result {
         Verb::Log(args) => log::run(ctl, &archive.list()?, args, location),
         Verb::Extract { folder, moment } => extract(ctl, &archive.list()?, moment, folder),
         Verb::Verify => verify::run(ctl, &archive.list()?),
+        Verb::Prune => prune(ctl, &archive.list()?, settings.keep_ms),
         Verb::Create => create(ctl, &archive),
         Verb::Run(target) => archiver::run(ctl, target, settings, archive),
     }
@@ -67,6 +71,22 @@ fn create(ctl: &Ctl, archive: &Archive) -> Result {
     if !ctl.stops_here() {
         let state = if archive.create()? { "is created" } else { "exists, and is this deployment's" };
         ctl.out.say(format_args!("[OK] The archive {archive} {state}."));
+    }
+    Ok(())
+}
+
+fn prune(ctl: &Ctl, listed: &Listed<'_>, keep_ms: u64) -> Result {
+    let end_ms = listed.catalog.spans.iter().map(|span| span.last.to_ms).max().unwrap_or(0);
+    let (archive, surplus) = (listed.archive, listed.surplus(None, end_ms.min(now_ms() as u64), keep_ms)?);
+    if surplus.is_empty() {
+        ctl.out.say("[OK] The archive needs all its objects. To free room, lower `keep` in archive.conf.");
+    } else if ctl
+        .agree_to(&[format!("DELETE {} objects of {archive} that are older than `keep`.", surplus.len())])?
+    {
+        let bar = ctl.out.progress(surplus.len() as u64, "objects");
+        bar.wrap_iter(surplus.iter()).try_for_each(|name| archive.delete(*name))?;
+        drop(bar);
+        ctl.out.say(format_args!("[OK] Deleted {} objects.", surplus.len()));
     }
     Ok(())
 }

@@ -2,12 +2,13 @@
 //!
 //! It runs beside the stream, so none of its failures delays a write.
 
+use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use redoubt_admin::Result;
 use redoubt_admin::transfer::now_ms;
 use redoubt_archive::Error::Damaged;
-use redoubt_archive::cut::Listed;
 use redoubt_archive::name::{Base, Name, Segment};
 
 use super::post::{Job, Post, RETRIES, SNAPSHOTS};
@@ -22,45 +23,68 @@ const LEAST_MS: u64 = 600_000;
 /// The time between two checks that the base is still there. Uploads into a bucket that was emptied would not fail.
 const CHECK_PERIOD: Duration = Duration::from_secs(60);
 
-struct Keeper<'a>(&'a Post);
-
-/// Runs until the stream has ended. `snapshot` is the one with which it begins, if any.
-pub fn run(post: &Post, mut snapshot: Option<Snapshot>) {
-    let (keeper, mut pauses, mut new) = (Keeper(post), SNAPSHOTS, None);
-    loop {
-        if snapshot.is_none() {
-            let mut retries = RETRIES;
-            while post.note(Job::Bases, keeper.until_base_is_due(&mut new)).is_none() {
-                keeper.wait(retries.advance(), |_| false);
-            }
-            if keeper.is_over() {
-                return;
-            }
-        }
-        new = post.note(Job::Bases, keeper.add_base(snapshot.take()));
-        if new.is_some() && post.state().is_restorable {
-            pauses = SNAPSHOTS;
-        } else {
-            keeper.wait(pauses.advance(), |_| false);
-        }
-    }
+struct Keeper {
+    post: Arc<Post>,
+    /// The number of the post's streams before this one.
+    stream: u64,
 }
 
-impl Keeper<'_> {
+/// The work that follows a new base. A part that fails is tried again with each check.
+#[derive(Default)]
+struct Chores {
+    unread: VecDeque<Name>,
+    surplus: VecDeque<Name>,
+}
+
+/// Starts a thread that ends with the stream, or else after the base that is on its way then. `snapshot` is the one with
+/// which the stream begins, if any.
+pub fn start(post: &Arc<Post>, snapshot: Option<Snapshot>) {
+    let keeper = Keeper { post: post.clone(), stream: post.state().ended_streams };
+    std::thread::spawn(move || keeper.run(snapshot));
+}
+
+impl Keeper {
+    fn run(&self, mut snapshot: Option<Snapshot>) {
+        let (post, mut pauses, mut new) = (&self.post, SNAPSHOTS, None);
+        loop {
+            if snapshot.is_none() {
+                let mut retries = RETRIES;
+                while post.note(Job::Bases, self.until_base_is_due(&mut new)).is_none() {
+                    self.wait(retries.advance(), |_| false);
+                }
+                if self.is_over() {
+                    return;
+                }
+                if post.state().open_bases > 0 {
+                    wait_until(Duration::MAX, || self.is_over() || post.state().open_bases == 0);
+                    continue;
+                }
+            }
+            post.state().open_bases += 1;
+            new = post.note(Job::Bases, self.add_base(snapshot.take()));
+            post.state().open_bases -= 1;
+            if new.is_some() && post.state().is_restorable {
+                pauses = SNAPSHOTS;
+            } else {
+                self.wait(pauses.advance(), |_| false);
+            }
+        }
+    }
+
     fn is_over(&self) -> bool {
-        !self.0.state().is_streaming
+        self.post.state().ended_streams > self.stream
     }
 
     /// Waits until the archive's end meets a condition, and returns it unless the time or the stream has ended.
     fn wait(&self, limit: Duration, holds: impl Fn(&Segment) -> bool) -> Option<Segment> {
-        let end = || self.0.state().end.filter(&holds);
+        let end = || self.post.state().end.filter(&holds);
         wait_until(limit, || self.is_over() || end().is_some());
         if self.is_over() { None } else { end() }
     }
 
     fn add_base(&self, begun: Option<Snapshot>) -> Result<Base> {
-        let archive = &self.0.shared.archive;
-        let base = begun.map_or_else(|| Snapshot::begin(self.0), Ok)?.store(self.0)?;
+        let archive = &self.post.shared.archive;
+        let base = begun.map_or_else(|| Snapshot::begin(&self.post), Ok)?.store(&self.post)?;
         let checked = archive.read_back(Name::Base(base));
         if let Err(Damaged { .. }) = checked {
             // A restore would prefer this base to an earlier one that is sound.
@@ -77,68 +101,69 @@ impl Keeper<'_> {
 
     /// Finds the base of the stream, does the work that follows a `new` one, and waits until the next is needed.
     fn until_base_is_due(&self, new: &mut Option<Base>) -> Result {
-        let (post, archive) = (self.0, &self.0.shared.archive);
+        let (post, archive) = (&self.post, &self.post.shared.archive);
         // A snapshot holds unacknowledged writes too. It counts only once a segment has passed it.
         let has_passed = |end: &Segment| new.is_none_or(|base| end.to.offset > base.point.offset);
         let Some(end) = self.wait(Duration::MAX, has_passed) else { return Ok(()) };
-        let listed = archive.list()?;
-        let found = listed.catalog.path_to(end.to).map(|path| path.base).zip(listed.catalog.span_of(end.to));
-        let Some((base, span)) = found else {
-            post.state().is_restorable = false;
-            return Ok(());
-        };
-        let has_gap = match listed.gap_before(span) {
-            Err(Damaged { .. }) => true,
-            outcome => outcome?.is_some(),
-        };
-        let mut state = post.state();
-        (state.is_restorable, state.report.gap_ms) = (true, if has_gap { span.from_ms } else { 0 });
-        drop(state);
-        post.note(Job::Bases, Result::Ok(()));
-        if let Some(new) = *new {
-            let checked = self.read_back(&listed, &new);
-            if let Err(error @ redoubt_archive::Error::Store(_)) = checked {
-                return Err(error.into());
-            }
-            post.note(Job::ReadBack, checked);
-            post.note(Job::Pruning, self.prune(&listed, &end));
-        }
+        let Some((base, mut chores)) = self.survey(&end, new.as_ref())? else { return Ok(()) };
         *new = None;
-        drop(listed);
-        while self.wait(CHECK_PERIOD, |end| self.is_due(&base, end)).is_none() && !self.is_over() {
-            archive.check()?;
-            if !archive.bases()?.contains(&base) {
+        loop {
+            // Only a base that is gone is worth a new listing.
+            let bases = post.note(Job::Bases, archive.check().and_then(|()| archive.bases()));
+            if bases.is_some_and(|bases| !bases.contains(&base)) {
                 return Err("The archive's newest snapshot is gone. See whether something else deletes objects there.".into());
             }
+            self.work_off(Job::ReadBack, &mut chores.unread, |name| archive.read_back(name));
+            self.work_off(Job::Pruning, &mut chores.surplus, |name| archive.delete(name));
+            if self.wait(CHECK_PERIOD, |end| self.is_due(&base, end)).is_some() || self.is_over() {
+                return Ok(());
+            }
         }
-        Ok(())
+    }
+
+    /// Lists the archive, and notes for the reports whether `end` can be restored. If so, returns its base.
+    fn survey(&self, end: &Segment, new: Option<&Base>) -> Result<Option<(Base, Chores)>> {
+        let (post, _alone) = (&self.post, self.post.shared.listing.lock());
+        let listed = post.shared.archive.list()?;
+        let found = listed.catalog.path_to(end.to).map(|path| path.base).zip(listed.catalog.span_of(end.to));
+        // A span whose end cannot be read counts as a gap.
+        let after_gap = found.filter(|(_, span)| listed.gap_before(span) != Ok(None));
+        let mut state = post.state();
+        if state.ended_streams > self.stream {
+            return Ok(None);
+        }
+        (state.is_restorable, state.report.gap_ms) =
+            (found.is_some(), after_gap.map_or(0, |(_, span)| span.from_ms));
+        let (prunes, mut chores) = (state.prunes, Chores::default());
+        drop(state);
+        let Some((base, _)) = found else { return Ok(None) };
+        if let Some(new) = new {
+            chores
+                .unread
+                .extend(listed.catalog.path_before(new).iter().flat_map(|path| path.names().skip(1)));
+            let (now_ms, keep_ms) = (end.to_ms.min(now_ms() as u64), post.shared.settings.lock().keep_ms);
+            let surplus = if prunes { listed.surplus(Some(end.to), now_ms, keep_ms) } else { Ok(Vec::new()) };
+            chores.surplus = post.note(Job::Pruning, surplus).unwrap_or_default().into();
+        }
+        if !chores.surplus.is_empty() {
+            post.say(format_args!("Deleting {} objects that are no longer needed.", chores.surplus.len()));
+        }
+        Ok(Some((base, chores)))
+    }
+
+    /// Does a job for each object in turn, up to the first for which it fails.
+    fn work_off(&self, job: Job, names: &mut VecDeque<Name>, work: impl Fn(Name) -> redoubt_archive::Result) {
+        while let Some(name) = names.front()
+            && !self.is_over()
+            && self.post.note(job, work(*name)).is_some()
+        {
+            names.pop_front();
+        }
     }
 
     fn is_due(&self, base: &Base, end: &Segment) -> bool {
         let (age_ms, bytes) = (end.to_ms.abs_diff(base.time_ms), end.to.offset - base.point.offset);
         let has_grown = age_ms >= LEAST_MS && bytes >= (GROWTH * base.bytes).max(LEAST_BYTES);
-        has_grown || age_ms >= self.0.shared.settings.base_interval_ms
-    }
-
-    /// Reads the segments since the base before.
-    fn read_back(&self, listed: &Listed<'_>, new: &Base) -> redoubt_archive::Result {
-        let legs = listed.catalog.path_before(new).into_iter().flat_map(|path| path.legs);
-        legs.take_while(|_| !self.is_over())
-            .try_for_each(|(segment, _)| listed.archive.read_back(Name::Segment(segment)))
-    }
-
-    fn prune(&self, listed: &Listed<'_>, end: &Segment) -> Result {
-        if !self.0.state().prunes {
-            return Ok(());
-        }
-        let surplus =
-            listed.surplus(end.to, end.to_ms.min(now_ms() as u64), self.0.shared.settings.keep_ms)?;
-        if !surplus.is_empty() {
-            self.0.say(format_args!("Deleting {} objects that are no longer needed.", surplus.len()));
-        }
-        Ok(surplus
-            .into_iter()
-            .take_while(|_| !self.is_over())
-            .try_for_each(|name| listed.archive.delete(name))?)
+        has_grown || age_ms >= self.post.shared.settings.lock().base_interval_ms
     }
 }

@@ -42,8 +42,12 @@ const POLL: Duration = Duration::from_millis(100);
 /// The state that the threads of all nodes share.
 struct Shared {
     archive: Archive,
-    settings: Settings,
+    settings: Mutex<Settings>,
     dialer: Mutex<Dialer>,
+    /// The room that each node needs to rewrite its files, on the disk of the spools.
+    reserves: Mutex<BTreeMap<Address, u64>>,
+    /// This is held with a catalog of the whole archive, so that only one is in memory.
+    listing: Mutex<()>,
 }
 
 struct Archiver {
@@ -92,7 +96,13 @@ impl Archiver {
         let place = settings.host.as_deref().unwrap_or("all hosts");
         ctl.out.say(format_args!(">>> Archiving the masters on {place} into {archive}"));
         Archiver {
-            shared: Arc::new(Shared { archive, settings, dialer: ctl.dialer.clone().into() }),
+            shared: Arc::new(Shared {
+                archive,
+                settings: settings.into(),
+                dialer: ctl.dialer.clone().into(),
+                reserves: Mutex::default(),
+                listing: Mutex::default(),
+            }),
             posts: BTreeMap::new(),
         }
     }
@@ -102,8 +112,16 @@ impl Archiver {
         if !ctl.options.askpass {
             *self.shared.dialer.lock() = ctl.at(target)?.dialer.clone();
         }
-        let settings = Settings::load(&self.shared.settings.file)?;
-        if settings != self.shared.settings {
+        let settings = Settings::load(&self.shared.settings.lock().file)?;
+        if settings == *self.shared.settings.lock() {
+            return Ok(());
+        }
+        ctl.out.say(format_args!(">>> {} has changed.", settings.file.display()));
+        let goes_on = |old: &Settings| settings.has_store_of(old) && settings.host == old.host;
+        // New posts would lose the writes that wait for the store.
+        if goes_on(&self.shared.settings.lock()) {
+            *self.shared.settings.lock() = settings;
+        } else {
             let archive = settings.archive()?;
             *self = Archiver::new(ctl, settings, archive);
         }
@@ -112,10 +130,10 @@ impl Archiver {
 
     /// Gives each node a post, since any may become a master.
     fn find_nodes(&mut self, ctl: &Ctl) -> Result {
-        let (deployment, host) = (ctl.survey()?, self.shared.settings.host.as_ref());
+        let (deployment, host) = (ctl.survey()?, self.shared.settings.lock().host.clone());
         let members = deployment
             .node_members()
-            .filter(|it| host.is_none_or(|host| [&it.host, &it.address.host].contains(&host)));
+            .filter(|it| host.as_ref().is_none_or(|host| [&it.host, &it.address.host].contains(&host)));
         let nodes = Vec::from_iter(members.map(|member| &member.address));
         // A survey in a partition may miss a master.
         for (_, (post, _)) in

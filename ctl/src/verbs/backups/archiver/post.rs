@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io::Write;
 use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
 use redoubt_admin::link::info::Health;
-use redoubt_admin::link::{Address, Link};
+use redoubt_admin::link::{Address, Link, fields};
 use redoubt_admin::pauses::Pauses;
 use redoubt_admin::terminal::printable;
 use redoubt_admin::transfer::now_ms;
@@ -42,8 +43,10 @@ pub struct State {
     pub is_wanted: Option<bool>,
     pub is_closed: bool,
     pub is_streaming: bool,
-    /// About the room that the node needs to rewrite its files.
-    pub dataset_bytes: u64,
+    /// The number of streams that have ended.
+    pub ended_streams: u64,
+    /// The bases that are on their way. They may outlast their stream.
+    pub open_bases: usize,
     /// The archive's last segment of the present stream.
     pub end: Option<Segment>,
     /// The keeper has seen that a base leads to `end`.
@@ -110,16 +113,14 @@ impl Post {
 
     /// Keeps a job's error for the reports until the job succeeds, and logs it once.
     pub fn note<T>(&self, job: Job, outcome: std::result::Result<T, impl Display>) -> Option<T> {
-        let earlier = self.state().troubles.remove(&job);
+        let earlier = match &outcome {
+            Ok(_) => self.state().troubles.remove(&job),
+            Err(error) => self.state().troubles.insert(job, error.to_string()),
+        };
         match &outcome {
             Ok(_) if earlier.is_some() && job == Job::Segments => self.say("The store works again."),
-            Ok(_) => {}
-            Err(error) => {
-                self.state().troubles.insert(job, error.to_string());
-                if earlier != Some(error.to_string()) {
-                    self.say(format_args!("[WARNING] {error}"));
-                }
-            }
+            Err(error) if earlier != Some(error.to_string()) => self.say(format_args!("[WARNING] {error}")),
+            _ => {}
         }
         outcome.ok()
     }
@@ -172,7 +173,9 @@ impl Post {
         let mut pauses = RETRIES;
         loop {
             let watched = self.connect().and_then(|link| {
-                while self.exchange(&link).map(|()| self.pause(REPORT_PERIOD))? {
+                let (is_on_our_disk, apart) =
+                    (is_on_our_disk(&setting(&link, "dir")?), setting(&link, "start-apart")?);
+                while self.exchange(&link, is_on_our_disk, &apart).map(|()| self.pause(REPORT_PERIOD))? {
                     pauses = RETRIES;
                 }
                 Ok(())
@@ -180,24 +183,35 @@ impl Post {
             self.state().is_wanted = None;
             self.note(Job::Reports, watched);
             if !self.pause(pauses.advance()) {
+                self.shared.reserves.lock().remove(&self.address);
                 return;
             }
         }
     }
 
-    /// Reads the node's role, and gives a master the report.
-    fn exchange(&self, link: &Link) -> Result {
+    /// Reads the node's role, and gives a master the report. `apart` is its name in `start-apart`.
+    fn exchange(&self, link: &Link, is_on_our_disk: bool, apart: &str) -> Result {
         let info = link.info("INFO replication persistence memory cluster keyspace")?;
         // A node that has not joined its cluster yet is an empty master, and may be meant for a replica.
         let is_new = info.cluster_enabled && info.databases.is_empty() && !self.state().is_streaming;
         let has_joined = !is_new || link.info("CLUSTER INFO")?.cluster_state == Health::Good;
         let is_master = info.is_master() && has_joined && info.master_rejoin_guard != "waiting";
         let has_stamps = info.archive_lag_seconds.is_some();
-        let lack =
-            "This master writes no stamps. If that lasts, run `redoubtctl config set repl-stamps yes`.";
-        self.note(Job::Reports, if is_master && !has_stamps { Err(lack) } else { Ok(()) });
+        let fitness = if !apart.is_empty() && !self.shared.settings.lock().is_named(apart) {
+            Err(format!(
+                "This deployment is a copy, and must not write to its original's archive. Give it a URL whose path ends in /{apart}."
+            ))
+        } else if is_master && !has_stamps {
+            Err("This master writes no stamps. If that lasts, give all nodes `repl-stamps yes`.".into())
+        } else {
+            Ok(())
+        };
+        let is_fit = self.note(Job::Reports, fitness).is_some();
+        if is_on_our_disk {
+            self.shared.reserves.lock().insert(self.address.clone(), info.used_memory_dataset);
+        }
         let mut state = self.state();
-        (state.is_wanted, state.dataset_bytes) = (Some(is_master && has_stamps), info.used_memory_dataset);
+        state.is_wanted = Some(is_master && is_fit);
         if !(is_master && has_stamps) {
             // The figures would be out of date by the node's next turn as the master.
             state.report = Report::default();
@@ -212,4 +226,16 @@ impl Post {
         drop(state);
         link.call_words(&[b"REPLCONF", b"ARCHIVED", report.as_bytes()]).map(drop)
     }
+}
+
+/// The value of a directive, which is empty if the node lacks it.
+fn setting(link: &Link, name: &str) -> Result<String> {
+    Ok(fields(&link.call(format!("CONFIG GET {name}"))?).remove(name).unwrap_or_default())
+}
+
+/// Whether this machine has a node's folder on the disk of the spools.
+fn is_on_our_disk(folder: &str) -> bool {
+    let [theirs, ours] =
+        [folder.into(), std::env::temp_dir()].map(|path| path.metadata().map(|it| it.dev()).ok());
+    theirs == ours
 }

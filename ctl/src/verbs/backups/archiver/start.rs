@@ -54,21 +54,33 @@ pub fn resume(post: &Arc<Post>) -> Result<Option<Start>> {
         let mut early = None;
         if !wait_until(PROMPT, || search.is_finished()) {
             // The start of a full backlog has moved on by now.
-            let most =
-                (info.repl_backlog_size * 7 / 8).min(BACKLOG_BYTES).min(post.shared.settings.spool_bytes / 2);
+            let most = (info.repl_backlog_size * 7 / 8)
+                .min(BACKLOG_BYTES)
+                .min(post.shared.settings.lock().spool_bytes / 2);
             let now =
                 link.info("INFO replication").ok().and_then(|it| it.master_repl_offset).unwrap_or(offset);
             early = Tap::open(post, link, replid, first.max(now.saturating_sub(most))).ok().flatten();
         }
         (joined_thread(search), early)
     });
-    let (Some((end, context)), false) = (found?, post.state().needs_snapshot) else { return Ok(None) };
-    let offset = end.to.offset;
-    let tap = match early.filter(|tap| tap.spool.range().contains(&offset)) {
-        Some(tap) => Some(tap),
-        None => Tap::open(post, post.connect()?, replid, offset)?,
+    let (Some(mut found), false) = (found?, post.state().needs_snapshot) else { return Ok(None) };
+    let has = |tap: &Tap, end: &Segment| tap.spool.range().contains(&end.to.offset);
+    let tap = match early {
+        Some(early) if has(&early, &found.0) => early,
+        early => match (Tap::open(post, post.connect()?, replid, found.0.to.offset)?, early) {
+            (Some(tap), _) => tap,
+            (None, None) => return Ok(None),
+            // The backlog has moved on, but a former master's archiver may yet upload all up to the spool.
+            (None, Some(early)) => match find_end(post, &histories, early.spool.range().start)? {
+                Some(later) if has(&early, &later.0) => {
+                    found = later;
+                    early
+                }
+                _ => return Ok(None),
+            },
+        },
     };
-    let Some(tap) = tap else { return Ok(None) };
+    let (offset, (end, context)) = (found.0.to.offset, found);
     post.say(format_args!("The archive continues at {}.", end.to));
     Ok(Some(Start { tap, cutter: Cutter::after(&end, context), offset, end: Some(end), snapshot: None }))
 }
@@ -131,7 +143,8 @@ fn search(
         }
     }
     match end.map(|end| Ok((end, archive.content(&end)?.last_context()?))).transpose() {
-        Err(damage @ redoubt_archive::Error::Damaged { .. }) => {
+        // One object that cannot be read must not end all archiving.
+        Err(damage) if archive.check().is_ok() => {
             post.say(format_args!("[WARNING] {damage}"));
             Ok(None)
         }

@@ -1,6 +1,7 @@
 //! Uploads a master's stream from its spool, in the segments that the cutter chooses.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use redoubt_admin::Result;
@@ -24,23 +25,21 @@ struct Stream<'a> {
 }
 
 /// Archives a stream with its bases until it ends, and returns the reason.
-pub fn archive(post: &Post, Start { tap, cutter, offset, end, snapshot }: Start) -> Result<Infallible> {
+pub fn archive(post: &Arc<Post>, Start { tap, cutter, offset, end, snapshot }: Start) -> Result<Infallible> {
     let mut state = post.state();
     (state.end, state.is_streaming, state.is_restorable, state.prunes) = (end, true, false, false);
     drop(state);
-    std::thread::scope(|scope| {
-        scope.spawn(|| keeper::run(post, snapshot));
-        let ending = Stream { post, tap, cutter, last_upload: None }.run(offset);
-        post.state().is_streaming = false;
-        ending
-    })
+    keeper::start(post, snapshot);
+    let ending = Stream { post, tap, cutter, last_upload: None }.run(offset);
+    let mut state = post.state();
+    (state.is_streaming, state.ended_streams) = (false, state.ended_streams + 1);
+    ending
 }
 
 impl Stream<'_> {
     fn run(mut self, offset: u64) -> Result<Infallible> {
         let (post, ending) = (self.post, self.tap.ending.clone());
         let (mut cursor, mut command) = (Cursor::new(&self.tap.spool, offset), Command::default());
-        let interval = Duration::from_millis(post.shared.settings.interval_ms);
         loop {
             let ending = ending.get();
             cursor.end = self.tap.spool.range().end;
@@ -49,7 +48,12 @@ impl Stream<'_> {
                 self.cutter.handle(&command.args(), cursor.at);
                 self.upload()?;
             }
-            let interval = if self.cutter.is_urgent() { interval } else { QUIET_INTERVAL };
+            let interval = Duration::from_millis(post.shared.settings.lock().interval_ms);
+            let interval = if self.cutter.is_urgent() || !post.state().is_restorable {
+                interval
+            } else {
+                QUIET_INTERVAL
+            };
             if ending.is_some() || self.last_upload.is_none_or(|last| last.elapsed() >= interval) {
                 self.cutter.close();
                 self.upload()?;

@@ -16,9 +16,10 @@ use crate::table::size;
 
 /// A stream's spool has this many files when it is full, and gives its room back one at a time.
 const SPOOL_FILES: u64 = 128;
+const LEAST_FILE_BYTES: u64 = 256 << 10;
 /// A spool up to this size does not ask for the disk's free space.
 const SMALL_SPOOL_BYTES: u64 = 32 << 20;
-/// The free space that a larger one leaves, besides the size of the node's data.
+/// The free space that a larger one leaves, besides the size of the nodes' data on its disk.
 const SPARE_BYTES: u64 = 256 << 20;
 
 /// A thread that appends the stream to a spool, until this is dropped.
@@ -49,11 +50,15 @@ impl Tap {
             line if line.starts_with("-NOBACKLOG") => return Ok(None),
             line => return Err(error!("The master refuses PSYNC: {}", line.trim_start_matches('-'))),
         }
-        let limit = post.shared.settings.spool_bytes;
-        let tap = Tap { spool: Spool::with_files_of(limit / SPOOL_FILES, offset), ending: Arc::default() };
+        let limit = post.shared.settings.lock().spool_bytes;
+        let tap = Tap {
+            spool: Spool::with_files_of((limit / SPOOL_FILES).max(LEAST_FILE_BYTES), offset),
+            ending: Arc::default(),
+        };
         let (post, spool, ending) = (post.clone(), tap.spool.clone(), tap.ending.clone());
         std::thread::spawn(move || {
             let take = |bytes: &[u8]| {
+                let limit = post.shared.settings.lock().spool_bytes;
                 if let Err(why) = append(&post, &spool, bytes, limit) {
                     ending.get_or_init(|| Ending::Full(why));
                 }
@@ -121,12 +126,13 @@ fn append(post: &Post, spool: &Spool, bytes: &[u8], limit: u64) -> Result {
         ));
     }
     if held > SMALL_SPOOL_BYTES {
-        let (folder, needed) = (std::env::temp_dir(), post.state().dataset_bytes + SPARE_BYTES);
+        let (folder, needed) =
+            (std::env::temp_dir(), post.shared.reserves.lock().values().sum::<u64>() + SPARE_BYTES);
         let free =
             nix::sys::statvfs::statvfs(&folder).map_or(0, |it| it.blocks_available() * it.fragment_size());
         if free < needed {
             return Err(error!(
-                "The archiver leaves the last {} in {} to the node. Make room there, or set TMPDIR for redoubt-archive.",
+                "The archiver leaves the last {} in {} to the nodes. Make room there, or set TMPDIR for redoubt-archive.",
                 size(needed),
                 folder.display()
             ));

@@ -1,8 +1,10 @@
-//! A cluster with its archivers on virtual time, and the tests of cuts and retention on the archives that it leaves.
+//! A cluster with its archivers on virtual time.
 //!
 //! The stamper, the cutter and all readers are the real ones. The data are one counter for each of a few ranges of slots,
 //! which a transaction raises by two. Masters fail over, with and without loss, and hand slots to each other. Archivers are
 //! killed, run twice, and leave gaps.
+
+mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -10,23 +12,21 @@ use std::sync::{Arc, Mutex};
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_replication::stamps::{Stamp, Stamper, TICK_MS};
-use redoubt_simkit::seeds::Seeds;
 use redoubt_wire::resp::request::{Limits, Parsed, RequestParser};
 use redoubt_wire::resp::value::encode_command;
 use redoubt_wire::slot_set::SlotSet;
 
-use crate::cut::{Cut, Listed, Refusal};
+use crate::cut::{Cut, Listed};
 use crate::cutter::Cutter;
 use crate::name::{Base, History, Name, Point, Segment, Tag};
 use crate::seal::Secret;
-use crate::store::{MARKER, Store};
+use crate::store::Store;
 use crate::{Archive, Result};
 
 const RANGES: usize = 4;
 const RANGE_SLOTS: u16 = 4096;
 const START_MS: u64 = 1_000_000_000;
 const STEP_MS: u64 = 30 * TICK_MS;
-const YEAR_MS: u64 = 365 * 86_400_000;
 
 type Counters = [u32; RANGES];
 
@@ -92,8 +92,8 @@ struct World {
     shards: Vec<Shard>,
     /// The counters that the owners had acknowledged before each step.
     truth: BTreeMap<u64, Counters>,
-    /// The times whose writes a failover has taken back.
-    taken_back: Vec<std::ops::RangeInclusive<u64>>,
+    /// The times whose writes a failover has taken back, each with the slots and the counters at the fork.
+    taken_back: Vec<(std::ops::RangeInclusive<u64>, SlotSet, Counters)>,
 }
 
 fn apply(counters: &mut Counters, args: &[&[u8]]) {
@@ -252,7 +252,9 @@ impl World {
         self.archive(at, 0.5);
         let shard = &mut self.shards[at];
         let (length, counters) = if is_lossy { shard.synced } else { shard.kept };
-        self.taken_back.extend(is_lossy.then_some(shard.synced_ms - STEP_MS..=self.now_ms));
+        if is_lossy {
+            self.taken_back.push((shard.synced_ms - STEP_MS..=self.now_ms, shard.slots.clone(), counters));
+        }
         shard.stream.truncate(length);
         (shard.counters, shard.stamper, shard.archivers) = (counters, Stamper::default(), Vec::new());
         shard.histories.last_mut().unwrap().offset = length as u64;
@@ -319,14 +321,15 @@ impl World {
 
     fn surplus(&self, now_ms: u64, keep_ms: u64) -> Vec<Name> {
         let own = self.archive.end_within(&self.shards[0].histories, 0).unwrap().unwrap().to;
-        self.archive.list().unwrap().surplus(own, now_ms, keep_ms).unwrap()
+        self.archive.list().unwrap().surplus(Some(own), now_ms, keep_ms).unwrap()
     }
 
-    /// Once the last objects of a lost branch are gone, nothing shows that it existed. Its moments then give the data of
-    /// the branch that has survived, and so are no longer checked.
-    fn forget_lost_branches(&mut self, before_ms: u64) {
-        self.truth
-            .retain(|ms, _| *ms >= before_ms || !self.taken_back.iter().any(|times| times.contains(ms)));
+    /// Whether a counter is that of a fork before a moment, which the surviving branch still had at that moment.
+    fn is_of_fork(&self, moment_ms: u64, range: usize, count: u32) -> bool {
+        let mut forks = self.taken_back.iter();
+        forks.any(|(times, slots, counters)| {
+            times.contains(&moment_ms) && owns(slots, range) && counters[range] == count
+        })
     }
 
     fn delete(&self, names: &[Name]) {
@@ -358,151 +361,4 @@ fn restore(listed: &Listed<'_>, cut: &Cut) -> Counters {
             .for_each(|range| whole[range] += counters[range]);
     }
     whole
-}
-
-#[test]
-fn failovers_migrations_and_second_archivers_leave_every_moment_and_no_gap() {
-    Seeds::new("ARCHIVE", 0..300, 3).run(|seed| {
-        let world = World::with_faults(seed, false);
-        assert_eq!(world.restorable(), world.truth);
-        let listed = world.archive.list().unwrap();
-        assert_eq!(listed.catalog.spans.len(), world.shards.len());
-        // Between two steps slots change hands. Such a moment is right, or an earlier one is offered.
-        for step_ms in world.truth.keys().skip(1) {
-            let cut = listed.at_or_before(step_ms - STEP_MS * 2 / 3).unwrap().unwrap();
-            assert_eq!(restore(&listed, &cut), *world.truth.range(cut.moment_ms..).next().unwrap().1);
-        }
-        None
-    });
-}
-
-#[test]
-fn with_gaps_forks_and_lost_objects_a_moment_is_right_or_refused() {
-    Seeds::new("ARCHIVE", 0..300, 3).run(|seed| {
-        let mut world = World::with_faults(seed, true);
-        for _ in 0..2 {
-            let found = world.restorable();
-            assert!(!found.is_empty());
-            found.iter().for_each(|(ms, counters)| assert_eq!(*counters, world.truth[ms], "at {ms}"));
-            let mut names =
-                Vec::from_iter(world.store.0.lock().unwrap().keys().filter_map(|name| Name::parse(name)));
-            names.retain(|name| !matches!(name, Name::Piece(..)) && world.random.random_bool(0.05));
-            world.delete(&names);
-            world.forget_lost_branches(u64::MAX);
-        }
-        None
-    });
-}
-
-#[test]
-fn pruning_keeps_its_time_and_that_of_running_restores_even_if_it_is_interrupted() {
-    Seeds::new("ARCHIVE", 0..300, 3).run(|seed| {
-        let mut world = World::with_faults(seed, seed % 2 == 0);
-        let keep_ms = world.random.random_range(1..25u64) * STEP_MS;
-        let horizon_ms = world.now_ms - 2 * keep_ms;
-        let (wanted, surplus) =
-            (world.restorable().split_off(&horizon_ms), world.surplus(world.now_ms, keep_ms));
-        let (first, rest) = surplus.split_at(world.random.random_range(0..=surplus.len()));
-        world.forget_lost_branches(horizon_ms);
-        for names in [first, rest] {
-            world.delete(names);
-            let mut found = world.restorable();
-            found.iter().for_each(|(ms, counters)| assert_eq!(*counters, world.truth[ms], "at {ms}"));
-            assert_eq!(found.split_off(&horizon_ms), wanted);
-        }
-        None
-    });
-}
-
-#[test]
-fn whatever_the_clock_says_three_bases_and_the_last_state_with_keys_stay() {
-    let mut world = World::new(1, 2);
-    assert_eq!(world.surplus(world.now_ms + YEAR_MS, 1000), []);
-    world.pass(20, true);
-    world.step(false);
-    let full_ms = world.now_ms;
-    world.shards.iter_mut().for_each(|shard| shard.run(full_ms, "FLUSHALL"));
-    for _ in 0..8 {
-        world.pass(30, false);
-        (0..2).for_each(|at| world.take_base(at));
-    }
-    world.pass(30, false);
-    world.delete(&world.surplus(world.now_ms + YEAR_MS, 5000));
-    assert_eq!(world.restorable()[&full_ms], world.truth[&full_ms]);
-    let catalog = world.archive.list().unwrap().catalog;
-    assert_eq!((catalog.bases.len(), catalog.pieces.len()), (2 * 4, 2 * 4));
-}
-
-#[test]
-fn a_gap_is_reported_and_the_moment_before_it_is_offered() {
-    let mut world = World::new(1, 2);
-    let end_ms = world.now_ms - STEP_MS;
-    world.shards[1].archivers.clear();
-    world.pass(10, true);
-    let gap_ms = world.now_ms;
-    world.begin_afresh(1);
-    world.pass(10, true);
-    let listed = world.archive.list().unwrap();
-    assert_eq!(listed.at(gap_ms).unwrap().unwrap_err(), Refusal::Unowned(gap_ms, 8192));
-    assert_eq!(listed.at_or_before(gap_ms).unwrap().unwrap().moment_ms, end_ms);
-    assert_eq!(
-        Vec::from_iter(listed.catalog.spans.iter().filter_map(|it| listed.gap_before(it).unwrap())),
-        [end_ms]
-    );
-}
-
-#[test]
-fn the_operator_chooses_if_the_clock_has_shown_a_moment_twice() {
-    let mut world = World::new(1, 1);
-    world.pass(20, true);
-    let moment_ms = world.now_ms - 5 * STEP_MS;
-    let first = world.truth[&moment_ms];
-    for now_ms in [START_MS + YEAR_MS, START_MS] {
-        world.now_ms = now_ms;
-        world.pass(40, true);
-    }
-    let listed = world.archive.list().unwrap();
-    let Err(Refusal::Disputed(_, points)) = listed.at(moment_ms).unwrap() else {
-        panic!("no choice is left")
-    };
-    let states = points.map(|point| restore(&listed, &listed.before(&[point]).unwrap().unwrap()));
-    assert_eq!(states, [first, world.truth[&moment_ms]]);
-    assert!(
-        listed.at(world.now_ms - STEP_MS).unwrap().is_ok() && listed.at(world.now_ms + 1).unwrap().is_err()
-    );
-}
-
-#[test]
-fn the_position_of_one_flush_undoes_those_of_all_shards() {
-    let mut world = World::new(1, 3);
-    world.pass(30, true);
-    world.step(false);
-    let (now_ms, position) = (world.now_ms, world.shards[1].end());
-    world.shards.iter_mut().for_each(|shard| shard.run(now_ms, "MULTI;INCR 0;FLUSHALL;EXEC"));
-    world.pass(5, true);
-    let listed = world.archive.list().unwrap();
-    assert_eq!(restore(&listed, &listed.before(&[position]).unwrap().unwrap()), world.truth[&now_ms]);
-    let inside = Point { offset: position.offset + "*1\r\n$5\r\nMULTI\r\n".len() as u64, ..position };
-    assert_eq!(listed.before(&[inside]).unwrap().unwrap_err(), Refusal::NoPosition(inside));
-}
-
-#[test]
-fn writes_whose_stamps_a_restart_has_cost_are_not_taken_for_earlier_ones() {
-    let mut world = World::new(1, 1);
-    let now_ms = world.now_ms;
-    world.shards[0].run(now_ms, "PING .....;FLUSHALL");
-    world.pass(5, true);
-    let listed = world.archive.list().unwrap();
-    assert_eq!([0, 1, STEP_MS].map(|ms| listed.at(now_ms + ms).unwrap().is_ok()), [true, false, true]);
-}
-
-#[test]
-fn an_archive_stays_its_deployments_even_without_its_marker() {
-    let world = World::new(1, 1);
-    let stranger = Archive::new(Box::new(world.store.clone()), Secret("other".into()));
-    for was_missing in [false, true] {
-        assert!(stranger.create().unwrap_err().to_string().contains("another deployment"));
-        assert_eq!(world.archive.create(), Ok(was_missing));
-        world.store.delete(MARKER).unwrap();
-    }
 }

@@ -1,0 +1,220 @@
+//! Cuts and retention on the archives that simulated clusters leave.
+
+use redoubt_simkit::seeds::Seeds;
+
+use super::*;
+use crate::cut::Refusal;
+use crate::store::MARKER;
+
+const YEAR_MS: u64 = 365 * 86_400_000;
+
+#[test]
+fn failovers_migrations_and_second_archivers_leave_every_moment_and_no_gap() {
+    Seeds::new("ARCHIVE", 0..300, 6).run(|seed| {
+        let world = World::with_faults(seed, false);
+        assert_eq!(world.restorable(), world.truth);
+        let listed = world.archive.list().unwrap();
+        assert_eq!(listed.catalog.spans.len(), world.shards.len());
+        // Between two steps slots change hands. Such a moment is right, or an earlier one is offered.
+        for step_ms in world.truth.keys().skip(1) {
+            let cut = listed.at_or_before(step_ms - STEP_MS * 2 / 3).unwrap().unwrap();
+            assert_eq!(restore(&listed, &cut), *world.truth.range(cut.moment_ms..).next().unwrap().1);
+        }
+        None
+    });
+}
+
+#[test]
+fn with_gaps_forks_and_lost_objects_a_moment_is_right_or_refused() {
+    Seeds::new("ARCHIVE", 0..300, 6).run(|seed| {
+        let mut world = World::with_faults(seed, true);
+        let found = world.restorable();
+        assert!(!found.is_empty());
+        found.iter().for_each(|(ms, counters)| assert_eq!(*counters, world.truth[ms], "at {ms}"));
+        let mut names =
+            Vec::from_iter(world.store.0.lock().unwrap().keys().filter_map(|name| Name::parse(name)));
+        names.retain(|name| !matches!(name, Name::Piece(..)) && world.random.random_bool(0.05));
+        world.delete(&names);
+        // If the last objects of a lost branch are destroyed, nothing shows that it existed.
+        for (ms, counters) in world.restorable() {
+            for (range, count) in counters.into_iter().enumerate() {
+                assert!(count == world.truth[&ms][range] || world.is_of_fork(ms, range, count), "at {ms}");
+            }
+        }
+        None
+    });
+}
+
+#[test]
+fn pruning_keeps_its_time_and_that_of_running_restores_even_if_it_is_interrupted() {
+    Seeds::new("ARCHIVE", 0..300, 6).run(|seed| {
+        let mut world = World::with_faults(seed, seed % 2 == 0);
+        let keep_ms = world.random.random_range(1..25u64) * STEP_MS;
+        let horizon_ms = world.now_ms - 2 * keep_ms;
+        let (wanted, surplus) =
+            (world.restorable().split_off(&horizon_ms), world.surplus(world.now_ms, keep_ms));
+        let (first, rest) = surplus.split_at(world.random.random_range(0..=surplus.len()));
+        for names in [first, rest] {
+            world.delete(names);
+            let mut found = world.restorable();
+            found.iter().for_each(|(ms, counters)| assert_eq!(*counters, world.truth[ms], "at {ms}"));
+            assert_eq!(found.split_off(&horizon_ms), wanted);
+        }
+        None
+    });
+}
+
+#[test]
+fn whatever_the_clock_says_three_bases_and_the_last_state_with_keys_stay() {
+    let mut world = World::new(1, 2);
+    assert_eq!(world.surplus(world.now_ms + YEAR_MS, 1000), []);
+    world.pass(20, true);
+    world.step(false);
+    let full_ms = world.now_ms;
+    world.shards.iter_mut().for_each(|shard| shard.run(full_ms, "FLUSHALL"));
+    for _ in 0..8 {
+        world.pass(30, false);
+        (0..2).for_each(|at| world.take_base(at));
+    }
+    world.pass(30, false);
+    world.delete(&world.surplus(world.now_ms + YEAR_MS, 5000));
+    assert_eq!(world.restorable()[&full_ms], world.truth[&full_ms]);
+    let catalog = world.archive.list().unwrap().catalog;
+    assert_eq!((catalog.bases.len(), catalog.pieces.len()), (2 * 4, 2 * 4));
+}
+
+#[test]
+fn the_state_before_a_long_outage_outlasts_the_first_writes_of_empty_nodes() {
+    let mut world = World::new(1, 1);
+    world.pass(20, true);
+    let last_ms = world.now_ms - STEP_MS;
+    world.now_ms += YEAR_MS;
+    let histories = vec![Point { history: History(7), offset: u64::MAX }];
+    world.shards[0] = Shard { histories, slots: SlotSet::full(), ..Shard::default() };
+    world.begin_afresh(0);
+    // First the gap has too few bases after it, and then too little time.
+    for (bases, keep_ms, is_kept) in [(1, 1000, true), (3, 60_000, true), (1, 1000, false)] {
+        for _ in 0..bases {
+            world.take_base(0);
+            world.pass(20, true);
+        }
+        world.delete(&world.surplus(world.now_ms, keep_ms));
+        assert_eq!(world.restorable().contains_key(&last_ms), is_kept);
+    }
+}
+
+#[test]
+fn a_repeated_flush_is_undone_before_its_first_round_on_all_shards() {
+    let mut world = World::new(1, 2);
+    world.pass(30, true);
+    let mut positions = Vec::new();
+    let before = std::array::from_fn(|range| world.shards[world.owner(range)].counters[range]);
+    for (steps, at) in [(1, 0), (10, 1), (1, 0), (10, 1)] {
+        world.pass(steps, false);
+        positions.push(world.shards[at].end());
+        world.shards[at].run(world.now_ms, "FLUSHALL");
+    }
+    world.pass(3, false);
+    let listed = world.archive.list().unwrap();
+    let states = [1, 2].map(|at| restore(&listed, &listed.before(&[positions[at]]).unwrap().unwrap()));
+    assert_eq!(states, [before, Counters::default()]);
+}
+
+#[test]
+fn the_writes_of_a_master_without_stamps_have_no_time() {
+    let mut world = World::new(1, 2);
+    let start_ms = world.now_ms;
+    world.shards[0].run(start_ms, "INCR 0");
+    let position = world.shards[0].end();
+    world.shards[0].run(start_ms, "INCR 0");
+    world.now_ms += 60_000;
+    world.pass(5, true);
+    let listed = world.archive.list().unwrap();
+    assert!(listed.at(start_ms + 1000).unwrap().is_err());
+    assert_eq!(listed.before(&[position]).unwrap().unwrap_err(), Refusal::Undated(position));
+}
+
+#[test]
+fn after_a_stand_in_a_shard_owns_nothing_until_it_names_its_slots() {
+    let mut world = World::new(1, 2);
+    world.shards[0].run(world.now_ms, "PING .....");
+    for is_named in [false, true] {
+        world.pass(5, true);
+        assert_eq!(world.restorable().contains_key(&(world.now_ms - STEP_MS)), is_named);
+        world.shards[0].stamper.begin_anew();
+    }
+}
+
+#[test]
+fn a_gap_is_reported_and_the_moment_before_it_is_offered() {
+    let mut world = World::new(1, 2);
+    let end_ms = world.now_ms - STEP_MS;
+    world.shards[1].archivers.clear();
+    world.pass(10, true);
+    let gap_ms = world.now_ms;
+    world.begin_afresh(1);
+    world.pass(10, true);
+    let listed = world.archive.list().unwrap();
+    assert_eq!(listed.at(gap_ms).unwrap().unwrap_err(), Refusal::Unowned(gap_ms, 8192));
+    assert_eq!(listed.at_or_before(gap_ms).unwrap().unwrap().moment_ms, end_ms);
+    assert_eq!(
+        Vec::from_iter(listed.catalog.spans.iter().filter_map(|it| listed.gap_before(it).unwrap())),
+        [end_ms]
+    );
+}
+
+#[test]
+fn the_operator_chooses_if_the_clock_has_shown_a_moment_twice() {
+    let mut world = World::new(1, 1);
+    world.pass(20, true);
+    let moment_ms = world.now_ms - 5 * STEP_MS;
+    let first = world.truth[&moment_ms];
+    for now_ms in [START_MS + YEAR_MS, START_MS] {
+        world.now_ms = now_ms;
+        world.pass(40, true);
+    }
+    let listed = world.archive.list().unwrap();
+    let Err(Refusal::Disputed(_, points)) = listed.at(moment_ms).unwrap() else {
+        panic!("no choice is left")
+    };
+    let states = points.map(|point| restore(&listed, &listed.before(&[point]).unwrap().unwrap()));
+    assert_eq!(states, [first, world.truth[&moment_ms]]);
+    assert!(
+        listed.at(world.now_ms - STEP_MS).unwrap().is_ok() && listed.at(world.now_ms + 1).unwrap().is_err()
+    );
+}
+
+#[test]
+fn the_position_of_one_flush_undoes_those_of_all_shards() {
+    let mut world = World::new(1, 3);
+    world.pass(30, true);
+    world.step(false);
+    let (now_ms, position) = (world.now_ms, world.shards[1].end());
+    world.shards.iter_mut().for_each(|shard| shard.run(now_ms, "MULTI;INCR 0;FLUSHALL;EXEC"));
+    world.pass(5, true);
+    let listed = world.archive.list().unwrap();
+    assert_eq!(restore(&listed, &listed.before(&[position]).unwrap().unwrap()), world.truth[&now_ms]);
+    let inside = Point { offset: position.offset + "*1\r\n$5\r\nMULTI\r\n".len() as u64, ..position };
+    assert_eq!(listed.before(&[inside]).unwrap().unwrap_err(), Refusal::NoPosition(inside));
+}
+
+#[test]
+fn writes_whose_stamps_a_restart_has_cost_are_not_taken_for_earlier_ones() {
+    let mut world = World::new(1, 1);
+    let now_ms = world.now_ms;
+    world.shards[0].run(now_ms, "PING .....;FLUSHALL");
+    world.pass(5, true);
+    let listed = world.archive.list().unwrap();
+    assert_eq!([0, 1, STEP_MS].map(|ms| listed.at(now_ms + ms).unwrap().is_ok()), [true, false, true]);
+}
+
+#[test]
+fn an_archive_stays_its_deployments_even_without_its_marker() {
+    let world = World::new(1, 1);
+    let stranger = Archive::new(Box::new(world.store.clone()), Secret("other".into()));
+    for was_missing in [false, true] {
+        assert!(stranger.create().unwrap_err().to_string().contains("another deployment"));
+        assert_eq!(world.archive.create(), Ok(was_missing));
+        world.store.delete(MARKER).unwrap();
+    }
+}
