@@ -2,6 +2,7 @@
 #
 #     make && sudo make install
 #     make deb                      # Debian packages, in target/debian
+#     make release                  # packages of all kinds for glibc 2.28, in target/packages; see CONTRIBUTING.md
 #     make lab                      # the lab too; from then on `make`, `make install` and `make deb` include it
 #     make demo                     # a quick build without optimisation, and a failover to watch
 #     make up                       # the same build, and a deployment to play with; MODE=cluster for a cluster
@@ -33,8 +34,10 @@ export CARGO_TARGET_DIR := $(TARGET)
 # Where the programs are that get installed or packed.
 BUILD ?= $(TARGET)/dist
 # Where the packages go, and dpkg-deb's options for compressing them. '-Zgzip -z1' is quick.
-PACKAGES ?= $(TARGET)/debian
+PACKAGES ?= $(TARGET)/$(if $(filter release,$@),packages,debian)
 COMPRESSION ?= -Zxz
+# The newest C library that the programs of a release may need.
+GLIBC = 2.28
 # The mode of the deployment that `make up` starts: sentinel or cluster.
 MODE = sentinel
 # The parts that `make figures` measures, by default all, and the number of scenarios that it runs at once.
@@ -101,6 +104,20 @@ figures: $(if $(filter file,$(origin BUILD)),lab)
 .PHONY: deb
 deb: $(if $(filter file,$(origin BUILD)),all)
 	packaging/debian/build "$(BUILD)" "$(PACKAGES)" "$(COMPRESSION)" $(VERSION)
+
+# As for `deb`, but the version is that of Cargo.toml. Another compiler builds the programs, so they get their own folder.
+.PHONY: release
+release: export PATH := $(PATH):$(shell realpath -m "$(TARGET)/kubernetes/conda/bin")
+release:
+	@{ command -v dpkg-shlibdeps && command -v rpmbuild; } >/dev/null || \
+	    { echo "make release: needs dpkg-shlibdeps and rpmbuild: apt-get install dpkg-dev rpm" >&2; exit 1; }
+	@command -v helm >/dev/null || \
+	    { echo "make release: there is no helm: run 'tests/kubernetes/cluster fetch helm'" >&2; exit 1; }
+ifeq ($(origin BUILD),file)
+	packaging/release/with-old-glibc "$(TARGET)/glibc-2.28" $(MAKE) lab CARGO_TARGET_DIR="$(TARGET)/portable"
+endif
+	packaging/release/build "$(if $(filter file,$(origin BUILD)),$(TARGET)/portable/dist,$(BUILD))" "$(PACKAGES)" \
+	    "$(COMPRESSION)" "$(GLIBC)" $(VERSION)
 
 # Says what is missing before a build begins, and not minutes into it.
 .PHONY: tools
