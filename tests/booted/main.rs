@@ -14,6 +14,7 @@ mod machine;
 mod packages;
 mod plans;
 mod recipe;
+mod release;
 mod services;
 mod site;
 mod terminal;

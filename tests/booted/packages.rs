@@ -11,7 +11,7 @@ use super::terminal::{commands, section};
 
 /// Runs a command that has to succeed, and returns its standard output.
 #[track_caller]
-fn output_of(command: &mut Command) -> String {
+pub fn output_of(command: &mut Command) -> String {
     let output = command.output().unwrap();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     assert!(output.status.success(), "{command:?}:\n{}{}", text(&output.stdout), text(&output.stderr));
@@ -66,7 +66,7 @@ fn with_dpkg_and_with_lintian_the_packages_are_complete_and_have_no_error() {
 }
 
 /// Runs the demo of the programs in `bin`, away from the sources.
-fn demo(bin: &Path) {
+pub fn demo(bin: &Path) {
     let mut lab = Command::new(bin.join("redoubt-lab"));
     // These are the variables of a user's own project, whose `cargo test` starts the lab.
     lab.env_clear().envs([("CARGO", "false"), ("CARGO_PKG_NAME", "shop"), ("CARGO_MANIFEST_DIR", "/")]);

@@ -30,7 +30,7 @@ async fn prepared() -> Site {
     site
 }
 
-async fn on_all(site: &mut Site, block: &str) -> Vec<String> {
+pub async fn on_all(site: &mut Site, block: &str) -> Vec<String> {
     futures_util::future::join_all(site.terminals[..3].iter_mut().map(|it| it.run(block))).await
 }
 

@@ -145,15 +145,18 @@ impl Site {
     fn lack_of_programs(&self, facts: &Facts) -> Option<String> {
         match &self.packages {
             None if facts.version.is_empty() || is_classic(&facts.version) => {
-                Some("lacks Redoubt 0.3 or later. Pass --packages with the folder of `make deb`.".into())
+                Some("lacks Redoubt 0.3 or later. Pass --packages with the folder of `make deb` or `make release`.".into())
             }
             Some(_) if facts.is_from_sources => {
                 Some("has Redoubt in /usr/local, which would hide the packages. Leave --packages out.".into())
             }
-            Some(packages) if !packages.architectures.contains(&facts.architecture) => Some(format!(
-                "needs packages for {:?}. Build them, or install Redoubt there yourself and leave --packages out.",
-                facts.architecture
-            )),
+            Some(_) if facts.platform.architecture.is_empty() => {
+Some("has neither dpkg nor rpm. Install the tarball there, and leave --packages out.".into())
+}
+Some(packages) if !packages.platforms.contains(&facts.platform) => Some(format!(
+"needs {}, and {} has only {}. Build them with `make release`, or install Redoubt there yourself and leave --packages out.",
+facts.platform, packages.folder.display(), joined(&packages.platforms, " and ")
+)),
             Some(_) if self.goes_back() && (facts.is_blank() || !self.leaving.is_empty()) => Some(
                 "cannot go back to release 0.2 while hosts come or go. Deploy the present release first."
                     .into(),

@@ -7,13 +7,14 @@ use redoubt_admin::terminal::printable;
 use redoubt_admin::{Result, error};
 
 use super::network::Network;
+use super::packages::{Kind, Platform};
 use super::ssh::Ssh;
 use crate::folder::files::{self, CTL, Files};
 use crate::folder::settings::Settings;
 
 #[derive(Clone, Default)]
 pub struct Facts {
-    pub architecture: String,
+    pub platform: Platform,
     /// The version of the packages, if both are installed with the same.
     pub package: Option<String>,
     /// The version of the installed node, or nothing.
@@ -67,7 +68,10 @@ impl Facts {
             let (words, bytes) =
                 (value.split_whitespace(), || value.trim().parse::<u64>().ok()?.checked_mul(1024));
             match kind {
-                "architecture" => facts.architecture = value.into(),
+                "architecture" => {
+                    let kind = if more == "rpm" { Kind::Rpm } else { Kind::Debian };
+                    facts.platform = Platform { kind, architecture: value.into() };
+                }
                 "packages" => {
                     let both =
                         value.trim_end_matches(',').split_once(',').filter(|(one, other)| one == other);

@@ -2,7 +2,7 @@
 # What `redoubtctl deploy` does on a host, as root. It sends this text, a call of `run`, and the contents of files to the
 # input of a shell. An action begins only when all of that has arrived, and then goes on to its end even without the
 # connection. So a `deploy` that is killed leaves no member stopped, and no file copied but not loaded.
-# `trial.sh` and `packages.sh` are sent with it.
+# The other scripts of this folder are sent with it.
 export LC_ALL=C PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 etc=/etc/redoubt lib=/var/lib/redoubt
 archive_drop_in=/etc/systemd/system/redoubt-archive.service.d/store.conf
@@ -57,8 +57,7 @@ facts() {
         { timeout 5 bash -c ": </dev/tcp/$peer" 2>&1 || echo failed; } | tr -d '\n' | grep -qv refused && fact silent "$peer" &
     done
     wait
-    fact architecture "$(dpkg --print-architecture)"
-    fact packages "$(dpkg-query -W -f '${db:Status-Status} ${Version},' redoubt redoubtctl)"
+    packages facts
     fact version "$(redoubt-node --version | cut -d' ' -f2)"
     [[ ! -e /usr/local/bin/redoubt-node ]] || fact from-sources yes
     fact memory "$(awk '$1 == "MemTotal:" { print $2 }' /proc/meminfo)"
@@ -105,7 +104,8 @@ as_member() { setpriv --reuid redoubt --regid redoubt --clear-groups "$@"; }
 
 # systemctl with the unit's last words if it fails.
 control() {
-    local since=$EPOCHREALTIME
+    local since
+    since=$(date +%s.%6N)
     systemctl -q "$@" && return
     echo "'systemctl $*' has failed." >&2
     journalctl --sync || true

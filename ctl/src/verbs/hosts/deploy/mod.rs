@@ -68,7 +68,7 @@ pub struct Arguments {
     /// The folder that `init` has written
     #[arg(default_value = USUAL_FOLDER)]
     folder: PathBuf,
-    /// Install the Debian packages in this folder where another version is installed, or none
+    /// Install the Debian packages or RPMs in this folder where another version is installed, or none
     #[arg(long, value_name = "FOLDER")]
     packages: Option<PathBuf>,
     /// Take this host out of the folder and the deployment

@@ -1,86 +1,66 @@
 #!/bin/bash
-# The part of `host.sh` that deals with Debian's packages. An action receives them as its first two files.
+# The part of `host.sh` that deals with packages. An action receives them as its first two files.
 # shellcheck disable=SC2154
 
-# The version of the packages, if both are wholly installed.
-installed_version() {
-    [[ $(dpkg-query -W -f '${db:Status-Status},' redoubt redoubtctl 2>/dev/null) = installed,installed, ]] &&
-        dpkg-query -W -f '${Version}' redoubt
+# A host may have both tools, but only one of them has installed its system.
+package_kind() {
+    if command -v rpm >/dev/null && ! dpkg-query -W dpkg &>/dev/null; then echo rpm; else echo deb; fi
 }
 
-# Prints dpkg's complaint if another program holds its lock.
-dpkg_lock() { dpkg --set-selections 2>&1 </dev/null | grep -m 1 -w 'lock\|locked' || true; }
+# Calls one of the functions that `deb.sh` and `rpm.sh` both have:
+#     facts, installed_version, version_of FILE, install FILE...
+#     unpack FOLDER      unpacks the received packages, and fails if the host cannot take them
+#     save NAME FOLDER   writes the file of an installed package
+packages() { "$(package_kind)_$1" "${@:2}"; }
 
-dpkg_install() (
+# patiently COMMAND...: runs an installer, and again while another one holds its lock.
+patiently() (
     local pause
     umask 022
     # Automatic updates give the lock up between two packages, and take it again.
     for pause in 1 2 4 8 15 30 60 120 0; do
-        DEBIAN_FRONTEND=noninteractive dpkg --force-confold --install "$@" >/dev/null 2>"$work/dpkg" && return
-        grep -qw 'lock\|locked' "$work/dpkg" || break
+        "$@" >/dev/null 2>"$work/installer" && return
+        grep -qw 'lock\|locked' "$work/installer" || break
         sleep $pause
     done
-    cat "$work/dpkg" >&2
+    cat "$work/installer" >&2
     return 1
 )
 
-# has_package 'NAME (RELATION VERSION) | ...'
-has_package() {
-    local package relation wanted found
-    while read -r package relation wanted; do
-        found=$(dpkg-query -W -f '${db:Status-Status} ${Version}\n' "${package%:any}" 2>/dev/null |
-            sed -nE '/^(installed|triggers-\w+) /{s///p;q}')
-        [[ $package != redoubtctl ]] || found=$(dpkg-deb -f "$work/0" Version)
-        if [[ $found ]] && { [[ -z $relation ]] || dpkg --compare-versions "$found" "$relation" "$wanted"; }; then return; fi
-    done < <(tr '|()' '\n  ' <<<"$1")
-    return 1
-}
+cannot_unpack() { fail "A package cannot be unpacked. Make room in /usr, or build it again."; }
 
-# try_packages FOLDER: dpkg itself looks at the dependencies only after it has replaced the programs.
+# try_packages FOLDER
 try_packages() {
-    local file need program fix="Build the packages on a machine with the hosts' release of the system."
-    for file in "$work/0" "$work/1"; do
-        dpkg-deb -x "$file" "$1" || fail "A package cannot be unpacked. Make room in /usr, or build it again."
-        while read -r need; do
-            [[ -z $need ]] || has_package "$need" || fail "The packages need $need, which this host lacks. $fix"
-        done < <(dpkg-deb -f "$file" Depends | tr , '\n')
-    done
+    local program
+    packages unpack "$1"
     for program in redoubt-node redoubt-sentinel redoubt-vip-hook redoubtctl; do
-        timeout 60 "$1/usr/bin/$program" --version >/dev/null || fail "The new $program does not run here. $fix"
+        timeout 60 "$1/usr/bin/$program" --version >/dev/null ||
+            fail "The new $program does not run here. Build the packages with 'make release'."
     done
 }
 
-# repack NAME FOLDER: makes a package of an installed one, since nobody may have kept its file.
-repack() (
-    local root=$work/$1 part
-    umask 022
-    mkdir -p "$root/DEBIAN"
-    dpkg-query -L "$1" | sed -n 's|^/||p' | tar -c --no-recursion --ignore-failed-read -T - 2>/dev/null | tar -x -C "$root"
-    dpkg-query -s "$1" | sed -E '/^(Status:|Config-Version:|Conffiles:| \/)/d' >"$root/DEBIAN/control"
-    for part in $(dpkg-query --control-list "$1"); do
-        dpkg-query --control-show "$1" "$part" >"$root/DEBIAN/$part"
-        [[ $part = md5sums ]] || chmod +x "$root/DEBIAN/$part"
-    done
-    [[ ! -d $root/etc ]] || find "$root/etc" -type f -printf '/etc/%P\n' >"$root/DEBIAN/conffiles"
-    dpkg-deb -Znone --build "$root" "$2/$1.deb" >/dev/null
-    sync "$2/$1.deb"
-    rm -r "$root"
-)
+restore_packages() {
+    local -A by_hand=([deb]='dpkg --install' [rpm]='rpm --upgrade --force')
+    local kind
+    kind=$(package_kind)
+    packages install "$trial"/*."$kind" || fail "The old programs are not back. Run '${by_hand[$kind]} $trial/*.$kind' there."
+}
 
 # install_packages UNIT...
 install_packages() {
     local unit
-    if installed_version >/dev/null; then
+    if packages installed_version >/dev/null; then
         trap 'take_back >&2' EXIT
         begin_trial
         if [[ ! -e $trial/version ]]; then
-            repack redoubtctl "$trial"
-            repack redoubt "$trial"
+            packages save redoubtctl "$trial"
+            packages save redoubt "$trial"
+            sync "$trial"/redoubt*
         fi
-        dpkg-deb -f "$work/1" Version >>"$trial/version"
+        packages version_of "$work/1" >>"$trial/version"
         sync "$trial/version" "$trial"
     fi
-    dpkg_install "$work/0" "$work/1"
+    packages install "$work/0" "$work/1"
     # A unit that systemd cannot read never fails, and so would not end the trial.
     for unit; do
         [[ $(systemctl show --value -p LoadState "$unit") = loaded ]] || fail "systemd cannot load $unit. See its journal."

@@ -14,7 +14,13 @@ use redoubt_wire::quoting::split;
 
 use crate::folder::SshFlag;
 
-const SCRIPT: &str = concat!(include_str!("host.sh"), include_str!("trial.sh"), include_str!("packages.sh"));
+const SCRIPT: &str = concat!(
+    include_str!("host.sh"),
+    include_str!("trial.sh"),
+    include_str!("packages.sh"),
+    include_str!("deb.sh"),
+    include_str!("rpm.sh")
+);
 const AS_ROOT: &str = r#"sh -c 'if [ "$(id -u)" = 0 ]; then exec bash -s; else exec sudo -n bash -s; fi'"#;
 /// ssh takes the first value of an option, so those of `--ssh` win over these.
 const OPTIONS: [&str; 4] = ["-T", "-oBatchMode=yes", "-oConnectTimeout=15", "-oServerAliveInterval=15"];

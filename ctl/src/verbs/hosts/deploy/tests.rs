@@ -249,7 +249,7 @@ fn the_way_back_takes_out_all_directives_that_the_manual_names() {
 #[test]
 fn hosts_lose_the_newer_directives_before_they_go_back_to_0_3_and_get_them_after_an_upgrade() {
     let packages = |version: &str| {
-        Some(Packages { folder: PathBuf::new(), version: version.into(), architectures: Default::default() })
+        Some(Packages { folder: PathBuf::new(), version: version.into(), platforms: Default::default() })
     };
     let mut site = Site { packages: packages("0.3.0"), ..site("sentinel") };
     for own in [site.folder.hosts.get_mut("10.0.0.2").unwrap(), &mut site.machines[1].facts.files] {

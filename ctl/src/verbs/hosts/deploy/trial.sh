@@ -10,7 +10,7 @@ taken_back=/run/redoubt-deploy.taken-back
 
 # The text of a script that has all these functions.
 functions() {
-    declare -p LC_ALL PATH etc lib trial hook taken_back
+    declare -p LC_ALL PATH etc lib trial hook taken_back rpms
     declare -f
     umask -p
 }
@@ -201,8 +201,8 @@ restore() {
         if [[ -e $trial/old/$file ]]; then place "$trial/old/$file" "$file"; else rm "$etc/$file"; fi
     done < <(find $trial/new -type f -printf '%P\0')
     sync "$etc"
-    if [[ -e $trial/version ]] && { ! version=$(installed_version) || grep -qxF "$version" $trial/version; }; then
-        dpkg_install $trial/*.deb || fail "The old programs are not back. Run 'dpkg --install $trial/*.deb' there."
+    if [[ -e $trial/version ]] && { ! version=$(packages installed_version) || grep -qxF "$version" $trial/version; }; then
+        restore_packages
         what='files and programs'
     fi
     end_trial
