@@ -61,7 +61,7 @@
         mode: "{{ '0640' if is_for_group else '0600' }}"
         backup: true
       vars:
-        is_for_group: "{{ item is match('tls/|vip-|redoubtctl.conf') }}"
+        is_for_group: "{{ item is match('tls/|vip-|redoubtctl.conf|archive.conf') }}"
         found: "{{ query('fileglob', own ~ '/*', own ~ '/tls/*') | map('relpath', own) | list }}"
       loop: "{{ found | reject('search', '^(node-[0-9]+|sentinel)[.]conf|[.]conf[.]|~$') | list }}"
       diff: false
@@ -138,6 +138,37 @@
         enabled: true
         state: started
       loop: "{{ units }}"
+
+    - name: Check the archive, which the first host creates, and start its service
+      ansible.builtin.shell:
+        cmd: |
+          set -e
+          text=$(cat)
+          [ "$text" != "$(cat {{ drop_in }})" ] || exit 0
+          runuser -u redoubt -- redoubtctl archive {{ 'create' if host == with_data[0] else 'run --dry-run' }}
+          echo "$text" | install -D -m 644 /dev/stdin {{ drop_in }}
+          systemctl enable redoubt-archive
+          systemctl restart redoubt-archive
+          echo started
+        stdin: |-
+          # {{ url }}
+          {% if url is match('/') %}
+          [Unit]
+          RequiresMountsFor="{{ url }}"
+          [Service]
+          ReadWritePaths="-{{ url }}"
+          {{ 'ProtectHome=read-only' if url is match('/home/') else '' }}
+          {% endif %}
+      vars:
+        drop_in: /etc/systemd/system/redoubt-archive.service.d/store.conf
+        witnesses: "{{ deployment.hosts | selectattr('nodes', 'defined') | selectattr('nodes', '==', 0) | list }}"
+        with_data: "{{ deployment.hosts | reject('in', witnesses) | list }}"
+        text: "{{ lookup('file', own ~ '/archive.conf') }}"
+        url: >-
+          {{ text | regex_findall('(?mi)^url +"?(?:file://)?(.*)') | last | trim | trim('"') }}
+      when: (own ~ '/archive.conf') is file
+      register: archiver
+      changed_when: "'started' in archiver.stdout"
 
   handlers:
     - name: Reload the services

@@ -1,7 +1,6 @@
 //! The layouts of `init` beyond three equal hosts. Each is deployed, and then loses each host while an application writes.
 
 use super::load::Load;
-use super::machine::as_root;
 use super::site::Site;
 use super::terminal::{commands, section};
 
@@ -90,16 +89,6 @@ impl Layout {
 }
 
 /// A test that runs as root under its own name.
-macro_rules! booted {
-    ($(#[$attribute:meta])* $name:ident, $body:ident) => {
-        #[test]
-        $(#[$attribute])*
-        fn $name() {
-            as_root(concat!("layouts::", stringify!($name)), $body);
-        }
-    };
-}
-
 booted!(
     with_booted_systemd_and_with_dpkg_and_with_sshd_and_with_haproxy_two_hosts_and_a_witness_serve,
     witness
@@ -179,7 +168,12 @@ booted!(
 
 /// The first host is set up with the commands that `init` prints, and the others by the playbook.
 async fn without_deploy() {
-    let mut layout = Layout::init(3, &format!("{WITNESS} --vip 10.0.1.100/24"), VIRTUAL_IP).await;
+    let mut layout = Layout::init(
+        3,
+        &format!("{WITNESS} --vip 10.0.1.100/24 --archive {}", crate::archive::SHARED),
+        VIRTUAL_IP,
+    )
+    .await;
     let site = &mut layout.site;
     for host in &mut site.terminals[..3] {
         host.run("dpkg -i /usr/local/src/packages/redoubt{,ctl}_*.deb").await;
@@ -189,8 +183,12 @@ async fn without_deploy() {
     for command in made["commands"]["on_host"]["10.0.0.1"].as_array().unwrap() {
         site.terminals[0].run(command.as_str().unwrap()).await;
     }
+    let create = "sudo -u redoubt redoubtctl archive create";
+    assert!(made["commands"].to_string().contains(create));
+    site.terminals[0].run(create).await;
     let play = commands(&section("docs/hosts.md", "With Ansible")).next().unwrap().replace("10.0.0.1,", "");
     site.desk(&format!("LC_ALL=C.UTF-8 {play}")).await;
+    site.terminals[1].repeat("systemctl is-active redoubt-archive && redoubtctl archive list").await;
     layout.until_healthy().await;
     layout.serves();
     layout.has_data_on_the_volumes_and_none_on_the_witness().await;

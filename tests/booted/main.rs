@@ -4,6 +4,18 @@
 //! Needs root, and the right to mount and to make control groups; without them `tests/run --system` leaves these
 //! tests out.
 
+/// Makes a test of this name, whose body runs as root in namespaces of its own.
+macro_rules! booted {
+    ($(#[$attribute:meta])* $name:ident, $body:expr) => {
+        #[test]
+        $(#[$attribute])*
+        fn $name() {
+            let path = concat!(module_path!(), "::", stringify!($name));
+            crate::machine::as_root(path.trim_start_matches("booted::"), $body);
+        }
+    };
+}
+
 mod agent;
 mod archive;
 mod containers;

@@ -21,6 +21,8 @@ pub struct Catalog {
     /// The times that can be restored.
     pub spans: Vec<Span>,
     pub(crate) pieces: Vec<(Tag, u32)>,
+    /// The last segment of each history.
+    endings: Vec<Segment>,
     /// For each segment, how it is reached.
     roots: Vec<Option<Root>>,
 }
@@ -62,6 +64,8 @@ impl Catalog {
         })?;
         catalog.bases.sort_unstable();
         catalog.segments.sort_unstable();
+        let histories = catalog.segments.chunk_by(|one, next| one.to.history == next.to.history);
+        catalog.endings = histories.filter_map(<[Segment]>::last).copied().collect();
         catalog.link();
         Ok(catalog)
     }
@@ -123,21 +127,20 @@ impl Catalog {
     pub(crate) fn covering(&self, moment_ms: u64) -> impl Iterator<Item = (&Segment, u64)> {
         self.segments.iter().zip(&self.roots).filter_map(move |(segment, root)| {
             let (first, first_ms) = self.start_of(segment, root.as_ref()?.is_linked)?;
-            let covers =
-                (first_ms..=segment.to_ms).contains(&moment_ms) && !self.bypasses(segment, moment_ms);
-            covers.then_some((segment, first))
+            (first_ms..=segment.to_ms).contains(&moment_ms).then_some((segment, first))
         })
     }
 
-    /// Whether this is a bridge whose former master went on until the moment, with writes that the bridge may lack.
-    fn bypasses(&self, segment: &Segment, moment_ms: u64) -> bool {
-        self.lost_branch(segment).is_some_and(|last| last.to_ms >= moment_ms)
-    }
-
-    /// The last segment of a bridge's former master, if that went on beyond the bridge's start.
-    pub(crate) fn lost_branch(&self, bridge: &Segment) -> Option<&Segment> {
-        let end = self.segments.partition_point(|other| other.to.history <= bridge.from.history);
-        self.segments[..end].last().filter(|last| bridge.is_bridge() && last.to > bridge.from)
+    /// The ends of the histories that may have writes which a bridge has left behind: that of its former master, and any
+    /// that ended meanwhile.
+    pub(crate) fn branches_beside<'a>(&'a self, bridge: &'a Segment) -> impl Iterator<Item = &'a Segment> {
+        self.endings.iter().filter(|last| {
+            if last.to.history == bridge.from.history {
+                last.to > bridge.from
+            } else {
+                last.to.history != bridge.to.history && (bridge.from_ms..=bridge.to_ms).contains(&last.to_ms)
+            }
+        })
     }
 
     /// The segments through which a point can be restored, the one that ends first before the others.

@@ -177,8 +177,11 @@ impl Listed<'_> {
             for (segment, first) in
                 self.catalog.covering(moment_ms).filter(|(it, _)| it.is_bridge() == is_bridge)
             {
-                let found = self.part_at(segment, first, moment_ms)?;
-                parts.extend(found.filter(|found| !parts[..settled].iter().any(|part| part.overlaps(found))));
+                let Some(found) = self.part_at(segment, first, moment_ms)? else { continue };
+                let is_outdone = is_bridge && self.bypasses(segment, &found, moment_ms)?;
+                if !is_outdone && !parts[..settled].iter().any(|part| part.overlaps(&found)) {
+                    parts.push(found);
+                }
             }
         }
         parts.retain(|part| !part.slots.is_empty());
@@ -197,6 +200,16 @@ impl Listed<'_> {
             0 => Ok(Ok(Cut { moment_ms, parts })),
             count => Ok(Err(Refusal::Unowned(moment_ms, count))),
         }
+    }
+
+    /// Whether another master of a bridge's slots went on until the moment, with writes that the bridge may lack.
+    fn bypasses(&self, bridge: &Segment, part: &Part, moment_ms: u64) -> Result<bool> {
+        for last in self.catalog.branches_beside(bridge).filter(|last| last.to_ms >= moment_ms) {
+            if !self.archive.content(last)?.last_context()?.slots.common(&part.slots).is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// The first stamp at or after the moment, from the offset `first` on. A restarted node passes on writes without their

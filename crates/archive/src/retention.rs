@@ -59,7 +59,7 @@ impl Listed<'_> {
         }
         // Without the end of a lost branch, a bridge would answer for the moments of that branch. The bridge goes first.
         let bridges = catalog.segments.iter().filter(|it| it.is_bridge());
-        needed.tags.extend(bridges.filter_map(|bridge| Some(catalog.lost_branch(bridge)?.tag)));
+        needed.tags.extend(bridges.flat_map(|bridge| catalog.branches_beside(bridge)).map(|last| last.tag));
         let bases = catalog.bases.iter().map(|base| Name::Base(*base));
         let segments = catalog.segments.iter().map(|segment| Name::Segment(*segment));
         let pieces = catalog.pieces.iter().map(|(tag, index)| Name::Piece(*tag, *index));

@@ -21,8 +21,16 @@ impl Site {
             };
             let is_current = facts.has_current_archiver && !self.lacks_packages(machine);
             let has_files = has_drop_in(machine, &url) && !self.differing(machine).contains(&ARCHIVE);
-            (!is_current || !has_files).then_some(Step::StartArchiver(machine, url))
+            (!is_current || !has_files || self.creates(machine, &url))
+                .then_some(Step::StartArchiver(machine, url))
         })
+    }
+
+    /// Only the first host creates the archive, and only until a second has found it. So a folder that is not shared, or no
+    /// longer mounted, is noticed.
+    fn creates(&self, machine: &Machine, url: &str) -> bool {
+        let mut all = self.machines.iter().filter(|it| self.archive_of(it).is_some());
+        all.next().is_some_and(|first| first.host == machine.host) && !all.any(|it| has_drop_in(it, url))
     }
 
     /// Objections to files that would take the secret of an archive from a host, which may have its last copy.
@@ -47,14 +55,19 @@ fn has_drop_in(machine: &Machine, url: &str) -> bool {
 }
 
 impl Run<'_> {
-    /// Only one host creates the archive, and only once. So a folder that is not shared, or not mounted, is noticed.
+    /// Gives a host that joins its archiver before it can become a master. The later step reports any failure.
+    pub fn try_archiver(&self, machine: &Machine) {
+        if let Some(url) = self.site.archive_of(machine)
+            && self.site.machines.iter().any(|it| has_drop_in(it, &url))
+        {
+            drop(self.start_archiver(machine, &url));
+        }
+    }
+
     pub fn start_archiver(&self, machine: &Machine, url: &str) -> Result {
-        let machines = &self.site.machines;
         let drop_in =
             archive::drop_in(url).map_err(|why| error!("The `url` in {ARCHIVE} cannot be used: {why}."))?;
-        let first = machines.iter().find(|it| self.site.archive_of(it).is_some());
-        let creates = first.is_some_and(|it| it.host == machine.host)
-            && !machines.iter().any(|it| has_drop_in(it, url));
+        let creates = self.site.creates(machine, url);
         let action =
             ["start_archiver", if creates { "yes" } else { "no" }, archive::folder_of(url).unwrap_or("")];
         self.ssh.run(&machine.host.name, &action, &[drop_in.as_bytes()]).map(drop)

@@ -210,9 +210,12 @@ start_archiver() {
     umask 027
     [[ $1 = no ]] || as_member timeout 40 "${archive[@]}" create || fail "The archive could not be created."
     as_member timeout 40 "${archive[@]}" run --dry-run || fail "This host does not reach the archive that all have to share."
-    install -D -m 644 "$work/0" $archive_drop_in
-    systemctl daemon-reload
-    control restart redoubt-archive
+    # The archiver reads changed files by itself, and a restart would lose the writes that wait for the store.
+    if [[ $(cat $archive_drop_in 2>/dev/null) != "$(<"$work/0")" || $(program_of redoubt-archive) != */redoubtctl ]]; then
+        install -D -m 644 "$work/0" $archive_drop_in
+        systemctl daemon-reload
+        control restart redoubt-archive
+    fi
     control enable redoubt-archive
 }
 

@@ -26,7 +26,7 @@ impl Run<'_> {
                 self.install(machines).map_err(|why| self.take_back_early_installs(why))
             }
             Step::Certificates => self.change_certificates(),
-            Step::Start(machine, names) => self.start(machine, names),
+            Step::Start(machine, names) => self.start(machine, names).map(|()| self.try_archiver(machine)),
             Step::Remove(leaver) => self.remove(leaver),
             Step::Drain(host) => self.drain(host).map(drop),
             Step::Join => self.join(),

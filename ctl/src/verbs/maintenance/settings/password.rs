@@ -413,7 +413,7 @@ impl<'a> Rotation<'a> {
         if !declare::is_needed(self.deployment) {
             out.say("  - the folder that `redoubtctl init` wrote: deployment.json, and application/password");
         }
-        out.say("  - redoubtctl.conf on other hosts or for other masters, REDISCLI_AUTH in scripts, and passwords on members' command lines");
+        out.say("  - redoubtctl.conf on other hosts (archivers use it) or for other masters, REDISCLI_AUTH in scripts, and passwords on members' command lines");
         Ok(())
     }
 }
