@@ -88,7 +88,6 @@ impl Layout {
     }
 }
 
-/// A test that runs as root under its own name.
 booted!(
     with_booted_systemd_and_with_dpkg_and_with_sshd_and_with_haproxy_two_hosts_and_a_witness_serve,
     witness

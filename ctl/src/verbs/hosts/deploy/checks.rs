@@ -151,12 +151,15 @@ impl Site {
                 Some("has Redoubt in /usr/local, which would hide the packages. Leave --packages out.".into())
             }
             Some(_) if facts.platform.architecture.is_empty() => {
-Some("has neither dpkg nor rpm. Install the tarball there, and leave --packages out.".into())
-}
-Some(packages) if !packages.platforms.contains(&facts.platform) => Some(format!(
-"needs {}, and {} has only {}. Build them with `make release`, or install Redoubt there yourself and leave --packages out.",
-facts.platform, packages.folder.display(), joined(&packages.platforms, " and ")
-)),
+                Some("has neither dpkg nor rpm. Install the tarball there, and leave --packages out.".into())
+            }
+            Some(packages) if !packages.platforms.contains(&facts.platform) => Some(format!(
+                "needs {}, and {} has only {}. Build them with `make release`, or install Redoubt there yourself and \
+                 leave --packages out.",
+                facts.platform,
+                packages.folder.display(),
+                joined(&packages.platforms, " and ")
+            )),
             Some(_) if self.goes_back() && (facts.is_blank() || !self.leaving.is_empty()) => Some(
                 "cannot go back to release 0.2 while hosts come or go. Deploy the present release first."
                     .into(),
