@@ -1,6 +1,6 @@
 //! Moments as operators type them, and as verbs print them.
 
-use chrono::{DateTime, Days, FixedOffset, Local, NaiveDate, NaiveDateTime, NaiveTime, TimeZone};
+use chrono::{DateTime, Datelike, Days, FixedOffset, Local, NaiveDate, NaiveDateTime, NaiveTime, TimeZone};
 use redoubt_admin::Result;
 
 /// Reads an age, Unix seconds after `@`, or a time with or without a date and a zone, as Unix time in ms.
@@ -49,7 +49,15 @@ fn before<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Option<i64> {
     if let Some((time, zone)) = without_zone(text) {
         return before(time, &now.with_timezone(&zone));
     }
-    let date = |text| NaiveDate::parse_from_str(text, "%F").ok();
+    let date = |text: &str| {
+        let with_year = ["%F", "%d %b %Y"].iter().find_map(|form| NaiveDate::parse_from_str(text, form).ok());
+        // The journal names no year.
+        let in_year = |year| NaiveDate::parse_from_str(&format!("{text} {year}"), "%b %d %Y").ok();
+        with_year.or([now.year(), now.year() - 1]
+            .into_iter()
+            .filter_map(in_year)
+            .find(|day| *day <= now.date_naive()))
+    };
     let time = |text| ["%R", "%T%.f"].iter().find_map(|form| NaiveTime::parse_from_str(text, form).ok());
     let local: NaiveDateTime = match (text.rsplit_once([' ', 'T', 't']), time(text)) {
         (Some(("today", hour)), _) => now.date_naive().and_time(time(hour)?),
@@ -60,7 +68,9 @@ fn before<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Option<i64> {
         (None, Some(time)) => now.date_naive().and_time(time),
         (None, None) => date(text)?.and_time(NaiveTime::MIN),
     };
-    Some(now.timezone().from_local_datetime(&local).earliest()?.timestamp_millis())
+    // Of an hour that the clock shows twice, the first is the one before a mistake. `Local` has the two in either order.
+    let both = now.timezone().from_local_datetime(&local).map(|time| time.timestamp_millis());
+    both.earliest().min(both.latest())
 }
 
 #[cfg(test)]
@@ -79,6 +89,8 @@ mod tests {
             ("2026-12-24 03:00 -05", "2026-12-24T09:00:00+01:00"),
             (super::text(1250).as_str(), "1970-01-01T00:00:01.25Z"),
             ("@60", "1970-01-01T00:01:00Z"),
+            ("24 Dec 2026 03:00:01.250", "2026-12-24T03:00:01.25+01:00"),
+            ("Dec 31 03:00:00", "2025-12-31T03:00:00+01:00"),
             ("2d", "2026-12-24T09:30:00+01:00"),
             ("03:00", "2026-12-26T03:00:00+01:00"),
             ("23:15:10", "2026-12-25T23:15:10+01:00"),

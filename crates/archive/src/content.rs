@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use redoubt_admin::deployment::marks::RESTORE_FLUSH;
 use redoubt_replication::refill::is_stand_in;
 use redoubt_replication::stamps::{Note, Stamp, parse_slots};
 use redoubt_wire::resp::request::{Limits, Parsed, RequestParser};
@@ -49,6 +50,11 @@ pub struct Step<'a> {
 /// Whether a command has one of these names.
 pub fn is_any(args: &[&[u8]], names: &[&str]) -> bool {
     names.iter().any(|name| args[0].eq_ignore_ascii_case(name.as_bytes()))
+}
+
+/// Whether a command is a client's FLUSHALL or FLUSHDB, and not that of a restore.
+pub fn is_flush(args: &[&[u8]]) -> bool {
+    is_any(args, &["flushall", "flushdb"]) && args != RESTORE_FLUSH
 }
 
 /// Whether a command of the stream changes keys or functions.

@@ -11,7 +11,7 @@ use redoubt_replication::stamps::TICK_MS;
 use redoubt_wire::slot_set::SlotSet;
 
 use crate::catalog::{Catalog, Span};
-use crate::content::{Step, is_any, is_change};
+use crate::content::{Step, is_any, is_change, is_flush};
 use crate::name::{Point, Segment};
 use crate::{Archive, Result};
 
@@ -19,7 +19,6 @@ use crate::{Archive, Result};
 const FLUSH_MS: u64 = 10_000;
 /// Stamps pause for a failover. After a longer pause, the writes before it may be those of a master without `repl-stamps`.
 const PAUSE_MS: u64 = 15_000;
-const FLUSHES: [&str; 2] = ["flushall", "flushdb"];
 
 /// One shard at a cut.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,7 +70,7 @@ pub struct Listed<'a> {
 
 impl Part {
     fn before(step: &Step<'_>) -> Part {
-        let (slots, precedes_flush) = (step.context.slots.clone(), is_any(step.args, &FLUSHES));
+        let (slots, precedes_flush) = (step.context.slots.clone(), is_flush(step.args));
         Part { point: step.unit, time_ms: step.time_ms, slots, keys: None, precedes_flush }
     }
 
@@ -228,7 +227,9 @@ impl Listed<'_> {
                 (lacks_stamps, has_undated_writes) = (false, false);
             }
             None => {
-                lacks_stamps |= is_stand_in(step.args);
+                // Each master begins its writes with SELECT, and one with stamps would have ended a bridge before that.
+                let may_be_new_master = segment.is_bridge() && is_any(step.args, &["select"]);
+                lacks_stamps |= may_be_new_master || is_stand_in(step.args);
                 has_writes |= is_change(step.args);
                 has_undated_writes |= lacks_stamps && is_change(step.args);
             }
@@ -261,7 +262,7 @@ impl Listed<'_> {
                 (part.time_ms, part.slots) = (step.time_ms, step.context.slots.clone());
             } else if step.unit == position {
                 is_between_units = true;
-                part.precedes_flush |= is_any(step.args, &FLUSHES);
+                part.precedes_flush |= is_flush(step.args);
             }
         })?;
         Ok(is_between_units.then_some(part))
@@ -273,7 +274,7 @@ impl Listed<'_> {
         let mut flushes = Vec::new();
         for segment in self.catalog.segments.iter().filter(is_near) {
             self.archive.content(segment)?.visit(|step| {
-                if is_any(step.args, &FLUSHES) && step.time_ms.abs_diff(time_ms) <= FLUSH_MS {
+                if is_flush(step.args) && step.time_ms.abs_diff(time_ms) <= FLUSH_MS {
                     flushes.push(Part::before(step));
                 }
             })?;

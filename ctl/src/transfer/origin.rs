@@ -93,7 +93,7 @@ impl Origin {
             rebuild::write_part(ctl, &listed, part, moment.shift_expiry, &mut file)?;
             files.push(file);
         }
-        let name = format!("the archive {archive} at {}", crate::moment::text(cut.moment_ms));
+        let name = format!("the archive {archive} {}", moment.name());
         Ok(Origin {
             source: Source::of_open_snapshots(&settings.file, files)?,
             path: settings.file,

@@ -32,6 +32,8 @@ const SPARE_MEMORY_KIB: u64 = 512 * 1024;
 /// The reason why a replay ends early.
 pub enum Stop {
     NoMemory,
+    /// A command is known, but has failed.
+    Failed(String),
     Damaged(String),
 }
 
@@ -44,7 +46,7 @@ impl std::fmt::Display for Stop {
                 "this machine is running out of memory. Run the restore on a machine with as much free memory as the node \
                  needed"
             }
-            Stop::Damaged(why) => why,
+            Stop::Failed(why) | Stop::Damaged(why) => why,
         })
     }
 }
@@ -86,8 +88,9 @@ impl Replay {
 
     pub fn run(&mut self, args: &[&[u8]], offset: u64, now_ms: i64) -> Replayed {
         self.engine.replay(&mut self.replayer, args, now_ms).map_err(|error| {
+            let stop = if matches!(error, ReplayError::Failed(_)) { Stop::Failed } else { Stop::Damaged };
             let (ReplayError::Unknown(why) | ReplayError::Database(why) | ReplayError::Failed(why)) = error;
-            damaged(format!("the command at offset {offset} fails with '{}'", why.0))
+            stop(format!("the command at offset {offset} fails with '{}'", why.0))
         })
     }
 
@@ -148,7 +151,7 @@ pub fn into_snapshot(ctl: &Ctl, file: &Path) -> Result<File> {
         load(&mut replay, path, &bar).map_err(|why| {
             let fix = match why {
                 Stop::NoMemory => "",
-                Stop::Damaged(_) => {
+                Stop::Failed(_) | Stop::Damaged(_) => {
                     " `redoubt-node check-aof --fix` on a copy keeps what comes before a damaged place."
                 }
             };

@@ -114,6 +114,7 @@ impl Archived {
         it.until("status", "No archive or backup").await;
         for node in it.site.rig.nodes() {
             node.ask::<()>(&["CONFIG", "SET", "repl-stamps", "yes"]).await.unwrap();
+            node.ask::<()>(&["CONFIG", "REWRITE"]).await.unwrap();
         }
         it.archivers = Rig::HOSTS.map(|host| it.archiver(host)).into();
         it.until("status", "The archive reaches to").await;

@@ -48,7 +48,13 @@ async fn chosen_keys_come_back_and_a_restore_can_be_undone() {
         .ctl(&format!("restore --yes {}", to(now_ms() + 600_000)))
         .await
         .ends(1, &["it ends earlier", "restored: --to"]);
-    vault.ctl("restore --yes --to 2d").await.ends(1, &["No earlier moment", "Nothing was changed"]);
+    vault
+        .ctl("restore --yes --to 2d")
+        .await
+        .ends(1, &["it begins at", "No earlier moment", "Nothing was changed"]);
+    let mut twice = vault.command("restore --yes --to 2025-10-26T02:30");
+    crate::run(twice.env("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")).await.ends(1, &["02:30:00.000+02:00"]);
+    vault.ctl("archive log --match cart").await.ends(0, &["(a restore deletes", " --match cart\n"]);
     vault.ctl("archive verify").await.ends(0, &[]);
     vault.hides(&[SECRET, "plain-value"]);
 }
@@ -87,7 +93,7 @@ async fn keys_that_have_expired_since_are_counted_and_others_can_get_their_time_
         ["commands"][0]
         .take();
     let restore = format!("restore --yes --no-backup --before {}", found["position"].as_str().unwrap());
-    vault.ctl(&restore).await.ends(0, &["1 keys have expired", "--shift-expiry"]);
+    vault.ctl(&restore).await.ends(0, &["1 keys have expired", "Hash fields that", "--shift-expiry"]);
     let shifted = || end_ms + now_ms() - found["time_ms"].as_u64().unwrap();
     let least_ms = shifted();
     vault.ctl(&format!("{restore} --shift-expiry")).await.ends(0, &[]);
@@ -122,6 +128,10 @@ async fn a_missing_damaged_or_foreign_object_or_a_wrong_secret_deletes_nothing()
                 .await
                 .ends(1, &[if content.is_some() { if_changed } else { if_missing }, "Nothing was changed"]);
             assert_ne!(vault.ctl("archive verify").await.code, 0, "{}", file.display());
+        }
+        if if_missing == "cannot restore" {
+            let list = vault.ctl("archive list").await;
+            assert!((list.out + &list.err).contains("No snapshot leads"));
         }
         fs::write(file, sound).unwrap();
     }
@@ -228,7 +238,8 @@ async fn snapshots_under_writes_equal_their_replay_and_are_read_back_and_pruned(
         archiver = vault.archiver();
         vault.archived("EVAL redis.set_repl(redis.REPL_NONE)redis.call('SET','hidden',1) 0").await;
         let segment = files_below(&vault.path("store/stream")).pop().unwrap();
-        vault.archived("PING").await;
+        let restore = format!("restore --dry-run {}", to(vault.archived("RENAME hidden shown").await));
+        vault.ctl(&restore).await.ends(0, &["1 writes are left out"]);
         let sound = fs::read(&segment).unwrap();
         fs::write(&segment, "rot").unwrap();
         vault.configure("base-interval 4s");

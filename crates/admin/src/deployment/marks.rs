@@ -25,6 +25,8 @@ pub const HAS_DEFERRED_TIMES: &str = "These data were saved while a move into th
 /// The warning for a source that holds [`RESTORE`].
 pub const HAS_PART_OF_A_RESTORE: &str =
     "These data were saved while a restore was unfinished, and may lack keys.";
+/// The command with which a restore empties a master. Replicas get it as it is spelt, so an archive tells it from a mistake.
+pub const RESTORE_FLUSH: [&[u8]; 2] = [b"FlushALL", b"ASYNC"];
 /// The options of a restore that name a moment of an archive, and those that choose keys.
 const MOMENTS: [&str; 2] = ["--to=", "--before="];
 const CHOICES: [&str; 3] = ["--match=", "--except=", "--db="];

@@ -33,7 +33,7 @@ pub struct Contents {
     /// The largest value that has pieces, as it is stored.
     pub(super) largest: Extreme,
     /// A hash with fields that expire.
-    pub(super) expiring_hash: Option<Vec<u8>>,
+    pub expiring_hash: Option<Vec<u8>>,
     /// A stream with idempotent producers.
     pub idempotent_stream: Option<Vec<u8>>,
 }

@@ -121,6 +121,19 @@ fn a_repeated_flush_is_undone_before_its_first_round_on_all_shards() {
 }
 
 #[test]
+fn the_flush_of_a_restore_is_not_undone_with_a_later_mistake() {
+    let mut world = World::new(1, 2);
+    world.shards.iter_mut().for_each(|shard| shard.run(world.now_ms, "FlushALL ASYNC"));
+    world.pass(20, true);
+    world.step(false);
+    let (now_ms, position) = (world.now_ms, world.shards[1].end());
+    world.shards[1].run(now_ms, "FLUSHALL");
+    world.pass(3, false);
+    let listed = world.archive.list().unwrap();
+    assert_eq!(restore(&listed, &listed.before(&[position]).unwrap().unwrap()), world.truth[&now_ms]);
+}
+
+#[test]
 fn the_writes_of_a_master_without_stamps_have_no_time() {
     let mut world = World::new(1, 2);
     let start_ms = world.now_ms;
@@ -132,6 +145,19 @@ fn the_writes_of_a_master_without_stamps_have_no_time() {
     let listed = world.archive.list().unwrap();
     assert!(listed.at(start_ms + 1000).unwrap().is_err());
     assert_eq!(listed.before(&[position]).unwrap().unwrap_err(), Refusal::Undated(position));
+}
+
+#[test]
+fn a_master_without_stamps_between_two_others_is_noticed_however_short_its_turn() {
+    for (lines, is_dated) in [("INCR 0", true), ("SELECT 0;INCR 0", false)] {
+        let mut world = World::new(1, 1);
+        let start_ms = world.now_ms;
+        world.shards[0].run(start_ms, lines);
+        world.shards[0].acknowledge();
+        world.fail_over(0, false);
+        world.pass(5, true);
+        assert_eq!(world.archive.list().unwrap().at(start_ms + 100).unwrap().is_ok(), is_dated);
+    }
 }
 
 #[test]

@@ -40,6 +40,11 @@ pub struct Moment {
 impl Location {
     pub fn settings(&self, ctl: &Ctl) -> Result<Settings> {
         let file = match &self.archive {
+            Some(url) if url.to_string_lossy().contains("://") => {
+                return Err(error!(
+                    "--archive takes no URL here. Name the {FILE} with the URL and the secret, or the folder of `init`."
+                ));
+            }
             Some(file) if !file.is_dir() => return Settings::load(file),
             Some(folder) if folder.join(FILE).exists() => Some(folder.join(FILE)),
             Some(folder) if folder.join(MARKER).exists() => {
@@ -91,12 +96,21 @@ impl Moment {
         times.chain(positions).chain(self.shift_expiry.then(|| "--shift-expiry".into())).collect()
     }
 
+    /// The moment, as the end of a sentence.
+    pub fn name(&self) -> String {
+        match self.to {
+            Some(time_ms) => format!("at {}", moment::text(time_ms)),
+            None => format!("just before {}", redoubt_admin::terminal::joined(&self.before, " and ")),
+        }
+    }
+
     /// The cut. There is no default, since the newest state may be that of nodes that have started empty.
     pub fn cut(&self, listed: &Listed<'_>) -> Result<Cut> {
         let outcome = match self.to {
             Some(time_ms) => listed.at(time_ms)?,
             None => listed.before(&self.before)?,
         };
+        let first_ms = listed.catalog.spans.iter().map(|span| span.from_ms).min();
         let (time_ms, why) = match outcome {
             Ok(cut) => return Ok(cut),
             Err(Refusal::NoPosition(position)) => {
@@ -120,6 +134,9 @@ impl Moment {
             ),
             Err(Refusal::Unowned(time_ms, _)) if listed.catalog.spans.iter().all(|it| it.last.to_ms < time_ms) => {
                 (time_ms, "it ends earlier. Writes arrive there within seconds, and a time without any within a minute".into())
+            }
+            Err(Refusal::Unowned(time_ms, _)) if Some(time_ms) < first_ms => {
+                (time_ms, format!("it begins at {}", moment::text(first_ms.unwrap_or(0))))
             }
             Err(Refusal::Unowned(time_ms, count)) => (
                 time_ms,

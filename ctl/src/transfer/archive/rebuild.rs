@@ -4,7 +4,6 @@
 
 use std::io::Write;
 
-use indicatif::ProgressBar;
 use redoubt_admin::terminal::printable;
 use redoubt_admin::transfer::now_ms;
 use redoubt_admin::{Error, Result, error};
@@ -15,7 +14,7 @@ use redoubt_archive::cut::{Listed, Part};
 use redoubt_archive::name::{Name, Segment};
 use redoubt_keyspace::object::{Object, ValueRef};
 use redoubt_persist::rdb::{RdbReader, Step};
-use redoubt_wire::slots::key_slot;
+use redoubt_wire::slots::{SLOT_COUNT, key_slot};
 
 use crate::ctl::{Ctl, side_by_side};
 use crate::moment;
@@ -35,17 +34,18 @@ pub fn write_part(
 ) -> Result<u64> {
     let path =
         listed.catalog.path_to(part.point).ok_or_else(|| error!("No snapshot leads to {}.", part.point))?;
-    ctl.out.say(format_args!(
-        ">>> Rebuilding {} slots as of {}{}, from {}",
-        part.slots.len(),
-        moment::text(part.time_ms),
-        if part.precedes_flush { ", just before they were flushed" } else { "" },
-        size(path.bytes())
-    ));
-    let mut replay = replayed(listed.archive, &path, &ctl.out.progress(path.bytes(), "bytes"))?;
+    let flush = if part.precedes_flush {
+        format!(", as before their flush at {}", moment::text(part.time_ms))
+    } else {
+        String::new()
+    };
+    ctl.out.say(format_args!(">>> Rebuilding {} slots from {}{flush}", part.slots.len(), size(path.bytes())));
+    let mut replay = replayed(ctl, listed.archive, &path)?;
     let failed = |why| error!("Cannot adapt the rebuilt data: {why}.");
-    for (db, key) in keys_where(&replay, |object| !part.slots.contains(key_slot(object.key()))) {
-        run_in(&mut replay, db, &[b"DEL", &key]).map_err(failed)?;
+    if part.slots.len() < usize::from(SLOT_COUNT) {
+        for (db, key) in keys_where(&replay, |object| !part.slots.contains(key_slot(object.key()))) {
+            run_in(&mut replay, db, &[b"DEL", &key]).map_err(failed)?;
+        }
     }
     if shifts_expiry {
         shift_expiry(&mut replay, (now_ms() - part.time_ms as i64).max(0)).map_err(failed)?;
@@ -57,8 +57,9 @@ pub fn write_part(
     Ok(keys)
 }
 
-/// Loads a path's base, and replays its segments.
-pub fn replayed(archive: &Archive, path: &Path, bar: &ProgressBar) -> Result<Replay> {
+/// Loads a path's base, and replays its segments. Like a replica, it goes on after a command that fails.
+pub fn replayed(ctl: &Ctl, archive: &Archive, path: &Path) -> Result<Replay> {
+    let (bar, mut failures, mut first_failure) = (ctl.out.progress(path.bytes(), "bytes"), 0, None);
     let (mut replay, base) = (Replay::new(), Name::Base(path.base));
     let (mut reader, mut is_whole) = (RdbReader::new(&replay.read_options()), false);
     archive.read(base, |piece| {
@@ -76,12 +77,27 @@ pub fn replayed(archive: &Archive, path: &Path, bar: &ProgressBar) -> Result<Rep
         content?.walk(|step| {
             let matters = is_change(step.args) || is_any(step.args, &["select"]);
             if matters && offsets.contains(&step.unit.offset) {
-                replay.run(step.args, step.unit.offset, step.time_ms as i64).map_err(&failed)?;
+                match replay.run(step.args, step.unit.offset, step.time_ms as i64) {
+                    Err(Stop::Failed(why)) => {
+                        failures += 1;
+                        first_failure.get_or_insert((step.time_ms, why));
+                    }
+                    outcome => outcome.map_err(&failed)?,
+                }
             }
             Result::Ok(())
         })?;
         replay.tidy().map_err(failed)?;
         bar.inc(segment.bytes());
+    }
+    drop(bar);
+    if let Some((time_ms, why)) = first_failure {
+        ctl.out.warn(format!(
+            "{failures} writes are left out, since they fail. A script may have hidden others from replicas, or this \
+             redoubtctl is older than the nodes. The first is of {}: {}.",
+            moment::text(time_ms),
+            printable(&why)
+        ));
     }
     Ok(replay)
 }
@@ -109,7 +125,7 @@ fn load(replay: &mut Replay, reader: &mut RdbReader) -> std::result::Result<bool
 fn cannot_replay(name: Name) -> impl Fn(Stop) -> Error {
     move |why| match why {
         Stop::NoMemory => error!("Cannot rebuild the data: {why}."),
-        Stop::Damaged(why) => error!(
+        Stop::Failed(why) | Stop::Damaged(why) => error!(
             "Cannot replay the archive's object {name}: {}. Use a redoubtctl that is as new as the nodes, or an earlier moment.",
             printable(&why)
         ),

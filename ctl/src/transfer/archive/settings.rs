@@ -105,7 +105,9 @@ impl Settings {
         }
         let word = || match &directive.args[..] {
             [word] => Ok(String::from_utf8_lossy(word).into_owned()),
-            _ => Err(error!("`{name}` takes one value. Put a value with spaces into quotes.")),
+            _ => Err(error!(
+                "`{name}` takes one value and no comment, as in `keep 30d`. Put a path with spaces into quotes."
+            )),
         };
         let path = || word().map(|word| directive.origin.file.with_file_name("").join(word));
         let time = |most: &str| {

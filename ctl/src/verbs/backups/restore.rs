@@ -179,9 +179,14 @@ fn examine(ctl: &Ctl, deployment: &Deployment, args: &Arguments) -> Result<(Orig
     ctl.out.record("source", &origin.path);
     ctl.out.record("keys", contents.keys());
     ctl.out.record("expired", contents.expired);
+    let can_shift = args.source.is_none() && !args.moment.shift_expiry;
+    let hint = if can_shift { " --shift-expiry gives them the time that they had left." } else { "" };
+    if contents.expiring_hash.is_some() && !args.moment.shift_expiry {
+        ctl.out.say(format_args!(
+            "*** Hash fields that have expired since are left out, and so is a hash without others.{hint}"
+        ));
+    }
     if contents.expired > 0 {
-        let can_shift = args.source.is_none() && !args.moment.shift_expiry;
-        let hint = if can_shift { " --shift-expiry gives them the time that they had left." } else { "" };
         ctl.out.say(format_args!(
             "*** {} keys have expired since, and are not counted.{hint}",
             contents.expired
@@ -394,11 +399,12 @@ fn empty(
         reply => drop(keeper.accept(reply)?),
     }
     // The mark goes in the same packet as FLUSHALL, so that a kill of this program cannot come between them.
-    let mut flush = Batch::from_iter(["FLUSHALL ASYNC"]);
+    let mut flush = Batch::default();
+    flush.push(&marks::RESTORE_FLUSH);
     flush.push(mark);
     keeper.accept(keeper.try_all(&flush)?.remove(0))?;
     let mut others = masters.iter().filter(|(_, link)| link.address != keeper.address);
-    others.try_for_each(|(_, link)| link.call("FLUSHALL ASYNC").map(drop))?;
+    others.try_for_each(|(_, link)| link.call_words(&marks::RESTORE_FLUSH).map(drop))?;
     // Until the old keys are freed they count against `maxmemory`.
     for (master, link) in masters {
         ctl.wait_for_work(|| {

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use redoubt_admin::{Error, Result};
+use redoubt_archive::catalog::Catalog;
 use redoubt_archive::cut::Listed;
+use redoubt_archive::name::Name;
 use redoubt_wire::slot_set::ranges_text;
 use serde_json::json;
 
@@ -45,6 +47,9 @@ pub fn run(ctl: &Ctl, listed: &Listed<'_>, location: &Location) -> Result {
     for (from_ms, to_ms, slots) in gaps {
         ctl.out.say(format_args!("*** {slots} slots have a gap from {} to {}.", text(from_ms), text(to_ms)));
     }
+    if let Some(warning) = missing_object(&listed.catalog) {
+        ctl.out.warn(warning);
+    }
     if ends.is_empty() {
         return Err(Error::no(EMPTY));
     }
@@ -54,6 +59,13 @@ pub fn run(ctl: &Ctl, listed: &Listed<'_>, location: &Location) -> Result {
         "\nThe newest state:"
     });
     for (time_ms, keys) in ends {
+        if keys == 0 {
+            ctl.out.say(format_args!(
+                "    # {} has no keys. To undo a flush, see `archive log FLUSHALL FLUSHDB`.",
+                text(time_ms)
+            ));
+            continue;
+        }
         ctl.out.say(format_args!(
             "    redoubtctl restore{} --to {}    # {keys} keys",
             location.words(ctl),
@@ -61,4 +73,18 @@ pub fn run(ctl: &Ctl, listed: &Listed<'_>, location: &Location) -> Result {
         ));
     }
     Ok(())
+}
+
+/// A sentence on the first writes that no base leads to, if there are any.
+pub fn missing_object(catalog: &Catalog) -> Option<String> {
+    // Pruning may leave the oldest writes without their base for a while.
+    let first_ms = catalog.spans.iter().map(|span| span.from_ms).min();
+    let later = catalog.segments.iter().filter(|it| Some(it.from_ms) > first_ms);
+    let first = later.filter(|it| catalog.span_of(it.to).is_none()).min_by_key(|it| it.from_ms)?;
+    Some(format!(
+        "No snapshot leads to the writes after {}: an object before {} is missing, or still on its way. If no later time \
+         can be restored, restart redoubt-archive, which then takes a snapshot.",
+        text(first.from_ms),
+        Name::Segment(*first)
+    ))
 }

@@ -5,14 +5,20 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
+use std::sync::Arc;
+use std::time::Duration;
 
-use redoubt_admin::terminal::joined;
+use redoubt_admin::deployment::marks::RESTORE_FLUSH;
+use redoubt_admin::terminal::{joined, shell_word};
+use redoubt_admin::transfer::now_ms;
 use redoubt_admin::{Error, Result, error};
-use redoubt_archive::content::{is_any, is_change};
-use redoubt_archive::cut::Listed;
+use redoubt_archive::Archive;
+use redoubt_archive::content::{Step, is_any, is_change, is_flush};
+use redoubt_archive::name::Point;
 use redoubt_engine::commands::COMMANDS;
 use redoubt_wire::glob::glob_match;
 use redoubt_wire::quoting::quote;
+use redoubt_wire::slot_set::SlotSet;
 use serde_json::json;
 
 use super::list::EMPTY;
@@ -23,6 +29,10 @@ use crate::transfer::archive::Location;
 use crate::transfer::archive::rebuild::contents;
 
 const HOUR_MS: u64 = 3_600_000;
+/// The time beyond the `interval` that a write takes to arrive: two stamps, and an upload.
+const ARRIVAL_MS: u64 = 3000;
+/// Flushes of different shards count as one mistake if they follow each other within this time, as when they are typed.
+const ROUND_MS: u64 = 300_000;
 const SHOWN_WORDS: usize = 6;
 const SHOWN_BYTES: usize = 60;
 
@@ -45,7 +55,25 @@ pub struct Arguments {
     limit: u32,
 }
 
-pub fn run(ctl: &Ctl, listed: &Listed<'_>, args: &Arguments, location: &Location) -> Result {
+/// A command that was found.
+struct Write {
+    time_ms: u64,
+    position: Point,
+    db: u32,
+    slots: Arc<SlotSet>,
+    command: String,
+    is_flush: bool,
+    is_of_restore: bool,
+}
+
+pub fn run(ctl: &Ctl, archive: &Archive, interval_ms: u64, args: &Arguments, location: &Location) -> Result {
+    // Right after a mistake, the last command that the archive has may be an older one.
+    let wanted_ms = args.until.unwrap_or(u64::MAX).min(now_ms() as u64);
+    if let wait_ms @ 1.. = (wanted_ms + interval_ms + ARRIVAL_MS).saturating_sub(now_ms() as u64) {
+        ctl.out.say(format_args!(">>> Waiting {} s for the latest writes to arrive", wait_ms.div_ceil(1000)));
+        std::thread::sleep(Duration::from_millis(wait_ms));
+    }
+    let listed = archive.list()?;
     let mut segments = listed.catalog.segments.clone();
     let end_ms = segments.iter().map(|segment| segment.to_ms).max().ok_or_else(|| Error::no(EMPTY))?;
     let until_ms = args.until.unwrap_or(end_ms).min(end_ms);
@@ -56,13 +84,13 @@ pub fn run(ctl: &Ctl, listed: &Listed<'_>, args: &Arguments, location: &Location
     let (bar, limit) = (ctl.out.progress(segments.len() as u64, "objects"), args.limit as usize);
     // Segments may overlap, and the map takes each command once.
     let (mut found, mut left_out_ms) = (BTreeMap::new(), None);
-    for (segment, content) in segments.iter().zip(contents(listed.archive, &segments)) {
+    for (segment, content) in segments.iter().zip(contents(archive, &segments)) {
         if Some(segment.to_ms.max(segment.from_ms)) < left_out_ms {
             break;
         }
         content?.visit(|step| {
             if (since_ms..=until_ms).contains(&step.time_ms) && args.chooses(step.args) {
-                found.insert((step.time_ms, step.unit, step.end), (step.context.db, shortened(step.args)));
+                found.insert((step.time_ms, step.unit, step.end), Write::of(step));
                 if found.len() > limit {
                     left_out_ms = left_out_ms.max(found.pop_first().map(|((time_ms, ..), _)| time_ms));
                 }
@@ -71,28 +99,75 @@ pub fn run(ctl: &Ctl, listed: &Listed<'_>, args: &Arguments, location: &Location
         bar.inc(1);
     }
     drop(bar);
-    let (mut rows, mut records) = (Vec::new(), Vec::new());
-    for ((time_ms, position, _), (db, command)) in found {
-        records.push(
-            json!({"time_ms": time_ms, "position": position.to_string(), "db": db, "command": command}),
-        );
-        rows.push(vec![text(time_ms), position.to_string(), db.to_string(), command]);
+    if end_ms < wanted_ms {
+        ctl.out.say("*** The archive ends there. If there were later writes, see `redoubtctl status`.");
     }
-    ctl.out.record("commands", records);
-    let Some(last) = rows.last().map(|row| row[1].clone()) else {
-        return Err(Error::no(
-            "No such write was found. A write takes some seconds to arrive, and --since looks further back.",
-        ));
-    };
     if left_out_ms.is_some() {
         ctl.out.say(format_args!("*** These are only the last {limit}: see --limit and --until."));
     }
+    report(ctl, &Vec::from_iter(found.into_values()), args, location)
+}
+
+fn report(ctl: &Ctl, found: &[Write], args: &Arguments, location: &Location) -> Result {
+    let (mut rows, mut records) = (Vec::new(), Vec::new());
+    for Write { time_ms, position, db, command, .. } in found {
+        records.push(
+            json!({"time_ms": time_ms, "position": position.to_string(), "db": db, "command": command}),
+        );
+        rows.push(vec![text(*time_ms), position.to_string(), db.to_string(), command.clone()]);
+    }
+    ctl.out.record("commands", records);
+    if rows.is_empty() {
+        return Err(Error::no(
+            "No such write was found. Look further back with --since, or for a key with --match. The archive has effects: \
+             EXPIRE appears as PEXPIREAT or DEL, and a script as its writes.",
+        ));
+    }
     ctl.out.say(table(&["TIME", "POSITION", "DB", "COMMAND"], rows));
-    ctl.out.say(format_args!(
-        "\nTo go back to just before the last:\n    redoubtctl restore{} --before {last}",
-        location.words(ctl)
-    ));
+    let mistake = last_mistake(found);
+    if let Some(first) = mistake.last() {
+        let positions = mistake.iter().map(|write| format!(" --before {}", write.position));
+        let choices =
+            args.patterns.iter().map(|it| format!(" --match {}", shell_word(&it.to_string_lossy())));
+        ctl.out.say(format_args!(
+            "\nThis goes back to just before the command of {}. Add --merge to keep all present keys.\n    redoubtctl restore{}{}",
+            text(first.time_ms),
+            location.words(ctl),
+            String::from_iter(positions.chain(choices))
+        ));
+    }
     Ok(())
+}
+
+/// The last write of a client, and after a flush those of the other shards that led up to it. The latest comes first.
+fn last_mistake(found: &[Write]) -> Vec<&Write> {
+    let mut writes = found.iter().rev().skip_while(|write| write.is_of_restore);
+    let mut round = Vec::from_iter(writes.next());
+    for write in writes.filter(|write| write.is_flush || write.is_of_restore) {
+        let leads_up =
+            round.last().is_some_and(|next| next.is_flush && next.time_ms - write.time_ms <= ROUND_MS);
+        let is_other_shard = round.iter().all(|later| later.slots.common(&write.slots).is_empty());
+        if write.is_of_restore || !leads_up || !is_other_shard {
+            break;
+        }
+        round.push(write);
+    }
+    round
+}
+
+impl Write {
+    fn of(step: &Step<'_>) -> Write {
+        let is_of_restore = step.args == RESTORE_FLUSH;
+        Write {
+            time_ms: step.time_ms,
+            position: step.unit,
+            db: step.context.db,
+            slots: step.context.slots.clone(),
+            command: if is_of_restore { "(a restore deletes all keys)".into() } else { shortened(step.args) },
+            is_flush: is_flush(step.args),
+            is_of_restore,
+        }
+    }
 }
 
 impl Arguments {
@@ -125,4 +200,40 @@ fn shortened(args: &[&[u8]]) -> String {
         _ => quote(word),
     };
     joined(args.iter().take(SHOWN_WORDS).map(word).chain((args.len() > SHOWN_WORDS).then(|| "…".into())), " ")
+}
+
+#[cfg(test)]
+mod tests {
+    use redoubt_archive::content::Context;
+    use redoubt_archive::name::History;
+
+    use super::*;
+
+    #[test]
+    fn a_mistake_is_one_round_of_flushes_and_no_restore() {
+        let write = |line: &str| {
+            let words = Vec::from_iter(line.split(' '));
+            let (secs, slot): (u64, u16) = (words[0].parse().unwrap(), words[1].parse().unwrap());
+            let context = &Context { db: 0, slots: SlotSet::from_iter([slot]).into() };
+            let (args, unit) = (
+                &Vec::from_iter(words[2..].iter().map(|it| it.as_bytes())),
+                Point { history: History(0), offset: secs },
+            );
+            Write::of(&Step { args, unit, end: 0, stamp: None, time_ms: secs * 1000, context })
+        };
+        for (lines, expected) in [
+            ("1 0 FLUSHALL;70 1 FLUSHALL;71 1 DEL a;90 2 FLUSHDB", &[90, 70, 1][..]),
+            ("1 0 FLUSHALL;900 1 FLUSHALL", &[900]),
+            ("1 0 FLUSHALL;2 0 FLUSHALL;3 0 FlushALL ASYNC", &[2]),
+            ("1 0 FLUSHALL;2 2 FlushALL ASYNC;3 1 FLUSHALL", &[3]),
+            ("1 0 FLUSHALL;2 1 DEL a", &[2]),
+        ] {
+            let found = Vec::from_iter(lines.split(';').map(write));
+            assert_eq!(
+                Vec::from_iter(last_mistake(&found).iter().map(|it| it.position.offset)),
+                expected,
+                "{lines}"
+            );
+        }
+    }
 }

@@ -15,7 +15,6 @@ use redoubt_archive::cut::Listed;
 
 use super::archiver;
 use crate::ctl::Ctl;
-use crate::moment;
 use crate::transfer::archive::rebuild::write_part;
 use crate::transfer::archive::{Location, Moment};
 use crate::transfer::series::{EXTRACT, Series};
@@ -58,7 +57,7 @@ pub fn run(ctl: &mut Ctl, Arguments { verb, location }: &Arguments) -> Result {
     ctl.out.record("archive", archive.to_string());
     match verb {
         Verb::List => list::run(ctl, &archive.list()?, location),
-        Verb::Log(args) => log::run(ctl, &archive.list()?, args, location),
+        Verb::Log(args) => log::run(ctl, &archive, settings.interval_ms, args, location),
         Verb::Extract { folder, moment } => extract(ctl, &archive.list()?, moment, folder),
         Verb::Verify => verify::run(ctl, &archive.list()?),
         Verb::Prune => prune(ctl, &archive.list()?, settings.keep_ms),
@@ -93,8 +92,8 @@ fn prune(ctl: &Ctl, listed: &Listed<'_>, keep_ms: u64) -> Result {
 
 fn extract(ctl: &Ctl, listed: &Listed<'_>, moment: &Moment, folder: &Path) -> Result {
     let cut = moment.cut(listed)?;
-    let time = moment::text(cut.moment_ms);
-    ctl.out.say(format_args!(">>> Extracting {time} into {}", folder.display()));
+    let time = moment.name();
+    ctl.out.say(format_args!(">>> Extracting the data {time} into {}", folder.display()));
     if ctl.stops_here() {
         return Ok(());
     }
@@ -106,6 +105,9 @@ fn extract(ctl: &Ctl, listed: &Listed<'_>, moment: &Moment, folder: &Path) -> Re
     })?;
     ctl.out.record("backup", &path);
     ctl.out.record("keys", keys);
-    ctl.out.say(format_args!("[OK] {} has the {keys} keys of {time}. It is not encrypted.", path.display()));
+    ctl.out.say(format_args!(
+        "[OK] {} has the {keys} keys as they were {time}. It is not encrypted.",
+        path.display()
+    ));
     Ok(())
 }

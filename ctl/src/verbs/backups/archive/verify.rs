@@ -8,7 +8,7 @@ use redoubt_archive::cut::Listed;
 use redoubt_archive::name::Name;
 use redoubt_engine::commands::digest;
 
-use super::list::EMPTY;
+use super::list::{EMPTY, missing_object};
 use crate::ctl::Ctl;
 use crate::moment::text;
 use crate::transfer::archive::rebuild::{contents, replayed};
@@ -20,7 +20,7 @@ pub fn run(ctl: &Ctl, listed: &Listed<'_>) -> Result {
     }
     let (mut faults, mut read, mut compared) = (BTreeSet::new(), BTreeSet::new(), 0);
     let mut digest_of = |path: Path| {
-        let replay = replayed(archive, &path, &ctl.out.progress(path.bytes(), "bytes"))?;
+        let replay = replayed(ctl, archive, &path)?;
         read.extend(path.names());
         Result::Ok(digest::of_dataset(replay.engine.keyspace()))
     };
@@ -60,17 +60,7 @@ pub fn run(ctl: &Ctl, listed: &Listed<'_>) -> Result {
             other => faults.extend(other.err().map(|error| error.to_string())),
         }
     }
-    // Pruning may leave the oldest writes without their snapshot for a while.
-    let first_ms = catalog.spans.iter().map(|span| span.from_ms).min();
-    let stranded = rest.iter().filter(|it| Some(it.from_ms) > first_ms && catalog.span_of(it.to).is_none());
-    if let Some(first) = stranded.min_by_key(|segment| segment.from_ms) {
-        faults.insert(format!(
-            "No snapshot leads to the writes after {}: an object before {} is missing, or still on its way. If it stays \
-             missing, restart redoubt-archive, which then takes a snapshot.",
-            text(first.from_ms),
-            Name::Segment(*first)
-        ));
-    }
+    faults.extend(missing_object(catalog));
     ctl.out.record("compared", compared);
     ctl.out.record("faults", &faults);
     if !faults.is_empty() {

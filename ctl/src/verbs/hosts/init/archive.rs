@@ -17,6 +17,9 @@ pub fn set(ctl: &Ctl, folder: &mut Folder, url: &str) -> Result {
         [Some(id), Some(secret), None] if is_bucket => vec![(KEY_NAMES[0], id), (KEY_NAMES[1], secret)],
         _ => Vec::new(),
     };
+    if let Some(former) = folder.hosts.values().find_map(archive::url_in).filter(|former| former != url) {
+        ctl.out.say(format_args!("*** The archive in {former} stays. To read it, pass --archive with a copy of {ARCHIVE} that has this URL."));
+    }
     folder.set_archive(url, &keys);
     let path = folder.path.display();
     ctl.out.say(format_args!(
