@@ -166,7 +166,9 @@
         text: "{{ lookup('file', own ~ '/archive.conf') }}"
         url: >-
           {{ text | regex_findall('(?mi)^url +"?(?:file://)?(.*)') | last | trim | trim('"') }}
-      when: (own ~ '/archive.conf') is file
+      when:
+        - (own ~ '/archive.conf') is file
+        - lookup('file', own ~ '/' ~ nodes[0] ~ '.conf') is search('(?mi)^repl-stamps +yes')
       register: archiver
       changed_when: "'started' in archiver.stdout"
 

@@ -176,6 +176,9 @@ fn with_helm_wrong_values_are_refused_by_name() {
         ("maxmemoryMb=16384,resources.node.limits.memory=32Gi", "best to 64Gi"),
         ("archive.url=/archive", "needs `archive.existingSecret`"),
         ("archive.url=/archive,archive.existingSecret=s", "Name an `archive.claim`"),
+        ("archive.url=s3://b", "?region=NAME"),
+        ("auth.applicationRules=nopass", "only rights"),
+        ("auth.existingSecret=My_Secret", "existingSecret"),
         ("archive.claim=c", "without `archive.url`"),
         ("storage.size=0.5G", "cannot hold"),
         ("mode=cluster,cache=true,shards=2", "needs three"),
@@ -314,4 +317,14 @@ fn with_helm_a_further_user_gets_its_password_and_a_rollback_checks_it() {
     for argument in ["--login=reports/k", "--file=k", "--file=admin-password", "--file=tls.crt"] {
         assert!(arguments.contains(&argument.into()), "{argument}");
     }
+}
+
+#[test]
+fn with_helm_each_namespace_has_its_own_archive_and_the_application_takes_further_rules() {
+    let values = "archive.url=s3://b/p/?region=r,archive.existingSecret=s,auth.applicationRules=+client|list";
+    let files = object(&must(render(&format!("{values} -n drill"))), "ConfigMap")["data"].to_string();
+    assert!(
+        files.contains("s3://b/p/drill/redoubt?region=r") && files.contains("+role +client|list"),
+        "{files}"
+    );
 }

@@ -32,6 +32,8 @@ pub struct Catalog {
 pub struct Span {
     /// Its first moment.
     pub from_ms: u64,
+    /// The segment with its first moment.
+    pub first: Segment,
     /// The segment with its last moment.
     pub last: Segment,
     /// The span follows another without any write between them. Only the clock has leapt.
@@ -88,6 +90,7 @@ impl Catalog {
             let span = known.unwrap_or_else(|| {
                 self.spans.push(Span {
                     from_ms: from_ms.min(segment.to_ms + 1),
+                    first: segment,
                     last: segment,
                     continues: before.is_some(),
                 });

@@ -52,9 +52,21 @@ pub fn is_any(args: &[&[u8]], names: &[&str]) -> bool {
     names.iter().any(|name| args[0].eq_ignore_ascii_case(name.as_bytes()))
 }
 
-/// Whether a command is a client's FLUSHALL or FLUSHDB, and not that of a restore.
-pub fn is_flush(args: &[&[u8]]) -> bool {
-    is_any(args, &["flushall", "flushdb"]) && args != RESTORE_FLUSH
+/// The sender of a FLUSHALL or FLUSHDB.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flush {
+    /// Any client, perhaps by mistake.
+    OfClient,
+    /// `redoubtctl restore`, before it writes its keys.
+    OfRestore,
+}
+
+impl Flush {
+    /// The sender of a command, if it is a flush.
+    pub fn of(args: &[&[u8]]) -> Option<Flush> {
+        let sender = if args == RESTORE_FLUSH { Flush::OfRestore } else { Flush::OfClient };
+        is_any(args, &["flushall", "flushdb"]).then_some(sender)
+    }
 }
 
 /// Whether a command of the stream changes keys or functions.

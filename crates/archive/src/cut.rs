@@ -11,7 +11,7 @@ use redoubt_replication::stamps::TICK_MS;
 use redoubt_wire::slot_set::SlotSet;
 
 use crate::catalog::{Catalog, Span};
-use crate::content::{Step, is_any, is_change, is_flush};
+use crate::content::{Flush, Step, is_any, is_change};
 use crate::name::{Point, Segment};
 use crate::{Archive, Result};
 
@@ -31,8 +31,8 @@ pub struct Part {
     pub slots: Arc<SlotSet>,
     /// The number of its keys, if a stamp at this place says it.
     pub keys: Option<u64>,
-    /// The next command is FLUSHALL or FLUSHDB.
-    pub precedes_flush: bool,
+    /// The next command or transaction has this flush.
+    pub flush: Option<Flush>,
 }
 
 /// The whole deployment at one moment.
@@ -70,8 +70,8 @@ pub struct Listed<'a> {
 
 impl Part {
     fn before(step: &Step<'_>) -> Part {
-        let (slots, precedes_flush) = (step.context.slots.clone(), is_flush(step.args));
-        Part { point: step.unit, time_ms: step.time_ms, slots, keys: None, precedes_flush }
+        let (slots, flush) = (step.context.slots.clone(), Flush::of(step.args));
+        Part { point: step.unit, time_ms: step.time_ms, slots, keys: None, flush }
     }
 
     fn at_stamp(step: &Step<'_>) -> Option<Part> {
@@ -111,10 +111,10 @@ impl Listed<'_> {
                 }
             }
         }
-        let flush = parts.iter().find(|part| part.precedes_flush).cloned();
+        let flush = parts.iter().find(|part| part.flush.is_some()).cloned();
         if let Some(chosen) = &flush {
             // A client may have repeated the round, so the first flush of one shard goes with the first of each other.
-            let all = self.flushes_around(chosen.time_ms)?;
+            let all = self.flushes_around(chosen)?;
             let rank =
                 all.iter().filter(|it| it.overlaps(chosen) && it.point.offset < chosen.point.offset).count();
             for other in &all {
@@ -148,7 +148,7 @@ impl Listed<'_> {
         Ok(self.archive.content(&span.last)?.last_context()?.slots)
     }
 
-    /// The start of the gap that ends with this span's start, if its slots were archived earlier.
+    /// The start of the gap that ends with this span's start, if its first slots were archived earlier.
     pub fn gap_before(&self, span: &Span) -> Result<Option<u64>> {
         let spans = &self.catalog.spans;
         // A span that another continues ends in no gap.
@@ -159,7 +159,7 @@ impl Listed<'_> {
             return Ok(None);
         }
         earlier.sort_by_key(|other| other.last.to_ms);
-        let slots = self.slots_of(span)?;
+        let slots = self.archive.content(&span.first)?.last_context()?.slots;
         for other in earlier.into_iter().rev().filter(|other| !is_continued(other)) {
             if !self.slots_of(other)?.common(&slots).is_empty() {
                 return Ok(Some(other.last.to_ms));
@@ -255,26 +255,27 @@ impl Listed<'_> {
         let Segment { from, from_ms: time_ms, .. } = *segment;
         let slots = content.context.slots.clone();
         // The state before a unit is that after the command before it.
-        let mut part = Part { point: position, time_ms, slots, keys: None, precedes_flush: false };
+        let mut part = Part { point: position, time_ms, slots, keys: None, flush: None };
         let mut is_between_units = position == segment.to || position.offset == from.offset;
         content.visit(|step| {
             if step.end == position.offset {
                 (part.time_ms, part.slots) = (step.time_ms, step.context.slots.clone());
             } else if step.unit == position {
                 is_between_units = true;
-                part.precedes_flush |= is_flush(step.args);
+                part.flush = part.flush.or(Flush::of(step.args));
             }
         })?;
         Ok(is_between_units.then_some(part))
     }
 
-    /// The places before the flushes of about this time, the earliest first.
-    fn flushes_around(&self, time_ms: u64) -> Result<Vec<Part>> {
+    /// The places before the flushes that have the sender and about the time of this one, the earliest first.
+    fn flushes_around(&self, chosen: &Part) -> Result<Vec<Part>> {
+        let time_ms = chosen.time_ms;
         let is_near = |it: &&Segment| it.from_ms <= time_ms + FLUSH_MS && time_ms <= it.to_ms + FLUSH_MS;
         let mut flushes = Vec::new();
         for segment in self.catalog.segments.iter().filter(is_near) {
             self.archive.content(segment)?.visit(|step| {
-                if is_flush(step.args) && step.time_ms.abs_diff(time_ms) <= FLUSH_MS {
+                if Flush::of(step.args) == chosen.flush && step.time_ms.abs_diff(time_ms) <= FLUSH_MS {
                     flushes.push(Part::before(step));
                 }
             })?;

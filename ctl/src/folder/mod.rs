@@ -273,8 +273,8 @@ pub fn demand_unused(folder: &Path) -> Result {
     match fs::read_dir(folder).map(|mut entries| entries.next().is_none()) {
         Ok(true) => Ok(()),
         Ok(false) if folder.join(BLUEPRINT).exists() => Err(format!(
-            "{0} has the secrets of a deployment, and stays as it is. For a further host of it, pass --join {0}. For a new \
-             deployment, pass --out with another folder.",
+            "{0} has the secrets of a deployment, and stays as it is. For a further host of it, pass --join {0}. To change \
+             it, pass --change {0}. For a new deployment, pass --out with another folder.",
             folder.display()
         )),
         Ok(false) => Err(format!(

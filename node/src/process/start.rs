@@ -320,6 +320,17 @@ impl Stored {
             }
             return restore::end_declarations(config, false).map(|()| recalled);
         }
+        let keeps_nothing = !config.appendonly && config.save.is_empty() && config.rdb_del_sync_files;
+        if let (Err(error), true) = (&loaded, keeps_nothing && self.restore.is_none())
+            && let Some(damage) = Damage::behind(error, config)
+        {
+            // The node has taken on the history of that file, so only a new start is clean.
+            redoubt_wire::damaged::rename(&damage.whole)?;
+            return Err(format!(
+                "{} is damaged, and is renamed to *.damaged-TIME. This node keeps nothing on disk, so its next start succeeds.",
+                damage.whole.display()
+            ));
+        }
         let loaded = loaded.map_err(|error| error.to_string());
         let explain = |error: String| match &self.restore {
             Some(restore) => restore.explain(&error),

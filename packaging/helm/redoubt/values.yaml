@@ -37,6 +37,8 @@ auth:
   passwords: {}
   # The keys of the Secret whose passwords the user `application` accepts. List two while applications change over.
   applicationKeys: [password]
+  # Further ACL rules for the user `application`, such as +client|list.
+  applicationRules: ""
   # A password without a user name logs in as `application`, and the Sentinels name the master without a login.
   simpleLogin: false
   # Further users, each with the keys of its passwords and its ACL rules on the nodes:
@@ -127,6 +129,7 @@ monitoring:
 
 archive:
   # Where every write is kept: s3://BUCKET/PREFIX?region=NAME, the same with ?endpoint=URL, or a folder below /archive.
+  # The chart appends /NAMESPACE/NAME to the path.
   url: ""
   # A Secret of yours with the key `secret`, and for a bucket `credentials`. It is mounted at /etc/redoubt-archive.
   existingSecret: ""

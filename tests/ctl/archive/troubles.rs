@@ -245,7 +245,11 @@ async fn snapshots_under_writes_equal_their_replay_and_are_read_back_and_pruned(
         vault.configure("base-interval 4s");
         vault.finds(&["archive-failing", "is damaged"]).await;
         fs::write(&segment, sound).unwrap();
-        vault.ctl("archive verify").await.ends(3, &["lead to other data"]);
+        vault.say("EVAL redis.set_repl(redis.REPL_NONE)redis.call('SET','second',1) 0").await;
+        vault
+            .until("archive verify", |run| format!("{}{}", run.out, run.err).contains("lead to other data"))
+            .await
+            .ends(3, &["1 writes are left out"]);
     };
     tokio::select! {
         () = checks => {}

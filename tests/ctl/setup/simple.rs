@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use redoubt_lab::server::ServerSpec;
 use redoubt_lab::wait;
 
 use super::{LIMIT, Site, on_a_site};
@@ -198,6 +199,9 @@ fn with_netns_only_a_cache_starts_alone_without_its_data() {
             ("cluster --cache", "node-6379", "cluster-config-file nodes.conf", false),
         ] {
             site.init(&format!("--mode {options} --no-tls {HOSTS} --out")).await;
+            let queue =
+                fs::read_to_string(std::path::Path::new(&site.out()).join("application/bullmq.js")).unwrap();
+            assert_eq!(queue.contains("may drop jobs"), options.contains("--cache"));
             let etc = site.folder(0).display().to_string();
             let file = format!("{etc}/{name}.conf");
             let text = fs::read_to_string(&file).unwrap().replace("/etc/redoubt", &etc);
@@ -210,4 +214,21 @@ fn with_netns_only_a_cache_starts_alone_without_its_data() {
             fs::remove_dir_all(site.out()).unwrap();
         }
     });
+}
+
+#[tokio::test]
+async fn only_a_cache_gets_past_a_damaged_snapshot() {
+    for (line, is_cache) in [("rdb-del-sync-files yes", true), ("rdb-del-sync-files no", false)] {
+        let scratch = crate::scratch();
+        let mut node = ServerSpec::with_file("node", &crate::node(), &["save \"\"", line])
+            .start(&scratch)
+            .await
+            .unwrap();
+        node.kill().unwrap();
+        fs::write(node.dir().join("dump.rdb"), [0; 100]).unwrap();
+        node.revive().await.unwrap_err();
+        node.kill().unwrap();
+        assert_eq!(node.revive().await.is_ok(), is_cache);
+        assert_eq!(redoubt_wire::damaged::count(node.dir()), usize::from(is_cache));
+    }
 }

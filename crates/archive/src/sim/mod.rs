@@ -101,7 +101,7 @@ fn apply(counters: &mut Counters, args: &[&[u8]]) {
     match args {
         [b"INCR", range] => counters[number(range) as usize] += 1,
         [b"SET", range, value] => counters[number(range) as usize] = number(value),
-        [b"FLUSHALL"] => *counters = Counters::default(),
+        [b"FLUSHALL"] | [b"FlushALL", _] => *counters = Counters::default(),
         _ => {}
     }
 }

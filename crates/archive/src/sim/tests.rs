@@ -123,7 +123,13 @@ fn a_repeated_flush_is_undone_before_its_first_round_on_all_shards() {
 #[test]
 fn the_flush_of_a_restore_is_not_undone_with_a_later_mistake() {
     let mut world = World::new(1, 2);
-    world.shards.iter_mut().for_each(|shard| shard.run(world.now_ms, "FlushALL ASYNC"));
+    world.pass(20, true);
+    world.step(false);
+    let restore_ms = world.now_ms;
+    world.shards[0].run(restore_ms, "FlushALL ASYNC");
+    world.step(false);
+    let of_restore = world.shards[1].end();
+    world.shards[1].run(world.now_ms, "FlushALL ASYNC");
     world.pass(20, true);
     world.step(false);
     let (now_ms, position) = (world.now_ms, world.shards[1].end());
@@ -131,6 +137,7 @@ fn the_flush_of_a_restore_is_not_undone_with_a_later_mistake() {
     world.pass(3, false);
     let listed = world.archive.list().unwrap();
     assert_eq!(restore(&listed, &listed.before(&[position]).unwrap().unwrap()), world.truth[&now_ms]);
+    assert_eq!(restore(&listed, &listed.before(&[of_restore]).unwrap().unwrap()), world.truth[&restore_ms]);
 }
 
 #[test]
@@ -187,6 +194,21 @@ fn a_gap_is_reported_and_the_moment_before_it_is_offered() {
         Vec::from_iter(listed.catalog.spans.iter().filter_map(|it| listed.gap_before(it).unwrap())),
         [end_ms]
     );
+}
+
+#[test]
+fn a_new_shard_has_no_part_in_an_earlier_gap_of_its_slots() {
+    let mut world = World::new(1, 1);
+    let histories = vec![Point { history: History(7), offset: u64::MAX }];
+    world.begin_afresh(0);
+    world.pass(5, true);
+    world.shards.push(Shard { histories, ..Shard::default() });
+    world.begin_afresh(1);
+    world.pass(5, true);
+    world.migrate(0, 1);
+    world.pass(5, true);
+    let listed = world.archive.list().unwrap();
+    assert_eq!(listed.catalog.spans.iter().filter_map(|it| listed.gap_before(it).unwrap()).count(), 1);
 }
 
 #[test]

@@ -79,6 +79,7 @@ impl Filler<'_> {
             "cluster" => self.0.sentinels.is_none(),
             "vip" => self.0.virtual_ip().is_some(),
             "set" => self.0.has_set(),
+            "cache" => self.0.is_cache,
             "ipv6" => self.0.hosts[0].address.is_ipv6(),
             "open" => !tls && !password,
             "tls" => tls,

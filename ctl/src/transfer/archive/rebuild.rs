@@ -34,13 +34,16 @@ pub fn write_part(
 ) -> Result<u64> {
     let path =
         listed.catalog.path_to(part.point).ok_or_else(|| error!("No snapshot leads to {}.", part.point))?;
-    let flush = if part.precedes_flush {
+    let flush = if part.flush.is_some() {
         format!(", as before their flush at {}", moment::text(part.time_ms))
     } else {
         String::new()
     };
     ctl.out.say(format_args!(">>> Rebuilding {} slots from {}{flush}", part.slots.len(), size(path.bytes())));
-    let mut replay = replayed(ctl, listed.archive, &path)?;
+    let (mut replay, failures) = replayed(ctl, listed.archive, &path)?;
+    if let Some(warning) = failures {
+        ctl.out.warn(warning);
+    }
     let failed = |why| error!("Cannot adapt the rebuilt data: {why}.");
     if part.slots.len() < usize::from(SLOT_COUNT) {
         for (db, key) in keys_where(&replay, |object| !part.slots.contains(key_slot(object.key()))) {
@@ -51,14 +54,18 @@ pub fn write_part(
         shift_expiry(&mut replay, (now_ms() - part.time_ms as i64).max(0)).map_err(failed)?;
     }
     let keys = replay.engine.keyspace().len() as u64;
+    if keys == 0 {
+        ctl.out.say("*** These slots had no keys then. If they should have, look for an earlier flush.");
+    }
     let no_room =
         |why| error!("Cannot write the rebuilt data: {why}. Make room; `restore` needs it in TMPDIR.");
     replay.write_snapshot(file).map_err(no_room)?;
     Ok(keys)
 }
 
-/// Loads a path's base, and replays its segments. Like a replica, it goes on after a command that fails.
-pub fn replayed(ctl: &Ctl, archive: &Archive, path: &Path) -> Result<Replay> {
+/// Loads a path's base, and replays its segments. Like a replica, it goes on after commands that fail, and returns a
+/// sentence on those.
+pub fn replayed(ctl: &Ctl, archive: &Archive, path: &Path) -> Result<(Replay, Option<String>)> {
     let (bar, mut failures, mut first_failure) = (ctl.out.progress(path.bytes(), "bytes"), 0, None);
     let (mut replay, base) = (Replay::new(), Name::Base(path.base));
     let (mut reader, mut is_whole) = (RdbReader::new(&replay.read_options()), false);
@@ -90,16 +97,15 @@ pub fn replayed(ctl: &Ctl, archive: &Archive, path: &Path) -> Result<Replay> {
         replay.tidy().map_err(failed)?;
         bar.inc(segment.bytes());
     }
-    drop(bar);
-    if let Some((time_ms, why)) = first_failure {
-        ctl.out.warn(format!(
+    let warning = first_failure.map(|(time_ms, why)| {
+        format!(
             "{failures} writes are left out, since they fail. A script may have hidden others from replicas, or this \
              redoubtctl is older than the nodes. The first is of {}: {}.",
             moment::text(time_ms),
             printable(&why)
-        ));
-    }
-    Ok(replay)
+        )
+    });
+    Ok((replay, warning))
 }
 
 /// Reads segments in their order.

@@ -12,6 +12,7 @@ use redoubt_archive::store::Store;
 use redoubt_archive::store::folder::Folder;
 use redoubt_archive::store::s3::{KEY_NAMES, Place, S3};
 use redoubt_wire::directives::{self, Directive};
+use redoubt_wire::input;
 
 pub const FILE: &str = "archive.conf";
 const DIRECTIVES: [&str; 10] = [
@@ -42,6 +43,8 @@ pub struct Settings {
     secret: String,
     credentials_file: PathBuf,
     cacert: Option<PathBuf>,
+    /// The content of that file, by which a renewal is noticed.
+    authorities: Option<Vec<u8>>,
     /// The archiver follows only the nodes at this address.
     pub host: Option<String>,
     pub keep_ms: u64,
@@ -75,6 +78,7 @@ impl Settings {
             secret: String::new(),
             credentials_file: file.into(),
             cacert: None,
+            authorities: None,
             host: None,
             keep_ms: 7 * DAY_MS,
             interval_ms: 5000,
@@ -128,7 +132,7 @@ impl Settings {
                 self.spool_bytes = bytes.ok_or("`spool-limit` takes a size from 1mb to 1024gb.")?;
             }
             "credentials-file" => self.credentials_file = path()?,
-            "cacert" => self.cacert = Some(path()?),
+            "cacert" => (self.authorities, self.cacert) = (input::read(&path()?).ok(), Some(path()?)),
             _ => {
                 return Err(error!(
                     "Unknown directive. There are: {}, {}.",
@@ -142,7 +146,8 @@ impl Settings {
 
     /// Whether both name the same archive, and reach it in the same way.
     pub fn has_store_of(&self, other: &Settings) -> bool {
-        let [own, other] = [self, other].map(|it| (&it.url, &it.secret, &it.credentials_file, &it.cacert));
+        let [own, other] =
+            [self, other].map(|it| (&it.url, &it.secret, &it.credentials_file, &it.authorities));
         own == other
     }
 

@@ -47,7 +47,7 @@ redoubt{{ with .Values.nameOverride }}-{{ . }}{{ end }}
 
 {{/* The clients' users as JSON, in the form of `auth.users`. */}}
 {{- define "redoubt.users" -}}
-{{- $application := dict "keys" .Values.auth.applicationKeys "rules" "~* allchannels +@all -@admin +role" -}}
+{{- $application := dict "keys" .Values.auth.applicationKeys "rules" (print "~* allchannels +@all -@admin +role " (.Values.auth.applicationRules | default "")) -}}
 {{ merge (dict "application" $application) (.Values.auth.users | default dict) | toJson }}
 {{- end }}
 

@@ -30,11 +30,11 @@
 {{- if has $user (list "default" "application" "anonymous" "member" "replica" "sentinel" "peer") }}
 {{- fail (printf "The chart has a user %s of its own. Choose another name in `auth.users`." $user) }}
 {{- end }}
-{{- if regexMatch "(?i)(^|\\s)[\"']?([>#]|nopass|password-file=)" $it.rules }}
-{{- fail (printf "`auth.users.%s.rules` takes only rights. The user's `keys` name its passwords in the Secret." $user) }}
-{{- end }}
 {{- end }}
 {{- range $user, $it := include "redoubt.users" . | fromJson }}
+{{- if regexMatch "(?i)(^|\\s)[\"']?([>#]|nopass|password-file=)" $it.rules }}
+{{- fail (printf "The rules of the user %s in `auth` take only rights. Its keys name its passwords in the Secret." $user) }}
+{{- end }}
 {{- range $it.keys }}
 {{- if or (include "redoubt.innerKeys" $ | splitList " " | has .) (regexMatch "[.](crt|key|conf)$" .) }}
 {{- $value := eq $user "application" | ternary "applicationKeys" (printf "users.%s.keys" $user) }}
@@ -57,13 +57,16 @@
 {{- fail "`tls.generation` concerns only a generated certificate. Leave it out." }}
 {{- end }}
 {{- if (.Values.archive).url }}
+{{- if not (regexMatch "^(s3://[^@ ]+[?][^@ ]+|/archive(/.*)?)$" .Values.archive.url) }}
+{{- fail "Write `archive.url` as s3://BUCKET/PREFIX with ?region=NAME or ?endpoint=URL and without keys, or as /archive." }}
+{{- end }}
 {{- if not .Values.archive.existingSecret }}
 {{- fail "An archive needs `archive.existingSecret`, since its secret has to outlast this Kubernetes. See docs/kubernetes.md." }}
 {{- end }}
 {{- if eq (hasPrefix "/" .Values.archive.url) (empty .Values.archive.claim) }}
 {{- fail "Name an `archive.claim` if `archive.url` is a folder, and none if it is a bucket." }}
 {{- end }}
-{{- else if or (.Values.archive).claim (.Values.archive).existingSecret }}
+{{- else if or (.Values.archive).claim (.Values.archive).existingSecret (.Values.archive).config }}
 {{- fail "Nothing is archived without `archive.url`. Set it, or leave the other values of `archive` out." }}
 {{- end }}
 {{- $limit := dig "node" "limits" "memory" "" .Values.resources | toString }}

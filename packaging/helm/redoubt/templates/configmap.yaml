@@ -75,7 +75,10 @@ data:
     {{- end }}
   {{- if (.Values.archive).url }}
   archive.conf: |
-    url {{ quote .Values.archive.url }}
+    {{- /* So neither a second alias nor a drill with the same values writes into this archive. */}}
+    {{- $url := splitn "?" 2 .Values.archive.url }}
+    {{- $path := list (trimSuffix "/" $url._0) .Release.Namespace (include "redoubt.name" .) | join "/" }}
+    url {{ list $path $url._1 | compact | join "?" | quote }}
     secret-file /etc/redoubt-archive/secret
     credentials-file /etc/redoubt-archive/credentials
     {{- .Values.archive.config | default "" | nindent 4 }}

@@ -53,12 +53,15 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
     }
     for node in deployment.serving().filter(|node| node.acts_as_master()) {
         let (master, info) = (&node.member, &node.member.info);
-        let journal = format!("See `journalctl -u redoubt-archive` on {}.", master.host);
+        let journal = format!(
+            "See `journalctl -u redoubt-archive` on {}, or the log of the archiver's pod.",
+            master.host
+        );
         if node.setting("repl-stamps") == "no" {
             let text = format!(
                 "The writes of {master} are not archived: unlike other nodes it has `repl-stamps no`."
             );
-            found.add(Risk, "archive-silent", [master], text, "Run `redoubtctl config set repl-stamps yes`.");
+            found.add(Risk, "archive-silent", [master], text, "Give all nodes `repl-stamps yes`.");
         } else if info.archive_silent_seconds > SILENT_SECS {
             let text =
                 format!("No archiver has reported to {master} for {}.", span(info.archive_silent_seconds));

@@ -47,7 +47,7 @@ pub fn run(ctl: &Ctl, listed: &Listed<'_>, location: &Location) -> Result {
     for (from_ms, to_ms, slots) in gaps {
         ctl.out.say(format_args!("*** {slots} slots have a gap from {} to {}.", text(from_ms), text(to_ms)));
     }
-    if let Some(warning) = missing_object(&listed.catalog) {
+    if let Some((_, warning)) = missing_object(&listed.catalog) {
         ctl.out.warn(warning);
     }
     if ends.is_empty() {
@@ -75,16 +75,18 @@ pub fn run(ctl: &Ctl, listed: &Listed<'_>, location: &Location) -> Result {
     Ok(())
 }
 
-/// A sentence on the first writes that no base leads to, if there are any.
-pub fn missing_object(catalog: &Catalog) -> Option<String> {
+/// The time of the last writes that no base leads to, if there are any, and a sentence on the first.
+pub fn missing_object(catalog: &Catalog) -> Option<(u64, String)> {
     // Pruning may leave the oldest writes without their base for a while.
     let first_ms = catalog.spans.iter().map(|span| span.from_ms).min();
     let later = catalog.segments.iter().filter(|it| Some(it.from_ms) > first_ms);
-    let first = later.filter(|it| catalog.span_of(it.to).is_none()).min_by_key(|it| it.from_ms)?;
-    Some(format!(
+    let stranded = Vec::from_iter(later.filter(|it| catalog.span_of(it.to).is_none()));
+    let first = *stranded.iter().min_by_key(|it| it.from_ms)?;
+    let sentence = format!(
         "No snapshot leads to the writes after {}: an object before {} is missing, or still on its way. If no later time \
          can be restored, restart redoubt-archive, which then takes a snapshot.",
         text(first.from_ms),
         Name::Segment(*first)
-    ))
+    );
+    Some((stranded.iter().map(|it| it.from_ms).max()?, sentence))
 }

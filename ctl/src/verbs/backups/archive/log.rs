@@ -8,12 +8,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use redoubt_admin::deployment::marks::RESTORE_FLUSH;
 use redoubt_admin::terminal::{joined, shell_word};
 use redoubt_admin::transfer::now_ms;
 use redoubt_admin::{Error, Result, error};
 use redoubt_archive::Archive;
-use redoubt_archive::content::{Step, is_any, is_change, is_flush};
+use redoubt_archive::content::{Flush, Step, is_any, is_change};
 use redoubt_archive::name::Point;
 use redoubt_engine::commands::COMMANDS;
 use redoubt_wire::glob::glob_match;
@@ -126,6 +125,10 @@ fn report(ctl: &Ctl, found: &[Write], args: &Arguments, location: &Location) -> 
     ctl.out.say(table(&["TIME", "POSITION", "DB", "COMMAND"], rows));
     let mistake = last_mistake(found);
     if let Some(first) = mistake.last() {
+        let is_just_before = |it: &&Write| (1..=ROUND_MS).contains(&first.time_ms.saturating_sub(it.time_ms));
+        if found.iter().filter(is_just_before).any(|it| it.is_flush) {
+            ctl.out.warn("The command below does not undo the earlier flush above. For that, name each shard's first position.");
+        }
         let positions = mistake.iter().map(|write| format!(" --before {}", write.position));
         let choices =
             args.patterns.iter().map(|it| format!(" --match {}", shell_word(&it.to_string_lossy())));
@@ -157,14 +160,14 @@ fn last_mistake(found: &[Write]) -> Vec<&Write> {
 
 impl Write {
     fn of(step: &Step<'_>) -> Write {
-        let is_of_restore = step.args == RESTORE_FLUSH;
+        let is_of_restore = Flush::of(step.args) == Some(Flush::OfRestore);
         Write {
             time_ms: step.time_ms,
             position: step.unit,
             db: step.context.db,
             slots: step.context.slots.clone(),
             command: if is_of_restore { "(a restore deletes all keys)".into() } else { shortened(step.args) },
-            is_flush: is_flush(step.args),
+            is_flush: Flush::of(step.args) == Some(Flush::OfClient),
             is_of_restore,
         }
     }

@@ -20,7 +20,10 @@ pub fn run(ctl: &Ctl, listed: &Listed<'_>) -> Result {
     }
     let (mut faults, mut read, mut compared) = (BTreeSet::new(), BTreeSet::new(), 0);
     let mut digest_of = |path: Path| {
-        let replay = replayed(ctl, archive, &path)?;
+        let (replay, failures) = replayed(ctl, archive, &path)?;
+        if let Some(text) = failures {
+            return Err(text.into());
+        }
         read.extend(path.names());
         Result::Ok(digest::of_dataset(replay.engine.keyspace()))
     };
@@ -60,7 +63,13 @@ pub fn run(ctl: &Ctl, listed: &Listed<'_>) -> Result {
             other => faults.extend(other.err().map(|error| error.to_string())),
         }
     }
-    faults.extend(missing_object(catalog));
+    match missing_object(catalog) {
+        // The archive has begun anew since, so this is a part of a gap.
+        Some((time_ms, text)) if catalog.spans.iter().any(|span| span.from_ms > time_ms) => {
+            ctl.out.warn(text)
+        }
+        other => faults.extend(other.map(|(_, text)| text)),
+    }
     ctl.out.record("compared", compared);
     ctl.out.record("faults", &faults);
     if !faults.is_empty() {

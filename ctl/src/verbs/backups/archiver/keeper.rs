@@ -2,13 +2,12 @@
 //!
 //! It runs beside the stream, so none of its failures delays a write.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use redoubt_admin::Result;
 use redoubt_admin::transfer::now_ms;
-use redoubt_archive::Error::Damaged;
+use redoubt_archive::Error::{Damaged, Store};
 use redoubt_archive::name::{Base, Name, Segment};
 
 use super::post::{Job, Post, RETRIES, SNAPSHOTS};
@@ -27,13 +26,6 @@ struct Keeper {
     post: Arc<Post>,
     /// The number of the post's streams before this one.
     stream: u64,
-}
-
-/// The work that follows a new base. A part that fails is tried again with each check.
-#[derive(Default)]
-struct Chores {
-    unread: VecDeque<Name>,
-    surplus: VecDeque<Name>,
 }
 
 /// Starts a thread that ends with the stream, or else after the base that is on its way then. `snapshot` is the one with
@@ -105,7 +97,7 @@ impl Keeper {
         // A snapshot holds unacknowledged writes too. It counts only once a segment has passed it.
         let has_passed = |end: &Segment| new.is_none_or(|base| end.to.offset > base.point.offset);
         let Some(end) = self.wait(Duration::MAX, has_passed) else { return Ok(()) };
-        let Some((base, mut chores)) = self.survey(&end, new.as_ref())? else { return Ok(()) };
+        let Some(base) = self.survey(&end, new.as_ref())? else { return Ok(()) };
         *new = None;
         loop {
             // Only a base that is gone is worth a new listing.
@@ -113,16 +105,17 @@ impl Keeper {
             if bases.is_some_and(|bases| !bases.contains(&base)) {
                 return Err("The archive's newest snapshot is gone. See whether something else deletes objects there.".into());
             }
-            self.work_off(Job::ReadBack, &mut chores.unread, |name| archive.read_back(name));
-            self.work_off(Job::Pruning, &mut chores.surplus, |name| archive.delete(name));
+            self.work_off(Job::ReadBack, |name| archive.read_back(name));
+            self.work_off(Job::Pruning, |name| archive.delete(name));
             if self.wait(CHECK_PERIOD, |end| self.is_due(&base, end)).is_some() || self.is_over() {
                 return Ok(());
             }
         }
     }
 
-    /// Lists the archive, and notes for the reports whether `end` can be restored. If so, returns its base.
-    fn survey(&self, end: &Segment, new: Option<&Base>) -> Result<Option<(Base, Chores)>> {
+    /// Lists the archive, and notes for the reports whether `end` can be restored. If so, returns its base, and plans
+    /// the chores that follow a `new` one.
+    fn survey(&self, end: &Segment, new: Option<&Base>) -> Result<Option<Base>> {
         let (post, _alone) = (&self.post, self.post.shared.listing.lock());
         let listed = post.shared.archive.list()?;
         let found = listed.catalog.path_to(end.to).map(|path| path.base).zip(listed.catalog.span_of(end.to));
@@ -134,31 +127,40 @@ impl Keeper {
         }
         (state.is_restorable, state.report.gap_ms) =
             (found.is_some(), after_gap.map_or(0, |(_, span)| span.from_ms));
-        let (prunes, mut chores) = (state.prunes, Chores::default());
+        let prunes = state.prunes;
         drop(state);
         let Some((base, _)) = found else { return Ok(None) };
         if let Some(new) = new {
-            chores
-                .unread
-                .extend(listed.catalog.path_before(new).iter().flat_map(|path| path.names().skip(1)));
+            let unread =
+                Vec::from_iter(listed.catalog.path_before(new).iter().flat_map(|path| path.names().skip(1)));
             let (now_ms, keep_ms) = (end.to_ms.min(now_ms() as u64), post.shared.settings.lock().keep_ms);
             let surplus = if prunes { listed.surplus(Some(end.to), now_ms, keep_ms) } else { Ok(Vec::new()) };
-            chores.surplus = post.note(Job::Pruning, surplus).unwrap_or_default().into();
+            let surplus = surplus.map_err(|why| format!("Nothing is deleted until the next snapshot. {why}"));
+            let surplus = post.note(Job::Pruning, surplus).unwrap_or_default();
+            if !surplus.is_empty() {
+                post.say(format_args!("Deleting {} objects that are no longer needed.", surplus.len()));
+            }
+            post.state().chores = [(Job::ReadBack, unread), (Job::Pruning, surplus)].into();
         }
-        if !chores.surplus.is_empty() {
-            post.say(format_args!("Deleting {} objects that are no longer needed.", chores.surplus.len()));
-        }
-        Ok(Some((base, chores)))
+        Ok(Some(base))
     }
 
-    /// Does a job for each object in turn, up to the first for which it fails.
-    fn work_off(&self, job: Job, names: &mut VecDeque<Name>, work: impl Fn(Name) -> redoubt_archive::Result) {
-        while let Some(name) = names.front()
-            && !self.is_over()
-            && self.post.note(job, work(*name)).is_some()
-        {
-            names.pop_front();
-        }
+    /// Does a job for each of its objects in turn, until the store fails. The rest and the damaged ones stay for the next check.
+    fn work_off(&self, job: Job, work: impl Fn(Name) -> redoubt_archive::Result) {
+        let Some(mut names) = self.post.state().chores.remove(&job).filter(|names| !names.is_empty()) else {
+            return;
+        };
+        let mut failure = None;
+        names.retain(|name| {
+            if self.is_over() || matches!(failure, Some(Store(_))) {
+                return true;
+            }
+            let Err(error) = work(*name) else { return false };
+            failure = Some(error);
+            true
+        });
+        self.post.note(job, failure.map_or(Ok(()), Err));
+        self.post.state().chores.insert(job, names);
     }
 
     fn is_due(&self, base: &Base, end: &Segment) -> bool {

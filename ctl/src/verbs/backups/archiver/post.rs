@@ -55,6 +55,8 @@ pub struct State {
     pub prunes: bool,
     /// The stream after the archive's end cannot be used, even if the master still has it.
     pub needs_snapshot: bool,
+    /// The objects that are still to be read back or deleted.
+    pub chores: BTreeMap<Job, Vec<Name>>,
     pub report: Report,
     troubles: BTreeMap<Job, String>,
 }
@@ -214,7 +216,7 @@ impl Post {
         state.is_wanted = Some(is_master && is_fit);
         if !(is_master && has_stamps) {
             // The figures would be out of date by the node's next turn as the master.
-            state.report = Report::default();
+            (state.report, state.chores) = Default::default();
             state.troubles.retain(|job, _| matches!(job, Job::Reports | Job::Segments));
             return Ok(());
         }

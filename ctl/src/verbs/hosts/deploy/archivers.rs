@@ -37,7 +37,9 @@ impl Site {
     pub fn lost_archive_secrets(&self) -> impl Iterator<Item = String> {
         self.machines.iter().filter_map(|machine| {
             let (old, new) = (machine.facts.settings(ARCHIVE), files::settings(self.wanted(machine), ARCHIVE));
-            let is_used = new.value("url").is_some_and(|url| has_drop_in(machine, &url));
+            // A secret with which an archiver has never started may be a mistake that the folder corrects.
+            let has_failed = machine.facts.archive_drop_in.is_empty() && archive::url_in(&machine.facts.files).is_some();
+            let is_used = old.value("url") == new.value("url") && !has_failed && !new.has("secret-file");
             (is_used && old.has("secret") && old.value("secret") != new.value("secret")).then(|| {
                 format!(
                     "{} has another secret in {ARCHIVE}, without which its archive cannot be read. Copy that line into the \
