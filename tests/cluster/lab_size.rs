@@ -63,7 +63,7 @@ fn the_costs_of_an_archive_are_measured() {
     let scratch = crate::scratch();
     scratch.subdir("run").unwrap();
     let line = "bench archive --keys 2000 --duration-ms 100 --rounds 1 --json run/results.json";
-    let [samples]: [[Value; 5]; 1] = results(&scratch, line);
+    let [samples]: [[Value; 6]; 1] = results(&scratch, line);
     assert!(samples.iter().all(|sample| sample["with_archive"].as_f64() > Some(0.0)), "{samples:?}");
 }
 

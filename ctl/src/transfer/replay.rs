@@ -18,6 +18,7 @@ use redoubt_engine::request::Output;
 use redoubt_persist::aof::Folder;
 use redoubt_persist::aof::scan::{Ending, Scanner, Step};
 use redoubt_persist::rdb::{COMMON_VERSION, Item, Preamble, RdbLoader, RdbWriter, ReadOptions, WriteOptions};
+use redoubt_values::memory::LOOK_AHEAD;
 
 use crate::ctl::Ctl;
 
@@ -26,6 +27,8 @@ const MANIFEST: &str = ".manifest";
 const DATABASES: u32 = 4096;
 /// The target's own limit is checked later, on the values that result.
 const LONGEST_ARGUMENT: u64 = 1 << 40;
+/// No key takes less in a snapshot, so a damaged number of keys cannot claim much memory.
+const LEAST_KEY_BYTES: u64 = 8;
 /// A replay leaves the machine this much memory, or a twentieth of its memory if that is less.
 const SPARE_MEMORY_KIB: u64 = 512 * 1024;
 
@@ -72,18 +75,35 @@ impl Replay {
         ReadOptions::with_limits(self.engine.settings.value_limits())
     }
 
-    /// Takes an item of the snapshot that the commands follow.
-    pub fn load(&mut self, item: Item) -> Replayed {
-        match item {
-            Item::Key(key) => match self.engine.load_base_key(key, 0) {
-                Loaded::Refused => {
-                    Err(damaged(format!("it has a key twice, or more than {DATABASES} databases")))
+    /// Loads the snapshot that the commands follow.
+    pub fn load(&mut self, loader: &mut RdbLoader) -> Replayed {
+        let (mut db, mut credible_keys) = (0, loader.progress().total / LEAST_KEY_BYTES);
+        for batch in loader {
+            self.tidy()?;
+            let mut items = batch.map_err(damaged)?.into_iter();
+            while let Some(item) = items.next() {
+                if items.len().is_multiple_of(LOOK_AHEAD) {
+                    self.engine.expect_items(items.as_slice());
                 }
-                Loaded::Kept | Loaded::Expired => Ok(()),
-            },
-            Item::Function(code) => self.engine.load_library(&code).map(drop).map_err(damaged),
-            _ => Ok(()),
+                match item {
+                    Item::Key(key) => {
+                        if let Loaded::Refused = self.engine.load_base_key(key, 0) {
+                            return Err(damaged(format!(
+                                "it has a key twice, or more than {DATABASES} databases"
+                            )));
+                        }
+                    }
+                    Item::Function(code) => self.engine.load_library(&code).map(drop).map_err(damaged)?,
+                    Item::SelectDb(selected) => db = selected as usize,
+                    Item::ResizeDb { keys, .. } if keys <= credible_keys => {
+                        credible_keys -= keys;
+                        self.engine.expect_keys(db, keys as usize);
+                    }
+                    _ => {}
+                }
+            }
         }
+        Ok(())
     }
 
     pub fn run(&mut self, args: &[&[u8]], offset: u64, now_ms: i64) -> Replayed {
@@ -110,7 +130,10 @@ impl Replay {
             Preamble { redis_version, ctime_s: 0, used_memory: 0, replication: None, aof_base: false };
         for output in self.engine.take_outputs() {
             if let Output::SetAside(data) = output {
-                return data.encode(&options, &preamble, &mut |chunk| file.write_all(chunk));
+                let written = data.encode(&options, &preamble, &mut |chunk| file.write_all(chunk));
+                // Freeing the keys takes about as long as loading them.
+                std::thread::spawn(move || drop(data));
+                return written;
             }
         }
         let mut empty = RdbWriter::new(&options);
@@ -214,10 +237,7 @@ fn load(replay: &mut Replay, path: &Path, bar: &ProgressBar) -> Replayed {
 /// Loads the snapshot at the start of a file. Returns the offset of its end.
 fn load_snapshot(replay: &mut Replay, path: &Path) -> Replayed<u64> {
     let mut loader = RdbLoader::open(path, &replay.read_options()).map_err(damaged)?;
-    for items in loader.by_ref() {
-        replay.tidy()?;
-        items.map_err(damaged)?.into_iter().try_for_each(|item| replay.load(item))?;
-    }
+    replay.load(&mut loader)?;
     Ok(loader.progress().read)
 }
 
@@ -230,7 +250,7 @@ fn is_memory_low(meminfo: &str) -> bool {
     found.is_some_and(|(available, total)| available < SPARE_MEMORY_KIB.min(total / 20))
 }
 
-pub fn damaged(why: impl std::fmt::Display) -> Stop {
+fn damaged(why: impl std::fmt::Display) -> Stop {
     Stop::Damaged(why.to_string())
 }
 

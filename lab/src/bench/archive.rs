@@ -72,8 +72,13 @@ impl Loaded {
         self.master().ask::<()>(&["CONFIG", "SET", "repl-stamps", "no"]).await?;
 
         let start = Instant::now();
-        self.ctl(&["archive", "extract", &folder.to_string_lossy(), "--to", &format!("@{end}")]).await?;
-        let rebuild_secs = start.elapsed().as_secs_f64();
+        let said =
+            self.ctl(&["archive", "extract", &folder.to_string_lossy(), "--to", &format!("@{end}")]).await?;
+        let extract_secs = start.elapsed().as_secs_f64();
+        let rebuild_ms =
+            said.split_once("rebuilt in ").and_then(|(_, rest)| rest.split(' ').next()?.parse::<f64>().ok());
+        let rebuild_secs =
+            rebuild_ms.ok_or_else(|| LabError::Other(format!("no time is named in: {said}")))? / 1e3;
         std::fs::remove_dir_all(&folder).map_err(LabError::file("remove", &folder))?;
         let restart_secs = self.restart(self.order.scenario.dataset.keys).await? / 1e3;
 
@@ -84,7 +89,8 @@ impl Loaded {
             let name = format!("master's µs for a SET (clients {clients}, pipeline {pipeline})");
             samples.push(sample(&name, with_archive[at], Some(without[at])));
         }
-        samples.push(sample("seconds to rebuild, or to restart", rebuild_secs, Some(restart_secs)));
+        samples.push(sample("seconds to rebuild in memory, or to restart", rebuild_secs, Some(restart_secs)));
+        samples.push(sample("the same, and to write a backup", extract_secs, Some(restart_secs)));
         samples.push(sample("archiver's peak MB", memory_mb, None));
         Ok(samples)
     }

@@ -90,8 +90,9 @@ impl Loaded {
         let (synchronisation, restart) = (self.synchronise(keys).await?, self.restart(keys).await?);
         let (rewrite, in_rewrite) = self.under_load(Loaded::rewrite).await?;
         let folder = self.stage.ctl_file().with_file_name("backups");
-        let (backup, in_backup) =
-            self.under_load(async |own| own.ctl(&["backup", &folder.to_string_lossy()]).await).await?;
+        let (backup, in_backup) = self
+            .under_load(async |own| own.ctl(&["backup", &folder.to_string_lossy()]).await.map(drop))
+            .await?;
         std::fs::remove_dir_all(&folder).map_err(LabError::file("remove", &folder))?;
         Ok([synchronisation, restart, rewrite, in_rewrite, backup, in_backup])
     }
@@ -171,11 +172,11 @@ impl Loaded {
         wait::until("the rewrite has ended", LIMIT, has_ended).await
     }
 
-    /// Runs a verb of `redoubtctl` that has to succeed.
-    pub(super) async fn ctl(&self, words: &[&str]) -> Result<()> {
+    /// Runs a verb of `redoubtctl` that has to succeed, and returns its output.
+    pub(super) async fn ctl(&self, words: &[&str]) -> Result<String> {
         let output = self.stage.ctl(&self.order.system, words).await?;
         if output.status.success() {
-            return Ok(());
+            return Ok(String::from_utf8_lossy(&output.stdout).into());
         }
         let said = String::from_utf8_lossy(&output.stderr);
         Err(LabError::Other(format!("`redoubtctl {}` has failed:\n{}", words[0], said.trim())))

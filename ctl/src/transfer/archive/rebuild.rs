@@ -3,23 +3,25 @@
 //! Nothing expires on the way, and keys are chosen only afterwards, since a command may make one key from others.
 
 use std::io::Write;
+use std::time::Instant;
 
+use indicatif::ProgressBar;
 use redoubt_admin::terminal::printable;
-use redoubt_admin::transfer::now_ms;
+use redoubt_admin::transfer::{joined_thread, now_ms};
 use redoubt_admin::{Error, Result, error};
 use redoubt_archive::Archive;
 use redoubt_archive::catalog::Path;
 use redoubt_archive::content::{Content, is_any, is_change};
 use redoubt_archive::cut::{Listed, Part};
-use redoubt_archive::name::{Name, Segment};
+use redoubt_archive::name::{Base, Name, Segment};
 use redoubt_keyspace::object::{Object, ValueRef};
-use redoubt_persist::rdb::{RdbReader, Step};
+use redoubt_persist::rdb::RdbLoader;
 use redoubt_wire::slots::{SLOT_COUNT, key_slot};
 
 use crate::ctl::{Ctl, side_by_side};
 use crate::moment;
 use crate::table::size;
-use crate::transfer::replay::{Replay, Stop, damaged};
+use crate::transfer::replay::{Replay, Stop};
 
 /// A day has thousands of small segments, so this many are fetched at once.
 const FETCHES: usize = 8;
@@ -40,6 +42,7 @@ pub fn write_part(
         String::new()
     };
     ctl.out.say(format_args!(">>> Rebuilding {} slots from {}{flush}", part.slots.len(), size(path.bytes())));
+    let start = Instant::now();
     let (mut replay, failures) = replayed(ctl, listed.archive, &path)?;
     if let Some(warning) = failures {
         ctl.out.warn(warning);
@@ -54,6 +57,10 @@ pub fn write_part(
         shift_expiry(&mut replay, (now_ms() - part.time_ms as i64).max(0)).map_err(failed)?;
     }
     let keys = replay.engine.keyspace().len() as u64;
+    ctl.out.say(format_args!(
+        ">>> Saving {keys} keys, which were rebuilt in {} ms",
+        start.elapsed().as_millis()
+    ));
     if keys == 0 {
         ctl.out.say("*** These slots had no keys then. If they should have, look for an earlier flush.");
     }
@@ -67,17 +74,7 @@ pub fn write_part(
 /// sentence on those.
 pub fn replayed(ctl: &Ctl, archive: &Archive, path: &Path) -> Result<(Replay, Option<String>)> {
     let (bar, mut failures, mut first_failure) = (ctl.out.progress(path.bytes(), "bytes"), 0, None);
-    let (mut replay, base) = (Replay::new(), Name::Base(path.base));
-    let (mut reader, mut is_whole) = (RdbReader::new(&replay.read_options()), false);
-    archive.read(base, |piece| {
-        bar.inc(piece.len() as u64);
-        reader.feed(piece);
-        is_whole = load(&mut replay, &mut reader).map_err(cannot_replay(base))?;
-        Result::Ok(())
-    })?;
-    if !is_whole {
-        return Err(cannot_replay(base)(damaged(reader.short_read())));
-    }
+    let mut replay = loaded(archive, path.base, &bar)?;
     let segments = Vec::from_iter(path.legs.iter().map(|(segment, _)| *segment));
     for (content, (segment, offsets)) in contents(archive, &segments).zip(&path.legs) {
         let failed = cannot_replay(Name::Segment(*segment));
@@ -116,16 +113,27 @@ pub fn contents(
     segments.chunks(FETCHES).flat_map(|some| side_by_side(some, FETCHES, |segment| archive.content(segment)))
 }
 
-/// Loads all that the reader was fed. Returns whether the snapshot has ended.
-fn load(replay: &mut Replay, reader: &mut RdbReader) -> std::result::Result<bool, Stop> {
-    replay.tidy()?;
-    loop {
-        match reader.next().map_err(damaged)? {
-            Step::Item(item) => replay.load(item)?,
-            Step::NeedMore => return Ok(false),
-            Step::End => return Ok(true),
+/// Loads a base while its further pieces are fetched.
+fn loaded(archive: &Archive, base: Base, bar: &ProgressBar) -> Result<Replay> {
+    let failed = |why| error!("Cannot load a snapshot of the archive: {why}.");
+    let (mut replay, name, (reader, mut writer)) =
+        (Replay::new(), Name::Base(base), std::io::pipe().map_err(failed)?);
+    let mut loader = RdbLoader::spawn(reader, base.bytes, &replay.read_options()).map_err(failed)?;
+    std::thread::scope(|scope| {
+        // The error `None` says that the loader has given up, with a reason of its own.
+        let fetcher = scope.spawn(move || {
+            archive.read(name, |piece| {
+                bar.inc(piece.len() as u64);
+                writer.write_all(&piece).map_err(|_| None::<redoubt_archive::Error>)
+            })
+        });
+        let outcome = replay.load(&mut loader);
+        drop(loader);
+        match joined_thread(fetcher) {
+            Err(Some(error)) => Err(error.into()),
+            _ => outcome.map(|()| replay).map_err(cannot_replay(name)),
         }
-    }
+    })
 }
 
 fn cannot_replay(name: Name) -> impl Fn(Stop) -> Error {
