@@ -128,9 +128,10 @@ impl Listed<'_> {
         self.complete((tick + u64::from(flush.is_some())) * TICK_MS, parts)
     }
 
-    /// A cut at this moment or before it: at the end of a span, or else found in ever longer steps back.
+    /// A cut at this moment or before it: at the end of a span or of a master's turn, or else found in ever longer steps back.
     pub fn at_or_before(&self, moment_ms: u64) -> Result<Option<Cut>> {
-        let ends = Vec::from_iter(self.catalog.spans.iter().map(|span| span.last.to_ms));
+        let turns = self.catalog.segments.iter().filter(|it| it.is_bridge()).map(|bridge| bridge.from_ms);
+        let ends = Vec::from_iter(self.catalog.spans.iter().map(|span| span.last.to_ms).chain(turns));
         let (mut next, mut step_ms) = (Some(moment_ms), TICK_MS);
         while let Some(moment_ms) = next {
             if let Ok(cut) = self.at(moment_ms)? {

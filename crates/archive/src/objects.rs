@@ -3,7 +3,7 @@
 //! The object with the name of a base or segment ends with the number of the pieces before it, in four bytes.
 
 use crate::catalog::Catalog;
-use crate::content::Content;
+use crate::content::{Content, Context};
 use crate::cut::Listed;
 use crate::name::{BASES, Base, Name, Point, Segment, segments_at};
 use crate::seal::Secret;
@@ -107,6 +107,22 @@ impl Archive {
             })?;
         }
         Ok(end)
+    }
+
+    /// The part of a segment that ends at this point between two of its commands, and the context there.
+    pub fn part_up_to(&self, point: Point) -> Result<Option<(Segment, Context)>> {
+        let ((folder, after), mut across, mut part) = (segments_at(point), None, None);
+        self.names(&folder, &after, &mut |name| match name {
+            Name::Segment(segment) if segment.from.offset < point.offset => across = Some(segment),
+            _ => {}
+        })?;
+        let Some(segment) = across else { return Ok(None) };
+        self.content(&segment)?.visit(|step| {
+            if step.end == point.offset {
+                part = Some((Segment { to: point, to_ms: step.time_ms, ..segment }, step.context.clone()));
+            }
+        })?;
+        Ok(part)
     }
 
     /// Begins to write a base or segment. After each failure, `tries_again` pauses and says whether to go on.

@@ -287,6 +287,7 @@ pub async fn random_faults(mode: Mode, lines: &str) {
     let (nodes, mut random) = (it.site.running(), StdRng::seed_from_u64(seed));
     let faults = async {
         ledger.advances().await;
+        it.vault.reaches(now_ms()).await;
         let first_ms = moment().await;
         for _ in 0..rounds {
             let (fault, at) = (random.random_range(0..6), random.random_range(0..3));

@@ -54,11 +54,18 @@ fn with_server(test: &str, body: impl AsyncFnOnce(&str)) {
     });
 }
 
-/// Sends a request without content to the server's file service, in which the bucket is a folder.
+/// Sends a request to the server's file service, in which the bucket is a folder.
 async fn in_the_bucket(verb: &str, path: &str) -> std::io::Result<()> {
+    let content = if verb == "PUT" { "rot" } else { "" };
     let (mut link, mut reply) = (TcpStream::connect("127.0.0.1:8888").await?, String::new());
-    link.write_all(format!("{verb} /buckets/bucket/{path} HTTP/1.0\r\nContent-Length: 0\r\n\r\n").as_bytes())
-        .await?;
+    link.write_all(
+        format!(
+            "{verb} /buckets/bucket/{path} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{content}",
+            content.len()
+        )
+        .as_bytes(),
+    )
+    .await?;
     link.read_to_string(&mut reply).await?;
     if reply.starts_with("HTTP/1.0 20") { Ok(()) } else { Err(std::io::Error::other(reply)) }
 }

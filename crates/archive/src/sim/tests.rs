@@ -212,6 +212,22 @@ fn a_new_shard_has_no_part_in_an_earlier_gap_of_its_slots() {
 }
 
 #[test]
+fn a_master_that_has_missed_a_failover_continues_within_a_segment() {
+    let mut world = World::new(1, 1);
+    world.step(true);
+    let point = world.shards[0].end();
+    world.pass(5, true);
+    world.fail_over(0, false);
+    world.pass(5, true);
+    let (part, context) = world.archive.part_up_to(point).unwrap().unwrap();
+    world.shards[0].archivers = vec![(Cutter::after(&part, context), point.offset as usize)];
+    world.pass(5, true);
+    world.truth.pop_last();
+    assert_eq!(world.restorable(), world.truth);
+    assert_eq!(world.archive.list().unwrap().catalog.spans.len(), 1);
+}
+
+#[test]
 fn the_operator_chooses_if_the_clock_has_shown_a_moment_twice() {
     let mut world = World::new(1, 1);
     world.pass(20, true);

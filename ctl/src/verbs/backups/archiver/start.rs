@@ -129,6 +129,12 @@ fn search(
     archive.check()?;
     let mut end = archive.end_within(histories, lowest)?;
     if end.is_none() {
+        // A node that was away during a failover does not know all ids of its stream. It can continue where it returned.
+        for point in histories.iter().skip(1).filter(|point| point.offset >= lowest) {
+            if let Ok(Some(part)) = archive.part_up_to(*point) {
+                return Ok(Some(part));
+            }
+        }
         end = archive.end_within(histories, 0)?;
     }
     let (mut advanced, mut pauses) = (Instant::now(), RETRIES);
