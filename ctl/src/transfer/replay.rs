@@ -130,10 +130,7 @@ impl Replay {
             Preamble { redis_version, ctime_s: 0, used_memory: 0, replication: None, aof_base: false };
         for output in self.engine.take_outputs() {
             if let Output::SetAside(data) = output {
-                let written = data.encode(&options, &preamble, &mut |chunk| file.write_all(chunk));
-                // Freeing the keys takes about as long as loading them.
-                std::thread::spawn(move || drop(data));
-                return written;
+                return data.encode(&options, &preamble, &mut |chunk| file.write_all(chunk));
             }
         }
         let mut empty = RdbWriter::new(&options);

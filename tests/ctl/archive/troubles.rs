@@ -244,6 +244,8 @@ async fn snapshots_under_writes_equal_their_replay_and_are_read_back_and_pruned(
         fs::write(&segment, "rot").unwrap();
         vault.configure("base-interval 4s");
         vault.finds(&["archive-failing", "is damaged"]).await;
+        fs::remove_file(&segment).unwrap();
+        vault.ctl("archive verify").await.ends(3, &["No snapshot leads"]);
         fs::write(&segment, sound).unwrap();
         vault.say("EVAL redis.set_repl(redis.REPL_NONE)redis.call('SET','second',1) 0").await;
         vault

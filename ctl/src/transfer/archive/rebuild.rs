@@ -2,7 +2,8 @@
 //!
 //! Nothing expires on the way, and keys are chosen only afterwards, since a command may make one key from others.
 
-use std::io::Write;
+use std::io::{self, Cursor, Read, Write};
+use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Instant;
 
 use indicatif::ProgressBar;
@@ -116,15 +117,15 @@ pub fn contents(
 /// Loads a base while its further pieces are fetched.
 fn loaded(archive: &Archive, base: Base, bar: &ProgressBar) -> Result<Replay> {
     let failed = |why| error!("Cannot load a snapshot of the archive: {why}.");
-    let (mut replay, name, (reader, mut writer)) =
-        (Replay::new(), Name::Base(base), std::io::pipe().map_err(failed)?);
+    let (mut replay, name, (fetched, pieces)) = (Replay::new(), Name::Base(base), sync_channel(1));
+    let reader = Pieces { current: Cursor::default(), pieces };
     let mut loader = RdbLoader::spawn(reader, base.bytes, &replay.read_options()).map_err(failed)?;
     std::thread::scope(|scope| {
         // The error `None` says that the loader has given up, with a reason of its own.
         let fetcher = scope.spawn(move || {
             archive.read(name, |piece| {
                 bar.inc(piece.len() as u64);
-                writer.write_all(&piece).map_err(|_| None::<redoubt_archive::Error>)
+                fetched.send(piece).map_err(|_| None::<redoubt_archive::Error>)
             })
         });
         let outcome = replay.load(&mut loader);
@@ -134,6 +135,21 @@ fn loaded(archive: &Archive, base: Base, bar: &ProgressBar) -> Result<Replay> {
             _ => outcome.map(|()| replay).map_err(cannot_replay(name)),
         }
     })
+}
+
+/// The bytes of a base, as another thread fetches them. Only the last piece can be empty.
+struct Pieces {
+    current: Cursor<Vec<u8>>,
+    pieces: Receiver<Vec<u8>>,
+}
+
+impl Read for Pieces {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.current.position() == self.current.get_ref().len() as u64 {
+            self.current = Cursor::new(self.pieces.recv().unwrap_or_default());
+        }
+        self.current.read(buffer)
+    }
 }
 
 fn cannot_replay(name: Name) -> impl Fn(Stop) -> Error {

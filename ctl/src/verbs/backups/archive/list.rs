@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use redoubt_admin::{Error, Result};
 use redoubt_archive::catalog::Catalog;
 use redoubt_archive::cut::Listed;
-use redoubt_archive::name::Name;
+use redoubt_archive::name::{Name, Segment};
 use redoubt_wire::slot_set::ranges_text;
 use serde_json::json;
 
@@ -75,8 +75,8 @@ pub fn run(ctl: &Ctl, listed: &Listed<'_>, location: &Location) -> Result {
     Ok(())
 }
 
-/// The time of the last writes that no base leads to, if there are any, and a sentence on the first.
-pub fn missing_object(catalog: &Catalog) -> Option<(u64, String)> {
+/// The last writes that no base leads to, if there are any, and a sentence on the first.
+pub fn missing_object(catalog: &Catalog) -> Option<(&Segment, String)> {
     // Pruning may leave the oldest writes without their base for a while.
     let first_ms = catalog.spans.iter().map(|span| span.from_ms).min();
     let later = catalog.segments.iter().filter(|it| Some(it.from_ms) > first_ms);
@@ -88,5 +88,5 @@ pub fn missing_object(catalog: &Catalog) -> Option<(u64, String)> {
         text(first.from_ms),
         Name::Segment(*first)
     );
-    Some((stranded.iter().map(|it| it.from_ms).max()?, sentence))
+    Some((stranded.into_iter().max_by_key(|it| it.from_ms)?, sentence))
 }

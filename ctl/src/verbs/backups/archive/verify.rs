@@ -63,12 +63,15 @@ pub fn run(ctl: &Ctl, listed: &Listed<'_>) -> Result {
             other => faults.extend(other.err().map(|error| error.to_string())),
         }
     }
-    match missing_object(catalog) {
-        // The archive has begun anew since, so this is a part of a gap.
-        Some((time_ms, text)) if catalog.spans.iter().any(|span| span.from_ms > time_ms) => {
-            ctl.out.warn(text)
+    if let Some((last, text)) = missing_object(catalog) {
+        // An archiver that ends before its first base has arrived leaves such writes, and the next begins anew.
+        let began_anew = catalog.spans.iter().any(|span| span.from_ms > last.from_ms)
+            && catalog.spans.iter().all(|span| span.first.from != last.to);
+        if began_anew {
+            ctl.out.warn(text);
+        } else {
+            faults.insert(text);
         }
-        other => faults.extend(other.map(|(_, text)| text)),
     }
     ctl.out.record("compared", compared);
     ctl.out.record("faults", &faults);

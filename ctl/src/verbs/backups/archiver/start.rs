@@ -131,8 +131,10 @@ fn search(
     if end.is_none() {
         // A node that was away during a failover does not know all ids of its stream. It can continue where it returned.
         for point in histories.iter().skip(1).filter(|point| point.offset >= lowest) {
-            if let Ok(Some(part)) = archive.part_up_to(*point) {
-                return Ok(Some(part));
+            match archive.part_up_to(*point) {
+                Ok(Some(part)) => return Ok(Some(part)),
+                Ok(None) => {}
+                Err(_) => archive.check()?,
             }
         }
         end = archive.end_within(histories, 0)?;

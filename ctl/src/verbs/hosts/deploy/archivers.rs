@@ -39,8 +39,10 @@ impl Site {
             let (old, new) = (machine.facts.settings(ARCHIVE), files::settings(self.wanted(machine), ARCHIVE));
             // A secret with which an archiver has never started may be a mistake that the folder corrects.
             let has_failed = machine.facts.archive_drop_in.is_empty() && archive::url_in(&machine.facts.files).is_some();
-            let is_used = old.value("url") == new.value("url") && !has_failed && !new.has("secret-file");
-            (is_used && old.has("secret") && old.value("secret") != new.value("secret")).then(|| {
+            let is_used = old.value("url") == new.value("url") && !has_failed;
+            let file = new.value("secret-file").and_then(|path| self.wanted(machine).get(path.rsplit('/').next()?));
+            let secret = file.map(|text| text.trim().to_owned()).or(new.value("secret"));
+            (is_used && old.has("secret") && old.value("secret") != secret).then(|| {
                 format!(
                     "{} has another secret in {ARCHIVE}, without which its archive cannot be read. Copy that line into the \
                      folder. A new secret needs a new URL.",
@@ -98,5 +100,12 @@ mod tests {
         assert!(matches!(Vec::from_iter(site.archivers())[..], [Step::StopArchiver(_)]));
         files::edit(&mut site.machines[1].facts.files, ARCHIVE, |file| file.update("secret", "earlier"));
         assert_eq!(site.lost_archive_secrets().count(), 1);
+        for (secret, objections) in [("another", 1), ("earlier\n", 0)] {
+            let own = site.folder.hosts.get_mut("10.0.0.2").unwrap();
+            own.insert("kept".into(), secret.into());
+            files::edit(own, ARCHIVE, |file| file.put("secret-file", &["kept"]));
+            site.for_older_programs.clear();
+            assert_eq!(site.lost_archive_secrets().count(), objections);
+        }
     }
 }
