@@ -94,8 +94,14 @@ impl Keeper {
     /// Finds the base of the stream, does the work that follows a `new` one, and waits until the next is needed.
     fn until_base_is_due(&self, new: &mut Option<Base>) -> Result {
         let (post, archive) = (&self.post, &self.post.shared.archive);
-        // A snapshot holds unacknowledged writes too. It counts only once a segment has passed it.
-        let has_passed = |end: &Segment| new.is_none_or(|base| end.to.offset > base.point.offset);
+        // A snapshot holds unacknowledged writes too. It counts only once a segment has passed its offset and its
+        // time, which is read a little later. A clock that was set back further is not waited for.
+        let has_passed = |end: &Segment| {
+            new.is_none_or(|base| {
+                let is_just_before = (1..=10_000).contains(&base.time_ms.saturating_sub(end.to_ms));
+                end.to.offset > base.point.offset && !is_just_before
+            })
+        };
         let Some(end) = self.wait(Duration::MAX, has_passed) else { return Ok(()) };
         let Some(base) = self.survey(&end, new.as_ref())? else { return Ok(()) };
         *new = None;
