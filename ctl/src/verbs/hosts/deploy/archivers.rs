@@ -29,8 +29,12 @@ impl Site {
     /// Only the first host creates the archive, and only until a second has found it. So a folder that is not shared, or no
     /// longer mounted, is noticed.
     fn creates(&self, machine: &Machine, url: &str) -> bool {
-        let mut all = self.machines.iter().filter(|it| self.archive_of(it).is_some());
-        all.next().is_some_and(|first| first.host == machine.host) && !all.any(|it| has_drop_in(it, url))
+        match &Vec::from_iter(self.machines.iter().filter(|it| self.archive_of(it).is_some()))[..] {
+            [] | [_] => !has_drop_in(machine, url),
+            [first, others @ ..] => {
+                first.host == machine.host && !others.iter().any(|it| has_drop_in(it, url))
+            }
+        }
     }
 
     /// Objections to files that would take the secret of an archive from a host, which may have its last copy.
