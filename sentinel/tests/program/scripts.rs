@@ -220,6 +220,9 @@ fn the_queue_outlives_the_process_however_it_ends() {
     "#;
     let mut stage = Stage::start(script);
     let file = stage.dir.path().join("sentinel.conf.scripts");
+    wait_for("the end of +monitor's", || {
+        ask(stage.sentinel.port, "SENTINEL PENDING-SCRIPTS").is_some_and(|v| texts(&v).is_empty())
+    });
     stage.call(3);
     wait_for("the queue on disk", || {
         fs::read_to_string(&file).is_ok_and(|t| t.contains("\nnotification m 0 ") && t.contains(" 1 +set "))
