@@ -134,12 +134,14 @@ fn an_archiver_is_not_listed_and_is_dropped_without_slowing_writers() {
     for is_archiver in [false, true] {
         let mut bench = Bench::new(|config| {
             config.output_limit = OutputLimit { hard_bytes: 2 << 20, soft_bytes: 0, soft_ms: 0 };
-            config.diskless_sync_delay_ms = 0;
         });
         let options =
             ReplicaOptions { capabilities: EOF, is_observer: true, is_archiver, ..Default::default() };
-        bench.sync_with(0, &options).expect("accepted");
-        bench.feed.snapshot_started(0).expect("asked for");
+        bench.feed.create_backlog();
+        let replid = bench.feed.lineage().replid();
+        let psync = Some((replid.as_str().as_bytes(), &b"1"[..]));
+        let request = SyncRequest { psync, options: &options, peer_ip: "10.0.0.9", pending_output: false };
+        bench.feed.handle_sync(0, &request).expect("accepted");
         assert_eq!(bench.feed.replica_infos(0).is_empty(), is_archiver);
         let mut was_slowed = false;
         for _ in 0..40 {
