@@ -68,7 +68,8 @@ fn before<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Option<i64> {
         (None, Some(time)) => now.date_naive().and_time(time),
         (None, None) => date(text)?.and_time(NaiveTime::MIN),
     };
-    // Of an hour that the clock shows twice, the first is the one before a mistake. `Local` has the two in either order.
+    // The clock shows one hour twice when summer time ends. The first is taken, since the second may follow the mistake.
+    // `Local` returns the two in either order.
     let both = now.timezone().from_local_datetime(&local).map(|time| time.timestamp_millis());
     both.earliest().min(both.latest())
 }
