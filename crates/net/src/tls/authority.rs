@@ -11,6 +11,7 @@ use rcgen::{
 };
 
 use super::Settings;
+use super::verify::STRICT_UNIT;
 
 const YEAR: Duration = Duration::from_secs(365 * 86_400);
 /// The time by which certificates are backdated, since clocks differ.
@@ -36,6 +37,7 @@ impl Authority {
     /// A new authority with the common name `name`.
     pub fn new(name: &str) -> io::Result<Authority> {
         let mut params = params(name, &[], SystemTime::now() + 10 * YEAR)?;
+        params.distinguished_name.push(DnType::OrganizationalUnitName, STRICT_UNIT);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = new_key().map_err(io::Error::other)?;

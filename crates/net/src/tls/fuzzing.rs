@@ -30,7 +30,8 @@ pub fn chain(mut bytes: &[u8]) -> bool {
         #[allow(deprecated, reason = "the programs have this provider too")]
         algorithms: ring::default_provider().signature_verification_algorithms,
         names: vec!["node.example.test".into()],
-        is_lenient: false,
+        allows_anonymous_clients: false,
+        accepts_any_server: false,
     };
     // The fuzzer cannot sign what it has changed, so the authorities' limits are also checked without the signatures.
     let _ = verifier.check_path(leaf, &Vec::from_iter(&parsed[1..]));

@@ -94,11 +94,12 @@ impl Loaded {
             trusted: Arc::new(trusted),
             algorithms: provider.signature_verification_algorithms,
             names: settings.expected_peer_name.clone(),
-            is_lenient: false,
+            allows_anonymous_clients: false,
+            accepts_any_server: false,
         };
         let clients = (settings.auth_clients != AuthClients::No).then(|| Verifier {
             names: Vec::new(),
-            is_lenient: settings.auth_clients == AuthClients::Optional,
+            allows_anonymous_clients: settings.auth_clients == AuthClients::Optional,
             ..members.clone()
         });
         let offer = Offer { settings: &settings, provider, versions };
@@ -118,7 +119,7 @@ impl Loaded {
                     shown.path.display()
                 ))
             });
-        let servers = Verifier { is_lenient: settings.insecure, ..members };
+        let servers = Verifier { accepts_any_server: settings.insecure, ..members };
         let outgoing = offer.to_dial(as_client.as_ref().or(own.as_ref()), servers)?;
         let server_name = settings.server_name.clone().map(|name| {
             let why = format!("{name:?} is no host name. Correct it.");

@@ -146,6 +146,28 @@ fn with_openssl_the_certificates_that_people_have_work_as_they_are() {
 
 #[test]
 #[ignore = "needs openssl: tests/run --full"]
+fn with_openssl_under_our_own_authority_a_peer_cannot_avoid_webpki() {
+    let (files, authority) = (Files::new(), Authority::new("ours").unwrap());
+    files.issue("foreign", "ca", EC, "basicConstraints=critical,CA:true");
+    files.write("both.crt", files.read("ca.crt") + &authority.certificate());
+    files.write("ca.crt", authority.certificate());
+    files.write("ca.key", authority.key());
+    files.issue("modern", "ca", EC, "basicConstraints=CA:FALSE");
+    files.issue("marked", "ca", EC, "basicConstraints=critical,CA:true");
+    let reopened = Authority::open(&authority.certificate(), &authority.key()).unwrap();
+    reopened.issue("server", &[]).unwrap().write(files.0.path(), "server").unwrap();
+    let visit = |client, trusted| {
+        let server = files.settings("server", &[("tls-ca-cert-file", trusted)]);
+        meet(&server, Audience::Members, &files.settings(client, &[]))
+    };
+    visit("modern", "ca.crt").unwrap();
+    assert!(visit("marked", "ca.crt").unwrap_err()[0].contains("basicConstraints=CA:FALSE"));
+    assert!(!visit("foreign", "ca.crt").unwrap_err()[0].contains("basicConstraints"));
+    visit("foreign", "both.crt").unwrap();
+}
+
+#[test]
+#[ignore = "needs openssl: tests/run --full"]
 fn with_openssl_an_authority_signs_what_its_limits_allow_and_nothing_else() {
     const MEMBER: &str = "member.redoubt.internal";
     let files = Files::new();

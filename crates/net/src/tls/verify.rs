@@ -5,6 +5,9 @@
 //! hosts and addresses. Such a chain is followed here, and so is one that webpki refuses while an authority in it passes on to
 //! its next key. Either way the chain then has to pass `check_path`, which has the rules that webpki leaves out.
 //!
+//! The authorities that Redoubt creates never issue such chains, and their names say so ([`STRICT_UNIT`]). A program that
+//! trusts only such authorities leaves every chain to webpki, so that a peer cannot choose the other way.
+//!
 //! A self-signed certificate that is its own authority has to equal a trusted one byte for byte. The handshake's
 //! signature is checked against the bare key.
 
@@ -24,6 +27,10 @@ use x509_parser::prelude::{ParsedExtension, X509Certificate, X509Version};
 use super::certificate::{self, Certificate, is_self_issued, weakness};
 use super::constraints;
 
+/// The organisational unit of an authority all of whose chains webpki can read.
+pub(super) const STRICT_UNIT: &str = "Redoubt strict chains";
+const NOT_STRICT: &str = "has a form that Redoubt's own authority does not issue. Issue it again as X.509 version 3, with \
+    basicConstraints=CA:FALSE and without critical policies";
 /// The maximum number of intermediate authorities that a peer may send.
 const MOST_INTERMEDIATES: usize = 8;
 const BEYOND_PATH_LENGTH: &str = "has more authorities above it than their pathlen allows. Shorten its chain";
@@ -46,6 +53,8 @@ struct Issuer {
     sides: Vec<Side>,
     /// The authority limits a kind of name that webpki does not know.
     is_beyond_webpki: bool,
+    /// The authority's name has [`STRICT_UNIT`].
+    is_strict: bool,
 }
 
 impl Trusted {
@@ -66,6 +75,8 @@ impl Trusted {
                     .filter(|side| may_be_used_by(parsed, *side))
                     .collect(),
                 is_beyond_webpki: constraints::has_other_kinds(parsed),
+                is_strict: (parsed.subject().iter_organizational_unit())
+                    .any(|unit| unit.as_slice() == STRICT_UNIT.as_bytes()),
             });
         }
         self.all.push(der.clone());
@@ -102,8 +113,10 @@ pub(super) struct Verifier {
     pub algorithms: WebPkiSupportedAlgorithms,
     /// The names of which the peer's certificate must have one; empty for any.
     pub names: Vec<String>,
-    /// A client needs no certificate, and any certificate of a server is accepted.
-    pub is_lenient: bool,
+    /// A client may come without a certificate. One that it shows is still checked.
+    pub allows_anonymous_clients: bool,
+    /// The certificates of servers are not checked.
+    pub accepts_any_server: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -275,6 +288,11 @@ impl Verifier {
         side: Side,
         now: UnixTime,
     ) -> Result<(), CertificateError> {
+        if self.trusted.issuers.iter().all(|root| root.is_strict) {
+            let mut issuers = std::iter::once(leaf).chain(sent).map(|link| link.issuer().as_raw());
+            let is_ours = issuers.any(|name| self.trusted.issuers.iter().any(|root| root.subject == name));
+            return Err(if is_ours { refusal(NOT_STRICT) } else { CertificateError::UnknownIssuer });
+        }
         let (mut path, mut verdict) = (Vec::new(), Err(CertificateError::UnknownIssuer));
         let mut unused = Vec::from_iter(
             sent.iter()
@@ -431,7 +449,7 @@ impl ServerCertVerifier for Verifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if !self.is_lenient {
+        if !self.accepts_any_server {
             self.verify(der, intermediates, Side::Server, now)?;
         }
         Ok(ServerCertVerified::assertion())
@@ -442,7 +460,7 @@ impl ServerCertVerifier for Verifier {
 
 impl ClientCertVerifier for Verifier {
     fn client_auth_mandatory(&self) -> bool {
-        !self.is_lenient
+        !self.allows_anonymous_clients
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
