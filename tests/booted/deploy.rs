@@ -1,18 +1,18 @@
 //! The life of a deployment under `redoubtctl deploy`, with an application that writes. Each change prints the longest
 //! pause that it has caused. `recipe.rs` has the first set-up.
 
-use std::process::Command;
 use std::time::Instant;
 
 use super::load::Load;
-use super::machine::{as_root, programs, sources};
+use super::machine::as_root;
+use super::packages::pack_release;
 use super::site::Site;
 use super::terminal::{commands, section};
 
-const SENTINELS: &str = "sentinel --vip 10.0.0.100/24";
-const CLUSTER: &str = "cluster";
-const DEPLOY: &str = "redoubtctl deploy --yes --packages target/debian";
-const INSTALL: &str = "dpkg -i target/debian/redoubtctl_*.deb; export REDOUBTCTL_CONFIG=redoubt-hosts REDOUBTCTL_PROBE_TIMEOUT=3s";
+pub const SENTINELS: &str = "sentinel --vip 10.0.0.100/24";
+pub const CLUSTER: &str = "cluster";
+pub const DEPLOY: &str = "redoubtctl deploy --yes --packages target/debian";
+pub const INSTALL: &str = "dpkg -i target/debian/redoubtctl_*.deb; export REDOUBTCTL_CONFIG=redoubt-hosts REDOUBTCTL_PROBE_TIMEOUT=3s";
 
 /// `killed N COMMAND` kills up to N runs with their ssh, each at a random moment after one of the first lines about its
 /// steps. Then it lets one complete.
@@ -325,22 +325,10 @@ async fn kills(mode: &'static str) {
     life.site.matches().await;
 }
 
-/// Makes the packages of the release whose programs are in this folder beside ours. They go to `target/debian/old`.
-fn pack_release(life: &Life, folder: &str) {
-    // A release packs nothing without a lab, so it gets ours. No host installs it.
-    let pack = r#"git -C "$0" archive "$(cat "$1/../$2/commit")" | tar -x
-        mkdir released; ln -s "$1/../$2"/redoubt* "$1/redoubt-lab" released
-        make deb BUILD=released PACKAGES=../packages/old COMPRESSION=-Znone"#;
-    let mut make = Command::new("sh");
-    make.args(["-ec", pack]).arg(sources()).arg(programs()).arg(folder);
-    let made = make.current_dir(life.site.scratch.subdir("old").unwrap()).output().unwrap();
-    assert!(made.status.success(), "{made:?}");
-}
-
 /// The programs of release 0.3 refuse a directive that `init` writes.
 async fn last_release(mode: &'static str) {
     let mut life = Life::before(mode, 3).await;
-    pack_release(&life, "released");
+    pack_release(&life.site.scratch, "released");
     life.site.desk(&format!("{}; {DEPLOY}/old | grep 'lacks sync-when-alone'", init(mode))).await;
     let version = env!("CARGO_PKG_VERSION");
     for (what, packages, version) in
@@ -358,7 +346,7 @@ async fn last_release(mode: &'static str) {
 /// A deployment that release 0.2 has set up, and that commands have changed since.
 async fn released(mode: &'static str) -> Life {
     let mut life = Life::before(mode, 3).await;
-    pack_release(&life, "released/second");
+    pack_release(&life.site.scratch, "released/second");
     for terminal in &mut life.site.terminals {
         terminal.run("dpkg -i /usr/local/src/packages/old/redoubt{,ctl}_*.deb").await;
     }

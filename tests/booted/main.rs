@@ -20,6 +20,8 @@ mod agent;
 mod archive;
 mod containers;
 mod deploy;
+#[path = "../interpreters/mod.rs"]
+mod interpreters;
 mod layouts;
 mod load;
 mod machine;
@@ -27,8 +29,11 @@ mod packages;
 mod plans;
 mod recipe;
 mod release;
+#[path = "../repeats/mod.rs"]
+mod repeats;
 mod services;
 mod site;
+mod soak;
 mod terminal;
 mod trials;
 mod units;

@@ -28,6 +28,17 @@ pub fn make_deb(folder: &Path, compression: &str) -> Vec<PathBuf> {
     fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect()
 }
 
+/// Makes the packages of the release whose programs are in this folder beside ours. They go to `target/debian/old`.
+pub fn pack_release(scratch: &Scratch, folder: &str) {
+    // A release packs nothing without a lab, so it gets ours. No host installs it.
+    let pack = r#"git -C "$0" archive "$(cat "$1/../$2/commit")" | tar -x
+        mkdir released; ln -s "$1/../$2"/redoubt* "$1/redoubt-lab" released
+        make deb BUILD=released PACKAGES=../packages/old COMPRESSION=-Znone"#;
+    let mut make = Command::new("sh");
+    make.args(["-ec", pack]).arg(sources()).arg(programs()).arg(folder);
+    output_of(make.current_dir(scratch.subdir("old").unwrap()));
+}
+
 #[test]
 #[ignore = "takes minutes"]
 fn with_dpkg_and_with_lintian_the_packages_are_complete_and_have_no_error() {

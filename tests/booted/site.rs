@@ -104,7 +104,9 @@ impl Site {
                 host.command("bash").args(["-ec", keep]).arg(&root).stdin(disk).status().unwrap().success()
             );
             self.net.plug(at).and_then(|()| self.net.plug_clients(at)).unwrap();
-            let machine = Booted::boot(host, &root, &[], &log(host, "boot")).await?;
+            let packages = self.scratch.path().join("packages");
+            let machine =
+                Booted::boot(host, &root, &[(&packages, "src/packages")], &log(host, "boot")).await?;
             fs::remove_dir_all(root).unwrap();
             machine.try_run(&["sh", "-ec", PREPARE])?;
             Ok::<_, String>((at, Terminal::open(&machine, &log(host, "terminal")), machine))

@@ -49,16 +49,24 @@ impl Harm {
         ending: &str,
         random: &mut impl Rng,
     ) -> Result<Option<Damaged>> {
+        self.strike_in(servers.map(|server| (server.name(), server.dir())), ending, random)
+    }
+
+    /// Like [`strike`](Harm::strike), for servers that are known only by their names and folders.
+    pub fn strike_in<'a>(
+        self,
+        folders: impl IntoIterator<Item = (&'a str, &'a Path)>,
+        ending: &str,
+        random: &mut impl Rng,
+    ) -> Result<Option<Damaged>> {
         let mut files = Vec::new();
-        for server in servers {
+        for (server, folder) in folders {
             let is_chosen = |file: &PathBuf| {
-                let name = file.strip_prefix(server.dir()).unwrap_or(file).to_string_lossy();
+                let name = file.strip_prefix(folder).unwrap_or(file).to_string_lossy();
                 let is_read = !is_of_lab(file) && !NOT_READ_AGAIN.iter().any(|part| name.contains(part));
                 is_read && name.ends_with(ending)
             };
-            files.extend(
-                files_under(server.dir())?.into_iter().filter(is_chosen).map(|file| (server.name(), file)),
-            );
+            files.extend(files_under(folder)?.into_iter().filter(is_chosen).map(|file| (server, file)));
         }
         files.sort();
         files.shuffle(random);

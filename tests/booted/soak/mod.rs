@@ -1,0 +1,100 @@
+//! The soak: two hours in the life of a deployment with a million keys, which the last release has set up.
+//!
+//! Applications write from before the upgrade until the end. After the upgrade the deployment gets an archive, and then
+//! one random fault after the other. Nobody repairs anything: only systemd starts programs again.
+
+mod applications;
+mod faults;
+mod usage;
+
+use std::time::{Duration, Instant};
+
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+use redoubt_lab::wait;
+
+use self::applications::Applications;
+use self::usage::Usage;
+use super::archive::SHARED;
+use super::deploy::{CLUSTER, DEPLOY, INSTALL, SENTINELS};
+use super::machine::LIMIT;
+use super::packages::pack_release;
+use super::site::Site;
+use crate::repeats::count;
+
+/// The calm between a recovery and the next fault.
+const REST: Duration = Duration::from_secs(15);
+/// These findings tell of a damaged disk and of the copies that were kept. Service and redundancy do not wait for them.
+const REPORTS: [&str; 2] = ["files-damaged", "data-set-aside"];
+
+booted!(
+    #[ignore = "takes two hours"]
+    with_booted_systemd_and_with_dpkg_and_with_sshd_and_with_released_and_with_python_and_with_node_js_sentinels,
+    async || soak(SENTINELS).await
+);
+booted!(
+    #[ignore = "takes two hours"]
+    with_booted_systemd_and_with_dpkg_and_with_sshd_and_with_released_and_with_python_and_with_node_js_cluster,
+    async || soak(CLUSTER).await
+);
+
+async fn soak(mode: &str) {
+    let duration = Duration::from_secs(60 * count("REDOUBT_SOAK_MINUTES", 120, 120));
+    let seed = count("REDOUBT_SOAK_SEED", 1, rand::random());
+    println!("REDOUBT_SOAK_SEED={seed}");
+    let mut site = Site::after_make_deb(3).await;
+    pack_release(&site.scratch, "released");
+    site.desk(&format!(
+        "dpkg -i target/debian/old/redoubtctl_*.deb
+         redoubtctl init --mode {mode} --memory 2gb 10.0.0.1 10.0.0.2 10.0.0.3; {DEPLOY}/old"
+    ))
+    .await;
+    let (mut applications, start) = (Applications::start(&site).await, Instant::now());
+    // The archive has to reach its steady size within the first quarter.
+    site.desk(&format!(
+        "{INSTALL}; {DEPLOY}; redoubtctl init --change redoubt-hosts --archive {SHARED}
+         sed -i 's/^keep .*/keep 10m\\nbase-interval 5m/' redoubt-hosts/*/archive.conf; {DEPLOY} --add-new-lines"
+    ))
+    .await;
+
+    let (mut random, mut usage, mut event) =
+        (StdRng::seed_from_u64(seed), Usage::default(), "the upgrade".to_owned());
+    loop {
+        println!("{} {:5} s: {event}", chrono::Utc::now().format("%T"), start.elapsed().as_secs());
+        applications.go_on().await;
+        heals(&mut site).await;
+        tokio::time::sleep(REST).await;
+        usage.sample(&site);
+        if start.elapsed() > duration {
+            break;
+        }
+        event = faults::strike(&mut site, mode, &mut random).await;
+    }
+
+    drop(applications);
+    println!("{}{usage}", applications::run(&site, "check"));
+    site.desk("sleep 2; moment=@$(date +%s); redoubtctl verify; redoubtctl archive verify").await;
+    site.terminals[3].repeat("redoubtctl restore --dry-run --to $moment").await;
+    site.desk("redoubtctl restore --yes --no-backup --to $moment").await;
+    println!("After a restore from the archive:\n{}", applications::run(&site, "check"));
+    usage.check();
+}
+
+/// Waits until `status` objects to nothing.
+async fn heals(site: &mut Site) {
+    let look = async || {
+        let said = site.desk("sleep 1; redoubtctl status --json 2>/dev/null || true").await;
+        let status: serde_json::Value = serde_json::from_str(&said).map_err(|_| said.clone())?;
+        let mut findings = status["findings"].as_array().ok_or(said)?.iter();
+        match findings.find(|finding| !REPORTS.iter().any(|name| finding["name"] == *name)) {
+            Some(finding) => Err(finding.to_string()),
+            None => Ok(()),
+        }
+    };
+    wait::calmly_until("no person is needed", 3 * LIMIT, look).await.unwrap();
+    for machine in &site.machines[..3] {
+        let panics =
+            machine.run(&["sh", "-c", "journalctl -o cat --since -5min | grep -A 3 panicked || true"]);
+        assert_eq!(panics, "");
+    }
+}
