@@ -23,6 +23,9 @@ const NO_FAILOVER: &str = "cluster-replica-no-failover";
 
 #[derive(Debug, clap::Args)]
 #[command(allow_missing_positional = true)]
+#[command(after_help = "The host's nodes have to be running. In a cluster, a drained node of Redis or \
+    Valkey has `cluster-replica-no-failover yes`, so it never takes over, and `status` does not show it as \
+    drained.")]
 pub struct Arguments {
     #[command(flatten)]
     pub target: Target,

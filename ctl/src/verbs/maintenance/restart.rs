@@ -20,6 +20,9 @@ use crate::ctl::Ctl;
 use crate::verbs::monitoring::can_stop;
 
 #[derive(Debug, clap::Args)]
+#[command(after_help = "A step, such as waiting for a restarted node, fails after --timeout without \
+    progress, or after ten times that long in total. If a member does not start, the command stops and \
+    leaves all others running.")]
 pub struct Arguments {
     #[command(flatten)]
     pub target: Target,

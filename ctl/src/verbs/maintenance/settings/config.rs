@@ -72,6 +72,9 @@ enum Action {
 }
 
 #[derive(Debug, clap::Args)]
+#[command(after_help = "If one member refuses the change or cannot save it, the change is taken back on \
+    all members. Keys that a lower `maxmemory` has evicted do not come back. If the command is killed, run \
+    it again.")]
 struct Set {
     name: String,
     /// The value. Leave out a secret: it is then asked for, or read from standard input

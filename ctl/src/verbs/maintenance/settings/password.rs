@@ -27,6 +27,8 @@ use crate::ctl::Ctl;
 use crate::folder::{Folder, SshFlag};
 
 #[derive(Debug, clap::Args)]
+#[command(after_help = "Existing connections stay open, so a client with a dropped password fails only \
+    when it reconnects. To readmit such a client, run `password add` with the old password.")]
 pub struct Arguments {
     #[command(flatten)]
     pub target: Target,

@@ -39,6 +39,7 @@ Words in --json, and in the replies to HISTORY and SENTINEL HISTORY:
                          power-cut, shutdown, switchover, and the commands forced, takeover and accept-loss
   phases of a failover   detection (until the master is suspected), agreement (of the quorum), election,
                          catch-up (of the replica), promotion
+  was_in_sync            the new master was an in-sync replica, and so lacked no acknowledged write
   reasons for full-sync  the replica has no-history, has an other-history, is ahead of the master, or has missed
                          more than the backlog holds";
 
