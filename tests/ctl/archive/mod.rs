@@ -2,6 +2,7 @@
 
 mod deployments;
 mod s3;
+mod streams;
 mod troubles;
 
 use std::fs;

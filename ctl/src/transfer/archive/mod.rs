@@ -153,3 +153,22 @@ impl Moment {
         Err(error!("The archive cannot restore {}: {why}.\n{offer}", moment::text(time_ms)))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::verbs::hosts::init::tests::init;
+
+    #[test]
+    fn a_witness_as_the_first_host_leads_to_the_settings_of_a_host_with_data() {
+        let scratch = tempfile::tempdir().unwrap();
+        let path = scratch.path();
+        init(path, "--mode sentinel --out @ --archive /mnt/a --witness 10.0.0.1 10.0.0.2 10.0.0.3").unwrap();
+        let found = |host: &str| Settings::load(&beside(&path.join(host).join("redoubtctl.conf")));
+        assert_eq!(found("10.0.0.1").unwrap().host.unwrap(), "10.0.0.2");
+        assert_eq!(found("10.0.0.3").unwrap().host.unwrap(), "10.0.0.3");
+        // Outside the folder of `init`, a neighbour may belong to another deployment.
+        std::fs::remove_file(path.join("deployment.json")).unwrap();
+        assert!(found("10.0.0.1").is_err());
+    }
+}

@@ -198,4 +198,18 @@ mod tests {
         }
         assert!(load("secret short").is_err());
     }
+
+    #[test]
+    fn a_cacert_that_is_renewed_in_place_needs_a_new_client() {
+        let scratch = tempfile::tempdir().unwrap();
+        let file = scratch.path().join(FILE);
+        let url = "s3://bucket/a?endpoint=https://127.0.0.1";
+        std::fs::write(&file, format!("url {url}\nsecret {}\ncacert ca.crt\n", "s".repeat(32))).unwrap();
+        let [first, same, renewed] = ["first", "first", "renewed"].map(|text| {
+            std::fs::write(scratch.path().join("ca.crt"), text).unwrap();
+            Settings::load(&file).unwrap()
+        });
+        assert!(same == first && same.has_store_of(&first));
+        assert!(renewed != first && !renewed.has_store_of(&first));
+    }
 }

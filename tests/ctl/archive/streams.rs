@@ -1,0 +1,93 @@
+//! A stream ends while the store keeps its archiver waiting, and the next one goes on without a gap.
+
+use std::fs;
+
+use redoubt_lab::server::ServerSpec;
+use redoubt_lab::wait;
+
+use super::{LIMIT, Vault, files_below, moment, to};
+
+async fn eventually(what: &str, holds: impl AsyncFn() -> bool) {
+    wait::calmly_until(what, LIMIT, async || holds().await.then_some(()).ok_or("not yet")).await.unwrap();
+}
+
+impl Vault {
+    async fn logs(&self, text: &str) {
+        eventually(text, async || self.log().contains(text)).await;
+    }
+
+    /// Requires that the archive has needed no second snapshot, and that `key` was `kept` at this moment.
+    async fn is_unbroken_at(&self, time_ms: u64) {
+        self.archived("SET key later").await;
+        assert_eq!(files_below(&self.path("store/bases")).len(), 1, "{}", self.log());
+        self.ctl(&format!("restore --yes --no-backup {}", to(time_ms))).await.ends(0, &[]);
+        assert_eq!(self.get("key").await.unwrap(), "kept");
+    }
+}
+
+#[tokio::test]
+async fn a_base_that_outlasts_its_stream_holds_up_no_write_and_serves_the_next() {
+    let vault = Vault::new("").await;
+    // While this link leads nowhere, the store takes segments but no base.
+    std::os::unix::fs::symlink(vault.path("bases"), vault.path("store/bases")).unwrap();
+    let _archiver = vault.archiver();
+    let segments = || files_below(&vault.path("store/stream")).len();
+    vault.logs("Cannot write to").await;
+    eventually("a segment is stored", async || segments() > 0).await;
+
+    vault.say("CLIENT KILL TYPE replica;SET key kept").await;
+    vault.logs("The archive continues at").await;
+    let (time_ms, earlier) = (moment().await, segments());
+    eventually("the next stream is stored", async || segments() > earlier + 1).await;
+    fs::create_dir(vault.path("bases")).unwrap();
+    vault.has_begun().await;
+    vault.is_unbroken_at(time_ms).await;
+}
+
+#[tokio::test]
+async fn after_a_failover_in_an_outage_the_spool_waits_for_the_former_masters_uploads() {
+    let mut vault = Vault::new("").await;
+    let mut former = vault.archiver();
+    vault.has_begun().await;
+    let follow = format!("replicaof {} {}", vault.node.host(), vault.node.port());
+    let lines = ["save \"\"", "repl-stamps yes", "repl-backlog-size 4mb", follow.as_str()];
+    let heir = ServerSpec::with_file("heir", &crate::node(), &lines).start(&vault.scratch).await.unwrap();
+    heir.follows(&vault.node, LIMIT).await.unwrap();
+    vault.archived("SET key early").await;
+
+    // The segments of this write arrive late. It fits into the backlog, but not into the seven eighths that are spooled.
+    let large = format!("SET large {}", "x".repeat(3840 << 10));
+    let punctual = files_below(&vault.path("store/stream"));
+    vault.archived(&large).await;
+    former.kill().await.unwrap();
+    let mut late = files_below(&vault.path("store/stream"));
+    late.retain(|file| !punctual.contains(file));
+    let (marker, folder) = (vault.path("store/redoubt-archive"), vault.path(""));
+    let away = |file: &std::path::Path| folder.join(file.file_name().unwrap());
+    for file in late.iter().chain([&marker]) {
+        fs::rename(file, away(file)).unwrap();
+    }
+
+    heir.catches_up(&vault.node, LIMIT).await.unwrap();
+    vault.node.kill().unwrap();
+    vault.node = heir;
+    vault.configure("");
+    vault.say("REPLICAOF NO ONE;SET key kept").await;
+    let _archiver = vault.archiver();
+    let readers = async || vault.node.ask::<String>(&["CLIENT", "LIST", "TYPE", "replica"]).await.unwrap();
+    eventually("the backlog is spooled", async || !readers().await.is_empty()).await;
+    let offset =
+        async |name: &str| vault.node.info("replication").await.unwrap()[name].parse::<u64>().unwrap();
+    let (time_ms, spooled) = (moment().await, offset("master_repl_offset").await);
+    vault.say(&format!("{large};{large};{large}")).await;
+    eventually("the backlog moves on", async || offset("repl_backlog_first_byte_offset").await > spooled)
+        .await;
+
+    fs::rename(away(&marker), &marker).unwrap();
+    vault.logs("The store works again").await;
+    for file in &late {
+        fs::rename(away(file), file).unwrap();
+    }
+    vault.logs("The archive continues at").await;
+    vault.is_unbroken_at(time_ms).await;
+}
