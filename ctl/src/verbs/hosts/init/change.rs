@@ -21,7 +21,7 @@ pub fn run(ctl: &Ctl, path: &Path, entrance: &Entrance) -> Result {
     if entrance.cache && !folder.blueprint.is_cache {
         return Err(format!(
             "--cache would give up the data of {}, so it is only for a new deployment: pass --mode and --out. To make this \
-             one evict keys, run `redoubtctl config set maxmemory-policy allkeys-lru`.",
+             one evict keys, set `maxmemory-policy allkeys-lru` in its nodes' files, and deploy.",
             path.display()
         ));
     }

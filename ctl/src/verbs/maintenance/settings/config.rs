@@ -67,7 +67,7 @@ enum Action {
     Diff,
     /// Show the directives that match a pattern, such as 'maxmemory*'
     Get { pattern: String },
-    /// Set a directive on all members that have it, and in their files
+    /// Set a directive on all members that have it, so that it outlasts their restarts
     Set(Set),
 }
 
@@ -280,7 +280,7 @@ fn set(ctl: &Ctl, deployment: &Deployment, args: &Set) -> Result {
     let shown = if is_secret(name) && !value.is_empty() { "(secret)".into() } else { format!("{value:?}") };
     let plan = [
         format!("Set `{name}` to {shown} on {} {}.", members.len(), kind.name()),
-        "Have them write their files.".into(),
+        "Have them save the change.".into(),
     ];
     if !ctl.agree_to(&plan)? {
         return Ok(());

@@ -270,7 +270,7 @@ fn change(
         }
         None => format!("Delete the user {name} on {count}, and close its connections."),
     };
-    if !ctl.agree_to(&[first, "Have them write their files.".into()])? {
+    if !ctl.agree_to(&[first, "Have them save the change.".into()])? {
         return Ok(());
     }
     carry_out(ctl, &steps, None, || Ok(()))?;
