@@ -1,9 +1,9 @@
 //! A host joins a deployment that has an archive.
 
 use super::archive::SHARED;
+use super::deploy::DEPLOY;
 use super::site::Site;
 
-const DEPLOY: &str = "redoubtctl deploy --yes --packages target/debian";
 /// An ssh that notes after each action, between the lines of `deploy`, whether the new host's archiver runs.
 const WATCHER: &str = r#"ssh "$@" || exit
     if ssh -n 10.0.0.4 systemctl -q is-active redoubt-archive; then echo archiver-runs >>steps; fi"#;

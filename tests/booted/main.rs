@@ -22,6 +22,7 @@ mod containers;
 mod deploy;
 #[path = "../interpreters/mod.rs"]
 mod interpreters;
+mod joining;
 mod layouts;
 mod load;
 mod machine;

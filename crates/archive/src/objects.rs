@@ -2,6 +2,10 @@
 //!
 //! The object with the name of a base or segment ends with the number of the pieces before it, in four bytes.
 
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
 use crate::catalog::Catalog;
 use crate::content::{Content, Context};
 use crate::cut::Listed;
@@ -17,7 +21,7 @@ const FORMAT: &[u8] = b"An archive of Redoubt, format 1.\n";
 
 /// A store, and the secret of its objects.
 pub struct Archive {
-    store: Box<dyn Store>,
+    store: Mutex<Arc<dyn Store>>,
     secret: Secret,
 }
 
@@ -32,35 +36,44 @@ pub struct Upload<'a> {
 
 impl std::fmt::Display for Archive {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.store.fmt(f)
+        self.store().fmt(f)
     }
 }
 
 impl Archive {
     /// The archive in a store, which is not contacted yet.
     pub fn new(store: Box<dyn Store>, secret: Secret) -> Archive {
-        Archive { store, secret }
+        Archive { store: Mutex::new(store.into()), secret }
+    }
+
+    /// Reaches the same store through another client from now on, also in uploads that are waiting.
+    pub fn reconnect(&self, store: Box<dyn Store>) {
+        *self.store.lock() = store.into();
+    }
+
+    fn store(&self) -> Arc<dyn Store> {
+        self.store.lock().clone()
     }
 
     /// Writes the marker, unless it is there. Returns whether it was missing.
     pub fn create(&self) -> Result<bool> {
-        if self.store.get(MARKER)?.is_some() {
+        if self.store().get(MARKER)?.is_some() {
             return self.check().map(|()| false);
         }
         // Objects that have lost their marker must not become another deployment's, which would prune them.
         if let Some(base) = self.bases()?.last() {
             let name = Name::Base(*base).to_string();
-            self.store
+            self.store()
                 .get(&name)?
                 .and_then(|object| self.secret.open(&name, object))
                 .ok_or_else(|| self.foreign())?;
         }
-        self.store.put(MARKER, &[FORMAT, &self.secret.seal(MARKER, b"")].concat()).map(|()| true)
+        self.store().put(MARKER, &[FORMAT, &self.secret.seal(MARKER, b"")].concat()).map(|()| true)
     }
 
     /// Fails unless the store holds this deployment's archive.
     pub fn check(&self) -> Result {
-        let marker = self.store.get(MARKER)?.ok_or_else(|| crate::store::no_marker(self))?;
+        let marker = self.store().get(MARKER)?.ok_or_else(|| crate::store::no_marker(self))?;
         let Some(proof) = marker.strip_prefix(FORMAT) else {
             return Err(Error::Store(format!(
                 "The object {MARKER} in {self} is of a later release, or damaged. Upgrade redoubtctl. If it is damaged, \
@@ -78,7 +91,7 @@ impl Archive {
     }
 
     fn names(&self, folder: &str, after: &str, take: &mut dyn FnMut(Name)) -> Result {
-        self.store.list(folder, after, &mut |name| Name::parse(name).into_iter().for_each(&mut *take))
+        self.store().list(folder, after, &mut |name| Name::parse(name).into_iter().for_each(&mut *take))
     }
 
     /// Checks the marker, and lists all objects.
@@ -141,7 +154,7 @@ impl Archive {
                 Name::Piece(..) => Error::damaged(&name, format!("needs {object}, which {how}")),
                 _ => Error::damaged(&name, how),
             };
-            let sealed = self.store.get(&object.to_string())?.ok_or_else(|| damaged("is missing"))?;
+            let sealed = self.store().get(&object.to_string())?.ok_or_else(|| damaged("is missing"))?;
             self.secret
                 .open(&object.to_string(), sealed)
                 .ok_or_else(|| damaged("is damaged, or of another archive"))
@@ -176,7 +189,7 @@ impl Archive {
 
     /// Deletes one object.
     pub fn delete(&self, name: Name) -> Result {
-        self.store.delete(&name.to_string())
+        self.store().delete(&name.to_string())
     }
 }
 
@@ -202,7 +215,7 @@ impl Upload<'_> {
         let name = name.to_string();
         let object = self.archive.secret.seal(&name, &std::mem::take(&mut self.buffer));
         loop {
-            match self.archive.store.put(&name, &object) {
+            match self.archive.store().put(&name, &object) {
                 Err(error) if (self.tries_again)(&error) => {}
                 outcome => return outcome,
             }

@@ -152,8 +152,11 @@ async fn single_node() {
     vault.configure(&overheard.replace("made-up-key", "made-up-wrong"));
     vault.say("SET key plain-value").await;
     vault.finds(&["archive-failing", "403 SignatureDoesNotMatch"]).await;
-    vault.configure(&overheard);
+    // The right key comes through a new client, which has to take over the writes that wait.
+    std::fs::write(vault.path("keys"), KEYS).unwrap();
+    vault.configure(&(overheard.replace("made-up-key", "made-up-wrong") + "\ncredentials-file keys"));
     let time_ms = vault.archived("PING").await;
+    assert!(!vault.log().contains("The stream has ended"), "{}", vault.log());
     assert_eq!(vault.reaches(time_ms).await["spans"].as_array().unwrap().len(), 1);
     vault.ctl(&format!("restore --yes --no-backup {}", to(time_ms))).await.ends(0, &["Restored 2 keys"]);
 

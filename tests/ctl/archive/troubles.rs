@@ -244,6 +244,11 @@ async fn snapshots_under_writes_equal_their_replay_and_are_read_back_and_pruned(
         fs::write(&segment, "rot").unwrap();
         vault.configure("base-interval 4s");
         vault.finds(&["archive-failing", "is damaged"]).await;
+        let bases = || files_below(&vault.path("store/bases")).len();
+        let due = bases() + 2;
+        let has_more = async || (bases() >= due).then_some(()).ok_or("too few");
+        wait::calmly_until("later snapshots are stored", LIMIT, has_more).await.unwrap();
+        vault.finds(&["archive-failing", "is damaged"]).await;
         fs::remove_file(&segment).unwrap();
         vault.ctl("archive verify").await.ends(3, &["No snapshot leads"]);
         fs::write(&segment, sound).unwrap();

@@ -144,11 +144,9 @@ impl Settings {
         Ok(())
     }
 
-    /// Whether both name the same archive, and reach it in the same way.
-    pub fn has_store_of(&self, other: &Settings) -> bool {
-        let [own, other] =
-            [self, other].map(|it| (&it.url, &it.secret, &it.credentials_file, &it.authorities));
-        own == other
+    /// Whether both name the same archive.
+    pub fn has_archive_of(&self, other: &Settings) -> bool {
+        self.url == other.url && self.secret == other.secret
     }
 
     /// Whether the URL's path ends in this name.
@@ -158,13 +156,16 @@ impl Settings {
 
     /// The archive, which is not contacted yet.
     pub fn archive(&self) -> Result<Archive> {
-        let store: Box<dyn Store> = match Url::parse(&self.url)? {
+        Ok(Archive::new(self.store()?, Secret(self.secret.clone())))
+    }
+
+    pub fn store(&self) -> Result<Box<dyn Store>> {
+        Ok(match Url::parse(&self.url)? {
             Url::Folder(path) => Box::new(Folder(path)),
             Url::Bucket(place) => {
                 Box::new(S3::new(*place, self.credentials_file.clone(), self.cacert.as_deref())?)
             }
-        };
-        Ok(Archive::new(store, Secret(self.secret.clone())))
+        })
     }
 }
 
@@ -209,7 +210,7 @@ mod tests {
             std::fs::write(scratch.path().join("ca.crt"), text).unwrap();
             Settings::load(&file).unwrap()
         });
-        assert!(same == first && same.has_store_of(&first));
-        assert!(renewed != first && !renewed.has_store_of(&first));
+        assert!(same == first);
+        assert!(renewed != first && renewed.has_archive_of(&first));
     }
 }

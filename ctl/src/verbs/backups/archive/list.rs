@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use redoubt_admin::{Error, Result};
-use redoubt_archive::catalog::Catalog;
 use redoubt_archive::cut::Listed;
-use redoubt_archive::name::{Name, Segment};
 use redoubt_wire::slot_set::ranges_text;
 use serde_json::json;
 
+use super::missing::missing_objects;
 use crate::ctl::Ctl;
 use crate::moment::text;
 use crate::table::narrow_table;
@@ -47,8 +46,8 @@ pub fn run(ctl: &Ctl, listed: &Listed<'_>, location: &Location) -> Result {
     for (from_ms, to_ms, slots) in gaps {
         ctl.out.say(format_args!("*** {slots} slots have a gap from {} to {}.", text(from_ms), text(to_ms)));
     }
-    if let Some((_, warning)) = missing_object(&listed.catalog) {
-        ctl.out.warn(warning);
+    for missing in missing_objects(&listed.catalog) {
+        ctl.out.warn(missing.text);
     }
     if ends.is_empty() {
         return Err(Error::no(EMPTY));
@@ -73,20 +72,4 @@ pub fn run(ctl: &Ctl, listed: &Listed<'_>, location: &Location) -> Result {
         ));
     }
     Ok(())
-}
-
-/// The last writes that no base leads to, if there are any, and a sentence on the first.
-pub fn missing_object(catalog: &Catalog) -> Option<(&Segment, String)> {
-    // Pruning may leave the oldest writes without their base for a while.
-    let first_ms = catalog.spans.iter().map(|span| span.from_ms).min();
-    let later = catalog.segments.iter().filter(|it| Some(it.from_ms) > first_ms);
-    let stranded = Vec::from_iter(later.filter(|it| catalog.span_of(it.to).is_none()));
-    let first = *stranded.iter().min_by_key(|it| it.from_ms)?;
-    let sentence = format!(
-        "No snapshot leads to the writes after {}: an object before {} is missing, or still on its way. If no later time \
-         can be restored, restart redoubt-archive, which then takes a snapshot.",
-        text(first.from_ms),
-        Name::Segment(*first)
-    );
-    Some((stranded.into_iter().max_by_key(|it| it.from_ms)?, sentence))
 }

@@ -2,6 +2,7 @@
 
 mod list;
 mod log;
+mod missing;
 mod verify;
 
 use std::path::{Path, PathBuf};

@@ -8,7 +8,8 @@ use redoubt_archive::cut::Listed;
 use redoubt_archive::name::Name;
 use redoubt_engine::commands::digest;
 
-use super::list::{EMPTY, missing_object};
+use super::list::EMPTY;
+use super::missing::missing_objects;
 use crate::ctl::Ctl;
 use crate::moment::text;
 use crate::transfer::archive::rebuild::{contents, replayed};
@@ -63,14 +64,11 @@ pub fn run(ctl: &Ctl, listed: &Listed<'_>) -> Result {
             other => faults.extend(other.err().map(|error| error.to_string())),
         }
     }
-    if let Some((last, text)) = missing_object(catalog) {
-        // An archiver that ends before its first base has arrived leaves such writes, and the next begins anew.
-        let began_anew = catalog.spans.iter().any(|span| span.from_ms > last.from_ms)
-            && catalog.spans.iter().all(|span| span.first.from != last.to);
-        if began_anew {
-            ctl.out.warn(text);
+    for missing in missing_objects(catalog) {
+        if missing.is_harmless {
+            ctl.out.warn(missing.text);
         } else {
-            faults.insert(text);
+            faults.insert(missing.text);
         }
     }
     ctl.out.record("compared", compared);

@@ -2,6 +2,7 @@
 //!
 //! It runs beside the stream, so none of its failures delays a write.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,11 +38,11 @@ pub fn start(post: &Arc<Post>, snapshot: Option<Snapshot>) {
 
 impl Keeper {
     fn run(&self, mut snapshot: Option<Snapshot>) {
-        let (post, mut pauses, mut new) = (&self.post, SNAPSHOTS, None);
+        let (post, mut pauses) = (&self.post, SNAPSHOTS);
         loop {
             if snapshot.is_none() {
                 let mut retries = RETRIES;
-                while post.note(Job::Bases, self.until_base_is_due(&mut new)).is_none() {
+                while post.note(Job::Bases, self.until_base_is_due()).is_none() {
                     self.wait(retries.advance(), |_| false);
                 }
                 if self.is_over() {
@@ -53,7 +54,8 @@ impl Keeper {
                 }
             }
             post.state().open_bases += 1;
-            new = post.note(Job::Bases, self.add_base(snapshot.take()));
+            let new = post.note(Job::Bases, self.add_base(snapshot.take()));
+            post.state().new_base = new;
             post.state().open_bases -= 1;
             if new.is_some() && post.state().is_restorable {
                 pauses = SNAPSHOTS;
@@ -91,20 +93,22 @@ impl Keeper {
         }
     }
 
-    /// Finds the base of the stream, does the work that follows a `new` one, and waits until the next is needed.
-    fn until_base_is_due(&self, new: &mut Option<Base>) -> Result {
+    /// Finds the base of the stream, does the work that follows a new one, and waits until the next is needed.
+    fn until_base_is_due(&self) -> Result {
+        let new = self.post.state().new_base;
         let (post, archive) = (&self.post, &self.post.shared.archive);
         // A snapshot holds unacknowledged writes too. It counts only once a segment has passed its offset and its
         // time, which is read a little later. A clock that was set back further is not waited for.
         let has_passed = |end: &Segment| {
             new.is_none_or(|base| {
                 let is_just_before = (1..=10_000).contains(&base.time_ms.saturating_sub(end.to_ms));
-                end.to.offset > base.point.offset && !is_just_before
+                let is_past = end.to.history != base.point.history || end.to.offset > base.point.offset;
+                is_past && !is_just_before
             })
         };
         let Some(end) = self.wait(Duration::MAX, has_passed) else { return Ok(()) };
         let Some(base) = self.survey(&end, new.as_ref())? else { return Ok(()) };
-        *new = None;
+        post.state().new_base.take_if(|base| Some(*base) == new);
         loop {
             // Only a base that is gone is worth a new listing.
             let bases = post.note(Job::Bases, archive.check().and_then(|()| archive.bases()));
@@ -137,8 +141,13 @@ impl Keeper {
         drop(state);
         let Some((base, _)) = found else { return Ok(None) };
         if let Some(new) = new {
-            let unread =
-                Vec::from_iter(listed.catalog.path_before(new).iter().flat_map(|path| path.names().skip(1)));
+            // Segments that are damaged or still unread stay on the list for as long as the archive keeps them.
+            let mut unread =
+                BTreeSet::from_iter(post.state().chores.remove(&Job::ReadBack).unwrap_or_default());
+            unread.retain(
+                |name| matches!(name, Name::Segment(it) if listed.catalog.segments.binary_search(it).is_ok()),
+            );
+            unread.extend(listed.catalog.path_before(new).iter().flat_map(|path| path.names().skip(1)));
             let (now_ms, keep_ms) = (end.to_ms.min(now_ms() as u64), post.shared.settings.lock().keep_ms);
             let surplus = if prunes { listed.surplus(Some(end.to), now_ms, keep_ms) } else { Ok(Vec::new()) };
             let surplus = surplus.map_err(|why| format!("Nothing is deleted until the next snapshot. {why}"));
@@ -146,7 +155,10 @@ impl Keeper {
             if !surplus.is_empty() {
                 post.say(format_args!("Deleting {} objects that are no longer needed.", surplus.len()));
             }
-            post.state().chores = [(Job::ReadBack, unread), (Job::Pruning, surplus)].into();
+            for name in &surplus {
+                unread.remove(name);
+            }
+            post.state().chores = [(Job::ReadBack, Vec::from_iter(unread)), (Job::Pruning, surplus)].into();
         }
         Ok(Some(base))
     }

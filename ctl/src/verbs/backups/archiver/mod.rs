@@ -117,9 +117,10 @@ impl Archiver {
             return Ok(());
         }
         ctl.out.say(format_args!(">>> {} has changed.", settings.file.display()));
-        let goes_on = |old: &Settings| settings.has_store_of(old) && settings.host == old.host;
+        let goes_on = |old: &Settings| settings.has_archive_of(old) && settings.host == old.host;
         // New posts would lose the writes that wait for the store.
         if goes_on(&self.shared.settings.lock()) {
+            self.shared.archive.reconnect(settings.store()?);
             *self.shared.settings.lock() = settings;
         } else {
             let archive = settings.archive()?;

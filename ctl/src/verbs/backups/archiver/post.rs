@@ -18,7 +18,7 @@ use redoubt_admin::terminal::printable;
 use redoubt_admin::transfer::now_ms;
 use redoubt_admin::transfer::spool::{Extent, Spool};
 use redoubt_admin::{Error, Result};
-use redoubt_archive::name::{Name, Segment, Tag};
+use redoubt_archive::name::{Base, Name, Segment, Tag};
 use redoubt_replication::stamps::Report;
 
 use super::{Shared, start, stream, wait_until};
@@ -47,6 +47,8 @@ pub struct State {
     pub ended_streams: u64,
     /// The bases that are on their way. They may outlast their stream.
     pub open_bases: usize,
+    /// A base whose chores are not planned yet.
+    pub new_base: Option<Base>,
     /// The archive's last segment of the present stream.
     pub end: Option<Segment>,
     /// The keeper has seen that a base leads to `end`.
@@ -216,7 +218,7 @@ impl Post {
         state.is_wanted = Some(is_master && is_fit);
         if !(is_master && has_stamps) {
             // The figures would be out of date by the node's next turn as the master.
-            (state.report, state.chores) = Default::default();
+            (state.report, state.chores, state.new_base) = Default::default();
             state.troubles.retain(|job, _| matches!(job, Job::Reports | Job::Segments));
             return Ok(());
         }

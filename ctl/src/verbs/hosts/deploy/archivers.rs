@@ -5,7 +5,7 @@ use redoubt_admin::{Result, error};
 use super::Run;
 use super::plan::{Machine, Site, Step};
 use crate::folder::archive;
-use crate::folder::files::{self, ARCHIVE};
+use crate::folder::files::{self, ARCHIVE, Files};
 
 impl Site {
     fn archive_of(&self, machine: &Machine) -> Option<String> {
@@ -44,17 +44,22 @@ impl Site {
             // A secret with which an archiver has never started may be a mistake that the folder corrects.
             let has_failed = machine.facts.archive_drop_in.is_empty() && archive::url_in(&machine.facts.files).is_some();
             let is_used = old.value("url") == new.value("url") && !has_failed;
-            let file = new.value("secret-file").and_then(|path| self.wanted(machine).get(path.rsplit('/').next()?));
-            let secret = file.map(|text| text.trim().to_owned()).or(new.value("secret"));
-            (is_used && old.has("secret") && old.value("secret") != secret).then(|| {
+            let secret = secret_in(&machine.facts.files);
+            (is_used && secret.is_some() && secret != secret_in(self.wanted(machine))).then(|| {
                 format!(
-                    "{} has another secret in {ARCHIVE}, without which its archive cannot be read. Copy that line into the \
+                    "{} has another secret in {ARCHIVE}, without which its archive cannot be read. Copy that line or its file into the \
                      folder. A new secret needs a new URL.",
                     machine.host
                 )
             })
         })
     }
+}
+
+fn secret_in(files: &Files) -> Option<String> {
+    let settings = files::settings(files, ARCHIVE);
+    let file = settings.value("secret-file").and_then(|path| files.get(path.rsplit('/').next()?));
+    file.map(|text| text.trim().to_owned()).or(settings.value("secret"))
 }
 
 /// Whether an archiver of this host has found the archive at this URL.
@@ -111,5 +116,9 @@ mod tests {
             site.for_older_programs.clear();
             assert_eq!(site.lost_archive_secrets().count(), objections);
         }
+        let on_host = &mut site.machines[1].facts.files;
+        on_host.insert("kept".into(), "the last copy".into());
+        files::edit(on_host, ARCHIVE, |file| file.put("secret-file", &["kept"]));
+        assert_eq!(site.lost_archive_secrets().count(), 1);
     }
 }
