@@ -75,6 +75,9 @@ enum Verb {
     /// Run the round of a comparison whose folder is the working directory.
     #[command(name = redoubt_lab::compare::round::VERB, hide = true)]
     RunRound,
+    /// Run one of the deployments that a benchmark loads in turns.
+    #[command(name = redoubt_lab::bench::turns::VERB, hide = true)]
+    RunTurns,
     /// Be the application that `bench clients` runs with the Rust crate.
     #[command(name = redis_rs::VERB, hide = true)]
     RunClient { args: Vec<String> },
@@ -157,7 +160,7 @@ impl Verb {
     /// The reason why this verb cannot use TLS; `None` if it can.
     fn obstacle_to_tls(&self) -> Option<&'static str> {
         match self {
-            Verb::Bench(BenchVerb::Clients(_)) => Some("the libraries in `bench clients` connect without it"),
+            Verb::Bench(BenchVerb::Clients(_)) => Some("`bench clients` has TLS only with --init"),
             Verb::Bench(BenchVerb::Watch(_)) => Some("the masters that `bench watch` plays do not encrypt"),
             Verb::Bench(BenchVerb::Move(_)) => Some("`bench move` gives redoubtctl no certificates"),
             Verb::Bench(BenchVerb::Throughput(_) | BenchVerb::Size(_) | BenchVerb::Archive(_)) => {
@@ -288,6 +291,7 @@ async fn dispatch(verb: Verb) -> Result<()> {
         Verb::Bench(BenchVerb::Archive(args)) => cli::bench_archive::run(args).await,
         Verb::Bench(BenchVerb::Size(args)) => cli::bench_size::run(args).await,
         Verb::Compare(args) => cli::compare::run(args).await,
+        Verb::RunTurns => redoubt_lab::bench::turns::serve().await,
         Verb::RunRound => redoubt_lab::compare::round::run().await,
         Verb::History(verb) => cli::history::run(verb),
         Verb::RunBareLoop { args } => bare_loop::run(&args).map_err(LabError::io("the bare loop has failed")),

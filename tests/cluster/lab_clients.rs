@@ -1,7 +1,9 @@
 //! `redoubt-lab bench clients`, with the libraries that tests/setup installs.
 
+use redoubt_lab::bench::clients::{LibraryRounds, summary};
 use serde_json::Value;
 
+use crate::compare::results;
 use crate::lab::{ends, lab};
 
 #[test]
@@ -26,4 +28,24 @@ fn a_missing_library_is_named_with_its_installation_and_the_others_run() {
     assert!(said.contains("apt-get install ruby ruby-redis") && said.contains("| redis-rs 1."), "{said}");
     let said = ends(1, lab(&scratch, line).arg("redis-rb").env("PATH", scratch.path()));
     assert!(said.contains("none of these libraries"), "{said}");
+}
+
+#[test]
+fn with_python_and_with_node_js_libraries_log_in_to_the_deployment_of_init_and_lose_no_write() {
+    let scratch = crate::scratch();
+    scratch.subdir("run").unwrap();
+    let line = "bench clients --init --library redis-py,ioredis,node-redis,redis-rs --fault sigkill --rounds 1 --patience-s 40";
+    let all: Vec<LibraryRounds> = results(&scratch, &format!("{line} --json run/results.json"));
+    assert_eq!(all.len(), 4 * 2 * 2, "{all:?}");
+    for series in &all {
+        assert_eq!(
+            (series.logged_in, series.rounds[0].lost),
+            (series.library != "redis-rs", 0),
+            "{series:?}"
+        );
+        assert!(series.settings == "installed" || series.rounds[0].outage_ms.is_some(), "{series:?}");
+    }
+    let table = summary(&all).markdown();
+    // No master hung, so two cells of each row are empty.
+    assert_eq!((table.matches("- / -").count(), table.matches('†').count()), (4 * 2, 1), "{table}");
 }

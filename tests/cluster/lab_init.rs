@@ -4,12 +4,15 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
+use redoubt_lab::bench::peers;
+use redoubt_lab::bench::throughput::{Sample, Variant, cost_table, rates};
 use redoubt_lab::binaries::built;
 use redoubt_lab::cluster::LIMIT;
+use redoubt_lab::compare::results::Comparison;
 use redoubt_lab::wait;
 use serde_json::Value;
 
-use crate::compare::results;
+use crate::compare::{results, with_scenario};
 use crate::lab::{ends, lab};
 use crate::lab_up::{status_with, up};
 
@@ -107,4 +110,41 @@ fn with_redis_server_throughput_is_measured_beside_a_peer_with_the_same_files() 
     let measured =
         Vec::from_iter(measured.map(|sample| format!("{} {}", sample["system"], sample["pipeline"])));
     assert_eq!(measured, ["\"redoubt-node\" 1", "\"redis\" 1", "\"redoubt-node\" 16", "\"redis\" 16"]);
+}
+
+#[test]
+fn with_netns_the_cost_of_the_set_has_rows_for_one_client_without_tls_and_between_distant_hosts() {
+    let scratch = crate::scratch();
+    scratch.subdir("run").unwrap();
+    let line =
+        "bench throughput --cost --clients 4 --keys 100 --rounds 1 --duration-ms 200 --json run/results.json";
+    let samples: Vec<Sample> = results(&scratch, line);
+    let table = cost_table(&samples, str::to_string).markdown();
+    assert!(table.starts_with("| requests a second | Redoubt | without the set |\n"), "{table}");
+    assert_eq!((samples.len(), table.lines().count()), (2 * 6, 2 + 6), "{table}");
+    assert!(samples.iter().all(|sample| sample.served.per_second > 0.0), "{table}");
+    assert!(
+        table.contains(&format!("| 4 clients, pipelines of 16 | {} |", rates(&samples, 16)[0])),
+        "{table}"
+    );
+    // Every other request is a SET, which waits for a round trip on any machine.
+    let distant = samples.iter().find(|sample| sample.variant == Variant::Distant && sample.clients == 1);
+    assert!(distant.unwrap().served.per_second <= 2_000.0, "{table}");
+}
+
+#[test]
+fn with_peers_redis_and_valkey_lose_no_write_in_a_planned_restart() {
+    let scratch = with_scenario(
+        "{init: true, modes: sentinel, idle-ms: 0, duration-ms: 3000, faults: {do: restart, target: master, at-ms: 500, for-ms: 200}}",
+    );
+    let mut line = String::from("compare --scenario own.yaml --rounds 1 --jobs 3 --out run");
+    for name in ["redis-8.8", "valkey-9.1"] {
+        let peer = peers::installed().into_iter().find(|peer| peer.name == name).expect(peers::HINT);
+        line += &format!(" --also {name}={}", peer.program.display());
+    }
+    let comparison: Comparison = results(&scratch, &line);
+    for round in comparison.series.iter().map(|series| &series.rounds[0]) {
+        assert_eq!((round.findings.lost, &round.not_recovered), (0, &None), "{}", round.folder);
+        assert!(round.events.iter().all(|event| !event.text.contains("no switchover")), "{:?}", round.events);
+    }
 }

@@ -6,10 +6,10 @@ use std::time::Duration;
 use redoubt_wire::slots::{SLOT_COUNT, key_slot};
 use serde::Serialize;
 
-use super::loadgen::{Generator, Request, Workload};
 use super::median;
 use super::speed::aside;
 use super::table::{Table, figure};
+use super::turns::{self, Load, Served};
 use crate::cluster::LIMIT;
 use crate::compare::System;
 use crate::compare::round::Order;
@@ -17,9 +17,8 @@ use crate::compare::scenario::Scenario;
 use crate::compare::stage::Stage;
 use crate::error::{LabError, Result};
 use crate::scratch::Scratch;
-
-/// The request of the load. The part in braces keeps all keys on one master of a cluster.
-const REQUEST: &str = "SET {k}:# $";
+use crate::server::Server;
+use crate::tls;
 
 /// The options of `bench insync`.
 #[derive(Debug)]
@@ -42,9 +41,8 @@ pub struct Options {
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub struct Sample {
     target_sync_replicas: usize,
-    per_second: f64,
-    p50_ms: f64,
-    p99_ms: f64,
+    #[serde(flatten)]
+    served: Served,
 }
 
 /// A deployment to load, with the folder that has to outlive it.
@@ -60,20 +58,29 @@ impl Loaded {
         if keep {
             eprintln!("files and logs stay in {}", scratch.path().display());
         }
-        let order = Order::here(scenario, system.clone(), mode);
+        Loaded::start_in(Order::here(scenario, system.clone(), mode), scratch).await
+    }
+
+    pub async fn start_in(order: Order, scratch: Scratch) -> Result<Loaded> {
         let stage = Stage::start(&order, scratch.path()).await?;
         Ok(Loaded { stage, order, _scratch: scratch })
     }
 
-    /// Runs `load` against the master of the keys with the tag `{k}`, once the deployment is whole. Fails if a replica
-    /// has left the master's in-sync set meanwhile.
+    /// The master of the keys with the tag `{k}`.
+    pub fn loaded_master(&self) -> &Server {
+        let shard = usize::from(key_slot(b"k")) * self.stage.masters.len() / usize::from(SLOT_COUNT);
+        &self.stage.nodes()[self.stage.masters[shard]]
+    }
+
+    /// Runs `load` against that master, once its in-sync set is full. Fails if a replica has left the set meanwhile.
     pub async fn measure<T: Send + 'static>(
         &mut self,
         load: impl FnOnce(SocketAddr) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        self.stage.whole(LIMIT).await?;
-        let shard = usize::from(key_slot(b"k")) * self.stage.masters.len() / usize::from(SLOT_COUNT);
-        let master = &self.stage.nodes()[self.stage.masters[shard]];
+        if self.order.system.is_ours() {
+            self.stage.whole(LIMIT).await?;
+        }
+        let master = self.loaded_master();
         let members = async || Ok::<_, LabError>(master.info("replication").await?.remove("insync_replicas"));
         let (addr, before) = (master.addr(), members().await?);
         let seen = aside(move || load(addr)).await?;
@@ -86,39 +93,23 @@ impl Loaded {
 
 /// Returns each round's samples, the asynchronous one first.
 pub async fn run(options: &Options) -> Result<Vec<[Sample; 2]>> {
-    let (shards, nodes, _) = options.scenario.size(options.scenario.modes[0]);
+    let Options { clients, duration, keep, .. } = *options;
+    let mode = options.scenario.modes[0];
+    let (shards, nodes, _) = options.scenario.size(mode);
     let targets = [0, nodes / shards - 1];
-    let start = |target| {
-        let mut scenario = options.scenario.clone();
-        scenario.node_config.push(format!("target-sync-replicas {target}"));
-        Loaded::start(scenario, &options.system, options.keep)
-    };
-    let mut deployments = futures_util::future::try_join_all(targets.map(start)).await?;
+    let orders = targets.map(|target| {
+        let mut order = Order::here(options.scenario.clone(), options.system.clone(), mode);
+        order.system.name = format!("target-sync-replicas {target}");
+        order.scenario.node_config.push(order.system.name.clone());
+        Order { tls: tls::required().is_some(), ..order }
+    });
+    let load = Load { clients, pipeline: 1, reads: false, keys: 100_000, duration };
     let mut rounds = vec![[Sample::default(); 2]; options.rounds];
-    for (round, samples) in rounds.iter_mut().enumerate() {
-        for index in [round % 2, 1 - round % 2] {
-            samples[index] = sample(options, &mut deployments[index], targets[index]).await?;
-        }
-        eprintln!(
-            "round {}: {:.0} writes a second without the set, {:.0} with it",
-            round + 1,
-            samples[0].per_second,
-            samples[1].per_second
-        );
+    for turn in turns::take(&orders, &[load], options.rounds, keep).await? {
+        rounds[turn.round - 1][turn.deployment] =
+            Sample { target_sync_replicas: targets[turn.deployment], served: turn.served };
     }
     Ok(rounds)
-}
-
-async fn sample(options: &Options, deployment: &mut Loaded, target: usize) -> Result<Sample> {
-    let request = Request { line: REQUEST, value_size: 16 };
-    let workload =
-        Workload { request, keyspace: 100_000, connections: options.clients, pipeline: 1, most: u64::MAX };
-    let duration = options.duration;
-    let seen = deployment
-        .measure(move |addr| Generator::connect(addr, workload, rand::random())?.run(duration))
-        .await?;
-    let [p50_ms, p99_ms] = [0.5, 0.99].map(|share| seen.percentile_us(share) / 1e3);
-    Ok(Sample { target_sync_replicas: target, per_second: seen.per_second(), p50_ms, p99_ms })
 }
 
 /// The table of medians over the rounds. Ratios and differences are computed within each round.
@@ -126,8 +117,8 @@ pub fn table(rounds: &[[Sample; 2]]) -> Table {
     let mut table =
         Table::new(&["replication", "writes/s", "% of asynchronous", "p50 ms", "p50 ms more", "p99 ms"]);
     for (index, name) in ["asynchronous", "in-sync set"].into_iter().enumerate() {
-        let cell = |digits, of: fn(Sample, Sample) -> f64| {
-            figure(median(rounds.iter().map(|round| of(round[index], round[0]))), digits)
+        let cell = |digits, of: fn(Served, Served) -> f64| {
+            figure(median(rounds.iter().map(|round| of(round[index].served, round[0].served))), digits)
         };
         table.row(vec![
             name.into(),

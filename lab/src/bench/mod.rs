@@ -23,6 +23,7 @@ pub mod sync;
 pub mod table;
 pub mod throughput;
 pub mod tls;
+pub mod turns;
 pub mod watch;
 
 use std::path::{Path, PathBuf};

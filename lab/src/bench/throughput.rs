@@ -1,24 +1,23 @@
 //! What the deployment of `redoubtctl init` serves, beside other systems that run with the same files.
 //!
-//! Redoubt waits for its in-sync set, and the others replicate asynchronously. All run at once and are loaded in turns, so
-//! that a change in the machine's load affects all alike. Half of the requests are SET, and half are GET.
+//! Redoubt waits for its in-sync set, and the others replicate asynchronously. Half of the requests are SET, and
+//! half are GET.
 
 use std::time::Duration;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use super::insync::Loaded;
-use super::loadgen::{Generator, Request, Workload, fill};
 use super::median;
 use super::table::{Table, figure};
+use super::turns::{self, Load, Served, Turn};
 use crate::compare::System;
+use crate::compare::round::Order;
 use crate::compare::scenario::Scenario;
 use crate::error::Result;
+use crate::report::figures::number;
 
-/// The part in braces keeps all keys on one master of a cluster.
-const SET: Request<'static> = Request { line: "SET {k}:# $", value_size: 16 };
-const GET: Request<'static> = Request { line: "GET {k}:#", ..SET };
-const BOTH: Request<'static> = Request { line: "SET {k}:# $ | GET {k}:#", ..SET };
+/// The name of the first system when it runs with `init --no-in-sync`.
+const WITHOUT_SET: &str = "without the set";
 
 /// The options of `bench throughput`.
 #[derive(Debug)]
@@ -34,65 +33,136 @@ pub struct Options {
     pub rounds: usize,
     /// How long a deployment is loaded for each sample.
     pub duration: Duration,
+    /// Whether to measure the first system without its set too, and all systems with one client and in each [`Variant`].
+    pub cost: bool,
     /// Whether to keep the servers' directories.
     pub keep: bool,
 }
 
-/// The measurement of one system with one pipeline in one round.
-#[derive(Debug, Serialize)]
+/// How the deployments differ from the one that was asked for.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Variant {
+    Unchanged,
+    WithoutTls,
+    /// A round trip between two hosts takes 1 ms longer. Clients are not delayed.
+    Distant,
+}
+
+/// The measurement of one system under one load in one round.
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Sample {
-    system: String,
-    version: String,
-    pipeline: usize,
-    round: usize,
-    per_second: f64,
-    p50_ms: f64,
-    p99_ms: f64,
+    pub system: String,
+    pub version: String,
+    pub variant: Variant,
+    pub keys: u64,
+    pub clients: usize,
+    pub pipeline: usize,
+    pub round: usize,
+    #[serde(flatten)]
+    pub served: Served,
+}
+
+impl Sample {
+    /// The name of the sample's row in the table of costs.
+    fn row(&self) -> String {
+        let mut name =
+            if self.clients == 1 { "one client".into() } else { format!("{} clients", self.clients) };
+        if self.pipeline > 1 {
+            name += &format!(", pipelines of {}", self.pipeline);
+        }
+        name + match self.variant {
+            Variant::Unchanged => "",
+            Variant::WithoutTls => ", without TLS",
+            Variant::Distant => ", 1 ms between hosts",
+        }
+    }
 }
 
 pub async fn run(options: &Options) -> Result<Vec<Sample>> {
-    let Options { clients, keys, duration, .. } = *options;
-    let mut deployments = Vec::new();
-    for system in &options.systems {
-        eprintln!("{}: starting {}", system.name, options.scenario.deployment(options.scenario.modes[0]));
-        let mut deployment = Loaded::start(options.scenario.clone(), system, options.keep).await?;
-        // Write each key once, so that every GET finds a value.
-        deployment.measure(move |addr| fill(addr, SET, keys)).await?;
-        deployments.push((system, deployment));
-    }
+    let Options { clients, keys, duration, rounds, keep, .. } = *options;
+    let many = Load { clients, pipeline: 1, reads: true, keys, duration };
+    let mut usual = Vec::from_iter(options.pipelines.iter().map(|&pipeline| Load { pipeline, ..many }));
+    let plan = if options.cost {
+        // Fail now rather than after minutes, if this machine allows no namespaces.
+        crate::netns::isolating_prefix()?;
+        let one = Load { clients: 1, ..many };
+        usual.push(one);
+        vec![
+            (Variant::Unchanged, usual),
+            (Variant::WithoutTls, vec![many]),
+            (Variant::Distant, vec![many, one]),
+        ]
+    } else {
+        vec![(Variant::Unchanged, usual)]
+    };
     let mut samples = Vec::new();
-    for round in 1..=options.rounds {
-        for pipeline in options.pipelines.iter().copied() {
-            for (system, deployment) in &mut deployments {
-                let (request, copies) = if pipeline == 1 { (SET, 1) } else { (BOTH, pipeline / 2) };
-                let workload = Workload {
-                    request,
-                    keyspace: keys,
-                    connections: clients,
-                    pipeline: copies,
-                    most: u64::MAX,
-                };
-                let load = move |addr| {
-                    let mut generator = Generator::connect(addr, workload, rand::random())?;
-                    if pipeline == 1 {
-                        generator.alternate_with(GET);
-                    }
-                    generator.run(duration)
-                };
-                let seen = deployment.measure(load).await?;
-                let (per_second, [p50_ms, p99_ms]) =
-                    (seen.per_second(), [0.5, 0.99].map(|share| seen.percentile_us(share) / 1e3));
-                eprintln!(
-                    "round {round}, pipeline {pipeline}, {}: {per_second:.0} requests a second",
-                    system.name
-                );
-                let (system, version) = (system.name.clone(), system.version.clone());
-                samples.push(Sample { system, version, pipeline, round, per_second, p50_ms, p99_ms });
-            }
+    for (variant, loads) in plan {
+        let orders = orders(options, variant);
+        for Turn { round, deployment, load, served } in turns::take(&orders, &loads, rounds, keep).await? {
+            let System { name: system, version, .. } = orders[deployment].system.clone();
+            let Load { clients, pipeline, .. } = load;
+            samples.push(Sample { system, version, variant, keys, clients, pipeline, round, served });
         }
-        deployments.rotate_left(1);
     }
     Ok(samples)
+}
+
+fn orders(options: &Options, variant: Variant) -> Vec<Order> {
+    let mut scenario = Scenario { idle_ms: 0, ..options.scenario.clone() };
+    match variant {
+        Variant::Unchanged => {}
+        Variant::WithoutTls => scenario.init_options.push("--no-tls".into()),
+        Variant::Distant => scenario.round_trip_ms = 1,
+    }
+    let order = |system: &System| Order::here(scenario.clone(), system.clone(), scenario.modes[0]);
+    let mut orders = Vec::from_iter(options.systems.iter().map(order));
+    if options.cost {
+        let mut without = orders[0].clone();
+        without.system.name = WITHOUT_SET.into();
+        without.scenario.init_options.push("--no-in-sync".into());
+        orders.insert(1, without);
+    }
+    orders
+}
+
+/// The median requests a second, with a column for each system. `title` turns a peer's name into its heading.
+pub fn cost_table(samples: &[Sample], title: impl Fn(&str) -> String) -> Table {
+    let systems = each_once(samples.iter().map(|sample| sample.system.as_str()));
+    let mut head = vec!["requests a second".to_string(), "Redoubt".into()];
+    head.extend(
+        systems.iter().skip(1).map(|&name| if name == WITHOUT_SET { name.into() } else { title(name) }),
+    );
+    let mut table = Table::new(&Vec::from_iter(head.iter().map(String::as_str)));
+    for row in each_once(samples.iter().map(Sample::row)) {
+        let mut cells = vec![row.clone()];
+        cells.extend(systems.iter().map(|system| rate(samples, system, &row)));
+        table.row(cells);
+    }
+    table
+}
+
+/// The median requests a second of Redoubt and then of each peer, with unchanged settings and all clients.
+pub fn rates(samples: &[Sample], pipeline: usize) -> Vec<String> {
+    let row = samples.iter().find(|sample| sample.pipeline == pipeline).map(Sample::row).unwrap_or_default();
+    let systems = samples.iter().map(|sample| sample.system.as_str()).filter(|name| *name != WITHOUT_SET);
+    each_once(systems).into_iter().map(|system| rate(samples, system, &row)).collect()
+}
+
+fn rate(samples: &[Sample], system: &str, row: &str) -> String {
+    let own = samples.iter().filter(|sample| sample.system == system && sample.row() == row);
+    median(own.map(|sample| sample.served.per_second)).map_or("-".into(), |rate| number(rate.round()))
+}
+
+/// The distinct values, in the order in which they first appear.
+fn each_once<T: PartialEq>(values: impl Iterator<Item = T>) -> Vec<T> {
+    let mut seen = Vec::new();
+    for value in values {
+        if !seen.contains(&value) {
+            seen.push(value);
+        }
+    }
+    seen
 }
 
 /// The table of medians over the rounds. The ratio is computed within each round.
@@ -106,15 +176,18 @@ pub fn table(options: &Options, samples: &[Sample]) -> Table {
             let ratios = own().filter_map(|sample| {
                 let others =
                     alike().filter(|other| other.round == sample.round && other.system != system.name);
-                Some(sample.per_second / others.map(|other| other.per_second).reduce(f64::max)?)
+                Some(
+                    sample.served.per_second
+                        / others.map(|other| other.served.per_second).reduce(f64::max)?,
+                )
             });
             table.row(vec![
                 format!("{} {}", system.name, system.version),
                 pipeline.to_string(),
-                figure(median(own().map(|sample| sample.per_second)), 0),
+                figure(median(own().map(|sample| sample.served.per_second)), 0),
                 figure(median(ratios), 2),
-                figure(median(own().map(|sample| sample.p50_ms)), 3),
-                figure(median(own().map(|sample| sample.p99_ms)), 3),
+                figure(median(own().map(|sample| sample.served.p50_ms)), 3),
+                figure(median(own().map(|sample| sample.served.p99_ms)), 3),
             ]);
         }
     }

@@ -20,6 +20,9 @@ pub struct ClientsArgs {
     /// Only this way of staying up [default: both]
     #[arg(long, value_enum)]
     mode: Option<Mode>,
+    /// Run the deployment that `redoubtctl init` writes, and its files for the libraries
+    #[arg(long)]
+    init: bool,
     /// What happens to the master
     #[arg(long, value_enum, default_value_t = FaultChoice::Both)]
     fault: FaultChoice,
@@ -59,8 +62,22 @@ impl FaultChoice {
 }
 
 pub async fn run(args: ClientsArgs) -> Result<()> {
-    let down_after_ms = args.deployment.down_after_ms();
+    let mut down_after_ms = args.deployment.down_after_ms();
     let setups = match args.mode {
+        only if args.init => {
+            let system = args.deployment.system(only.unwrap_or(Mode::Sentinel))?;
+            let mut setups = Vec::new();
+            for mode in only.map_or(vec![Mode::Sentinel, Mode::Cluster], |mode| vec![mode]) {
+                // The second deployment is for the drivers that cannot log in.
+                for options in [vec![], vec!["--no-tls --no-passwords".into()]] {
+                    let mut scenario = args.deployment.scenario(mode, None);
+                    args.deployment.use_init(&mut scenario, &options)?;
+                    down_after_ms = scenario.down_after_ms;
+                    setups.push(Setup::Init(Box::new(scenario), system.clone()));
+                }
+            }
+            setups
+        }
         Some(Mode::Sentinel) => vec![Setup::Sentinel(args.deployment.shape()?)],
         Some(Mode::Cluster) => vec![Setup::Cluster(args.deployment.cluster_shape(3, 1)?)],
         None => {

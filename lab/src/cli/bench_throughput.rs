@@ -17,6 +17,10 @@ pub struct ThroughputArgs {
     mode: Mode,
     #[command(flatten)]
     systems: SystemsArgs,
+    /// Show what the in-sync set costs: add Redoubt without it, and rows for one client, without TLS, and with 1 ms between
+    /// hosts
+    #[arg(long)]
+    cost: bool,
     /// Connections, each of which sends half SET and half GET
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = count(1..=900))]
     clients: usize,
@@ -50,9 +54,14 @@ pub async fn run(args: ThroughputArgs) -> Result<()> {
         keys: args.keys,
         rounds: args.repeat.rounds,
         duration: Duration::from_millis(args.duration_ms),
+        cost: args.cost,
         keep: args.deployment.keep,
     };
     let samples = throughput::run(&options).await?;
-    print!("{}", throughput::table(&options, &samples));
+    if args.cost {
+        print!("{}", throughput::cost_table(&samples, str::to_string));
+    } else {
+        print!("{}", throughput::table(&options, &samples));
+    }
     save(args.repeat.json, &samples)
 }

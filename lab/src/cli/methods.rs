@@ -18,7 +18,11 @@ const METHODS: &[(&str, &str)] = &[
         "Each library appends to a list on the master that fails, and pauses for 10 ms after each write or error. Its \
          figure is the longest time between two acknowledged writes, and \">15\" means that the lab gave up on it. The old \
          master stays away. To measure your own versions, name your Python in REDOUBT_TEST_PYTHON, and run the lab in the \
-         folder that has your node_modules.",
+         folder that has your node_modules.\n\n\
+         With --init, \"recommended\" is the file that `redoubtctl init` writes for the library, and \"installed\" adds \
+         only the login and the certificate to the library's defaults. The lab's redis-rs, hiredis and perl-redis have no \
+         TLS. They get the timeouts of those files, and a deployment from `init --no-tls --no-passwords`. Without --init \
+         there is no in-sync set, and \"recommended\" has timeouts of 500 ms.",
     ),
     (
         "bench loss",
@@ -32,8 +36,8 @@ const METHODS: &[(&str, &str)] = &[
     ),
     (
         "bench restarts",
-        "The master gets SIGTERM and is started again, under 1,000 requests a second. Other systems get SENTINEL FAILOVER \
-         or CLUSTER FAILOVER first.\n\n\
+        "The master gets SIGTERM and is started again, under 1,000 requests a second. Other systems get CLUSTER FAILOVER \
+         or SENTINEL FAILOVER first: Valkey with COORDINATED, and Redis while CLIENT PAUSE holds its writes back.\n\n\
          \"Errors\" are error replies, and requests without an answer for two seconds. \"While reconnecting\" counts \
          requests that were refused with READONLY, met a closed connection, or found no master. Among both, \"writes in \
          doubt\" were sent and got no clear answer. The \"pause\" of a restart is the longest wait for an acknowledgement.",
@@ -54,7 +58,11 @@ const METHODS: &[(&str, &str)] = &[
         "Each system runs with the files of `redoubtctl init`: three nodes and three Sentinels, with TLS, passwords and \
          append-only files. Only Redoubt waits for a replica. All keys are written once. Then the systems are loaded in \
          turns, and each client alternates between SET and GET. All processes share the machine's cores. The ratio is the \
-         median of the rounds' ratios, against the best other system of that round.",
+         median of the rounds' ratios, against the best other system of that round. A turn ends when the replicas have \
+         caught up and no file is being rewritten; that wait is not counted.\n\n\
+         With --cost, \"without the set\" is `init --no-in-sync`. For \"1 ms between hosts\", a relay holds each packet \
+         between two hosts for at least 0.5 ms, so a round trip takes 1 ms longer. The relay shares the cores too. Clients \
+         are not delayed.",
     ),
     (
         "bench reshard",

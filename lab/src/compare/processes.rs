@@ -14,6 +14,7 @@ use super::faults::{Injector, Step, is_among, named};
 use super::results::Mode;
 use super::schedule::{Action, Fault};
 use super::stage::ASK_LIMIT;
+use crate::cluster::LIMIT;
 use crate::error::Result;
 use crate::process::describe;
 use crate::server::Server;
@@ -86,13 +87,19 @@ impl Injector<'_> {
         }
     }
 
-    /// Restarts the machines one after the other, each as soon as the servers of the previous machine answer.
+    /// Restarts the machines one after the other, each as soon as the servers of the previous machine answer. Other
+    /// systems get time to become healthy first, since their masters do not wait for a successor by themselves.
     pub async fn roll(&mut self, fault: &Fault) -> Result<()> {
         let is_idle = fault.idle == Some(true);
         self.traffic.set_idle(is_idle);
         for machine in std::iter::repeat_n(self.stage.machines(), fault.times() as usize).flatten() {
             self.note_crashes();
             if !self.order.system.is_ours() {
+                if self.active.is_empty()
+                    && let Err(error) = self.stage.whole(LIMIT).await
+                {
+                    self.note(format!("the restarts go on: {error}"));
+                }
                 self.stage.look(&self.cut_off()).await;
             }
             let running =
@@ -131,7 +138,7 @@ impl Injector<'_> {
             }
         } else if hand_over
             && self.stage.masters.contains(&seat)
-            && let Err(error) = self.stage.fail_over(seat, false).await
+            && let Err(error) = self.stage.fail_over(seat, true).await
         {
             self.logs.note(self.traffic, format!("no switchover: {error}"));
         }

@@ -250,7 +250,7 @@ fn in_a_line(round: &Round) -> String {
 }
 
 /// Checks the rounds' prerequisites before the first begins. Returns the placement for rounds that need namespaces.
-fn prepare(orders: &[&Order]) -> Result<Location> {
+pub(crate) fn prepare(orders: &[&Order]) -> Result<Location> {
     let has = |action| orders.iter().any(|order| order.scenario.has(action));
     let has_any = |actions: &[Action]| orders.iter().any(|order| order.scenario.has_any(actions));
     let has_mover = |mover| {

@@ -34,6 +34,7 @@ use crate::vip::site::{NODE_PORT, SENTINEL_PORT};
 use crate::wait;
 
 pub(super) const ASK_LIMIT: Duration = Duration::from_secs(1);
+const FAILOVER: [&str; 3] = ["SENTINEL", "FAILOVER", MASTER_NAME];
 
 pub(crate) struct Stage {
     servers: Servers,
@@ -180,6 +181,13 @@ impl Stage {
         }
     }
 
+    pub fn nodes_mut(&mut self) -> &mut [Server] {
+        match &mut self.servers {
+            Servers::Sentinel(deployment) => &mut deployment.nodes,
+            Servers::Cluster(cluster) => &mut cluster.nodes,
+        }
+    }
+
     pub fn sentinels(&self) -> &[Server] {
         match &self.servers {
             Servers::Sentinel(deployment) => &deployment.sentinels,
@@ -317,25 +325,20 @@ impl Stage {
         .await
     }
 
-    /// Fails over away from a master, as an operator does. With `is_coordinated`, Redoubt's Sentinels have the master
-    /// pause its writes first, which a cluster always does.
+    /// Fails over away from a master, as an operator does. With `is_coordinated`, the master pauses its writes first,
+    /// which it always does in a cluster.
     pub async fn fail_over(&self, master: usize, is_coordinated: bool) -> Result<()> {
         let old = &self.nodes()[master];
         if let Some(sentinel) = self.sentinels().iter().find(|sentinel| sentinel.is_up()) {
-            let mut words = vec!["SENTINEL", "FAILOVER", MASTER_NAME];
-            words.extend((is_coordinated && is_ours(sentinel.program())).then_some("COORDINATED"));
-            let request = async || sentinel.ask::<()>(&words).await;
-            wait::calmly_until("a Sentinel accepts SENTINEL FAILOVER", client::LONG_TIMEOUT, request).await?;
-            return wait::until("the Sentinel names another master", client::LONG_TIMEOUT, async || {
-                let named: (String, u16) =
-                    sentinel.ask(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", MASTER_NAME]).await?;
-                if named == (old.host(), old.port()) {
-                    Err(LabError::Other(old.name().into()))
-                } else {
-                    Ok(())
-                }
-            })
-            .await;
+            if !is_coordinated {
+                return ask_for_failover(sentinel, old, &[]).await;
+            }
+            if can_coordinate(sentinel).await? {
+                ask_for_failover(sentinel, old, &["COORDINATED"]).await?;
+            } else {
+                coordinate_by_hand(sentinel, old).await?;
+            }
+            return if is_ours(sentinel.program()) { Ok(()) } else { failover_ends(sentinel).await };
         }
         let mut replicas = self
             .shard(master % self.masters.len())
@@ -345,6 +348,62 @@ impl Stage {
         let () = replica.ask(&["CLUSTER", "FAILOVER"]).await?;
         old.follows(replica, client::LONG_TIMEOUT).await
     }
+}
+
+/// Whether a Sentinel knows SENTINEL FAILOVER ... COORDINATED, as Valkey's do since version 9.
+async fn can_coordinate(sentinel: &Server) -> Result<bool> {
+    if is_ours(sentinel.program()) {
+        return Ok(true);
+    }
+    let version = sentinel.info("server").await?.remove("valkey_version").unwrap_or_default();
+    Ok(version.split('.').next().and_then(|major| major.parse().ok()) >= Some(9))
+}
+
+async fn ask_for_failover(sentinel: &Server, old: &Server, options: &[&str]) -> Result<()> {
+    let words = [&FAILOVER, options].concat();
+    let request = async || sentinel.ask::<()>(&words).await;
+    wait::calmly_until("a Sentinel accepts SENTINEL FAILOVER", client::LONG_TIMEOUT, request).await?;
+    successor(sentinel, old).await.map(drop)
+}
+
+/// Holds the old master's writes back until it is a replica. Redis's Sentinels let it take writes that are then lost.
+async fn coordinate_by_hand(sentinel: &Server, old: &Server) -> Result<()> {
+    let pause_ms = client::LONG_TIMEOUT.as_millis().to_string();
+    wait::calmly_until("a Sentinel accepts SENTINEL FAILOVER", client::LONG_TIMEOUT, async || {
+        let () = old.ask(&["CLIENT", "PAUSE", &pause_ms, "WRITE"]).await?;
+        let answer = sentinel.ask::<()>(&FAILOVER).await;
+        if answer.is_err() {
+            let () = old.ask(&["CLIENT", "UNPAUSE"]).await?;
+        }
+        answer
+    })
+    .await?;
+    let (host, port) = successor(sentinel, old).await?;
+    let () = old.ask(&["REPLICAOF", &host, &port.to_string()]).await?;
+    let () = old.ask(&["CLIENT", "UNPAUSE"]).await?;
+    // A node without a configuration file refuses this, which Sentinels ignore too.
+    let _ = old.ask::<()>(&["CONFIG", "REWRITE"]).await;
+    Ok(())
+}
+
+/// Waits until a Sentinel names another master than `old`, and returns its address.
+async fn successor(sentinel: &Server, old: &Server) -> Result<(String, u16)> {
+    wait::until("the Sentinel names another master", client::LONG_TIMEOUT, async || {
+        let named: (String, u16) =
+            sentinel.ask(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", MASTER_NAME]).await?;
+        if named == (old.host(), old.port()) { Err(LabError::Other(old.name().into())) } else { Ok(named) }
+    })
+    .await
+}
+
+/// Waits until a Sentinel has moved the other replicas too, so that its host can be stopped.
+async fn failover_ends(sentinel: &Server) -> Result<()> {
+    wait::calmly_until("the failover has ended", client::LONG_TIMEOUT, async || {
+        let mut fields: HashMap<String, String> = sentinel.ask(&["SENTINEL", "MASTER", MASTER_NAME]).await?;
+        let flags = fields.remove("flags").unwrap_or_default();
+        if flags.contains("failover_in_progress") { Err(LabError::Other(flags)) } else { Ok(()) }
+    })
+    .await
 }
 
 /// Fails for a server that ignores LD_PRELOAD, on which the faults of clocks and disks depend.

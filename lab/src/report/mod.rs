@@ -3,7 +3,7 @@
 //! `metrics` lists what is reported. `figures` computes and rounds every number once, into the struct that `report.json`
 //! holds, and `verdict` puts it into a sentence. The other files only show that struct, so no two forms can disagree.
 
-mod figures;
+pub(crate) mod figures;
 mod metrics;
 mod page;
 mod percentiles;

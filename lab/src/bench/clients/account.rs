@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// The number of acknowledged writes that shows a client works. One write is not enough: it may have been in flight at
 /// the fault.
@@ -15,7 +15,7 @@ pub fn now_s() -> f64 {
 }
 
 /// The effects of one failover on one client.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Noticed {
     /// The longest time between two acknowledged writes; `None` if the client did not come back in time.
     pub outage_ms: Option<f64>,

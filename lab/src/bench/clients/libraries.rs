@@ -15,6 +15,8 @@ pub struct Library {
     pub name: &'static str,
     /// Whether the library has a cluster client.
     pub knows_clusters: bool,
+    /// Whether the driver can use TLS, a password, and the file that `init` writes for the library.
+    pub logs_in: bool,
     /// The command that installs the library.
     pub install: &'static str,
     language: Language,
@@ -36,6 +38,7 @@ pub static LIBRARIES: [Library; 8] = [
     Library {
         name: "redis-py",
         knows_clusters: true,
+        logs_in: true,
         install: "pip install redis",
         language: Language::Python,
         source: include_str!("drivers/redis_py.py"),
@@ -43,6 +46,7 @@ pub static LIBRARIES: [Library; 8] = [
     Library {
         name: "ioredis",
         knows_clusters: true,
+        logs_in: true,
         install: "npm install ioredis",
         language: Language::NodeJs,
         source: include_str!("drivers/ioredis.js"),
@@ -50,6 +54,7 @@ pub static LIBRARIES: [Library; 8] = [
     Library {
         name: "node-redis",
         knows_clusters: true,
+        logs_in: true,
         install: "npm install redis",
         language: Language::NodeJs,
         source: include_str!("drivers/node_redis.js"),
@@ -57,6 +62,7 @@ pub static LIBRARIES: [Library; 8] = [
     Library {
         name: "redis-rs",
         knows_clusters: true,
+        logs_in: false,
         install: "cargo build -p redoubt-lab",
         language: Language::Rust,
         source: include_str!("redis_rs.rs"),
@@ -64,6 +70,7 @@ pub static LIBRARIES: [Library; 8] = [
     Library {
         name: "hiredis",
         knows_clusters: false,
+        logs_in: false,
         install: "apt-get install gcc libhiredis-dev",
         language: Language::C,
         source: include_str!("drivers/hiredis.c"),
@@ -71,6 +78,7 @@ pub static LIBRARIES: [Library; 8] = [
     Library {
         name: "phpredis",
         knows_clusters: true,
+        logs_in: true,
         install: "apt-get install php-cli php-redis",
         language: Language::Other("php"),
         source: include_str!("drivers/phpredis.php"),
@@ -78,6 +86,7 @@ pub static LIBRARIES: [Library; 8] = [
     Library {
         name: "redis-rb",
         knows_clusters: true,
+        logs_in: true,
         install: "apt-get install ruby ruby-redis",
         language: Language::Other("ruby"),
         source: include_str!("drivers/redis_rb.rb"),
@@ -85,6 +94,7 @@ pub static LIBRARIES: [Library; 8] = [
     Library {
         name: "perl-redis",
         knows_clusters: false,
+        logs_in: false,
         install: "apt-get install libredis-perl",
         language: Language::Other("perl"),
         source: include_str!("drivers/redis_pm.pl"),
@@ -121,13 +131,7 @@ impl Library {
             ),
             Language::NodeJs => {
                 write("application.js", include_str!("drivers/application.js"))?;
-                let here = std::fs::canonicalize("node_modules").ok();
-                if let Some(packages) =
-                    here.or_else(|| prepared("npm/node_modules", "REDOUBT_TEST_NODE_MODULES"))
-                {
-                    std::os::unix::fs::symlink(&packages, dir.join("node_modules"))
-                        .map_err(LabError::file("link to", &packages))?;
-                }
+                link_node_modules(dir)?;
                 (on_path("node")?, vec![script])
             }
             Language::Rust => (
@@ -147,6 +151,16 @@ impl Library {
         let version = output_of(&program, &args, dir)?.lines().last().unwrap_or_default().into();
         Ok(Driver { library: self, version, program, args })
     }
+}
+
+/// Lets the scripts in `dir` find the packages for Node.js.
+pub(super) fn link_node_modules(dir: &Path) -> Result<()> {
+    let here = std::fs::canonicalize("node_modules").ok();
+    let Some(packages) = here.or_else(|| prepared("npm/node_modules", "REDOUBT_TEST_NODE_MODULES")) else {
+        return Ok(());
+    };
+    std::os::unix::fs::symlink(&packages, dir.join("node_modules"))
+        .map_err(LabError::file("link to", &packages))
 }
 
 /// The path in the environment variable `variable`, or else the path that `tests/clients` has prepared under `target/`.

@@ -3,8 +3,10 @@
 //! Each library has a driver, a small application in its language. All drivers write during the same failover, each once
 //! as installed and once with short timeouts and pauses, as `docs/clients.md` recommends.
 //!
-//! Without arguments, a driver prints its library's version. As `DRIVER sentinel-installed KEY PORT...`, it pushes 1, 2, 3
-//! and so on onto a list, with pauses of 10 ms, until it is killed. For each write it prints one line:
+//! Without arguments, a driver prints its library's version. As `DRIVER VARIANT KEY TIMEOUT_MS HOST:PORT...`, it pushes 1,
+//! 2, 3 and so on onto a list, with pauses of 10 ms, until it is killed. A variant such as `sentinel-installed` has the
+//! library's defaults, and logs in over TLS if the working directory has a `password`. One such as `cluster-recommended`
+//! uses the timeout, and `cluster-init` loads the file that `init` wrote. For each write a driver prints one line:
 //!
 //! ```text
 //! ok 17 1767225600.125
@@ -22,10 +24,12 @@ use std::time::Duration;
 pub use account::Noticed;
 use futures_util::{StreamExt, stream};
 use libraries::{Driver, Library};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::median;
 use super::table::Table;
+use crate::compare::System;
+use crate::compare::scenario::Scenario;
 use crate::error::{LabError, Result};
 use crate::failover::Fault;
 use crate::scratch::Scratch;
@@ -57,6 +61,8 @@ pub enum Setup {
     Sentinel(deployment::Shape),
     /// A cluster.
     Cluster(cluster::Shape),
+    /// The deployment of `redoubtctl init`, in the scenario's one mode.
+    Init(Box<Scenario>, System),
 }
 
 impl Setup {
@@ -65,11 +71,28 @@ impl Setup {
         match self {
             Setup::Sentinel(_) => "sentinel",
             Setup::Cluster(_) => "cluster",
+            Setup::Init(scenario, _) => scenario.modes[0].name(),
         }
     }
 
+    /// Whether clients need TLS and a password.
+    fn has_login(&self) -> bool {
+        matches!(self, Setup::Init(scenario, _) if scenario.init_words().all(|word| word != "--no-tls"))
+    }
+
     fn suits(&self, library: &Library) -> bool {
-        library.knows_clusters || matches!(self, Setup::Sentinel(_))
+        if matches!(self, Setup::Init(..)) && library.logs_in != self.has_login() {
+            return false;
+        }
+        library.knows_clusters || self.mode() == "sentinel"
+    }
+
+    /// The recommended wait for a reply. With an in-sync set, a reply can take a second.
+    fn timeout_ms(&self) -> u64 {
+        match self {
+            Setup::Init(scenario, _) => scenario.down_after_ms.max(1_500),
+            _ => 500,
+        }
     }
 }
 
@@ -91,14 +114,18 @@ impl Settings {
 }
 
 /// All rounds of one library with one kind of settings, in one mode, under one fault.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct LibraryRounds {
-    mode: &'static str,
-    library: &'static str,
-    version: String,
-    fault: Fault,
-    settings: &'static str,
-    rounds: Vec<Noticed>,
+    pub mode: String,
+    pub library: String,
+    pub version: String,
+    pub fault: String,
+    pub settings: String,
+    /// Whether the library used TLS and a password.
+    pub logged_in: bool,
+    /// How long after the fault the lab gave up on a client.
+    pub patience_s: u64,
+    pub rounds: Vec<Noticed>,
 }
 
 /// Runs all rounds, with progress on stderr.
@@ -136,11 +163,13 @@ pub async fn run(options: &Options) -> Result<Vec<LibraryRounds>> {
         ));
     }
     let series = gathered.into_iter().map(|((setup, driver, fault, settings), rounds)| LibraryRounds {
-        mode: options.setups[setup].mode(),
-        library: drivers[driver].library.name,
+        mode: options.setups[setup].mode().into(),
+        library: drivers[driver].library.name.into(),
         version: drivers[driver].version.clone(),
-        fault: options.faults[fault],
-        settings: settings.name(),
+        fault: options.faults[fault].name().into(),
+        settings: settings.name().into(),
+        logged_in: options.setups[setup].has_login(),
+        patience_s: options.timeout.as_secs(),
         rounds,
     });
     Ok(series.collect())
@@ -179,8 +208,9 @@ pub fn tables(options: &Options, results: &[LibraryRounds]) -> Vec<Table> {
             Table::new(&Vec::from_iter(head.iter().map(String::as_str).chain(["lost", "doubled"])));
         for own in of_mode.chunk_by(|a, b| a.library == b.library) {
             let mut cells = vec![format!("{} {}", own[0].library, own[0].version)];
-            cells.extend(columns.iter().map(|column| {
-                let series = own.iter().find(|series| (series.fault, series.settings) == *column);
+            cells.extend(columns.iter().map(|(fault, settings)| {
+                let series =
+                    own.iter().find(|series| series.fault == fault.name() && series.settings == *settings);
                 series.map_or("-".into(), |series| outage(&series.rounds, options.timeout))
             }));
             let total = |count: fn(&Noticed) -> usize| {
@@ -194,16 +224,60 @@ pub fn tables(options: &Options, results: &[LibraryRounds]) -> Vec<Table> {
     results.chunk_by(|a, b| a.mode == b.mode).map(table).collect()
 }
 
-/// Formats the median and range of the outages, in seconds. A client that never recovered counts as slower than all
-/// that did.
+/// One table for both modes. Each cell has the median seconds with the library's defaults, and then with the recommended
+/// settings. A dagger marks the libraries that used neither TLS nor a password.
+pub fn summary(results: &[LibraryRounds]) -> Table {
+    let mut table = Table::new(&[
+        "library",
+        "Sentinels, master killed",
+        "Sentinels, master hangs",
+        "cluster, master killed",
+        "cluster, master hangs",
+    ]);
+    for library in &libraries::LIBRARIES {
+        let own = || results.iter().filter(|series| series.library == library.name);
+        let Some(first) = own().next() else { continue };
+        let mut cells =
+            vec![format!("{} {}{}", library.name, first.version, if first.logged_in { "" } else { "†" })];
+        for mode in ["sentinel", "cluster"] {
+            for fault in [Fault::Sigkill, Fault::Sigstop] {
+                let medians = Settings::BOTH.map(|settings| {
+                    let found = own().find(|series| {
+                        series.mode == mode
+                            && series.fault == fault.name()
+                            && series.settings == settings.name()
+                    });
+                    found.map_or("-".into(), |series| {
+                        seconds(median(outages_ms(&series.rounds)), series.patience_s)
+                    })
+                });
+                let has_client = library.knows_clusters || mode == "sentinel";
+                cells.push(if has_client { medians.join(" / ") } else { "no cluster client".into() });
+            }
+        }
+        table.row(cells);
+    }
+    table
+}
+
+/// Formats the median and range of the outages, in seconds.
 fn outage(rounds: &[Noticed], timeout: Duration) -> String {
-    let all = || rounds.iter().map(|round| round.outage_ms.unwrap_or(f64::INFINITY));
-    let [middle, low, high] =
-        [median(all()), all().reduce(f64::min), all().reduce(f64::max)].map(|ms| match ms {
-            Some(ms) if ms.is_finite() => format!("{:.1}", ms / 1e3),
-            _ => format!(">{}", timeout.as_secs()),
-        });
+    let all = || outages_ms(rounds);
+    let [middle, low, high] = [median(all()), all().reduce(f64::min), all().reduce(f64::max)]
+        .map(|ms| seconds(ms, timeout.as_secs()));
     if low == high { middle } else { format!("{middle} ({low} to {high})") }
+}
+
+/// A client that never recovered counts as slower than all that did.
+fn outages_ms(rounds: &[Noticed]) -> impl Iterator<Item = f64> {
+    rounds.iter().map(|round| round.outage_ms.unwrap_or(f64::INFINITY))
+}
+
+fn seconds(ms: Option<f64>, patience_s: u64) -> String {
+    match ms {
+        Some(ms) if ms.is_finite() => format!("{:.1}", ms / 1e3),
+        _ => format!(">{patience_s}"),
+    }
 }
 
 #[cfg(test)]

@@ -10,19 +10,22 @@ use super::account::now_s;
 
 /// The hidden subcommand that runs this driver.
 pub const VERB: &str = "run-client";
+/// The longest recommended wait for a connection.
+const TO_CONNECT: Duration = Duration::from_secs(1);
 
 /// Runs the driver with these arguments.
 pub async fn run(args: &[String]) -> RedisResult<()> {
-    let [variant, key, ports @ ..] = args else {
+    let [variant, key, timeout_ms, addresses @ ..] = args else {
         println!("{}", version().unwrap_or("?"));
         return Ok(());
     };
-    let urls = ports.iter().map(|port| format!("redis://127.0.0.1:{port}/")).collect();
-    let recommended = variant.ends_with("recommended");
+    let urls = addresses.iter().map(|address| format!("redis://{address}/")).collect();
+    let timeout = Duration::from_millis(timeout_ms.parse().map_err(std::io::Error::other)?);
+    let timeout = variant.ends_with("recommended").then_some(timeout);
     if variant.starts_with("sentinel") {
-        through_sentinels(urls, key, recommended).await
+        through_sentinels(urls, key, timeout).await
     } else {
-        in_a_cluster(urls, key, recommended).await
+        in_a_cluster(urls, key, timeout).await
     }
 }
 
@@ -32,23 +35,25 @@ fn version() -> Option<&'static str> {
     rest.split('"').next()
 }
 
-async fn through_sentinels(urls: Vec<String>, key: &str, recommended: bool) -> RedisResult<()> {
+async fn through_sentinels(urls: Vec<String>, key: &str, timeout: Option<Duration>) -> RedisResult<()> {
     let mut sentinels =
         SentinelClient::build(urls, String::from("mymaster"), None, SentinelServerType::Master)?;
-    let config = AsyncConnectionConfig::new().set_connection_timeout(Some(Duration::from_millis(500)));
-    let config = if recommended { config } else { AsyncConnectionConfig::new() };
+    let mut config = AsyncConnectionConfig::new();
+    if let Some(limit) = timeout {
+        config = config.set_connection_timeout(Some(limit.min(TO_CONNECT))).set_response_timeout(Some(limit));
+    }
     reconnecting(key, async || sentinels.get_async_connection_with_config(&config).await).await
 }
 
-async fn in_a_cluster(urls: Vec<String>, key: &str, recommended: bool) -> RedisResult<()> {
-    if !recommended {
+async fn in_a_cluster(urls: Vec<String>, key: &str, timeout: Option<Duration>) -> RedisResult<()> {
+    let Some(limit) = timeout else {
         let mut connection = ClusterClient::new(urls)?.get_async_connection().await?;
         return repeat(async |number| connection.rpush(key, number).await).await;
-    }
-    let limit = Duration::from_millis(500);
+    };
     let cluster = ClusterClient::builder(urls)
-        .connection_timeout(limit)
+        .connection_timeout(limit.min(TO_CONNECT))
         .response_timeout(limit)
+        .retries(2)
         .min_retry_wait(10)
         .max_retry_wait(100)
         .build()?;

@@ -1,13 +1,16 @@
 //! One failover of a fresh deployment, with all drivers writing to the master that fails.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::account::{Account, Noticed, now_s};
-use super::libraries::{Driver, complaint};
+use super::libraries::{Driver, complaint, link_node_modules};
 use super::{Options, Settings, Setup};
 use crate::client::Role;
 use crate::cluster::{Cluster, LIMIT, key_in};
+use crate::compare::init::OUTPUT;
+use crate::compare::round::Order;
+use crate::compare::stage::Stage;
 use crate::deployment::Deployment;
 use crate::error::{LabError, Result};
 use crate::failover::Fault;
@@ -59,36 +62,49 @@ pub(super) async fn run(
     match setup {
         Setup::Sentinel(shape) => {
             let mut deployment = Deployment::start(shape, scratch).await?;
-            let applications = start(drivers, setup, &deployment.sentinels, deployment.scratch()).await?;
+            let applications =
+                start(drivers, setup, &deployment.sentinels, &deployment.scratch().subdir("clients")?)
+                    .await?;
             let replicas: Vec<usize> = (1..deployment.nodes.len()).collect();
-            fail_over(applications, &mut deployment.nodes, &replicas, fault, options.timeout).await
+            fail_over(applications, &mut deployment.nodes, 0, &replicas, fault, options.timeout).await
         }
         Setup::Cluster(shape) => {
             let mut cluster = Cluster::start(shape, scratch).await?;
-            let applications = start(drivers, setup, &cluster.nodes, cluster.scratch()).await?;
+            let applications =
+                start(drivers, setup, &cluster.nodes, &cluster.scratch().subdir("clients")?).await?;
             let replicas = cluster.synced_replicas(0).await?;
-            fail_over(applications, &mut cluster.nodes, &replicas, fault, options.timeout).await
+            fail_over(applications, &mut cluster.nodes, 0, &replicas, fault, options.timeout).await
+        }
+        Setup::Init(scenario, system) => {
+            let order = Order::here(*scenario.clone(), system.clone(), scenario.modes[0]);
+            let mut stage = Stage::start(&order, scratch.path()).await?;
+            let dir = scratch.path().join(OUTPUT).join("application");
+            link_node_modules(&dir)?;
+            let seeds = if stage.sentinels().is_empty() { stage.nodes() } else { stage.sentinels() };
+            let applications = start(drivers, setup, seeds, &dir).await?;
+            // While the drivers start, a replica may fall out of the set.
+            stage.whole(LIMIT).await?;
+            let master = stage.masters[0];
+            let replicas = Vec::from_iter(stage.shard(0).filter(|node| *node != master));
+            fail_over(applications, stage.nodes_mut(), master, &replicas, fault, options.timeout).await
         }
     }
 }
 
 /// Starts the client drivers, and returns those that succeed in writing.
-async fn start(
-    drivers: &[Driver],
-    setup: &Setup,
-    seeds: &[Server],
-    scratch: &Scratch,
-) -> Result<Vec<Application>> {
-    let (dir, tag) = (scratch.subdir("clients")?, key_in(0));
+async fn start(drivers: &[Driver], setup: &Setup, seeds: &[Server], dir: &Path) -> Result<Vec<Application>> {
+    let tag = key_in(0);
     let mut applications = Vec::new();
     for (index, driver) in drivers.iter().enumerate().filter(|(_, driver)| setup.suits(driver.library)) {
         for settings in Settings::BOTH {
             let name = format!("{}-{}", driver.library.name, settings.name());
             let (key, log) = (format!("{{{tag}}}{name}"), dir.join(name + ".log"));
             let mut args = driver.args.clone();
-            args.extend([format!("{}-{}", setup.mode(), settings.name()), key.clone()]);
-            args.extend(seeds.iter().map(|seed| seed.port().to_string()));
-            let process = Process::spawn(&driver.program, &args, None, &dir, &log)?;
+            let has_file = setup.has_login() && settings == Settings::Recommended;
+            let variant = format!("{}-{}", setup.mode(), if has_file { "init" } else { settings.name() });
+            args.extend([variant, key.clone(), setup.timeout_ms().to_string()]);
+            args.extend(seeds.iter().map(|seed| seed.addr().to_string()));
+            let process = Process::spawn(&driver.program, &args, None, dir, &log)?;
             applications.push(Application { driver: index, settings, key, log, process });
         }
     }
@@ -120,23 +136,24 @@ async fn until_all_work(applications: &mut [Application], moment_s: f64, limit: 
     }
 }
 
-/// Injects the fault into the first node.
+/// Injects the fault into the master.
 async fn fail_over(
     mut applications: Vec<Application>,
     nodes: &mut [Server],
+    master: usize,
     replicas: &[usize],
     fault: Fault,
     timeout: Duration,
 ) -> Result<Vec<Outcome>> {
     // Wait a random time, so that the fault falls anywhere between two pings.
     tokio::time::sleep(Duration::from_millis(rand::random_range(0..1_000))).await;
-    if !matches!(nodes[0].role().await?, Role::Master { .. }) {
+    if !matches!(nodes[master].role().await?, Role::Master { .. }) {
         return Err(LabError::Other(
             "the master was replaced before the fault: the machine is too busy for this --down-after-ms"
                 .into(),
         ));
     }
-    if fault == Fault::Sigstop { nodes[0].freeze() } else { nodes[0].kill() }?;
+    if fault == Fault::Sigstop { nodes[master].freeze() } else { nodes[master].kill() }?;
     let fault_s = now_s();
     until_all_work(&mut applications, fault_s, timeout).await;
     applications.iter_mut().try_for_each(|application| application.process.kill())?;

@@ -1,11 +1,18 @@
 // The loop that the drivers for Node.js share. Each of `variants` connects, and returns a function that writes.
 
+const fs = require("node:fs");
 const { setTimeout: pause } = require("node:timers/promises");
 
 module.exports = async (library, variants) => {
-  const [variant, key, ...ports] = process.argv.slice(2);
+  const [variant, key, timeout, ...seeds] = process.argv.slice(2);
   if (!variant) return console.log(require(`${library}/package.json`).version);
-  const write = await variants[variant](ports.map((port) => ({ host: "127.0.0.1", port: Number(port) })));
+  const addresses = seeds.map((seed) => seed.split(":")).map(([host, port]) => ({ host, port: Number(port) }));
+  const given = { timeout: Number(timeout), login: {}, tls: undefined };
+  if (fs.existsSync("password")) {
+    given.login = { username: "application", password: fs.readFileSync("password", "utf8").trim() };
+    given.tls = { ca: fs.readFileSync("ca.crt") };
+  }
+  const write = await variants[variant.endsWith("init") ? "init" : variant](addresses, given);
   // A client that has given up holds no socket, and Node.js would end.
   setInterval(() => {}, 1000);
   for (let number = 1; ; number++) {

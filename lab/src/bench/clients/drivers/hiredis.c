@@ -9,19 +9,24 @@
 #include <sys/time.h>
 #include <unistd.h>
 
+static int timeout_ms;
+
 static redisContext *connect_quickly(const char *host, int port) {
-    struct timeval limit = {0, 500000};
-    redisContext *client = redisConnectWithTimeout(host, port, limit);
+    struct timeval limit = {timeout_ms / 1000, timeout_ms % 1000 * 1000}, second = {1, 0};
+    redisContext *client = redisConnectWithTimeout(host, port, timeout_ms < 1000 ? limit : second);
     if (client && !client->err) redisSetTimeout(client, limit);
     return client;
 }
 
 static redisContext *(*dial)(const char *host, int port);
 
-static redisContext *master(char **ports) {
+static redisContext *master(char **addresses) {
     redisContext *client = NULL;
-    for (; *ports && !client; ports++) {
-        redisContext *sentinel = dial("127.0.0.1", atoi(*ports));
+    for (; *addresses && !client; addresses++) {
+        char host[64];
+        int port;
+        if (sscanf(*addresses, "%63[^:]:%d", host, &port) != 2) continue;
+        redisContext *sentinel = dial(host, port);
         redisReply *reply = sentinel ? redisCommand(sentinel, "SENTINEL get-master-addr-by-name mymaster") : NULL;
         if (reply && reply->elements == 2) client = dial(reply->element[0]->str, atoi(reply->element[1]->str));
         freeReplyObject(reply);
@@ -31,16 +36,17 @@ static redisContext *master(char **ports) {
 }
 
 int main(int argc, char **argv) {
-    if (argc < 4) {
+    if (argc < 5) {
         printf("%d.%d.%d\n", HIREDIS_MAJOR, HIREDIS_MINOR, HIREDIS_PATCH);
         return 0;
     }
+    timeout_ms = atoi(argv[3]);
     setlinebuf(stdout);
     signal(SIGPIPE, SIG_IGN);
     dial = strcmp(argv[1], "sentinel-installed") == 0 ? redisConnect : connect_quickly;
     redisContext *client = NULL;
     for (int number = 1;; number++) {
-        if (!client) client = master(argv + 3);
+        if (!client) client = master(argv + 4);
         redisReply *reply = client ? redisCommand(client, "RPUSH %s %d", argv[2], number) : NULL;
         if (reply && reply->type == REDIS_REPLY_INTEGER) {
             struct timeval now;

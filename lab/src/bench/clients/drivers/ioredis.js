@@ -8,24 +8,38 @@ function writer(client) {
 }
 
 require("./application.js")("ioredis", {
-  "sentinel-installed": (addresses) => writer(new Redis({ name: "mymaster", sentinels: addresses })),
-  "cluster-installed": (addresses) => writer(new Redis.Cluster(addresses)),
-  "sentinel-recommended": (addresses) => {
+  init: () => writer(require(`${process.cwd()}/ioredis.js`).connect()),
+  "sentinel-installed": (addresses, { login, tls }) => {
     const client = new Redis({
       name: "mymaster",
       sentinels: addresses,
-      connectTimeout: 500,
-      socketTimeout: 500,
-      sentinelCommandTimeout: 500,
+      ...login,
+      sentinelUsername: login.username,
+      sentinelPassword: login.password,
+      tls,
+      sentinelTLS: tls,
+      enableTLSForSentinelMode: Boolean(tls),
+    });
+    return writer(client);
+  },
+  "cluster-installed": (addresses, { login, tls }) =>
+    writer(new Redis.Cluster(addresses, { redisOptions: { ...login, tls } })),
+  "sentinel-recommended": (addresses, { timeout }) => {
+    const client = new Redis({
+      name: "mymaster",
+      sentinels: addresses,
+      connectTimeout: timeout,
+      socketTimeout: timeout,
+      sentinelCommandTimeout: timeout,
       retryStrategy: (attempt) => Math.min(10 * attempt, 100),
       reconnectOnError: (error) => error.message.startsWith("READONLY"),
     });
     return writer(client);
   },
-  "cluster-recommended": (addresses) => {
+  "cluster-recommended": (addresses, { timeout }) => {
     const client = new Redis.Cluster(addresses, {
-      slotsRefreshTimeout: 500,
-      redisOptions: { connectTimeout: 500, socketTimeout: 500 },
+      slotsRefreshTimeout: timeout,
+      redisOptions: { connectTimeout: timeout, socketTimeout: timeout },
     });
     return writer(client);
   },

@@ -7,26 +7,37 @@ async function writer(client) {
   return (key, value) => client.rPush(key, value);
 }
 
+const access = ({ login, tls }) => (tls ? { ...login, socket: { tls: true, ...tls } } : {});
+
 require("./application.js")("redis", {
-  "sentinel-installed": (addresses) => writer(createSentinel({ name: "mymaster", sentinelRootNodes: addresses })),
-  "cluster-installed": (addresses) => writer(createCluster({ rootNodes: addresses.map((socket) => ({ socket })) })),
-  "sentinel-recommended": (addresses) => {
+  init: () => writer(require(`${process.cwd()}/node_redis.js`).create()),
+  "sentinel-installed": (addresses, given) => {
+    const options = { sentinelClientOptions: access(given), nodeClientOptions: access(given) };
+    return writer(createSentinel({ name: "mymaster", sentinelRootNodes: addresses, ...options }));
+  },
+  "cluster-installed": (addresses, given) =>
+    writer(createCluster({ rootNodes: addresses.map((socket) => ({ socket })), defaults: access(given) })),
+  "sentinel-recommended": (addresses, { timeout }) => {
     const client = createSentinel({
       name: "mymaster",
       sentinelRootNodes: addresses,
-      sentinelClientOptions: { socket: { connectTimeout: 500 } },
-      nodeClientOptions: { socket: { connectTimeout: 500 } },
+      sentinelClientOptions: { socket: { connectTimeout: timeout } },
+      nodeClientOptions: { socket: { connectTimeout: timeout } },
     });
     return writer(client);
   },
-  "cluster-recommended": (addresses) => {
+  "cluster-recommended": (addresses, { timeout }) => {
     const client = createCluster({
       rootNodes: addresses.map((socket) => ({ socket })),
       topologyRefreshOnReconnectionAttemptStrategy: 1,
-      commandOptions: { timeout: 500 },
+      commandOptions: { timeout },
       defaults: {
         pingInterval: 250,
-        socket: { connectTimeout: 500, socketTimeout: 500, reconnectStrategy: (attempt) => Math.min(10 * attempt, 100) },
+        socket: {
+          connectTimeout: timeout,
+          socketTimeout: timeout,
+          reconnectStrategy: (attempt) => Math.min(10 * attempt, 100),
+        },
       },
     });
     return writer(client);

@@ -6,42 +6,48 @@ if ($argc == 1) {
     echo (new ReflectionExtension('redis'))->getVersion(), "\n";
     exit;
 }
-[, $variant, $key] = $argv;
-$addresses = array_map(fn ($port) => ['127.0.0.1', (int) $port], array_slice($argv, 3));
+[, $variant, $key, $timeout_ms] = $argv;
+$addresses = array_slice($argv, 4);
+$context = [];
+if (file_exists('password')) {
+    $context = ['auth' => ['application', trim(file_get_contents('password'))], 'stream' => ['cafile' => 'ca.crt']];
+    require './phpredis.php';
+}
 
-function master(array $addresses, float $timeout = 0.5): Redis
+function master(array $addresses, float $timeout, array $context): Redis
 {
-    foreach ($addresses as [$host, $port]) {
+    $open = function (string $host, string $port) use ($timeout, $context): Redis {
+        $client = new Redis();
+        $client->connect($context ? "tls://$host" : $host, (int) $port, $timeout, null, 0, $timeout, $context);
+        return $client;
+    };
+    foreach ($addresses as $address) {
         try {
-            $sentinel = version_compare(phpversion('redis'), '6', '<')
-                ? new RedisSentinel($host, $port, $timeout, null, 0, $timeout)
-                : new RedisSentinel(compact('host', 'port') + ['connectTimeout' => $timeout, 'readTimeout' => $timeout]);
-            $master = $sentinel->getMasterAddrByName('mymaster');
+            $master = $open(...explode(':', $address))->rawCommand('SENTINEL', 'GET-MASTER-ADDR-BY-NAME', 'mymaster');
         } catch (RedisException) {
             continue;
         }
         if ($master) {
-            $client = new Redis();
-            $client->connect($master[0], (int) $master[1], $timeout, null, 0, $timeout);
-            return $client;
+            return $open(...$master);
         }
     }
     throw new RedisException('no Sentinel names a master');
 }
 
-function cluster(array $addresses, float $timeout = 0.5): RedisCluster
+function cluster(array $addresses, float $timeout, array $context): RedisCluster
 {
-    return new RedisCluster(null, array_map(fn ($each) => implode(':', $each), $addresses), $timeout, $timeout);
+    return new RedisCluster(null, $addresses, $timeout, $timeout, false, ...array_values($context));
 }
 
 for ($number = 1; ; $number++) {
     try {
         // A timeout of 0 is the library's default.
         $client ??= match ($variant) {
-            'sentinel-installed' => master($addresses, 0),
-            'sentinel-recommended' => master($addresses),
-            'cluster-installed' => cluster($addresses, 0),
-            'cluster-recommended' => cluster($addresses),
+            'sentinel-init', 'cluster-init' => redoubt_connect(),
+            'sentinel-installed' => master($addresses, 0, $context),
+            'sentinel-recommended' => master($addresses, $timeout_ms / 1000, $context),
+            'cluster-installed' => cluster($addresses, 0, $context),
+            'cluster-recommended' => cluster($addresses, $timeout_ms / 1000, $context),
         };
         $client->rPush($key, $number) or throw new RedisException((string) $client->getLastError());
         printf("ok %d %.6F\n", $number, microtime(true));

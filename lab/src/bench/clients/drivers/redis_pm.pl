@@ -2,6 +2,7 @@
 
 use v5.20;
 use warnings;
+use List::Util qw(min);
 use Redis;
 use Time::HiRes qw(sleep time);
 
@@ -11,8 +12,8 @@ if (!@ARGV) {
     say $Redis::VERSION;
     exit;
 }
-my ($variant, $key, @ports) = @ARGV;
-my @addresses = map { "127.0.0.1:$_" } @ports;
+my ($variant, $key, $timeout_ms, @addresses) = @ARGV;
+my $timeout = $timeout_ms / 1000;
 
 my $client;
 if ($variant eq 'sentinel-installed') {
@@ -21,7 +22,7 @@ if ($variant eq 'sentinel-installed') {
     $client = Redis->new(
         sentinels => \@addresses, service => 'mymaster', no_sentinels_list_update => 1,
         reconnect => 5, every => 50_000,
-        cnx_timeout => 0.5, read_timeout => 0.5, write_timeout => 0.5,
+        cnx_timeout => min($timeout, 1), read_timeout => $timeout, write_timeout => $timeout,
     );
 }
 

@@ -1,30 +1,39 @@
 """The application of `bench clients` with redis-py. ../mod.rs says what a driver does."""
 
 import itertools
+import runpy
 import sys
 import time
+from pathlib import Path
 
 import redis
 
 if len(sys.argv) == 1:
     print(redis.__version__)
     sys.exit()
-variant, key, *ports = sys.argv[1:]
-addresses = [("127.0.0.1", int(port)) for port in ports]
+variant, key, timeout_ms, *seeds = sys.argv[1:]
+addresses = [(host, int(port)) for host, port in (seed.split(":") for seed in seeds)]
+nodes = [redis.cluster.ClusterNode(host, port) for host, port in addresses]
+login = {}
+if Path("password").exists():
+    password = Path("password").read_text().strip()
+    login = dict(username="application", password=password, ssl=True, ssl_ca_certs="ca.crt")
 
-if variant == "sentinel-installed":
-    client = redis.Sentinel(addresses).master_for("mymaster")
+if variant.endswith("init"):
+    client = runpy.run_path("redis_py.py")["connect"]()
+elif variant == "sentinel-installed":
+    client = redis.Sentinel(addresses, sentinel_kwargs=login).master_for("mymaster", **login)
 elif variant == "cluster-installed":
-    client = redis.RedisCluster(startup_nodes=[redis.cluster.ClusterNode(*each) for each in addresses])
+    client = redis.RedisCluster(startup_nodes=nodes, **login)
 else:
     from redis.backoff import NoBackoff
     from redis.retry import Retry
 
-    quick = dict(socket_timeout=0.5, socket_connect_timeout=0.5, retry=Retry(NoBackoff(), 0))
+    timeout = int(timeout_ms) / 1000
+    quick = dict(socket_timeout=timeout, socket_connect_timeout=timeout, retry=Retry(NoBackoff(), 0))
     if variant == "sentinel-recommended":
         client = redis.Sentinel(addresses, sentinel_kwargs=quick).master_for("mymaster", **quick)
     else:
-        nodes = [redis.cluster.ClusterNode(host, port) for host, port in addresses]
         client = redis.RedisCluster(startup_nodes=nodes, **quick)
 
 for number in itertools.count(1):

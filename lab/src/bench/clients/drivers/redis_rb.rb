@@ -1,5 +1,6 @@
 # The application of `bench clients` with redis-rb. ../mod.rs says what a driver does.
 
+require "openssl"
 require "redis"
 
 $stdout.sync = true
@@ -7,25 +8,34 @@ if ARGV.empty?
   puts Redis::VERSION
   exit
 end
-variant, key, *ports = ARGV
-addresses = ports.map { |port| { host: "127.0.0.1", port: Integer(port) } }
+variant, key, timeout_ms, *seeds = ARGV
+timeout = Integer(timeout_ms) / 1000.0
+addresses = seeds.map { |seed| seed.split(":") }.map { |host, port| { host: host, port: Integer(port) } }
+login = File.exist?("password") ? { username: "application", password: File.read("password").strip } : {}
+tls = login.empty? ? {} : { ssl: true, ssl_params: { ca_file: "ca.crt" } }
+require "./redis_rb" if variant.end_with?("init")
 
 case variant
+when "sentinel-init"
+  client = RedoubtRedis.connect
+when "cluster-init"
+  connect = -> { RedoubtRedis.connect }
 when "sentinel-installed"
-  client = Redis.new(url: "redis://mymaster", sentinels: addresses)
+  sentinels = addresses.map { |address| address.merge(login) }
+  client = Redis.new(url: "redis://mymaster", sentinels: sentinels, **login, **tls)
 when "cluster-installed"
-  client = Redis.new(cluster: addresses)
+  client = Redis.new(cluster: addresses, **login, **tls)
 when "sentinel-recommended"
-  client = Redis.new(url: "redis://mymaster", sentinels: addresses, timeout: 0.5, reconnect_attempts: 0)
+  client = Redis.new(url: "redis://mymaster", sentinels: addresses, timeout: timeout, reconnect_attempts: 0)
 when "cluster-recommended"
-  connect = -> { Redis.new(cluster: addresses.shuffle, timeout: 0.5, reconnect_attempts: 0) }
+  connect = -> { Redis.new(cluster: addresses.shuffle, timeout: timeout, reconnect_attempts: 0) }
 end
 
 1.step do |number|
   begin
     (client ||= connect.call).rpush(key, number)
     puts "ok #{number} #{Time.now.to_f}"
-  rescue Redis::BaseError => e
+  rescue Redis::BaseError, OpenSSL::SSL::SSLError, SystemCallError => e
     puts "error #{e.message}"
     if connect
       client&.close

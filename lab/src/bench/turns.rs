@@ -1,0 +1,193 @@
+//! Deployments that run side by side and are loaded in turns, so that a change in the machine's load affects all alike.
+//!
+//! Each deployment belongs to a child of the lab, since it may need a network of its own. The child reads an order and
+//! then loads from its input, and answers each load. Every message is a line of JSON.
+
+use std::io::Write;
+use std::net::SocketAddr;
+use std::process::{Child, ChildStdin, Command, Stdio};
+use std::time::Duration;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio::io::{AsyncBufReadExt, BufReader, Lines};
+use tokio::process::ChildStdout;
+
+use super::insync::Loaded;
+use super::loadgen::{Generator, Request, Workload, fill};
+use super::speed::aside;
+use crate::compare::round::Order;
+use crate::compare::runner::prepare;
+use crate::error::{LabError, Result};
+use crate::scratch::Scratch;
+use crate::tls::Tls;
+
+/// The hidden subcommand that runs one of the deployments.
+pub const VERB: &str = "run-turns";
+
+/// The part in braces keeps all keys on one master of a cluster.
+const SET: Request<'static> = Request { line: "SET {k}:# $", value_size: 16 };
+const GET: Request<'static> = Request { line: "GET {k}:#", ..SET };
+const BOTH: Request<'static> = Request { line: "SET {k}:# $ | GET {k}:#", ..SET };
+
+/// What the clients send in one turn.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(super) struct Load {
+    pub clients: usize,
+    pub pipeline: usize,
+    /// Whether every other request is GET. All others are SET.
+    pub reads: bool,
+    pub keys: u64,
+    pub duration: Duration,
+}
+
+/// What the clients saw in one turn.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub struct Served {
+    pub per_second: f64,
+    pub p50_ms: f64,
+    pub p99_ms: f64,
+}
+
+pub(super) struct Turn {
+    /// The first round is 1.
+    pub round: usize,
+    /// The index of the deployment's order.
+    pub deployment: usize,
+    pub load: Load,
+    pub served: Served,
+}
+
+/// Starts a deployment for each order, and gives each of them every load in every round.
+pub(super) async fn take(orders: &[Order], loads: &[Load], rounds: usize, keep: bool) -> Result<Vec<Turn>> {
+    let keys_to_read = loads.iter().filter(|load| load.reads).map(|load| load.keys).max().unwrap_or(0);
+    let mut children = Vec::new();
+    for (deployment, order) in orders.iter().enumerate() {
+        eprintln!("{}: starting {}", order.system.name, order.scenario.deployment(order.mode));
+        let mut child = Deployed::start(order, keep)?;
+        child.send((order, keys_to_read))?;
+        children.push((deployment, child));
+    }
+    for (_, child) in &mut children {
+        child.answer::<()>().await?;
+    }
+    let mut turns = Vec::new();
+    for round in 1..=rounds {
+        for load in loads.iter().copied() {
+            for (deployment, child) in &mut children {
+                child.send(load)?;
+                let served: Served = child.answer().await?;
+                eprintln!(
+                    "round {round}, clients {}, pipeline {}, {}: {:.0} requests a second",
+                    load.clients, load.pipeline, child.name, served.per_second
+                );
+                turns.push(Turn { round, deployment: *deployment, load, served });
+            }
+        }
+        children.rotate_left(1);
+    }
+    Ok(turns)
+}
+
+/// A child with its deployment. If the lab is killed, the child ends because its input does.
+struct Deployed {
+    name: String,
+    process: Child,
+    input: ChildStdin,
+    answers: Lines<BufReader<ChildStdout>>,
+    _scratch: Scratch,
+}
+
+impl Deployed {
+    fn start(order: &Order, keep: bool) -> Result<Deployed> {
+        let (name, scratch) = (order.system.name.clone(), Scratch::new(keep)?);
+        if keep {
+            eprintln!("files and logs stay in {}", scratch.path().display());
+        }
+        let failed = || LabError::io(format!("cannot start a process for {name}"));
+        let mut process = Command::new("env")
+            .args(prepare(&[order])?.prefix)
+            .arg(std::env::current_exe().map_err(failed())?)
+            .arg(VERB)
+            .current_dir(scratch.path())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .map_err(failed())?;
+        let (input, output) = process.stdin.take().zip(process.stdout.take()).expect("both are pipes");
+        let answers = BufReader::new(ChildStdout::from_std(output).map_err(failed())?).lines();
+        Ok(Deployed { name, process, input, answers, _scratch: scratch })
+    }
+
+    fn send(&mut self, message: impl Serialize) -> Result<()> {
+        writeln!(self.input, "{}", json!(message)).map_err(|_| self.failure())
+    }
+
+    async fn answer<T: DeserializeOwned>(&mut self) -> Result<T> {
+        match self.answers.next_line().await {
+            Ok(Some(line)) => parse(&line),
+            _ => Err(self.failure()),
+        }
+    }
+
+    fn failure(&self) -> LabError {
+        LabError::Other(format!("{} could not be measured: see the error above", self.name))
+    }
+}
+
+impl Drop for Deployed {
+    fn drop(&mut self) {
+        // Let the child end its servers before their folder is removed. It may have ended already.
+        let _ = kill(Pid::from_raw(self.process.id() as i32), Signal::SIGTERM);
+        let _ = self.process.wait();
+    }
+}
+
+/// Runs the child, with its deployment in the working directory.
+pub async fn serve() -> Result<()> {
+    let Some((order, keys)) = receive::<(Order, u64)>().await? else { return Ok(()) };
+    let folder = std::env::current_dir().map_err(LabError::io("cannot find the deployment's folder"))?;
+    if order.tls {
+        Tls::issue(&folder)?.require();
+    }
+    let mut deployment = Loaded::start_in(order, Scratch::at(&folder)).await?;
+    let master = deployment.loaded_master().addr();
+    aside(move || fill(master, SET, keys)).await?;
+    let mut answer = json!(());
+    loop {
+        // A rewrite or a lagging replica must not take the processor from the next deployment.
+        deployment.stage.rest().await?;
+        println!("{answer}");
+        let Some(load) = receive::<Load>().await? else { return Ok(()) };
+        answer = json!(deployment.measure(move |master| load.run(master)).await?);
+    }
+}
+
+async fn receive<T: DeserializeOwned>() -> Result<Option<T>> {
+    let read = || std::io::stdin().lines().next().transpose().map_err(LabError::io("cannot read the input"));
+    aside(read).await?.as_deref().map(parse).transpose()
+}
+
+fn parse<T: DeserializeOwned>(line: &str) -> Result<T> {
+    serde_json::from_str(line)
+        .map_err(|error| LabError::Other(format!("cannot read a message of `{VERB}`: {error}")))
+}
+
+impl Load {
+    fn run(self, master: SocketAddr) -> Result<Served> {
+        let Load { clients, pipeline, reads, keys, duration } = self;
+        let (request, copies) = if reads && pipeline > 1 { (BOTH, pipeline / 2) } else { (SET, pipeline) };
+        let workload =
+            Workload { request, keyspace: keys, connections: clients, pipeline: copies, most: u64::MAX };
+        let mut generator = Generator::connect(master, workload, rand::random())?;
+        if reads && pipeline == 1 {
+            generator.alternate_with(GET);
+        }
+        let seen = generator.run(duration)?;
+        let [p50_ms, p99_ms] = [0.5, 0.99].map(|share| seen.percentile_us(share) / 1e3);
+        Ok(Served { per_second: seen.per_second(), p50_ms, p99_ms })
+    }
+}
