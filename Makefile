@@ -96,9 +96,8 @@ screenshot: quick
 # Programs that BUILD names are measured as they are.
 .PHONY: figures
 figures: $(if $(filter file,$(origin BUILD)),lab)
-	@command -v node >/dev/null || { echo "make figures: needs Node.js 20 or later" >&2; exit 1; }
 	@test -x "$(TARGET)/peers/redis-8.8" -a -x "$(TARGET)/peers/valkey-9.1" || tests/peers
-	@exec node docs/figures/main.js "$(BUILD)" "$(TARGET)" "$(JOBS)" $(PARTS)
+	@exec "$(BUILD)/redoubt-lab" figures --target "$(TARGET)" --jobs "$(JOBS)" $(PARTS)
 
 # Programs that BUILD names are packed as they are. VERSION replaces the version that the script takes from git.
 .PHONY: deb

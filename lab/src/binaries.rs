@@ -117,7 +117,7 @@ fn choose(asked: Option<PathBuf>, env: &str, name: &str) -> Result<PathBuf> {
 }
 
 /// The folder that holds the programs: `target/<profile>`.
-fn own_dir() -> Result<PathBuf> {
+pub fn own_dir() -> Result<PathBuf> {
     let own = std::env::current_exe().map_err(LabError::io("cannot find the lab's own executable"))?;
     let dir = own.parent().unwrap_or(Path::new("/"));
     Ok(if dir.ends_with("deps") { dir.parent().unwrap_or(dir) } else { dir }.to_path_buf())

@@ -20,7 +20,7 @@ pub enum Fault {
     ReplicaSigkill,
     /// A replica of the in-sync set hangs
     ReplicaSigstop,
-    /// An operator moves the master with SENTINEL FAILOVER ... COORDINATED, or without that word where the Sentinel does
+    /// An operator moves the master with SENTINEL FAILOVER ... COORDINATED, or with CLIENT PAUSE where the Sentinel does
     /// not know it; in a cluster, with CLUSTER FAILOVER
     Coordinated,
     /// An operator moves the master with SENTINEL FAILOVER

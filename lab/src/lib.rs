@@ -7,7 +7,8 @@
 //! which [`demo`] shows and [`mod@bench`] repeats. [`failover`] is a short round for tests with deployments of their own.
 //! [`tls`] makes all servers and connections of the process use TLS, and [`logins`] reaches the servers of `init`.
 //! [`netns`] makes a network of hosts; [`vip`] is a deployment there whose clients know a virtual address.
-//! [`standing`] finds the deployments of `up` again. [`report`] shows what a comparison measured.
+//! [`standing`] finds the deployments of `up` again. [`report`] shows what a comparison measured, and
+//! [`figures`] writes the manual's figures.
 //! [`sim`] stands apart: it runs Sentinels without processes, on virtual time.
 //!
 //! In `compare`, each round is a child process, in network namespaces of its own if it needs hosts. `compare/stage.rs`
@@ -36,6 +37,7 @@ pub mod deployment;
 pub mod error;
 pub mod failover;
 pub mod fault;
+pub mod figures;
 pub mod history;
 pub mod launcher;
 pub mod logins;

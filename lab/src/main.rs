@@ -64,6 +64,11 @@ enum Verb {
     /// Measure, side by side with other servers.
     #[command(subcommand)]
     Bench(BenchVerb),
+    /// Measure the manual's figures, and write docs/figures.md, its chart and the figures of README.md.
+    ///
+    /// Run it in the root of the sources. docs/figures/figures.md.in names the commands. Results are kept, so after an
+    /// interruption the same command goes on.
+    Figures(cli::figures::FiguresArgs),
     /// Look into what the clients of a run did and saw.
     #[command(subcommand)]
     History(cli::history::HistoryVerb),
@@ -291,6 +296,7 @@ async fn dispatch(verb: Verb) -> Result<()> {
         Verb::Bench(BenchVerb::Archive(args)) => cli::bench_archive::run(args).await,
         Verb::Bench(BenchVerb::Size(args)) => cli::bench_size::run(args).await,
         Verb::Compare(args) => cli::compare::run(args).await,
+        Verb::Figures(args) => cli::figures::run(args).await,
         Verb::RunTurns => redoubt_lab::bench::turns::serve().await,
         Verb::RunRound => redoubt_lab::compare::round::run().await,
         Verb::History(verb) => cli::history::run(verb),

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::insync::Loaded;
 use super::loadgen::{Generator, Request, Workload};
@@ -36,7 +36,7 @@ pub struct Options {
 }
 
 /// One figure in one round.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Sample {
     figure: String,
     with_archive: f64,

@@ -2,7 +2,7 @@
 
 pub mod churn;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::loadgen::{self, Request};
 use super::speed::{PLAIN_OPTIONS, aside};
@@ -43,12 +43,12 @@ const DATA: [Data; 7] = [
 ];
 
 /// The memory cost of a server's keys.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Cost {
     /// The server's name.
     pub server: String,
     /// The kind of data.
-    pub data: &'static str,
+    pub data: String,
     /// The number of keys, or of members for the single sorted set.
     pub keys: u64,
     /// Growth of `used_memory` per key, in bytes.
@@ -82,7 +82,7 @@ pub async fn run(contestants: &[Contestant], elements: u64, keep: bool) -> Resul
         let per_key = |before: u64, after: u64| after.saturating_sub(before) as f64 / keys as f64;
         costs.push(Cost {
             server: contestant.name.clone(),
-            data: data.name,
+            data: data.name.into(),
             keys,
             used_per_key: per_key(before.0, after.0),
             resident_per_key: per_key(before.1, after.1),
@@ -136,7 +136,7 @@ pub fn table(costs: &[Cost]) -> Table {
             let ratio =
                 |own: f64, best: Option<f64>| figure(best.filter(|_| index == 0).map(|best| own / best), 2);
             table.row(vec![
-                cost.data.into(),
+                cost.data.clone(),
                 cost.server.clone(),
                 cost.keys.to_string(),
                 figure(Some(cost.used_per_key), 1),

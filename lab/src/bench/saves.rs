@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use redoubt_net::blocking::Stream;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::Contestant;
 use super::loadgen::{self, Generator, Request, Workload};
@@ -35,7 +35,7 @@ const DATASETS: [(&str, u64, u64); 2] =
     [("100,000 of 1 KiB", 100_000, 0), ("50,000 of 1 KiB, 100 of 256 KiB", 50_000, 100)];
 
 /// The ways in which a server saves its dataset.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, clap::ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
     /// BGSAVE.
@@ -82,7 +82,7 @@ pub struct Options {
 }
 
 /// The throughput and latency that the client saw.
-#[derive(Debug, Clone, Default, Serialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Noticed {
     /// Requests a second.
     pub per_second: f64,
@@ -93,7 +93,7 @@ pub struct Noticed {
 }
 
 /// The measurement of one server, dataset and kind of save.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Cost {
     /// The server's name.
     pub server: String,

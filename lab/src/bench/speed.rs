@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use nix::sched::sched_getaffinity;
 use nix::unistd::Pid;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::loadgen::{self, Generator, Observed, Request, Workload};
 use super::requests::Kind;
@@ -61,12 +61,12 @@ pub struct Options {
 }
 
 /// One measurement of a server's speed.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Sample {
     /// The server's name.
     pub server: String,
     /// The kind of request.
-    pub request: &'static str,
+    pub request: String,
     /// The pipeline depth: the number of requests in one write.
     pub pipeline: usize,
     /// Processor time of the server for one request, in microseconds.
@@ -90,7 +90,7 @@ impl Sample {
     ) -> Sample {
         Sample {
             server: server.name().to_string(),
-            request,
+            request: request.into(),
             pipeline,
             cpu_us: cpu_ns as f64 / 1_000.0 / observed.requests as f64,
             per_second: observed.per_second(),

@@ -17,6 +17,11 @@ impl Table {
         self.rows.push(cells);
     }
 
+    /// The rows below the headings.
+    pub fn body(&self) -> &[Vec<String>] {
+        &self.rows[1..]
+    }
+
     /// The table in Markdown.
     pub fn markdown(&self) -> String {
         let line = |row: &Vec<String>| {

@@ -34,8 +34,8 @@ pub struct FailoverArgs {
     /// What happens; separate several by commas [default: both; with --init sigkill, replica-sigkill and replica-sigstop]
     #[arg(long, value_delimiter = ',', value_parser = fault_names())]
     fault: Vec<String>,
-    /// No fault: a Sentinel is asked to move the master, with SENTINEL FAILOVER ... COORDINATED, or without that
-    /// word where it is redis-sentinel. In a cluster, a replica is asked with CLUSTER FAILOVER
+    /// No fault: a Sentinel is asked to move the master, with SENTINEL FAILOVER ... COORDINATED, or with
+    /// CLIENT PAUSE where it is redis-sentinel. In a cluster, a replica is asked with CLUSTER FAILOVER
     #[arg(long, conflicts_with = "fault")]
     coordinated: bool,
     /// `sentinel down-on-refused` of our Sentinels, or `cluster-down-on-refused` of our nodes

@@ -54,6 +54,7 @@ const EXAMPLES: &[(&str, &str, &str)] = &[
     ("bench saves", "Save 2 GB under full load", "--keys 2000000 --connections 50 --rounds 1"),
     ("bench sync", "Compare with the installed Redis and Valkey", "--peers"),
     ("bench move", "Measure the tool's memory with one large value", "--keys 0 --large 1gb --rounds 1"),
+    ("figures", "Measure one part and one step", "node scenarios/kill"),
     ("history check", "List every wrong answer of a round", "--all history-1.jsonl"),
     ("sim", "Search on two cores for a seed that breaks a rule", "--failovers 100000 --jobs 2"),
     ("sim", "Replay one seed, event by event", "--seed 17 --trace"),

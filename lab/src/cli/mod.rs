@@ -22,6 +22,7 @@ mod common;
 pub mod compare;
 pub mod demo;
 pub mod examples;
+pub mod figures;
 pub mod history;
 mod methods;
 pub mod sim;

@@ -40,6 +40,7 @@ pub use runner::Runner;
 use runner::{Outcomes, Progress};
 use scenario::Scenario;
 pub use system::System;
+pub(crate) use system::machine;
 
 use crate::error::{LabError, Result};
 
@@ -209,7 +210,7 @@ impl Run<'_> {
                 lab_version: env!("CARGO_PKG_VERSION").into(),
                 started_unix_s,
                 command: command.into(),
-                machine: system::machine(),
+                machine: machine(),
                 scenario: text.clone(),
                 seed: runner.seed,
                 netns: runner.netns || scenario.needs_hosts(),

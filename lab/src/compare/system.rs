@@ -115,7 +115,7 @@ impl std::str::FromStr for System {
     }
 }
 
-pub(super) fn machine() -> Machine {
+pub(crate) fn machine() -> Machine {
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();
     let field = |path, name| {
         let text = read(path);

@@ -4,7 +4,7 @@
 //! holds, and `verdict` puts it into a sentence. The other files only show that struct, so no two forms can disagree.
 
 pub(crate) mod figures;
-mod metrics;
+pub(crate) mod metrics;
 mod page;
 mod percentiles;
 mod scale;

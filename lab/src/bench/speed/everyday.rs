@@ -139,6 +139,12 @@ fn measure(
 /// ratio is the median of the rounds' ratios, from which a machine's slow moments drop out.
 pub fn table(options: &Options, samples: &[Sample]) -> Table {
     let names = Vec::from_iter(options.servers().map(|(contestant, _)| contestant.name));
+    let peers = options.contestants.iter().skip(1).map(|peer| peer.name.as_str());
+    table_of(&names, &Vec::from_iter(peers.filter(|peer| *peer != FLOOR)), samples)
+}
+
+/// That table for the servers with these `names`, of which some are `peers`.
+pub(crate) fn table_of(names: &[String], peers: &[&str], samples: &[Sample]) -> Table {
     let head = Vec::from_iter(names.iter().map(|name| format!("{name}, us")));
     let head = head.iter().map(String::as_str);
     let mut table = Table::new(&Vec::from_iter(["row"].into_iter().chain(head).chain(["vs best peer"])));
@@ -147,14 +153,13 @@ pub fn table(options: &Options, samples: &[Sample]) -> Table {
         let rounds = |name: &str| {
             Vec::from_iter(row.iter().filter(|sample| sample.server == name).map(|sample| sample.cpu_us))
         };
-        let peers = options.contestants.iter().skip(1).filter(|peer| peer.name != FLOOR);
-        let against = |peer: &Contestant| {
-            median(rounds(&names[0]).into_iter().zip(rounds(&peer.name)).map(|(own, peer)| own / peer))
+        let against = |peer: &&str| {
+            median(rounds(&names[0]).into_iter().zip(rounds(peer)).map(|(own, peer)| own / peer))
         };
-        let ratio = peers.filter_map(against).reduce(f64::max);
+        let ratio = peers.iter().filter_map(against).reduce(f64::max);
         ratios.extend(ratio);
         let medians = names.iter().map(|name| figure(median(rounds(name)), 2));
-        table.row([row[0].request.into()].into_iter().chain(medians).chain([figure(ratio, 2)]).collect());
+        table.row([row[0].request.clone()].into_iter().chain(medians).chain([figure(ratio, 2)]).collect());
     }
     if !ratios.is_empty() {
         let mean = (ratios.iter().map(|ratio| ratio.ln()).sum::<f64>() / ratios.len() as f64).exp();
@@ -189,7 +194,7 @@ mod tests {
         for (request, costs) in [("get", [1.0, 4.0, 8.0, 0.5]), ("set", [3.0, 9.0, 3.0, 0.5])] {
             samples.extend(names.iter().zip(costs).map(|(server, cpu_us)| Sample {
                 server: server.to_string(),
-                request,
+                request: request.into(),
                 pipeline: 1,
                 cpu_us,
                 per_second: 0.0,

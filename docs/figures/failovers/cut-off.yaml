@@ -1,0 +1,8 @@
+# configs/lab/README.md describes every key.
+description: A master's host is cut off until the master has been replaced.
+init: true
+dataset: {keys: 1000000}
+idle-ms: 0
+duration-ms: 2000
+faults:
+  - {do: partition, target: master, at-ms: 500, jitter-ms: 1000, for-ms: 500, until-served: true}
