@@ -13,7 +13,7 @@ use crate::site::Site;
 /// The programs of this host hang and change their roles, but never end, since a restart would hide a leak.
 pub const STEADY_HOST: usize = 0;
 /// The promise is that one bad disk costs nothing.
-const HOST_WITH_BAD_DISK: usize = 2;
+pub const HOST_WITH_BAD_DISK: usize = 2;
 
 /// Causes one fault, and returns a sentence about it.
 pub async fn strike(site: &mut Site, mode: &str, random: &mut impl Rng) -> String {

@@ -24,7 +24,7 @@ use crate::repeats::count;
 
 /// The calm between a recovery and the next fault.
 const REST: Duration = Duration::from_secs(15);
-/// These findings tell of a damaged disk and of the copies that were kept. Service and redundancy do not wait for them.
+/// These findings tell of the bad disk and of the copies that were kept. Service and redundancy do not wait for them.
 const REPORTS: [&str; 2] = ["files-damaged", "data-set-aside"];
 
 booted!(
@@ -86,7 +86,12 @@ async fn heals(site: &mut Site) {
         let said = site.desk("sleep 1; redoubtctl status --json 2>/dev/null || true").await;
         let status: serde_json::Value = serde_json::from_str(&said).map_err(|_| said.clone())?;
         let mut findings = status["findings"].as_array().ok_or(said)?.iter();
-        match findings.find(|finding| !REPORTS.iter().any(|name| finding["name"] == *name)) {
+        let bad_host = format!("10.0.0.{}:", faults::HOST_WITH_BAD_DISK + 1);
+        let is_due = |finding: &serde_json::Value| {
+            REPORTS.iter().any(|name| finding["name"] == *name)
+                && finding["members"].to_string().contains(&bad_host)
+        };
+        match findings.find(|finding| !is_due(finding)) {
             Some(finding) => Err(finding.to_string()),
             None => Ok(()),
         }

@@ -17,7 +17,7 @@ const MEASURE: &str = r#"for unit in $(systemctl show -P Id 'redoubt-*.service')
         echo $unit descriptors $(ls fd | wc -l); echo $unit process ${PWD##*/}
     done
     { find /var/{lib,log}/redoubt -type f -printf '%k %p\n'; find -L /proc/[0-9]*/fd -maxdepth 1 -type f -links 0 -printf '%k\n'; } |
-        awk '{ sum[$2 ~ /damaged-/] += $1 } END { print "disk KiB", sum[0]; print "damaged files KiB", sum[1] + 0 }'"#;
+        awk '{ sum[$2 ~ /damaged-|aside$/] += $1 } END { print "disk KiB", sum[0]; print "kept copies KiB", sum[1] + 0 }'"#;
 
 /// The samples of each series, one after each fault.
 #[derive(Default)]
@@ -40,9 +40,9 @@ impl Usage {
         }
     }
 
-    /// Requires that all is level but the damaged files, which a member never deletes.
+    /// Requires that all is level but the damaged files and the data set aside, which a member never deletes.
     pub fn check(&self) {
-        let bounded = self.0.iter().filter(|(name, _)| !name.contains("damaged files"));
+        let bounded = self.0.iter().filter(|(name, _)| !name.contains("kept copies"));
         let growing = Vec::from_iter(bounded.filter(|(name, series)| !is_level(name, series)));
         assert!(growing.is_empty(), "these grow: {growing:?}");
     }
@@ -65,7 +65,7 @@ fn is_level(name: &str, series: &[u64]) -> bool {
 impl fmt::Display for Usage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "The median and the peak of each quarter:")?;
-        self.0.iter().try_for_each(|(name, series)| writeln!(f, "{name:44} {:7?}", quarters(series)))
+        self.0.iter().try_for_each(|(name, series)| writeln!(f, "{name:40} {:?}", quarters(series)))
     }
 }
 
