@@ -2,6 +2,8 @@
 description: A master's host is cut off until the master has been replaced.
 init: true
 dataset: {keys: 1000000}
+# After a split vote, the Sentinels of Redis and Valkey wait for a minute.
+recovery-ms: 90000
 idle-ms: 0
 duration-ms: 2000
 faults:

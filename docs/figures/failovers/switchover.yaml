@@ -2,6 +2,8 @@
 description: An operator replaces a master, in the safest way that the server has.
 init: true
 dataset: {keys: 1000000}
+# After a split vote, the Sentinels of Redis and Valkey wait for a minute.
+recovery-ms: 90000
 idle-ms: 0
 duration-ms: 3000
 faults:

@@ -4,10 +4,6 @@ init: true
 dataset: {keys: 1000000}
 idle-ms: 0
 duration-ms: 21000
-sentinel:
-  clients:
-    - {kind: sentinel, count: 3}
-    - {kind: sentinel, count: 1, cut-off: true}
 cluster:
   clients:
     - {kind: cluster, count: 3}
