@@ -23,6 +23,9 @@ License: BSD-3-Clause
 Group: Applications/Databases
 Requires: redoubtctl >= %{version}
 Requires: systemd
+Requires(post): systemd
+Requires(preun): systemd
+Requires(postun): coreutils findutils systemd
 # A host compares files when it takes a change of `redoubtctl deploy` back.
 Requires: diffutils
 
@@ -51,7 +54,7 @@ rm -r lintian doc/*/changelog.gz
 mv zsh/vendor-completions zsh/site-functions
 
 %post
-systemd-sysusers redoubt.conf
+systemd-sysusers redoubt.conf || exit 1
 systemd-tmpfiles --create redoubt.conf ||
     echo "Some owners or modes under /etc/redoubt were not set. Fix the cause, and run 'systemd-tmpfiles --create'." >&2
 [ ! -d /run/systemd/system ] || systemctl daemon-reload || true
