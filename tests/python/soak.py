@@ -1,4 +1,4 @@
-"""The soak's dataset and its checker, through the file that `init` writes for redis-py: soak.py fill|write|check.
+"""The soak's dataset and its checker, through the file that `init` writes for redis-py: soak.py fill|write|check|flush.
 
 The keys form batches, each in one slot. Write number N goes to batch N modulo their number, and first requires that the
 batch still has its last acknowledged write. The applications in JavaScript set bit N of one of their keys instead.
@@ -53,6 +53,11 @@ def write(client):
         time.sleep(0.09)
 
 
+def flush(client):
+    client.flushall()
+    assert not any(client.exists(f"{{{tag}}}ioredis") for tag in TAGS)
+
+
 def check(client):
     written = [*range(BATCHES), *acknowledged(Path("redis_py.log"))]
     for number in {number % BATCHES: number for number in written}.values():
@@ -67,5 +72,5 @@ def check(client):
         print(f"{library}: none of {len(written)} writes is lost")
 
 
-verb = {"fill": fill, "write": write, "check": check}[sys.argv[1]]
+verb = {"fill": fill, "write": write, "check": check, "flush": flush}[sys.argv[1]]
 verb(redis_py.connect() if verb is write else redis_py.connect(socket_timeout=60))

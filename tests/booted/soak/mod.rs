@@ -26,6 +26,8 @@ use crate::repeats::count;
 const REST: Duration = Duration::from_secs(15);
 /// These findings tell of the bad disk and of the copies that were kept. Service and redundancy do not wait for them.
 const REPORTS: [&str; 2] = ["files-damaged", "data-set-aside"];
+/// Prints the crashes that no fault explains. The watchdog aborts an agent that was made to hang.
+const CRASHES: &str = "journalctl -o cat --since -5min | grep -E 'panicked|/(SEGV|BUS|ILL|ABRT)' | grep -v 'agent.*ABRT' || true";
 
 booted!(
     #[ignore = "takes two hours"]
@@ -59,7 +61,7 @@ async fn soak(mode: &str) {
 
     let (mut random, mut usage, mut event) =
         (StdRng::seed_from_u64(seed), Usage::default(), "the upgrade".to_owned());
-    loop {
+    for round in 1.. {
         println!("{} {:5} s: {event}", chrono::Utc::now().format("%T"), start.elapsed().as_secs());
         applications.go_on().await;
         heals(&mut site).await;
@@ -68,15 +70,21 @@ async fn soak(mode: &str) {
         if start.elapsed() > duration {
             break;
         }
+        // Replay the archive before it is pruned. Pruning at the same time fails an attempt.
+        if round % 30 == 0 {
+            site.terminals[3].repeat("redoubtctl archive verify").await;
+        }
         event = faults::strike(&mut site, mode, &mut random).await;
     }
 
     drop(applications);
     println!("{}{usage}", applications::run(&site, "check"));
-    site.desk("sleep 2; moment=@$(date +%s); redoubtctl verify; redoubtctl archive verify").await;
+    site.desk("sleep 2; moment=@$(date +%s); redoubtctl verify").await;
+    site.terminals[3].repeat("redoubtctl archive verify").await;
     site.terminals[3].repeat("redoubtctl restore --dry-run --to $moment").await;
+    applications::run(&site, "flush");
     site.desk("redoubtctl restore --yes --no-backup --to $moment").await;
-    println!("After a restore from the archive:\n{}", applications::run(&site, "check"));
+    println!("After a FLUSHALL and a restore from the archive:\n{}", applications::run(&site, "check"));
     usage.check();
 }
 
@@ -98,8 +106,6 @@ async fn heals(site: &mut Site) {
     };
     wait::calmly_until("no person is needed", 3 * LIMIT, look).await.unwrap();
     for machine in &site.machines[..3] {
-        let panics =
-            machine.run(&["sh", "-c", "journalctl -o cat --since -5min | grep -A 3 panicked || true"]);
-        assert_eq!(panics, "");
+        assert_eq!(machine.run(&["sh", "-c", CRASHES]), "");
     }
 }

@@ -59,7 +59,7 @@ fn quarters(series: &[u64]) -> [(u64, u64); 4] {
 
 fn is_level(name: &str, series: &[u64]) -> bool {
     let [_, (_, peak), _, (median, _)] = quarters(series);
-    median <= peak + if name.ends_with("KiB") { (peak / 10).max(1024) } else { 2 }
+    median <= peak + if name.ends_with("KiB") { (peak / 20).max(1024) } else { 2 }
 }
 
 impl fmt::Display for Usage {
