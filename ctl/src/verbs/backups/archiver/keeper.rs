@@ -151,34 +151,37 @@ impl Keeper {
             let (now_ms, keep_ms) = (end.to_ms.min(now_ms() as u64), post.shared.settings.lock().keep_ms);
             let surplus = if prunes { listed.surplus(Some(end.to), now_ms, keep_ms) } else { Ok(Vec::new()) };
             let surplus = surplus.map_err(|why| format!("Nothing is deleted until the next snapshot. {why}"));
-            let surplus = post.note(Job::Pruning, surplus).unwrap_or_default();
-            if !surplus.is_empty() {
+            post.state().chores.clear();
+            if let Some(surplus) = post.note(Job::Pruning, surplus).filter(|names| !names.is_empty()) {
                 post.say(format_args!("Deleting {} objects that are no longer needed.", surplus.len()));
+                for name in &surplus {
+                    unread.remove(name);
+                }
+                post.state().chores.insert(Job::Pruning, surplus);
             }
-            for name in &surplus {
-                unread.remove(name);
-            }
-            post.state().chores = [(Job::ReadBack, Vec::from_iter(unread)), (Job::Pruning, surplus)].into();
+            post.state().chores.insert(Job::ReadBack, Vec::from_iter(unread));
         }
         Ok(Some(base))
     }
 
     /// Does a job for each of its objects in turn, until the store fails. The rest and the damaged ones stay for the next check.
     fn work_off(&self, job: Job, work: impl Fn(Name) -> redoubt_archive::Result) {
-        let Some(mut names) = self.post.state().chores.remove(&job).filter(|names| !names.is_empty()) else {
-            return;
-        };
-        let mut failure = None;
-        names.retain(|name| {
+        let Some(names) = self.post.state().chores.get(&job).cloned() else { return };
+        let (mut done, mut failure) = (BTreeSet::new(), None);
+        for name in names {
             if self.is_over() || matches!(failure, Some(Store(_))) {
-                return true;
+                break;
             }
-            let Err(error) = work(*name) else { return false };
-            failure = Some(error);
-            true
-        });
-        self.post.note(job, failure.map_or(Ok(()), Err));
-        self.post.state().chores.insert(job, names);
+            match work(name) {
+                Ok(()) => _ = done.insert(name),
+                Err(error) => failure = Some(error),
+            }
+        }
+        // The next stream's keeper may have changed the list meanwhile.
+        self.post.state().chores.entry(job).and_modify(|names| names.retain(|name| !done.contains(name)));
+        if !self.is_over() {
+            self.post.note(job, failure.map_or(Ok(()), Err));
+        }
     }
 
     fn is_due(&self, base: &Base, end: &Segment) -> bool {
