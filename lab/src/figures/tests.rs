@@ -218,7 +218,18 @@ fn the_real_templates_name_only_their_steps_and_leave_the_settings_of_init_alone
     ROWS.iter().for_each(|row| assert!(page.contains(&format!("| `{}`", row.name)), "{}", row.name));
     for step in steps.iter().filter(|step| step.is_comparison() && !step.is_in(SCENARIOS)) {
         let scenario = Scenario::parse(step.recipe.split_once('\n').unwrap().1).unwrap();
-        assert!(scenario.init && !scenario.memory_disks && scenario.directives().is_empty(), "{}", step.name);
+        assert!(scenario.init && !scenario.memory_disks, "{}", step.name);
+        if step.name == "loss/sentinel" {
+            // The peers get their safeguard, which Redoubt's own lines set back to the defaults.
+            assert_eq!(scenario.node_config, ["min-replicas-to-write 1", "min-replicas-max-lag 2"]);
+            assert_eq!(
+                scenario.sentinel.redoubt_config,
+                ["min-replicas-to-write 0", "min-replicas-max-lag 10"]
+            );
+            assert_eq!(scenario.directives().len(), 2);
+        } else {
+            assert!(scenario.directives().is_empty(), "{}", step.name);
+        }
         assert_eq!((scenario.down_after_ms, scenario.dataset.keys), (INIT_DOWN_AFTER_MS, 1_000_000));
     }
 }
