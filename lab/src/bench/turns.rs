@@ -33,7 +33,7 @@ const SET: Request<'static> = Request { line: "SET {k}:# $", value_size: 16 };
 const GET: Request<'static> = Request { line: "GET {k}:#", ..SET };
 const BOTH: Request<'static> = Request { line: "SET {k}:# $ | GET {k}:#", ..SET };
 
-/// What the clients send in one turn.
+/// The requests that clients send in one turn.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(super) struct Load {
     pub clients: usize,
@@ -44,7 +44,7 @@ pub(super) struct Load {
     pub duration: Duration,
 }
 
-/// What the clients saw in one turn.
+/// The rate and the latencies of one turn.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Served {
     pub per_second: f64,

@@ -1,4 +1,4 @@
-//! What each place of a template stands for. Most are `{{KIND STEP …}}`, and become cells of a table's row.
+//! Fills the places of a template with figures. Most are `{{KIND STEP …}}`, and become cells of a table's row.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! What the soak's programs use of their hosts, and whether that stays level.
+//! Samples the memory, disk, threads and descriptors of the soak's programs, and checks that they stay level.
 //!
 //! The first quarter of a run fills backlogs, files and the archive. After it, usage rises and falls with roles and
 //! rewrites. So a series is level if its median in the last quarter is hardly above its peak in the second.
