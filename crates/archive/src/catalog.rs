@@ -72,6 +72,14 @@ impl Catalog {
         Ok(catalog)
     }
 
+    /// The names of all bases, then of all segments, and then of all pieces.
+    pub fn names(&self) -> impl Iterator<Item = Name> {
+        let bases = self.bases.iter().map(|base| Name::Base(*base));
+        let segments = self.segments.iter().map(|segment| Name::Segment(*segment));
+        let pieces = self.pieces.iter().map(|(tag, index)| Name::Piece(*tag, *index));
+        bases.chain(segments).chain(pieces)
+    }
+
     /// Follows the segments from the bases on. A segment starts at a higher offset than the one that leads to it.
     fn link(&mut self) {
         let mut order = Vec::from_iter(0..self.segments.len());

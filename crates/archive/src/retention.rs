@@ -60,13 +60,10 @@ impl Listed<'_> {
         // Without the end of a lost branch, a bridge would answer for the moments of that branch. The bridge goes first.
         let bridges = catalog.segments.iter().filter(|it| it.is_bridge());
         needed.tags.extend(bridges.flat_map(|bridge| catalog.branches_beside(bridge)).map(|last| last.tag));
-        let bases = catalog.bases.iter().map(|base| Name::Base(*base));
-        let segments = catalog.segments.iter().map(|segment| Name::Segment(*segment));
-        let pieces = catalog.pieces.iter().map(|(tag, index)| Name::Piece(*tag, *index));
         // A young object may belong to an upload that has not ended.
         let is_surplus =
             |name: &Name| name.tag().time_ms() + 1000 < horizon_ms && !needed.tags.contains(&name.tag());
-        Ok(bases.chain(segments).chain(pieces).filter(is_surplus).collect())
+        Ok(catalog.names().filter(is_surplus).collect())
     }
 
     /// The ends of those spans that have the last state of some slot.

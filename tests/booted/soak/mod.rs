@@ -72,7 +72,7 @@ async fn soak(mode: &str) {
         }
         // Replay the archive before it is pruned.
         if round % 30 == 0 {
-            verify_archive(&mut site).await;
+            site.desk("redoubtctl archive verify").await;
         }
         event = faults::strike(&mut site, mode, &mut random).await;
     }
@@ -80,27 +80,12 @@ async fn soak(mode: &str) {
     drop(applications);
     println!("{}{usage}", applications::run(&site, "check"));
     site.desk("sleep 2; moment=@$(date +%s); redoubtctl verify").await;
-    verify_archive(&mut site).await;
+    site.desk("redoubtctl archive verify").await;
     site.terminals[3].repeat("redoubtctl restore --dry-run --to $moment").await;
     applications::run(&site, "flush");
     site.desk("redoubtctl restore --yes --no-backup --to $moment").await;
     println!("After a FLUSHALL and a restore from the archive:\n{}", applications::run(&site, "check"));
     usage.check();
-}
-
-/// An attempt misses the objects that are pruned while it runs, and is then repeated. Any other fault counts at once.
-async fn verify_archive(site: &mut Site) {
-    for _ in 0..3 {
-        let said = site.desk("redoubtctl archive verify --json 2>/dev/null || true").await;
-        let result: serde_json::Value = serde_json::from_str(&said).expect(&said);
-        let faults = result["faults"].as_array().expect(&said);
-        if faults.is_empty() {
-            return;
-        }
-        println!("{said}");
-        assert!(faults.iter().all(|fault| fault.to_string().contains("is missing")));
-    }
-    panic!("objects of the archive stay missing");
 }
 
 /// Waits until `status` objects to nothing.

@@ -216,6 +216,33 @@ async fn a_node_that_returns_empty_goes_on_in_its_archive_and_gets_its_data_back
 }
 
 #[tokio::test]
+async fn a_snapshot_that_is_pruned_during_verify_is_no_fault() {
+    let vault = Vault::new("base-interval 1s").await;
+    let mut archiver = vault.archiver();
+    vault.has_begun().await;
+    let bases = || files_below(&vault.path("store/bases"));
+    let has_more = async || {
+        let count = bases().len();
+        vault.archived("INCR counter").await;
+        (count >= 2).then_some(()).ok_or("too few")
+    };
+    wait::calmly_until("a second snapshot is stored", LIMIT, has_more).await.unwrap();
+    archiver.kill().await.unwrap();
+
+    // A pipe in the place of the oldest snapshot holds `verify` up after its listing.
+    let oldest = bases().remove(0);
+    fs::remove_file(&oldest).unwrap();
+    nix::unistd::mkfifo(&oldest, nix::sys::stat::Mode::S_IRWXU).unwrap();
+    let prune = async {
+        let open = async || tokio::net::unix::pipe::OpenOptions::new().open_sender(&oldest);
+        let _pipe = wait::until("verify reads the snapshot", LIMIT, open).await.unwrap();
+        fs::remove_file(&oldest).unwrap();
+    };
+    let (verified, ()) = tokio::join!(vault.ctl("archive verify"), prune);
+    verified.ends(0, &[&format!("[OK] Read {} snapshots", bases().len())]);
+}
+
+#[tokio::test]
 async fn snapshots_under_writes_equal_their_replay_and_are_read_back_and_pruned() {
     let vault = Vault::new("base-interval 1s\nkeep 1s").await;
     let mut archiver = vault.archiver();

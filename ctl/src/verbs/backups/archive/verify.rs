@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use redoubt_admin::{Error, Result};
-use redoubt_archive::catalog::Path;
+use redoubt_archive::catalog::{Catalog, Path};
 use redoubt_archive::cut::Listed;
 use redoubt_archive::name::Name;
 use redoubt_engine::commands::digest;
@@ -20,23 +20,26 @@ pub fn run(ctl: &Ctl, listed: &Listed<'_>) -> Result {
         return Err(Error::no(EMPTY));
     }
     let (mut faults, mut read, mut compared) = (BTreeSet::new(), BTreeSet::new(), 0);
+    // Each failure, with the objects that were being read.
+    let mut failures: Vec<(String, Vec<Name>)> = Vec::new();
     let mut digest_of = |path: Path| {
-        let (replay, failures) = replayed(ctl, archive, &path)?;
-        if let Some(text) = failures {
-            return Err(text.into());
-        }
-        read.extend(path.names());
-        Result::Ok(digest::of_dataset(replay.engine.keyspace()))
+        let failure = match replayed(ctl, archive, &path) {
+            Ok((replay, None)) => {
+                read.extend(path.names());
+                return Some(digest::of_dataset(replay.engine.keyspace()));
+            }
+            Ok((_, Some(text))) => text,
+            Err(error) => error.to_string(),
+        };
+        failures.push((failure, path.names().collect()));
+        None
     };
     for base in &catalog.bases {
         ctl.out.say(format_args!(">>> Checking the snapshot of {}", text(base.time_ms)));
-        match (
-            digest_of(Path { base: *base, legs: Vec::new() }),
-            catalog.path_before(base).map(&mut digest_of),
-        ) {
-            (Err(error), _) | (_, Some(Err(error))) => _ = faults.insert(error.to_string()),
-            (_, None) => {}
-            (stored, Some(rebuilt)) if stored == rebuilt => compared += 1,
+        let stored = digest_of(Path { base: *base, legs: Vec::new() });
+        match stored.zip(catalog.path_before(base).and_then(&mut digest_of)) {
+            None => {}
+            Some((stored, rebuilt)) if stored == rebuilt => compared += 1,
             _ => {
                 faults.insert(format!(
                     "The writes before {} lead to other data than it has. A script may have hidden writes from replicas, or a \
@@ -49,22 +52,36 @@ pub fn run(ctl: &Ctl, listed: &Listed<'_>) -> Result {
     }
     for span in &catalog.spans {
         ctl.out.say(format_args!(">>> Replaying up to {}", text(span.last.to_ms)));
-        faults.extend(
-            catalog.path_to(span.last.to).and_then(|path| digest_of(path).err()).map(|it| it.to_string()),
-        );
+        catalog.path_to(span.last.to).and_then(&mut digest_of);
         if let Ok(Some(start_ms)) = listed.gap_before(span) {
             ctl.out.warn(format!("There is a gap from {} to {}.", text(start_ms), text(span.from_ms)));
         }
     }
     let rest =
         Vec::from_iter(catalog.segments.iter().copied().filter(|it| !read.contains(&Name::Segment(*it))));
-    for content in ctl.out.progress(rest.len() as u64, "objects").wrap_iter(contents(archive, &rest)) {
+    let progress = ctl.out.progress(rest.len() as u64, "objects");
+    for (content, segment) in progress.wrap_iter(contents(archive, &rest)).zip(&rest) {
         match content {
             Err(error @ redoubt_archive::Error::Store(_)) => return Err(error.into()),
-            other => faults.extend(other.err().map(|error| error.to_string())),
+            Err(error) => failures.push((error.to_string(), vec![Name::Segment(*segment)])),
+            Ok(_) => {}
         }
     }
-    for missing in missing_objects(catalog) {
+    drop(progress);
+    // An archiver may have pruned meanwhile. So the verdict is about the objects that are still there.
+    let present = BTreeSet::from_iter(archive.list()?.catalog.names());
+    let catalog = Catalog::of(|take| {
+        catalog.names().filter(|name| present.contains(name)).for_each(take);
+        Result::Ok(())
+    })?;
+    if catalog.spans.is_empty() {
+        return Err(Error::no(
+            "The archive's objects were deleted while they were read. Run `archive verify` again.",
+        ));
+    }
+    failures.retain(|(_, names)| names.iter().all(|name| present.contains(name)));
+    faults.extend(failures.into_iter().map(|(text, _)| text));
+    for missing in missing_objects(&catalog) {
         if missing.is_harmless {
             ctl.out.warn(missing.text);
         } else {
