@@ -217,7 +217,8 @@ impl Site {
         let taken = joined(ports.filter(|port| facts.listening.contains(port)), ", ");
         if !taken.is_empty() {
             all.push(format!(
-                "has another program on port {taken}. Stop it, or choose other ports with `init`."
+                "has another program on port {taken}. Choose other ports with `init`. Or stop it and keep it from starting \
+                 at boot, as with `systemctl disable --now redis-server`."
             ));
         }
         let wanted = self.wanted(machine);
