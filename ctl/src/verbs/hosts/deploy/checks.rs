@@ -145,10 +145,10 @@ impl Site {
     fn lack_of_programs(&self, facts: &Facts) -> Option<String> {
         match &self.packages {
             None if facts.version.is_empty() || is_classic(&facts.version) => {
-                Some("lacks Redoubt 0.3 or later. Pass --packages with the folder of `make deb` or `make release`.".into())
+                Some("lacks Redoubt 0.3 or later. Pass --packages with the folder of `make deb` or `make release`, or install the tarball there.".into())
             }
             Some(_) if facts.is_from_sources => {
-                Some("has Redoubt in /usr/local, which would hide the packages. Leave --packages out.".into())
+                Some("has Redoubt in /usr/local, which would hide the packages. Leave --packages out, and install all hosts in that way.".into())
             }
             Some(_) if facts.platform.architecture.is_empty() => {
                 Some("has neither dpkg nor rpm. Install the tarball there, and leave --packages out.".into())

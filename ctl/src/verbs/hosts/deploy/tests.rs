@@ -111,6 +111,7 @@ fn all_that_a_new_host_lacks_is_named_at_once() {
     let said = site.objections().join("\n");
     for part in [
         "--packages",
+        "or install the tarball",
         "port 26379",
         "of memory",
         "Make room",
