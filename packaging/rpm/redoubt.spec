@@ -64,6 +64,8 @@ systemd-tmpfiles --create redoubt.conf ||
 if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then
     systemctl stop 'redoubt-node@*.service' redoubt-sentinel.service 'redoubt-vip-agent.*' 'redoubt-backup.*' \
         redoubt-archive.service || true
+    # The agent's rules in the kernel would keep other programs from using the virtual IP until the next boot.
+    [ ! -e /etc/redoubt/vip-hook.yaml ] || redoubt-vip-hook uninstall >/dev/null || true
 fi
 
 %postun

@@ -61,7 +61,8 @@ fn with_dpkg_and_with_rpm_and_with_helm_a_release_passes_rpmlint_and_its_tarball
     shell(r#"rpmlint --config "$SOURCES/packaging/rpm/rpmlint.toml" *.rpm"#);
 
     let text = section("docs/installing.md", "From the tarball");
-    let unpack = commands(&text).next().unwrap().replace("sudo ", "").replace("/usr/local", "..");
+    let unpack =
+        Vec::from_iter(commands(&text)).join(" && ").replace("sudo ", "").replace("/usr/local", "..");
     shell(&unpack);
     demo(&scratch.path().join("bin"));
 }
@@ -96,8 +97,19 @@ fn with_booted_systemd_and_with_dpkg_and_with_sshd_and_with_rpm_and_with_helm_rp
             site.terminals[1].run("rpm --erase redoubt redoubtctl; ls /var/lib/redoubt/node-6379/* /etc/redoubt/node-6379.conf").await;
             assert_eq!(site.machines[1].show(NODE, "MainPID"), "0");
             load.stop();
+            site.terminals[0].run("dpkg --remove redoubt").await;
+            site.power_off(2);
+            for host in 0..2 {
+                another_program_uses_the_virtual_ip(&mut site, host).await;
+            }
         },
     );
+}
+
+async fn another_program_uses_the_virtual_ip(site: &mut Site, host: usize) {
+    site.terminals[host].run("ip address add 10.0.1.100/32 dev lo").await;
+    site.terminals[3].repeat("ip neighbour flush all; timeout 5 bash -c ': </dev/tcp/10.0.1.100/22'").await;
+    site.terminals[host].run("ip address delete 10.0.1.100/32 dev lo").await;
 }
 
 async fn fail_to_upgrade(site: &mut Site) {
