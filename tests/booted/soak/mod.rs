@@ -52,9 +52,10 @@ async fn soak(mode: &str) {
     ))
     .await;
     let (mut applications, start) = (Applications::start(&site).await, Instant::now());
+    site.desk(&format!("{INSTALL}; {DEPLOY}")).await;
     // The archive has to reach its steady size within the first quarter.
     site.desk(&format!(
-        "{INSTALL}; {DEPLOY}; redoubtctl init --change redoubt-hosts --archive {SHARED}
+        "redoubtctl init --change redoubt-hosts --archive {SHARED}
          sed -i 's/^keep .*/keep 10m\\nbase-interval 5m/' redoubt-hosts/*/archive.conf; {DEPLOY} --add-new-lines"
     ))
     .await;
