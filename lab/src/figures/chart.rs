@@ -53,7 +53,7 @@ pub fn draw(reports: &[Report<'_>]) -> Result<String> {
                 rect x=(LEFT + at * 110) y="12" width="18" height="10" fill=(COLOURS[at]) {}
                 text x=(LEFT + at * 110 + 24) y="21" { (title) }
             }
-            text x=(LEFT + 350) y="21" { "† did not recover · ? unknown · ▸ beyond the axis" }
+            text x=(LEFT + 350) y="21" { "† an exit, or no recovery · ? unknown · ▸ beyond the axis" }
             @for (row, report) in reports.iter().enumerate() {
                 @if row % 2 == 0 { rect y=(TOP + row * ROW) width="100%" height=(ROW) fill="#f6f8fa" {} }
                 text x=(LEFT - 8) y=(TOP + row * ROW + 17) text-anchor="end" { (report.scenario.name) }

@@ -27,6 +27,8 @@ const SYSTEMS: [&str; 3] = ["redoubt", "redis-8.8", "valkey-9.1"];
 const TITLES: [&str; 3] = ["Redoubt", "Redis 8.8", "Valkey 9.1"];
 /// The part that the chart shows. Only its steps run side by side, since the others measure finer times or speed.
 const SCENARIOS: &str = "scenarios";
+/// This scenario runs alone all the same, since its handshakes and its neighbours would starve each other.
+const STORM: &str = "scenarios/storm";
 
 /// The options of `figures`.
 #[derive(Debug)]
@@ -58,16 +60,16 @@ pub async fn run(options: &Options) -> Result<()> {
         |step: &Step| options.parts.is_empty() || options.parts.iter().any(|name| step.is_in(name));
     let waiting = Vec::from_iter(steps.iter().filter(|step| is_asked(step) && !store.has(step)).zip(1..));
     let (total, mut failures) = (waiting.len(), Vec::new());
-    for part in waiting.chunk_by(|(one, _), (other, _)| one.part() == other.part()) {
-        let jobs = if part[0].0.is_in(SCENARIOS) { options.jobs } else { 1 };
-        let runs = stream::iter(part).map(|(step, number)| async move {
+    let shares_machine = |step: &Step| step.is_in(SCENARIOS) && !step.is_in(STORM);
+    for group in waiting.chunk_by(|(one, _), (other, _)| shares_machine(one) && shares_machine(other)) {
+        let runs = stream::iter(group).map(|(step, number)| async move {
             let say = |line: &str| view.say(&format!("[{number}/{total}] {}: {line}", step.name));
             say("begins");
             let outcome = store.measure(step, &say).await;
             say(if outcome.is_ok() { "is done" } else { "has failed" });
             outcome.err().map(|error| format!("{}: {error}", step.name))
         });
-        failures.extend(runs.buffer_unordered(jobs).collect::<Vec<_>>().await.into_iter().flatten());
+        failures.extend(runs.buffer_unordered(options.jobs).collect::<Vec<_>>().await.into_iter().flatten());
     }
     failures.extend(publish(&options.root, store, &steps).err().map(|error| error.to_string()));
     if failures.is_empty() { Ok(()) } else { Err(LabError::Other(failures.join("\n"))) }
