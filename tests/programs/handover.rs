@@ -233,6 +233,41 @@ async fn a_node_that_ends_waits_for_its_replica() {
 }
 
 #[tokio::test]
+async fn a_replica_that_waits_for_its_own_replica_skips_no_write_afterwards() {
+    let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let (master, mut middle) = pair(&scratch, &ours(), &ours()).await;
+    let line = format!("replicaof 127.0.0.1 {}", middle.port());
+    let last = ServerSpec::with_file("last", &ours(), &LINES).line(line).start(&scratch).await.unwrap();
+    last.follows(&middle, LIMIT).await.unwrap();
+    last.freeze().unwrap();
+    let () = master.ask(&["SET", "key", "earlier"]).await.unwrap();
+    middle.catches_up(&master, LIMIT).await.unwrap();
+    let abort = async {
+        logged(&middle, "Waiting for replicas before shutting down.").await;
+        middle.ask::<()>(&["SHUTDOWN", "ABORT"]).await.unwrap();
+    };
+    tokio::join!(middle.ask::<()>(&["SHUTDOWN"]), abort).0.unwrap_err();
+
+    // This write is as long as the GETACK with which a master begins that wait.
+    middle.freeze().unwrap();
+    let () = master.ask(&["CLIENT", "KILL", "TYPE", "replica"]).await.unwrap();
+    let () = master.ask(&["SET", "key", "nine-long"]).await.unwrap();
+    middle.thaw().unwrap();
+    last.thaw().unwrap();
+    shows(&master, "stats", "sync_partial_ok", "1").await;
+    for replica in [&middle, &last] {
+        replica.catches_up(&master, LIMIT).await.unwrap();
+        dataset::assert_same(&master, replica).await.unwrap();
+    }
+
+    // The periodic acknowledgement ends the wait.
+    let () = master.ask(&["SET", "key", "later"]).await.unwrap();
+    middle.catches_up(&master, LIMIT).await.unwrap();
+    middle.terminate().await.unwrap();
+    logged(&middle, "1 of 1 replicas are in sync when shutting down.").await;
+}
+
+#[tokio::test]
 async fn a_node_that_ends_takes_no_write_that_its_file_lacks() {
     let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let lines = ["save 3600 1", "rdb-key-save-delay 2000", "appendonly no"];

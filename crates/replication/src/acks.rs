@@ -78,7 +78,7 @@ impl Feed {
         self.keepers().filter(|r| r.is_online() && r.fsynced_offset >= offset).count()
     }
 
-    /// Puts GETACK into the stream, even if the stream is paused or about to be.
+    /// Puts GETACK into a master's stream, even if the stream is paused or about to be.
     pub fn put_getack(&mut self) {
         self.outputs.push_back(FeedOutput::Append(GETACK));
     }

@@ -495,6 +495,10 @@ impl Feed {
 
     /// The next action for the driver, in order.
     pub fn poll_output(&mut self) -> Option<FeedOutput> {
+        if self.upstream != Upstream::None {
+            // A replica that added bytes to its master's history would skip as many when it next connects.
+            self.outputs.retain(|output| !matches!(output, FeedOutput::Append(_)));
+        }
         // A GETACK that is requested during a pause is sent after the pause.
         if self.outputs.is_empty()
             && !self.paused
