@@ -8,6 +8,7 @@ mod notify;
 mod plan;
 mod probe;
 mod status;
+mod uninstall;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -238,7 +239,7 @@ fn run(args: Vec<OsString>) -> u8 {
             ask_agent(&config.socket, &Request::Maintenance { on: switch == Switch::On, master })
         }
         Verb::Probe(_) => unreachable!("it runs before the configuration is read"),
-        Verb::Uninstall => uninstall(&config),
+        Verb::Uninstall => uninstall::run(&config),
     }
 }
 
@@ -357,23 +358,6 @@ fn say(reply: &Reply) -> u8 {
             RETRY
         }
     }
-}
-
-fn uninstall(config: &Config) -> u8 {
-    if let Ok(Reply::Pong { pid, .. }) = control::call(&config.socket, &Request::Ping) {
-        eprintln!("an agent runs (process {pid}) and needs the fence; end it first");
-        return MISUSE;
-    }
-    match crate::platform::uninstall_fence() {
-        Ok(true) => println!("the fence was removed"),
-        Ok(false) => println!("there was no fence"),
-        Err(error) => {
-            let as_root = if nix::unistd::geteuid().is_root() { "" } else { "; run this as root" };
-            eprintln!("{error}{as_root}");
-            return RETRY;
-        }
-    }
-    DONE
 }
 
 #[cfg(test)]

@@ -208,7 +208,11 @@ fn takes_keeps_and_lets_go() {
     assert!(!addresses().contains("10.99.0.10"), "{}", addresses());
     assert!(!dir.path().join("agent.sock").exists());
 
+    // The fence outlasts an address that a killed agent has left, but does not wait for another program's.
+    ip(&format!("addr add {VIP}/32 dev vip0 valid_lft 2 preferred_lft 2"));
+    ip("addr add 10.99.0.101/32 dev vip0");
     let uninstalled = verb(&file, &["uninstall"]);
+    assert!(!addresses().contains(VIP));
     assert!(
         uninstalled.starts_with("the fence was removed") || log().contains("cannot end an address's traffic"),
         "{uninstalled}"
