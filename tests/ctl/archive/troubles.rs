@@ -1,6 +1,7 @@
 //! The archive of a single node in a folder: choices of keys, and all that can go wrong with a store.
 
 use std::fs;
+use std::path::PathBuf;
 use std::process::Command;
 
 use redoubt_lab::netns::isolated;
@@ -224,22 +225,28 @@ async fn a_snapshot_that_is_pruned_during_verify_is_no_fault() {
     let has_more = async || {
         let count = bases().len();
         vault.archived("INCR counter").await;
-        (count >= 2).then_some(()).ok_or("too few")
+        (count >= 3).then_some(()).ok_or("too few")
     };
-    wait::calmly_until("a second snapshot is stored", LIMIT, has_more).await.unwrap();
+    wait::calmly_until("three snapshots are stored", LIMIT, has_more).await.unwrap();
     archiver.kill().await.unwrap();
 
-    // A pipe in the place of the oldest snapshot holds `verify` up after its listing.
-    let oldest = bases().remove(0);
-    fs::remove_file(&oldest).unwrap();
-    nix::unistd::mkfifo(&oldest, nix::sys::stat::Mode::S_IRWXU).unwrap();
-    let prune = async {
-        let open = async || tokio::net::unix::pipe::OpenOptions::new().open_sender(&oldest);
-        let _pipe = wait::until("verify reads the snapshot", LIMIT, open).await.unwrap();
-        fs::remove_file(&oldest).unwrap();
+    // A pipe in the place of a snapshot holds `verify` up after its listing.
+    let verify_while_deleting = async |base: PathBuf| {
+        fs::remove_file(&base).unwrap();
+        nix::unistd::mkfifo(&base, nix::sys::stat::Mode::S_IRWXU).unwrap();
+        let delete = async {
+            let open = async || tokio::net::unix::pipe::OpenOptions::new().open_sender(&base);
+            let _pipe = wait::until("verify reads the snapshot", LIMIT, open).await.unwrap();
+            fs::remove_file(&base).unwrap();
+        };
+        tokio::join!(vault.ctl("archive verify"), delete).0
     };
-    let (verified, ()) = tokio::join!(vault.ctl("archive verify"), prune);
-    verified.ends(0, &[&format!("[OK] Read {} snapshots", bases().len())]);
+    // The archive's writes may not reach a later snapshot yet.
+    bases().iter().skip(3).for_each(|base| fs::remove_file(base).unwrap());
+    verify_while_deleting(bases().remove(0)).await.ends(0, &["[OK] Read 2 snapshots"]);
+    // The last writes are replayed from the newest snapshot.
+    verify_while_deleting(bases().remove(1)).await.ends(3, &["Run `archive verify` again"]);
+    vault.ctl("archive verify").await.ends(0, &[]);
 }
 
 #[tokio::test]

@@ -22,8 +22,8 @@ pub fn run(ctl: &Ctl, listed: &Listed<'_>) -> Result {
     let (mut faults, mut read, mut compared) = (BTreeSet::new(), BTreeSet::new(), 0);
     // Each failure, with the objects that were being read.
     let mut failures: Vec<(String, Vec<Name>)> = Vec::new();
-    let mut digest_of = |path: Path| {
-        let failure = match replayed(ctl, archive, &path) {
+    let mut digest_of = |path: &Path| {
+        let failure = match replayed(ctl, archive, path) {
             Ok((replay, None)) => {
                 read.extend(path.names());
                 return Some(digest::of_dataset(replay.engine.keyspace()));
@@ -36,8 +36,8 @@ pub fn run(ctl: &Ctl, listed: &Listed<'_>) -> Result {
     };
     for base in &catalog.bases {
         ctl.out.say(format_args!(">>> Checking the snapshot of {}", text(base.time_ms)));
-        let stored = digest_of(Path { base: *base, legs: Vec::new() });
-        match stored.zip(catalog.path_before(base).and_then(&mut digest_of)) {
+        let stored = digest_of(&Path { base: *base, legs: Vec::new() });
+        match stored.zip(catalog.path_before(base).and_then(|path| digest_of(&path))) {
             None => {}
             Some((stored, rebuilt)) if stored == rebuilt => compared += 1,
             _ => {
@@ -50,9 +50,14 @@ pub fn run(ctl: &Ctl, listed: &Listed<'_>) -> Result {
             }
         }
     }
+    let mut unfinished = Vec::new();
     for span in &catalog.spans {
         ctl.out.say(format_args!(">>> Replaying up to {}", text(span.last.to_ms)));
-        catalog.path_to(span.last.to).and_then(&mut digest_of);
+        if let Some(path) = catalog.path_to(span.last.to)
+            && digest_of(&path).is_none()
+        {
+            unfinished.extend(path.names());
+        }
         if let Ok(Some(start_ms)) = listed.gap_before(span) {
             ctl.out.warn(format!("There is a gap from {} to {}.", text(start_ms), text(span.from_ms)));
         }
@@ -74,9 +79,9 @@ pub fn run(ctl: &Ctl, listed: &Listed<'_>) -> Result {
         catalog.names().filter(|name| present.contains(name)).for_each(take);
         Result::Ok(())
     })?;
-    if catalog.spans.is_empty() {
+    if catalog.spans.is_empty() || !unfinished.iter().all(|name| present.contains(name)) {
         return Err(Error::no(
-            "The archive's objects were deleted while they were read. Run `archive verify` again.",
+            "Objects of the archive were deleted before their replay. Run `archive verify` again.",
         ));
     }
     failures.retain(|(_, names)| names.iter().all(|name| present.contains(name)));
