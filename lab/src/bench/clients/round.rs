@@ -108,7 +108,8 @@ async fn start(drivers: &[Driver], setup: &Setup, seeds: &[Server], dir: &Path) 
             applications.push(Application { driver: index, settings, key, log, process });
         }
     }
-    until_all_work(&mut applications, 0.0, LIMIT).await;
+    // All drivers load their libraries at once, which takes some of them a second of processor time.
+    until_all_work(&mut applications, 0.0, 3 * LIMIT).await;
     applications.retain(|application| {
         let works = application.account().works_after(0.0);
         if !works {
