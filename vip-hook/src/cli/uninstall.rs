@@ -9,8 +9,10 @@ use crate::control::{self, Reply, Request};
 use crate::platform::interfaces::Interfaces;
 use crate::platform::{PlatformError, uninstall_fence};
 
-/// The growing pauses of the wait for addresses to expire, in ms.
-const PAUSES_MS: [u64; 6] = [0, 500, 1000, 2000, 4000, 8000];
+/// The growing pauses of the wait for addresses to expire, in ms. A suspended address lives for half a minute.
+const PAUSES_MS: [u64; 7] = [0, 500, 1000, 2000, 4000, 8000, 20_000];
+/// An agent gives its addresses shorter lifetimes. Other programs and `without-agent: move` give longer ones.
+const DAY_S: u32 = 86_400;
 
 pub fn run(config: &Config) -> u8 {
     if let Ok(Reply::Pong { pid, .. }) = control::call(&config.socket, &Request::Ping) {
@@ -34,12 +36,13 @@ fn remove_fence(config: &Config) -> Result<u8, PlatformError> {
 }
 
 /// Waits for the end of the addresses that a killed agent has left, and returns one that stays. Without the fence, it
-/// would answer beside its new holder. An address without a lifetime is another program's.
+/// would answer beside its new holder.
 fn lingering_address(config: &Config) -> Result<Option<IpAddr>, PlatformError> {
     let mut lingering = None;
     for pause_ms in PAUSES_MS {
         std::thread::sleep(Duration::from_millis(pause_ms));
-        let leased = Interfaces::read()?.assigned.into_iter().filter(|it| it.valid_s.is_some());
+        let leased =
+            Interfaces::read()?.assigned.into_iter().filter(|it| it.valid_s.is_some_and(|s| s < DAY_S));
         lingering = leased.map(|it| it.address).find(|ip| config.addresses().any(|own| own.address == *ip));
         if lingering.is_none() {
             break;

@@ -208,9 +208,9 @@ fn takes_keeps_and_lets_go() {
     assert!(!addresses().contains("10.99.0.10"), "{}", addresses());
     assert!(!dir.path().join("agent.sock").exists());
 
-    // The fence outlasts an address that a killed agent has left, but does not wait for another program's.
+    // `uninstall` waits for an address that a killed agent has left, but not for one that is meant to stay.
     ip(&format!("addr add {VIP}/32 dev vip0 valid_lft 2 preferred_lft 2"));
-    ip("addr add 10.99.0.101/32 dev vip0");
+    ip("addr add 10.99.0.101/32 dev vip0 valid_lft 315360000 preferred_lft 315360000");
     let uninstalled = verb(&file, &["uninstall"]);
     assert!(!addresses().contains(VIP));
     assert!(
