@@ -284,7 +284,10 @@ fn find_master(deployment: &Deployment) -> Result<usize> {
         (Some(sentinel), _) => nodes.iter().position(|node| sentinel.names(&node.member)),
         (None, Some(sentinel)) => {
             let why = Error::all(sentinel.member.absence.iter().map(|absence| absence.why().clone()));
-            return Err(why.advise("That is a Sentinel. If it has a password of its own, see --help."));
+            if why.is_denied() {
+                return Err(why.advise("That is a Sentinel. If it has a password of its own, see --help."));
+            }
+            return Err(why);
         }
         (None, None) => None,
     };
@@ -330,6 +333,27 @@ fn resolve_absent_hosts(deployment: &mut Deployment) {
     for member in deployment.nodes.iter_mut().map(|node| &mut node.member).chain(sentinels) {
         if let Some(host) = hosts.get(&member.address.host) {
             member.host.clone_from(host);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::deployment::Absence;
+    use crate::deployment::testing::under_sentinels;
+    use crate::error::Kind;
+
+    #[test]
+    fn only_a_sentinel_that_refuses_the_login_gets_the_hint_about_passwords() {
+        let refusal = Error::new(Kind::Reply("WRONGPASS".into()), "refused");
+        for (absence, has_hint) in
+            [(Absence::Refused(refusal), true), (Absence::Down(Error::passing("no answer")), false)]
+        {
+            let mut deployment = under_sentinels("a", "a");
+            deployment.sentinels[0].member.absence = Some(absence);
+            let text = find_master(&deployment).unwrap_err().to_string();
+            assert_eq!(text.contains("password"), has_hint, "{text}");
         }
     }
 }
