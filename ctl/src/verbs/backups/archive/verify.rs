@@ -1,6 +1,7 @@
 //! `archive verify`: reads every object, and checks that the writes between two snapshots lead from one to the other.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use redoubt_admin::{Error, Result};
 use redoubt_archive::catalog::{Catalog, Path};
@@ -15,77 +16,28 @@ use crate::moment::text;
 use crate::transfer::archive::rebuild::{contents, replayed};
 
 pub fn run(ctl: &Ctl, listed: &Listed<'_>) -> Result {
-    let Listed { archive, catalog } = listed;
-    if catalog.spans.is_empty() {
+    if listed.catalog.spans.is_empty() {
         return Err(Error::no(EMPTY));
     }
-    let (mut faults, mut read, mut compared) = (BTreeSet::new(), BTreeSet::new(), 0);
-    // Each failure, with the objects that were being read.
-    let mut failures: Vec<(String, Vec<Name>)> = Vec::new();
-    let mut digest_of = |path: &Path| {
-        let failure = match replayed(ctl, archive, path) {
-            Ok((replay, None)) => {
-                read.extend(path.names());
-                return Some(digest::of_dataset(replay.engine.keyspace()));
-            }
-            Ok((_, Some(text))) => text,
-            Err(error) => error.to_string(),
-        };
-        failures.push((failure, path.names().collect()));
-        None
-    };
-    for base in &catalog.bases {
-        ctl.out.say(format_args!(">>> Checking the snapshot of {}", text(base.time_ms)));
-        let stored = digest_of(&Path { base: *base, legs: Vec::new() });
-        match stored.zip(catalog.path_before(base).and_then(|path| digest_of(&path))) {
-            None => {}
-            Some((stored, rebuilt)) if stored == rebuilt => compared += 1,
-            _ => {
-                faults.insert(format!(
-                    "The writes before {} lead to other data than it has. A script may have hidden writes from replicas, or a \
-                     promoted replica differed. Prefer moments after {}.",
-                    Name::Base(*base),
-                    text(base.time_ms)
-                ));
-            }
-        }
-    }
-    let mut unfinished = Vec::new();
-    for span in &catalog.spans {
-        ctl.out.say(format_args!(">>> Replaying up to {}", text(span.last.to_ms)));
-        if let Some(path) = catalog.path_to(span.last.to)
-            && digest_of(&path).is_none()
-        {
-            unfinished.extend(path.names());
-        }
-        if let Ok(Some(start_ms)) = listed.gap_before(span) {
-            ctl.out.warn(format!("There is a gap from {} to {}.", text(start_ms), text(span.from_ms)));
-        }
-    }
-    let rest =
-        Vec::from_iter(catalog.segments.iter().copied().filter(|it| !read.contains(&Name::Segment(*it))));
-    let progress = ctl.out.progress(rest.len() as u64, "objects");
-    for (content, segment) in progress.wrap_iter(contents(archive, &rest)).zip(&rest) {
-        match content {
-            Err(error @ redoubt_archive::Error::Store(_)) => return Err(error.into()),
-            Err(error) => failures.push((error.to_string(), vec![Name::Segment(*segment)])),
-            Ok(_) => {}
-        }
-    }
-    drop(progress);
+    let mut check = Check { ctl, listed, read: BTreeSet::new(), failures: Vec::new() };
+    let mut faults = BTreeSet::new();
+    let compared = check.compare_snapshots(&mut faults);
+    let unfinished = check.replay_spans();
+    check.read_the_rest()?;
+
     // An archiver may have pruned meanwhile. So the verdict is about the objects that are still there.
-    let present = BTreeSet::from_iter(archive.list()?.catalog.names());
+    let present = BTreeSet::from_iter(listed.archive.list()?.catalog.names());
     let catalog = Catalog::of(|take| {
-        catalog.names().filter(|name| present.contains(name)).for_each(take);
+        listed.catalog.names().filter(|name| present.contains(name)).for_each(take);
         Result::Ok(())
     })?;
-    if catalog.spans.is_empty() || !unfinished.iter().all(|name| present.contains(name)) {
+    let is_present = |failure: &Failure| failure.objects.iter().all(|name| present.contains(name));
+    if catalog.spans.is_empty() || !check.failures[unfinished].iter().all(is_present) {
         return Err(Error::no(
             "Objects of the archive were deleted before their replay. Run `archive verify` again.",
         ));
     }
-    failures.retain(|(_, names)| names.iter().all(|name| present.contains(name)));
-    faults.extend(failures.into_iter().map(|(text, _)| text));
+    faults.extend(check.failures.into_iter().filter(is_present).map(|failure| failure.text));
     for missing in missing_objects(&catalog) {
         if missing.is_harmless {
             ctl.out.warn(missing.text);
@@ -104,4 +56,94 @@ pub fn run(ctl: &Ctl, listed: &Listed<'_>) -> Result {
         catalog.segments.len()
     ));
     Ok(())
+}
+
+/// The reading of one listing's objects.
+struct Check<'a> {
+    ctl: &'a Ctl,
+    listed: &'a Listed<'a>,
+    /// The objects that a replay has read.
+    read: BTreeSet<Name>,
+    failures: Vec<Failure>,
+}
+
+/// A read that has failed. It is no fault if one of its objects was pruned meanwhile.
+struct Failure {
+    text: String,
+    objects: Vec<Name>,
+}
+
+impl Check<'_> {
+    /// Compares each snapshot with the replay of the writes before it. Returns how many are equal.
+    fn compare_snapshots(&mut self, faults: &mut BTreeSet<String>) -> usize {
+        let (catalog, mut compared) = (&self.listed.catalog, 0);
+        for base in &catalog.bases {
+            self.ctl.out.say(format_args!(">>> Checking the snapshot of {}", text(base.time_ms)));
+            let stored = self.digest_of(&Path { base: *base, legs: Vec::new() });
+            match stored.zip(catalog.path_before(base).and_then(|path| self.digest_of(&path))) {
+                None => {}
+                Some((stored, rebuilt)) if stored == rebuilt => compared += 1,
+                _ => {
+                    faults.insert(format!(
+                        "The writes before {} lead to other data than it has. A script may have hidden writes from replicas, or a \
+                         promoted replica differed. Prefer moments after {}.",
+                        Name::Base(*base),
+                        text(base.time_ms)
+                    ));
+                }
+            }
+        }
+        compared
+    }
+
+    /// Replays each span up to its last moment. Returns which of the failures are those of these replays.
+    fn replay_spans(&mut self) -> Range<usize> {
+        let (listed, earlier) = (self.listed, self.failures.len());
+        for span in &listed.catalog.spans {
+            self.ctl.out.say(format_args!(">>> Replaying up to {}", text(span.last.to_ms)));
+            if let Some(path) = listed.catalog.path_to(span.last.to) {
+                self.digest_of(&path);
+            }
+            if let Ok(Some(start_ms)) = listed.gap_before(span) {
+                self.ctl.out.warn(format!(
+                    "There is a gap from {} to {}.",
+                    text(start_ms),
+                    text(span.from_ms)
+                ));
+            }
+        }
+        earlier..self.failures.len()
+    }
+
+    /// Reads the objects of writes that no replay has read.
+    fn read_the_rest(&mut self) -> Result {
+        let segments = self.listed.catalog.segments.iter().copied();
+        let rest = Vec::from_iter(segments.filter(|it| !self.read.contains(&Name::Segment(*it))));
+        let progress = self.ctl.out.progress(rest.len() as u64, "objects");
+        for (content, segment) in progress.wrap_iter(contents(self.listed.archive, &rest)).zip(&rest) {
+            match content {
+                Err(error @ redoubt_archive::Error::Store(_)) => return Err(error.into()),
+                Err(error) => {
+                    self.failures
+                        .push(Failure { text: error.to_string(), objects: vec![Name::Segment(*segment)] });
+                }
+                Ok(_) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// The digest of the data that `path` leads to; `None` after a failure.
+    fn digest_of(&mut self, path: &Path) -> Option<digest::Sum> {
+        let text = match replayed(self.ctl, self.listed.archive, path) {
+            Ok((replay, None)) => {
+                self.read.extend(path.names());
+                return Some(digest::of_dataset(replay.engine.keyspace()));
+            }
+            Ok((_, Some(text))) => text,
+            Err(error) => error.to_string(),
+        };
+        self.failures.push(Failure { text, objects: path.names().collect() });
+        None
+    }
 }
