@@ -1,16 +1,17 @@
 //! `uninstall`: takes the fence out of the kernel, once it guards nothing.
 
 use std::net::IpAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::{DONE, MISUSE, RETRY};
 use crate::config::Config;
 use crate::control::{self, Reply, Request};
+use crate::core::types::LONGEST_SUSPENSION;
 use crate::platform::interfaces::Interfaces;
 use crate::platform::{PlatformError, uninstall_fence};
 
-/// The growing pauses of the wait for addresses to expire, in ms. A suspended address lives for half a minute.
-const PAUSES_MS: [u64; 7] = [0, 500, 1000, 2000, 4000, 8000, 20_000];
+/// The longest wait for addresses to expire. The kernel may remove one a few seconds late.
+const LONGEST_WAIT: Duration = LONGEST_SUSPENSION.saturating_add(Duration::from_secs(5));
 /// An agent gives its addresses shorter lifetimes. Other programs and `without-agent: move` give longer ones.
 const DAY_S: u32 = 86_400;
 
@@ -38,15 +39,20 @@ fn remove_fence(config: &Config) -> Result<u8, PlatformError> {
 /// Waits for the end of the addresses that a killed agent has left, and returns one that stays. Without the fence, it
 /// would answer beside its new holder.
 fn lingering_address(config: &Config) -> Result<Option<IpAddr>, PlatformError> {
-    let mut lingering = None;
-    for pause_ms in PAUSES_MS {
-        std::thread::sleep(Duration::from_millis(pause_ms));
-        let leased =
-            Interfaces::read()?.assigned.into_iter().filter(|it| it.valid_s.is_some_and(|s| s < DAY_S));
-        lingering = leased.map(|it| it.address).find(|ip| config.addresses().any(|own| own.address == *ip));
-        if lingering.is_none() {
-            break;
+    let (start, mut late) = (Instant::now(), Duration::from_millis(250));
+    loop {
+        let own = Interfaces::read()?.assigned.into_iter();
+        let own = own.filter(|it| config.addresses().any(|own| own.address == it.address));
+        let last = own.filter_map(|it| Some((it.valid_s.filter(|s| *s < DAY_S)?, it.address))).max();
+        let Some((valid_s, address)) = last else { return Ok(None) };
+        let pause = Duration::from_secs(valid_s.into()) + late;
+        if start.elapsed() + pause > LONGEST_WAIT {
+            return Ok(Some(address));
         }
+        if valid_s > 0 {
+            eprintln!("waiting {valid_s} s for {address} to expire, since a killed agent has left it");
+        }
+        std::thread::sleep(pause);
+        late *= 2;
     }
-    Ok(lingering)
 }

@@ -208,8 +208,15 @@ fn takes_keeps_and_lets_go() {
     assert!(!addresses().contains("10.99.0.10"), "{}", addresses());
     assert!(!dir.path().join("agent.sock").exists());
 
-    // `uninstall` waits for an address that a killed agent has left, but not for one that is meant to stay.
-    ip(&format!("addr add {VIP}/32 dev vip0 valid_lft 2 preferred_lft 2"));
+    // `uninstall` keeps the fence for an address that outlasts its wait.
+    ip(&format!("addr add {VIP}/32 dev vip0 valid_lft 3600 preferred_lft 3600"));
+    let mut uninstall = Command::new(env!("CARGO_BIN_EXE_redoubt-vip-hook"));
+    let refused = uninstall.arg("uninstall").env("REDOUBT_VIP_CONFIG", &file).output().unwrap();
+    let said = String::from_utf8_lossy(&refused.stderr);
+    assert!(refused.status.code() == Some(1) && said.contains(&format!("{VIP} has not expired")), "{said}");
+
+    // It waits for an address that a killed agent has left, but not for one that is meant to stay.
+    ip(&format!("addr change {VIP}/32 dev vip0 valid_lft 2 preferred_lft 2"));
     ip("addr add 10.99.0.101/32 dev vip0 valid_lft 315360000 preferred_lft 315360000");
     let uninstalled = verb(&file, &["uninstall"]);
     assert!(!addresses().contains(VIP));
