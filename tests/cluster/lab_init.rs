@@ -124,7 +124,10 @@ fn with_netns_the_cost_of_the_set_has_rows_for_one_client_without_tls_and_betwee
     assert_eq!((samples.len(), table.lines().count()), (2 * 6, 2 + 6), "{table}");
     assert!(samples.iter().all(|sample| sample.served.per_second > 0.0), "{table}");
     assert!(
-        table.contains(&format!("| 4 clients, pipelines of 16 | {} |", rates(&samples, 16)[0])),
+        table.contains(&format!(
+            "| 4 clients, pipelines of 16 | {} |",
+            rates(&samples, "4 clients, pipelines of 16")[0]
+        )),
         "{table}"
     );
     // Every other request is a SET, which waits for a round trip on any machine.

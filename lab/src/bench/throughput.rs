@@ -142,11 +142,10 @@ pub fn cost_table(samples: &[Sample], title: impl Fn(&str) -> String) -> Table {
     table
 }
 
-/// The median requests a second of Redoubt and then of each peer, with unchanged settings and all clients.
-pub fn rates(samples: &[Sample], pipeline: usize) -> Vec<String> {
-    let row = samples.iter().find(|sample| sample.pipeline == pipeline).map(Sample::row).unwrap_or_default();
+/// The median requests a second of Redoubt and then of each peer, in one row of [`cost_table`].
+pub fn rates(samples: &[Sample], row: &str) -> Vec<String> {
     let systems = samples.iter().map(|sample| sample.system.as_str()).filter(|name| *name != WITHOUT_SET);
-    each_once(systems).into_iter().map(|system| rate(samples, system, &row)).collect()
+    each_once(systems).into_iter().map(|system| rate(samples, system, row)).collect()
 }
 
 fn rate(samples: &[Sample], system: &str, row: &str) -> String {

@@ -50,8 +50,8 @@ pub fn of_the_set(samples: &[throughput::Sample]) -> Result<String> {
 }
 
 /// The requests a second of so many systems, of which Redoubt is the first.
-pub fn rates(samples: &[throughput::Sample], pipeline: &str, systems: usize) -> Result<String> {
-    let rates = throughput::rates(samples, pipeline.parse().map_err(|_| lacking("such a pipeline"))?);
+pub fn rates(samples: &[throughput::Sample], label: &str, systems: usize) -> Result<String> {
+    let rates = throughput::rates(samples, label);
     complete(rates.get(..systems).ok_or_else(|| lacking("a server"))?)
 }
 
