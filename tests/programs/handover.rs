@@ -173,6 +173,26 @@ async fn a_replica_that_does_not_catch_up_is_given_up_on_or_forced() {
     dataset::assert_same(&replica, &master).await.unwrap();
 }
 
+/// A pause on the target stands for a thread that has not yet read the stream.
+#[tokio::test]
+async fn a_forced_target_first_applies_the_writes_on_their_way_but_does_not_wait_for_ever() {
+    for (pause_ms, kept) in [("200", Some("1")), ("600000", None)] {
+        let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let (master, replica) = pair(&scratch, &ours(), &ours()).await;
+        let () = master.ask(&["SET", "before", "1"]).await.unwrap();
+        dataset::assert_same(&master, &replica).await.unwrap();
+        let () = replica.ask(&["CLIENT", "PAUSE", pause_ms, "WRITE"]).await.unwrap();
+        let () = master.ask(&["SET", "last", "1"]).await.unwrap();
+        let mut port = String::new();
+        let () = master
+            .ask(&[failover(&replica, &mut port), vec!["TIMEOUT", "1", "FORCE"]].concat())
+            .await
+            .unwrap();
+        shows(&replica, "replication", "role", "master").await;
+        assert_eq!(replica.ask::<Option<String>>(&["GET", "last"]).await.unwrap().as_deref(), kept);
+    }
+}
+
 #[tokio::test]
 async fn a_node_that_ends_waits_for_its_replica() {
     for replica_program in [ours(), redis()] {

@@ -67,6 +67,7 @@ pub mod slowlog;
 pub mod snapshot;
 mod stamps;
 pub mod stats;
+mod takeover;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod tracking;
@@ -224,6 +225,7 @@ impl Engine {
         self.clients.unwatch_all(&mut session);
         self.clients.drop_wait(&mut session);
         self.clients.holds.forget(id);
+        self.forget_takeover(id);
         self.set_tracking(&mut session, None);
         self.clients.unsubscribe_all(&mut session);
         self.clients.set_monitor(&mut session, false);

@@ -31,6 +31,7 @@ use crate::request::{Hole, Task};
 use crate::session::{ClientId, Session};
 use crate::slowlog::CommandLogs;
 use crate::stats::Stats;
+use crate::takeover::Takeover;
 
 /// The keys, and the state of loading, expiry and eviction.
 #[derive(Debug)]
@@ -89,6 +90,8 @@ pub struct Clients {
     pub pauses: Pauses,
     /// The holds on keys and slots that are moving to another node.
     pub holds: Holds,
+    /// The request to take over that waits for the rest of the stream.
+    pub(crate) takeover: Option<Takeover>,
     /// The move that the newest pause or hold is for, once a client was told of it.
     pub(crate) current_move: Option<Arc<Move>>,
     /// The Unix time in ms until which a node that has handed over dismisses its clients.
@@ -111,6 +114,7 @@ impl Clients {
             dirty_watchers: Vec::new(),
             pauses: Pauses::default(),
             holds: Holds::default(),
+            takeover: None,
             current_move: None,
             dismisses_until_ms: 0,
             acl,

@@ -166,9 +166,14 @@ impl Shared {
         let ended = self.unpaused.notified();
         let now_ms = clock::unix_ms();
         let end_ms = {
-            let clients = &self.lock().engine.clients;
-            let end_ms =
-                clients.pauses.next_end_ms(now_ms).or(clients.holds.keeps(client).then_some(i64::MAX));
+            let engine = &self.lock().engine;
+            let clients = &engine.clients;
+            let end_ms = [
+                clients.pauses.next_end_ms(now_ms),
+                clients.holds.keeps(client).then_some(i64::MAX),
+                engine.takeover_pause_ms(client).map(|pause_ms| now_ms + pause_ms as i64),
+            ];
+            let end_ms = end_ms.into_iter().flatten().min();
             let push_ms = clients.sessions.get(client).and_then(|session| session.announced_until_ms());
             end_ms.map(|end_ms| end_ms.min(push_ms.unwrap_or(i64::MAX)))
         };

@@ -76,6 +76,10 @@ impl Engine {
             self.running.saw_keys = saw_keys;
             return Err(self.postpone(session, command, reply));
         }
+        if command.has(Flags::ADMIN) && command.spec.name == "psync" && self.delays_takeover(session.id, args)
+        {
+            return Err(self.postpone(session, command, reply));
+        }
         if session.announced.is_some() {
             self.announce_end(session, reply);
         }
