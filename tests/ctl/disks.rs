@@ -436,6 +436,10 @@ fn with_netns_and_with_our_sentinel_all_copies_are_damaged_and_recover_says_what
         let files =
             |site: &Site, part| Vec::from_iter(site.rig.nodes().iter().map(|node| files_of(node, part)));
         let damaged = files(&site, "appendonlydir");
+        let mut with_snapshots = damaged.clone();
+        for (files, node) in with_snapshots.iter_mut().zip(site.rig.nodes()) {
+            files.extend(fs::read(node.dir().join("dump.rdb")).map(|bytes| ("dump.rdb".into(), bytes)));
+        }
         site.rig.boot(&Rig::HOSTS).await.unwrap();
         finding(async |words| site.ctl(words).await, "set-blocked").await;
 
@@ -459,7 +463,8 @@ fn with_netns_and_with_our_sentinel_all_copies_are_damaged_and_recover_says_what
         site.write().await.unwrap();
         site.healthy(&["files-damaged", "data-set-aside"]).await.unwrap();
         site.check_copies().await.unwrap();
-        let are_kept = async || if files(&site, ".damaged-") == damaged { Ok(()) } else { Err("not all") };
+        let are_kept =
+            async || if files(&site, ".damaged-") == with_snapshots { Ok(()) } else { Err("not all") };
         wait::calmly_until("the damaged files are kept", LIMIT, are_kept).await.unwrap();
     });
 }

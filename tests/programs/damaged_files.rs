@@ -190,7 +190,9 @@ async fn a_damaged_master_heals_from_its_successor_and_keeps_its_files() {
         let node = &mut cluster.nodes[0];
         node.terminate().await.unwrap();
         damage(node);
-        let damaged = contents(&node.dir().join("appendonlydir"));
+        let mut damaged = contents(&node.dir().join("appendonlydir"));
+        // The full synchronisation of the round before has left a snapshot.
+        damaged.extend(fs::read(node.dir().join("dump.rdb")).map(|bytes| ("dump.rdb".into(), bytes)));
         node.restart().await.unwrap();
         serves_all(&cluster).await;
         takes_over_with_all(&cluster, 0).await;
@@ -201,6 +203,7 @@ async fn a_damaged_master_heals_from_its_successor_and_keeps_its_files() {
         shows(node, "damaged_files", "1").await;
         fs::remove_dir_all(kept).unwrap();
         shows(node, "damaged_files", "0").await;
+        assert_eq!(named(node.dir(), ".unloaded-"), [] as [PathBuf; 0], "damage {number} leaves a copy");
     }
     has_recorded_damage(&cluster.nodes[0], "appendonly.aof.manifest").await;
     assert_ne!(cluster.nodes[0].info("persistence").await.unwrap()["damage_last_time"], "0");
@@ -248,9 +251,13 @@ async fn with_all_copies_damaged_the_files_stay_until_a_person_accepts_the_loss(
     wait::until("the loss is accepted", LIMIT, accepts).await.unwrap();
     shows(best, "insync_replicas", "2").await;
     assert_eq!(best.ask::<usize>(&["DBSIZE"]).await.unwrap(), KEYS - 10);
-    for (node, (folder, _)) in cluster.nodes.iter().zip(damaged) {
-        let kept = async || named(node.dir(), ".damaged-").pop().ok_or("not yet");
-        assert!(contents(&wait::until("the files are set aside", LIMIT, kept).await.unwrap()) == folder);
+    for (node, (mut folder, snapshot)) in cluster.nodes.iter().zip(damaged) {
+        folder.extend(snapshot.map(|bytes| ("dump.rdb".into(), bytes)));
+        let is_kept = async || match named(node.dir(), ".damaged-").pop() {
+            Some(kept) if contents(&kept) == folder => Ok(()),
+            kept => Err(format!("{kept:?}")),
+        };
+        wait::until("the files are set aside", LIMIT, is_kept).await.unwrap();
     }
 }
 
@@ -265,9 +272,18 @@ async fn nodes_whose_append_only_files_are_all_unreadable_offer_their_snapshots(
         change(&named(&node.dir().join("appendonlydir"), word)[0], |bytes| bytes[20] ^= 1);
     }
     start_all(&mut cluster).await;
-    let best = &cluster.nodes[1];
-    let accepts = async || best.ask::<()>(&["CLUSTER", "FAILOVER", "ACCEPT-LOSS"]).await;
-    wait::until("the loss is accepted", LIMIT, accepts).await.unwrap();
+    // A PING between the saves makes the later snapshots the fuller ones, and only the fullest may go on.
+    let accepts = async || {
+        let mut refusals = Vec::new();
+        for node in cluster.nodes.iter().rev() {
+            match node.ask::<()>(&["CLUSTER", "FAILOVER", "ACCEPT-LOSS"]).await {
+                Ok(()) => return Ok(node),
+                Err(refusal) => refusals.push(refusal.to_string()),
+            }
+        }
+        Err(refusals.join("\n"))
+    };
+    let best = wait::until("the loss is accepted", LIMIT, accepts).await.unwrap();
     shows(best, "insync_replicas", "2").await;
     serves_all(&cluster).await;
 }
@@ -282,11 +298,15 @@ async fn a_hole_in_what_was_never_synced_is_no_damage_after_a_power_cut() {
     node.kill().unwrap();
     fs::remove_dir_all(node.dir().join("run")).unwrap();
     zero_sector(node);
+    let torn = fs::read(increment(node)).unwrap();
     node.restart().await.unwrap();
     let after = CopyId::parse(&copy_of(node).await).unwrap();
     assert!(after != before && after.has_file_of(before), "{}", node.log());
     assert!(!node.log().contains("damaged"), "{}", node.log());
-    assert_eq!(named(node.dir(), "appendonlydir.unloaded-").len(), 1);
+    let [end] = &named(node.dir(), ".cut-")[..] else { panic!("{}", node.log()) };
+    let end = fs::read(end).unwrap();
+    assert!(torn.ends_with(&end) && torn.len() - end.len() <= 4096, "{} bytes are kept", end.len());
+    assert_eq!(named(node.dir(), ".unloaded-"), [] as [PathBuf; 0]);
     takes_over_with_all(&cluster, 1).await;
 }
 
@@ -399,6 +419,33 @@ async fn rereading_takes_no_rewrite_or_growing_file_for_damage() {
     for node in &cluster.nodes {
         assert_eq!(node.info("persistence").await.unwrap()["damage_last_time"], "0", "{}", node.log());
     }
+}
+
+#[tokio::test]
+async fn a_rewrite_or_a_full_synchronisation_reports_a_damaged_manifest_that_no_pass_has_found() {
+    let cluster = shard("save \"\"\nenable-debug-command yes").await;
+    let (master, node) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let manifest = node.dir().join("appendonlydir/appendonly.aof.manifest");
+    let damages: [fn(&Path); 2] =
+        [|path| fs::remove_file(path).unwrap(), |path| change(path, |bytes| bytes[7] ^= 8)];
+    for (number, (is_full_sync, damage)) in
+        [false, true].into_iter().flat_map(|it| damages.map(|damage| (it, damage))).enumerate()
+    {
+        let replaced = increment(node);
+        damage(&manifest);
+        if is_full_sync {
+            let () = node.ask(&["DEBUG", "CHANGE-REPL-ID"]).await.unwrap();
+            let () = master.ask(&["CLIENT", "KILL", "TYPE", "replica"]).await.unwrap();
+        } else {
+            let () = node.ask(&["BGREWRITEAOF"]).await.unwrap();
+        }
+        let is_rewritten = async || if replaced.exists() { Err(node.log()) } else { Ok(()) };
+        wait::until("the file is rewritten", LIMIT, is_rewritten).await.unwrap();
+        shows(node, "aof_rewrite_in_progress", "0").await;
+        shows(node, "damaged_files", &(number + 1).to_string()).await;
+        assert_eq!(named(node.dir(), ".unloaded-"), [] as [PathBuf; 0], "damage {number}");
+    }
+    takes_over_with_all(&cluster, 1).await;
 }
 
 #[tokio::test]

@@ -5,13 +5,13 @@
 //! it is a new copy          so it is no member, and only a person can make it the master
 //! it keeps its files        they may still be the best copy: no save point, shutdown or rewrite touches them
 //! a master is confirmed     the node follows it, or is that master
-//! it writes new files       but first renames the damaged ones to NAME.damaged-TIME
+//! it writes new files       but first renames the damaged ones to NAME.damaged-TIME, and moves its snapshot there
 //! ```
 //!
 //! The node still knows its set, so it never passes for a blank one that could found a deployment. A node without a set
 //! has nobody who vouches for other data, and does not start.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -22,9 +22,10 @@ use redoubt_persist::aof::{Folder, lock, start_of_torn_write};
 use redoubt_replication::info::LinkState;
 use redoubt_wire::{checksum, damaged, warning};
 
-use super::aside::{keep_end, keep_files};
+use super::aside::keep_end;
 use super::load::{AofError, Damage, Replayed, truncate};
 use super::save::rdb_file;
+use super::sync_beside;
 use crate::shared::{Core, Shared};
 
 /// The damaged snapshot or folder that still has its own name, if there is one.
@@ -72,10 +73,7 @@ impl Shared {
     /// The file cannot be truncated.
     pub(crate) fn cut_off_hole(&self, config: &Config, damage: &Damage) -> Result<(), AofError> {
         warning!("The AOF file {} has a hole, as a power cut leaves it", damage.file.display());
-        for kept in keep_files(config, "unloaded") {
-            warning!("A copy is kept as {}. Delete that if you do not need it.", kept.display());
-        }
-        truncate(&damage.file, damage.sound_bytes.unwrap_or(0))
+        cut_off(config, &damage.file, damage.sound_bytes.unwrap_or(0))
     }
 
     /// Makes the node leave its damaged files alone until it has a confirmed master.
@@ -93,15 +91,30 @@ impl Shared {
 
     /// Renames the damaged files, if there are any, since new ones are about to be written. Blocks.
     pub(crate) fn set_damaged_files_aside(&self) {
+        let snapshot = rdb_file(&self.lock().engine.settings.config);
         let mut kept = self.damaged.0.lock();
         let Some(path) = kept.take() else { return };
-        match damaged::set_aside(&path) {
-            Ok(aside) => warning!(
-                "The damaged {} is kept as {}. Delete that when you have checked the disk.",
-                path.display(),
-                aside.display()
-            ),
-            Err(error) => warning!("Can't rename the damaged {}: {error}. Move it away.", path.display()),
+        let aside = match damaged::set_aside(&path) {
+            Ok(aside) => aside,
+            Err(error) => {
+                return warning!("Can't rename the damaged {}: {error}. Move it away.", path.display());
+            }
+        };
+        warning!(
+            "The damaged {} is kept as {}. Delete that when you have checked the disk.",
+            path.display(),
+            aside.display()
+        );
+        // Under a name of its own, the snapshot would stay behind when the operator deletes what `status` reports. If it
+        // cannot be moved, it gets such a name when it is replaced.
+        let moved = aside.join(snapshot.file_name().unwrap_or_default());
+        let is_file = snapshot.symlink_metadata().is_ok_and(|found| found.is_file());
+        if is_file && fs::rename(&snapshot, &moved).and_then(|()| sync_beside(&moved)).is_ok() {
+            warning!(
+                "{} may hold more than those files, so it is kept as {}",
+                snapshot.display(),
+                moved.display()
+            );
         }
     }
 
@@ -135,11 +148,16 @@ pub fn cut_off_torn_write(config: &Config) -> Result<(), AofError> {
         "The AOF file {} ends with a write that lacks its checksum, as a crash leaves it",
         path.display()
     );
-    // The write was acknowledged after all if a disk has zeroed its sum. Without room for a copy, the node still starts.
-    if let Err(error) = keep_end(config, std::slice::from_ref(&path), bytes) {
-        warning!("Can't keep a copy of that write: {error}");
+    cut_off(config, &path, bytes)
+}
+
+/// Truncates an increment to `bytes`, and keeps a copy of its end, since a disk that zeroes synced data leaves the same
+/// traces as a crash. Without room for the copy, the node still starts. Blocks.
+fn cut_off(config: &Config, increment: &Path, bytes: u64) -> Result<(), AofError> {
+    if let Err(error) = keep_end(config, &[increment.to_path_buf()], bytes) {
+        warning!("Can't keep a copy of the end of {}: {error}", increment.display());
     }
-    truncate(&path, bytes)
+    truncate(increment, bytes)
 }
 
 /// Renames a damaged record, and reports that. The node then does what it would do without the file, which is `action`.

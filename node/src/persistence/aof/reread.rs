@@ -26,7 +26,7 @@ impl Shared {
     /// Checks the manifest and the parts, and has them written again if one is damaged. Blocks.
     pub(crate) fn reread_append_only_file(&self, pass: &mut Pass<'_>) {
         let openings = self.aof.openings.load(Ordering::Acquire);
-        let Some((folder, growing, argument_max)) = self.mend_manifest(pass) else { return };
+        let Some((folder, growing, argument_max)) = self.reread_manifest(pass) else { return };
         let manifest = folder.manifest();
         for part in manifest.parts() {
             let growing = (manifest.increments().last() == Some(part)).then_some(&growing);
@@ -54,21 +54,34 @@ impl Shared {
         file.mode == FileMode::On && !file.stale && self.aof.next_switch.load(Ordering::Acquire) == u64::MAX
     }
 
-    /// Writes the manifest again if it is damaged. Returns what is needed to read the parts, unless they are changing.
-    fn mend_manifest(&self, pass: &mut Pass<'_>) -> Option<(Folder, Growing, u64)> {
-        let mut in_force = self.aof.in_force.lock();
-        let folder = in_force.as_mut().filter(|_| self.is_file_settled())?;
+    /// Writes the manifest of `folder` again if it is damaged, once `report` has kept the files. Returns whether the
+    /// manifest is sound now. Blocks.
+    pub(super) fn mend_manifest(
+        &self,
+        folder: &mut Folder,
+        report: impl FnOnce(&Path, &Path, String) -> bool,
+    ) -> bool {
         let (manifest, path) = (folder.manifest().clone(), folder.manifest_path());
         let is_same =
             |bytes: &[u8]| Manifest::parse("", bytes).is_ok_and(|found| found.text() == manifest.text());
-        if let Some(fault) = fault_of_small_file(&path, is_same) {
-            if !pass.report_part(folder.path(), &path, fault) {
-                return None;
-            }
-            folder.replace(manifest).inspect_err(|error| warning!("{error}")).ok()?;
-            self.aside.note_own(&path);
-            // The folder may be a new one too.
-            self.aof.mark.tie_to(folder.path());
+        let Some(fault) = fault_of_small_file(&path, is_same) else { return true };
+        if !report(folder.path(), &path, fault)
+            || folder.replace(manifest).inspect_err(|error| warning!("{error}")).is_err()
+        {
+            return false;
+        }
+        self.aside.note_own(&path);
+        // The folder may be a new one too.
+        self.aof.mark.tie_to(folder.path());
+        true
+    }
+
+    /// Mends the manifest, and returns what is needed to read the parts, unless they are changing.
+    fn reread_manifest(&self, pass: &mut Pass<'_>) -> Option<(Folder, Growing, u64)> {
+        let mut in_force = self.aof.in_force.lock();
+        let folder = in_force.as_mut().filter(|_| self.is_file_settled())?;
+        if !self.mend_manifest(folder, |whole, path, fault| pass.report_part(whole, path, fault)) {
+            return None;
         }
         let (file, size) = {
             // After a write that has failed, the file may end within a command.

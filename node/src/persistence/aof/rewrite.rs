@@ -132,6 +132,12 @@ fn rewrite(shared: &Shared, config: &Config, mode: FileMode, cancel: &Cancel) ->
     // disk.
     shared.prepare_to_replace_files();
     let mut in_force = shared.aof.in_force.lock();
+    if let Some(own) = in_force.as_mut()
+        && is_still_own(shared, config, mode, own)
+    {
+        // No pass may have found the damage yet. It would fail every rewrite, or make the parts look like somebody else's.
+        shared.mend_manifest(own, |whole, path, fault| shared.report_damage(whole, path, fault));
+    }
     let mut folder = config.aof_folder()?;
     folder.create()?;
     if mode == FileMode::On && folder.manifest().is_empty() {
@@ -151,6 +157,14 @@ fn rewrite(shared: &Shared, config: &Config, mode: FileMode, cancel: &Cancel) ->
         *in_force = Some(folder);
     }
     result
+}
+
+/// Whether the files that the node wrote last are the ones to replace. While it writes none, people may remove them, or
+/// put others in their place.
+fn is_still_own(shared: &Shared, config: &Config, mode: FileMode, own: &Folder) -> bool {
+    own.path() == config.dir.join(&config.appenddirname)
+        && own.manifest().parts().any(|part| own.path_of(part).exists())
+        && (mode == FileMode::On || !shared.aside.is_foreign(&own.manifest_path()))
 }
 
 fn write_files(

@@ -1,8 +1,8 @@
 //! Copies of the ends that a node cuts off its append-only file.
 //!
-//! No client was told of the writes in such an end, so it needs no person, and nothing reports it. The copy is for the
-//! rare case in which that reasoning fails, such as a disk that has lost a synced block. It is named
-//! `appendonly.aof.cut-UNIXMILLISECONDS`, and a node keeps the newest [`KEPT_ENDS`].
+//! Either no client was told of the writes in such an end, or a power cut has torn it before it was synced. So it needs
+//! no person, and nothing reports it. The copy is for the rare case in which that reasoning fails, such as a disk that
+//! has lost a synced block. It is named `appendonly.aof.cut-UNIXMILLISECONDS`, and a node keeps the newest [`KEPT_ENDS`].
 
 use std::fs::{self, File};
 use std::io::{self, Seek, SeekFrom};

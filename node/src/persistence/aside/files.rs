@@ -94,7 +94,8 @@ impl Aside {
         self.known.lock().files.contains_key(path)
     }
 
-    fn is_foreign(&self, path: &Path) -> bool {
+    /// Whether there is a file at `path` that is not as the node has loaded or written it.
+    pub fn is_foreign(&self, path: &Path) -> bool {
         Identity::of(path).is_some_and(|found| self.known.lock().files.get(path) != Some(&found))
     }
 

@@ -117,22 +117,8 @@ impl Pass<'_> {
     /// Like [`Pass::report`], but keeps the `whole` that the file belongs to. It may hold data that the memory has lost.
     pub fn report_part(&mut self, whole: &Path, path: &Path, fault: impl Display) -> bool {
         let finding = (path.to_path_buf(), inode_of(path));
-        if !self.earlier.contains(&finding) {
-            let dir = self.shared.lock().engine.settings.config.dir.clone();
-            let kept = damaged::keep(whole, &dir);
-            self.shared.count_damaged_files(&dir);
-            let action =
-                if kept.is_ok() { "writes it again from memory" } else { "cannot keep a copy of it" };
-            let event = Event::report_damage(path, fault, action);
-            self.shared.lock().engine.figures.history.add(event);
-            if let Err(error) = kept {
-                warning!(
-                    "Can't keep the damaged {}: {error}. Make room in {}.",
-                    whole.display(),
-                    dir.display()
-                );
-                return false;
-            }
+        if !self.earlier.contains(&finding) && !self.shared.report_damage(whole, path, fault) {
+            return false;
         }
         self.found.insert(finding);
         true
@@ -158,6 +144,23 @@ impl Pass<'_> {
             shared.aside.note_own(&path);
             shared.lock().snapshot_points.save_waits = true;
         }
+    }
+}
+
+impl Shared {
+    /// Reports the damaged file at `path`, which is about to be written again from memory, and keeps the `whole` that it
+    /// belongs to. Returns whether that is kept. Blocks.
+    pub(crate) fn report_damage(&self, whole: &Path, path: &Path, fault: impl Display) -> bool {
+        let dir = self.lock().engine.settings.config.dir.clone();
+        let kept = damaged::keep(whole, &dir);
+        self.count_damaged_files(&dir);
+        let action = if kept.is_ok() { "writes it again from memory" } else { "cannot keep a copy of it" };
+        let event = Event::report_damage(path, fault, action);
+        self.lock().engine.figures.history.add(event);
+        if let Err(error) = &kept {
+            warning!("Can't keep the damaged {}: {error}. Make room in {}.", whole.display(), dir.display());
+        }
+        kept.is_ok()
     }
 }
 
