@@ -71,6 +71,10 @@ pub async fn strike(site: &mut Site, mode: &str, random: &mut impl Rng) -> Strin
             // Otherwise the damage waits until a node rereads its files, or until a later fault.
             let is_killed = random.random_ratio(2, 3);
             if is_killed {
+                if damaged.file.ends_with("dump.rdb") {
+                    // Unlike a disk, we change the file's time. Until the next write it looks like a backup that was copied in.
+                    sleep(Duration::from_secs(2)).await;
+                }
                 signal(HOST_WITH_BAD_DISK, "KILL", "redoubt-*.service");
             }
             (HOST_WITH_BAD_DISK, damaged.text + if is_killed { ", and all is killed" } else { "" })

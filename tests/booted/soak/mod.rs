@@ -28,6 +28,8 @@ const REST: Duration = Duration::from_secs(15);
 const REPORTS: [&str; 2] = ["files-damaged", "data-set-aside"];
 /// Prints the crashes that no fault explains. The watchdog aborts an agent that was made to hang.
 const CRASHES: &str = "journalctl -o cat --since -5min | grep -E 'panicked|/(SEGV|BUS|ILL|ABRT)' | grep -v 'agent.*ABRT' || true";
+/// Prints the larger files and folders, which explain a disk that has grown. A host's disk does not outlast the test.
+const FILES: &str = "du -ak --threshold 1M --max-depth 2 /var/{lib,log}/redoubt 2>&1 || true";
 
 booted!(
     #[ignore = "takes two hours"]
@@ -80,6 +82,9 @@ async fn soak(mode: &str) {
 
     drop(applications);
     println!("{}{usage}", applications::run(&site, "check"));
+    for (host, machine) in site.machines[..3].iter().enumerate() {
+        println!("The files of 10.0.0.{}, in KiB:\n{}", host + 1, machine.run(&["bash", "-c", FILES]));
+    }
     site.desk("sleep 2; moment=@$(date +%s); redoubtctl verify").await;
     site.desk("redoubtctl archive verify").await;
     site.terminals[3].repeat("redoubtctl restore --dry-run --to $moment").await;
