@@ -286,6 +286,10 @@ async fn nodes_whose_append_only_files_are_all_unreadable_offer_their_snapshots(
     let best = wait::until("the loss is accepted", LIMIT, accepts).await.unwrap();
     shows(best, "insync_replicas", "2").await;
     serves_all(&cluster).await;
+    // Until the new append-only file was complete, a restart would have needed the snapshot.
+    let kept = async || fs::read(named(best.dir(), ".damaged-").pop().unwrap_or_default().join("dump.rdb"));
+    let kept = wait::until("the snapshot is kept", LIMIT, kept).await.unwrap();
+    assert!(fs::read(best.dir().join("dump.rdb")).unwrap() == kept);
 }
 
 #[tokio::test]
@@ -446,6 +450,18 @@ async fn a_rewrite_or_a_full_synchronisation_reports_a_damaged_manifest_that_no_
         assert_eq!(named(node.dir(), ".unloaded-"), [] as [PathBuf; 0], "damage {number}");
     }
     takes_over_with_all(&cluster, 1).await;
+}
+
+#[tokio::test]
+async fn a_manifest_that_is_removed_while_the_file_is_turned_off_is_no_damage() {
+    let cluster = shard("save \"\"").await;
+    let node = &cluster.nodes[1];
+    let () = node.ask(&["CONFIG", "SET", "appendonly", "no"]).await.unwrap();
+    fs::remove_file(node.dir().join("appendonlydir/appendonly.aof.manifest")).unwrap();
+    let () = node.ask(&["CONFIG", "SET", "appendonly", "yes"]).await.unwrap();
+    let kept = async || named(node.dir(), "appendonlydir.unloaded-").pop().ok_or_else(|| node.log());
+    wait::until("the parts are kept", LIMIT, kept).await.unwrap();
+    assert!(!node.log().contains("damaged"), "{}", node.log());
 }
 
 #[tokio::test]

@@ -5,13 +5,13 @@
 //! it is a new copy          so it is no member, and only a person can make it the master
 //! it keeps its files        they may still be the best copy: no save point, shutdown or rewrite touches them
 //! a master is confirmed     the node follows it, or is that master
-//! it writes new files       but first renames the damaged ones to NAME.damaged-TIME, and moves its snapshot there
+//! it writes new files       but first renames the damaged ones to NAME.damaged-TIME, and adds its snapshot to them
 //! ```
 //!
 //! The node still knows its set, so it never passes for a blank one that could found a deployment. A node without a set
 //! has nobody who vouches for other data, and does not start.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -25,7 +25,6 @@ use redoubt_wire::{checksum, damaged, warning};
 use super::aside::keep_end;
 use super::load::{AofError, Damage, Replayed, truncate};
 use super::save::rdb_file;
-use super::sync_beside;
 use crate::shared::{Core, Shared};
 
 /// The damaged snapshot or folder that still has its own name, if there is one.
@@ -81,8 +80,11 @@ impl Shared {
         let action = "starts as a new copy, and keeps its files until a master serves";
         let event = Event::report_damage(&damage.file, &damage.fault, action);
         *self.damaged.0.lock() = Some(damage.whole.clone());
-        // A sound snapshot beside a damaged append-only file may hold more than the node has loaded.
-        self.aside.disown_files();
+        let snapshot = rdb_file(&self.lock().engine.settings.config);
+        if snapshot != damage.whole {
+            // This snapshot is kept with the damaged files, unlike one that somebody copies in later.
+            self.aside.note_own(&snapshot);
+        }
         let mut core = self.lock();
         core.engine.figures.history.add(event);
         core.engine.figures.facts.persistence.file.stale = true;
@@ -91,30 +93,29 @@ impl Shared {
 
     /// Renames the damaged files, if there are any, since new ones are about to be written. Blocks.
     pub(crate) fn set_damaged_files_aside(&self) {
-        let snapshot = rdb_file(&self.lock().engine.settings.config);
+        let (snapshot, keeps_replaced) = {
+            let config = &self.lock().engine.settings.config;
+            (rdb_file(config), config.set_aside_replaced_data)
+        };
         let mut kept = self.damaged.0.lock();
         let Some(path) = kept.take() else { return };
-        let aside = match damaged::set_aside(&path) {
-            Ok(aside) => aside,
-            Err(error) => {
-                return warning!("Can't rename the damaged {}: {error}. Move it away.", path.display());
+        match damaged::set_aside(&path) {
+            Ok(aside) => {
+                warning!(
+                    "The damaged {} is kept as {}. Delete that when you have checked the disk.",
+                    path.display(),
+                    aside.display()
+                );
+                // A sound snapshot may hold more than the node has loaded. Under a name of its own, it would stay behind
+                // when the operator deletes what `status` reports.
+                if keeps_replaced {
+                    self.aside.keep_own_snapshot_in(&aside, &snapshot);
+                }
             }
-        };
-        warning!(
-            "The damaged {} is kept as {}. Delete that when you have checked the disk.",
-            path.display(),
-            aside.display()
-        );
-        // Under a name of its own, the snapshot would stay behind when the operator deletes what `status` reports. If it
-        // cannot be moved, it gets such a name when it is replaced.
-        let moved = aside.join(snapshot.file_name().unwrap_or_default());
-        let is_file = snapshot.symlink_metadata().is_ok_and(|found| found.is_file());
-        if is_file && fs::rename(&snapshot, &moved).and_then(|()| sync_beside(&moved)).is_ok() {
-            warning!(
-                "{} may hold more than those files, so it is kept as {}",
-                snapshot.display(),
-                moved.display()
-            );
+            Err(error) => {
+                warning!("Can't rename the damaged {}: {error}. Move it away.", path.display());
+                self.aside.disown_files();
+            }
         }
     }
 

@@ -74,6 +74,8 @@ pub struct Aof {
     folder: Mutex<PathBuf>,
     /// The manifest that the node has loaded or written last. A rewrite holds this lock, and takes the engine's within it.
     in_force: Mutex<Option<Folder>>,
+    /// `appendonly` was `no` since the node last wrote the file, so the folder may hold other files than `in_force`.
+    was_turned_off: AtomicBool,
     summed: Mutex<Option<start::Summed>>,
     /// The number of times that the node has begun to write a file.
     openings: AtomicU64,
@@ -162,6 +164,7 @@ impl Aof {
             writer: Mutex::default(),
             folder: Mutex::default(),
             in_force: Mutex::default(),
+            was_turned_off: AtomicBool::default(),
             summed: Mutex::default(),
             openings: AtomicU64::new(0),
             noted_offset: AtomicU64::new(0),
@@ -437,7 +440,10 @@ impl Shared {
                     self.start_file(core);
                 }
             }
-            FileMode::Starting | FileMode::On if !appendonly || file.stale => self.stop_file(core),
+            FileMode::Starting | FileMode::On if !appendonly || file.stale => {
+                self.aof.was_turned_off.fetch_or(!appendonly, Ordering::AcqRel);
+                self.stop_file(core);
+            }
             _ => {}
         }
         if std::mem::take(&mut core.engine.figures.facts.persistence.file.rewrite_claimed) {

@@ -100,6 +100,7 @@ fn end(shared: &Shared, mode: FileMode, begun: Instant, result: Result<(), Faile
             file.rewrite_failures = 0;
             if starting && is_written {
                 file.mode = FileMode::On;
+                shared.aof.was_turned_off.store(false, Ordering::Release);
             }
             notice!("Background AOF rewrite finished successfully");
         }
@@ -133,7 +134,8 @@ fn rewrite(shared: &Shared, config: &Config, mode: FileMode, cancel: &Cancel) ->
     shared.prepare_to_replace_files();
     let mut in_force = shared.aof.in_force.lock();
     if let Some(own) = in_force.as_mut()
-        && is_still_own(shared, config, mode, own)
+        && mode != FileMode::Off
+        && is_still_own(shared, config, own)
     {
         // No pass may have found the damage yet. It would fail every rewrite, or make the parts look like somebody else's.
         shared.mend_manifest(own, |whole, path, fault| shared.report_damage(whole, path, fault));
@@ -159,12 +161,12 @@ fn rewrite(shared: &Shared, config: &Config, mode: FileMode, cancel: &Cancel) ->
     result
 }
 
-/// Whether the files that the node wrote last are the ones to replace. While it writes none, people may remove them, or
-/// put others in their place.
-fn is_still_own(shared: &Shared, config: &Config, mode: FileMode, own: &Folder) -> bool {
-    own.path() == config.dir.join(&config.appenddirname)
+/// Whether the files that the node wrote last are the ones to replace. While `appendonly` is off, people may remove them,
+/// or put others in their place.
+fn is_still_own(shared: &Shared, config: &Config, own: &Folder) -> bool {
+    !shared.aof.was_turned_off.load(Ordering::Acquire)
+        && own.path() == config.dir.join(&config.appenddirname)
         && own.manifest().parts().any(|part| own.path_of(part).exists())
-        && (mode == FileMode::On || !shared.aside.is_foreign(&own.manifest_path()))
 }
 
 fn write_files(

@@ -94,8 +94,7 @@ impl Aside {
         self.known.lock().files.contains_key(path)
     }
 
-    /// Whether there is a file at `path` that is not as the node has loaded or written it.
-    pub fn is_foreign(&self, path: &Path) -> bool {
+    fn is_foreign(&self, path: &Path) -> bool {
         Identity::of(path).is_some_and(|found| self.known.lock().files.get(path) != Some(&found))
     }
 
@@ -117,6 +116,23 @@ impl Aside {
             );
         }
         self.note_own(snapshot);
+    }
+
+    /// Gives the node's own snapshot a second name in `folder`. It also stays at `path`, since it may be the only file
+    /// that the next start can load. If the link fails, the snapshot is kept when it is replaced, as a foreign one is.
+    pub fn keep_own_snapshot_in(&self, folder: &Path, path: &Path) {
+        if Identity::of(path).is_none() || self.is_foreign(path) {
+            return;
+        }
+        let kept = folder.join(path.file_name().unwrap_or_default());
+        match fs::hard_link(path, &kept).and_then(|()| sync_beside(&kept)) {
+            Ok(()) => notice!(
+                "{} may hold more than those files, so it is kept as {}",
+                path.display(),
+                kept.display()
+            ),
+            Err(_) => drop(self.known.lock().files.remove(path)),
+        }
     }
 
     /// Keeps the snapshot at `path`, which is about to be replaced, unless it is the node's own.
