@@ -187,8 +187,10 @@ async fn the_least_rights_suffice_for_a_failover(node: PathBuf, sentinel: PathBu
         .start(&scratch)
         .await
         .unwrap();
-    // A returning master is corrected after four hello periods and the next INFO, so shorten both.
-    let hastened = ["SENTINEL", "DEBUG", "publish-period", "250", "info-period", "1000"];
+    // A returning master is corrected after four hello periods and the next INFO, so shorten both. After a failover
+    // Redis's Sentinel may take a ping period to connect to the new master, which must not count as down by then.
+    let hastened =
+        ["SENTINEL", "DEBUG", "publish-period", "250", "info-period", "1000", "ping-period", "100"];
     assert_eq!(sentinel.ask::<String>(&hastened).await.unwrap(), "OK");
     wait::until("the Sentinel knows the replica", LIMIT, async || {
         let info = sentinel.info("sentinel").await.unwrap()["master0"].clone();
