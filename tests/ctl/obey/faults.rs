@@ -2,12 +2,14 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader};
+use std::net::SocketAddr;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use rand::Rng;
 use rand::seq::{IndexedRandom, SliceRandom};
+use redoubt_lab::client::info_fields;
 use redoubt_lab::compare::disks::Health;
 use redoubt_lab::tool::output_of;
 
@@ -56,6 +58,14 @@ const AT_THE_ADDRESS: [Fault; 6] = [
     Fault::Stall,
 ];
 
+/// Whether a node is a replica outside of its master's set. Returns `None` unless it is a replica, and both of them answer.
+fn is_spare(node: SocketAddr) -> Option<bool> {
+    let info = |node| Some(info_fields(&ask::<String>(node, &["INFO", "replication"])?.ok()?));
+    let own = info(node)?;
+    let master = info(format!("{}:{}", own.get("master_host")?, own.get("master_port")?).parse().ok()?)?;
+    Some(!master.get("insync_set")?.contains(own.get("insync_copy")?))
+}
+
 impl Round {
     /// Injects one to three faults, while an application writes.
     pub fn break_things(&mut self) {
@@ -72,6 +82,9 @@ impl Round {
         self.write_for(Duration::from_secs(1));
         for fault in faults {
             self.inject(fault);
+            if !self.site.cuts.is_empty() {
+                self.ledger.allow_for_cut_links();
+            }
             self.broken_at = Instant::now();
             // The next event comes at once, during a failover, or after it.
             let span_ms = *[0, 2000, 5000].choose(&mut self.random).unwrap();
@@ -152,7 +165,13 @@ impl Round {
                 }
                 return ledger.take_stock(site);
             }
-            Fault::PowerCut | Fault::LostVolumes | Fault::OldFiles => site.cut_power(&hosts),
+            Fault::PowerCut => {
+                let nodes = site.in_reach().into_iter().flat_map(|host| site.nodes_on(host));
+                let spares = Vec::from_iter(nodes.filter(|node| is_spare(*node) == Some(true)));
+                site.cut_power(&hosts);
+                ledger.note_spares(site, &spares);
+            }
+            Fault::LostVolumes | Fault::OldFiles => site.cut_power(&hosts),
         }
         for &host in hosts.iter().filter(|_| fault != Fault::PowerCut) {
             site.repair(host);

@@ -35,6 +35,8 @@ pub struct Ledger {
     /// The writes that clients have to find unless they were set aside.
     held: Keys,
     aside: Keys,
+    /// The writes that a power cut has taken from all nodes but spares.
+    only_on_spares: Keys,
     /// The writes that a restore has to bring back.
     backed_up: Keys,
 }
@@ -138,6 +140,23 @@ impl Ledger {
             self.due.len(),
             self.acknowledged.len()
         ));
+    }
+
+    /// Notes the writes that only these spares still hold after a power cut.
+    pub fn note_spares(&mut self, site: &Site, spares: &[SocketAddr]) {
+        let (hosts, mut on_spares, mut on_others) = (site.in_reach(), Keys::new(), Keys::new());
+        let nodes = hosts.iter().flat_map(|host| site.nodes_on(*host));
+        for (node, copy) in nodes.zip(self.copies(site, &hosts)) {
+            if spares.contains(&node) { &mut on_spares } else { &mut on_others }.extend(copy);
+        }
+        self.only_on_spares.extend(&on_spares - &on_others);
+    }
+
+    /// Lets the voters go on without a spare that they cannot reach after a power cut. They wait only ten seconds for it.
+    /// The writes that only it holds then have to be set aside.
+    pub fn allow_for_cut_links(&mut self) {
+        self.held.extend(&self.due & &self.only_on_spares);
+        self.due = &self.due - &self.only_on_spares;
     }
 
     /// Makes the newest history in reach due.
