@@ -29,8 +29,7 @@ async fn follows<W: Writer>(start: impl FnOnce(&[Server]) -> W) {
     writes_arrive(&cluster, 3).await;
     cluster.nodes[0].revive().await.unwrap();
     cluster.settled().await.unwrap();
-    let () = cluster.nodes[0].ask(&["CLUSTER", "FAILOVER"]).await.unwrap();
-    cluster.nodes[3].follows(&cluster.nodes[0], LIMIT).await.unwrap();
+    cluster.hand_over(3, 0).await.unwrap();
     writes_arrive(&cluster, 0).await;
 
     let Outcome { acknowledged, missing, errors } = writer.stop().await;

@@ -65,7 +65,7 @@ async fn a_switchover_sends_a_blocked_client_to_the_new_master() {
         (clients["blocked_clients"] == "1").then_some(()).ok_or("not yet")
     };
     redoubt_lab::wait::until("the client is blocked", LIMIT, is_blocked).await.unwrap();
-    let () = cluster.nodes[1].ask(&["CLUSTER", "FAILOVER"]).await.unwrap();
+    cluster.hand_over(0, 1).await.unwrap();
     assert_eq!(reply().await, format!("-MOVED 0 {}", cluster.nodes[1].addr()));
     requests.write_all(b"PING\r\n").await.unwrap();
     assert_eq!(reply().await, "+PONG");

@@ -122,12 +122,14 @@ async fn a_message_reaches_every_node_once_and_a_sharded_one_its_shard() {
 #[tokio::test]
 async fn roles_change_by_hand_without_a_lost_write_and_survive_a_crash() {
     let mut cluster = without_timeouts(1, 1).await;
-    cluster.nodes[1].ask::<()>(&["CLUSTER", "FAILOVER"]).await.unwrap();
     let (mut acknowledged, began) = (0, std::time::Instant::now());
-    while cluster.nodes[0].ask::<u64>(&["INCR", "n"]).await.is_ok() {
-        acknowledged += 1;
-        assert!(began.elapsed() < LIMIT, "the old master still takes writes");
-    }
+    let write = async {
+        while cluster.nodes[0].ask::<u64>(&["INCR", "n"]).await.is_ok() {
+            acknowledged += 1;
+            assert!(began.elapsed() < LIMIT, "the old master still takes writes");
+        }
+    };
+    tokio::join!(cluster.hand_over(0, 1), write).0.unwrap();
     cluster.settled().await.unwrap();
     assert_eq!(cluster.nodes[1].ask::<u64>(&["INCR", "n"]).await.unwrap(), acknowledged + 1);
 

@@ -79,8 +79,7 @@ mod with_peers {
             grow(&cluster.nodes[to], 0, count).await;
         }
         for (new, old) in [(SHARDS, 0), (SHARDS + 1, 1), (0, SHARDS), (1, SHARDS + 1)] {
-            let () = cluster.nodes[new].ask(&["CLUSTER", "FAILOVER"]).await.unwrap();
-            cluster.nodes[old].follows(&cluster.nodes[new], LIMIT).await.unwrap();
+            cluster.hand_over(old, new).await.unwrap();
             cluster.settled().await.unwrap();
             traffic.flows().await.unwrap();
         }

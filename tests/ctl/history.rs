@@ -213,13 +213,7 @@ async fn in_a_cluster_a_crash_and_a_switchover_are_on_record_over_a_restart() {
 
     cluster.settled().await.unwrap();
     let first = &cluster.nodes[0];
-    // A stall may make an attempt time out.
-    for _ in 0..5 {
-        let _: Result<(), _> = first.ask(&["CLUSTER", "FAILOVER"]).await;
-        if cluster.nodes[3].follows(first, Duration::from_secs(8)).await.is_ok() {
-            break;
-        }
-    }
+    cluster.hand_over(3, 0).await.unwrap();
     let found =
         history(first, "all nodes know both", |found| is_seen(found, 0, 6) && is_seen(found, 1, 6)).await;
     let [_, planned] = events(&found, "failover")[..] else { panic!("{found:#}") };

@@ -75,10 +75,9 @@ pub async fn round(
         let what = match plan.fault {
             Fault::Sigkill => cluster.nodes[master].kill().map(|()| "is killed (SIGKILL)"),
             Fault::Sigstop => cluster.nodes[master].freeze().map(|()| "hangs (SIGSTOP)"),
-            Fault::Coordinated => cluster.nodes[replica]
-                .ask(&["CLUSTER", "FAILOVER"])
-                .await
-                .map(|()| "hands over (CLUSTER FAILOVER)"),
+            Fault::Coordinated => {
+                cluster.hand_over(master, replica).await.map(|()| "hands over (CLUSTER FAILOVER)")
+            }
             other => Err(other.is_not_offered()),
         }?;
         let (first, last) = slots_of(shard, shards).into_inner();

@@ -25,6 +25,8 @@ use crate::wait;
 pub const SLOTS: u16 = SLOT_COUNT;
 /// How long a cluster may take to agree on a change; several times what Redis needs.
 pub const LIMIT: Duration = Duration::from_secs(40);
+/// How long one manual failover may take. The nodes give it up after five seconds.
+const HANDOVER_LIMIT: Duration = Duration::from_secs(8);
 
 /// The layout and settings of a cluster to start.
 #[derive(Debug, Clone)]
@@ -232,6 +234,18 @@ impl Cluster {
                 [owner] => Ok(owner),
                 _ => Err(LabError::Other(format!("{} nodes claim it", owners.len()))),
             }
+        })
+        .await
+    }
+
+    /// Sends CLUSTER FAILOVER to `replica`, and waits until `master` follows it. A stalling disk can make the failover time
+    /// out, so this asks again, as an operator would.
+    pub async fn hand_over(&self, master: usize, replica: usize) -> Result<()> {
+        let (old, new) = (&self.nodes[master], &self.nodes[replica]);
+        wait::until(&format!("{} takes over from {}", new.name(), old.name()), LIMIT, async || {
+            let answer = new.ask::<()>(&["CLUSTER", "FAILOVER"]).await;
+            // An earlier request may still succeed, and this one is then refused.
+            old.follows(new, HANDOVER_LIMIT).await.or_else(|error| answer.and(Err(error)))
         })
         .await
     }
