@@ -239,13 +239,18 @@ impl Cluster {
     }
 
     /// Sends CLUSTER FAILOVER to `replica`, and waits until `master` follows it. A stalling disk can make the failover time
-    /// out, so this asks again, as an operator would.
+    /// out, so this asks again, as an operator would. It fails at once if the first request is refused.
     pub async fn hand_over(&self, master: usize, replica: usize) -> Result<()> {
         let (old, new) = (&self.nodes[master], &self.nodes[replica]);
+        let request = || new.ask::<()>(&["CLUSTER", "FAILOVER"]);
+        request().await?;
         wait::until(&format!("{} takes over from {}", new.name(), old.name()), LIMIT, async || {
-            let answer = new.ask::<()>(&["CLUSTER", "FAILOVER"]).await;
-            // An earlier request may still succeed, and this one is then refused.
-            old.follows(new, HANDOVER_LIMIT).await.or_else(|error| answer.and(Err(error)))
+            let followed = old.follows(new, HANDOVER_LIMIT).await;
+            if followed.is_err() {
+                // An earlier request may still succeed, so a refusal of this one does not end the wait.
+                request().await?;
+            }
+            followed
         })
         .await
     }
