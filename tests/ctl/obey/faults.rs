@@ -82,9 +82,7 @@ impl Round {
         self.write_for(Duration::from_secs(1));
         for fault in faults {
             self.inject(fault);
-            if !self.site.cuts.is_empty() {
-                self.ledger.allow_for_cut_links();
-            }
+            self.ledger.allow_for_cut_links(&self.site.cuts);
             self.broken_at = Instant::now();
             // The next event comes at once, during a failover, or after it.
             let span_ms = *[0, 2000, 5000].choose(&mut self.random).unwrap();

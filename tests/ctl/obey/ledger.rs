@@ -3,7 +3,7 @@
 //! Each write makes a new key, with a rising number, in one of three slots. So for each slot, the node that holds the
 //! latest acknowledged write has the newest history.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -35,8 +35,8 @@ pub struct Ledger {
     /// The writes that clients have to find unless they were set aside.
     held: Keys,
     aside: Keys,
-    /// The writes that a power cut has taken from all nodes but spares.
-    only_on_spares: Keys,
+    /// The writes that a power cut has taken from all nodes but spares, each with the hosts of those spares.
+    only_on_spares: BTreeMap<String, Vec<usize>>,
     /// The writes that a restore has to bring back.
     backed_up: Keys,
 }
@@ -144,19 +144,34 @@ impl Ledger {
 
     /// Notes the writes that only these spares still hold after a power cut.
     pub fn note_spares(&mut self, site: &Site, spares: &[SocketAddr]) {
-        let (hosts, mut on_spares, mut on_others) = (site.in_reach(), Keys::new(), Keys::new());
-        let nodes = hosts.iter().flat_map(|host| site.nodes_on(*host));
-        for (node, copy) in nodes.zip(self.copies(site, &hosts)) {
-            if spares.contains(&node) { &mut on_spares } else { &mut on_others }.extend(copy);
+        let (mut on_spares, mut on_others) = (Vec::new(), Keys::new());
+        for host in site.in_reach() {
+            for (node, copy) in site.nodes_on(host).iter().zip(self.copies(site, &[host])) {
+                if spares.contains(node) {
+                    on_spares.push((host, copy));
+                } else {
+                    on_others.extend(copy);
+                }
+            }
         }
-        self.only_on_spares.extend(&on_spares - &on_others);
+        for (host, copy) in on_spares {
+            for key in &copy - &on_others {
+                self.only_on_spares.entry(key).or_default().push(host);
+            }
+        }
     }
 
     /// Lets the voters go on without a spare that they cannot reach after a power cut. They wait only ten seconds for it.
     /// The writes that only it holds then have to be set aside.
-    pub fn allow_for_cut_links(&mut self) {
-        self.held.extend(&self.due & &self.only_on_spares);
-        self.due = &self.due - &self.only_on_spares;
+    pub fn allow_for_cut_links(&mut self, cuts: &[(usize, usize)]) {
+        // If another host is isolated, the only majority that is left includes the spare's host.
+        let is_cut_off =
+            |host: &usize| !cuts.is_empty() && cuts.iter().all(|(one, other)| one == host || other == host);
+        for (key, hosts) in &self.only_on_spares {
+            if hosts.iter().all(is_cut_off) && self.due.remove(key) {
+                self.held.insert(key.clone());
+            }
+        }
     }
 
     /// Makes the newest history in reach due.
