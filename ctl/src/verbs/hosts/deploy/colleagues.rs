@@ -13,7 +13,7 @@ use redoubt_wire::acl::PasswordHash;
 
 use super::changes;
 use super::plan::{Machine, Site};
-use crate::folder::files::{self, Files, REVISION, TRUSTED};
+use crate::folder::files::{self, AGENT, Files, REVISION, TRUSTED};
 use crate::folder::includes;
 use crate::folder::key::Key;
 use crate::folder::seen::{self, Seen, State, digest};
@@ -42,7 +42,28 @@ impl Site {
             (seen::parts(&machine.facts.files, name), seen::parts(self.wanted(machine), name));
         let was_seen = |key: &Key| states.iter().any(|state| part_in(state, name, key) == theirs.get(key));
         let keys = theirs.keys().chain(ours.keys());
-        keys.filter(|key| theirs.get(key) != ours.get(key) && !was_seen(key)).cloned().collect()
+        let mut foreign = BTreeSet::from_iter(
+            keys.filter(|key| theirs.get(key) != ours.get(key) && !was_seen(key)).cloned(),
+        );
+        if self.has_outdated_list(machine, name) {
+            foreign.remove(&"sentinels".into());
+        }
+        foreign
+    }
+
+    /// Whether this is the agent's file, and its list of Sentinels differs from the folder's only in its order, or in hosts
+    /// that this run sets up or removes. `recover` leaves such a list, and `deploy` has to complete it.
+    fn has_outdated_list(&self, machine: &Machine, name: &str) -> bool {
+        let (AGENT, Some(sentinels)) = (name, &self.folder.blueprint.sentinels) else { return false };
+        let [theirs, ours] = [&machine.facts.files, self.wanted(machine)].map(|own| {
+            let file = files::settings(own, AGENT);
+            Vec::from_iter(file.get("sentinels").iter().flat_map(|line| line.words.clone()))
+        });
+        let joining = self.machines.iter().filter(|it| it.facts.is_blank()).map(|it| &it.host);
+        let leaving = self.leaving.iter().map(|it| &it.host);
+        let changing = BTreeSet::from_iter(joining.chain(leaving).map(|host| host.at(sentinels.port)));
+        let staying = |list: Vec<String>| &BTreeSet::from_iter(list) - &changing;
+        theirs != ours && staying(theirs) == staying(ours)
     }
 
     /// The refusal of a run that would undo other people's changes to files.
@@ -96,7 +117,9 @@ impl Site {
                     continue;
                 }
                 let own_text = old.get(name).map(|text| digest(text));
-                if states.iter().all(|state| state.get(name).map(|it| &it.text) == own_text.as_ref()) {
+                let is_unedited =
+                    states.iter().all(|state| state.get(name).map(|it| &it.text) == own_text.as_ref());
+                if is_unedited && !self.has_outdated_list(machine, name) {
                     new.insert(name.clone(), text.clone());
                 } else if files::has_settings(name) {
                     let model = files::settings(theirs, name);

@@ -135,6 +135,34 @@ fn a_colleagues_changes_are_refused_until_they_are_merged() {
 }
 
 #[test]
+fn the_list_that_recover_has_shortened_is_neither_refused_nor_merged() {
+    let mut site = site("sentinel --vip 10.0.0.100");
+    let seen = site.seen_at_end();
+    let refuses = |site: &mut Site, hosts: &[u8]| {
+        let list = hosts.iter().map(|host| format!("10.0.0.{host}:26379")).collect();
+        files::edit(&mut site.machines[1].facts.files, AGENT, |file| file.update_list("sentinels", list));
+        !site.foreign_edits(&seen, false).is_empty()
+    };
+    assert!(!refuses(&mut site, &[3, 2, 1]));
+    assert!(refuses(&mut site, &[2]), "the hosts that were given up still have their data");
+    site.machines[0].facts = Facts::default();
+    site.machines[2].facts = Facts::default();
+    assert!(refuses(&mut site, &[2, 9]));
+    let mut host = site.machines[0].host.clone();
+    host.address = [10, 0, 0, 9].into();
+    site.leaving.push(plan::Leaver { host, is_in_reach: true, may_have_data: true, trusted: None });
+    assert!(!refuses(&mut site, &[2, 9]));
+    assert!(!refuses(&mut site, &[2]));
+
+    append(&mut site.machines[1].facts.files, AGENT, "lease-ms: 900");
+    site.merge(&seen);
+    assert_eq!(site.foreign_edits(&seen, true), [""; 0]);
+    let merged = files::settings(&site.folder.hosts["10.0.0.2"], AGENT);
+    assert_eq!(merged.get("sentinels")[0].words.len(), 3);
+    assert_eq!(merged.value("lease-ms").unwrap(), "900");
+}
+
+#[test]
 fn an_edit_after_the_plan_is_noticed() {
     let site = site("sentinel");
     let (machine, mut now) = (&site.machines[1], site.machines[1].facts.files.clone());
