@@ -236,7 +236,7 @@ fn a_reshard_moves_slots_under_load_and_a_drawn_fault_spares_the_last_copy() {
 
 #[test]
 fn with_netns_planned_restarts_cost_every_kind_of_client_a_reconnect_at_most() {
-    let rows: [Value; 3] = results(&crate::scratch(), "bench restarts --restarts 2 --jobs 3 --out run");
+    let rows: [Value; 3] = results(&crate::scratch(), "bench restarts --restarts 2 --jobs 1 --out run");
     for row in rows {
         assert!(row["lost"] == 0 && row["pauses_ms"][1].as_f64() > Some(0.0), "{row}");
     }
