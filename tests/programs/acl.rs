@@ -183,14 +183,14 @@ async fn the_least_rights_suffice_for_a_failover(node: PathBuf, sentinel: PathBu
         .line(format!("sentinel monitor m 127.0.0.1 {} 1", master.port()))
         .line("sentinel auth-user m sentinel")
         .line("sentinel auth-pass m secret")
-        .line("sentinel down-after-milliseconds m 1000")
+        // Redis's Sentinel may take a second to connect to a new master, which must not count as down by then.
+        .line("sentinel down-after-milliseconds m 3000")
         .start(&scratch)
         .await
         .unwrap();
-    // A returning master is corrected after four hello periods and the next INFO, so shorten both. After a failover
-    // Redis's Sentinel may take a ping period to connect to the new master, which must not count as down by then.
-    let hastened =
-        ["SENTINEL", "DEBUG", "publish-period", "250", "info-period", "1000", "ping-period", "100"];
+    // A returning master is corrected after four hello periods and the next INFO, so shorten both. The ping period
+    // stays, since Redis's Sentinel promotes no replica whose INFO is older than five of them.
+    let hastened = ["SENTINEL", "DEBUG", "publish-period", "250", "info-period", "1000"];
     assert_eq!(sentinel.ask::<String>(&hastened).await.unwrap(), "OK");
     wait::until("the Sentinel knows the replica", LIMIT, async || {
         let info = sentinel.info("sentinel").await.unwrap()["master0"].clone();
