@@ -67,6 +67,26 @@ fn with_dpkg_and_with_rpm_and_with_helm_a_release_passes_rpmlint_and_its_tarball
     demo(&scratch.path().join("bin"));
 }
 
+#[test]
+fn a_program_with_a_library_path_is_not_released() {
+    let scratch = Scratch::new(false).unwrap();
+    let (build, folder) = (scratch.subdir("programs").unwrap(), scratch.subdir("release").unwrap());
+    // The linker records the path as RPATH with the first option, and as RUNPATH with the second.
+    for tags in ["--disable-new-dtags", "--enable-new-dtags"] {
+        let compile = format!(
+            "for name in redoubt-node redoubt-sentinel redoubt-vip-hook redoubtctl redoubt-lab; do
+                echo 'int main(void) {{ return 0; }}' | cc -x c -o $name -Wl,{tags},-rpath,/builder/lib -
+            done"
+        );
+        output_of(Command::new("sh").args(["-ec", &compile]).current_dir(&build));
+        let mut release = Command::new(sources().join("packaging/release/build"));
+        let refused = release.args([&build, &folder]).args(["-Znone", &own_glibc()]).output().unwrap();
+        let said = String::from_utf8_lossy(&refused.stderr);
+        assert!(!refused.status.success() && said.contains("looks for libraries in /builder/lib"), "{said}");
+        assert_eq!(folder.read_dir().unwrap().count(), 0);
+    }
+}
+
 /// The first host keeps dpkg, and the other two have only rpm.
 #[test]
 #[ignore = "takes minutes"]
