@@ -57,7 +57,8 @@ fn with_dpkg_and_with_rpm_and_with_helm_a_release_passes_rpmlint_and_its_tarball
     let checked = shell("sha256sum --check SHA256SUMS");
     let counts = [".deb:", ".rpm:", ".tar.gz:", ".tgz:"].map(|ending| checked.matches(ending).count());
     assert_eq!(counts, [4, 3, 1, 1], "{checked}");
-    assert!(shell("dpkg-deb --field redoubt_*.deb Depends").contains(&format!("libc6 (>= {glibc})")));
+    let depends = shell("dpkg-deb --field redoubt_*.deb Depends");
+    assert!(depends.contains(&format!("libc6 (>= {glibc})")) && depends.contains(" | libgcc1 "), "{depends}");
     shell(r#"rpmlint --config "$SOURCES/packaging/rpm/rpmlint.toml" *.rpm"#);
 
     let text = section("docs/installing.md", "From the tarball");
