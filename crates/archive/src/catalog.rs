@@ -108,6 +108,13 @@ impl Catalog {
         false
     }
 
+    /// Whether all writes from one point to a later one can be restored.
+    pub fn has_no_gap(&self, earlier: Point, later: Point) -> bool {
+        let before = |span: &&Span| self.span_of(span.first.from).filter(|_| span.continues);
+        let mut spans = std::iter::successors(self.span_of(later), before).take(self.spans.len());
+        self.leads_to(earlier, later) && spans.any(|span| Some(span) == self.span_of(earlier))
+    }
+
     /// A key that sorts places by their time, but in the order of their stream where a clock was set back afterwards.
     pub fn order_of(&self, point: Point, time_ms: u64) -> (u64, u64) {
         let later = self.setbacks.iter().filter(|it| it.to_ms < time_ms && self.leads_to(point, it.from));

@@ -22,11 +22,22 @@ pub(crate) const PIECE_BYTES: usize = if cfg!(test) { 2000 } else { 8 << 20 };
 pub const FORMAT: &[u8] = b"An archive of Redoubt, format 1.\n";
 /// The number of bases that are tried in the place of a missing marker, since one may be damaged.
 const PROOFS: usize = 3;
+/// The most downloads of an object after one that has not opened.
+const FURTHER_DOWNLOADS: usize = 4;
 
 /// A store, and the secret of its objects.
 pub struct Archive {
     store: Mutex<Arc<dyn Store>>,
     secret: Secret,
+}
+
+/// The outcome of reading an object.
+enum Fetched {
+    /// The object has opened, and these are its contents.
+    Sound(Vec<u8>),
+    Missing,
+    /// The store really holds these bytes, and they do not open.
+    Unsound(Vec<u8>),
 }
 
 /// A base or segment that is being written. It does not exist until it is finished.
@@ -108,22 +119,28 @@ impl Archive {
 
     /// Whether this deployment's archive has its marker. Fails if the store holds no archive, or another's.
     fn has_marker(&self) -> Result<bool> {
-        let Some(marker) = self.store().get(MARKER)? else {
-            return if self.has_own_bases()? { Ok(false) } else { Err(crate::store::no_marker(self)) };
-        };
-        let Some(proof) = marker.strip_prefix(FORMAT) else {
-            return Err(Error::Store(format!(
+        match self.fetch(MARKER, |marker| self.secret.open(MARKER, marker.strip_prefix(FORMAT)?.into()))? {
+            Fetched::Sound(_) => Ok(true),
+            Fetched::Missing if self.has_own_bases()? => Ok(false),
+            Fetched::Missing => Err(crate::store::no_marker(self)),
+            Fetched::Unsound(marker) if marker.starts_with(FORMAT) => Err(self.foreign()),
+            Fetched::Unsound(_) => Err(Error::Store(format!(
                 "The object {MARKER} in {self} is of a later release, or damaged. Upgrade redoubtctl. If it is damaged, \
                  delete it and run `redoubtctl archive create`."
-            )));
-        };
-        self.secret.open(MARKER, proof.into()).map(|_| true).ok_or_else(|| self.foreign())
+            ))),
+        }
     }
 
     fn foreign(&self) -> Error {
+        let secret = &self.secret.0;
+        let slip = if secret.len() == 64 && secret.bytes().all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f')) {
+            ""
+        } else {
+            " A secret of `init` has 64 characters of 0-9 and a-f, and this one has not."
+        };
         Error::Store(format!(
-            "The archive {self} belongs to another deployment, or the secret is wrong. To read it, pass --archive with the \
-             folder of `init` that made it. A new deployment needs a URL of its own."
+            "The archive {self} belongs to another deployment, or the secret is wrong.{slip} To read it, pass --archive with \
+             an archive.conf that has its secret, or with the folder of `init` that made it. A new deployment needs a URL of its own."
         ))
     }
 
@@ -218,10 +235,12 @@ impl Archive {
                 Name::Piece(..) => Error::damaged(&name, format!("needs {object}, which {how}")),
                 _ => Error::damaged(&name, how),
             };
-            let sealed = self.store().get(&object.to_string())?.ok_or_else(|| damaged("is missing"))?;
-            self.secret
-                .open(&object.to_string(), sealed)
-                .ok_or_else(|| damaged("is damaged, or of another archive"))
+            let object = object.to_string();
+            match self.fetch(&object, |sealed| self.secret.open(&object, sealed))? {
+                Fetched::Sound(plain) => Ok(plain),
+                Fetched::Missing => Err(damaged("is missing")),
+                Fetched::Unsound(_) => Err(damaged("is damaged, or of another archive")),
+            }
         };
         let mut last = open(name)?;
         let count = *last.last_chunk().ok_or_else(|| Error::damaged(&name, "is too short"))?;
@@ -230,6 +249,29 @@ impl Archive {
         }
         last.truncate(last.len() - count.len());
         take(last)
+    }
+
+    /// Reads an object and opens it. A proxy may cut a download short without a sign, and an unsound object gets deleted.
+    /// So it counts as unsound only when two further downloads agree.
+    fn fetch(&self, name: &str, open: impl Fn(Vec<u8>) -> Option<Vec<u8>>) -> Result<Fetched> {
+        let Some(first) = self.store().get(name)? else { return Ok(Fetched::Missing) };
+        if let Some(plain) = open(first) {
+            return Ok(Fetched::Sound(plain));
+        }
+        let mut earlier = None;
+        for _ in 0..FURTHER_DOWNLOADS {
+            let Some(bytes) = self.store().get(name)? else { return Ok(Fetched::Missing) };
+            if earlier.as_ref() == Some(&bytes) {
+                return Ok(Fetched::Unsound(bytes));
+            }
+            match open(bytes.clone()) {
+                Some(plain) => return Ok(Fetched::Sound(plain)),
+                None => earlier = Some(bytes),
+            }
+        }
+        Err(Error::Store(format!(
+            "Each download of {name} from {self} brings other bytes. Check the network and any proxy, and try again."
+        )))
     }
 
     /// Checks that a base or segment is as it was written.

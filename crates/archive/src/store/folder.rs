@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Read, Write};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -42,6 +42,11 @@ impl Folder {
             .prefix(PARTIAL)
             .permissions(Permissions::from_mode(0o666))
             .tempfile_in(&self.0)?;
+        if name == MARKER {
+            // An operator may write the marker as root, and the archivers have to read it. Nobody else may give it away.
+            let owner = self.0.metadata()?;
+            let _ = fchown(file.as_file(), Some(owner.uid()), Some(owner.gid()));
+        }
         file.write_all(bytes)?;
         file.as_file().sync_all()?;
         file.persist(&path)?;
@@ -82,7 +87,9 @@ impl Folder {
 
     /// Whether a name is one of the archive's folders. Others, such as lost+found, may not even be readable.
     fn has_objects_in(&self, name: &str) -> bool {
-        let is_history = name.rsplit_once('/').is_some_and(|(parent, _)| parent == "stream");
+        let is_history = name.rsplit_once('/').is_some_and(|(parent, last)| {
+            parent == "stream" && last.bytes().all(|it| it.is_ascii_hexdigit())
+        });
         (is_history || ["bases", "pieces", "stream"].contains(&name)) && self.0.join(name).is_dir()
     }
 

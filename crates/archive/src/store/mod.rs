@@ -31,7 +31,7 @@ pub trait Store: Display + Send + Sync {
 /// The error for a place without a marker.
 pub fn no_marker(place: &impl Display) -> Error {
     Error::Store(format!(
-        "There is no archive in {place}: it lacks the object {MARKER}. Check the URL, and that a shared folder is mounted. \
-         If the place is right, run `redoubtctl archive create`, which deletes nothing."
+        "There is no archive in {place}: it lacks the object {MARKER}. Check that the URL has the whole path, and that a \
+         shared folder is mounted. If you expect no data there, `redoubtctl archive create` begins an empty archive."
     ))
 }

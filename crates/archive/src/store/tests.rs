@@ -82,6 +82,34 @@ fn a_folder_takes_objects_only_beside_its_marker() {
 }
 
 #[test]
+fn a_foreign_folder_among_the_histories_is_not_entered() {
+    let scratch = tempfile::tempdir().unwrap();
+    let folder = Folder(scratch.path().into());
+    [MARKER, "stream/a/1", "stream/@eaDir/1"].iter().for_each(|name| folder.put(name, b"x").unwrap());
+    assert_eq!(names(&folder, "stream/", "").unwrap(), ["stream/@eaDir", "stream/a/1"]);
+}
+
+#[test]
+fn an_object_is_damaged_only_if_further_downloads_agree() {
+    let name = crate::name::Name::Piece(crate::name::Tag::default(), 0);
+    let read = |bodies: &[&str]| {
+        let (store, _requests) = client(None, &Vec::from_iter(bodies.iter().map(|body| (200, *body))));
+        crate::Archive::new(Box::new(store), crate::seal::Secret("a".into())).read_back(name).unwrap_err()
+    };
+    assert!(matches!(read(&["r", "ro", "rot", "rot"]), Error::Damaged { .. }));
+    assert!(matches!(read(&["1", "2", "3", "4", "5"]), Error::Store(why) if why.contains("other bytes")));
+}
+
+#[test]
+fn a_reader_waits_for_the_renewal_of_keys_that_have_worked() {
+    let (store, _requests) = client(None, &[(200, "x"), (400, "<Code>ExpiredToken</Code>"), (200, "y")]);
+    let store = store.patient(|_| ());
+    for body in ["x", "y"] {
+        assert_eq!(store.get("name"), Ok(Some(body.into())));
+    }
+}
+
+#[test]
 fn a_put_has_its_sum_and_is_repeated_after_passing_faults() {
     let (store, requests) =
         client(None, &[(503, ""), (0, ""), (400, "<Code>RequestTimeout</Code>"), (200, "")]);
@@ -288,7 +316,9 @@ fn a_role_outlasts_expired_keys_and_passing_faults_of_its_service() {
     let fields = ["AccessKeyId", "SecretAccessKey", "SessionToken"].map(|name| format!("<{name}>a</{name}>"));
     let (grant, expired) =
         (format!("<Credentials>{}</Credentials>", fields.concat()), "<Code>ExpiredToken</Code>");
-    for fault in ["<Code>IDPCommunicationError</Code>", "<Code>Throttling</Code>"] {
+    for fault in
+        ["<Code>IDPCommunicationError</Code>", "<Code>InvalidIdentityToken</Code>", "<Code>Throttling</Code>"]
+    {
         let replies = [(200, grant.as_str()), (400, expired), (400, fault), (200, &grant), (200, "x")];
         let (store, _requests) = client_with(None, &replies, |options, endpoint| {
             options.role =

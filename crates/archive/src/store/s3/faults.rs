@@ -36,6 +36,8 @@ impl Fault {
             (429, _) | (_, "SlowDown" | "Throttling" | "KMS.ThrottlingException") => Kind::Throttled,
             (_, "ExpiredToken") => Kind::Expired,
             (_, "IDPCommunicationError") => Kind::Passing,
+            // The token service says this of a wrong token, but also while it cannot fetch the issuer's key.
+            (_, "InvalidIdentityToken") => Kind::Unanswered,
             (501 | 505 | 507, _) => Kind::Lasting,
             (408 | 500.., _) | (_, "RequestTimeout" | "BadDigest" | "OperationAborted") => Kind::Passing,
             _ => Kind::Lasting,

@@ -181,12 +181,14 @@ pub(super) fn in_file(file: &Path, profile: Option<&str>) -> Attempt<Credentials
     match KEY_NAMES.map(values).each_ref().map(Vec::as_slice) {
         [[id], [secret], []] => Ok(Credentials::new(id, secret)),
         [[id], [secret], [token]] => Ok(Credentials::new_with_token(id, secret, token)),
-        _ => Err(Fault {
+        [ids, secrets, _] => Err(Fault {
             kind: Kind::Lasting,
             why: format!(
-                "{} needs exactly one line `aws_access_key_id = …`, and one `aws_secret_access_key = …`. If it has profiles, \
-                 name one as `profile` in archive.conf.",
-                file.display()
+                "{} needs exactly one line `aws_access_key_id`, and one `aws_secret_access_key`, but has {} and {}. If it has \
+                 profiles, name one as `profile` in archive.conf.",
+                file.display(),
+                ids.len(),
+                secrets.len()
             ),
         }),
     }

@@ -87,6 +87,8 @@ pub struct S3 {
     notify: Option<fn(&str)>,
     /// The time of the last notice.
     noticed: Mutex<Option<Instant>>,
+    /// The start of the faults that a reader waits out. All its requests share one patience, until one succeeds.
+    failing_since: Mutex<Option<Instant>>,
 }
 
 type Attempt<T> = std::result::Result<T, Fault>;
@@ -183,6 +185,7 @@ impl S3 {
             has_answered: false.into(),
             notify: None,
             noticed: Mutex::default(),
+            failing_since: Mutex::default(),
         })
     }
 
@@ -203,12 +206,18 @@ impl S3 {
                 Some(role) => self.session.keys(role, &self.agent),
                 None => keys::in_file(&self.options.key_file, self.options.profile.as_deref()),
             };
+            // Another program may be about to renew a file of keys that has worked so far, and a reader waits for that.
+            let awaits_keys =
+                self.notify.is_some() && self.options.role.is_none() && self.has_answered.load(Relaxed);
+            let keys = keys
+                .map_err(|fault| if awaits_keys { Fault { kind: Kind::Passing, ..fault } } else { fault });
             let fault = match keys.and_then(|keys| attempt(&keys)) {
                 Ok(reply) => {
                     self.has_answered.store(true, Relaxed);
+                    *self.failing_since.lock() = None;
                     return Ok(reply);
                 }
-                Err(Fault { kind: Kind::Expired, why }) if self.options.role.is_some() => {
+                Err(Fault { kind: Kind::Expired, why }) if self.options.role.is_some() || awaits_keys => {
                     self.session.forget();
                     Fault { kind: Kind::Passing, why }
                 }
@@ -222,12 +231,12 @@ impl S3 {
             };
             if let Some(notify) = self.notify
                 && may_pass
-                && began.elapsed() < PATIENCE
+                && let Some(left) = self.patience_left(began)
             {
                 let mut noticed = self.noticed.lock();
                 if repeats > 1 && noticed.is_none_or(|last| last.elapsed() > NOTICE_PERIOD) {
                     *noticed = Some(Instant::now());
-                    let minutes = PATIENCE.saturating_sub(began.elapsed()).as_secs().div_ceil(60);
+                    let minutes = left.as_secs().div_ceil(60);
                     notify(&format!("Waiting up to {minutes} min for the store. {error}"));
                 }
             } else if !fault.is_repeated(repeats, began.elapsed()) {
@@ -236,6 +245,11 @@ impl S3 {
             pauses.sleep();
             repeats += 1;
         }
+    }
+
+    /// The time for which a reader still waits, after a fault of a request that began then.
+    fn patience_left(&self, began: Instant) -> Option<Duration> {
+        PATIENCE.checked_sub(self.failing_since.lock().get_or_insert(began).elapsed())
     }
 
     /// Lists until the end, or until it has the wanted number of names.
@@ -256,7 +270,7 @@ impl S3 {
                     Some(page) if token.is_none() || page.next != token => Ok(page),
                     _ => Err(Fault {
                         kind: Kind::Unanswered,
-                        why: "its reply is no page of a listing. Check the endpoint.".into(),
+                        why: "its reply is no page of a listing. Check the endpoint, which must not name the bucket.".into(),
                     }),
                 }
             })?;
