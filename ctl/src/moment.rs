@@ -51,6 +51,8 @@ fn before<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Option<i64> {
     }
     let date = |text: &str| {
         let with_year = ["%F", "%d %b %Y"].iter().find_map(|form| NaiveDate::parse_from_str(text, form).ok());
+        // Nobody means the year 27 by "27".
+        let with_year = with_year.filter(|day| day.year() >= 1000);
         // The journal names no year.
         let in_year = |year| NaiveDate::parse_from_str(&format!("{text} {year}"), "%b %d %Y").ok();
         with_year.or([now.year(), now.year() - 1]
@@ -101,6 +103,7 @@ mod tests {
         ] {
             assert_eq!(before(text, &now), Some(at(meant).timestamp_millis()), "{text}");
         }
+        assert_eq!(before("24 Dec 26 03:00:01", &now), None);
         for text in [
             "",
             "3",

@@ -71,8 +71,9 @@ impl Origin {
             }
             ([], None) => Err(error!(
                 "{} holds no finished backup (no {TABLE}), and no manifest of an append-only file. To take a \
-                 snapshot, name its file.",
-                path.display()
+                 snapshot, name its file. To take an extract, name its own folder, which begins with {}.",
+                path.display(),
+                series::EXTRACT
             )),
             _ => {
                 Err(error!("{} holds the data of several deployments. Name the one to take.", path.display()))

@@ -2,6 +2,7 @@
 //!
 //! They lie among the data, so they outlast the verb, failovers and restarts exactly as far as its other writes do.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -125,8 +126,26 @@ impl Restore {
         self.has_any(&MOMENTS)
     }
 
+    /// Whether this restore writes all keys that an `earlier` one was to write, and so may take its mark away.
+    fn finishes(&self, earlier: &Restore) -> bool {
+        let choice = self.choice();
+        self.source == earlier.source
+            && !earlier.empties()
+            && (choice.is_empty() || choice == earlier.choice())
+    }
+
+    /// The options that choose the keys. Positions are among them if the keys are those of the commands there.
+    fn choice(&self) -> BTreeSet<&String> {
+        let moments = if self.has_any(&["--touched", "--deleted-until="]) { &MOMENTS[..] } else { &[] };
+        self.with_any(&[&CHOICES[..], &NEWER_CHOICES, moments].concat()).collect()
+    }
+
     fn has_any(&self, options: &[&str]) -> bool {
-        self.options.iter().any(|word| options.iter().any(|option| word.starts_with(option)))
+        self.with_any(options).next().is_some()
+    }
+
+    fn with_any<'a>(&'a self, options: &[&str]) -> impl Iterator<Item = &'a String> {
+        self.options.iter().filter(|word| options.iter().any(|option| word.starts_with(option)))
     }
 
     /// The error of a verb whose `result` would pass off a part of the data as whole.
@@ -199,10 +218,7 @@ impl Admin {
             Value::Null => {
                 link.try_words(&[b"SET", RESTORE.as_bytes(), mark.as_bytes()])?.error_text().is_none()
             }
-            found => {
-                let earlier = Restore::parse(&text(&found));
-                earlier.source == restore.source && !earlier.empties()
-            }
+            found => restore.finishes(&Restore::parse(&text(&found))),
         };
         let added = add()?;
         // The least rights of each verb have only one of the two commands.
@@ -259,6 +275,24 @@ pub fn first_name(names: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_restore_of_the_same_keys_or_of_all_finishes_an_earlier_one() {
+        let restore = |line: &str| Restore {
+            source: "/a".into(),
+            options: line.split(' ').map(String::from).collect(),
+        };
+        for (earlier, later, finishes) in [
+            ("--before=a:1 --slots=0-16383", "--before=a:1 --slots=0-16383 --merge", true),
+            ("--before=a:1 --slots=0-16383", "--before=a:1 --match=urgent", false),
+            ("--before=a:1 --touched", "--before=a:2 --touched", false),
+            ("--to=1 --match=cart", "--to=2 --match=cart", true),
+            ("--match=cart", "--merge", true),
+            ("--to=1", "--to=1 --merge", false),
+        ] {
+            assert_eq!(restore(later).finishes(&restore(earlier)), finishes, "{earlier}, then {later}");
+        }
+    }
 
     #[test]
     fn a_choice_that_earlier_releases_lack_chooses_no_key_for_them() {

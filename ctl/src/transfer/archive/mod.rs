@@ -64,8 +64,8 @@ impl Location {
             // The installation leaves an empty file.
             Some(file) if file.metadata().is_ok_and(|it| it.len() > 0) => Settings::load(&file),
             _ => Err(error!(
-                "No archive is set up: there is no {FILE} beside redoubtctl.conf. Pass --config or --archive with the folder \
-                 of `init`. To begin an archive, see `redoubtctl init --archive`."
+                "No archive is set up: there is no {FILE} beside redoubtctl.conf. Pass --config with the folder of \
+                 `init`, or --archive with a file that has the lines `url` and `secret`. To begin an archive, see `redoubtctl init --archive`."
             )),
         }
     }

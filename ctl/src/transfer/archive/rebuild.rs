@@ -46,7 +46,7 @@ pub fn write_part(
     };
     ctl.out.say(format_args!(">>> Rebuilding {} slots from {}{flush}", part.slots.len(), size(path.bytes())));
     let start = Instant::now();
-    let (mut replay, failures) = replayed(ctl, listed.archive, &path)?;
+    let (mut replay, failures) = replayed_around_damage(ctl, listed.archive, path)?;
     if let Some(warning) = failures {
         ctl.out.warn(warning);
     }
@@ -71,11 +71,43 @@ pub fn write_part(
     Ok(keys)
 }
 
+/// Like [`replayed`], but begins at an earlier base while the path's own is damaged and writes lead to it.
+fn replayed_around_damage(ctl: &Ctl, archive: &Archive, mut path: Path) -> Result<(Replay, Option<String>)> {
+    loop {
+        let bar = ctl.out.progress(path.bytes(), "bytes");
+        let damage = match loaded(archive, path.base, &bar)? {
+            Ok(replay) => return caught_up(archive, replay, &path, &bar),
+            Err(damage) => damage,
+        };
+        drop(bar);
+        let Some(mut earlier) = archive.list()?.catalog.path_before(&path.base) else {
+            return Err(damage.into());
+        };
+        ctl.out.warn(format!(
+            "The snapshot of {} is damaged, so that of {} is taken, with the writes since. Run `redoubtctl archive verify` later.",
+            moment::text(path.base.time_ms),
+            moment::text(earlier.base.time_ms)
+        ));
+        earlier.legs.append(&mut path.legs);
+        path = earlier;
+    }
+}
+
 /// Loads a path's base, and replays its segments. Like a replica, it goes on after commands that fail, and returns a
 /// sentence on those.
 pub fn replayed(ctl: &Ctl, archive: &Archive, path: &Path) -> Result<(Replay, Option<String>)> {
-    let (bar, mut failures, mut first_failure) = (ctl.out.progress(path.bytes(), "bytes"), 0, None);
-    let mut replay = loaded(archive, path.base, &bar)?;
+    let bar = ctl.out.progress(path.bytes(), "bytes");
+    caught_up(archive, loaded(archive, path.base, &bar)??, path, &bar)
+}
+
+/// Replays a path's segments on its base.
+fn caught_up(
+    archive: &Archive,
+    mut replay: Replay,
+    path: &Path,
+    bar: &ProgressBar,
+) -> Result<(Replay, Option<String>)> {
+    let (mut failures, mut first_failure) = (0, None);
     let segments = Vec::from_iter(path.legs.iter().map(|(segment, _)| *segment));
     for (content, (segment, offsets)) in contents(archive, &segments).zip(&path.legs) {
         let failed = cannot_replay(Name::Segment(*segment));
@@ -123,8 +155,8 @@ pub fn contents(
     batches.flat_map(|some| side_by_side(some, REQUESTS_AT_ONCE, |segment| archive.content(segment)))
 }
 
-/// Loads a base while its further pieces are fetched.
-fn loaded(archive: &Archive, base: Base, bar: &ProgressBar) -> Result<Replay> {
+/// Loads a base while its further pieces are fetched. The inner error is damage to the base.
+fn loaded(archive: &Archive, base: Base, bar: &ProgressBar) -> Result<redoubt_archive::Result<Replay>> {
     let failed = |why| error!("Cannot load a snapshot of the archive: {why}.");
     let (mut replay, name, (fetched, pieces)) = (Replay::new(), Name::Base(base), sync_channel(1));
     let reader = Pieces { current: Cursor::default(), pieces };
@@ -140,8 +172,9 @@ fn loaded(archive: &Archive, base: Base, bar: &ProgressBar) -> Result<Replay> {
         let outcome = replay.load(&mut loader);
         drop(loader);
         match joined_thread(fetcher) {
+            Err(Some(damage @ redoubt_archive::Error::Damaged { .. })) => Ok(Err(damage)),
             Err(Some(error)) => Err(error.into()),
-            _ => outcome.map(|()| replay).map_err(cannot_replay(name)),
+            _ => outcome.map(|()| Ok(replay)).map_err(cannot_replay(name)),
         }
     })
 }

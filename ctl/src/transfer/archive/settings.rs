@@ -104,13 +104,19 @@ impl Settings {
                 .apply(&directive)
                 .map_err(|why| error!("{}:{}: {why}", origin.file.display(), origin.line))?;
         }
-        if settings.url.is_empty() || settings.secret.len() < SECRET_CHARS {
-            return Err(error!(
-                "{} needs a line `url`, and a line `secret` with {SECRET_CHARS} or more random characters.",
-                file.display()
-            ));
+        let file = file.display();
+        match settings.secret.len() {
+            _ if settings.url.is_empty() => {
+                Err(error!("{file} lacks a line `url`, which names the bucket or the folder."))
+            }
+            0 => Err(error!(
+                "{file} lacks a line `secret`. Each host's {FILE} in the folder of `init` has it."
+            )),
+            short @ ..SECRET_CHARS => Err(error!(
+                "The secret in {file} has {short} characters. It needs {SECRET_CHARS} or more random ones, and `init` writes 64."
+            )),
+            _ => Ok(settings),
         }
-        Ok(settings)
     }
 
     fn apply(&mut self, directive: &Directive) -> Result {
@@ -121,6 +127,8 @@ impl Settings {
         }
         let word = || match &directive.args[..] {
             [word] => Ok(String::from_utf8_lossy(word).into_owned()),
+            [] => Err(error!("`{name}` lacks its value.")),
+            [sign, _] if sign == b"=" => Err(error!("Leave out the = after `{name}`.")),
             _ => Err(error!(
                 "`{name}` takes one value and no comment, as in `keep 30d`. Put a path with spaces into quotes."
             )),
@@ -169,7 +177,7 @@ impl Settings {
             "cacert" => (self.authorities, self.client.cacert) = (input::read(&path()?).ok(), Some(path()?)),
             _ => {
                 return Err(error!(
-                    "Unknown directive. There are: {}, {}.",
+                    "Unknown directive. Each line is a name, a space and a value. The names are: {}, {}.",
                     DIRECTIVES.join(", "),
                     KEY_NAMES.join(", ")
                 ));
@@ -269,7 +277,11 @@ mod tests {
             let text = load(line).err().unwrap().to_string();
             assert!(text.contains(":3: ") && !text.contains("hidden"), "{text}");
         }
-        assert!(load("secret short").is_err());
+        for (line, said) in
+            [("secret short", "has 5 characters"), ("secret", "lacks its value"), ("url = /a", "the =")]
+        {
+            assert!(load(line).err().unwrap().to_string().contains(said), "{line}");
+        }
     }
 
     #[test]
