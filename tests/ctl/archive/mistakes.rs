@@ -208,6 +208,19 @@ async fn the_undo_of_a_series_or_of_a_flush_leaves_other_keys_and_the_functions_
 }
 
 #[tokio::test]
+async fn a_series_has_no_undo_that_would_take_unlisted_deletions_back() {
+    let vault = Vault::new("").await;
+    let _archiver = vault.archiver();
+    vault.has_begun().await;
+    vault.archived("MSET cart:1 1 cart:2 1 lock 1;UNLINK cart:1;DEL lock;UNLINK cart:2").await;
+    let (wide, narrow) =
+        tokio::join!(vault.ctl("archive log UNLINK"), vault.ctl("archive log DEL UNLINK --match cart:*"));
+    assert!(!wide.ends(0, &["All 2 deletions", "are not listed"]).out.contains("--deleted-until"));
+    vault.ctl(&offers(&narrow).pop().unwrap()).await.ends(0, &["Restored 2 keys"]);
+    assert_eq!(vault.get("lock").await, None);
+}
+
+#[tokio::test]
 #[ignore = "takes a quarter of a minute"]
 async fn an_undo_says_what_an_open_slot_hides_from_it() {
     // Only a shard without an in-sync set moves keys one by one.

@@ -79,9 +79,8 @@ pub fn run(ctl: &Ctl, archive: &Archive, interval_ms: u64, args: &Arguments, loc
         if Some(latest_ms(segment)) < found.left_out_ms {
             break;
         }
-        found.search(catalog, &content?, |step| {
-            (since_ms..=until_ms).contains(&step.time_ms) && args.chooses(step)
-        })?;
+        let chooses = |step: &Step<'_>| (since_ms..=until_ms).contains(&step.time_ms) && args.matches(step);
+        found.search(catalog, &content?, |step| args.names(step), chooses)?;
         bar.inc(1);
     }
     drop(bar);
@@ -104,7 +103,7 @@ pub fn run(ctl: &Ctl, archive: &Archive, interval_ms: u64, args: &Arguments, loc
     }
     show(ctl, &found)?;
     if found.writes().any(|write| write.kind == Kind::Deletion && write.may_be_expiry) {
-        ctl.out.say("*** The deletion of a single key may also be its expiry or eviction. No undo below revives an expired key.");
+        ctl.out.say("*** The deletion of a single key may also be its expiry or eviction. Its own undo revives no expired key.");
     }
     undo::offer(ctl, &listed, &found, &args.patterns, location)
 }
@@ -138,13 +137,14 @@ fn show(ctl: &Ctl, found: &Found) -> Result {
 }
 
 impl Arguments {
-    fn chooses(&self, step: &Step<'_>) -> bool {
-        let args = step.args;
-        let is_named = self.commands.is_empty() || self.commands.iter().any(|name| is_any(args, &[name]));
-        if !is_named || !is_change(args) {
-            return false;
-        }
-        if self.patterns.is_empty() || is_any(args, &["flushall", "flushdb", "swapdb"]) {
+    fn names(&self, step: &Step<'_>) -> bool {
+        let is_named =
+            self.commands.is_empty() || self.commands.iter().any(|name| is_any(step.args, &[name]));
+        is_named && is_change(step.args)
+    }
+
+    fn matches(&self, step: &Step<'_>) -> bool {
+        if self.patterns.is_empty() || is_any(step.args, &["flushall", "flushdb", "swapdb"]) {
             return true;
         }
         let matches = |key| self.patterns.iter().any(|it| glob_match(it.as_bytes(), key, false));

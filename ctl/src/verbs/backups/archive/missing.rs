@@ -1,7 +1,7 @@
 //! Finds the writes that no base leads to, and so the objects that an archive lacks.
 
 use redoubt_archive::catalog::Catalog;
-use redoubt_archive::name::{Name, Segment};
+use redoubt_archive::name::{Base, Name, Segment};
 
 use crate::moment::text;
 
@@ -14,12 +14,13 @@ pub struct Missing {
 
 /// The objects that the writes since a time lack.
 pub fn missing_objects(catalog: &Catalog, since_ms: u64) -> impl Iterator<Item = Missing> {
-    stranded_runs(catalog).into_iter().filter(move |(_, last)| last.to_ms >= since_ms).map(|(first, last)| {
+    stranded_runs(catalog, since_ms).into_iter().filter(move |(_, last)| last.to_ms >= since_ms).map(move |(first, last)| {
         let spans = || catalog.spans.iter();
         let began_anew =
             spans().any(|span| span.from_ms > last.from_ms) && spans().all(|span| span.first.from != last.to);
         // An archiver that ends before its base has arrived leaves a run whose first segment takes no time.
-        let follows_hole = first.from_ms != first.to_ms && spans().any(|span| span.last.to_ms <= first.from_ms);
+        let follows_span = spans().any(|span| span.last.to_ms <= first.from_ms);
+        let follows_hole = first.from_ms != first.to_ms && (follows_span || follows_base(catalog, &first, since_ms));
         let text = format!(
             "No snapshot leads to the writes after {}: an object before {} is missing, or still on its way. If no later \
              time can be restored, restart redoubt-archive, which then takes a snapshot.",
@@ -30,12 +31,19 @@ pub fn missing_objects(catalog: &Catalog, since_ms: u64) -> impl Iterator<Item =
     })
 }
 
+/// Whether a base precedes a segment in a listing since some time. Such a listing lacks the span that would show a hole.
+fn follows_base(catalog: &Catalog, segment: &Segment, since_ms: u64) -> bool {
+    let precedes = |base: &Base| base.point.history == segment.from.history && base.point < segment.from;
+    since_ms > 0 && catalog.bases.iter().any(precedes)
+}
+
 /// The first and the last segment of each run that cannot be restored.
-fn stranded_runs(catalog: &Catalog) -> Vec<(Segment, Segment)> {
+fn stranded_runs(catalog: &Catalog, since_ms: u64) -> Vec<(Segment, Segment)> {
     // Pruning may leave the oldest writes without their base for a while.
     let first_ms = catalog.spans.iter().map(|span| span.from_ms).min();
-    let later = catalog.segments.iter().filter(|it| Some(it.from_ms) > first_ms);
-    let mut stranded = Vec::from_iter(later.filter(|it| catalog.span_of(it.to).is_none()).copied());
+    let is_expected = |it: &&Segment| Some(it.from_ms) > first_ms || follows_base(catalog, it, since_ms);
+    let unreached = catalog.segments.iter().filter(|it| catalog.span_of(it.to).is_none());
+    let mut stranded = Vec::from_iter(unreached.filter(is_expected).copied());
     stranded.sort_by_key(|it| it.from.offset);
     let mut runs: Vec<(Segment, Segment)> = Vec::new();
     for segment in stranded {
@@ -51,7 +59,7 @@ fn stranded_runs(catalog: &Catalog) -> Vec<(Segment, Segment)> {
 
 #[cfg(test)]
 mod tests {
-    use redoubt_archive::name::{Base, Point, Tag};
+    use redoubt_archive::name::{Point, Tag};
     use redoubt_replication::stamps::History;
 
     use super::*;
@@ -74,15 +82,20 @@ mod tests {
                 })
             }));
         }
-        for (lost, expected) in
-            [(&[][..], &[][..]), (&[5], &[true]), (&[2, 5], &[false, true]), (&[10], &[false])]
-        {
+        for (lost, since_ms, expected) in [
+            (&[][..], 0, &[][..]),
+            (&[5], 0, &[true]),
+            (&[2, 5], 0, &[false, true]),
+            (&[10], 0, &[false]),
+            // A listing since a time begins with the segment that holds its base's point.
+            (&[1, 2], 11, &[false]),
+        ] {
             let catalog = Catalog::of(|take| {
                 (0..names.len()).filter(|at| !lost.contains(at)).for_each(|at| take(names[at]));
                 Ok::<_, ()>(())
             });
             assert_eq!(
-                Vec::from_iter(missing_objects(&catalog.unwrap(), 0).map(|it| it.is_harmless)),
+                Vec::from_iter(missing_objects(&catalog.unwrap(), since_ms).map(|it| it.is_harmless)),
                 expected
             );
         }

@@ -54,26 +54,33 @@ pub fn offer(
         patterns.iter().map(|it| format!(" --match {}", shell_word(&it.to_string_lossy()))),
     );
     let mut records = Vec::new();
-    let mut print = |candidate: &Candidate<'_>, title: String, options: String, effect: &str| {
-        ctl.out.say(format_args!("    # {title}"));
-        if let Some(why) = candidate.obstacle(listed)? {
-            ctl.out.say(format_args!("    # No undo is offered. {why}"));
-            records.push(json!({"mistake": title, "obstacle": why}));
-        } else {
-            let doubts = candidate.doubts(listed, found, &location.words(ctl))?;
-            doubts.iter().for_each(|doubt| ctl.out.say(format_args!("    # {doubt}")));
-            let positions =
-                String::from_iter(candidate.0.iter().map(|it| format!(" --before {}", it.position)));
-            let command = format!("redoubtctl restore{}{positions}{options}", location.words(ctl));
-            ctl.out.say(format_args!("    # {effect}\n    {command}"));
-            records.push(json!({"mistake": title, "command": command, "doubts": doubts}));
-        }
-        Result::Ok(())
-    };
+    let mut print =
+        |candidate: &Candidate<'_>, obstacle: Option<&str>, title: String, options: String, effect: &str| {
+            ctl.out.say(format_args!("    # {title}"));
+            if let Some(why) = obstacle {
+                ctl.out.say(format_args!("    # No undo is offered. {why}"));
+                records.push(json!({"mistake": title, "obstacle": why}));
+            } else {
+                let doubts = candidate.doubts(listed, found, &location.words(ctl), &matches)?;
+                doubts.iter().for_each(|doubt| ctl.out.say(format_args!("    # {doubt}")));
+                let positions =
+                    String::from_iter(candidate.0.iter().map(|it| format!(" --before {}", it.position)));
+                let command = format!("redoubtctl restore{}{positions}{options}", location.words(ctl));
+                ctl.out.say(format_args!("    # {effect}\n    {command}"));
+                records.push(json!({"mistake": title, "command": command, "doubts": doubts}));
+            }
+            Result::Ok(())
+        };
     for candidate in all.iter().rev().take(SHOWN_CANDIDATES) {
         let effect = "The keys that it reached get their earlier values, or are deleted if those have expired. All others \
                       stay. With --merge, only missing keys return.";
-        print(candidate, candidate.title(), candidate.options(&matches), effect)?;
+        print(
+            candidate,
+            candidate.obstacle(listed)?,
+            candidate.title(),
+            candidate.options(&matches),
+            effect,
+        )?;
     }
     if all.len() > SHOWN_CANDIDATES {
         ctl.out.say("    # For an earlier one, narrow the search with a command, --match or --until.");
@@ -88,8 +95,10 @@ pub fn offer(
         let last = text(deletions().map(|write| write.time_ms).max().unwrap_or(0));
         let options =
             format!(" --deleted-until {last} --merge --db {databases}{}{matches}", series.slots_option());
-        let effect = "The keys that DEL or UNLINK took in their time return as they were before the first. No present key changes.";
-        print(&series, format!("All {} deletions", all.len()), options, effect)?;
+        let effect = "The keys that they took return as they were before the first, even if one of them was an expiry. No \
+                      present key changes.";
+        let obstacle = series.obstacle(listed)?.or_else(|| series.obstacle_of_series(&listed.catalog, found));
+        print(&series, obstacle, format!("All {} deletions", all.len()), options, effect)?;
     }
     ctl.out.record("undos", records);
     Ok(())
@@ -182,7 +191,13 @@ impl<'a> Candidate<'a> {
 
     /// Sentences on what the undo may miss. A slot whose keys move one by one is in no shard's archive, although clients
     /// write to it.
-    fn doubts(&self, listed: &Listed<'_>, found: &Found, location: &str) -> Result<Vec<String>> {
+    fn doubts(
+        &self,
+        listed: &Listed<'_>,
+        found: &Found,
+        location: &str,
+        matches: &str,
+    ) -> Result<Vec<String>> {
         let (first, last, mut doubts) = (self.0[0], self.0[self.0.len() - 1], Vec::new());
         if self.precedes_hidden_write(found) {
             doubts.push("A later write is left out, since its slot was moving. If that was the mistake, this is not its undo: \
@@ -197,7 +212,7 @@ impl<'a> Candidate<'a> {
             if !missed.is_empty() {
                 let (missed, time) = (slots::text(&missed), text(first.time_ms));
                 doubts.push(format!("This leaves out the slots {missed}, which were moving or not archived. If they have lost \
-                     keys, `redoubtctl restore{location} --merge --slots {missed} --to {time}` finds an earlier moment of them."));
+                     keys, `redoubtctl restore{location} --merge --slots {missed}{matches} --to {time}` finds an earlier moment of them."));
             }
         }
         Ok(doubts)
@@ -228,12 +243,31 @@ impl<'a> Candidate<'a> {
         }
         Ok(None)
     }
+
+    /// The reason why a restore from these first deletions would take other keys than the listed deletions did.
+    fn obstacle_of_series(&self, catalog: &Catalog, found: &Found) -> Option<&'static str> {
+        let deletions = || found.writes().filter(|write| write.kind == Kind::Deletion);
+        let follows =
+            |write: &Write| self.0.iter().any(|first| catalog.has_no_gap(first.position, write.position));
+        let secs = || deletions().map(|write| write.time_ms / 1000);
+        if !deletions().all(follows) {
+            Some(
+                "A gap of the archive lies between them. Undo each part by itself, with --since and --until.",
+            )
+        } else if found.unnamed_deletions_secs.range(secs().min()?..=secs().max()?).next().is_some() {
+            Some(
+                "It would also undo deletions that are not listed. Search for `DEL UNLINK`, and narrow that with --match.",
+            )
+        } else {
+            None
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use redoubt_archive::content::{Context, Step};
-    use redoubt_archive::name::{History, Point};
+    use redoubt_archive::name::{Base, History, Name, Point, Segment, Tag};
 
     use super::*;
 
@@ -245,6 +279,30 @@ mod tests {
             let args = &Vec::from_iter(line.split(' ').map(str::as_bytes));
             let write = Write::of(&Step { args, unit, end: 0, stamp: None, time_ms: 0, context });
             assert_eq!(Candidate(vec![&write]).options(" --match a"), options);
+        }
+    }
+
+    #[test]
+    fn a_series_has_no_undo_across_a_gap() {
+        let context = &Context { db: 0, slots: SlotSet::full().into() };
+        let point = |offset| Point { history: History(1), offset };
+        let deletion = |offset| {
+            let unit = point(offset);
+            Write::of(&Step { args: &[b"DEL", b"a"], unit, end: 0, stamp: None, time_ms: 0, context })
+        };
+        // The writes from 20 to 30 are missing.
+        let catalog = Catalog::of(|take| {
+            for offset in [10, 30] {
+                let (from, to, tag) = (point(offset), point(offset + 10), Tag::default());
+                take(Name::Base(Base { point: from, time_ms: offset, bytes: 0, tag }));
+                take(Name::Segment(Segment { to, from, from_ms: offset, to_ms: offset + 10, keys: 0, tag }));
+            }
+            Result::Ok(())
+        });
+        let (catalog, mut found, first) = (catalog.unwrap(), Found::new(9), deletion(12));
+        for (offset, is_apart) in [(12, false), (18, false), (32, true)] {
+            found.add(&catalog, deletion(offset), 0);
+            assert_eq!(Candidate(vec![&first]).obstacle_of_series(&catalog, &found).is_some(), is_apart);
         }
     }
 

@@ -3,7 +3,7 @@
 //! A migration writes keys before their shard owns the slot, and deletes them after their former shard has lost it. A
 //! restore is known by its own keys, by the spelling of its flush, and by the transaction in which it replaces a key.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use redoubt_admin::Result;
@@ -64,6 +64,8 @@ pub struct Found {
     pub moving_ms: Option<u64>,
     /// The times at which restores began or ended.
     pub restores_ms: Vec<u64>,
+    /// The seconds with a deletion that the search would have chosen, had it named that command.
+    pub unnamed_deletions_secs: BTreeSet<u64>,
 }
 
 impl Found {
@@ -76,11 +78,12 @@ impl Found {
         self.writes.values()
     }
 
-    /// Adds the chosen writes of a segment.
+    /// Adds the writes of a segment whose command the search `names`, and that it `chooses` by their time and keys.
     pub fn search(
         &mut self,
         catalog: &Catalog,
         content: &Content,
+        names: impl Fn(&Step<'_>) -> bool,
         chooses: impl Fn(&Step<'_>) -> bool,
     ) -> Result {
         let (mut follows_stand_in, mut unlinking_unit, mut own_unit) = (false, None, None);
@@ -98,27 +101,40 @@ impl Found {
                     earlier.kind = Kind::Housekeeping;
                 }
             }
-            if !chooses(step) {
+            let is_named = names(step);
+            if !(is_named || is_any(step.args, &["del", "unlink"])) || !chooses(step) {
                 return;
             }
             let (slots, mut write) = (&step.context.slots, Write::of(step));
             let are_slots_known = !(follows_stand_in && slots.is_empty());
-            if are_slots_known && touched::by_step(step).iter().any(|(_, key)| !slots.contains(key_slot(key)))
-            {
+            let is_moving = are_slots_known
+                && touched::by_step(step).iter().any(|(_, key)| !slots.contains(key_slot(key)));
+            if !is_named {
+                if !is_moving && own_unit != Some(step.unit) {
+                    self.unnamed_deletions_secs.insert(step.time_ms / 1000);
+                }
+                return;
+            }
+            if is_moving {
                 self.moving_ms = self.moving_ms.max(Some(step.time_ms));
                 return;
             }
             if own_unit == Some(step.unit) || (are_slots_known && slots.is_empty()) {
                 write.kind = Kind::Housekeeping;
             }
-            self.writes.insert(place(step.end), write);
-            if self.writes.len() > self.limit
-                && let Some((((time_ms, _), ..), _)) = self.writes.pop_first()
-            {
-                self.left_out_ms = self.left_out_ms.max(Some(time_ms));
-            }
+            self.add(catalog, write, step.end);
         })?;
         Ok(())
+    }
+
+    /// Adds a write that ends at this offset. Beyond the limit, the earliest one is left out.
+    pub fn add(&mut self, catalog: &Catalog, write: Write, end: u64) {
+        self.writes.insert((catalog.order_of(write.position, write.time_ms), write.position, end), write);
+        if self.writes.len() > self.limit
+            && let Some((((time_ms, _), ..), _)) = self.writes.pop_first()
+        {
+            self.left_out_ms = self.left_out_ms.max(Some(time_ms));
+        }
     }
 }
 
