@@ -88,3 +88,65 @@ async fn of_two_deployments_that_have_both_begun_the_younger_stops_and_their_com
     let log = production.ctl("archive log FLUSHALL").await;
     assert!(!log.ends(0, &["No undo is offered"]).out.contains("redoubtctl restore"));
 }
+
+#[tokio::test]
+async fn a_store_that_was_emptied_is_reported_after_it_has_begun_anew() {
+    let vault = Vault::new("").await;
+    let _archiver = vault.archiver();
+    vault.has_begun().await;
+    vault.archived("SET key kept").await;
+    for folder in ["bases", "stream"] {
+        fs::rename(vault.path("store").join(folder), vault.path(folder)).unwrap();
+    }
+    vault.logs("See whether something else deletes objects").await;
+    let is_reported = async || {
+        vault.say("INCR ticks").await;
+        vault.ctl("status").await.out.contains("archive-gap")
+    };
+    super::streams::eventually("the loss is reported", is_reported).await;
+}
+
+#[tokio::test]
+#[ignore = "waits 75 s for the first deployment to count as ended"]
+async fn a_rehearsal_stops_when_the_original_returns_without_a_snapshot() {
+    let production = Vault::new("").await;
+    let mut archiver = production.archiver();
+    production.has_begun().await;
+    archiver.kill().await.unwrap();
+    // The original has been silent for longer than the rehearsal watches it.
+    tokio::time::sleep(std::time::Duration::from_secs(76)).await;
+    let drill = Vault::new(&format!("url {:?}", production.path("store"))).await;
+    let _younger = drill.archiver();
+    drill.has_begun().await;
+    tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+    let _returned = production.archiver();
+    let has_noticed = async || {
+        tokio::join!(production.say("INCR ticks"), drill.say("INCR ticks"));
+        drill.log().contains("this one is not archived")
+    };
+    super::streams::eventually("the rehearsal stops", has_noticed).await;
+    assert_eq!(files_below(&production.path("store/bases")).len(), 2);
+}
+
+#[tokio::test]
+async fn a_damaged_snapshot_is_passed_over_for_an_earlier_one() {
+    let vault = Vault::new("base-interval 2s").await;
+    let mut archiver = vault.archiver();
+    vault.has_begun().await;
+    let bases = || files_below(&vault.path("store/bases"));
+    let has_another = async || {
+        vault.say("SELECT 1;INCR counted;SELECT 0;INCR counted").await;
+        bases().len() > 2
+    };
+    super::streams::eventually("further snapshots are stored", has_another).await;
+    let time_ms = vault.archived("INCR counted").await;
+    archiver.kill().await.unwrap();
+    let counted = vault.get("counted").await;
+    bases()[1..].iter().for_each(|base| fs::write(base, "rot").unwrap());
+    vault.say("FLUSHALL").await;
+    vault
+        .ctl(&format!("restore --yes --no-backup {}", to(time_ms)))
+        .await
+        .ends(0, &["is damaged, so that of"]);
+    assert_eq!(vault.get("counted").await, counted);
+}

@@ -77,7 +77,8 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
         } else if let Some(why) = info.archive_error.strip_prefix(PRUNING_LABEL) {
             let text =
                 format!("The archive of {master} keeps its old objects, and grows. {}", why.trim_start());
-            let fix = "Allow the archiver to delete. If the store is meant to forbid that, set `prune no` in each archive.conf.";
+            let fix = "If the store refuses to delete, allow that, or set `prune no` in each archive.conf where it is meant to. \
+                       After other errors the archiver tries again with its next snapshot.";
             found.add(Risk, "archive-unpruned", [master], text, fix);
         } else if !info.archive_error.is_empty() {
             found.add(

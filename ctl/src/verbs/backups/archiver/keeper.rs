@@ -146,7 +146,8 @@ impl Keeper {
             self.prune(next_check);
             let rest = next_check.saturating_duration_since(Instant::now());
             let is_due = self.wait(rest, |end| self.is_due(&base, end)).is_some();
-            if is_due || self.is_over() || self.is_broken(&mut chain) {
+            // A loss just before a snapshot has to be noticed too.
+            if self.is_over() || self.is_broken(&mut chain) || is_due {
                 return Ok(());
             }
         }
@@ -175,16 +176,27 @@ impl Keeper {
         let (post, _alone) = (&self.post, self.post.shared.listing.lock());
         let listed = post.shared.archive.list_since(end.to_ms.saturating_sub(GAP_MS))?;
         self.rivals.borrow_mut().watch_endings(&listed.catalog);
+        self.rivals.borrow_mut().find_predecessors(&post.shared, &listed.catalog, end);
         let found =
             listed.catalog.path_to(end.to).map(|path| Chain::of(&path)).zip(listed.catalog.span_of(end.to));
         // A span whose end cannot be read counts as a gap.
         let after_gap = found.as_ref().filter(|(_, span)| listed.gap_before(span) != Ok(None));
+        let has_slots =
+            found.as_ref().is_some_and(|(_, span)| listed.slots_of(span).is_ok_and(|it| !it.is_empty()));
         let mut state = post.state();
         if state.ended_streams > self.stream {
             return Ok(None);
         }
-        (state.is_restorable, state.report.gap_ms) =
-            (found.is_some(), after_gap.map_or(0, |(_, span)| span.from_ms));
+        // A store that was emptied shows no gap. Only the last report tells that the archive reached further back.
+        if let (Some((_, span)), None) = (&found, after_gap)
+            && has_slots
+            && !span.continues
+            && (1..span.from_ms).contains(&state.report.reach_ms)
+        {
+            state.emptied_until_ms = span.from_ms;
+        }
+        state.is_restorable = found.is_some();
+        state.report.gap_ms = after_gap.map_or(state.emptied_until_ms, |(_, span)| span.from_ms);
         let has_first_slot = state.prunes;
         drop(state);
         let prunes = has_first_slot && post.shared.settings.lock().prunes;

@@ -71,6 +71,8 @@ pub struct State {
     pub needs_snapshot: bool,
     /// The last segment of an older deployment that archives the same slots. This one has to stop.
     pub older_rival: Option<Segment>,
+    /// The moment with which the archive has begun anew after the store lost all before it, or 0.
+    pub emptied_until_ms: u64,
     /// The objects that are still to be read back or deleted.
     pub chores: BTreeMap<Job, Vec<Name>>,
     pub report: Report,
@@ -264,7 +266,7 @@ impl Post {
         state.is_wanted = Some(is_master && is_fit);
         if !(is_master && has_stamps) {
             // The figures would be out of date by the node's next turn as the master.
-            (state.report, state.chores, state.new_base) = Default::default();
+            (state.report, state.chores, state.new_base, state.older_rival) = Default::default();
             state.troubles.retain(|job, _| matches!(job, Job::Reports | Job::Segments));
             return Ok(());
         }

@@ -24,11 +24,18 @@ const QUIET_MS: u64 = 75_000;
 const RECENT_MS: u64 = 300_000;
 /// The time for which a rival keeps a new deployment out. Its archiver may only have paused.
 const BARRED_MS: u64 = 3_600_000;
+/// The number of ended histories that are watched for ever. An original may have had several rehearsals.
+const PREDECESSORS: usize = 4;
 const POLLS: Pauses = Pauses::doubling(200, 8000);
 
-/// The histories that were written lately.
+/// The histories that may still advance.
 #[derive(Default)]
-pub struct Rivals(HashMap<History, Watch>);
+pub struct Rivals {
+    /// The histories that were written lately.
+    watches: HashMap<History, Watch>,
+    /// The ends of the last foreign histories with our slots. Their archivers may return after any time, without a snapshot.
+    predecessors: Vec<Segment>,
+}
 
 struct Watch {
     offset: u64,
@@ -63,8 +70,8 @@ pub fn await_turn(post: &Post) -> Result {
 /// Waits until the older deployment that has ended this post's stream has ceased, if there is one.
 pub fn give_way(post: &Post) -> Result {
     let Some(last) = post.state().older_rival else { return Ok(()) };
-    let watch = Watch::after(last, BARRED_MS);
-    Rivals(HashMap::from([(last.to.history, watch)])).outwait(post, || false)?;
+    let watches = HashMap::from([(last.to.history, Watch::after(last, BARRED_MS))]);
+    Rivals { watches, predecessors: Vec::new() }.outwait(post, || false)?;
     // The writes of the meantime would give the other's moments a second state.
     let mut state = post.state();
     (state.older_rival, state.needs_snapshot) = (None, true);
@@ -83,10 +90,11 @@ impl Rivals {
     /// Watches a history from a point on, if the time of that point is recent.
     pub fn watch(&mut self, Point { history, offset }: Point, time_ms: u64) {
         let age_ms = (now_ms() as u64).saturating_sub(time_ms);
-        let is_news = self.0.get(&history).is_none_or(|known| known.until.is_none() && known.offset < offset);
+        let is_news =
+            self.watches.get(&history).is_none_or(|known| known.until.is_none() && known.offset < offset);
         if age_ms < RECENT_MS && is_news {
             let until = Instant::now() + Duration::from_millis(QUIET_MS.saturating_sub(age_ms));
-            self.0.insert(history, Watch { offset, until: Some(until), advance: None });
+            self.watches.insert(history, Watch { offset, until: Some(until), advance: None });
         }
     }
 
@@ -94,12 +102,28 @@ impl Rivals {
         catalog.endings.iter().for_each(|last| self.watch(last.to, last.to_ms));
     }
 
+    /// Looks for the predecessors of the shard whose archive ends in `own`. An ending that cannot be read may be one.
+    pub fn find_predecessors(&mut self, shared: &Shared, catalog: &Catalog, own: &Segment) {
+        let mut foreign =
+            Vec::from_iter(catalog.endings.iter().filter(|last| !shared.is_own(last.to.history)));
+        foreign.sort_by_key(|last| last.to_ms);
+        let sharing = foreign.into_iter().rev().filter(|last| share_slots(shared, last, own).unwrap_or(true));
+        self.predecessors = sharing.take(PREDECESSORS).copied().collect();
+    }
+
     /// Fails if a rival has slots of the shard whose archive ends in this segment. An older rival ends the post's stream.
     pub fn demand_none(&mut self, post: &Post, own: &Segment) -> Result {
         let shared = &post.shared;
-        let slots_of = |segment: &Segment| Result::Ok(shared.archive.content(segment)?.last_context()?.slots);
+        for last in &mut self.predecessors {
+            let Some(end) = advance_after(shared, last.to)? else { continue };
+            *last = end;
+            // Old writes come from a host of our own that has returned with its spool.
+            if (now_ms() as u64).saturating_sub(end.to_ms) < RECENT_MS {
+                self.watches.insert(end.to.history, Watch::after(end, RECENT_MS));
+            }
+        }
         for rival in &self.poll(shared, RECENT_MS)? {
-            if !slots_of(rival)?.common(&*slots_of(own)?).is_empty() {
+            if share_slots(shared, rival, own)? {
                 if shared.archive.is_older(rival, |history| shared.is_own(history))? {
                     post.state().older_rival = Some(*rival);
                 }
@@ -113,7 +137,7 @@ impl Rivals {
 
     /// Whether no foreign history can still be advancing.
     pub fn have_ended(&self) -> bool {
-        self.0.values().all(|watch| watch.until.is_none())
+        self.watches.values().all(|watch| watch.until.is_none())
     }
 
     /// Waits until all watched histories have ended or this deployment has begun, and reports those that advance.
@@ -140,16 +164,27 @@ impl Rivals {
 
     /// Returns the last segment of each rival that has advanced within this time.
     fn poll(&mut self, shared: &Shared, memory_ms: u64) -> Result<Vec<Segment>> {
-        for (&history, watch) in self.0.iter_mut().filter(|(_, watch)| watch.until.is_some()) {
-            let (now, whole) = (Instant::now(), Point { history, offset: u64::MAX });
+        for (&history, watch) in self.watches.iter_mut().filter(|(_, watch)| watch.until.is_some()) {
+            let now = Instant::now();
             if shared.is_own(history) {
                 (watch.until, watch.advance) = (None, None);
-            } else if let Some(end) = shared.archive.end_within(&[whole], watch.offset + 1)? {
+            } else if let Some(end) = advance_after(shared, Point { history, offset: watch.offset })? {
                 *watch = Watch::after(end, memory_ms);
             } else if watch.until < Some(now) {
                 (watch.until, watch.advance) = (None, None);
             }
         }
-        Ok(self.0.values().filter_map(|watch| watch.advance).collect())
+        Ok(self.watches.values().filter_map(|watch| watch.advance).collect())
     }
+}
+
+/// The last segment of a history, if that ends after this point.
+fn advance_after(shared: &Shared, point: Point) -> Result<Option<Segment>> {
+    Ok(shared.archive.end_within(&[Point { offset: u64::MAX, ..point }], point.offset + 1)?)
+}
+
+/// Whether the shards of two segments have a slot in common.
+fn share_slots(shared: &Shared, one: &Segment, other: &Segment) -> Result<bool> {
+    let slots_of = |segment: &Segment| Result::Ok(shared.archive.content(segment)?.last_context()?.slots);
+    Ok(!slots_of(one)?.common(&*slots_of(other)?).is_empty())
 }
