@@ -94,6 +94,11 @@ fn an_in_sync_set_goes_on_serving_whatever_else_is_sick() {
 }
 
 #[test]
+fn wrong_verdicts_on_hosts_cost_neither_a_write_nor_the_service() {
+    sound(Scenario::SilentHosts, 0, SICK, 1);
+}
+
+#[test]
 fn one_bad_disk_costs_no_write_and_needs_no_operator() {
     let runs = short_or_long(BAD_DISKS.short, BAD_DISKS.long);
     let campaign = Campaign { scenario: Some(Scenario::BadDisks), ..Campaign::new(0, runs) };

@@ -148,6 +148,7 @@ impl Cluster {
     /// Handles a node's answer to a PING.
     pub(super) fn answered(&mut self, key: Key) {
         self.plan_ping(key);
+        self.note_host(key, false);
         let now = self.now.ms;
         let node = &mut self.members[key];
         (node.pong_at, node.answered_at) = (Some(now), Some(now));

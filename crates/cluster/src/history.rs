@@ -35,7 +35,11 @@ impl Cluster {
             _ if self.may_take_over() => (Cause::Forced, since_reason()),
             _ if self.members[self.me].standing.master_forgot => (Cause::Restarted, since_reason()),
             _ => {
-                let ends = [("detection", old.ailing_since), ("agreement", old.failed_at), ("election", now)];
+                let (suspected_at, agreed_at) = match old.host.since() {
+                    Some(since) => (since, self.election.since.unwrap_or(since)),
+                    None => (old.ailing_since, old.failed_at),
+                };
+                let ends = [("detection", suspected_at), ("agreement", agreed_at), ("election", now)];
                 let phases = Phase::series(old.heard_at, &ends);
                 (old.cause_of_failure(), if phases.is_empty() { since_reason() } else { phases })
             }
@@ -87,7 +91,7 @@ impl Cluster {
             epoch: new.config_epoch,
             from,
             to,
-            was_down: !old.is_up(),
+            was_down: !old.is_up() || old.host.is_silent(),
             ..Failover::default()
         }
     }

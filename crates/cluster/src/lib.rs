@@ -122,6 +122,8 @@ pub struct Config {
     pub node_timeout_ms: Ms,
     /// `cluster-down-on-refused`; with 0 a refused connection counts like any other failed attempt.
     pub down_on_refused_ms: Ms,
+    /// `cluster-down-on-silent-host`; with 0 a silent host gets the node timeout like a silent process.
+    pub down_on_silent_host_ms: Ms,
     /// `cluster-ping-interval`; without it, the interval follows from the node timeout and the number of nodes.
     pub ping_interval_ms: Option<Ms>,
     /// `cluster-replica-validity-factor`; 0 lets replicas run for election however old their data are.
@@ -170,6 +172,7 @@ impl Default for Config {
         Config {
             node_timeout_ms: 15_000,
             down_on_refused_ms: 0,
+            down_on_silent_host_ms: 0,
             ping_interval_ms: None,
             replica_validity_factor: 10,
             replica_ping_period_ms: 10_000,
@@ -220,6 +223,13 @@ pub enum Input {
     Refused {
         /// The refused connection.
         conn: ConnId,
+    },
+    /// The host that [`Output::WatchHost`] is about has been silent for the limit, or answers again after that.
+    Host {
+        /// The connection to the host.
+        conn: ConnId,
+        /// Whether the silence has reached the limit, or has ended.
+        is_silent: bool,
     },
     /// A message arrived.
     Message {
@@ -281,6 +291,16 @@ pub enum Output {
         conn: ConnId,
         /// The message to send. A message with many receivers is shared between them.
         message: Arc<Message>,
+    },
+    /// Watch whether the kernel at the other end still answers, unless that is under way. If it does not, say so with
+    /// [`Input::Host`].
+    WatchHost {
+        /// The connection to the host.
+        conn: ConnId,
+        /// The time for which an answer has been awaited. It counts towards the limit.
+        waited_ms: Ms,
+        /// The silence that leads to a verdict.
+        limit_ms: Ms,
     },
     /// Write `nodes.conf`, safely against a power cut, and answer with `Persisted`. Only one write is requested at a
     /// time.
@@ -480,6 +500,7 @@ impl Cluster {
             Input::Accepted { conn, local_ip, peer_ip } => self.accepted(conn, local_ip, peer_ip),
             Input::Disconnected { conn } => self.disconnected(conn, None),
             Input::Refused { conn } => self.refused(conn),
+            Input::Host { conn, is_silent } => self.host_judged(conn, is_silent),
             Input::Message { conn, message } => {
                 self.message(conn, &message);
                 self.search_in(conn, &message);

@@ -72,6 +72,7 @@ impl Cluster {
         }
         self.tend_link(key);
         self.tend_heartbeat(key);
+        self.tend_host(key);
         self.judge_silence(key);
     }
 
@@ -227,7 +228,7 @@ impl Cluster {
     }
 
     /// The first moment after `at` when the time of day is a multiple of `interval`.
-    fn next_multiple(&self, at: Ms, interval: Ms) -> Ms {
+    pub(super) fn next_multiple(&self, at: Ms, interval: Ms) -> Ms {
         at + interval - self.unix_ms(at) % interval.max(1)
     }
 

@@ -5,6 +5,7 @@ use std::ops::{Index, IndexMut};
 use std::sync::Arc;
 
 use redoubt_history::Cause;
+use redoubt_insync::SilentHost;
 use redoubt_wire::slot_set::SlotSet;
 use slab::Slab;
 
@@ -116,6 +117,9 @@ pub(super) struct Node {
     pub refused_since: Option<Ms>,
     /// The node's host has refused a connection since the node last was up and answered.
     pub has_refused: bool,
+    /// Our verdicts that the node's host is silent, and the time of the next look at it (`insync/silent_host`).
+    pub host: SilentHost,
+    pub host_due_at: Ms,
     /// The node's inbound connection to us.
     pub inbound: Option<ConnId>,
 }
@@ -177,6 +181,8 @@ impl Node {
             retry_at: 0,
             refused_since: None,
             has_refused: false,
+            host: SilentHost::default(),
+            host_due_at: 0,
             inbound: None,
         }
     }

@@ -137,6 +137,10 @@ pub struct Failover {
     /// `no-carrier`. It is no [`Cause`], since older versions would skip the record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vip_obstacle: Option<String>,
+    /// The leader has found the old master's host silent, and has not waited for the failover timeout. For the same
+    /// reason this is no [`Cause`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_host_silent: bool,
 }
 
 /// The cause of a failover.
@@ -311,9 +315,10 @@ mod tests {
             include_str!("../tests/stored/9119f25/dump.rdb.history"),
             include_str!("../tests/stored/vip/sentinel.conf.history"),
             include_str!("../tests/stored/vip/outage.history"),
-            include_str!("../tests/stored/vip/moved.history")
+            include_str!("../tests/stored/vip/moved.history"),
+            include_str!("../tests/stored/silent/dump.rdb.history")
         );
-        assert_eq!(stored.lines().count(), 12);
+        assert_eq!(stored.lines().count(), 13);
         for line in stored.lines() {
             assert_eq!(Record::parse(line.as_bytes()).map(|record| record.line()).as_deref(), Some(line));
             assert!((0..line.len()).all(|end| Record::parse(&line.as_bytes()[..end]).is_none()), "{line}");

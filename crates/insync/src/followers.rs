@@ -1,7 +1,8 @@
 //! A master's replicas: which of them count, which should join the in-sync set, and which should leave it (rules 6 to 8).
 //!
 //! A master that is alone cannot fail over. So a replica leaves before T is over only for a better spare that has
-//! everything, or once its link has stayed closed. All of this is policy: whoever is in the set, replies wait for it.
+//! everything, once its link has stayed closed, or if it lags and a voter finds its host silent. All of this is policy:
+//! whoever is in the set, replies wait for it.
 //!
 //! A replica that has lost its place for lagging has to wait before its zone or host makes it preferred again: for 2 s
 //! at first, and up to ten minutes if it keeps lagging.
@@ -87,6 +88,8 @@ struct Follower {
     is_linked: bool,
     /// When the replica's link closed. One that has yet to connect to a new master has had no link.
     closed_at: Option<Ms>,
+    /// A voter has found the replica's host silent, and the replica has acknowledged nothing new since.
+    is_host_silent: bool,
     is_sick: bool,
     distance: Distance,
     /// The time since which replies wait for the replica.
@@ -112,9 +115,11 @@ impl Follower {
     }
 
     fn fitness(&self, timeline: &Timeline) -> Fitness {
+        let is_prompt = self.lateness(timeline) < LAGGING_MS;
+        let is_open = self.closed_ms(timeline).is_none_or(|ms| ms < CLOSED_MS);
         Fitness {
-            is_connected: self.closed_ms(timeline).is_none_or(|ms| ms < CLOSED_MS),
-            is_prompt: self.lateness(timeline) < LAGGING_MS,
+            is_connected: is_open && (is_prompt || !self.is_host_silent),
+            is_prompt,
             is_healthy: !self.is_sick,
             distance: self.distance,
         }
@@ -181,6 +186,7 @@ impl Followers {
                 is_gone: false,
                 is_linked: false,
                 closed_at: None,
+                is_host_silent: false,
                 is_sick: false,
                 distance: Distance::OtherHost,
                 counts_since: 0,
@@ -195,6 +201,16 @@ impl Followers {
 
     fn members(&self) -> impl Iterator<Item = &Follower> + Clone {
         self.all.iter().filter(|follower| follower.standing == Standing::In)
+    }
+
+    /// Takes a voter's word that the host of a replica is silent. The last member in another zone keeps its place for T,
+    /// since the line between the zones may only have stalled.
+    pub fn note_silent_host(&mut self, replica: CopyId) {
+        let is_far = |it: &&Follower| it.distance == Distance::OtherZone && !it.is_host_silent;
+        let far = Vec::from_iter(self.members().filter(is_far).map(|it| it.copy));
+        if let Some(follower) = self.all.iter_mut().find(|follower| follower.copy == replica) {
+            follower.is_host_silent = far != [replica];
+        }
     }
 
     /// The in-sync set's members besides the master, by address where that is known.
@@ -234,7 +250,9 @@ impl Followers {
             let Some(receipt) = link.receipt.filter(|receipt| receipt.copy != self.me) else { continue };
             let follower = self.follower(receipt.copy);
             (follower.is_linked, follower.is_gone, follower.closed_at) = (true, false, None);
-            follower.offset = follower.offset.max(receipt.offset.min(timeline.end));
+            let offset = follower.offset.max(receipt.offset.min(timeline.end));
+            follower.is_host_silent &= offset == follower.offset;
+            follower.offset = offset;
             follower.is_sick = receipt.is_sick && !planted.is(Mistake::KeepsSickReplica);
             follower.distance = if receipt.zone.differs_from(zone) && !planted.is(Mistake::IgnoresZones) {
                 Distance::OtherZone

@@ -28,8 +28,8 @@
 //!    master was told last, and all that it has wished for since. A plain read has seen only the last changes of its own keys.
 //! 7. A replica that joins counts at once. The master wishes for it when it has all that the stream held at that moment.
 //! 8. The master wishes for a set without a replica that leaves something unacknowledged for T, whose link stays closed or whose
-//!    copy is gone, or for which it has a better spare. The replica counts until the master is told. A master that is
-//!    shutting down keeps its last replica.
+//!    copy is gone, that lags on a host which a voter finds silent, or for which it has a better spare. The replica counts
+//!    until the master is told. A master that is shutting down keeps its last replica.
 //! 9. A reply also needs a proof: every copy that counts has acknowledged something that entered the stream within the
 //!    master's *lease* before the command ran, or later. A new master answers nothing until that lease has passed since the old one
 //!    fed it last. The lease is 50 ms on a quick network, and at most 2 T. The wait is spared if the old master says itself that
@@ -106,6 +106,7 @@ pub mod record;
 mod refusal;
 pub mod replace;
 mod sickness;
+mod silent_host;
 pub mod start;
 mod status;
 #[cfg(test)]
@@ -120,6 +121,7 @@ pub use mistakes::Mistake;
 pub use order::{Order, Step};
 pub use refusal::Refusal;
 pub use sickness::Sickness;
+pub use silent_host::SilentHost;
 pub use status::{State, Status, Wish};
 pub use words::{Beat, CopyId, Receipt, Set, Settings, Terms, Zone};
 

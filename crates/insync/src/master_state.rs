@@ -110,6 +110,11 @@ impl MasterState {
         self.wide_until = now + WIDE_MS;
     }
 
+    /// Takes a voter's word that the host of a replica is silent.
+    pub fn note_silent_host(&mut self, replica: CopyId) {
+        self.followers.note_silent_host(replica);
+    }
+
     pub fn is_wide(&self) -> bool {
         self.timeline.now < self.wide_until
     }

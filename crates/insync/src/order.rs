@@ -28,6 +28,9 @@ pub enum Step {
     /// Sent by any Sentinel to a master that serves, in the epoch of its record: for a few seconds, let every replica
     /// join the set, so that a spare can take over. They join by rule 7, so this order needs no election.
     Widen,
+    /// Sent by any voter on another host to a master that serves, in the epoch of its record: the host of this replica is
+    /// silent. If the replica lags too, the master wishes for a set without it before T is over (rule 8).
+    SilentHost(CopyId),
     /// Be the master of a record with this set. A replica leaves its master and waits; a master that serves lets the set count.
     /// A leader must not ask again once it has begun to write the record: the node may have restarted and forgotten newer epochs.
     ///
@@ -68,6 +71,7 @@ impl Order {
         let step = match *rest {
             ["yield"] => Step::Yield,
             ["widen"] => Step::Widen,
+            ["silent-host", replica] => Step::SilentHost(CopyId::parse(replica)?),
             ["ask", set, ref since @ ..] => Step::Ask(set_of(set)?, since_of(since)?),
             ["tell", set, settings, timeout, hush, ref since @ ..] => Step::Tell {
                 set: set_of(set)?,
@@ -91,6 +95,7 @@ impl fmt::Display for Order {
         match &self.step {
             Step::Yield => f.write_str("yield"),
             Step::Widen => f.write_str("widen"),
+            Step::SilentHost(replica) => write!(f, "silent-host {replica}"),
             Step::Ask(set, lossless_since) => {
                 write!(f, "ask {set}")?;
                 lossless_since.iter().try_for_each(|since| write!(f, " {since}"))

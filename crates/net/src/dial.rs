@@ -4,8 +4,10 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::os::fd::AsFd;
 
 use nix::sys::socket::{setsockopt, sockopt};
+use socket2::SockRef;
 use tokio::net::{TcpSocket, TcpStream};
 
 use crate::stream::Stream;
@@ -52,7 +54,7 @@ pub fn address_of(host: &str) -> io::Result<IpAddr> {
 async fn connect(address: SocketAddr, source: Option<IpAddr>) -> io::Result<TcpStream> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     let source = source.filter(|source| source.is_ipv4() == address.is_ipv4());
-    let unbound = source.and_then(|source| Some((source, bind_address(&socket, source).err()?)));
+    let unbound = source.and_then(|source| Some((source, bind_address(&socket, (source, 0).into()).err()?)));
     let stream = socket.connect(address).await?;
     if let Some((source, error)) = unbound {
         redoubt_wire::warning!(
@@ -65,10 +67,10 @@ async fn connect(address: SocketAddr, source: Option<IpAddr>) -> io::Result<TcpS
 
 /// Chooses the address from which a socket connects. The kernel then picks the port when it knows the destination, so
 /// connections to different peers share ports. Otherwise a host of a large cluster would run out of them.
-fn bind_address(socket: &TcpSocket, source: IpAddr) -> io::Result<()> {
+pub(crate) fn bind_address(socket: &impl AsFd, source: SocketAddr) -> io::Result<()> {
     // A kernel without the option binds a port of its own, which works until there are none left.
     let _ = setsockopt(socket, sockopt::IpBindAddressNoPort, &true);
-    socket.bind((source, 0).into())
+    SockRef::from(socket).bind(&source.into())
 }
 
 fn no_address() -> io::Error {
@@ -82,7 +84,7 @@ mod tests {
     #[tokio::test]
     async fn a_source_address_takes_no_port_before_the_destination_is_known() {
         let socket = TcpSocket::new_v4().unwrap();
-        bind_address(&socket, "127.0.0.7".parse().unwrap()).unwrap();
+        bind_address(&socket, "127.0.0.7:0".parse().unwrap()).unwrap();
         assert_eq!(socket.local_addr().unwrap().to_string(), "127.0.0.7:0");
     }
 

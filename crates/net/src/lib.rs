@@ -10,6 +10,8 @@ pub mod blocking;
 #[cfg(feature = "tokio")]
 pub mod dial;
 pub mod home;
+#[cfg(feature = "tokio")]
+pub mod host_watch;
 #[cfg(feature = "http")]
 pub mod http;
 #[cfg(feature = "tokio")]

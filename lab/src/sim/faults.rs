@@ -82,6 +82,13 @@ impl Nemesis {
         for _ in 0..self.rng.random_range(0..=2) {
             self.fault(world);
         }
+        for _ in 0..if world.plan.down_on_silent_host_ms > 0 { 3 } else { 0 } {
+            // Many verdicts come in the middle of the change that the last fault or verdict has caused.
+            let pause = self.rng.random_range(0..self.unit) >> self.rng.random_range(0..8);
+            self.let_pass(world, pause);
+            let n = self.some_node(world);
+            world.misjudge_host(world.host_of_node(n));
+        }
         let pause = self.span(1, 30);
         self.let_pass(world, pause);
     }

@@ -29,6 +29,7 @@ pub mod report;
 pub mod run;
 pub mod sentinel;
 mod sick_hosts;
+mod silent_hosts;
 pub mod world;
 
 pub use redoubt_simkit::time;

@@ -101,6 +101,8 @@ pub struct Conn {
     pub client: bool,
     /// Whether the server's end is open.
     pub server: bool,
+    /// Whether the Sentinel's driver watches the host at the other end.
+    pub is_watched: bool,
     out: Pipe,
     back: Pipe,
     /// The server's state for this client.
@@ -155,6 +157,7 @@ impl Conns {
             to,
             client: true,
             server: false,
+            is_watched: false,
             out: Pipe::default(),
             back: Pipe::default(),
             session: Session::default(),

@@ -37,11 +37,13 @@ pub enum Scenario {
     LostVolumes,
     /// Damaged files, full disks, failed syncs and crashes of a master that is alone
     BadDisks,
+    /// A storm or lasting faults with down-on-silent-host, and with wrong verdicts at any moment
+    SilentHosts,
 }
 
 impl Scenario {
     /// All scenarios.
-    pub const ALL: [Scenario; 8] = [
+    pub const ALL: [Scenario; 9] = [
         Scenario::Storm,
         Scenario::Mixed,
         Scenario::Outage,
@@ -50,7 +52,17 @@ impl Scenario {
         Scenario::SickHosts,
         Scenario::LostVolumes,
         Scenario::BadDisks,
+        Scenario::SilentHosts,
     ];
+
+    /// The story that a run of this scenario tells.
+    pub(super) fn story(self, seed: u64) -> Scenario {
+        match self {
+            Scenario::SilentHosts if seed.is_multiple_of(2) => Scenario::InSync,
+            Scenario::SilentHosts => Scenario::SickHosts,
+            other => other,
+        }
+    }
 
     /// The scenario of a seed if none was asked for; mostly `Storm`.
     pub fn of_seed(seed: u64) -> Scenario {
@@ -93,6 +105,8 @@ pub struct Plan {
     pub failover_timeout_ms: Ms,
     /// `down-on-refused` of every master, for Sentinels of this project; 0 is off.
     pub down_on_refused_ms: Ms,
+    /// `down-on-silent-host` of every master; 0 is off. All Sentinels have to be of this project.
+    pub down_on_silent_host_ms: Ms,
     /// Whether the nodes have `master-rejoin-guard yes`.
     pub rejoin_guard: bool,
     /// `repl-hold-timeout` of every node.
@@ -159,6 +173,7 @@ impl Plan {
             down_after_ms: 1000,
             failover_timeout_ms: 180_000,
             down_on_refused_ms: 0,
+            down_on_silent_host_ms: 0,
             rejoin_guard: false,
             hold_timeout_ms: 60_000,
             redis_nodes: Vec::new(),
@@ -187,6 +202,13 @@ impl Plan {
 
     /// Draws the plan for a seed.
     pub fn draw(seed: u64, scenario: Scenario) -> Plan {
+        if scenario == Scenario::SilentHosts {
+            let plan = Plan::draw(seed, scenario.story(seed));
+            return Plan {
+                down_on_silent_host_ms: plan.down_after_ms / [10, 4][seed as usize / 2 % 2],
+                ..plan
+            };
+        }
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed ^ PLAN_STREAM);
         let outage = scenario == Scenario::Outage;
         let mixed = scenario == Scenario::Mixed || (outage && rng.random_ratio(1, 4));

@@ -51,7 +51,7 @@ pub fn run(plan: Plan, scenario: Scenario, trace: Trace) -> Outcome {
     let told = std::panic::catch_unwind(|| {
         let mut world = World::new(plan);
         (world.tracing, world.verbose) = (trace.events, trace.logs);
-        let agreed_in = story(&mut world, scenario);
+        let agreed_in = story(&mut world, scenario.story(seed));
         (world.checks.failovers, world.age(), agreed_in, world.violation)
     });
     match told {

@@ -178,6 +178,9 @@ impl World {
             if plan.down_on_refused_ms > 0 && self.sentinels[s].kind == Kind::Redoubt {
                 lines.push(format!("sentinel down-on-refused m{m} {}", plan.down_on_refused_ms));
             }
+            if plan.down_on_silent_host_ms > 0 {
+                lines.push(format!("sentinel down-on-silent-host m{m} {}", plan.down_on_silent_host_ms));
+            }
             if plan.recovers {
                 lines.push(format!("sentinel recover-after-power-cut m{m} yes"));
             }
@@ -348,6 +351,11 @@ impl World {
                     }
                 }
                 Output::Send { conn, commands } => self.send(s, conn, commands),
+                Output::WatchHost { conn, waited_ms, limit_ms } => {
+                    if let Some(key) = self.sentinels[s].conns.get(&conn).copied() {
+                        self.watch_host(key, limit_ms.saturating_sub(waited_ms));
+                    }
+                }
                 Output::Reply { client, bytes } => self.reply(s, client, &bytes),
                 Output::Publish { channel, message } => self.published(s, &channel, message),
                 Output::Persist { seq, lines } => self.persist(s, seq, lines),

@@ -31,6 +31,8 @@ pub(super) enum Event {
     Syn(ConnKey),
     /// A message arrives.
     Deliver(ConnKey, Way),
+    /// A watch looks at its host.
+    Watch(super::silent_hosts::Watch),
     /// A Sentinel's disk write ends.
     Written { sentinel: usize, life: u32 },
     /// A node with a store runs its timers and clients.
@@ -221,6 +223,7 @@ impl World {
             Event::Replicate(n) => self.replicate(n),
             Event::GuardEnds(n) => self.end_told_guard(n),
             Event::Syn(key) => self.syn(key),
+            Event::Watch(watch) => self.look_at_host(watch),
             Event::Deliver(key, way) => self.deliver(key, way),
             Event::Written { sentinel, life } if self.sentinels[sentinel].lives == life => {
                 self.write_ends(sentinel);

@@ -320,6 +320,11 @@ impl ClusterBus {
                     });
                     state.send(now, conn, frame.clone());
                 }
+                Output::WatchHost { conn, waited_ms, limit_ms } => {
+                    if let Some(link) = state.links.get(&conn) {
+                        link.host_watch.begin(waited_ms, limit_ms);
+                    }
+                }
                 Output::Probe { shard, ip, port, timeout_ms } => {
                     let (bus, source) = (self.this(), state.settings.source);
                     self.runtime.spawn(async move {

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use redoubt_cluster::{ConnId, Input, codec};
+use redoubt_net::host_watch::{HostWatch, Watched};
 use redoubt_net::listen;
 use redoubt_net::stream::Stream;
 use redoubt_net::tls::is_stray_handshake;
@@ -40,6 +41,7 @@ pub(super) type Frame = Arc<Vec<u8>>;
 pub(super) struct Link {
     /// The connection is encrypted.
     pub is_tls: bool,
+    pub host_watch: Arc<HostWatch>,
     frames: UnboundedSender<Frame>,
     backlog: Arc<Backlog>,
     task: JoinHandle<()>,
@@ -63,7 +65,8 @@ impl Link {
     ) -> Link {
         let (frames, queue) = unbounded_channel();
         let backlog = Arc::new(Backlog::default());
-        let counted = backlog.clone();
+        let host_watch = Arc::new(HostWatch::default());
+        let (counted, watches) = (backlog.clone(), host_watch.clone());
         let task = runtime.spawn(async move {
             let served = async {
                 let socket = socket.await?;
@@ -74,10 +77,13 @@ impl Link {
                 let peer = socket.tcp().peer_addr()?;
                 // Wait for writability first: until the event loop has polled a new socket, it would seem stalled.
                 socket.tcp().writable().await?;
+                let watched = Watched::of(socket.tcp())?;
+                let report = |is_silent| bus.handle(Input::Host { conn, is_silent });
                 let (from, to) = tokio::io::split(socket);
                 tokio::select! {
                     ended = read(&bus, conn, peer, from) => ended,
                     ended = write(queue, &counted, to) => ended,
+                    never = watches.serve(watched, report) => match never {},
                 }
             };
             if let Err(error) = served.await {
@@ -88,7 +94,7 @@ impl Link {
             }
             bus.disconnected(conn);
         });
-        Link { is_tls, frames, backlog, task }
+        Link { is_tls, host_watch, frames, backlog, task }
     }
 
     pub fn send(&self, frame: Frame) {

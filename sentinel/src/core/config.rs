@@ -25,6 +25,9 @@ pub struct MasterConfig {
     /// How long a master's host may refuse connections before the master counts as down; 0: a refusal counts like any
     /// other silence.
     pub down_on_refused_ms: Ms,
+    /// How long the kernel of a node's host may answer nothing before the node counts as down; 0: only down-after
+    /// applies. It counts only while replies wait for an in-sync set.
+    pub down_on_silent_host_ms: Ms,
     /// Whether the Sentinels go on with the fullest copy once all nodes of an in-sync set are back from a power cut.
     pub recover_after_power_cut: bool,
     /// Whether an empty or outdated replica may replace a master that is down.
@@ -63,6 +66,7 @@ impl MasterConfig {
             quorum,
             down_after_ms: timers.default_down_after,
             down_on_refused_ms: 0,
+            down_on_silent_host_ms: 0,
             recover_after_power_cut: false,
             promote_any_replica: false,
             failover_timeout_ms: timers.default_failover_timeout,

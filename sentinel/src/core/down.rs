@@ -26,6 +26,7 @@ impl Core {
         let refused_since = link.refused_since.filter(|_| *target == Target::Master);
         let refused_until = refused_since.and_then(|since| Some(since + self.refusal_limit(key)?));
         let refused = refused_until.is_some_and(|at| due.passed(now, at));
+        let is_host_silent = link.host.is_silent() && master.insync.replies_wait();
         // Only a valid reply clears SDOWN; an accepted connection does not.
         let unproven = instance.s_down_since.is_some_and(|since| link.available_at < since);
         if !silent {
@@ -36,7 +37,12 @@ impl Core {
             *target == Target::Master && instance.role_reported == Role::Slave && due.passed(now, demoted_at);
         let rebooting = *target == Target::Master
             && master.rebooted_at.is_some_and(|at| due.passed(now, at + master.cfg.reboot_down_after_ms + 1));
-        self.set_s_down(m, target, silent || refused || unproven || demoted || rebooting, now);
+        self.set_s_down(
+            m,
+            target,
+            silent || refused || is_host_silent || unproven || demoted || rebooting,
+            now,
+        );
     }
 
     /// The extra time that other Sentinels get for their answers while we change an in-sync record. Our questions then

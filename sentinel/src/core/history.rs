@@ -47,6 +47,8 @@ impl Core {
         };
         if let Some(cause) = led {
             failover.cause = Some(self.cause_on_record(m, cause));
+            let is_host_silent = self.links.get(&master.me.link).is_some_and(|link| link.host.is_silent());
+            failover.was_host_silent = cause == Cause::Down && is_host_silent;
             if cause == Cause::Stranded {
                 failover.vip_obstacle = master.stranding.obstacle(now).map(String::from);
             }

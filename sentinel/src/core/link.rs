@@ -8,6 +8,8 @@
 
 use std::collections::VecDeque;
 
+use redoubt_insync::SilentHost;
+
 use super::insync::Seen;
 use super::model::{Addr, MasterId, Target};
 use super::orders::Orders;
@@ -149,6 +151,8 @@ pub struct Link {
     pub pinged_at: Option<Ms>,
     /// The time since which every attempt to connect has been refused.
     pub refused_since: Option<Ms>,
+    /// The verdicts that the process's host is silent.
+    pub host: SilentHost,
     /// When the subscription last received anything.
     pub pubsub_heard_at: Ms,
     /// Our own address on the command connection.
@@ -195,6 +199,7 @@ impl Link {
             unanswered_since: None,
             pinged_at: None,
             refused_since: None,
+            host: SilentHost::default(),
             pubsub_heard_at: now,
             local_ip: None,
             loading: false,
@@ -244,9 +249,9 @@ impl Link {
         }
     }
 
-    /// Whether the link is up, and has been silent for no longer than `limit_ms`.
+    /// Whether the link is up, its host answers, and it has been silent for no longer than `limit_ms`.
     pub fn answers_within(&self, limit_ms: Ms, now: Ms) -> bool {
-        self.up().is_some() && self.silent_ms(now) <= limit_ms
+        self.up().is_some() && !self.host.is_silent() && self.silent_ms(now) <= limit_ms
     }
 
     /// Forgets the past silence: everything counts from `now`, and a connection that is

@@ -8,6 +8,8 @@
 //! A host name is looked up with every attempt, but no attempt waits for the answer: it goes to the
 //! address known so far, and is made anew if the name turns out to have moved.
 
+use redoubt_insync::SilentHost;
+
 use super::link::{Channel, ConnId, ConnState, Link, LinkKey, Pending};
 use super::model::{FailoverState, MasterId, Target};
 use super::names::is_ip;
@@ -31,8 +33,8 @@ pub(super) fn words(parts: &[&str]) -> Vec<Vec<u8>> {
 }
 
 impl Core {
-    /// The interval of PINGs and of attempts to connect: a twentieth of the shortest
-    /// down-after of the masters behind the link, within bounds, and twice in down-after at least.
+    /// The interval of PINGs and of attempts to connect: a twentieth of the shortest down-after of the masters behind the
+    /// link, within bounds, and at least twice in down-after and in `down-on-silent-host`.
     pub(super) fn probe_interval(&self, key: LinkKey) -> Ms {
         let users = self.links.get(&key).map(|l| l.users.as_slice()).unwrap_or_default();
         let masters = users.iter().filter_map(|(id, _)| self.index(*id));
@@ -41,6 +43,7 @@ impl Core {
             .clamp(*PING_INTERVAL_MS.start(), *PING_INTERVAL_MS.end())
             .min(self.timers.ping_period)
             .min(down_after / 2)
+            .min(self.silent_host_limit(key).map_or(Ms::MAX, SilentHost::ping_interval_ms))
             .max(1)
     }
 
@@ -204,6 +207,7 @@ impl Core {
             None => {}
         }
         self.ping(key, now);
+        self.note_host(key, false, now);
         // A process's state may have changed while it was out of reach, so ask for INFO again.
         for (id, target) in self.links.get(&key).map(|l| l.users.clone()).unwrap_or_default() {
             if let Some(i) = self.index(id).and_then(|m| self.masters[m].instance_mut(&target)) {

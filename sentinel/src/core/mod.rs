@@ -51,6 +51,7 @@ mod registry;
 mod scripts;
 mod selection;
 mod sick;
+mod silent_host;
 mod status;
 mod stranded;
 mod strangers;
@@ -130,6 +131,13 @@ pub enum Input {
         /// The attempt's id.
         conn: ConnId,
     },
+    /// The host that [`Output::WatchHost`] is about has been silent for the limit, or answers again after that.
+    Host {
+        /// The connection to the host.
+        conn: ConnId,
+        /// Whether the silence has reached the limit, or has ended.
+        is_silent: bool,
+    },
     /// A reply or push arrived.
     Reply {
         /// The connection to send on.
@@ -203,6 +211,16 @@ pub enum Output {
         conn: ConnId,
         /// The commands with their arguments.
         commands: Vec<Vec<Vec<u8>>>,
+    },
+    /// Watch whether the kernel at the other end still answers, unless that is under way. If it does not, say so with
+    /// [`Input::Host`].
+    WatchHost {
+        /// The connection to the host.
+        conn: ConnId,
+        /// The time for which a reply has been awaited. It counts towards the limit.
+        waited_ms: Ms,
+        /// The silence that leads to a verdict.
+        limit_ms: Ms,
     },
     /// Answer a client.
     Reply {
@@ -384,6 +402,7 @@ impl Core {
             Input::Connected { conn, local_ip } => self.connected(conn, local_ip, now),
             Input::Disconnected { conn, reason } => self.disconnected(conn, &reason, now),
             Input::Refused { conn } => self.refused(conn, now),
+            Input::Host { conn, is_silent } => self.host_judged(conn, is_silent, now),
             Input::Reply { conn, value } => self.reply(conn, value, now),
             Input::Command { client, argv, protocol } => self.command(client, argv, protocol, now),
             Input::ScriptStarted { job, pid } => self.script_started(job, pid),

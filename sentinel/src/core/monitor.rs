@@ -28,6 +28,7 @@ impl Core {
             // PINGs go out at multiples of their interval, so that one wake-up serves all links.
             let next_after = |at: Ms| (at + 1).next_multiple_of(interval);
             if link.pinged_at.is_none_or(|at| due.passed(now, next_after(at))) {
+                self.watch_host_if_overdue(m, key, now);
                 self.ping(key, now);
                 due.at(next_after(now));
             }
@@ -233,6 +234,7 @@ impl Core {
             self.note_answer(key, "PING", value, now);
         }
         let mut news = self.note_loading(key, text.starts_with(b"LOADING"), now);
+        news |= self.note_host(key, false, now);
         let mut at = 0;
         // The link's users are looked up one by one, not cloned as a list: PINGs are frequent and rarely change
         // anything.

@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use redoubt_net::dial;
+use redoubt_net::host_watch::{HostWatch, Watched};
 use redoubt_net::stream::Stream;
 use redoubt_net::tls::Certificates;
 use redoubt_net::values::{Limits, ReadError, ValueReader};
@@ -43,8 +44,15 @@ const TRIED_AT_ONCE: usize = 8;
 struct Handle {
     outgoing: UnboundedSender<Vec<u8>>,
     task: AbortHandle,
+    shared: Arc<Shared>,
+}
+
+/// The part of a connection that its task shares.
+#[derive(Default)]
+struct Shared {
     /// The address of the other end, once the connection is established.
-    peer: Arc<OnceLock<SocketAddr>>,
+    peer: OnceLock<SocketAddr>,
+    host_watch: HostWatch,
 }
 
 /// The settings with which outgoing connections are made.
@@ -77,10 +85,10 @@ impl Links {
     /// Starts to connect; the outcome comes as an event.
     pub(crate) fn connect(&mut self, conn: ConnId, addr: Addr) {
         let (outgoing, queue) = unbounded_channel();
-        let peer = Arc::new(OnceLock::new());
-        let (events, dialler, reached) = (self.events.clone(), self.dialler.clone(), peer.clone());
+        let shared = Arc::new(Shared::default());
+        let (events, dialler, of_task) = (self.events.clone(), self.dialler.clone(), shared.clone());
         let task = tokio::spawn(async move {
-            let input = match run(conn, &addr, &dialler, &reached, queue, &events).await {
+            let input = match run(conn, &addr, &dialler, &of_task, queue, &events).await {
                 Ok(()) => Input::Disconnected { conn, reason: "Connection closed by the other end".into() },
                 Err(Ended::Attempt(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
                     Input::Refused { conn }
@@ -91,7 +99,7 @@ impl Links {
             };
             drop(events.send(Event::Core(input)));
         });
-        self.open.insert(conn, Handle { outgoing, task: task.abort_handle(), peer });
+        self.open.insert(conn, Handle { outgoing, task: task.abort_handle(), shared });
         self.open.retain(|_, handle| !handle.task.is_finished());
     }
 
@@ -102,6 +110,13 @@ impl Links {
             let mut bytes = Vec::new();
             commands.iter().for_each(|command| encode_command(&mut bytes, command));
             drop(handle.outgoing.send(bytes));
+        }
+    }
+
+    /// Begins to watch the host behind a connection; a verdict comes as an event.
+    pub(crate) fn watch_host(&self, conn: ConnId, waited_ms: u64, limit_ms: u64) {
+        if let Some(handle) = self.open.get(&conn) {
+            handle.shared.host_watch.begin(waited_ms, limit_ms);
         }
     }
 
@@ -117,7 +132,7 @@ impl Links {
     pub(super) fn trial(&self, is_instance: impl Fn(ConnId) -> bool) -> Trial {
         let open =
             self.open.iter().filter(|(conn, handle)| is_instance(**conn) && !handle.task.is_finished());
-        let addresses = open.filter_map(|(_, handle)| handle.peer.get().copied()).collect();
+        let addresses = open.filter_map(|(_, handle)| handle.shared.peer.get().copied()).collect();
         Trial { addresses, source: self.dialler.source }
     }
 
@@ -188,25 +203,34 @@ async fn run(
     conn: ConnId,
     addr: &Addr,
     dialler: &Dialler,
-    peer: &OnceLock<SocketAddr>,
+    shared: &Shared,
     queue: UnboundedReceiver<Vec<u8>>,
     events: &Events,
 ) -> Result<(), Ended> {
     let no_ip = |_| Ended::Attempt(io::Error::other(format!("'{}' is no IP address", addr.ip)));
     let address = SocketAddr::new(addr.ip.parse().map_err(no_ip)?, addr.port);
     let stream = dialler.dial(address).await.map_err(Ended::Attempt)?;
-    peer.get_or_init(|| address);
+    shared.peer.get_or_init(|| address);
+    let watched = Watched::of(stream.tcp()).map_err(Ended::Connection)?;
     let local_ip = stream.tcp().local_addr().ok().map(|a| a.ip().to_canonical().to_string());
     if let Some(certificate) = stream.peer_certificate() {
         drop(events.send(Event::Shown(conn, Box::new(certificate))));
     }
     drop(events.send(Event::Core(Input::Connected { conn, local_ip })));
     let (reader, writer) = tokio::io::split(stream);
-    let ended = tokio::select! {
-        ended = read(conn, reader, events) => ended,
-        ended = write(writer, queue) => ended,
+    let exchange = async {
+        tokio::select! {
+            ended = read(conn, reader, events) => ended,
+            ended = write(writer, queue) => ended,
+        }
     };
-    ended.map_err(Ended::Connection)
+    let report = |is_silent| drop(events.send(Event::Core(Input::Host { conn, is_silent })));
+    tokio::select! {
+        // A watch has to look at the socket before the next PING is written, which is unacknowledged at first.
+        biased;
+        never = shared.host_watch.serve(watched, report) => match never {},
+        ended = exchange => ended.map_err(Ended::Connection),
+    }
 }
 
 async fn read(conn: ConnId, reader: ReadHalf<Stream>, events: &Events) -> io::Result<()> {

@@ -281,6 +281,9 @@ impl Driver {
                 Output::Connect { conn, addr } => self.links.connect(conn, addr),
                 Output::Close { conn } => self.links.close(conn),
                 Output::Send { conn, commands } => self.links.send(conn, &commands),
+                Output::WatchHost { conn, waited_ms, limit_ms } => {
+                    self.links.watch_host(conn, waited_ms, limit_ms)
+                }
                 Output::Reply { client, bytes } => {
                     let now = self.now();
                     self.clients.finish_request(client, &bytes, now);

@@ -3,7 +3,7 @@
 //!
 //! `losses` has the runs that lose a write without the rules, `service` those that stop the service or make a read stale, and
 //! `healing` sick hosts and power cuts, `stranded` hosts that cannot hold the virtual IP, `pops` the replies
-//! that carry removed data, `reboots` disks that lie, and `operations` what operators do.
+//! that carry removed data, `reboots` disks that lie, `silent_hosts` dead hosts, and `operations` what operators do.
 //! A story that names mistakes is told again with each of them planted, and must then break a rule.
 
 mod healing;
@@ -12,6 +12,7 @@ mod operations;
 mod pops;
 mod reboots;
 mod service;
+mod silent_hosts;
 mod stranded;
 
 use redoubt_insync::{Mistake, Settings, Sickness, State, Step};

@@ -137,6 +137,7 @@ impl Cluster {
         self.insync.dirty = true;
         self.hear(sender, note);
         self.probe_if_asked(sender, note);
+        self.heed_silent_replicas(sender, note);
         let me = &self.members[self.me];
         let trusts_as_master = me.master() == Some(sender) && !me.standing.master_forgot;
         let may_begin = note.shard != self.shard() || trusts_as_master;
@@ -210,6 +211,7 @@ impl Cluster {
             promised: kept.promised.max(me.map_or(0, |me| me.promised)),
             told: kept.told,
             misses_master: kept.in_force().is_some_and(|record| leader.misses_master(&scene, shard, record)),
+            silent_replicas: kept.in_force().map(|record| self.silent_replicas(record)).unwrap_or_default(),
             resigns: self.insync.resigns,
             loads: self.state.loading,
             asks_probe: is_own && leader.asks_probe(),

@@ -26,7 +26,7 @@
 //!
 //! The `Leader` takes these steps, and `drive` joins it to the bus. `note` has the messages, `keeper` a node's records and
 //! promises, and `file` their stored form. `roles` makes the bus follow the record, `given_up` stops nodes that a recovery has
-//! left behind, `commands` guards the operator's commands, and `show` explains.
+//! left behind, `silent_host` notices a dead host, `commands` guards the operator's commands, and `show` explains.
 
 mod commands;
 mod drive;
@@ -37,6 +37,7 @@ mod leader;
 mod note;
 mod roles;
 mod show;
+mod silent_host;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

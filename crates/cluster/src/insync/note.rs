@@ -14,8 +14,8 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use redoubt_insync::CopyId;
 use redoubt_insync::record::{Address, Record, Seat, list_text, parse_epoch};
+use redoubt_insync::{CopyId, MOST_REPLICAS};
 use redoubt_wire::slot_set::SlotSet;
 
 use crate::id::NodeId;
@@ -139,6 +139,8 @@ pub struct Note {
     pub(crate) told: u64,
     /// The sender takes the master of `record` for gone. From that master itself, it is a request to be replaced.
     pub(crate) misses_master: bool,
+    /// The replicas of `record` whose hosts the sender finds silent.
+    pub(crate) silent_replicas: Vec<CopyId>,
     /// The sender wants to give up its seats.
     pub(crate) resigns: bool,
     /// The sender is loading data, and may turn out to hold another copy than `held`.
@@ -259,6 +261,11 @@ impl Note {
             promised: parse_epoch(promised)?,
             told: parse_epoch(told)?,
             misses_master: has("misses"),
+            silent_replicas: (flags
+                .split(',')
+                .filter_map(|flag| CopyId::parse(flag.strip_prefix("silent:")?)))
+            .take(MOST_REPLICAS as usize)
+            .collect(),
             resigns: has("resigns"),
             loads: has("loads"),
             asks_probe: has("probe-me"),
@@ -288,6 +295,7 @@ impl fmt::Display for Note {
         ];
         let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag);
         let flags = flags.chain(self.probe.map(|probe| PROBES[probe as usize].1)).map(str::to_owned);
+        let flags = flags.chain(self.silent_replicas.iter().map(|copy| format!("silent:{copy}")));
         let flags =
             list_text(flags.chain(held.and_then(|held| held.extent).map(|extent| extent.to_string())));
         let held = list_text(held.map(|held| format!("{}/{}", held.copy, held.sealed_in)));
@@ -306,7 +314,7 @@ pub(crate) mod tests {
     pub fn sample() -> String {
         let [a, b] = ["a", "b"].map(|digit| digit.repeat(40));
         format!(
-            "WRITE {a} {b} 77 9 00000000000000ff 9 7 misses,loads,restored,rebooted,vacated,stranger,probe-me,port-open,data:7:6:1234:1 000000000000000b/7 later 0-99,200-200 \
+            "WRITE {a} {b} 77 9 00000000000000ff 9 7 misses,loads,restored,rebooted,vacated,stranger,probe-me,port-open,silent:000000000000000a,data:7:6:1234:1 000000000000000b/7 later 0-99,200-200 \
              9 7 0 1,0,0 500 000000000000000b@{b} 000000000000000a {a}/0000000000000001,{b}/0000000000000002 -"
         )
     }

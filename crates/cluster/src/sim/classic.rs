@@ -149,7 +149,10 @@ impl Classic {
             }
             Input::Message { conn, message } => self.message(conn, &message),
             Input::Replication { offset, .. } | Input::WritesHeld { offset } => self.offset = offset,
-            Input::Persisted { .. } | Input::RecordsPersisted(_) | Input::Probed { .. } => {}
+            Input::Persisted { .. }
+            | Input::RecordsPersisted(_)
+            | Input::Probed { .. }
+            | Input::Host { .. } => {}
         }
     }
 

@@ -42,6 +42,8 @@ pub(super) struct Network {
     pub routes: Routes,
     /// The hosts for which a firewall answers with a reset wherever a route is cut.
     pub rejecting: BTreeSet<usize>,
+    /// The connections whose far host is being watched.
+    pub watched: BTreeSet<u64>,
 }
 
 impl Network {

@@ -21,6 +21,8 @@ pub(crate) struct Plan {
     pub node_timeout_ms: Ms,
     /// `cluster-down-on-refused`; 0 is off.
     pub down_on_refused_ms: Ms,
+    /// `cluster-down-on-silent-host`; 0 is off.
+    pub down_on_silent_host_ms: Ms,
     /// The maximum latency of a message.
     pub latency_ms: Ms,
     /// Every n-th node is a model of a classic Redis node; 0 for none.
@@ -59,6 +61,7 @@ impl Plan {
             fresh: false,
             one_epoch: rng.random_bool(0.2),
             down_on_refused_ms: [0, 0, 0, 0, 20, 150][rng.random_range(0..6)],
+            down_on_silent_host_ms: 0,
             faults_ms: 20_000,
             shift: 0,
             swaps: Vec::new(),
@@ -77,6 +80,7 @@ impl Plan {
             replicas,
             node_timeout_ms: 1000,
             down_on_refused_ms: 0,
+            down_on_silent_host_ms: 0,
             latency_ms: 1,
             classic: 0,
             fresh: false,
@@ -124,6 +128,7 @@ impl Plan {
         let mut config = Config {
             node_timeout_ms: self.node_timeout_ms,
             down_on_refused_ms: self.down_on_refused_ms,
+            down_on_silent_host_ms: self.down_on_silent_host_ms,
             replica_ping_period_ms: 1000,
             announce_ip: self.ip(host).into(),
             tcp_port: 7000,

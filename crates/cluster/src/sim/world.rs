@@ -70,6 +70,8 @@ enum Event {
         life: u32,
         event: shards::Event,
     },
+    /// A watch looks at its host.
+    Watch(shards::Watch),
     Fault(Fault),
     /// The simulated databases advance by one tick.
     Tick,
@@ -135,6 +137,10 @@ impl World {
         self.after(delay, Event::Fault(fault));
     }
 
+    pub(super) fn plan_look(&mut self, delay: Ms, watch: shards::Watch) {
+        self.after(delay, Event::Watch(watch));
+    }
+
     pub(super) fn tell_engine(&mut self, host: usize, delay: Ms, event: shards::Event) {
         self.after(delay, Event::Engine { host, life: self.hosts[host].life, event });
     }
@@ -194,6 +200,7 @@ impl World {
             Event::Arrive { wire, side } => self.arrive(wire, side),
             event @ Event::Written { host, .. } if self.disk_hangs(host) => self.after(TICK_MS, event),
             Event::Written { host, life, seq, error } => self.written(host, life, seq, error),
+            Event::Watch(watch) => self.look_at_host(watch),
             Event::Fault(fault) => self.suffer(fault),
             Event::Engine { host, life, event } | Event::Waking { host, life, event } => {
                 if self.hosts[host].life == life {
@@ -391,6 +398,9 @@ impl World {
                 let has_connected = self.host_at(&ip).is_some_and(is_open);
                 let delay = if has_connected { 2 * self.latency() } else { timeout_ms };
                 self.after(delay, Event::Input { host, life, input: Input::Probed { shard, has_connected } });
+            }
+            Output::WatchHost { conn, waited_ms, limit_ms } => {
+                self.watch_host(host, conn, limit_ms.saturating_sub(waited_ms));
             }
             Output::HoldWrites { .. } if self.disk_hangs(host) => {}
             Output::HoldWrites { .. } => {

@@ -75,6 +75,11 @@ impl Row {
         self.is_since_0_3() && self.is_newer_than(&[include_str!("tests/released/0.3.txt")])
     }
 
+    /// Whether the directive has to leave a file that release 0.4 is to read.
+    pub fn is_since_0_5(&self) -> bool {
+        self.is_since_0_4() && self.is_newer_than(&[include_str!("tests/released/0.4.txt")])
+    }
+
     fn is_newer_than(&self, released: &[&str]) -> bool {
         let mut names = released.iter().flat_map(|names| names.split_whitespace());
         matches!(self.standing, Standing::Live(_)) && !names.any(|name| name == self.name)

@@ -241,6 +241,7 @@ const OTHER_VALUES: &[(&str, &str)] = &[
     ("cluster-port", "7100"),
     ("cluster-node-timeout", "1000"),
     ("cluster-down-on-refused", "50"),
+    ("cluster-down-on-silent-host", "300"),
     ("cluster-ping-interval", "100"),
     ("cluster-replica-validity-factor", "0"),
     ("cluster-replica-no-failover", "yes"),

@@ -31,7 +31,12 @@ impl Member {
         match (step, &mut self.role) {
             (Step::Tell { .. }, Role::Serving(_) | Role::Plain) if is_repeated => {}
             (Step::Widen, Role::Serving(master_state)) if is_repeated => master_state.widen(now),
-            (Step::Widen, _) => return Err(format!("this node does not serve the record of epoch {epoch}")),
+            (&Step::SilentHost(replica), Role::Serving(master_state)) if is_repeated => {
+                master_state.note_silent_host(replica)
+            }
+            (Step::Widen | Step::SilentHost(_), _) => {
+                return Err(format!("this node does not serve the record of epoch {epoch}"));
+            }
             _ if is_repeated => return Err(format!("the record of epoch {epoch} was told already")),
             // Yield only after our own initial wait: a successor that does not wait must not cut it short.
             (Step::Yield, Role::Serving(master_state)) if now >= master_state.waits_until => {

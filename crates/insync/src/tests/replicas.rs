@@ -34,6 +34,53 @@ fn a_replica_whose_link_stays_closed_leaves_after_50_ms() {
 }
 
 #[test]
+fn a_replica_on_a_silent_host_leaves_once_it_lags_and_only_until_it_acknowledges() {
+    let mut stage = Stage::pair(ONE);
+    stage.pass(20, &[B]);
+    stage.order(1, Step::SilentHost(B)).unwrap();
+    stage.command(30);
+    stage.pass(190, &[]);
+    assert_eq!(stage.wanted(), None);
+    stage.pass(20, &[]);
+    assert_eq!(stage.wanted(), Some(set(&[A])));
+    stage.ack(B, stage.end);
+    stage.command(30);
+    stage.pass(210, &[]);
+    assert_eq!(stage.wanted(), None, "the verdict has ended");
+}
+
+#[test]
+fn the_last_replica_in_another_zone_keeps_its_place_on_a_silent_host() {
+    let mut stage = Stage::pair(ONE);
+    stage.member.set_zone("here");
+    receipt_of(&mut stage, B).zone = crate::Zone::named("there");
+    stage.settle();
+    stage.order(1, Step::SilentHost(B)).unwrap();
+    stage.command(30);
+    stage.pass(T - 10, &[]);
+    assert_eq!(stage.wanted(), None);
+}
+
+#[test]
+fn one_of_two_replicas_in_another_zone_keeps_its_place_when_both_hosts_are_silent() {
+    let mut stage = Stage::started(true, Settings { target: 2, ..ONE });
+    stage.order(1, Step::Ask(set(&[A, B, C]), None)).unwrap();
+    stage.tell(1, &[A, B, C], 0).unwrap();
+    stage.member.set_zone("here");
+    for replica in [B, C] {
+        stage.ack(replica, stage.end);
+        receipt_of(&mut stage, replica).zone = crate::Zone::named("there");
+    }
+    stage.settle();
+    for replica in [B, C, B, C] {
+        stage.order(1, Step::SilentHost(replica)).unwrap();
+    }
+    stage.command(30);
+    stage.pass(T - 10, &[]);
+    assert_eq!(stage.wanted(), Some(set(&[A, C])));
+}
+
+#[test]
 fn a_closed_link_takes_the_set_below_its_minimum_only_after_the_timeout() {
     let mut stage = Stage::pair(Settings { min: 1, ..ONE });
     stage.links.clear();

@@ -34,6 +34,7 @@ mod show;
 
 pub use leader::Leader;
 pub use nodes::Seen;
+pub(super) use record::Located;
 pub use record::{NO_PORT, Report};
 pub use redoubt_insync::record::{Record, Seat};
 

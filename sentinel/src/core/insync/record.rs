@@ -30,7 +30,7 @@ pub struct Report {
 pub const NO_PORT: u16 = 0;
 
 /// A member of the in-sync set, as one of the nodes that a Sentinel watches.
-pub(super) trait Located {
+pub(in crate::core) trait Located {
     /// The member's address, if it is known.
     fn place(&self) -> Option<(String, u16)>;
     fn is_at(&self, addr: &Addr) -> bool;

@@ -10,11 +10,12 @@ use crate::link::info::Health;
 use crate::terminal::joined;
 
 /// The fields of SENTINEL MASTER on which all Sentinels should agree.
-const SHARED: [&str; 6] = [
+const SHARED: [&str; 7] = [
     "quorum",
     "down-after-milliseconds",
     "failover-timeout",
     "down-on-refused",
+    "down-on-silent-host",
     "recover-after-power-cut",
     "vip",
 ];

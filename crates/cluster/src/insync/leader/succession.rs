@@ -3,7 +3,7 @@
 //! Any member may replace its master at any time without losing a write, so all of this is policy. It does so when a
 //! majority of the seats takes the master for *gone*, which a master is in three cases:
 //!
-//! - It has been silent for the node timeout, or has failed (FAIL).
+//! - It has been silent for the node timeout, its host has stopped answering (`silent_host`), or it has failed (FAIL).
 //! - It has been sick for some seconds. Usually it has stepped down by then (`step_down`).
 //! - It has given up, because its port is blocked (`port`), because it has restarted without its copy or behind
 //!   another member, or because it needs a new record and reaches too few seats.
@@ -154,7 +154,8 @@ impl Leader {
         // A node's id stands for its shard until it has named that.
         let has_left = node.shard != shard && node.shard != node.id;
         let has_given_up = scene.kept.get(&shard).is_some_and(|kept| kept.given_up == Some(record.epoch));
-        if has_left || !node.is_up() || has_given_up {
+        let is_host_silent = node.host.is_silent() && record.settings.replies_wait();
+        if has_left || !node.is_up() || has_given_up || is_host_silent {
             return 0;
         }
         if key == scene.me {

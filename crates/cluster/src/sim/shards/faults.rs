@@ -237,6 +237,9 @@ impl World {
         let long = self.rng.random_range(10..3 * self.plan.node_timeout_ms);
         match self.rng.random_range(0..5) {
             _ if self.plan.faults_ms == 0 => {}
+            _ if self.plan.down_on_silent_host_ms > 0 && self.rng.random_bool(0.3) => {
+                self.misjudge_host(host)
+            }
             0 => self.kill_for_a_while(host),
             1 => {
                 self.kill(host, true);
@@ -269,6 +272,9 @@ impl World {
         let host = near[self.rng.random_range(0..near.len())];
         if self.bus(host).is_none() || self.hosts[host].stopped_until > self.now {
             return self.sets().bias.is_some();
+        }
+        if self.plan.down_on_silent_host_ms > 0 && self.rng.random_bool(0.5) {
+            self.misjudge_host(self.master_of(host).filter(|_| !host.is_multiple_of(3)).unwrap_or(host));
         }
         if let Some((bias, _)) = self.sets().bias.filter(|(_, share)| self.rng.random_bool(*share)) {
             (bias.fault)(self, host);

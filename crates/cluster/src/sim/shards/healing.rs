@@ -21,19 +21,19 @@ fn with_files(masters: usize, replicas: usize, recovers: bool) -> Plan {
 
 impl World {
     /// A cluster that has served for some seconds.
-    fn in_service(seed: u64, plan: Plan) -> World {
+    pub(super) fn in_service(seed: u64, plan: Plan) -> World {
         let mut world = World::with_whole_sets(seed, plan);
         world.wait(3000);
         world
     }
 
-    fn wait(&mut self, ms: Ms) {
+    pub(super) fn wait(&mut self, ms: Ms) {
         self.run_until(self.now + ms, |_| false);
         assert_eq!(self.checks.broken, None);
     }
 
     /// Like [`World::outage`], for clients that try again every millisecond.
-    fn exact_outage(&mut self, limit: Ms) -> Option<Ms> {
+    pub(super) fn exact_outage(&mut self, limit: Ms) -> Option<Ms> {
         for host in (0..self.hosts.len()).step_by(self.plan.masters) {
             (0..limit).for_each(|delay| self.tell_engine(host, delay, super::Event::Command));
         }

@@ -27,6 +27,7 @@ mod power;
 mod promise;
 mod reboots;
 mod service;
+mod silent_hosts;
 mod start;
 mod store;
 mod stories;
@@ -40,6 +41,7 @@ use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::SLOT_COUNT;
 
 use self::promise::Promise;
+pub(super) use self::silent_hosts::Watch;
 use self::store::Store;
 use super::machine::Machine;
 use super::plan::Plan;

@@ -265,6 +265,7 @@ impl World {
             | Output::Send { .. }
             | Output::Persist { .. }
             | Output::Probe { .. }
+            | Output::WatchHost { .. }
             | Output::Record(_)
             | Output::Log(_) => {
                 return Some(output);

@@ -8,13 +8,14 @@ use super::*;
 /// The phrase in a directive's help text that puts it on the list of Redoubt's own.
 const MARK: &str = "Redoubt's own";
 /// The former releases, oldest first, each with the directives that it was the first to act on.
-const RELEASED: [(&str, &str); 3] = [
+const RELEASED: [(&str, &str); 4] = [
     ("0.1", include_str!("released/0.1.txt")),
     ("0.2", include_str!("released/0.2.txt")),
     ("0.3", include_str!("released/0.3.txt")),
+    ("0.4", include_str!("released/0.4.txt")),
 ];
 /// The release that brings all other directives.
-const THIS_RELEASE: &str = "0.4";
+const THIS_RELEASE: &str = "0.5";
 
 /// The release that brought a directive.
 fn since(row: &Row) -> &'static str {

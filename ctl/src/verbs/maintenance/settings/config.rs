@@ -22,12 +22,13 @@ use crate::folder::key::{Key, is_secret};
 use crate::folder::seen::{Seen, digest};
 
 /// The options of SENTINEL SET. Each has the value that SENTINEL MASTER leaves out, or `None` if it never shows it.
-const OF_A_MASTER: [(&str, Option<&str>); 13] = [
+const OF_A_MASTER: [(&str, Option<&str>); 14] = [
     ("auth-pass", None),
     ("auth-user", None),
     ("client-reconfig-script", Some("")),
     ("down-after-milliseconds", Some("")),
     ("down-on-refused", Some("0")),
+    ("down-on-silent-host", Some("0")),
     ("recover-after-power-cut", Some("no")),
     ("failover-timeout", Some("")),
     ("master-reboot-down-after-period", None),

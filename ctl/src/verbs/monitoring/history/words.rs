@@ -66,11 +66,12 @@ pub fn details(event: &Event) -> String {
 }
 
 /// The master that a failover has replaced, and why.
-pub fn cause(Failover { from, to, was_down, cause, vip_obstacle, .. }: &Failover) -> String {
+pub fn cause(Failover { from, to, was_down, cause, vip_obstacle, was_host_silent, .. }: &Failover) -> String {
     if let Some(obstacle) = vip_obstacle {
         return format!("replaced {from}, whose host could not hold the virtual IP (agent: {obstacle})");
     }
     let why = match cause {
+        Some(Cause::Down) if *was_host_silent => ", whose host had stopped answering",
         Some(Cause::Down) => ", which was down",
         Some(Cause::Refused) => ", which was down and refused connections",
         Some(Cause::Restarted) => ", which had restarted and may have lost data",
