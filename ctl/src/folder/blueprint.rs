@@ -198,6 +198,11 @@ impl Blueprint {
             .map_or(self.cluster.unwrap_or_default().in_sync, |sentinels| sentinels.in_sync)
     }
 
+    /// The time after which a silent host is replaced, if there is a set. A longer failover timeout lengthens it too.
+    pub fn silent_host_ms(&self) -> Option<u64> {
+        self.has_set().then(|| (self.down_after_ms / 10).max(300))
+    }
+
     pub fn is_one_shard(&self) -> bool {
         self.cluster.is_some_and(|cluster| cluster.one_shard)
     }

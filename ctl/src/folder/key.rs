@@ -82,9 +82,18 @@ impl Key {
     }
 
     pub fn is_since_0_4(&self) -> bool {
+        self.has_row(options::Rules::SINCE_0_4, config::Row::is_since_0_4)
+    }
+
+    pub fn is_since_0_5(&self) -> bool {
+        self.has_row(options::Rules::SINCE_0_5, config::Row::is_since_0_5)
+    }
+
+    /// Whether this is a Sentinel's option with a rule, or a node's directive that meets a condition.
+    fn has_row(&self, rule: options::Rules, holds: fn(&config::Row) -> bool) -> bool {
         match self.name.strip_prefix("sentinel ") {
-            Some(option) => options::row(option).is_some_and(|row| row.rules.has(options::Rules::SINCE_0_4)),
-            None => config::row(self.name.as_bytes()).is_some_and(|row| row.is_since_0_4()),
+            Some(option) => options::row(option).is_some_and(|row| row.rules.has(rule)),
+            None => config::row(self.name.as_bytes()).is_some_and(holds),
         }
     }
 }

@@ -11,6 +11,7 @@ use super::files::{AGENT, CA_CERTIFICATE, CTL, Files, PEER_NAME, SENTINEL, node}
 const TLS_FOLDER: &str = "/etc/redoubt/tls";
 /// The time after which a master's host that refuses connections counts as down. systemd restarts a node after a second at least.
 const DOWN_ON_REFUSED_MS: u64 = 50;
+const SILENT_HOST: &str = "A node is replaced once its whole host has answered nothing for so many milliseconds (docs/dead-hosts.md).";
 /// From version 8 on, libraries expect the modules for search and JSON, which Redoubt does not have.
 const REPORTED_VERSION: &str = "7.4.0";
 const RECOVERS: &str =
@@ -277,6 +278,15 @@ impl Writer<'_> {
                 ),
                 lines,
             );
+            if let Some(ms) = blueprint.silent_host_ms() {
+                text.add(SILENT_HOST, [format!("cluster-down-on-silent-host {ms}")]);
+            }
+            if blueprint.has_set() {
+                text.add(
+                    "A shard that is down stops no other, since its in-sync set protects each (docs/cluster.md).",
+                    ["cluster-require-full-coverage no"],
+                );
+            }
             return text.finish();
         }
         if blueprint.tls {
@@ -334,6 +344,9 @@ impl Writer<'_> {
         }
         lines.extend(blueprint.virtual_ip().map(|ip| format!("sentinel vip {name} {}", ip.address)));
         text.add("The nodes, and when their master counts as down (docs/concepts.md).", lines);
+        if let Some(ms) = blueprint.silent_host_ms() {
+            text.add(SILENT_HOST, [format!("sentinel down-on-silent-host {name} {ms}")]);
+        }
         if blueprint.is_cache {
             text.add(
                 "In a cache, even an empty replica takes over (docs/hosts.md).",

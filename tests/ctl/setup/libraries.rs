@@ -349,6 +349,43 @@ fn refusals(site: &Site) -> Vec<String> {
     texts.collect()
 }
 
+/// Cuts the master's host off, and requires that the failover has not waited for its timeout.
+async fn go_through_a_dead_host(site: &mut Site, mode: &str) {
+    let is_cluster = mode == "cluster";
+    set_up(site, mode, "10s").await;
+    let mut applications =
+        Vec::from_iter(PYTHON_AND_NODE_JS[..2].iter().map(|each| Running::start(site, *each)));
+    all_go_on(&mut applications, "at first").await;
+    site.healthy().await;
+    let host = host_of(site, &master(site, is_cluster).await);
+    site.net.unplug(host).unwrap();
+    all_go_on(&mut applications, "without the master's host").await;
+    site.net.plug(host).unwrap();
+    site.healthy().await;
+    site.until("history", 0, "whose host had stopped answering").await;
+    all_is_kept(site, &applications, &master(site, is_cluster).await, true).await;
+}
+
+#[test]
+fn with_netns_with_python_with_node_js_a_dead_host_under_sentinels() {
+    on_a_site(
+        "setup::libraries::with_netns_with_python_with_node_js_a_dead_host_under_sentinels",
+        async |site| {
+            go_through_a_dead_host(site, "sentinel").await;
+        },
+    );
+}
+
+#[test]
+fn with_netns_with_python_with_node_js_a_dead_host_in_a_cluster() {
+    on_a_site(
+        "setup::libraries::with_netns_with_python_with_node_js_a_dead_host_in_a_cluster",
+        async |site| {
+            go_through_a_dead_host(site, "cluster").await;
+        },
+    );
+}
+
 #[test]
 fn with_netns_with_python_with_node_js_under_sentinels() {
     on_a_site("setup::libraries::with_netns_with_python_with_node_js_under_sentinels", async |site| {

@@ -146,3 +146,15 @@ fn with_netns_with_node_js_jobs_outlive_faults_in_a_cluster() {
         go_through_faults(site, "cluster", &[BULLMQ]).await;
     });
 }
+
+#[test]
+fn with_netns_with_python_a_worker_of_celery_leaves_a_dead_host() {
+    on_a_site("setup::queues::with_netns_with_python_a_worker_of_celery_leaves_a_dead_host", async |site| {
+        set_up(site, "sentinel", "3s").await;
+        let mut applications = [Running::start(site, CELERY)];
+        all_go_on(&mut applications, "at first").await;
+        site.healthy().await;
+        site.net.unplug(host_of(site, &master(site, false).await)).unwrap();
+        no_job_is_lost(site, &mut applications, false, 1, "without the master's host").await;
+    });
+}

@@ -102,6 +102,10 @@ impl Filler<'_> {
             "master" => joined(blueprint.sentinels.iter().map(|sentinels| &sentinels.master_name), ""),
             "timeout_ms" => timeout_ms.to_string(),
             "timeout_secs" => (timeout_ms as f64 / 1000.0).to_string(),
+            "silent_host_ms" => blueprint.silent_host_ms().unwrap_or(timeout_ms).to_string(),
+            "connect_secs" => {
+                (blueprint.silent_host_ms().map_or(1000, |ms| ms.min(1000)) as f64 / 1000.0).to_string()
+            }
             "pop_timeout_secs" => POP_TIMEOUT_SECS.max(timeout_ms.div_ceil(1000)).to_string(),
             "scheme" => if blueprint.tls { "rediss" } else { "redis" }.into(),
             "urls" => joined(self.addresses().map(|address| self.url(address)), ","),

@@ -319,6 +319,7 @@ fn align(ctl: &Ctl, newcomer: &Newcomer, quorum: u64) -> Result {
         ("down-after-milliseconds", ""),
         ("failover-timeout", ""),
         ("down-on-refused", "0"),
+        ("down-on-silent-host", "0"),
         ("recover-after-power-cut", "no"),
         ("vip", ""),
     ];

@@ -57,11 +57,12 @@ repl-diskless-sync-delay 0
 repl-stamps yes
 {{- end }}
 {{- if eq .Values.mode "cluster" }}
-{{- if .Values.cache }}
 cluster-require-full-coverage no
+{{- if .Values.cache }}
 cluster-replica-validity-factor 0
 {{- else }}
 recover-after-power-cut yes
+cluster-down-on-silent-host {{ div .Values.downAfterMs 10 | max 300 }}
 {{- end }}
 cluster-enabled yes
 cluster-node-timeout {{ int .Values.downAfterMs }}
@@ -89,6 +90,7 @@ sentinel down-on-refused {{ $master }} 50
 sentinel promote-any-replica {{ $master }} yes
 {{- else }}
 sentinel recover-after-power-cut {{ $master }} yes
+sentinel down-on-silent-host {{ $master }} {{ div .Values.downAfterMs 10 | max 300 }}
 {{- end }}
 sentinel strict-trust yes
 {{ .Values.sentinelConfig }}

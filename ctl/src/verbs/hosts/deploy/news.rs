@@ -14,7 +14,7 @@ use crate::folder::{files, includes, resources, texts};
 
 /// The settings that `init` has gained since release 0.2, each with those that have to be on in the nodes' files.
 /// `init` gives each of them a paragraph of its own.
-const GAINED: [(&str, &[&str]); 8] = [
+const GAINED: [(&str, &[&str]); 11] = [
     ("reported-redis-version", &[]),
     ("tls-cluster", &["tls-port", "tls-replication"]),
     ("runtime-dir", SET_AND_FILE),
@@ -23,6 +23,9 @@ const GAINED: [(&str, &[&str]); 8] = [
     ("sync-when-alone", SET_AND_FILE),
     ("save", &["appendonly"]),
     ("disable-thp", &[]),
+    ("cluster-down-on-silent-host", &["target-sync-replicas"]),
+    ("sentinel down-on-silent-host", &["target-sync-replicas"]),
+    ("cluster-require-full-coverage", &["target-sync-replicas"]),
 ];
 const SET_AND_FILE: &[&str] = &["target-sync-replicas", "appendonly"];
 

@@ -24,7 +24,7 @@ pub fn site(flags: &str) -> Site {
     };
     for host in site.folder.blueprint.hosts.clone() {
         let facts = Facts {
-            version: "0.4.0".into(),
+            version: "0.5.0".into(),
             has_data: true,
             memory_bytes: 4 << 30,
             running: site.units(&host).into_iter().map(|unit| (unit.name, false)).collect(),
@@ -243,7 +243,7 @@ fn the_files_of_a_host_show_all_choices_of_init() {
 fn the_way_back_takes_out_all_directives_that_the_manual_names() {
     let rows = include_str!("../../../../../docs/maintenance.md")
         .lines()
-        .filter(|line| line.starts_with("| 0.3 |") || line.starts_with("| 0.4 |"));
+        .filter(|line| ["| 0.3 |", "| 0.4 |", "| 0.5 |"].iter().any(|start| line.starts_with(start)));
     for name in
         rows.flat_map(|row| row.split('`').skip(1).step_by(2)).filter(|name| *name != "config-read-only")
     {
@@ -261,9 +261,9 @@ fn hosts_lose_the_newer_directives_before_they_go_back_to_0_3_and_get_them_after
         own.insert("included.conf".into(), "hz 20\nreread-files-interval 60\n".into());
     }
     site.machines[2].facts.running.remove("redoubt-node@6379");
-    assert!(
-        site.fit_files_to_programs().unwrap().contains("lacks reread-files-interval and sync-when-alone.")
-    );
+    assert!(site.fit_files_to_programs().unwrap().contains(
+        "lacks reread-files-interval and sentinel down-on-silent-host mymaster and sync-when-alone."
+    ));
     assert_eq!(site.for_older_programs["10.0.0.2"]["included.conf"], "hz 20\n");
     assert!(site.folder.hosts["10.0.0.1"][NODE].contains("sync-when-alone yes"));
     let back = plan(&site);
@@ -283,7 +283,7 @@ fn hosts_lose_the_newer_directives_before_they_go_back_to_0_3_and_get_them_after
     assert!(site.fit_files_to_programs().is_some());
     assert!(!plan(&site).contains("write"), "{}", plan(&site));
 
-    (site.packages, site.for_older_programs) = (packages("0.4.0"), BTreeMap::new());
+    (site.packages, site.for_older_programs) = (packages("0.5.0"), BTreeMap::new());
     assert_eq!(site.fit_files_to_programs(), None);
     let forward = plan(&site);
     assert!(
