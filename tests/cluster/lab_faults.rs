@@ -58,6 +58,16 @@ fn with_netns_and_nftables_lost_large_packets_stop_writes() {
 }
 
 #[test]
+fn with_netns_and_nftables_paused_hosts_stop_writes() {
+    stops_writes("pause-host");
+}
+
+#[test]
+fn with_netns_and_nftables_the_loss_of_all_packets_stops_writes() {
+    stops_writes("lose-packets, percent: 100");
+}
+
+#[test]
 fn with_netns_sick_disks_and_a_blocked_log_reach_the_hosts_of_init_by_their_roles() {
     let (scratch, [round]) = rounds(&format!(
         "{CALM}modes: sentinel

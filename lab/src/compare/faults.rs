@@ -205,7 +205,7 @@ impl<'a> Injector<'a> {
     pub fn cut_off(&self) -> Vec<usize> {
         let hides = |fault: &Fault| match fault.action {
             Action::BlockPort => fault.port() == Port::Data,
-            action => matches!(action, Action::Partition | Action::Reject),
+            action => matches!(action, Action::Partition | Action::Reject | Action::PauseHost),
         };
         self.active
             .iter()
@@ -309,6 +309,10 @@ impl<'a> Injector<'a> {
             Action::UnplugClients => {
                 hosts.iter().try_for_each(|host| self.stage.hosts.net()?.unplug_clients(*host))?
             }
+            Action::PauseHost => {
+                named(self.stage, victims).try_for_each(|server| server.freeze())?;
+                self.signal_agents(hosts, Signal::SIGSTOP)?;
+            }
             Action::Hang | Action::HangSentinel => {
                 named(self.stage, victims).try_for_each(|server| server.freeze())?
             }
@@ -337,7 +341,7 @@ impl<'a> Injector<'a> {
             }
             // A reshard has begun when its victims are known. The others take effect in `rewire`.
             Action::Reshard | Action::Partition | Action::CutOutgoing | Action::CutIncoming => {}
-            Action::Reject | Action::BlockPort | Action::LoseLargePackets => {}
+            Action::Reject | Action::BlockPort | Action::LoseLargePackets | Action::LosePackets => {}
         }
         Ok(())
     }
@@ -398,8 +402,13 @@ impl<'a> Injector<'a> {
             Action::Partition | Action::CutOutgoing | Action::CutIncoming => {
                 self.rewire(fault.action, &hosts).map(drop)?
             }
-            Action::Reject | Action::BlockPort | Action::LoseLargePackets => {
+            Action::Reject | Action::BlockPort | Action::LoseLargePackets | Action::LosePackets => {
                 self.rewire(fault.action, &hosts).map(drop)?
+            }
+            Action::PauseHost => {
+                self.rewire(fault.action, &hosts)?;
+                self.signal_agents(&hosts, Signal::SIGCONT)?;
+                self.revive(victims).await?;
             }
             Action::SlowLink => {
                 hosts.iter().try_for_each(|host| self.stage.hosts.net()?.throttle(*host, None))?

@@ -88,6 +88,15 @@ impl Injector<'_> {
                     input.push(format!("{arrives} ip saddr {servers} {large} drop"));
                     output.push(format!("{leaves} ip daddr {servers} {large} drop"));
                 }
+                Action::LosePackets => {
+                    let (servers, percent) = (set((0..hosts.count).collect()), active.fault.percent());
+                    input.push(format!(
+                        "{arrives} ip saddr {servers} numgen random mod 100 <= {} drop",
+                        percent - 1
+                    ));
+                }
+                // The kernel of a paused machine answers nothing either.
+                Action::PauseHost => input.push(format!("{arrives} drop")),
                 _ => {}
             }
         }

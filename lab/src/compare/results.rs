@@ -188,6 +188,11 @@ impl Round {
         self.count_events(&["Cluster state changed: fail", "+odown"])
     }
 
+    /// How often a replica became a master, for whatever reason.
+    pub fn failovers(&self) -> usize {
+        self.count_events(&["MASTER MODE enabled", "Failover election won"])
+    }
+
     /// How often a master that was to hand over ended without a successor.
     pub fn failed_handovers(&self) -> usize {
         self.count_events(&["Shutting down as the master"])

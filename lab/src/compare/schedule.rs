@@ -18,6 +18,7 @@ pub enum Action {
     KillSome,
     Hang,
     HangSentinel,
+    PauseHost,
     SlowCommand,
     Stop,
     Restart,
@@ -38,6 +39,7 @@ pub enum Action {
     Reject,
     BlockPort,
     LoseLargePackets,
+    LosePackets,
     SlowLink,
     DiskFull,
     DiskHangs,
@@ -53,7 +55,8 @@ impl Action {
     /// The actions that move a host's cable or its address.
     pub const ON_LINKS: [Action; 5] =
         [Action::PowerCut, Action::Partition, Action::CutOutgoing, Action::CutIncoming, Action::SlowLink];
-    pub const ON_FIREWALLS: [Action; 3] = [Action::Reject, Action::BlockPort, Action::LoseLargePackets];
+    pub const ON_FIREWALLS: [Action; 5] =
+        [Action::Reject, Action::BlockPort, Action::LoseLargePackets, Action::LosePackets, Action::PauseHost];
     pub const ON_DISKS: [Action; 4] =
         [Action::DiskFull, Action::DiskHangs, Action::DiskReadOnly, Action::SyncFails];
     /// The actions for which the servers run with `disk.c`.
@@ -65,7 +68,9 @@ impl Action {
     pub fn hits_whole_host(self) -> bool {
         use Action::*;
         let on_programs = [KillSome, RollingRestart, KillHost, Damage, Blackout, BlockLog, ClockJump];
-        [&on_programs[..], &Action::ON_LINKS, &[Reject, LoseLargePackets]].concat().contains(&self)
+        [&on_programs[..], &Action::ON_LINKS, &[Reject, LoseLargePackets, LosePackets, PauseHost]]
+            .concat()
+            .contains(&self)
     }
 }
 
@@ -109,6 +114,7 @@ pub struct Fault {
     pub at_ms: u64,
     pub for_ms: u64,
     kbit: Option<u64>,
+    percent: Option<u64>,
     by_ms: Option<i64>,
     connections: Option<u64>,
     pub times: Option<u64>,
@@ -150,6 +156,7 @@ impl Fault {
             at_ms,
             for_ms,
             kbit: None,
+            percent: None,
             by_ms: None,
             connections: None,
             times: None,
@@ -166,6 +173,10 @@ impl Fault {
 
     pub fn kbit(&self) -> u64 {
         self.kbit.unwrap_or(128)
+    }
+
+    pub fn percent(&self) -> u64 {
+        self.percent.unwrap_or(5)
     }
 
     pub fn by_ms(&self) -> i64 {
@@ -197,6 +208,7 @@ impl Fault {
     pub fn check(&self, duration_ms: u64) -> Result<(), String> {
         for (key, given, action) in [
             ("kbit", self.kbit.is_some(), Action::SlowLink),
+            ("percent", self.percent.is_some(), Action::LosePackets),
             ("by-ms", self.by_ms.is_some(), Action::ClockJump),
             ("connections", self.connections.is_some(), Action::Storm),
             ("times", self.times.is_some(), Action::RollingRestart),
@@ -220,6 +232,7 @@ impl Fault {
             ));
         }
         within("times", self.times(), 1, 500)?;
+        within("percent", self.percent(), 1, 100)?;
         within("again", self.again(), 0, 20)?;
         within("kbit", self.kbit(), 8, 1_000_000)?;
         within("by-ms, forwards or back", self.by_ms().unsigned_abs(), 1, 365 * 24 * HOUR_MS)?;

@@ -81,7 +81,8 @@ pub const EXTENT: [Metric; 1] =
     })];
 
 /// The metrics of the servers' work, as opposed to what clients saw.
-pub const RECOVERY: [Metric; 5] = [
+pub const RECOVERY: [Metric; 6] = [
+    metric("failovers", "Failovers", "", |round| Some(round.failovers() as f64)),
     metric("alone_ms", "Time without a second copy", "ms", |round| round.alone_ms),
     metric("full_syncs", "Full synchronisations", "", |round| Some(round.full_syncs() as f64)),
     metric("down_reports", "Cluster or master seen down", "", |round| Some(round.down_reports() as f64)),
