@@ -12,8 +12,8 @@ use crate::Ms;
 
 /// The time without a verdict after which a host gets the configured limit again.
 const FORGIVEN_MS: Ms = 600_000;
-/// The shortest interval between two PINGs, whatever the limit.
-const SHORTEST_INTERVAL_MS: Ms = 20;
+/// The shortest limit. With less, a late acknowledgement would pass for a dead host.
+const SHORTEST_MS: Ms = 100;
 
 /// A voter's memory of one host's silences.
 #[derive(Clone, Copy, Debug, Default)]
@@ -26,9 +26,20 @@ pub struct SilentHost {
 }
 
 impl SilentHost {
+    /// Reads the value of a directive that sets the limit.
+    ///
+    /// # Errors
+    /// Says which values there are.
+    pub fn parse_limit(word: &[u8]) -> Result<u32, String> {
+        let ms = str::from_utf8(word).ok().and_then(|word| word.parse::<u32>().ok());
+        ms.filter(|ms| *ms == 0 || Ms::from(*ms) >= SHORTEST_MS).ok_or_else(|| {
+            format!("the time for a silent host is a number of milliseconds from {SHORTEST_MS} on, such as 300, or 0 to turn it off")
+        })
+    }
+
     /// The longest interval between the PINGs that serve a configured limit.
     pub fn ping_interval_ms(configured_ms: Ms) -> Ms {
-        (configured_ms / 2).max(SHORTEST_INTERVAL_MS)
+        configured_ms / 2
     }
 
     /// The time of the verdict, if one stands.
@@ -39,6 +50,24 @@ impl SilentHost {
     /// Whether a verdict stands.
     pub fn is_silent(&self) -> bool {
         self.since.is_some()
+    }
+
+    /// Whether a verdict stands, or has ended so recently that a failover which ends now must have begun with it.
+    pub fn explains_failover(&self, timeout_ms: Ms, now: Ms) -> bool {
+        self.is_silent() || (self.doublings > 0 && now < self.returned_at + timeout_ms)
+    }
+
+    /// The end of a log line about a verdict: the directive, and the time that has applied.
+    pub fn describe_limit(&self, directive: &str, configured_ms: Ms, now: Ms) -> String {
+        match self.recent_doublings(now) {
+            0 => format!("{directive} {configured_ms}"),
+            doublings => {
+                let limit_ms = configured_ms.saturating_mul(1 << doublings);
+                format!(
+                    "{directive} {configured_ms}, raised to {limit_ms} ms since the host was silent before"
+                )
+            }
+        }
     }
 
     /// The silence that leads to the next verdict. `None` if one stands, or if the failover timeout would come first.
@@ -84,6 +113,26 @@ mod tests {
         }
         assert_eq!(host.limit_ms(300, 3000, now + FORGIVEN_MS - 1), None);
         assert_eq!(host.limit_ms(300, 3000, now + FORGIVEN_MS), Some(300));
+    }
+
+    #[test]
+    fn a_host_that_returns_during_the_failover_is_still_its_cause_and_its_new_limit_is_logged() {
+        let mut host = SilentHost::default();
+        assert!(!host.explains_failover(3000, 0));
+        host.note(true, 3000, 1000);
+        assert_eq!(host.describe_limit("limit", 300, 1000), "limit 300");
+        host.note(false, 3000, 1500);
+        assert!(host.explains_failover(3000, 4499) && !host.explains_failover(3000, 4500));
+        assert!(host.describe_limit("limit", 300, 9000).starts_with("limit 300, raised to 600 ms"));
+    }
+
+    #[test]
+    fn a_limit_that_means_on_or_has_a_unit_is_refused() {
+        for (word, ms) in
+            [("0", Some(0)), ("100", Some(100)), ("1", None), ("99", None), ("1s", None), ("-5", None)]
+        {
+            assert_eq!(SilentHost::parse_limit(word.as_bytes()).ok(), ms, "{word}");
+        }
     }
 
     #[test]

@@ -273,9 +273,7 @@ impl Writer<'_> {
                 .chain(blueprint.tls.then_some("tls-cluster yes"));
             let note = joined(blueprint.replicas().map(|count| format!("{REPLICAS_NOTE}{count}.\n")), "");
             text.add(
-                &format!(
-                    "{note}A master that is silent for so many milliseconds is replaced (docs/cluster.md)."
-                ),
+                &format!("{note}A master that hangs for so many milliseconds is replaced (docs/cluster.md)."),
                 lines,
             );
             if let Some(ms) = blueprint.silent_host_ms() {

@@ -205,7 +205,7 @@ impl Plan {
         if scenario == Scenario::SilentHosts {
             let plan = Plan::draw(seed, scenario.story(seed));
             return Plan {
-                down_on_silent_host_ms: plan.down_after_ms / [10, 4][seed as usize / 2 % 2],
+                down_on_silent_host_ms: (plan.down_after_ms / [10, 4][seed as usize / 2 % 2]).max(100),
                 ..plan
             };
         }

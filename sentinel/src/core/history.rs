@@ -47,8 +47,9 @@ impl Core {
         };
         if let Some(cause) = led {
             failover.cause = Some(self.cause_on_record(m, cause));
-            let is_host_silent = self.links.get(&master.me.link).is_some_and(|link| link.host.is_silent());
-            failover.was_host_silent = cause == Cause::Down && is_host_silent;
+            let host = self.links.get(&master.me.link).map(|link| link.host).unwrap_or_default();
+            failover.was_host_silent = failover.cause == Some(redoubt_history::Cause::Down)
+                && host.explains_failover(master.cfg.down_after_ms, now);
             if cause == Cause::Stranded {
                 failover.vip_obstacle = master.stranding.obstacle(now).map(String::from);
             }

@@ -46,12 +46,13 @@ impl Core {
     /// Notes whether the host behind a link is silent. Returns whether that is news.
     pub(super) fn note_host(&mut self, key: LinkKey, is_silent: bool, now: Ms) -> bool {
         let Some((m, _)) = self.first_user(key) else { return false };
-        let timeout_ms = self.masters[m].cfg.down_after_ms;
+        let cfg = &self.masters[m].cfg;
+        let (timeout_ms, configured_ms) = (cfg.down_after_ms, cfg.down_on_silent_host_ms);
         let Some(link) = self.links.get_mut(&key) else { return false };
         let is_news = link.host.note(is_silent, timeout_ms, now);
         if is_news && is_silent {
-            let text =
-                format!("The host of {} has stopped answering (down-on-silent-host)", link.addr.name(false));
+            let limit = link.host.describe_limit("down-on-silent-host", configured_ms, now);
+            let text = format!("The host of {} has stopped answering ({limit})", link.addr.name(false));
             self.log(Level::Notice, text);
             self.report_silent_replica(m, key);
         }

@@ -131,7 +131,8 @@ impl Cluster {
         self.note_victory(master, true);
         if let (Some((failover, _)), Purpose::Replace(cause)) = (&mut self.course.won, purpose) {
             failover.cause = Some(cause);
-            failover.was_host_silent = cause == Cause::Down && self.members[master].host.is_silent();
+            failover.was_host_silent = cause == Cause::Down
+                && self.members[master].host.explains_failover(self.config.node_timeout_ms, self.now.ms);
             failover.was_in_sync = !draft.is_outsider && draft.record.settings.replies_wait();
         }
     }

@@ -42,6 +42,8 @@ impl Cluster {
             (Some(asked_at), Some(limit_ms)) if asked_at < now => {
                 let waited_ms = (now - asked_at).min(interval);
                 self.out.push_back(Output::WatchHost { conn: link.conn, waited_ms, limit_ms });
+                // The host may have acknowledged the last PING before it died, and then only a new one shows its silence.
+                self.ping(key, Heartbeat::Ping);
             }
             _ => {}
         }
@@ -66,10 +68,13 @@ impl Cluster {
         }
         if is_silent {
             let name = self.scene().node_name(key);
-            self.log(
-                Level::Notice,
-                format!("The host of {name} has stopped answering (cluster-down-on-silent-host)"),
+            let configured_ms = self.config.down_on_silent_host_ms;
+            let limit = self.members[key].host.describe_limit(
+                "cluster-down-on-silent-host",
+                configured_ms,
+                self.now.ms,
             );
+            self.log(Level::Notice, format!("The host of {name} has stopped answering ({limit})"));
         }
     }
 

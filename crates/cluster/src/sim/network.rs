@@ -30,6 +30,8 @@ pub(super) enum Item {
 pub(super) struct Wire {
     pub ends: [End; 2],
     pub toward: [VecDeque<Item>; 2],
+    /// The last message from the end that connected has not reached the other host's kernel.
+    pub is_unacknowledged: bool,
 }
 
 /// All connections, and the pairs of hosts that cannot reach each other.
@@ -65,7 +67,10 @@ impl Network {
         let to = End { host, life, conn: ConnId::In(self.next_inbound) };
         self.ends.insert((from.host, from.conn), (self.next, 0));
         self.ends.insert((to.host, to.conn), (self.next, 1));
-        self.wires.insert(self.next, Wire { ends: [from, to], toward: Default::default() });
+        self.wires.insert(
+            self.next,
+            Wire { ends: [from, to], toward: Default::default(), is_unacknowledged: false },
+        );
         to
     }
 

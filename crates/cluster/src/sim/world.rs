@@ -441,6 +441,9 @@ impl World {
         if self.hosts[host].own.is_none() && self.plan.sets.is_none() {
             self.checks.sent(self.now, &message, to, &self.hosts[host].file);
         }
+        if let Some(connection) = self.net.wires.get_mut(&wire).filter(|_| side == 0) {
+            connection.is_unacknowledged = !(self.hosts[to].power && self.net.routes.connects(host, to));
+        }
         self.put(wire, 1 - side, Item::Message(message));
     }
 

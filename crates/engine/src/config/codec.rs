@@ -92,6 +92,19 @@ impl<T: Number> Codec<T> for Integer {
     }
 }
 
+/// The limit for a silent host in milliseconds, or 0 for none.
+pub(super) struct Silence;
+
+impl Codec<u32> for Silence {
+    fn parse(&self, args: &[&[u8]]) -> Result<u32, ValueError> {
+        Ok(redoubt_insync::SilentHost::parse_limit(single(args)?)?)
+    }
+
+    fn show(&self, value: &u32) -> Vec<u8> {
+        value.to_string().into_bytes()
+    }
+}
+
 /// A time in seconds since 1970. Empty text and 0 mean none, for which CONFIG REWRITE leaves no line in the file.
 pub(super) struct UnixSeconds;
 

@@ -373,8 +373,8 @@ directives! {
     "cluster-node-timeout" cluster_node_timeout_ms: u64 = 15000, int(0, LONG_MAX);
     /// A node is marked PFAIL once its host has refused bus connections for this many milliseconds. With 0, only `cluster-node-timeout` applies. Redoubt's own.
     "cluster-down-on-refused" cluster_down_on_refused_ms: u32 = 0, int(0, INT_MAX);
-    /// A member of an in-sync set is replaced once its host's kernel has answered nothing for this many milliseconds. With 0, only `cluster-node-timeout` applies. Redoubt's own.
-    "cluster-down-on-silent-host" cluster_down_on_silent_host_ms: u32 = 0, int(0, INT_MAX);
+    /// A member of an in-sync set is replaced once its host's kernel has answered nothing for this many milliseconds, at least 100. With 0, only `cluster-node-timeout` applies. Redoubt's own.
+    "cluster-down-on-silent-host" cluster_down_on_silent_host_ms: u32 = 0, Silence;
     /// Milliseconds between a node's answer and the next PING; 0 derives them from the node timeout. For tests.
     "cluster-ping-interval" [HIDDEN] cluster_ping_interval_ms: u64 = 0, int(0, LONG_MAX);
     /// Node timeouts for which a replica may have been without its master and still take over; 0 for no limit.

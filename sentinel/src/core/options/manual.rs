@@ -25,7 +25,7 @@ const OWN: &[[&str; 3]] = &[
     ["password-only-user", "0.4", "A client that sends this user's password [needs no user name](security.md#simple-applications)."],
     ["anonymous-user", "0.4", "A client that has not logged in has this user's rights, with at most 10 words in a command, and about 100 subscriptions."],
     ["promote-any-replica", "0.4", "Without an in-sync set, an empty or outdated replica is promoted if no better one is up. This suits only [a cache](hosts.md#a-cache)."],
-    ["down-on-silent-host", "0.5", "With an in-sync set, a node counts as down once [its host has answered nothing](dead-hosts.md) for that long."],
+    ["down-on-silent-host", "0.5", "With an in-sync set, a node counts as down once [its host has answered nothing](dead-hosts.md) for that long, which is at least 100 ms."],
 ];
 
 #[test]

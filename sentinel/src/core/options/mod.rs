@@ -140,7 +140,7 @@ pub static ROWS: &[Row] = rows! {
     "failover-paused-until" "<master> <seconds since 1970>" [STATE LISTED] OfMaster(field!(Moment, failover_paused_until_secs));
     "recover-after-power-cut" "<master> yes|no" [LISTED SINCE_0_3] OfMaster(field!(Flag, recover_after_power_cut));
     "promote-any-replica" "<master> yes|no" [LISTED SINCE_0_3 SINCE_0_4] OfMaster(field!(Flag, promote_any_replica));
-    "down-on-silent-host" "<master> <milliseconds>" [LISTED SINCE_0_3 SINCE_0_4 SINCE_0_5] OfMaster(field!(OptionalTimeout, down_on_silent_host_ms));
+    "down-on-silent-host" "<master> <milliseconds>" [LISTED SINCE_0_3 SINCE_0_4 SINCE_0_5] OfMaster(field!(Silence, down_on_silent_host_ms));
 
     "myid" "<id>" [STATE] Remembered(1..=1, readers::my_id);
     "current-epoch" "<epoch>" [STATE] Remembered(1..=1, readers::current_epoch);
@@ -292,6 +292,7 @@ mod tests {
             let value = match syntax {
                 Flag => "yes".into(),
                 LongSecret => "x".repeat(32),
+                Silence => "300".into(),
                 _ => "77".into(),
             };
             let mut config = Config::new(|_| true);

@@ -1,6 +1,7 @@
 //! The kinds of values that options take, and the errors for a wrong one. Redis words those differently in a file and in a
 //! command, and scripts match both.
 
+use redoubt_insync::SilentHost;
 use redoubt_wire::log::Level;
 use redoubt_wire::resp::number::parse_integer;
 
@@ -19,6 +20,8 @@ pub enum Syntax {
     Timeout,
     /// Milliseconds, or 0 for none.
     OptionalTimeout,
+    /// The limit for a silent host, or 0 for none.
+    Silence,
     /// Seconds since 1970.
     Moment,
     /// A number. Only a file may have 0.
@@ -59,6 +62,9 @@ impl Syntax {
             }
             Syntax::Timeout => milliseconds(word).map(drop),
             Syntax::OptionalTimeout if word.parse::<Ms>().is_err() => Err("negative time parameter.".into()),
+            Syntax::Silence => {
+                SilentHost::parse_limit(word.as_bytes()).map(drop).map_err(|why| format!("{option}: {why}"))
+            }
             Syntax::Moment => unix_seconds(word).map(drop),
             Syntax::Count => number(word).map(drop),
             Syntax::Port => port(word).map(drop),
@@ -92,7 +98,7 @@ impl Syntax {
             Syntax::Script(_) => {
                 return as_in_a_file().map_err(|why| Refused::Text(why.trim_end_matches('.').into()));
             }
-            Syntax::Text | Syntax::Moment | Syntax::LongSecret => {
+            Syntax::Text | Syntax::Silence | Syntax::Moment | Syntax::LongSecret => {
                 return as_in_a_file().map_err(Refused::Text);
             }
         };

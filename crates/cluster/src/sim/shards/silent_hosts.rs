@@ -1,6 +1,7 @@
 //! The model of the driver's watches of hosts, verdicts that are wrong, and stories of `cluster-down-on-silent-host`.
 //!
-//! A host's kernel answers while it has power and the routes to it are open, also if its process is stopped or gone.
+//! A host's kernel answers while it has power and the routes to it are open, also if its process is stopped or gone. A
+//! watch needs a message that the kernel has not acknowledged.
 
 use rand::Rng;
 use redoubt_simkit::seeds::Seeds;
@@ -38,7 +39,8 @@ impl World {
             return;
         }
         if self.hosts[from.host].stopped_until <= self.now {
-            if self.hosts[to.host].power && self.net.routes.connects(from.host, to.host) {
+            let answers = self.hosts[to.host].power && self.net.routes.connects(from.host, to.host);
+            if answers || !self.net.wires[&watch.wire].is_unacknowledged {
                 self.net.watched.remove(&watch.wire);
                 if watch.verdict_at.is_none() {
                     self.input(from.host, Input::Host { conn: from.conn, is_silent: false });
@@ -88,6 +90,15 @@ fn a_dead_host_of_a_master_or_of_its_replica_costs_less_than_600_ms() {
             assert_eq!(causes, if hits_master { &[true][..] } else { &[] });
         }
     }
+}
+
+#[test]
+fn a_host_that_dies_while_its_node_stands_still_costs_no_more() {
+    let mut world = World::in_service(1, watchful(3, 1));
+    world.hosts[0].stopped_until = world.now + 2000;
+    world.wait(400);
+    world.kill(0, false);
+    assert!(world.exact_outage(600).is_some());
 }
 
 #[test]

@@ -50,7 +50,7 @@ pub struct Choices {
     /// The port of the Sentinels [default: 26379]
     #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..))]
     sentinel_port: Option<u16>,
-    /// A master that is silent for this long is replaced
+    /// A master that hangs for this long is replaced. A dead host gets a tenth of it, and at least 300ms
     #[arg(long = "down-after", value_name = "TIME", default_value = "3s", value_parser = down_after)]
     down_after_ms: u64,
     /// When a node flushes its append-only file to the disk [default: everysec]

@@ -40,6 +40,7 @@ Words in --json, and in the replies to HISTORY and SENTINEL HISTORY:
   phases of a failover   detection (until the master is suspected), agreement (of the quorum), election,
                          catch-up (of the replica), promotion
   was_in_sync            the new master was an in-sync replica, and so lacked no acknowledged write
+  was_host_silent        the old master was down because its whole host had stopped answering
   reasons for full-sync  the replica has no-history, has an other-history, is ahead of the master, or has missed
                          more than the backlog holds";
 
