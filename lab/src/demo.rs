@@ -84,7 +84,7 @@ pub async fn demo(mut scenario: Scenario, system: System, fault: Fault, scratch:
     if let Some(file) = history.keep_in(&scratch)? {
         view.say(&format!("every request is kept: redoubt-lab history check {}", file.display()));
     }
-    conclude(&measured, fault.detection_ms(order.scenario.down_after_ms, measured.down_on_refused_ms))
+    conclude(&measured, fault.detection_ms(order.scenario.down_after_ms, measured.short_timeouts))
 }
 
 /// A step in words for people who see a failover for the first time. `what` says what the victim is.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::binaries::{Binaries, is_ours};
 use crate::client::Role;
 use crate::error::{LabError, Result};
-use crate::fault::Fault;
+use crate::fault::{Fault, ShortTimeouts};
 use crate::scratch::Scratch;
 use crate::server::{Server, ServerSpec};
 use crate::wait;
@@ -52,7 +52,10 @@ impl Shape {
     pub fn detection_ms(&self, fault: Fault) -> u64 {
         fault.detection_ms(
             self.down_after_ms,
-            self.down_on_refused_ms.filter(|_| is_ours(&self.binaries.sentinel)),
+            ShortTimeouts {
+                refused_ms: self.down_on_refused_ms.filter(|_| is_ours(&self.binaries.sentinel)),
+                silent_host_ms: None,
+            },
         )
     }
 }

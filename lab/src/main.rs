@@ -83,6 +83,9 @@ enum Verb {
     /// Run one of the deployments that a benchmark loads in turns.
     #[command(name = redoubt_lab::bench::turns::VERB, hide = true)]
     RunTurns,
+    /// Run the round of `bench clients` whose folder is the working directory.
+    #[command(name = redoubt_lab::bench::clients::round::VERB, hide = true)]
+    RunClientsRound,
     /// Be the application that `bench clients` runs with the Rust crate.
     #[command(name = redis_rs::VERB, hide = true)]
     RunClient { args: Vec<String> },
@@ -301,6 +304,7 @@ async fn dispatch(verb: Verb) -> Result<()> {
         Verb::Compare(args) => cli::compare::run(args).await,
         Verb::Figures(args) => cli::figures::run(args).await,
         Verb::RunTurns => redoubt_lab::bench::turns::serve().await,
+        Verb::RunClientsRound => redoubt_lab::bench::clients::round::serve().await,
         Verb::RunRound => redoubt_lab::compare::round::run().await,
         Verb::History(verb) => cli::history::run(verb),
         Verb::RunBareLoop { args } => bare_loop::run(&args).map_err(LabError::io("the bare loop has failed")),

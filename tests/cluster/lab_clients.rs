@@ -46,6 +46,21 @@ fn with_python_and_with_node_js_libraries_log_in_to_the_deployment_of_init_and_l
         assert!(series.settings == "installed" || series.rounds[0].outage_ms.is_some(), "{series:?}");
     }
     let table = summary(&all).markdown();
-    // No master hung, so two cells of each row are empty.
-    assert_eq!((table.matches("- / -").count(), table.matches('†').count()), (4 * 2, 1), "{table}");
+    assert_eq!((table.matches(" / ").count(), table.matches('†').count()), (4 * 2, 1), "{table}");
+    assert!(table.contains("cluster, master killed") && !table.contains("hangs"), "{table}");
+}
+
+#[test]
+fn with_netns_with_python_and_with_node_js_libraries_leave_a_host_that_is_cut_off() {
+    let scratch = crate::scratch();
+    scratch.subdir("run").unwrap();
+    let line = "bench clients --init --library redis-py,ioredis,node-redis --fault cut --vip --keys 100 --rounds 1 --jobs 3";
+    let all: Vec<LibraryRounds> =
+        results(&scratch, &format!("{line} --patience-s 20 --json run/results.json"));
+    assert_eq!(all.len(), 3 * 3 * 2, "{all:?}");
+    for series in &all {
+        assert_eq!(series.rounds[0].lost, 0, "{series:?}");
+        assert!(series.settings == "installed" || series.rounds[0].outage_ms.is_some(), "{series:?}");
+    }
+    assert!(summary(&all).markdown().contains("virtual IP, host cut off"));
 }

@@ -68,6 +68,26 @@ fn with_netns_and_nftables_the_loss_of_all_packets_stops_writes() {
 }
 
 #[test]
+fn a_long_script_and_a_throttled_host_delay_writes_and_cause_no_failover() {
+    let (_scratch, [round]) = rounds(&format!(
+        "{CALM}modes: sentinel
+target-sync-replicas: [1]
+down-after-ms: 30000
+duration-ms: 4000
+faults:
+- {{do: throttle, percent: 10, target: master, at-ms: 500, for-ms: 1000}}
+- {{do: slow-script, target: master, at-ms: 2000, for-ms: 1000}}"
+    ));
+    // The throttled master stands still for 90 ms at a time.
+    for (fault, least_ms) in round.faults.iter().zip([50.0, 500.0]) {
+        let mut during =
+            round.requests.iter().filter(|point| (fault.from_ms..fault.to_ms).contains(&point.due_ms));
+        assert!(during.any(|point| point.latency_ms > least_ms), "{} has delayed no request", fault.name);
+    }
+    assert_eq!((round.faults.len(), round.failovers(), round.not_recovered), (2, 0, None));
+}
+
+#[test]
 fn with_netns_sick_disks_and_a_blocked_log_reach_the_hosts_of_init_by_their_roles() {
     let (scratch, [round]) = rounds(&format!(
         "{CALM}modes: sentinel

@@ -85,8 +85,8 @@ pub async fn run(mut series: Vec<Series>, tls: bool, keep: bool) -> Result<Resul
 }
 
 fn figures(series: &Series, measured: Measured, kept_in: Option<&Path>) -> Vec<Figures> {
-    let Measured { round, passes, down_on_refused_ms, .. } = measured;
-    let detection_ms = series.fault.detection_ms(series.scenario.down_after_ms, down_on_refused_ms);
+    let Measured { round, passes, short_timeouts, .. } = measured;
+    let detection_ms = series.fault.detection_ms(series.scenario.down_after_ms, short_timeouts);
     let history = kept_in.map(|folder| folder.join(&round.folder).join("history-1.jsonl"));
     Vec::from_iter(passes.into_iter().map(|pass| Figures {
         fault: series.fault,

@@ -4,15 +4,18 @@ use std::time::Duration;
 
 use clap::builder::PossibleValuesParser;
 use clap::{Args, ValueEnum};
-use redoubt_lab::Result;
 use redoubt_lab::bench::clients::libraries::LIBRARIES;
 use redoubt_lab::bench::clients::{self, Options, Setup};
 use redoubt_lab::cluster::Shape;
+use redoubt_lab::compare::scenario::Clients;
 use redoubt_lab::fault::Fault;
+use redoubt_lab::traffic::Kind;
+use redoubt_lab::{LabError, Result};
 
-use super::common::{DeploymentArgs, Mode, RepeatArgs, count, save};
+use super::common::{DeploymentArgs, KeysArgs, Mode, RepeatArgs, count, save};
 
 #[derive(Args, Debug)]
+#[command(mut_arg("keys", |keys| keys.requires("init")))]
 pub struct ClientsArgs {
     /// Only these libraries, separated by commas [default: all that are installed]
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = PossibleValuesParser::new(LIBRARIES.iter().map(|library| library.name)))]
@@ -23,6 +26,11 @@ pub struct ClientsArgs {
     /// Run the deployment that `redoubtctl init` writes, and its files for the libraries
     #[arg(long)]
     init: bool,
+    /// Measure clients that know only a virtual IP, too; needs Sentinel mode
+    #[arg(long, requires = "init")]
+    vip: bool,
+    #[command(flatten)]
+    keys: KeysArgs,
     /// What happens to the master
     #[arg(long, value_enum, default_value_t = FaultChoice::Both)]
     fault: FaultChoice,
@@ -49,6 +57,8 @@ enum FaultChoice {
     Sigstop,
     /// One after the other
     Both,
+    /// Its host is cut off from all others; needs --init
+    Cut,
 }
 
 impl FaultChoice {
@@ -57,20 +67,35 @@ impl FaultChoice {
             FaultChoice::Sigkill => vec![Fault::Sigkill],
             FaultChoice::Sigstop => vec![Fault::Sigstop],
             FaultChoice::Both => vec![Fault::Sigkill, Fault::Sigstop],
+            FaultChoice::Cut => vec![Fault::Cut],
         }
     }
 }
 
 pub async fn run(args: ClientsArgs) -> Result<()> {
     let mut down_after_ms = args.deployment.down_after_ms();
+    if matches!(args.fault, FaultChoice::Cut) && !args.init {
+        return Err(LabError::Other("--fault cut needs the hosts of `redoubtctl init`: add --init".into()));
+    }
+    Mode::Cluster.refuses(&[("--vip", args.vip && args.mode == Some(Mode::Cluster))])?;
     let setups = match args.mode {
         only if args.init => {
             let system = args.deployment.system(only.unwrap_or(Mode::Sentinel))?;
+            let modes = only.map_or(vec![Mode::Sentinel, Mode::Cluster], |mode| vec![mode]);
+            let mut scenarios =
+                Vec::from_iter(modes.into_iter().map(|mode| args.deployment.scenario(mode, None)));
+            if args.vip {
+                let mut scenario = args.deployment.scenario(Mode::Sentinel, None);
+                scenario.sentinel.clients =
+                    vec![Clients { kind: Kind::VirtualAddress, count: 1, cut_off: false }];
+                scenarios.push(scenario);
+            }
             let mut setups = Vec::new();
-            for mode in only.map_or(vec![Mode::Sentinel, Mode::Cluster], |mode| vec![mode]) {
+            for usual in scenarios {
                 // The second deployment is for the drivers that cannot log in.
                 for options in [vec![], vec!["--no-tls --no-passwords".into()]] {
-                    let mut scenario = args.deployment.scenario(mode, None);
+                    let mut scenario = usual.clone();
+                    args.keys.apply(&mut scenario);
                     args.deployment.use_init(&mut scenario, &options)?;
                     down_after_ms = scenario.down_after_ms;
                     setups.push(Setup::Init(Box::new(scenario), system.clone()));

@@ -10,9 +10,18 @@ use redoubt_lab::binaries::Binaries;
 use redoubt_lab::compare::System;
 use redoubt_lab::fault::{Fault, heed_refusals};
 
-use super::common::{DeploymentArgs, InitArgs, LoadArgs, Mode, RepeatArgs, count, peer_systems, save};
+use super::common::{
+    DeploymentArgs, InitArgs, KeysArgs, LoadArgs, Mode, RepeatArgs, count, peer_systems, save,
+};
 
-const OFFERED: [Fault; 4] = [Fault::Sigkill, Fault::Sigstop, Fault::ReplicaSigkill, Fault::ReplicaSigstop];
+const OFFERED: [Fault; 6] = [
+    Fault::Sigkill,
+    Fault::Sigstop,
+    Fault::Cut,
+    Fault::ReplicaSigkill,
+    Fault::ReplicaSigstop,
+    Fault::ReplicaCut,
+];
 /// The faults that run with --init unless others are named.
 pub const WITH_INIT: [Fault; 3] = [Fault::Sigkill, Fault::ReplicaSigkill, Fault::ReplicaSigstop];
 
@@ -44,9 +53,8 @@ pub struct FailoverArgs {
     /// The replicas in the in-sync set of our nodes; 0 is asynchronous replication [default: 0; with --init, 1]
     #[arg(long, value_name = "N", value_parser = count(0..=2))]
     target_sync_replicas: Option<usize>,
-    /// Keys with values of 100 bytes that the deployment gets first
-    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u64).range(..=100_000_000))]
-    keys: u64,
+    #[command(flatten)]
+    keys: KeysArgs,
     #[command(flatten)]
     repeat: RepeatArgs,
     /// Measure the installed redis-server and redis-sentinel as well; in cluster mode or with --init, redis-server and the servers of
@@ -96,8 +104,7 @@ pub async fn run(args: FailoverArgs) -> Result<()> {
     args.mode.refuses(&[("--peer-rounds", args.mode == Mode::Sentinel && args.peer_rounds.is_some())])?;
     let mut usual = args.deployment.scenario(args.mode, args.replicas);
     args.load.apply(&mut usual)?;
-    usual.dataset.keys = args.keys;
-    usual.recovery_ms += args.keys / 50;
+    args.keys.apply(&mut usual);
     args.init.apply(&args.deployment, &mut usual)?;
     if let Some(target) = args.target_sync_replicas {
         usual = usual.with_target(target);

@@ -12,7 +12,7 @@ use redoubt_lab::fault::Fault;
 use redoubt_lab::traffic::Kind;
 
 use super::bench_failover::{WITH_INIT, measure};
-use super::common::{DeploymentArgs, InitArgs, Mode, RepeatArgs, one_of, peer_systems};
+use super::common::{DeploymentArgs, InitArgs, KeysArgs, Mode, RepeatArgs, one_of, peer_systems};
 
 const USUAL: [Fault; 4] = [Fault::Sigkill, Fault::Sigstop, Fault::Cut, Fault::Manual];
 const OFFERED: [Fault; 8] = [
@@ -42,6 +42,8 @@ pub struct VipArgs {
     #[arg(long, value_delimiter = ',', value_parser = one_of(&OFFERED))]
     fault: Vec<Fault>,
     #[command(flatten)]
+    keys: KeysArgs,
+    #[command(flatten)]
     repeat: RepeatArgs,
     /// Measure the recipe that is known from the field as well, a shell script with ip and arping: with these programs,
     /// and with the installed redis-server and redis-sentinel. With --init, measure the installed peers with the agent
@@ -55,6 +57,7 @@ pub async fn run(args: VipArgs) -> Result<()> {
     let mut usual = args.deployment.scenario(Mode::Sentinel, None);
     usual.sentinel.clients = vec![Clients { kind: Kind::VirtualAddress, count: 1, cut_off: false }];
     usual.load = Load { read_percent: 0, pace_ms: Some(1), timeout_ms: TIMEOUT_MS, ..Load::default() };
+    args.keys.apply(&mut usual);
     args.init.apply(&args.deployment, &mut usual)?;
 
     let (binaries, hook) = (args.deployment.binaries()?, binaries::vip_hook_built(args.hook_bin)?);

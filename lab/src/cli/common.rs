@@ -156,6 +156,20 @@ impl LoadArgs {
 }
 
 #[derive(Args, Debug)]
+pub struct KeysArgs {
+    /// Keys with values of 100 bytes that the deployment gets first
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u64).range(..=100_000_000))]
+    keys: u64,
+}
+
+impl KeysArgs {
+    pub fn apply(&self, scenario: &mut Scenario) {
+        scenario.dataset.keys = self.keys;
+        scenario.recovery_ms += self.keys / 50;
+    }
+}
+
+#[derive(Args, Debug)]
 pub struct RepeatArgs {
     /// Rounds for each fault
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = RangedU64ValueParser::<usize>::new().range(1..))]

@@ -22,7 +22,9 @@ const METHODS: &[(&str, &str)] = &[
          With --init, \"recommended\" is the file that `redoubtctl init` writes for the library, and \"installed\" adds \
          only the login and the certificate to the library's defaults. The lab's redis-rs, hiredis and perl-redis have no \
          TLS. They get the timeouts of those files, and a deployment from `init --no-tls --no-passwords`. Without --init \
-         there is no in-sync set, and \"recommended\" has timeouts of 500 ms.",
+         there is no in-sync set, and \"recommended\" has timeouts of 500 ms.\n\n\
+         At a virtual IP, \"recommended\" has the timeouts and pauses of those files, and the three libraries without TLS are left \
+         out. For --vip and for --fault cut, the hosts are network namespaces that the lab makes.",
     ),
     (
         "bench loss",

@@ -1,12 +1,11 @@
 //! Injecting the faults of a schedule into a stage, and healing them.
 //!
 //! Faults may overlap. A fault skips the servers that are already down or hung, and the seats that already have a fault
-//! of its kind, so each fault heals exactly what it broke. `aim` chooses the victims; `processes`, `network` and `disks`
-//! do the work.
+//! of its kind, so each fault heals exactly what it broke. `aim` chooses the victims; `processes`, `busy`, `network`
+//! and `disks` do the work.
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
@@ -14,6 +13,7 @@ use rand::Rng;
 use rand::seq::SliceRandom;
 use tokio::task::JoinSet;
 
+use super::busy;
 use super::disks::Health;
 use super::events::Logs;
 use super::network::reconnect;
@@ -22,8 +22,7 @@ use super::redundancy::Redundancy;
 use super::results::FaultRegion;
 use super::round::Order;
 use super::schedule::{self, Action, Fault, Port};
-use super::stage::{ASK_LIMIT, Stage};
-use crate::client;
+use super::stage::Stage;
 use crate::error::{LabError, Result};
 use crate::history::{Request, ms};
 use crate::process::describe;
@@ -96,8 +95,8 @@ pub(super) struct Active {
     pub hosts: Vec<usize>,
     region: FaultRegion,
     until_us: u64,
-    /// The clients that make the fault.
-    clients: JoinSet<()>,
+    /// The tasks that keep the fault up.
+    tasks: JoinSet<()>,
 }
 
 impl<'a> Injector<'a> {
@@ -269,7 +268,7 @@ impl<'a> Injector<'a> {
         let region =
             FaultRegion { name: fault.name(), victims, from_ms: ms(self.traffic.now_us()), to_ms: 0.0 };
         (self.say)(Step::Injected(&region));
-        let mut active = Active { fault, seats, hosts, region, until_us: 0, clients: JoinSet::new() };
+        let mut active = Active { fault, seats, hosts, region, until_us: 0, tasks: JoinSet::new() };
         self.inject(&mut active, random).await?;
         let (hosts, until_served) = (active.hosts.clone(), active.fault.until_served);
         let has_ended = matches!(action, Action::RollingRestart | Action::Blackout);
@@ -290,7 +289,7 @@ impl<'a> Injector<'a> {
     }
 
     async fn inject(&mut self, active: &mut Active, random: &mut impl Rng) -> Result<()> {
-        let Active { fault, seats, hosts, region: FaultRegion { victims, .. }, clients, .. } = active;
+        let Active { fault, seats, hosts, region: FaultRegion { victims, .. }, tasks, .. } = active;
         match fault.action {
             Action::Kill | Action::KillSome => self.kill(victims)?,
             Action::Damage => self.damage(fault, victims, hosts, random)?,
@@ -303,7 +302,19 @@ impl<'a> Injector<'a> {
             Action::Blackout => self.black_out(fault, hosts, random).await?,
             Action::SlowCommand => {
                 for node in named(self.stage, victims) {
-                    clients.spawn(keep_busy(node.addr(), Duration::from_millis(fault.for_ms)));
+                    tasks.spawn(busy::slow_command(node.addr(), Duration::from_millis(fault.for_ms)));
+                }
+            }
+            Action::SlowScript => {
+                for node in named(self.stage, victims) {
+                    tasks.spawn(busy::slow_script(node.addr(), Duration::from_millis(fault.for_ms)));
+                }
+            }
+            Action::Throttle => {
+                for server in named(self.stage, victims) {
+                    // Other faults leave a frozen server alone, so none undoes these signals.
+                    server.freeze()?;
+                    tasks.spawn(busy::throttle(server.pid()?, fault.percent() as u32));
                 }
             }
             Action::UnplugClients => {
@@ -336,7 +347,7 @@ impl<'a> Injector<'a> {
             Action::ClockJump => self.set_clocks(seats, fault.by_ms())?,
             Action::Storm => {
                 for seat in seats.iter().cycle().take(fault.connections() as usize) {
-                    clients.spawn(reconnect(self.stage.nodes()[*seat].addr()));
+                    tasks.spawn(reconnect(self.stage.nodes()[*seat].addr()));
                 }
             }
             // A reshard has begun when its victims are known. The others take effect in `rewire`.
@@ -371,7 +382,7 @@ impl<'a> Injector<'a> {
     }
 
     async fn heal(&mut self, active: Active) -> Result<()> {
-        let Active { fault, seats, hosts, mut region, clients, .. } = active;
+        let Active { fault, seats, hosts, mut region, tasks, .. } = active;
         let victims = &region.victims;
         let healing_ms = ms(self.traffic.now_us());
         if let Some(pass) = self.done.passes.last_mut() {
@@ -419,7 +430,11 @@ impl<'a> Injector<'a> {
             }
             Action::BlockLog => named(self.stage, victims).try_for_each(|server| server.block_log(false))?,
             Action::ClockJump => self.set_clocks(&seats, 0)?,
-            Action::Storm | Action::SlowCommand => drop(clients),
+            Action::Storm | Action::SlowCommand | Action::SlowScript => drop(tasks),
+            Action::Throttle => {
+                drop(tasks);
+                self.revive(victims).await?;
+            }
             Action::UnplugClients => {
                 hosts.iter().try_for_each(|host| self.stage.hosts.net()?.plug_clients(*host))?
             }
@@ -428,6 +443,10 @@ impl<'a> Injector<'a> {
             | Action::RollingRestart
             | Action::Blackout
             | Action::Reshard => {}
+        }
+        // A short cut that has lasted too long can cause a failover.
+        if fault.action == Action::Partition || Action::ON_FIREWALLS.contains(&fault.action) {
+            self.note_delay((healing_ms * 1e3) as u64);
         }
         // Firewalls and disks are well from some moment within their healing, so only the time before it is sure.
         let is_sudden =
@@ -453,13 +472,6 @@ impl<'a> Injector<'a> {
         }
         Ok(())
     }
-}
-
-/// Sends a node one command that takes this long.
-async fn keep_busy(node: SocketAddr, span: Duration) {
-    let words = ["DEBUG", "SLEEP", &span.as_secs_f64().to_string()];
-    // Another fault or a failover may end the connection first.
-    let _ = client::ask::<()>(node, span + ASK_LIMIT, &words).await;
 }
 
 pub(super) fn is_among(server: &Server, names: &[String]) -> bool {

@@ -4,6 +4,7 @@
 //! with the lab's own files or those of `init`. It measures its `cost`, does the `faults` of a `schedule` under load, and reads the `events`. All ends in [`results`].
 
 mod aim;
+mod busy;
 mod checks;
 mod cost;
 pub mod damage;

@@ -22,6 +22,7 @@ use super::virtual_address::Watch;
 use super::{System, cost};
 use crate::binaries::find_in_path;
 use crate::error::{LabError, Result};
+use crate::fault::ShortTimeouts;
 use crate::history::{
     Anomaly, Findings, Gap, History, Outcome, Period, Request, check, covered_ms, gaps, longest_pause_ms, ms,
 };
@@ -54,7 +55,7 @@ pub(crate) struct Measured {
     /// How many requests ended with each error.
     pub errors: BTreeMap<String, usize>,
     pub passes: Vec<Pass>,
-    pub down_on_refused_ms: Option<u64>,
+    pub short_timeouts: ShortTimeouts,
 }
 
 impl Order {
@@ -112,7 +113,7 @@ pub(crate) async fn conduct(
     let (scenario, mut round) = (&order.scenario, Round { seed: order.seed, ..Round::default() });
     let (mut logs, start) = (Logs::of(stage).await, Instant::now() - Duration::from_micros(traffic.now_us()));
     let (redundancy, written_before) = (Redundancy::watch(stage, start)?, cost::written_bytes(stage));
-    let down_on_refused_ms = stage.down_on_refused_ms().await;
+    let short_timeouts = stage.short_timeouts().await;
     let slots = if scenario.has(Action::Reshard) { Some(stage.slots().await) } else { None };
     let awaits_service = scenario.faults.iter().any(|fault| fault.until_served);
     // Only the figures of such passes name the holders of the address. Other rounds are spared the probes.
@@ -181,7 +182,7 @@ pub(crate) async fn conduct(
         last_master: stage.masters[0],
         watch: watch.as_ref().map(|watch| (watch, start)),
     };
-    Ok((Measured { passes: records.passes(&passes), round, errors, down_on_refused_ms }, history))
+    Ok((Measured { passes: records.passes(&passes), round, errors, short_timeouts }, history))
 }
 
 /// The findings of `redoubtctl status --strict` that do not pass by themselves within a few seconds.

@@ -19,7 +19,9 @@ pub enum Action {
     Hang,
     HangSentinel,
     PauseHost,
+    Throttle,
     SlowCommand,
+    SlowScript,
     Stop,
     Restart,
     HandOver,
@@ -67,7 +69,8 @@ impl Action {
     /// Whether the action hits all servers of a host, and so can hit a host that has no node.
     pub fn hits_whole_host(self) -> bool {
         use Action::*;
-        let on_programs = [KillSome, RollingRestart, KillHost, Damage, Blackout, BlockLog, ClockJump];
+        let on_programs =
+            [KillSome, RollingRestart, KillHost, Throttle, Damage, Blackout, BlockLog, ClockJump];
         [&on_programs[..], &Action::ON_LINKS, &[Reject, LoseLargePackets, LosePackets, PauseHost]]
             .concat()
             .contains(&self)
@@ -176,7 +179,7 @@ impl Fault {
     }
 
     pub fn percent(&self) -> u64 {
-        self.percent.unwrap_or(5)
+        self.percent.unwrap_or(if self.action == Action::Throttle { 20 } else { 5 })
     }
 
     pub fn by_ms(&self) -> i64 {
@@ -208,7 +211,6 @@ impl Fault {
     pub fn check(&self, duration_ms: u64) -> Result<(), String> {
         for (key, given, action) in [
             ("kbit", self.kbit.is_some(), Action::SlowLink),
-            ("percent", self.percent.is_some(), Action::LosePackets),
             ("by-ms", self.by_ms.is_some(), Action::ClockJump),
             ("connections", self.connections.is_some(), Action::Storm),
             ("times", self.times.is_some(), Action::RollingRestart),
@@ -221,6 +223,9 @@ impl Fault {
             if given && action != self.action {
                 return Err(format!("{key}: only `do: {}` takes it", spelled(action)));
             }
+        }
+        if self.percent.is_some() && !matches!(self.action, Action::LosePackets | Action::Throttle) {
+            return Err("percent: only `do: lose-packets` and `do: throttle` take it".into());
         }
         if self.action == Action::RollingRestart && self.target != [Target::All] {
             return Err("target: a rolling-restart takes `all`; for one node use `do: restart`".into());

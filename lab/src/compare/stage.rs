@@ -26,6 +26,7 @@ use crate::client::{self, Role};
 use crate::cluster::{self, Cluster};
 use crate::deployment::{self, Deployment, MASTER_NAME};
 use crate::error::{LabError, Result};
+use crate::fault::ShortTimeouts;
 use crate::process::Process;
 use crate::scratch::Scratch;
 use crate::server::{Server, ServerSpec, word};
@@ -129,16 +130,25 @@ impl Stage {
         init::run_ctl(&system.ctl()?, &self.hosts, words).await
     }
 
-    /// The time after which a master whose host refuses connections counts as down, if the servers have one.
-    pub async fn down_on_refused_ms(&self) -> Option<u64> {
-        let (server, words, name) = match self.sentinels().first() {
-            Some(sentinel) => (sentinel, ["SENTINEL", "MASTER", MASTER_NAME], "down-on-refused"),
-            None => {
-                (&self.nodes()[0], ["CONFIG", "GET", "cluster-down-on-refused"], "cluster-down-on-refused")
-            }
+    /// The servers' times for a master that is plainly gone.
+    pub async fn short_timeouts(&self) -> ShortTimeouts {
+        let (server, words, prefix) = match self.sentinels().first() {
+            Some(sentinel) => (sentinel, ["SENTINEL", "MASTER", MASTER_NAME], ""),
+            None => (&self.nodes()[0], ["CONFIG", "GET", "cluster-down-on-*"], "cluster-"),
         };
-        let fields: HashMap<String, String> = server.ask(&words).await.ok()?;
-        fields.get(name)?.parse().ok().filter(|ms| *ms > 0)
+        let fields: HashMap<String, String> = server.ask(&words).await.unwrap_or_default();
+        let read = |name| fields.get(&format!("{prefix}{name}"))?.parse().ok().filter(|ms: &u64| *ms > 0);
+        ShortTimeouts { refused_ms: read("down-on-refused"), silent_host_ms: read("down-on-silent-host") }
+    }
+
+    /// Cuts the host of a seat off from all others.
+    pub fn cut_off(&self, seat: usize) -> Result<()> {
+        self.hosts.net()?.partition(&[&[self.host_of(seat)]])
+    }
+
+    /// The virtual address if there is one, and else the servers that clients ask for the masters.
+    pub fn entrances(&self) -> Vec<SocketAddr> {
+        if self.has_virtual_address { vec![self.hosts.virtual_address()] } else { self.guides() }
     }
 
     pub fn seat_count(&self) -> usize {

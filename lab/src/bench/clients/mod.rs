@@ -6,7 +6,8 @@
 //! Without arguments, a driver prints its library's version. As `DRIVER VARIANT KEY TIMEOUT_MS HOST:PORT...`, it pushes 1,
 //! 2, 3 and so on onto a list, with pauses of 10 ms, until it is killed. A variant such as `sentinel-installed` has the
 //! library's defaults, and logs in over TLS if the working directory has a `password`. One such as `cluster-recommended`
-//! uses the timeout, and `cluster-init` loads the file that `init` wrote. For each write a driver prints one line:
+//! uses the timeout, and `cluster-init` loads the file that `init` wrote. The variants `vip-installed` and `vip-recommended`
+//! know only one address. For each write a driver prints one line:
 //!
 //! ```text
 //! ok 17 1767225600.125
@@ -16,7 +17,7 @@
 mod account;
 pub mod libraries;
 pub mod redis_rs;
-mod round;
+pub mod round;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,7 +43,7 @@ pub struct Options {
     pub libraries: Vec<&'static Library>,
     /// The deployments to measure against.
     pub setups: Vec<Setup>,
-    /// The faults to inject: SIGKILL, SIGSTOP or both.
+    /// The faults to inject: SIGKILL, SIGSTOP, or with the deployment of `init` a cut.
     pub faults: Vec<Fault>,
     /// Rounds for each deployment and fault.
     pub rounds: usize,
@@ -66,9 +67,10 @@ pub enum Setup {
 }
 
 impl Setup {
-    /// The name of the deployment's mode.
+    /// The name of the deployment's mode, or `vip` if clients know only a virtual IP.
     pub fn mode(&self) -> &'static str {
         match self {
+            Setup::Init(scenario, _) if scenario.has_virtual_address(scenario.modes[0]) => "vip",
             Setup::Sentinel(_) => "sentinel",
             Setup::Cluster(_) => "cluster",
             Setup::Init(scenario, _) => scenario.modes[0].name(),
@@ -84,7 +86,11 @@ impl Setup {
         if matches!(self, Setup::Init(..)) && library.logs_in != self.has_login() {
             return false;
         }
-        library.knows_clusters || self.mode() == "sentinel"
+        match self.mode() {
+            "cluster" => library.knows_clusters,
+            "vip" => library.logs_in,
+            _ => true,
+        }
     }
 
     /// The recommended wait for a reply. With an in-sync set, a reply can take a second.
@@ -96,7 +102,7 @@ impl Setup {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 enum Settings {
     Installed,
     Recommended,
@@ -202,7 +208,12 @@ pub fn tables(options: &Options, results: &[LibraryRounds]) -> Vec<Table> {
     let table = |of_mode: &[LibraryRounds]| {
         let mut head = vec![format!("{} mode", of_mode[0].mode)];
         head.extend(columns.iter().map(|(fault, settings)| {
-            format!("{}, {settings}", if *fault == Fault::Sigstop { "hung" } else { "killed" })
+            let what = match fault {
+                Fault::Sigstop => "hung",
+                Fault::Cut => "cut off",
+                _ => "killed",
+            };
+            format!("{what}, {settings}")
         }));
         let mut table =
             Table::new(&Vec::from_iter(head.iter().map(String::as_str).chain(["lost", "doubled"])));
@@ -224,37 +235,46 @@ pub fn tables(options: &Options, results: &[LibraryRounds]) -> Vec<Table> {
     results.chunk_by(|a, b| a.mode == b.mode).map(table).collect()
 }
 
-/// One table for both modes. Each cell has the median seconds with the library's defaults, and then with the recommended
-/// settings. A dagger marks the libraries that used neither TLS nor a password.
+/// One table, with a column for each mode and fault that was measured. Each cell has the median seconds with the library's
+/// defaults, and then with the recommended settings. A dagger marks the libraries that used neither TLS nor a password.
 pub fn summary(results: &[LibraryRounds]) -> Table {
-    let mut table = Table::new(&[
-        "library",
-        "Sentinels, master killed",
-        "Sentinels, master hangs",
-        "cluster, master killed",
-        "cluster, master hangs",
-    ]);
-    for library in &libraries::LIBRARIES {
-        let own = || results.iter().filter(|series| series.library == library.name);
-        let Some(first) = own().next() else { continue };
-        let mut cells =
-            vec![format!("{} {}{}", library.name, first.version, if first.logged_in { "" } else { "†" })];
-        for mode in ["sentinel", "cluster"] {
-            for fault in [Fault::Sigkill, Fault::Sigstop] {
-                let medians = Settings::BOTH.map(|settings| {
-                    let found = own().find(|series| {
-                        series.mode == mode
-                            && series.fault == fault.name()
-                            && series.settings == settings.name()
-                    });
-                    found.map_or("-".into(), |series| {
-                        seconds(median(outages_ms(&series.rounds)), series.patience_s)
-                    })
-                });
-                let has_client = library.knows_clusters || mode == "sentinel";
-                cells.push(if has_client { medians.join(" / ") } else { "no cluster client".into() });
+    let modes = [("sentinel", "Sentinels"), ("vip", "virtual IP"), ("cluster", "cluster")];
+    let faults =
+        [(Fault::Sigkill, "master killed"), (Fault::Sigstop, "master hangs"), (Fault::Cut, "host cut off")];
+    let (mut head, mut columns) = (vec!["library".to_string()], Vec::new());
+    for (mode, mode_title) in modes {
+        for (fault, fault_title) in faults {
+            let column = Vec::from_iter(
+                results.iter().filter(|series| series.mode == mode && series.fault == fault.name()),
+            );
+            if !column.is_empty() {
+                head.push(format!("{mode_title}, {fault_title}"));
+                columns.push(column);
             }
         }
+    }
+    let mut table = Table::new(&Vec::from_iter(head.iter().map(String::as_str)));
+    for library in &libraries::LIBRARIES {
+        let Some(first) = results.iter().find(|series| series.library == library.name) else { continue };
+        let mut cells =
+            vec![format!("{} {}{}", library.name, first.version, if first.logged_in { "" } else { "†" })];
+        cells.extend(columns.iter().map(|column| {
+            if column[0].mode == "cluster" && !library.knows_clusters {
+                return "no cluster client".into();
+            }
+            if column[0].mode == "vip" && !library.logs_in {
+                return "not measured".into();
+            }
+            let medians = Settings::BOTH.map(|settings| {
+                let found = column
+                    .iter()
+                    .find(|series| series.library == library.name && series.settings == settings.name());
+                found.map_or("-".into(), |series| {
+                    seconds(median(outages_ms(&series.rounds)), series.patience_s)
+                })
+            });
+            medians.join(" / ")
+        }));
         table.row(cells);
     }
     table

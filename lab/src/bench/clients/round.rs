@@ -1,20 +1,25 @@
 //! One failover of a fresh deployment, with all drivers writing to the master that fails.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
 
 use super::account::{Account, Noticed, now_s};
 use super::libraries::{Driver, complaint, link_node_modules};
 use super::{Options, Settings, Setup};
+use crate::bench::write_json;
 use crate::client::Role;
 use crate::cluster::{Cluster, LIMIT, key_in};
 use crate::compare::init::OUTPUT;
-use crate::compare::round::Order;
+use crate::compare::round::{Order, read_json};
+use crate::compare::runner;
 use crate::compare::stage::Stage;
 use crate::deployment::Deployment;
 use crate::error::{LabError, Result};
 use crate::failover::Fault;
-use crate::process::Process;
+use crate::process::{Process, describe};
 use crate::scratch::Scratch;
 use crate::server::Server;
 use crate::wait;
@@ -22,11 +27,39 @@ use crate::wait;
 /// The interval between reads of the drivers' output. Drivers record their own times, so it affects no figure.
 const READ_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A running driver.
-struct Application {
+/// The hidden subcommand that runs a round in namespaces of its own, from the files in its working directory.
+pub const VERB: &str = "run-clients-round";
+const PLAN_FILE: &str = "plan.json";
+const OUTCOMES_FILE: &str = "outcomes.json";
+const LOG_FILE: &str = "lab.log";
+/// How long such a round may take, besides the patience for its clients.
+const ROUND_LIMIT: Duration = Duration::from_secs(3_600);
+
+/// What a round does with its deployment.
+#[derive(Serialize, Deserialize)]
+struct Plan {
+    launches: Vec<Launch>,
+    fault: Fault,
+    timeout: Duration,
+}
+
+/// One driver with one kind of settings.
+#[derive(Clone, Serialize, Deserialize)]
+struct Launch {
     driver: usize,
     settings: Settings,
+    /// The library and the mode, for messages.
+    title: String,
     key: String,
+    log: String,
+    program: PathBuf,
+    /// All arguments but the addresses.
+    args: Vec<String>,
+}
+
+/// A running driver.
+struct Application {
+    launch: Launch,
     log: PathBuf,
     process: Process,
 }
@@ -59,69 +92,160 @@ pub(super) async fn run(
             scratch.path().display()
         );
     }
+    let plan = Plan { launches: launches(drivers, setup), fault, timeout: options.timeout };
+    let addresses = |servers: &[Server]| Vec::from_iter(servers.iter().map(Server::addr));
     match setup {
         Setup::Sentinel(shape) => {
             let mut deployment = Deployment::start(shape, scratch).await?;
-            let applications =
-                start(drivers, setup, &deployment.sentinels, &deployment.scratch().subdir("clients")?)
-                    .await?;
+            let dir = deployment.scratch().subdir("clients")?;
+            let applications = plan.start(&addresses(&deployment.sentinels), &dir).await?;
             let replicas: Vec<usize> = (1..deployment.nodes.len()).collect();
-            fail_over(applications, &mut deployment.nodes, 0, &replicas, fault, options.timeout).await
+            await_the_moment(&deployment.nodes[0]).await?;
+            signal(&mut deployment.nodes[0], fault)?;
+            plan.follow(applications, &deployment.nodes, &replicas).await
         }
         Setup::Cluster(shape) => {
             let mut cluster = Cluster::start(shape, scratch).await?;
-            let applications =
-                start(drivers, setup, &cluster.nodes, &cluster.scratch().subdir("clients")?).await?;
+            let dir = cluster.scratch().subdir("clients")?;
+            let applications = plan.start(&addresses(&cluster.nodes), &dir).await?;
             let replicas = cluster.synced_replicas(0).await?;
-            fail_over(applications, &mut cluster.nodes, 0, &replicas, fault, options.timeout).await
+            await_the_moment(&cluster.nodes[0]).await?;
+            signal(&mut cluster.nodes[0], fault)?;
+            plan.follow(applications, &cluster.nodes, &replicas).await
         }
         Setup::Init(scenario, system) => {
-            let order = Order::here(*scenario.clone(), system.clone(), scenario.modes[0]);
-            let mut stage = Stage::start(&order, scratch.path()).await?;
-            let dir = scratch.path().join(OUTPUT).join("application");
-            link_node_modules(&dir)?;
-            let seeds = if stage.sentinels().is_empty() { stage.nodes() } else { stage.sentinels() };
-            let applications = start(drivers, setup, seeds, &dir).await?;
-            // While the drivers start, a replica may fall out of the set.
-            stage.whole(LIMIT).await?;
-            let master = stage.masters[0];
-            let replicas = Vec::from_iter(stage.shard(0).filter(|node| *node != master));
-            fail_over(applications, stage.nodes_mut(), master, &replicas, fault, options.timeout).await
+            let here = Order::here(*scenario.clone(), system.clone(), scenario.modes[0]);
+            let order = Order { netns: fault == Fault::Cut, ..here };
+            // Node.js also looks in the folders above an application's own.
+            link_node_modules(scratch.path())?;
+            if order.has_hosts() {
+                plan.run_isolated(&order, scratch.path()).await
+            } else {
+                plan.run_on_stage(&order, scratch.path()).await
+            }
         }
     }
 }
 
-/// Starts the client drivers, and returns those that succeed in writing.
-async fn start(drivers: &[Driver], setup: &Setup, seeds: &[Server], dir: &Path) -> Result<Vec<Application>> {
-    let tag = key_in(0);
-    let mut applications = Vec::new();
+/// Runs the round whose folder is the working directory.
+pub async fn serve() -> Result<()> {
+    let folder = std::env::current_dir().map_err(LabError::io("cannot find the round's folder"))?;
+    let (plan, order): (Plan, Order) = read_json(&folder.join(PLAN_FILE))?;
+    write_json(&folder.join(OUTCOMES_FILE), &plan.run_on_stage(&order, &folder).await?)
+}
+
+fn launches(drivers: &[Driver], setup: &Setup) -> Vec<Launch> {
+    let (tag, mode, mut all) = (key_in(0), setup.mode(), Vec::new());
     for (index, driver) in drivers.iter().enumerate().filter(|(_, driver)| setup.suits(driver.library)) {
         for settings in Settings::BOTH {
             let name = format!("{}-{}", driver.library.name, settings.name());
-            let (key, log) = (format!("{{{tag}}}{name}"), dir.join(name + ".log"));
-            let mut args = driver.args.clone();
-            let has_file = setup.has_login() && settings == Settings::Recommended;
-            let variant = format!("{}-{}", setup.mode(), if has_file { "init" } else { settings.name() });
-            args.extend([variant, key.clone(), setup.timeout_ms().to_string()]);
-            args.extend(seeds.iter().map(|seed| seed.addr().to_string()));
-            let process = Process::spawn(&driver.program, &args, None, dir, &log)?;
-            applications.push(Application { driver: index, settings, key, log, process });
+            let has_file = setup.has_login() && settings == Settings::Recommended && mode != "vip";
+            let variant = format!("{mode}-{}", if has_file { "init" } else { settings.name() });
+            let key = format!("{{{tag}}}{name}");
+            all.push(Launch {
+                driver: index,
+                settings,
+                title: format!("{} in {mode} mode", driver.library.name),
+                args: [&driver.args[..], &[variant, key.clone(), setup.timeout_ms().to_string()]].concat(),
+                key,
+                log: name + ".log",
+                program: driver.program.clone(),
+            });
         }
     }
-    // All drivers load their libraries at once, which takes some of them a second of processor time.
-    until_all_work(&mut applications, 0.0, 3 * LIMIT).await;
-    applications.retain(|application| {
-        let works = application.account().works_after(0.0);
-        if !works {
-            let (name, why) = (drivers[application.driver].library.name, complaint(&application.output()));
-            eprintln!(
-                "leaving out {name} in {} mode, which does not write even before the fault: {why}",
-                setup.mode()
-            );
+    all
+}
+
+impl Plan {
+    async fn run_isolated(&self, order: &Order, folder: &Path) -> Result<Vec<Outcome>> {
+        write_json(&folder.join(PLAN_FILE), &(self, order))?;
+        let lab = std::env::current_exe().map_err(LabError::io("cannot find the lab's own executable"))?;
+        let log = folder.join(LOG_FILE);
+        let mut round = runner::prepare(&[order])?.spawn(&lab, &[VERB.into()], None, folder, &log)?;
+        let status = wait::calmly_until("a round ends", ROUND_LIMIT + self.timeout, async || {
+            round.exit_status()?.ok_or_else(|| LabError::Other("it still runs".into()))
+        })
+        .await?;
+        let said = std::fs::read_to_string(&log).unwrap_or_default();
+        let (notes, error) = said.split_once("redoubt-lab: ").unwrap_or((&said, ""));
+        eprint!("{notes}");
+        if !status.success() {
+            return Err(LabError::Other(format!(
+                "a round ended with {}: {}",
+                describe(status),
+                error.trim()
+            )));
         }
-        works
-    });
-    Ok(applications)
+        read_json(&folder.join(OUTCOMES_FILE))
+    }
+
+    async fn run_on_stage(&self, order: &Order, folder: &Path) -> Result<Vec<Outcome>> {
+        let mut stage = Stage::start(order, folder).await?;
+        let applications = self.start(&stage.entrances(), &folder.join(OUTPUT).join("application")).await?;
+        // While the drivers start, a replica may fall out of the set.
+        stage.whole(LIMIT).await?;
+        let master = stage.masters[0];
+        let replicas = Vec::from_iter(stage.shard(0).filter(|node| *node != master));
+        await_the_moment(&stage.nodes()[master]).await?;
+        match self.fault {
+            Fault::Cut => stage.cut_off(master)?,
+            fault => signal(&mut stage.nodes_mut()[master], fault)?,
+        }
+        self.follow(applications, stage.nodes(), &replicas).await
+    }
+
+    /// Starts the client drivers, and returns those that succeed in writing.
+    async fn start(&self, seeds: &[SocketAddr], dir: &Path) -> Result<Vec<Application>> {
+        let mut applications = Vec::new();
+        for launch in self.launches.iter().cloned() {
+            let args =
+                Vec::from_iter(launch.args.iter().cloned().chain(seeds.iter().map(SocketAddr::to_string)));
+            let log = dir.join(&launch.log);
+            let process = Process::spawn(&launch.program, &args, None, dir, &log)?;
+            applications.push(Application { launch, log, process });
+        }
+        // All drivers load their libraries at once, which takes some of them a second of processor time.
+        until_all_work(&mut applications, 0.0, 3 * LIMIT).await;
+        applications.retain(|application| {
+            let works = application.account().works_after(0.0);
+            if !works {
+                let (title, why) = (&application.launch.title, complaint(&application.output()));
+                eprintln!("leaving out {title}, which does not write even before the fault: {why}");
+            }
+            works
+        });
+        Ok(applications)
+    }
+
+    /// Waits for the clients after a fault that has just begun, and reads their lists from the new master.
+    async fn follow(
+        &self,
+        mut applications: Vec<Application>,
+        nodes: &[Server],
+        replicas: &[usize],
+    ) -> Result<Vec<Outcome>> {
+        let fault_s = now_s();
+        until_all_work(&mut applications, fault_s, self.timeout).await;
+        applications.iter_mut().try_for_each(|application| application.process.kill())?;
+
+        let successor = wait::until("a replica has become the master", LIMIT, async || {
+            for &replica in replicas {
+                if let Ok(Role::Master { .. }) = nodes[replica].role().await {
+                    return Ok(replica);
+                }
+            }
+            Err("none has")
+        })
+        .await?;
+        let mut outcomes = Vec::new();
+        for application in &applications {
+            let Launch { driver, settings, key, .. } = &application.launch;
+            let read = async || nodes[successor].ask::<Vec<u64>>(&["LRANGE", key, "0", "-1"]).await;
+            let stored = wait::until("the new master serves", LIMIT, read).await?;
+            outcomes.push((*driver, *settings, application.account().noticed(fault_s, &stored)));
+        }
+        Ok(outcomes)
+    }
 }
 
 /// Waits, for `limit` at most, until each application has either written after `moment_s` or exited.
@@ -137,46 +261,17 @@ async fn until_all_work(applications: &mut [Application], moment_s: f64, limit: 
     }
 }
 
-/// Injects the fault into the master.
-async fn fail_over(
-    mut applications: Vec<Application>,
-    nodes: &mut [Server],
-    master: usize,
-    replicas: &[usize],
-    fault: Fault,
-    timeout: Duration,
-) -> Result<Vec<Outcome>> {
-    // Wait a random time, so that the fault falls anywhere between two pings.
+/// Waits a random time, so that the fault falls anywhere between two pings.
+async fn await_the_moment(master: &Server) -> Result<()> {
     tokio::time::sleep(Duration::from_millis(rand::random_range(0..1_000))).await;
-    if !matches!(nodes[master].role().await?, Role::Master { .. }) {
-        return Err(LabError::Other(
-            "the master was replaced before the fault: the machine is too busy for this --down-after-ms"
-                .into(),
-        ));
+    if matches!(master.role().await?, Role::Master { .. }) {
+        return Ok(());
     }
-    if fault == Fault::Sigstop { nodes[master].freeze() } else { nodes[master].kill() }?;
-    let fault_s = now_s();
-    until_all_work(&mut applications, fault_s, timeout).await;
-    applications.iter_mut().try_for_each(|application| application.process.kill())?;
+    Err(LabError::Other(
+        "the master was replaced before the fault: the machine is too busy for this --down-after-ms".into(),
+    ))
+}
 
-    let successor = wait::until("a replica has become the master", LIMIT, async || {
-        for &replica in replicas {
-            if let Ok(Role::Master { .. }) = nodes[replica].role().await {
-                return Ok(replica);
-            }
-        }
-        Err("none has")
-    })
-    .await?;
-    let mut outcomes = Vec::new();
-    for application in &applications {
-        let read = async || nodes[successor].ask::<Vec<u64>>(&["LRANGE", &application.key, "0", "-1"]).await;
-        let stored = wait::until("the new master serves", LIMIT, read).await?;
-        outcomes.push((
-            application.driver,
-            application.settings,
-            application.account().noticed(fault_s, &stored),
-        ));
-    }
-    Ok(outcomes)
+fn signal(master: &mut Server, fault: Fault) -> Result<()> {
+    if fault == Fault::Sigstop { master.freeze() } else { master.kill() }
 }

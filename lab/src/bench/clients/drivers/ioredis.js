@@ -24,6 +24,11 @@ require("./application.js")("ioredis", {
   },
   "cluster-installed": (addresses, { login, tls }) =>
     writer(new Redis.Cluster(addresses, { redisOptions: { ...login, tls } })),
+  "vip-installed": ([address], { login, tls }) => writer(new Redis({ ...address, ...login, tls })),
+  "vip-recommended": ([address], { login, tls, timeout }) => {
+    const retryStrategy = (attempt) => Math.min(10 * attempt, 100);
+    return writer(new Redis({ ...address, ...login, tls, connectTimeout: 1000, socketTimeout: timeout, retryStrategy }));
+  },
   "sentinel-recommended": (addresses, { timeout }) => {
     const client = new Redis({
       name: "mymaster",

@@ -1,6 +1,6 @@
 // The application of `bench clients` with node-redis. ../mod.rs says what a driver does.
 
-const { createCluster, createSentinel } = require("redis");
+const { createClient, createCluster, createSentinel } = require("redis");
 
 async function writer(client) {
   await client.on("error", () => {}).connect();
@@ -17,6 +17,12 @@ require("./application.js")("redis", {
   },
   "cluster-installed": (addresses, given) =>
     writer(createCluster({ rootNodes: addresses.map((socket) => ({ socket })), defaults: access(given) })),
+  "vip-installed": ([address], { login, tls }) => writer(createClient({ ...login, socket: { ...address, tls: true, ...tls } })),
+  "vip-recommended": ([address], { login, tls, timeout }) => {
+    const reconnectStrategy = (attempt) => Math.min(10 * attempt, 100);
+    const socket = { ...address, tls: true, ...tls, connectTimeout: 1000, socketTimeout: timeout, reconnectStrategy };
+    return writer(createClient({ ...login, pingInterval: 500, socket }));
+  },
   "sentinel-recommended": (addresses, { timeout }) => {
     const client = createSentinel({
       name: "mymaster",

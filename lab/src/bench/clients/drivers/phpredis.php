@@ -14,21 +14,24 @@ if (file_exists('password')) {
     require './phpredis.php';
 }
 
+function server(string $address, float $timeout, array $context): Redis
+{
+    [$host, $port] = explode(':', $address);
+    $client = new Redis();
+    $client->connect($context ? "tls://$host" : $host, (int) $port, $timeout, null, 0, $timeout, $context);
+    return $client;
+}
+
 function master(array $addresses, float $timeout, array $context): Redis
 {
-    $open = function (string $host, string $port) use ($timeout, $context): Redis {
-        $client = new Redis();
-        $client->connect($context ? "tls://$host" : $host, (int) $port, $timeout, null, 0, $timeout, $context);
-        return $client;
-    };
     foreach ($addresses as $address) {
         try {
-            $master = $open(...explode(':', $address))->rawCommand('SENTINEL', 'GET-MASTER-ADDR-BY-NAME', 'mymaster');
+            $master = server($address, $timeout, $context)->rawCommand('SENTINEL', 'GET-MASTER-ADDR-BY-NAME', 'mymaster');
         } catch (RedisException) {
             continue;
         }
         if ($master) {
-            return $open(...$master);
+            return server(implode(':', $master), $timeout, $context);
         }
     }
     throw new RedisException('no Sentinel names a master');
@@ -46,6 +49,8 @@ for ($number = 1; ; $number++) {
             'sentinel-init', 'cluster-init' => redoubt_connect(),
             'sentinel-installed' => master($addresses, 0, $context),
             'sentinel-recommended' => master($addresses, $timeout_ms / 1000, $context),
+            'vip-installed' => server($addresses[0], 0, $context),
+            'vip-recommended' => server($addresses[0], $timeout_ms / 1000, $context),
             'cluster-installed' => cluster($addresses, 0, $context),
             'cluster-recommended' => cluster($addresses, $timeout_ms / 1000, $context),
         };

@@ -25,6 +25,8 @@ elif variant == "sentinel-installed":
     client = redis.Sentinel(addresses, sentinel_kwargs=login).master_for("mymaster", **login)
 elif variant == "cluster-installed":
     client = redis.RedisCluster(startup_nodes=nodes, **login)
+elif variant == "vip-installed":
+    client = redis.Redis(*addresses[0], **login)
 else:
     from redis.backoff import NoBackoff
     from redis.retry import Retry
@@ -33,6 +35,8 @@ else:
     quick = dict(socket_timeout=timeout, socket_connect_timeout=timeout, retry=Retry(NoBackoff(), 0))
     if variant == "sentinel-recommended":
         client = redis.Sentinel(addresses, sentinel_kwargs=quick).master_for("mymaster", **quick)
+    elif variant == "vip-recommended":
+        client = redis.Redis(*addresses[0], **login, **quick)
     else:
         client = redis.RedisCluster(startup_nodes=nodes, **quick)
 

@@ -25,6 +25,10 @@ when "sentinel-installed"
   client = Redis.new(url: "redis://mymaster", sentinels: sentinels, **login, **tls)
 when "cluster-installed"
   client = Redis.new(cluster: addresses, **login, **tls)
+when "vip-installed"
+  client = Redis.new(**addresses.first, **login, **tls)
+when "vip-recommended"
+  client = Redis.new(**addresses.first, **login, **tls, timeout: timeout, reconnect_attempts: 0)
 when "sentinel-recommended"
   client = Redis.new(url: "redis://mymaster", sentinels: addresses, timeout: timeout, reconnect_attempts: 0)
 when "cluster-recommended"
