@@ -49,6 +49,17 @@ const queue = new Queue('k', options()).on('error', console.log);
 count((n) => queue.add('job', n), 'sent');",
 );
 
+/// Hears its own messages through a duplicate, and ends if a connection inherits the timeout of the one before.
+const IOREDIS_SUBSCRIBER: Application = (
+    "jobs_ioredis_subscriber.js",
+    "const client = require('./ioredis.js').connect().on('error', console.log);
+let timer;
+client.on('close', () => (timer = client.socketTimeoutTimer));
+client.on('connect', () => timer && !timer._destroyed && process.exit(1));
+const subscriber = client.duplicate().on('error', console.log).on('message', (_, n) => console.log('ok', n));
+subscriber.subscribe('k').then(() => count((n) => client.publish('k', n), 'sent'));",
+);
+
 /// The loop of the applications in JavaScript. Its timer keeps Node.js running while a client has no socket.
 const COUNT: &str = "
 async function count(write, word = 'ok') {
@@ -350,11 +361,11 @@ fn refusals(site: &Site) -> Vec<String> {
 }
 
 /// Cuts the master's host off, and requires that the failover has not waited for its timeout.
-async fn go_through_a_dead_host(site: &mut Site, mode: &str) {
+async fn go_through_a_dead_host(site: &mut Site, mode: &str, applications: &[&[Application]]) {
     let is_cluster = mode == "cluster";
     set_up(site, mode, "10s").await;
     let mut applications =
-        Vec::from_iter(PYTHON_AND_NODE_JS[..2].iter().map(|each| Running::start(site, *each)));
+        Vec::from_iter(applications.concat().into_iter().map(|each| Running::start(site, each)));
     all_go_on(&mut applications, "at first").await;
     site.healthy().await;
     let host = host_of(site, &master(site, is_cluster).await);
@@ -366,12 +377,64 @@ async fn go_through_a_dead_host(site: &mut Site, mode: &str) {
     all_is_kept(site, &applications, &master(site, is_cluster).await, true).await;
 }
 
+/// Stops the programs of the master's host for longer than a silent host gets, while redis-py sends it more than its socket holds.
+async fn send_much_to_a_stopped_master(site: &mut Site, mode: &str) {
+    const LARGE: Application = (
+        "large.py",
+        "import os, redis_py, signal, threading
+client = redis_py.connect()
+client.set('{k}large', 'small')
+for pid in map(int, open('pids').read().split()):
+    os.kill(pid, signal.SIGSTOP)
+    threading.Timer(4, os.kill, [pid, signal.SIGCONT]).start()
+try: print('done', client.set('{k}large', b'x' * 1_000_000), flush=True)
+except Exception as error: print('done', repr(error), flush=True)",
+    );
+    set_up(site, mode, "20s").await;
+    let host = host_of(site, &master(site, mode == "cluster").await);
+    let pids = Vec::from_iter(site.programs[&host].values().map(|program| program.pid().to_string()));
+    fs::write(site.out().join("application/pids"), pids.join(" ")).unwrap();
+    let application = Running::start(site, LARGE);
+    let result = async || application.printed_after("done ").pop().ok_or("it has printed nothing");
+    assert_eq!(wait::calmly_until("the write ends", LIMIT, result).await.unwrap(), "True");
+}
+
+#[test]
+fn with_netns_with_python_a_busy_master_gets_a_large_request_under_sentinels() {
+    on_a_site(
+        "setup::libraries::with_netns_with_python_a_busy_master_gets_a_large_request_under_sentinels",
+        async |site| {
+            send_much_to_a_stopped_master(site, "sentinel").await;
+        },
+    );
+}
+
+#[test]
+fn with_netns_with_python_a_busy_master_gets_a_large_request_in_a_cluster() {
+    on_a_site(
+        "setup::libraries::with_netns_with_python_a_busy_master_gets_a_large_request_in_a_cluster",
+        async |site| {
+            send_much_to_a_stopped_master(site, "cluster").await;
+        },
+    );
+}
+
 #[test]
 fn with_netns_with_python_with_node_js_a_dead_host_under_sentinels() {
     on_a_site(
         "setup::libraries::with_netns_with_python_with_node_js_a_dead_host_under_sentinels",
         async |site| {
-            go_through_a_dead_host(site, "sentinel").await;
+            go_through_a_dead_host(site, "sentinel", &[PYTHON_AND_NODE_JS, &[IOREDIS_SUBSCRIBER]]).await;
+        },
+    );
+}
+
+#[test]
+fn with_netns_with_python_celery_gets_tasks_and_results_after_a_dead_host() {
+    on_a_site(
+        "setup::libraries::with_netns_with_python_celery_gets_tasks_and_results_after_a_dead_host",
+        async |site| {
+            go_through_a_dead_host(site, "sentinel", &[CELERY]).await;
         },
     );
 }
@@ -381,7 +444,7 @@ fn with_netns_with_python_with_node_js_a_dead_host_in_a_cluster() {
     on_a_site(
         "setup::libraries::with_netns_with_python_with_node_js_a_dead_host_in_a_cluster",
         async |site| {
-            go_through_a_dead_host(site, "cluster").await;
+            go_through_a_dead_host(site, "cluster", &[PYTHON_AND_NODE_JS]).await;
         },
     );
 }
