@@ -28,6 +28,7 @@ pub mod replication;
 pub mod report;
 pub mod run;
 pub mod sentinel;
+mod serving;
 mod sick_hosts;
 mod silent_hosts;
 pub mod world;

@@ -122,6 +122,8 @@ pub struct Session {
     pub asked: Option<Asked>,
     /// The commands that wait for the reply that the Sentinel still owes.
     pub waiting: VecDeque<Command>,
+    /// The places of the votes that a Sentinel holds, and the replies behind them.
+    pub unsent: VecDeque<(Asked, Option<Value>)>,
 }
 
 /// A command that a Sentinel is busy with.

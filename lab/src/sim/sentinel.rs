@@ -15,11 +15,10 @@ use redoubt_sentinel::core::link::ConnId;
 use redoubt_sentinel::core::model::Addr;
 use redoubt_sentinel::core::timers::Ms;
 use redoubt_sentinel::core::{ClientId, Input, Output, StateLine};
-use redoubt_wire::resp::reply::Protocol;
-use redoubt_wire::resp::value::{Value, decode};
+use redoubt_wire::resp::value::Value;
 
 use super::brain::Brain;
-use super::net::{Asked, Command, ConnKey, Message, Way};
+use super::net::{Command, ConnKey, Message, Way};
 use super::node::{Life, NODE_PORT};
 use super::plan::{Flaw, Kind};
 use super::time::{Clock, MS, Us};
@@ -29,7 +28,7 @@ use super::world::{Event, World};
 pub const SENTINEL_PORT: u16 = 26379;
 
 /// The bit that marks the ids of the test's own clients, as opposed to simulated connections.
-const EXTERNAL: u64 = 1 << 63;
+pub(super) const EXTERNAL: u64 = 1 << 63;
 
 /// A simulated Sentinel with its process and machine.
 #[derive(Debug)]
@@ -357,6 +356,8 @@ impl World {
                     }
                 }
                 Output::Reply { client, bytes } => self.reply(s, client, &bytes),
+                Output::HoldVote { client } => self.hold_vote(s, client),
+                Output::ReleaseVote { client, bytes } => self.release_vote(s, client, &bytes),
                 Output::Publish { channel, message } => self.published(s, &channel, message),
                 Output::Persist { seq, lines } => self.persist(s, seq, lines),
                 Output::Resolve { host } => self.look_up(s, host),
@@ -421,67 +422,6 @@ impl World {
             Message::Commands(_) => return,
         };
         self.input(s, input);
-    }
-
-    /// Passes commands to a Sentinel. Each command waits for the reply to the previous command.
-    pub(super) fn serve_sentinel(&mut self, s: usize, key: ConnKey, commands: Vec<Command>) {
-        let Some(conn) = self.conns.get_mut(key) else { return };
-        conn.session.waiting.extend(commands);
-        self.serve_waiting(s, key);
-    }
-
-    fn serve_waiting(&mut self, s: usize, key: ConnKey) {
-        loop {
-            let Some(conn) = self.conns.get_mut(key).filter(|c| c.session.asked.is_none()) else { return };
-            let from = conn.sentinel;
-            let Some(command) = conn.session.waiting.pop_front() else { return };
-            let for_core = command
-                .first()
-                .is_some_and(|w| w.eq_ignore_ascii_case(b"sentinel") || w.eq_ignore_ascii_case(b"publish"));
-            if !for_core {
-                let ping = command.first().is_some_and(|w| w.eq_ignore_ascii_case(b"ping"));
-                let text: &[u8] = if ping { b"PONG" } else { b"OK" };
-                self.transmit(key, Way::Back, Message::Reply(Value::Simple(text.to_vec())));
-                continue;
-            }
-            let about = self.question_about(&command);
-            if let Some(conn) = self.conns.get_mut(key) {
-                conn.session.asked = Some(Asked { about });
-            }
-            self.check_asked(from, about, &command);
-            let client = ClientId(key.number());
-            self.input(s, Input::Command { client, argv: command, protocol: Protocol::Resp2 });
-        }
-    }
-
-    /// The master that IS-MASTER-DOWN-BY-ADDR is about.
-    fn question_about(&self, command: &[Vec<u8>]) -> Option<usize> {
-        let [_, subcommand, host, ..] = command else { return None };
-        let about_master = subcommand.eq_ignore_ascii_case(b"is-master-down-by-addr");
-        let node = self.node_at(std::str::from_utf8(host).ok().filter(|_| about_master)?)?;
-        Some(self.nodes[node].group)
-    }
-
-    fn reply(&mut self, s: usize, client: ClientId, bytes: &[u8]) {
-        let Ok(Some((value, _))) = decode(bytes) else {
-            return self.violated(super::checks::Rule::Sound, "a reply that is not RESP".into());
-        };
-        if client.0 & EXTERNAL != 0 {
-            self.replies.insert(client.0, value);
-            return;
-        }
-        let key = ConnKey::of_number(client.0);
-        let Some(conn) = self.conns.get_mut(key).filter(|c| c.server) else { return };
-        let about = conn.session.asked.take().and_then(|asked| asked.about);
-        let message = match about {
-            Some(m) => {
-                self.check_vote(s, m, &value);
-                Message::Answer(m, value)
-            }
-            None => Message::Reply(value),
-        };
-        self.transmit(key, Way::Back, message);
-        self.serve_waiting(s, key);
     }
 
     fn persist(&mut self, s: usize, seq: u64, lines: Vec<StateLine>) {

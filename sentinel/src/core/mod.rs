@@ -145,8 +145,8 @@ pub enum Input {
         /// The reply or push.
         value: Value,
     },
-    /// A client sent SENTINEL, PUBLISH or ROLE. Exactly one [`Output::Reply`] or [`Output::ShowHistory`] answers it,
-    /// perhaps later: the driver hands over the client's next command only then.
+    /// A client sent SENTINEL, PUBLISH or ROLE. Exactly one [`Output::Reply`], [`Output::ShowHistory`] or
+    /// [`Output::HoldVote`] answers it, perhaps later: the driver hands over the client's next command only then.
     Command {
         /// The client that gets the reply.
         client: ClientId,
@@ -225,6 +225,19 @@ pub enum Output {
     /// Answer a client.
     Reply {
         /// The client that gets the reply.
+        client: ClientId,
+        /// The encoded reply.
+        bytes: Vec<u8>,
+    },
+    /// The answer to a client is a vote that waits for the disk. Go on with the client's commands, so that their votes
+    /// share a write, and keep their replies behind this one.
+    HoldVote {
+        /// The client that has asked for the vote.
+        client: ClientId,
+    },
+    /// Send the oldest vote that is held for a client.
+    ReleaseVote {
+        /// The client that gets the vote.
         client: ClientId,
         /// The encoded reply.
         bytes: Vec<u8>,
@@ -397,6 +410,7 @@ impl Core {
             Input::ClientGone { client } => {
                 self.trust.clients.remove(&client);
                 self.agents.remove(&client);
+                self.persist.forget_votes_for(client);
             }
             Input::AgentConnected { client, source } => self.agent_connected(client, source, now),
             Input::Connected { conn, local_ip } => self.connected(conn, local_ip, now),

@@ -35,6 +35,8 @@ impl StateLine {
 pub(super) enum Deferred {
     /// A client's reply, and the reply to send instead if the write fails.
     Reply { client: ClientId, done: Vec<u8>, failed: Vec<u8> },
+    /// A vote that is held, and the refusal to send instead if the write fails.
+    Vote { client: ClientId, done: Vec<u8>, failed: Vec<u8> },
     /// Asking the other Sentinels for their votes.
     Candidacy { master: MasterId, epoch: u64 },
     /// Counting our own vote or record in a step of a change of the in-sync set.
@@ -68,6 +70,11 @@ impl Persist {
     pub(super) fn patience_ms(&self, now: Ms) -> Ms {
         let write_ms = self.in_flight.map_or(0, |_| now - self.started_at).max(self.usual_ms);
         2 * write_ms.min(SLOWEST_WRITE_MS)
+    }
+
+    /// Drops the votes that are held for a client that has left. Otherwise they would pile up while the disk hangs.
+    pub(super) fn forget_votes_for(&mut self, gone: ClientId) {
+        self.deferred.retain(|(_, what)| !matches!(what, Deferred::Vote { client, .. } if *client == gone));
     }
 
     pub(super) fn is_writing(&self) -> bool {
@@ -113,6 +120,16 @@ impl Core {
         } else {
             self.run_deferred(what, true, self.tilt.last_look);
         }
+    }
+
+    /// Sends a client a vote once the disk write `seq` is done.
+    pub(super) fn send_vote_after(&mut self, seq: u64, client: ClientId, done: Vec<u8>, failed: Vec<u8>) {
+        if seq <= self.persist.durable {
+            return self.out.push_back(Output::Reply { client, bytes: done });
+        }
+        self.out.push_back(Output::HoldVote { client });
+        // A vote that is asked for again may need only an earlier write, but must not overtake those that are held.
+        self.defer(self.persist.wanted, Deferred::Vote { client, done, failed });
     }
 
     pub(super) fn write_state(&mut self, now: Ms) {
@@ -171,6 +188,9 @@ impl Core {
         match what {
             Deferred::Reply { client, done: ok, failed } => {
                 self.out.push_back(Output::Reply { client, bytes: if done { ok } else { failed } });
+            }
+            Deferred::Vote { client, done: vote, failed } => {
+                self.out.push_back(Output::ReleaseVote { client, bytes: if done { vote } else { failed } });
             }
             Deferred::Candidacy { master, epoch } if done => self.candidacy_durable(master, epoch, now),
             // If the write failed, the candidacy is never sent: the election times out and another follows.
@@ -264,6 +284,38 @@ mod tests {
             "{outputs:?}"
         );
         assert!(!outputs.iter().any(|o| matches!(o, Output::Persist { .. })), "nobody waits: after a pause");
+    }
+
+    #[test]
+    fn votes_that_are_asked_for_during_a_write_share_the_next_and_leave_in_order() {
+        let (now, client) = (1_000_000, ClientId(1));
+        let mut core = Core::new(Config::new(|_| false), BTreeMap::new(), 1, now);
+        let first = writes(&mut core)[0];
+        for number in 0..100 {
+            // Every other vote was given before, and is part of the write that is under way.
+            let seq = if number % 2 == 0 { core.save() } else { first };
+            core.send_vote_after(seq, client, vec![number], Vec::new());
+            assert!(matches!(core.poll_output(), Some(Output::HoldVote { .. })));
+        }
+        let mut finish = |seq| {
+            core.handle(now, Input::Persisted { seq, result: Ok(()) });
+            let votes = std::iter::from_fn(|| core.poll_output()).filter_map(|output| match output {
+                Output::ReleaseVote { bytes, .. } => Some(bytes[0]),
+                _ => None,
+            });
+            Vec::from_iter(votes)
+        };
+        assert!(finish(first).is_empty());
+        assert_eq!(finish(first + 1), Vec::from_iter(0..100));
+    }
+
+    #[test]
+    fn the_votes_that_are_held_for_a_client_leave_with_it() {
+        let mut core = Core::new(Config::new(|_| false), BTreeMap::new(), 1, 1_000_000);
+        let seq = core.save();
+        (1..=2).for_each(|id| core.send_vote_after(seq, ClientId(id), Vec::new(), Vec::new()));
+        core.handle(1_000_000, Input::ClientGone { client: ClientId(1) });
+        assert!(matches!(core.persist.deferred[..], [(_, Deferred::Vote { client: ClientId(2), .. })]));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The clients: who they are, what they subscribed to, and how replies and events reach them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use redoubt_wire::acl::User;
@@ -12,7 +12,7 @@ use redoubt_wire::session::{Library, ReplyMode};
 
 use super::reserved::TRIAL_MS;
 use super::roster::{Listeners, Roster};
-use super::server::{Connection, NewClient, Remote};
+use super::server::{Connection, HeldReply, NewClient, Remote};
 use super::settings::{OutputLimit, Settings};
 use crate::core::ClientId;
 use crate::core::timers::Ms;
@@ -48,6 +48,8 @@ pub(crate) struct Client {
     pub(crate) last_command: Option<&'static CommandSpec>,
     pub(super) tracking: Tracking,
     pub(crate) connection: Connection,
+    /// The places of the replies that wait for the disk, oldest first, and whether CLIENT REPLY lets each be sent.
+    held: VecDeque<(HeldReply, bool)>,
     /// The time since which the client's output buffer has exceeded its soft limit.
     over_limit_since: Option<Ms>,
 }
@@ -56,6 +58,16 @@ impl Client {
     /// Whether `unauthenticated-timeout` applies. An anonymous client escapes it by sending a command.
     fn owes_login(&self) -> bool {
         !self.authenticated || (self.is_anonymous && self.last_command.is_none())
+    }
+
+    /// Lets the next request be read. Returns whether the client wants a reply to the current one.
+    fn end_request(&mut self) -> bool {
+        let wants_reply = self.reply_mode == ReplyMode::On;
+        if self.reply_mode == ReplyMode::SkipNext {
+            self.reply_mode = ReplyMode::On;
+        }
+        self.connection.next_request();
+        wants_reply
     }
 
     /// The number of channels and patterns that the client subscribes to.
@@ -254,6 +266,7 @@ impl Clients {
             last_command: None,
             tracking: Tracking::default(),
             connection: new.connection,
+            held: VecDeque::new(),
             over_limit_since: None,
         };
         self.all.insert(client);
@@ -336,13 +349,22 @@ impl Clients {
     pub(crate) fn finish_request(&mut self, id: ClientId, bytes: &[u8], now: Ms) {
         let Some(client) = self.all.get_mut(&id) else { return };
         self.error_replies += u64::from(bytes.first() == Some(&b'-'));
-        let is_wanted = client.reply_mode == ReplyMode::On;
-        if client.reply_mode == ReplyMode::SkipNext {
-            client.reply_mode = ReplyMode::On;
-        }
-        client.connection.next_request();
-        if is_wanted {
+        if client.end_request() {
             self.send(id, bytes, false, now);
+        }
+    }
+
+    /// Keeps a place for the reply to a client's current request, and lets its next request be read.
+    pub(crate) fn hold_reply(&mut self, id: ClientId) {
+        let Some(client) = self.all.get_mut(&id) else { return };
+        let (place, is_wanted) = (client.connection.hold(), client.end_request());
+        client.held.push_back((place, is_wanted));
+    }
+
+    /// Fills the oldest place that [`Clients::hold_reply`] has kept.
+    pub(crate) fn release_reply(&mut self, id: ClientId, bytes: Vec<u8>) {
+        if let Some((place, is_wanted)) = self.all.get_mut(&id).and_then(|client| client.held.pop_front()) {
+            place.release(if is_wanted { bytes } else { Vec::new() });
         }
     }
 

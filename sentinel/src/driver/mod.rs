@@ -288,6 +288,8 @@ impl Driver {
                     let now = self.now();
                     self.clients.finish_request(client, &bytes, now);
                 }
+                Output::HoldVote { client } => self.clients.hold_reply(client),
+                Output::ReleaseVote { client, bytes } => self.clients.release_reply(client, bytes),
                 Output::Publish { channel, message } => {
                     let now = self.now();
                     self.clients.publish(&channel, &message, now);

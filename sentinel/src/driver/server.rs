@@ -4,6 +4,9 @@
 //! sent to it, so that one client can hold neither memory nor the loop. What is published to a client that does
 //! not read is bounded by `client-output-buffer-limit`.
 //!
+//! A reply can also be *held*: it gets its place in the output at once, and its bytes later. The client's next requests
+//! are read meanwhile. So the votes for many masters, which share one connection, also share a write to the disk.
+//!
 //! The end of a client's input is no reason to forget what came before it: `echo PING | nc -N` gets its reply.
 
 use std::pin::pin;
@@ -14,8 +17,8 @@ use std::time::Duration;
 use redoubt_net::tls::Certificate;
 use redoubt_wire::resp::request::{Limits, Parsed, RequestParser};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::{Notify, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
@@ -27,6 +30,8 @@ const LIMITS: Limits =
     Limits { max_bulk_len: 1 << 20, max_multibulk: 1024, max_inline: 64 * 1024, authenticated: true };
 /// The amount of unsent output above which a client's requests wait.
 const MOST_UNSENT: usize = 1 << 20;
+/// What a held reply counts as in the unsent output, so that their number is bounded while a disk hangs.
+const HELD_BYTES: usize = 1024;
 /// The time allowed for delivering the last replies to a client that sends nothing more.
 const FAREWELL: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 10 });
 /// How long a client that we close may go on sending before its connection is reset.
@@ -35,13 +40,31 @@ const LINGER: Duration = Duration::from_millis(200);
 /// A client's connection, as the tasks around it share it.
 #[derive(Debug)]
 pub(crate) struct Connection {
-    outgoing: UnboundedSender<Option<Vec<u8>>>,
+    outgoing: UnboundedSender<Outgoing>,
     unsent: Arc<Unsent>,
     answered: Arc<Notify>,
     may_command: Arc<AtomicBool>,
     closing: Arc<Notify>,
     task: AbortHandle,
     traffic: Arc<Traffic>,
+}
+
+/// The next thing for a connection's writer.
+#[derive(Debug)]
+enum Outgoing {
+    Bytes(Vec<u8>),
+    Held(oneshot::Receiver<Vec<u8>>),
+    End,
+}
+
+/// The place of a reply whose bytes are not known yet. Nothing behind it is sent before it.
+#[derive(Debug)]
+pub(crate) struct HeldReply(oneshot::Sender<Vec<u8>>);
+
+impl HeldReply {
+    pub(crate) fn release(self, bytes: Vec<u8>) {
+        drop(self.0.send(bytes));
+    }
 }
 
 /// The bytes that wait to be sent to a client.
@@ -109,8 +132,16 @@ impl Connection {
         let before = self.unsent.bytes.fetch_add(bytes.len(), Ordering::Relaxed);
         self.traffic.output_peak.note(before + bytes.len());
         if !bytes.is_empty() {
-            drop(self.outgoing.send(Some(bytes.to_vec())));
+            drop(self.outgoing.send(Outgoing::Bytes(bytes.to_vec())));
         }
+    }
+
+    /// Queues the place of a reply.
+    pub(crate) fn hold(&self) -> HeldReply {
+        let (sender, receiver) = oneshot::channel();
+        self.unsent.bytes.fetch_add(HELD_BYTES, Ordering::Relaxed);
+        drop(self.outgoing.send(Outgoing::Held(receiver)));
+        HeldReply(sender)
     }
 
     /// How many bytes wait to be sent.
@@ -130,7 +161,7 @@ impl Connection {
 
     /// Closes the connection when what is queued has been sent, or the client has not read it for too long.
     pub(crate) fn close(&self) {
-        drop(self.outgoing.send(None));
+        drop(self.outgoing.send(Outgoing::End));
         self.closing.notify_one();
     }
 
@@ -204,7 +235,7 @@ where
             tokio::select! {
                 () = requests.read(&mut reader) => {
                     // All requests that arrived have been carried out. The last reply may still be on its way.
-                    drop(last.send(None));
+                    drop(last.send(Outgoing::End));
                     drop(timeout(FAREWELL, writing).await);
                     return;
                 }
@@ -309,14 +340,23 @@ impl Requests {
 /// before it left is carried out all the same.
 async fn write(
     writer: &mut (impl AsyncWrite + Unpin),
-    mut queue: UnboundedReceiver<Option<Vec<u8>>>,
+    mut queue: UnboundedReceiver<Outgoing>,
     unsent: &Unsent,
     traffic: &Traffic,
 ) {
     let mut reachable = true;
-    while let Some(Some(bytes)) = queue.recv().await {
+    loop {
+        let (counted, bytes) = match queue.recv().await {
+            Some(Outgoing::Bytes(bytes)) => (bytes.len(), bytes),
+            Some(Outgoing::Held(place)) => match place.await {
+                Ok(bytes) => (HELD_BYTES, bytes),
+                // The client has been dropped, and would take the next reply for this one.
+                Err(_) => return,
+            },
+            Some(Outgoing::End) | None => return,
+        };
         reachable = reachable && writer.write_all(&bytes).await.is_ok();
-        unsent.sent(bytes.len());
+        unsent.sent(counted);
         if reachable {
             traffic.output.fetch_add(bytes.len() as u64, Ordering::Relaxed);
             traffic.writes.fetch_add(1, Ordering::Relaxed);
@@ -325,111 +365,4 @@ async fn write(
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A client that may send its first request, and the events that the loop receives from it.
-    async fn client(
-        ours: tokio::io::DuplexStream,
-        query_limit: usize,
-    ) -> (Connection, UnboundedReceiver<Event>) {
-        let remote = Remote::default();
-        let (events, mut heard) = unbounded_channel();
-        let terms = Terms { keepalive_s: 0, query_limit, traffic: Arc::default(), events };
-        serve(ClientId(1), remote, ours, &Arc::new(terms));
-        let Some(Event::NewClient(NewClient { connection, .. })) = heard.recv().await else { panic!() };
-        (connection, heard)
-    }
-
-    #[tokio::test]
-    async fn the_first_request_waits_until_it_is_known_what_the_client_may_send() {
-        let (mut other_end, ours) = tokio::io::duplex(1024);
-        // Send more arguments than a client may send before it logs in.
-        other_end.write_all(format!("*12\r\n{}", "$1\r\nx\r\n".repeat(12)).as_bytes()).await.unwrap();
-        let (connection, mut heard) = client(ours, usize::MAX).await;
-        // Simulate an event loop that is busy with something else while the request has already arrived.
-        for _ in 0..10 {
-            tokio::task::yield_now().await;
-        }
-        connection.set_may_command(true);
-        connection.next_request();
-        let next = heard.recv().await;
-        assert!(matches!(&next, Some(Event::Request(_, words)) if words.len() == 12), "{next:?}");
-    }
-
-    #[tokio::test]
-    async fn what_came_before_the_end_of_input_is_carried_out_and_answered() {
-        let (mut other_end, ours) = tokio::io::duplex(1024);
-        other_end.write_all(b"PING\r\nPING\r\n").await.unwrap();
-        other_end.shutdown().await.unwrap();
-        let (connection, mut heard) = client(ours, usize::MAX).await;
-        connection.next_request();
-        for reply in [b"+1\r\n", b"+2\r\n"] {
-            assert!(matches!(heard.recv().await, Some(Event::Request(..))));
-            connection.send(reply);
-            connection.next_request();
-        }
-        assert!(matches!(heard.recv().await, Some(Event::ClientGone(_))));
-        let mut replies = String::new();
-        other_end.read_to_string(&mut replies).await.unwrap();
-        assert_eq!(replies, "+1\r\n+2\r\n");
-    }
-
-    #[tokio::test]
-    async fn what_a_client_sent_before_it_left_is_carried_out() {
-        let (mut other_end, ours) = tokio::io::duplex(1024);
-        other_end.write_all(b"PING\r\nPING\r\nPING\r\n").await.unwrap();
-        let (connection, mut heard) = client(ours, usize::MAX).await;
-        drop(other_end);
-        connection.next_request();
-        for _ in 0..3 {
-            assert!(matches!(heard.recv().await, Some(Event::Request(..))));
-            connection.send(b"+PONG\r\n");
-            connection.next_request();
-        }
-        assert!(matches!(heard.recv().await, Some(Event::ClientGone(_))));
-    }
-
-    #[tokio::test]
-    async fn requests_wait_while_much_is_unsent() {
-        let (mut other_end, ours) = tokio::io::duplex(64);
-        other_end.write_all(b"PING\r\nPING\r\n").await.unwrap();
-        let (connection, mut heard) = client(ours, usize::MAX).await;
-        connection.next_request();
-        assert!(matches!(heard.recv().await, Some(Event::Request(..))));
-        let reply = vec![b'x'; MOST_UNSENT + 1024];
-        connection.send(&reply);
-        connection.next_request();
-        for _ in 0..10 {
-            tokio::task::yield_now().await;
-        }
-        assert!(heard.try_recv().is_err(), "the next request came although nobody reads the reply");
-        other_end.read_exact(&mut vec![0; reply.len()]).await.unwrap();
-        assert!(matches!(heard.recv().await, Some(Event::Request(..))));
-    }
-
-    #[tokio::test]
-    async fn a_client_that_does_not_read_why_it_is_turned_away_does_not_stay() {
-        let (mut other_end, ours) = tokio::io::duplex(64);
-        other_end.write_all(b"PING\r\n*1\r\n!\r\n").await.unwrap();
-        let (connection, mut heard) = client(ours, usize::MAX).await;
-        connection.next_request();
-        assert!(matches!(heard.recv().await, Some(Event::Request(..))));
-        // The pipe has no room for this reply, nor for the error that follows it.
-        connection.send(&[b'x'; 100]);
-        connection.next_request();
-        let Some(Event::BadRequest(_, error)) = heard.recv().await else { panic!("it is no request") };
-        connection.send(error.as_bytes());
-        connection.close();
-        assert!(matches!(heard.recv().await, Some(Event::ClientGone(_))));
-    }
-
-    #[tokio::test]
-    async fn a_request_longer_than_the_query_buffer_ends_the_connection() {
-        let (mut other_end, ours) = tokio::io::duplex(1 << 16);
-        other_end.write_all(&[b'x'; 5000]).await.unwrap();
-        let (connection, mut heard) = client(ours, 4999).await;
-        connection.next_request();
-        assert!(matches!(heard.recv().await, Some(Event::ClientGone(_))));
-    }
-}
+mod tests;

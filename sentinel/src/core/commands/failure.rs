@@ -52,7 +52,7 @@ impl Core {
         }
         let mut without = Reply::new(call.reply.protocol);
         write_answer(&mut without, down, "*", 0);
-        Answer::AfterWrite(self.masters[m].vote_seq, without.buf)
+        Answer::Vote(self.masters[m].vote_seq, without.buf)
     }
 
     /// The master at `host` and `port`. A host name that no master is known by is resolved, and its address may still

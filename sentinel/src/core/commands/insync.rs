@@ -44,6 +44,6 @@ impl Core {
         }
         let mut unsaved = Reply::new(call.reply.protocol);
         write(&mut unsaved, false);
-        Answer::AfterWrite(self.masters[m].vote_seq, unsaved.buf)
+        Answer::Vote(self.masters[m].vote_seq, unsaved.buf)
     }
 }

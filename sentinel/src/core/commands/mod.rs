@@ -32,6 +32,8 @@ enum Answer {
     /// The reply is sent when the disk write with this number is done. If the write fails, the given reply is sent
     /// instead.
     AfterWrite(u64, Vec<u8>),
+    /// The same for a vote, during whose wait the client's next commands are carried out.
+    Vote(u64, Vec<u8>),
     /// A host name is being looked up; the command runs again when the lookup ends.
     AfterLookup(String),
     /// The driver replies, since it keeps the history.
@@ -125,6 +127,7 @@ impl Core {
             Answer::AfterWrite(seq, failed) => {
                 self.defer(seq, Deferred::Reply { client, done: bytes, failed })
             }
+            Answer::Vote(seq, failed) => self.send_vote_after(seq, client, bytes, failed),
             Answer::AfterLookup(host) => {
                 self.wait_for_name(&host, Waiting::Command { client, argv, protocol })
             }

@@ -88,7 +88,7 @@ impl Lone {
                 }
                 Output::KillScript { job } => self.kills.push(job),
                 Output::Publish { channel, message } => self.events.push(format!("{channel} {message}")),
-                Output::Reply { bytes, .. } => self.reply = bytes,
+                Output::Reply { bytes, .. } | Output::ReleaseVote { bytes, .. } => self.reply = bytes,
                 Output::Persist { seq, .. } => self.tell(Input::Persisted { seq, result: Ok(()) }),
                 _ => {}
             }

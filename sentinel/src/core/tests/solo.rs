@@ -196,7 +196,9 @@ impl Solo {
                 Output::Log { level: Level::Warning, text } => self.warnings.push(text),
                 Output::Record(event) => self.records.push(event),
                 Output::Resolve { host } => self.lookups.push((self.now, host)),
-                Output::Reply { client, bytes } => drop(self.own.insert(client.0, bytes)),
+                Output::Reply { client, bytes } | Output::ReleaseVote { client, bytes } => {
+                    drop(self.own.insert(client.0, bytes))
+                }
                 _ => {}
             }
         }
