@@ -30,7 +30,7 @@ const LIMITS: Limits =
     Limits { max_bulk_len: 1 << 20, max_multibulk: 1024, max_inline: 64 * 1024, authenticated: true };
 /// The amount of unsent output above which a client's requests wait.
 const MOST_UNSENT: usize = 1 << 20;
-/// What a held reply counts as in the unsent output, so that their number is bounded while a disk hangs.
+/// Each held reply counts as this much unsent output, so that their number is bounded while a disk hangs.
 const HELD_BYTES: usize = 1024;
 /// The time allowed for delivering the last replies to a client that sends nothing more.
 const FAREWELL: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 10 });

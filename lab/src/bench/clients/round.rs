@@ -35,7 +35,7 @@ const LOG_FILE: &str = "lab.log";
 /// How long such a round may take, besides the patience for its clients.
 const ROUND_LIMIT: Duration = Duration::from_secs(3_600);
 
-/// What a round does with its deployment.
+/// The drivers that a round starts, its fault, and the time for which it waits for them.
 #[derive(Serialize, Deserialize)]
 struct Plan {
     launches: Vec<Launch>,

@@ -1,3 +1,5 @@
+//! Tests of a client's connection, over a pipe in memory.
+
 use super::*;
 
 /// A client that may send its first request, and the events that the loop receives from it.
