@@ -59,20 +59,22 @@ impl SilentHost {
 
     /// The end of a log line about a verdict: the directive, and the time that has applied.
     pub fn describe_limit(&self, directive: &str, configured_ms: Ms, now: Ms) -> String {
-        match self.recent_doublings(now) {
-            0 => format!("{directive} {configured_ms}"),
-            doublings => {
-                let limit_ms = configured_ms.saturating_mul(1 << doublings);
-                format!(
-                    "{directive} {configured_ms}, raised to {limit_ms} ms since the host was silent before"
-                )
-            }
+        match self.raised_ms(configured_ms, now) {
+            limit_ms if limit_ms == configured_ms => format!("{directive} {configured_ms}"),
+            limit_ms => format!(
+                "{directive} {configured_ms}, raised to {limit_ms} ms since the host was silent before"
+            ),
         }
+    }
+
+    /// The configured limit, doubled for each recent verdict that was wrong.
+    fn raised_ms(&self, configured_ms: Ms, now: Ms) -> Ms {
+        configured_ms.saturating_mul(1 << self.recent_doublings(now))
     }
 
     /// The silence that leads to the next verdict. `None` if one stands, or if the failover timeout would come first.
     pub fn limit_ms(&self, configured_ms: Ms, timeout_ms: Ms, now: Ms) -> Option<Ms> {
-        let limit_ms = configured_ms.saturating_mul(1 << self.recent_doublings(now));
+        let limit_ms = self.raised_ms(configured_ms, now);
         (!self.is_silent() && limit_ms < timeout_ms).then_some(limit_ms)
     }
 
