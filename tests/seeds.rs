@@ -99,6 +99,12 @@ fn wrong_verdicts_on_hosts_cost_neither_a_write_nor_the_service() {
 }
 
 #[test]
+fn a_read_that_waits_through_a_recovery_may_lack_the_writes_that_it_gives_up() {
+    let outcome = run(Plan::draw(392, Scenario::SilentHosts), Scenario::SilentHosts, Trace::default());
+    assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
+}
+
+#[test]
 fn one_bad_disk_costs_no_write_and_needs_no_operator() {
     let runs = short_or_long(BAD_DISKS.short, BAD_DISKS.long);
     let campaign = Campaign { scenario: Some(Scenario::BadDisks), ..Campaign::new(0, runs) };

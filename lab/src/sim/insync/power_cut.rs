@@ -63,6 +63,7 @@ impl World {
         };
         if bases.into_iter().any(justifies) {
             self.promise.history.truncate(kept);
+            self.stores[chosen].held.iter_mut().for_each(|(_, reply)| reply.excuse_lost_writes());
             // The power cut may have taken the bytes that a set held in the place of a pop, which then returns.
             self.promise.given_up.retain(|pop| self.stores[chosen].log.iter().all(|entry| entry.id != *pop));
         } else {

@@ -69,6 +69,11 @@ impl Reply {
         (self.is_write && self.saw > 0).then_some(self.saw)
     }
 
+    /// Notes that a recovery has given up the writes that the node's log lacked when the command ran.
+    pub(super) fn excuse_lost_writes(&mut self) {
+        self.is_behind = false;
+    }
+
     /// A reply that promises only the first `saw` entries of the log.
     pub(super) fn vouching_for(saw: usize, is_write: bool) -> Reply {
         Reply { is_write, saw, is_behind: false }
