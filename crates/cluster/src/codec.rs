@@ -7,6 +7,7 @@
 //! Strings from a peer end up in `nodes.conf` and in replies. So a string that could mean something else there (a
 //! space, a comma, a line break) is treated as empty.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use redoubt_wire::slot_set::SlotSet;
@@ -23,6 +24,10 @@ pub const HEADER_LEN: usize = 2256;
 /// The offset at which the length field ends. [`frame_len`] needs this many bytes.
 const LENGTH_END: usize = 8;
 const SIGNATURE: &[u8; 4] = b"RCmb";
+/// The signature of a light message, which lacks the slot table. Its length field counts the table all the same.
+pub(super) const LIGHT_SIGNATURE: &[u8; 4] = b"RCml";
+/// The place of the slot table in a header.
+pub(super) const SLOT_TABLE: Range<usize> = 80..2128;
 const VERSION: u16 = 1;
 const IP_LEN: usize = 46;
 const GOSSIP_LEN: usize = 104;
@@ -62,6 +67,7 @@ const IS_MEMBER: u8 = 0x10;
 const MODES: [Mode; 4] = [Mode::Off, Mode::Wanted, Mode::On, Mode::Ended];
 const MODE_SHIFT: u8 = 2;
 const IS_SICK: u8 = 0x02;
+const READS_LIGHT: u8 = 0x01;
 
 /// A framing error: the connection does not carry the bus protocol, and must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -89,12 +95,16 @@ pub enum DecodeError {
     /// The id of the sender, or of the node that the message is about, is invalid.
     #[error("packet with an invalid node id")]
     Id,
+    /// The message is light, but no message with a slot table came before it.
+    #[error("packet without a slot table")]
+    NoSlotTable,
 }
 
 /// The length of the message that begins with `bytes`, or `None` if more bytes are needed to tell.
 pub fn frame_len(bytes: &[u8], limit: usize) -> Result<Option<usize>, FrameError> {
     let seen = bytes.len().min(SIGNATURE.len());
-    if bytes[..seen] != SIGNATURE[..seen] {
+    let is_light = bytes.starts_with(LIGHT_SIGNATURE);
+    if bytes[..seen] != SIGNATURE[..seen] && !is_light {
         return Err(FrameError::Signature);
     }
     let Some(len) = bytes.get(4..LENGTH_END).and_then(|b| b.try_into().ok()).map(u32::from_be_bytes) else {
@@ -103,12 +113,22 @@ pub fn frame_len(bytes: &[u8], limit: usize) -> Result<Option<usize>, FrameError
     match len as usize {
         n if n < HEADER_LEN => Err(FrameError::TooShort(len)),
         n if n > limit => Err(FrameError::TooLong(len)),
+        n if is_light => Ok(Some(n - SLOT_TABLE.len())),
         n => Ok(Some(n)),
     }
 }
 
 /// Reads one whole message, whose length is that of `bytes`.
 pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
+    decode_after(bytes, &mut None)
+}
+
+/// Like [`decode`], for a message that may be light. `last_slots` keeps the connection's last slot table, also that of a
+/// message which is dropped.
+pub fn decode_after(bytes: &[u8], last_slots: &mut Option<Arc<SlotSet>>) -> Result<Message, DecodeError> {
+    let omitted =
+        bytes.starts_with(LIGHT_SIGNATURE).then(|| last_slots.clone().ok_or(DecodeError::NoSlotTable));
+    let omitted = omitted.transpose()?;
     let mut fields = Fields(bytes);
     let short = |_: End| DecodeError::Length(u16::MAX);
     let message = (|| {
@@ -119,7 +139,10 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
         let gossip_count = fields.u16()?;
         let (current_epoch, config_epoch, offset) = (fields.u64()?, fields.u64()?, fields.u64()?);
         let sender = NodeId::parse(fields.take(ID_LEN)?);
-        let slots = Arc::new(fields.slots()?);
+        let slots = match omitted {
+            Some(slots) => slots,
+            None => last_slots.insert(Arc::new(fields.slots()?)).clone(),
+        };
         let master = NodeId::parse(fields.take(ID_LEN)?);
         let ip = address(fields.take(IP_LEN)?);
         let extension_count = fields.u16()?;
@@ -137,7 +160,7 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
         let mode = MODES[usize::from(own >> MODE_SHIFT & 3)];
         let insync = insync::Marks { mode, speaks: own & READS_NOTES != 0, is_member: own & IS_MEMBER != 0 };
         let (paused, force, extensions) = (marks & 1 != 0, marks & 2 != 0, marks & 4 != 0);
-        let marks = Marks { paused, force, extensions, standing, insync };
+        let marks = Marks { paused, force, extensions, light: own & READS_LIGHT != 0, standing, insync };
         Ok((version, kind, gossip_count, extension_count, sender, move |sender| Header {
             sender,
             current_epoch,
@@ -294,7 +317,8 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) {
     let Standing { master_forgot, may_differ, is_sick } = marks.standing;
     let own = (u8::from(master_forgot) * MASTER_FORGOT)
         | (u8::from(may_differ) * MAY_DIFFER)
-        | (u8::from(is_sick) * IS_SICK);
+        | (u8::from(is_sick) * IS_SICK)
+        | (u8::from(marks.light) * READS_LIGHT);
     let insync::Marks { mode, speaks, is_member } = marks.insync;
     let own = own
         | (u8::from(speaks) * READS_NOTES)

@@ -216,6 +216,7 @@ fn message() -> impl Strategy<Value = Message> {
                     paused,
                     force,
                     extensions: true,
+                    light: state_ok,
                     standing: Standing { master_forgot: force, may_differ: state_ok, is_sick: paused },
                     insync: insync::Marks {
                         mode: MODES[usize::from(ports.3 % 4)],

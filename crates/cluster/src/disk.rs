@@ -6,8 +6,13 @@
 //! delays changes, not signs of life.
 //!
 //! One write is in progress at a time. Changes made meanwhile go into the next one.
+//!
+//! A node with an in-sync set stores news of other shards with sets only after a while, so that its syncs do not grow with
+//! the cluster. It decides nothing by such news, and the bus brings them again after a restart.
 
 use super::id::NodeId;
+use super::insync::Mode;
+use super::members::Key;
 use super::membership::Claim;
 use super::message::Body;
 use super::mistakes::Mistake;
@@ -15,12 +20,16 @@ use super::{Cluster, Level, Ms, Output};
 
 /// The delay before a failed write is retried.
 pub(super) const RETRY_MS: Ms = 1000;
+/// The delay with which news of other shards are written.
+const NEWS_DELAY_MS: Ms = 10_000;
 
 /// The state of `nodes.conf`: what is on disk, and what is being written.
 #[derive(Debug, Default)]
 pub(super) struct Disk {
     /// The cluster state has changed since the last write of `nodes.conf` began.
     pub dirty: bool,
+    /// The time at which news of other shards are due to be written.
+    news_due_at: Option<Ms>,
     /// The role and slot claim that we announce to other nodes.
     told: Claim,
     seq: u64,
@@ -64,6 +73,22 @@ impl Cluster {
         if self.disk.dirty { Some(self.disk.seq + 1) } else { under_way }
     }
 
+    /// Has news of other shards written now, as an operator's command or a shutdown needs it.
+    pub fn save_news(&mut self) {
+        self.disk.dirty |= self.disk.news_due_at.is_some();
+        self.write_if_due();
+    }
+
+    /// Has a change of a node's role, slots, epoch or health written.
+    pub(super) fn store_news_of(&mut self, key: Key) {
+        let node = &self.members[key];
+        if self.has_set() && node.insync.mode == Mode::On && node.shard != self.shard() {
+            self.disk.news_due_at.get_or_insert(self.now.ms + NEWS_DELAY_MS);
+        } else {
+            self.disk.dirty = true;
+        }
+    }
+
     pub(super) fn cast(&mut self, ballot: Ballot) {
         self.disk.dirty = true;
         if self.planted.is(Mistake::VoteBeforeDisk) {
@@ -85,13 +110,18 @@ impl Cluster {
             }
         }
         self.promote_if_due();
+        match self.disk.news_due_at {
+            Some(at) if at <= self.now.ms => self.disk.dirty = true,
+            Some(at) => self.wake_at(at),
+            None => {}
+        }
         if !self.disk.dirty || self.disk.writing.is_some() {
             return;
         }
         if self.disk.retry_at > self.now.ms {
             return self.wake_at(self.disk.retry_at);
         }
-        self.disk.dirty = false;
+        (self.disk.dirty, self.disk.news_due_at) = (false, None);
         self.disk.seq += 1;
         let text = self.conf().to_text();
         self.disk.writing = Some(Write { claim, votes: std::mem::take(&mut self.disk.votes) });

@@ -28,7 +28,7 @@ impl Cluster {
         if node.config_epoch < config_epoch {
             (node.config_epoch, node.epoch_rose_at) = (config_epoch, self.now.ms);
             self.current_epoch = self.current_epoch.max(config_epoch);
-            self.disk.dirty = true;
+            self.store_news_of(key);
         }
     }
 

@@ -6,6 +6,11 @@
 //! with slots suspects a node, the first node to see that broadcasts that it has failed (FAIL). A suspicion counts for
 //! twice the node timeout after it was last reported, so masters that suspected a node at different times never add up
 //! to a majority.
+//!
+//! With sparse pings (`watch`) few masters notice a failure soon, so a majority of the seats of the node's shard gives that
+//! verdict too. A seat that begins to suspect a node pings the other seats, and counts what they report from then on.
+
+use std::collections::BTreeSet;
 
 use super::id::NodeId;
 use super::insync::Mode;
@@ -50,6 +55,7 @@ impl Cluster {
             return;
         }
         let suspected = std::mem::take(&mut self.suspicions);
+        self.ask_other_seats(&suspected);
         let mut told = Vec::new();
         if self.members[self.me].is_voter() {
             for &key in suspected.iter().filter(|key| self.members.get(**key).is_some_and(|n| !n.is_up())) {
@@ -76,9 +82,17 @@ impl Cluster {
         }
     }
 
+    /// Pings the seats that judge the `suspected` nodes with us. The PING and its answer both name all suspected nodes.
+    fn ask_other_seats(&mut self, suspected: &[Key]) {
+        let undecided = suspected.iter().filter(|key| self.members[**key].health == Health::Suspected);
+        let records = undecided.filter_map(|key| self.record_to_judge_by(*key));
+        let seats = BTreeSet::from_iter(records.flat_map(|record| self.seats_of(record)));
+        seats.into_iter().for_each(|seat| self.ping(seat, Heartbeat::Ping));
+    }
+
     /// Records one node's report on the health of another.
     pub(super) fn report(&mut self, from: Key, about: Key, ailing: bool) {
-        if about == self.me || !self.members[from].is_voter() {
+        if about == self.me || !(self.members[from].is_voter() || self.watch.is_allowed) {
             return;
         }
         let now = self.now.ms;
@@ -100,18 +114,33 @@ impl Cluster {
 
     /// The number of masters that suspect a node, not counting us.
     pub(super) fn count_reports(&self, about: Key) -> usize {
-        let oldest = self.now.ms.saturating_sub(REPORT_VALIDITY * self.config.node_timeout_ms);
+        let oldest = self.oldest_valid_report();
         let valid = |(from, at): &&(Key, Ms)| *at >= oldest && self.members[*from].is_voter();
         self.members[about].reports.iter().filter(valid).count()
     }
 
-    /// Declares a node failed if we and a majority of the masters suspect it.
+    fn oldest_valid_report(&self) -> Ms {
+        self.now.ms.saturating_sub(REPORT_VALIDITY * self.config.node_timeout_ms)
+    }
+
+    /// Whether most seats of a node's shard suspect it, we among them. Seats seldom hear from each other, so a report from
+    /// before our own suspicion may have ended long ago.
+    fn most_seats_suspect(&self, key: Key) -> bool {
+        let (Some(record), node) = (self.record_to_judge_by(key), &self.members[key]) else { return false };
+        let oldest = node.ailing_since.max(self.oldest_valid_report());
+        let agrees = |seat: &Key| {
+            *seat == self.me || node.reports.iter().any(|(from, at)| from == seat && *at >= oldest)
+        };
+        2 * self.seats_of(record).filter(agrees).count() > record.seats.len()
+    }
+
+    /// Declares a node failed if we suspect it, and so does a majority of the masters or of its shard's seats.
     fn weigh_reports(&mut self, key: Key) {
         if self.members[key].health != Health::Suspected {
             return;
         }
         let suspicions = self.count_reports(key) + usize::from(self.members[self.me].is_voter());
-        if suspicions >= self.quorum() {
+        if suspicions >= self.quorum() || self.most_seats_suspect(key) {
             self.log(Level::Notice, format!("Marking node {} as failing (quorum reached).", self.name(key)));
             self.fail(key);
             let id = self.members[key].id;
@@ -136,9 +165,25 @@ impl Cluster {
         self.state.dirty = true;
     }
 
+    /// Tells a node that only suspects another that this has failed. With sparse pings it would not collect enough reports.
+    /// The failed node's replicas are not told, since they would take over although our verdict may be old.
+    pub(super) fn repeat_verdict(&mut self, to: Key, about: Key) {
+        if self.watch.is_allowed
+            && self.members[about].has_failed()
+            && self.members[to].master() != Some(about)
+        {
+            self.tell(to, Body::Fail(self.members[about].id));
+        }
+    }
+
     pub(super) fn told_of_failure(&mut self, from: Key, node: &NodeId) {
         let Some(about) = self.members.find(node) else { return };
-        if about != self.me && !self.members[about].has_failed() {
+        // A master that has missed its replacement may take itself for the majority, and would bring its successor down.
+        let (sender, node) = (&self.members[from], &self.members[about]);
+        let is_predecessor = node.insync.mode == Mode::On
+            && [sender, node].iter().all(|one| one.is_master() && one.shard == node.shard)
+            && sender.config_epoch < node.config_epoch;
+        if about != self.me && !node.has_failed() && !is_predecessor {
             let text = format!("FAIL message received from {} about {}", self.name(from), self.name(about));
             self.log(Level::Notice, text);
             self.fail(about);
@@ -182,6 +227,6 @@ impl Cluster {
         }
         let node = &mut self.members[key];
         (node.health, node.has_refused) = (Health::Up, false);
-        self.changed();
+        self.heard_news_of(key);
     }
 }

@@ -1,12 +1,12 @@
 //! Gossip: what heartbeats report about other nodes, and how the receiver uses it.
 //!
 //! A heartbeat names some nodes at random, a tenth of all and at least three, and all that its sender suspects. So news
-//! of a new node, or of a new address, reaches everybody within a few rounds, and suspicions within one.
+//! of a new node, or of a new address, reaches everybody within a few rounds, and suspicions within one. With
+//! sparse pings three are enough, unless a node has just joined.
 
 use std::sync::Arc;
 
 use super::insync::Mode;
-use super::links::LARGE;
 use super::members::{Health, Key, Node, Role};
 use super::message::{Body, Extension, Flags, Gossip, Heartbeat, Message, Text};
 use super::mistakes::Mistake;
@@ -45,7 +45,8 @@ impl Cluster {
     pub(super) fn pick_gossip(&mut self, to: Option<Key>) -> Vec<Gossip> {
         let count = self.members.len();
         let from = self.random(count as Ms) as usize;
-        let wanted = (count / 10).max(MIN_NAMED);
+        let share = if self.watch.is_sparse && !self.watch.has_newcomers { 0 } else { count / 10 };
+        let wanted = share.max(MIN_NAMED);
         // A node without an address is gossiped about only to report that it is down: the others need that to declare
         // it failed.
         let hush = self.planted.is(Mistake::NoAddressNoFailure);
@@ -146,6 +147,14 @@ impl Cluster {
                 Some(about) if about == self.me => {}
                 Some(about) => {
                     self.report(from, about, ailing);
+                    if news.flags.any(Flags::SUSPECTED) {
+                        self.repeat_verdict(from, about);
+                    }
+                    // If the node's seats have died with it, the masters have to suspect it at about the same time.
+                    let node = &self.members[about];
+                    if ailing && self.shares_pings(node) && node.asked_at.is_none() {
+                        self.ping(about, Heartbeat::Ping);
+                    }
                     if !ailing {
                         self.take_pong_time(about, news.pong_received_s);
                         self.take_address(about, news);
@@ -158,7 +167,7 @@ impl Cluster {
 
     /// In a large cluster a PONG that another node received counts like one of our own, which saves most PINGs.
     fn take_pong_time(&mut self, about: Key, pong_received_s: u32) {
-        if self.members.len() < LARGE || self.count_reports(about) > 0 {
+        if !self.pings_many() || self.count_reports(about) > 0 {
             return;
         }
         let at = u64::from(pong_received_s) * 1000;

@@ -22,11 +22,13 @@
 //! forgotten nodes. `open_slots` carries open slots through a failover, and `standing` brings what replication knows of
 //! a replica's data into the election. `search` finds members again after all addresses have changed. `migration`
 //! decides who serves a slot that moves atomically. In a shard with an in-sync set, `insync` replaces steps 2 to 6. A
-//! master whose host is sick does not die, so it makes way by itself: `step_down`.
+//! master whose host is sick does not die, so it makes way by itself: `step_down`. If all shards have sets, a node pings
+//! only a few others often: `watch`.
 
 pub mod codec;
 pub mod id;
 pub mod insync;
+pub mod light;
 pub mod message;
 pub mod migration;
 pub mod nodes_conf;
@@ -56,6 +58,7 @@ mod state;
 mod step_down;
 mod strangers;
 mod views;
+mod watch;
 
 #[cfg(test)]
 mod driven_tests;
@@ -397,6 +400,7 @@ pub struct Cluster {
     /// The earliest time for the next unscheduled PING that verifies our master's identity.
     next_probe_at: Ms,
     suspicions: Vec<Key>,
+    watch: watch::Watch,
     election: election::Election,
     search: search::Search,
     hand_over: manual_failover::HandOver,
@@ -441,6 +445,7 @@ impl Cluster {
             deferred_at: 0,
             next_probe_at: 0,
             suspicions: Vec::new(),
+            watch: watch::Watch::default(),
             election: election::Election::default(),
             search: search::Search::new(conf.is_some()),
             hand_over: manual_failover::HandOver::None,
@@ -472,7 +477,7 @@ impl Cluster {
             self.members[self.me].ip = Text::default();
         }
         let takes_other_port = config.tls_replication != self.config.tls_replication;
-        self.config = config;
+        let has_changed = std::mem::replace(&mut self.config, config) != self.config;
         if takes_other_port {
             self.follow_master();
         }
@@ -485,6 +490,9 @@ impl Cluster {
         (me.tcp_port, me.tls_port, me.bus_port) = (*tcp_port, *tls_port, *bus_port);
         (me.hostname, me.nodename, me.zone) = (hostname.clone(), nodename.clone(), zone.clone());
         me.no_failover = self.config.replica_no_failover;
+        if has_changed {
+            self.ping_far_nodes();
+        }
         self.changed();
         self.finish();
     }
@@ -506,7 +514,12 @@ impl Cluster {
                 self.search_in(conn, &message);
             }
             Input::Replication { offset, master_heard_at } => {
+                let had_data = self.offset > 0;
                 (self.offset, self.master_heard_at) = (offset, master_heard_at);
+                // CLUSTER SLOTS lists a replica only if it has data, and far nodes would not learn that soon.
+                if self.watch.is_sparse && had_data != (offset > 0) {
+                    self.announce();
+                }
             }
             Input::WritesHeld { offset } => self.writes_held(offset),
             Input::Persisted { seq, result } => self.persisted(seq, result),
@@ -521,6 +534,7 @@ impl Cluster {
     pub fn handle_timeout(&mut self, now: Now) {
         self.look_at_clock(now);
         self.due = Ms::MAX;
+        self.review_watch();
         for key in self.members.keys() {
             if key != self.me && self.members.get(key).is_some() {
                 self.tend(key);
@@ -587,6 +601,12 @@ impl Cluster {
         self.state.dirty = true;
         self.disk.dirty = true;
         self.map.dirty = true;
+    }
+
+    /// Like [`Cluster::changed`], for news of another node, which the bus would bring again after a restart.
+    fn heard_news_of(&mut self, key: Key) {
+        (self.state.dirty, self.map.dirty) = (true, true);
+        self.store_news_of(key);
     }
 
     fn log(&mut self, level: Level, text: String) {

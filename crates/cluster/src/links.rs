@@ -6,7 +6,8 @@
 //! The masters decide that a master has failed, so they ping each other every twentieth of the node timeout, where
 //! Redis waits half of it. The first PING that a dead master leaves unanswered is then sent soon after its death, and
 //! the timeout that begins there ends when it should (`failure`). Other PINGs are sent every third of the node timeout,
-//! or every second. With many nodes that would be too much traffic, so a node sends at most about 200 PINGs a second.
+//! or every second. With many nodes that would be too much traffic, so the intervals grow, up to half the node timeout.
+//! If all shards have in-sync sets, most of these PINGs are not needed at all (`watch`).
 //!
 //! In all but large clusters, PINGs go out when the time of day is a multiple of their interval. So one wake-up serves
 //! all links, and also the PINGs of nodes whose hosts agree on the time. Nothing else depends on that agreement.
@@ -29,11 +30,11 @@ const LONGEST_RETRY_MS: Ms = 1000;
 /// The minimum time that a node is given to send its id after a MEET.
 const MIN_HANDSHAKE_MS: Ms = 1000;
 /// The interval for slow periodic work, such as pinging the longest-silent node regardless of the timeout.
-const ROUND_MS: Ms = 1000;
+pub(super) const ROUND_MS: Ms = 1000;
 /// The minimum time between two PINGs that a node sends, to any peers.
 const PING_SPACING_MS: Ms = 5;
 /// The cluster size from which PONGs that other nodes received count like our own.
-pub(super) const LARGE: usize = 100;
+const LARGE: usize = 100;
 
 /// An established connection.
 #[derive(Clone, Debug, Default)]
@@ -190,17 +191,25 @@ impl Cluster {
             let node = &mut self.members[key];
             node.asked_at.get_or_insert(now);
             node.refused_since = refused_since;
-            let pause = (now.saturating_sub(node.heard_at) / 10).clamp(RETRY_MS, LONGEST_RETRY_MS);
-            let pause = self.hurried_pause(&self.members[key], pause);
+            let pause = self.retry_pause(&self.members[key]);
             self.members[key].retry_at = if stood { now } else { now + pause };
             self.tend(key);
         }
     }
 
+    /// The pause before the next attempt to connect to a node. A far node that returns connects to us, which ends it.
+    fn retry_pause(&self, node: &Node) -> Ms {
+        if self.is_far(node) {
+            return LONGEST_RETRY_MS.min(self.config.node_timeout_ms / 3);
+        }
+        let usual = (self.now.ms.saturating_sub(node.heard_at) / 10).clamp(RETRY_MS, LONGEST_RETRY_MS);
+        self.hurried_pause(node, usual)
+    }
+
     fn tend_heartbeat(&mut self, key: Key) {
         let Some(node) = self.members.get(key) else { return };
         let Some(link) = node.link.filter(|link| link.up) else { return };
-        if node.asked_at.is_none() {
+        if node.asked_at.is_none() && !self.shares_pings(node) {
             let at = self.ping_after(node, node.pong_at.unwrap_or(link.since));
             if at <= self.now.ms {
                 self.ping(key, Heartbeat::Ping);
@@ -213,7 +222,8 @@ impl Cluster {
     /// Sets the timer for a node's next PING. In a large cluster that waits for the next timer, unless its interval is
     /// configured.
     pub(super) fn plan_ping(&mut self, key: Key) {
-        if self.members.len() < LARGE || self.config.ping_interval_ms.is_some() {
+        let is_batched = self.pings_many() && self.config.ping_interval_ms.is_none();
+        if !is_batched && !self.shares_pings(&self.members[key]) {
             self.wake_at(self.ping_after(&self.members[key], self.now.ms));
         }
     }
@@ -221,7 +231,7 @@ impl Cluster {
     /// The time for the PING that follows a node's answer at `answered`, at most an interval later.
     fn ping_after(&self, node: &Node, answered: Ms) -> Ms {
         let interval = self.ping_interval(node);
-        if self.members.len() < LARGE {
+        if !self.pings_many() {
             return self.next_multiple(answered, interval);
         }
         answered + interval - self.ping_lead(node, interval)
@@ -249,17 +259,25 @@ impl Cluster {
     /// How late a PING may be sent. The timer checks every node, so in a large cluster it sends many PINGs at a time.
     fn ping_slack(&self) -> Ms {
         let nodes = self.members.len();
-        if nodes < LARGE { 0 } else { (nodes as Ms / 10).min(self.config.node_timeout_ms / 50) }
+        if self.pings_many() { (nodes as Ms / 10).min(self.config.node_timeout_ms / 50) } else { 0 }
     }
 
-    fn is_watched(&self, node: &Node) -> bool {
-        node.is_voter() && self.members[self.me].is_voter() && self.members.len() < LARGE
+    /// Whether this node pings all nodes of a large cluster.
+    pub(super) fn pings_many(&self) -> bool {
+        self.members.len() >= LARGE && !self.watch.is_sparse
     }
 
     fn ping_interval(&self, node: &Node) -> Ms {
         let timeout = self.config.node_timeout_ms;
-        let shortest = if self.is_watched(node) { timeout / 20 } else { (timeout / 3).min(ROUND_MS) };
-        let fitting = (self.members.len() as Ms * PING_SPACING_MS).clamp(shortest, timeout / 2);
+        let shortest = if self.pings_many() || self.is_far(node) {
+            timeout / 3
+        } else if node.is_voter() && self.members[self.me].is_voter() {
+            timeout / 20
+        } else {
+            (timeout / 3).min(ROUND_MS)
+        };
+        let pinged = if self.watch.is_sparse { 0 } else { self.members.len() as Ms };
+        let fitting = (pinged * PING_SPACING_MS).clamp(shortest, timeout / 2);
         self.config.ping_interval_ms.unwrap_or(fitting)
     }
 
@@ -281,17 +299,23 @@ impl Cluster {
         if self.next_round_at <= now {
             self.next_round_at = self.next_multiple(now, ROUND_MS);
             self.forgotten.retain(|_, until| *until > now);
-            let longest = self
-                .members
-                .iter()
-                .filter(|(_, node)| node.asked_at.is_none() && node.link.is_some_and(|link| link.up))
-                .min_by_key(|(_, node)| node.pong_at);
-            if let Some((key, _)) = longest {
-                self.ping(key, Heartbeat::Ping);
-            }
+            self.ping_the_longest_silent();
             self.migrate_if_due();
         }
         self.wake_at(self.next_round_at);
+    }
+
+    /// Pings the far nodes whose turn has come. If there are none, pings the one node whose last answer is the oldest.
+    fn ping_the_longest_silent(&mut self) {
+        let idle =
+            |(_, node): &(Key, &Node)| node.asked_at.is_none() && node.link.is_some_and(|link| link.up);
+        let order = |(key, node): (Key, &Node)| (!self.shares_pings(node), node.pong_at, key);
+        let mut turns = Vec::from_iter(self.members.iter().filter(idle).map(order));
+        turns.sort_unstable();
+        let far = turns.partition_point(|(has_own_pings, ..)| !has_own_pings);
+        for (.., key) in turns.into_iter().take(far.clamp(1, self.far_pings())) {
+            self.ping(key, Heartbeat::Ping);
+        }
     }
 
     /// Discounts the other nodes' silence during a time in which this process was stalled.
@@ -301,6 +325,7 @@ impl Cluster {
             node.heard_at = (node.heard_at + late).min(now);
             node.asked_at = node.asked_at.map(|at| (at + late).min(now));
         }
+        self.watch.in_touch_at = self.watch.in_touch_at.map(|at| (at + late).min(now));
         if late >= self.config.node_timeout_ms / 2 {
             self.state.doubt(now);
         }
@@ -388,6 +413,7 @@ impl Cluster {
         (node.offset, node.offset_at) = (header.offset, now);
         node.extensions |= header.marks.extensions || header.flags.any(Flags::EXTENSIONS);
         node.refusals = header.flags.any(Flags::REFUSALS);
+        node.light = header.marks.light;
         let was_sick = std::mem::replace(&mut node.standing, header.marks.standing).is_sick;
         if was_sick != header.marks.standing.is_sick {
             self.sickness_changed(sender);
@@ -429,6 +455,7 @@ impl Cluster {
                 paused: self.is_paused(),
                 force: false,
                 extensions: true,
+                light: true,
                 standing: me.standing,
                 insync: self.insync.marks,
             },

@@ -86,6 +86,10 @@ pub(super) struct Node {
     pub extensions: bool,
     /// The node understands vote refusals.
     pub refusals: bool,
+    /// The node reads light messages, and takes part in sparse pings.
+    pub light: bool,
+    /// The node is of our shard, or one of us votes for the other's shard (`watch`).
+    pub is_close: bool,
     pub config_epoch: u64,
     /// When the node's epoch was last seen to rise.
     pub epoch_rose_at: Ms,
@@ -107,7 +111,7 @@ pub(super) struct Node {
     pub voted: Option<(Key, Ms)>,
     /// The time since which this master has had slots but no working replica.
     pub orphaned_since: Option<Ms>,
-    /// The masters that suspect the node, each with the time of its last report.
+    /// The masters or seats that suspect the node, each with the time of its last report.
     pub reports: Vec<(Key, Ms)>,
     /// Our outbound connection to the node.
     pub link: Option<Link>,
@@ -162,6 +166,8 @@ impl Node {
             migrate_to: false,
             extensions: false,
             refusals: false,
+            light: false,
+            is_close: false,
             config_epoch: 0,
             epoch_rose_at: 0,
             slots: Arc::default(),

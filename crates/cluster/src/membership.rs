@@ -157,7 +157,7 @@ impl Cluster {
         let node = &mut self.members[key];
         (node.heard_at, node.offset, node.offset_at) = (self.now.ms, header.offset, self.now.ms);
         node.extensions = header.marks.extensions || header.flags.any(Flags::EXTENSIONS);
-        node.refusals = header.flags.any(Flags::REFUSALS);
+        (node.refusals, node.light) = (header.flags.any(Flags::REFUSALS), header.marks.light);
         self.note_marks(key, header.marks.insync);
         self.note_epochs(key, header);
     }
@@ -241,7 +241,7 @@ impl Cluster {
                     self.follow_grandmaster();
                 }
             }
-            self.changed();
+            self.heard_news_of(sender);
         }
     }
 
@@ -271,7 +271,7 @@ impl Cluster {
             self.set_role(key, Role::Master);
             // The promoted node's shard had replicas, so it is a target for replica migration.
             self.members[key].migrate_to = master.is_some();
-            self.changed();
+            self.heard_news_of(key);
         }
     }
 

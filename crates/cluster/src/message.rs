@@ -253,6 +253,8 @@ pub struct Marks {
     pub force: bool,
     /// The sender reads extensions.
     pub extensions: bool,
+    /// The sender reads [light messages](crate::light), and takes part in sparse pings (`watch`). Only Redoubt sends it.
+    pub light: bool,
     /// The state of the sender's data, if it is a replica.
     pub standing: Standing,
     /// The sender's part in the in-sync set. Only Redoubt sends it, in bits that Redis and Valkey ignore.

@@ -9,7 +9,7 @@
 //! - The verdict rests on two refused attempts that lie the configured time apart, and never on a timer alone. So a
 //!   stall of this process suspects nobody.
 //! - A node that still has a connection to us is alive, and a node that has not answered at this address since our
-//!   start may be about to start too. Both get the whole node timeout.
+//!   start may be about to start too. Both get the whole node timeout, and so does a node that others watch for us (`watch`).
 //! - A replica whose link to its master still stands does not hurry to replace it: it may have acknowledged writes left
 //!   to read.
 //! - A master that failed this way and is back does not stay failed for two node timeouts.
@@ -36,7 +36,9 @@ impl Cluster {
     pub(super) fn refused(&mut self, conn: ConnId) {
         let (now, limit) = (self.now.ms, self.config.down_on_refused_ms);
         let attempt = self.conns.get(&conn).and_then(|conn| Some((conn.node?, conn.since)));
-        let counts = |(key, _): &(Key, Ms)| limit > 0 && self.members[*key].answered_at.is_some();
+        let counts = |(key, _): &(Key, Ms)| {
+            limit > 0 && self.members[*key].answered_at.is_some() && !self.is_far(&self.members[*key])
+        };
         let Some((key, began_at)) = attempt.filter(counts) else { return self.disconnected(conn, None) };
         let node = &mut self.members[key];
         node.has_refused = true;

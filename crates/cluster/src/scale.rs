@@ -1,4 +1,5 @@
-//! Measures the cost of the bus as a cluster grows: real state machines by the thousand, on virtual time.
+//! Measures the cost of the classic bus as a cluster without in-sync sets grows: real state machines by the thousand, on
+//! virtual time.
 //!
 //! `sim` models every connection, disk and clock so that each can fail, and 2,000 nodes have four million connections. Here only one
 //! thing fails. The cluster begins fully connected, every message and every write takes a millisecond, and computing takes no time. Half
@@ -7,9 +8,10 @@
 use redoubt_wire::slots::SLOT_COUNT;
 use serde::Serialize;
 
+use super::light::Frame;
 use super::links::Conn;
 use super::members::{Key, Link, Members, Role};
-use super::{Cluster, Config, ConnId, Input, Ms, Now, Output, codec};
+use super::{Cluster, Config, ConnId, Input, Ms, Now, Output};
 
 /// The master that loses power. It owns slot 0.
 const VICTIM: usize = 0;
@@ -59,7 +61,6 @@ struct Bus {
     dead: Option<usize>,
     messages: usize,
     bytes: usize,
-    frame: Vec<u8>,
 }
 
 impl Bus {
@@ -80,7 +81,7 @@ impl Bus {
         for (at, machine) in machines.iter_mut().enumerate() {
             join(machine, Key(at as u16), &model);
         }
-        Bus { machines, now, under_way: Vec::new(), dead: None, messages: 0, bytes: 0, frame: Vec::new() }
+        Bus { machines, now, under_way: Vec::new(), dead: None, messages: 0, bytes: 0 }
     }
 
     /// Returns the time at which `holds` is true of every living node.
@@ -117,10 +118,9 @@ impl Bus {
         while let Some(output) = self.machines[from].poll_output() {
             match output {
                 Output::Send { conn, message } => {
-                    self.frame.clear();
-                    codec::encode(&message, &mut self.frame);
                     self.messages += 1;
-                    self.bytes += self.frame.len();
+                    // No slot table changes while traffic is counted.
+                    self.bytes += Frame::new(&message).light_size();
                     let (to, conn) = match conn {
                         ConnId::Out(to) => (to, ConnId::In(from as u64)),
                         ConnId::In(to) => (to, ConnId::Out(from as u64)),
@@ -200,6 +200,7 @@ mod tests {
         assert!((15_000..17_000).contains(&figures.agreed_ms), "{figures:?}");
         assert!(figures.replaced_ms < figures.agreed_ms + 20, "{figures:?}");
         assert!((9.0..30.0).contains(&figures.messages_per_s), "{figures:?}");
-        assert!(figures.bytes_per_s > figures.messages_per_s * codec::HEADER_LEN as f64, "{figures:?}");
+        // A light header has 208 bytes, and each of three entries of gossip 104.
+        assert!((520.0..600.0).contains(&(figures.bytes_per_s / figures.messages_per_s)), "{figures:?}");
     }
 }

@@ -18,7 +18,7 @@ use super::members::{Key, Members, Node, Role};
 use super::membership::Claim;
 use super::message::{Body, Header};
 use super::mistakes::Mistake;
-use super::{Cluster, Level, Output};
+use super::{Cluster, Level, Ms, Output};
 
 /// The table of slot owners and open slots.
 #[derive(Clone, Debug)]
@@ -35,6 +35,8 @@ pub(super) struct Table {
     pub importing: BTreeMap<u16, Key>,
     /// While this node takes part in atomic migrations: the slots that its shard has just taken.
     pub defended: Option<SlotSet>,
+    /// When a node last lost all its slots, as in a failover.
+    pub master_left_at: Option<Ms>,
 }
 
 impl Default for Table {
@@ -45,6 +47,7 @@ impl Default for Table {
             migrating: BTreeMap::new(),
             importing: BTreeMap::new(),
             defended: None,
+            master_left_at: None,
         }
     }
 }
@@ -87,11 +90,16 @@ impl Cluster {
             owners[usize::from(slot)] = to;
         }
         self.table.unclaimed = self.table.unclaimed.without(slots);
+        let mut concerned = Vec::from_iter(to);
         for (key, node) in self.members.iter_mut() {
             if Some(key) != to && node.slot_count > 0 {
                 let left = node.slots.without(slots);
                 if left != *node.slots {
                     (node.slot_count, node.slots) = (left.len() as u16, Arc::new(left));
+                    concerned.push(key);
+                    if node.slot_count == 0 {
+                        self.table.master_left_at = Some(self.now.ms);
+                    }
                 }
             }
         }
@@ -108,7 +116,7 @@ impl Cluster {
         if self.is_covered() {
             self.electorate = self.members.voters().count();
         }
-        self.changed();
+        concerned.into_iter().for_each(|key| self.heard_news_of(key));
     }
 
     /// Whether every slot has an owner.

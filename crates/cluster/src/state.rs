@@ -159,6 +159,7 @@ impl Cluster {
         let mut reach: Vec<Ms> = self.members.voters().filter(|(_, node)| node.is_up()).map(until).collect();
         reach.sort_unstable_by(|a, b| b.cmp(a));
         let lost_at = reach.get(self.quorum() - 1).copied().unwrap_or(0);
+        let lost_at = self.watch.in_touch_at.map_or(lost_at, |at| lost_at.max(at + timeout));
         let cut_off = lost_at <= now;
         if !cut_off {
             self.state.due = lost_at;

@@ -131,7 +131,8 @@ impl Cluster {
             return false;
         };
         let ip = self.sender_ip(conn, header);
-        let speaks = self.conns.get(&older).is_some_and(|older| now < older.heard_at + timeout);
+        let speaks =
+            self.conns.get(&older).is_some_and(|older| now < older.heard_at + self.longest_quiet_ms());
         let answers =
             node.link.is_some_and(|link| link.up) && node.asked_at.is_none_or(|at| now < at + timeout / 4);
         if !speaks || !answers || ip.is_empty() || (&ip, header.bus_port) == (&node.ip, node.bus_port) {

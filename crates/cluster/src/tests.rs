@@ -321,6 +321,7 @@ fn nonsense(rng: &mut Xoshiro256PlusPlus) -> Message {
             paused: rng.random(),
             force: rng.random(),
             extensions: rng.random(),
+            light: false,
             standing: message::Standing {
                 master_forgot: rng.random(),
                 may_differ: rng.random(),

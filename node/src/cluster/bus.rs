@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use redoubt_cluster::insync::Records;
+use redoubt_cluster::light::Frame;
 use redoubt_cluster::message::{Body, Message, Text};
 use redoubt_cluster::nodes_conf::NodesConf;
 use redoubt_cluster::{Cluster, ConnId, Input, Ms, NEVER, Now, Output, codec};
@@ -27,7 +28,7 @@ use redoubt_wire::warning;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 
-use super::link::{Frame, Link};
+use super::link::Link;
 use super::settings::{self, Settings};
 use crate::clock;
 use crate::fault::Vital;
@@ -192,7 +193,11 @@ impl ClusterBus {
 
     /// Waits until all changes so far are in `nodes.conf`, or the write has failed.
     pub async fn saved(&self) -> Result<(), String> {
-        let Some(wanted) = self.turn(|state, _| state.machine.unsaved()) else { return Ok(()) };
+        let unsaved = self.turn(|state, _| {
+            state.machine.save_news();
+            state.machine.unsaved()
+        });
+        let Some(wanted) = unsaved else { return Ok(()) };
         let mut written = self.written.subscribe();
         let last = written.wait_for(|(seq, _)| *seq >= wanted).await;
         last.map_err(|error| error.to_string())?.1.clone()
@@ -299,7 +304,7 @@ impl ClusterBus {
 
     fn pass_on(&self, state: &mut State, now: Now) {
         // A message for many nodes is encoded once.
-        let mut last: Option<(Arc<Message>, Frame)> = None;
+        let mut last: Option<(Arc<Message>, Arc<Frame>)> = None;
         while let Some(output) = state.machine.poll_output() {
             match output {
                 Output::Connect { conn, ip, port } => {
@@ -314,9 +319,8 @@ impl ClusterBus {
                 Output::Send { conn, message } => {
                     last.take_if(|(encoded, _)| !Arc::ptr_eq(encoded, &message));
                     let (_, frame) = last.get_or_insert_with(|| {
-                        let mut bytes = Vec::new();
-                        codec::encode(&message, &mut bytes);
-                        (message, Arc::new(bytes))
+                        let frame = Arc::new(Frame::new(&message));
+                        (message, frame)
                     });
                     state.send(now, conn, frame.clone());
                 }
@@ -371,7 +375,7 @@ fn swap_ports(Message { header, body }: &mut Message) {
 }
 
 impl State {
-    fn send(&mut self, now: Now, conn: ConnId, frame: Frame) {
+    fn send(&mut self, now: Now, conn: ConnId, frame: Arc<Frame>) {
         let Some(link) = self.links.get(&conn) else { return };
         link.send(frame);
         let (waiting, most) = (link.waiting(), self.settings.most_waiting);

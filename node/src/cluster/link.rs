@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
+use redoubt_cluster::light::{Frame, Sender};
 use redoubt_cluster::{ConnId, Input, codec};
 use redoubt_net::host_watch::{HostWatch, Watched};
 use redoubt_net::listen;
@@ -33,16 +34,13 @@ const FIRST_MESSAGE: Duration = Duration::from_secs(30);
 /// The TCP keepalive time, after which the kernel finds out that the host of a silent peer is gone.
 const KEEPALIVE_S: u64 = 30;
 
-/// An encoded message, shared by all connections that send it.
-pub(super) type Frame = Arc<Vec<u8>>;
-
 /// A connection, seen from the state machine's side. Dropping it closes the connection.
 #[derive(Debug)]
 pub(super) struct Link {
     /// The connection is encrypted.
     pub is_tls: bool,
     pub host_watch: Arc<HostWatch>,
-    frames: UnboundedSender<Frame>,
+    frames: UnboundedSender<Arc<Frame>>,
     backlog: Arc<Backlog>,
     task: JoinHandle<()>,
 }
@@ -80,9 +78,10 @@ impl Link {
                 let watched = Watched::of(socket.tcp())?;
                 let report = |is_silent| bus.handle(Input::Host { conn, is_silent });
                 let (from, to) = tokio::io::split(socket);
+                let peer_reads_light = AtomicBool::new(false);
                 tokio::select! {
-                    ended = read(&bus, conn, peer, from) => ended,
-                    ended = write(queue, &counted, to) => ended,
+                    ended = read(&bus, conn, peer, from, &peer_reads_light) => ended,
+                    ended = write(queue, &counted, to, &peer_reads_light) => ended,
                     never = watches.serve(watched, report) => match never {},
                 }
             };
@@ -97,8 +96,8 @@ impl Link {
         Link { is_tls, host_watch, frames, backlog, task }
     }
 
-    pub fn send(&self, frame: Frame) {
-        self.backlog.bytes.fetch_add(frame.len(), Relaxed);
+    pub fn send(&self, frame: Arc<Frame>) {
+        self.backlog.bytes.fetch_add(frame.size(), Relaxed);
         // Ignore a failed send: the task has ended, and is about to report that.
         let _ = self.frames.send(frame);
     }
@@ -125,8 +124,9 @@ async fn read(
     conn: ConnId,
     peer: SocketAddr,
     mut socket: ReadHalf<Stream>,
+    peer_reads_light: &AtomicBool,
 ) -> io::Result<()> {
-    let mut input = Vec::new();
+    let (mut input, mut last_slots) = (Vec::new(), None);
     let mut deadline = matches!(conn, ConnId::In(_)).then(|| tokio::time::Instant::now() + FIRST_MESSAGE);
     loop {
         input.reserve(READ_BYTES);
@@ -149,8 +149,11 @@ async fn read(
                 }
             };
             (taken, deadline) = (taken + frame.len(), None);
-            match codec::decode(frame) {
-                Ok(message) => bus.received(conn, message, frame.len()).await,
+            match codec::decode_after(frame, &mut last_slots) {
+                Ok(message) => {
+                    peer_reads_light.store(message.header.marks.light, Relaxed);
+                    bus.received(conn, message, frame.len()).await;
+                }
                 Err(error) => debug!("Dropping a message of the cluster bus: {error}"),
             }
         }
@@ -162,13 +165,20 @@ async fn read(
 }
 
 async fn write(
-    mut queue: UnboundedReceiver<Frame>,
+    mut queue: UnboundedReceiver<Arc<Frame>>,
     backlog: &Backlog,
     mut socket: WriteHalf<Stream>,
+    peer_reads_light: &AtomicBool,
 ) -> io::Result<()> {
-    let mut frames = Vec::new();
+    let (mut frames, mut sender) = (Vec::new(), Sender::default());
     while queue.recv_many(&mut frames, PER_WRITE).await > 0 {
-        let mut slices: Vec<IoSlice<'_>> = frames.iter().map(|frame| IoSlice::new(frame)).collect();
+        let mut slices = Vec::new();
+        for frame in &frames {
+            let pieces = sender.pieces(frame, peer_reads_light.load(Relaxed));
+            let omitted = frame.size() - pieces.iter().map(|piece| piece.len()).sum::<usize>();
+            backlog.bytes.fetch_sub(omitted, Relaxed);
+            slices.extend(pieces.into_iter().filter(|piece| !piece.is_empty()).map(IoSlice::new));
+        }
         let mut left = &mut slices[..];
         while !left.is_empty() {
             let write = poll_fn(|cx| {

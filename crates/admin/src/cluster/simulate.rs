@@ -8,7 +8,7 @@ use crate::{Admin, Result};
 pub(super) fn run(admin: &Admin, args: &Simulate) -> Result {
     let out = &admin.out;
     out.say(format_args!(
-        ">>> What each node sends, and how long after a master's loss all agree (node timeout {} ms)",
+        ">>> Without in-sync sets: what each node sends, and how long after a master's loss all agree (node timeout {} ms)",
         args.node_timeout_ms
     ));
     out.say("nodes  messages/s      kB/s  failed, ms  replaced, ms");

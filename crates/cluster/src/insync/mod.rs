@@ -45,9 +45,10 @@ use std::sync::Arc;
 pub use file::Records;
 use keeper::Kept;
 use leader::Leader;
+pub(crate) use note::node_of;
 pub use note::{Marks, Mode, Note, ShardRecord};
 #[cfg(test)]
-pub(crate) use note::{Verb, node_of, tests::sample as sample_note};
+pub(crate) use note::{Verb, tests::sample as sample_note};
 use redoubt_insync::{Order, Settings, State, Summary};
 
 use crate::id::NodeId;
@@ -295,6 +296,9 @@ impl Cluster {
         }
         if (before.mode, before.speaks) != (mode, marks.speaks) {
             self.state.dirty = true;
+            self.announce();
+        } else if before.is_member != marks.is_member && self.watch.is_sparse {
+            // The spares of all shards work out from this which of them migrates.
             self.announce();
         }
     }

@@ -217,6 +217,8 @@ impl Cluster {
     pub(super) fn begin_dispute(&mut self, rival: Key) {
         if self.dispute().is_none() {
             self.log(Level::Warning, format!("This master stops serving: {}", self.dispute_text(rival)));
+            // The rival has to be pinged often from now on (`watch`).
+            self.wake_at(self.now.ms);
         }
         self.insync.own.contest.rival =
             Some((self.members[rival].id, self.now.ms + self.config.node_timeout_ms));

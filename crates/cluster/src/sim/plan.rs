@@ -1,6 +1,7 @@
 //! The setup of a run: how many nodes, how they are configured, and how they begin.
 
 use std::fmt::Write;
+use std::ops::Range;
 
 use rand::Rng;
 use rand_xoshiro::Xoshiro256PlusPlus;
@@ -8,9 +9,11 @@ use redoubt_wire::slots::SLOT_COUNT;
 
 use super::shards::Sets;
 use crate::id::NodeId;
-use crate::message::Flags;
+use crate::message::{Flags, Text};
 use crate::nodes_conf::{NodeLine, NodesConf};
 use crate::{Config, Ms};
+
+const FIRST_PORT: u16 = 7000;
 
 /// The shape of a cluster and its settings.
 #[derive(Clone, Debug)]
@@ -43,6 +46,10 @@ pub(crate) struct Plan {
     pub returns: bool,
     /// The number of availability zones; 0 if the nodes name none.
     pub zones: usize,
+    /// The number of machines that the nodes share, with one address each; 0 if each node has its own.
+    pub machines: usize,
+    /// The time that a healthy disk needs for one write of a small file.
+    pub write_ms: Range<Ms>,
     /// The in-sync sets, in a run that has them.
     pub sets: Option<Sets>,
     /// Changes a host's settings.
@@ -68,6 +75,8 @@ impl Plan {
             requires_full_coverage: true,
             returns: false,
             zones: 0,
+            machines: 0,
+            write_ms: 1..5,
             sets: None,
             tune: |_, _| {},
         }
@@ -91,6 +100,8 @@ impl Plan {
             requires_full_coverage: true,
             returns: false,
             zones: 0,
+            machines: 0,
+            write_ms: 1..5,
             sets: None,
             tune: |_, _| {},
         }
@@ -116,12 +127,31 @@ impl Plan {
                 host
             }
         };
-        ip(self.swaps.iter().rev().fold(host, before) + self.shift)
+        ip(self.machine(self.swaps.iter().rev().fold(host, before)) + self.shift)
+    }
+
+    /// The machine of a node. The nodes of a shard are on machines in a row, and so in different zones.
+    pub fn machine(&self, host: usize) -> usize {
+        (host % self.masters + host / self.masters).checked_rem(self.machines).unwrap_or(host)
+    }
+
+    /// A node's port for clients. That of its bus is 10,000 higher.
+    fn port(&self, host: usize) -> u16 {
+        FIRST_PORT + if self.machines == 0 { 0 } else { host as u16 }
+    }
+
+    /// The place that names only the node with this address and one of these ports.
+    pub fn place(&self, ip: Text, port: u16) -> Text {
+        if self.machines == 0 { ip } else { name((port % 10_000 - FIRST_PORT).into()).into() }
     }
 
     /// A host's availability zone. Neighbours share one, so that an order by chance does not spread anything.
     pub fn zone(&self, host: usize) -> String {
-        if self.zones == 0 { String::new() } else { format!("zone-{}", host * self.zones / self.nodes()) }
+        match (self.zones, self.machines) {
+            (0, _) => String::new(),
+            (zones, 0) => format!("zone-{}", host * zones / self.nodes()),
+            (zones, _) => format!("zone-{}", self.machine(host) % zones),
+        }
     }
 
     pub fn config(&self, host: usize) -> Config {
@@ -131,8 +161,8 @@ impl Plan {
             down_on_silent_host_ms: self.down_on_silent_host_ms,
             replica_ping_period_ms: 1000,
             announce_ip: self.ip(host).into(),
-            tcp_port: 7000,
-            bus_port: 17000,
+            tcp_port: self.port(host),
+            bus_port: self.port(host) + 10_000,
             require_full_coverage: self.requires_full_coverage,
             zone: self.zone(host).into(),
             recover_after_power_cut: self.sets.is_some_and(|sets| sets.recovers),
@@ -162,7 +192,8 @@ impl Plan {
     fn line(&self, host: usize) -> NodeLine {
         let shard = host % self.masters;
         let mut line = NodeLine::new(id(host));
-        (line.ip, line.tcp_port, line.bus_port) = (ip(host).into(), 7000, 17000);
+        (line.ip, line.tcp_port, line.bus_port) =
+            (ip(self.machine(host)).into(), self.port(host), self.port(host) + 10_000);
         line.shard = Some(id(1000 + shard));
         line.config_epoch = if self.one_epoch { 1 } else { shard as u64 + 1 };
         if host < self.masters {
@@ -206,4 +237,9 @@ pub(crate) fn ip(host: usize) -> String {
 /// A host's DNS name, which follows it to any address.
 pub(super) fn name(host: usize) -> String {
     format!("host-{host}.example")
+}
+
+/// The host that has this DNS name.
+pub(super) fn named(name: &str) -> Option<usize> {
+    name.strip_prefix("host-")?.strip_suffix(".example")?.parse().ok()
 }

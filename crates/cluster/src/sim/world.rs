@@ -1,5 +1,6 @@
 //! The simulated world in which the hosts run: it processes events in time order.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use rand::{Rng, SeedableRng};
@@ -14,8 +15,9 @@ use super::faults::Fault;
 use super::host::Host;
 use super::machine::Machine;
 use super::network::{End, Item, Network};
-use super::plan::{Plan, name};
+use super::plan::{Plan, named};
 use super::shards::{self, Shards};
+use crate::light::Frame;
 use crate::message::{Body, Message};
 use crate::mistakes::{Mistake, Planted};
 use crate::nodes_conf::NodesConf;
@@ -77,6 +79,15 @@ enum Event {
     Tick,
 }
 
+/// What all nodes together have spent.
+#[derive(Debug, Default)]
+pub(super) struct Costs {
+    /// The writes of `nodes.conf` and `nodes.conf.insync`.
+    pub writes: usize,
+    /// The bytes on the bus, while a test counts them. Slot tables must not change meanwhile.
+    pub bytes: Option<usize>,
+}
+
 /// A simulated cluster and its environment.
 #[derive(Debug)]
 pub(crate) struct World {
@@ -87,6 +98,7 @@ pub(crate) struct World {
     pub(super) net: Network,
     pub(super) checks: Checks,
     pub(super) shards: Shards,
+    pub(super) costs: Costs,
     events: Queue<Event>,
     seed: u64,
     pub(super) planted: Option<Mistake>,
@@ -110,6 +122,7 @@ impl World {
             checks: Checks::new(&plan),
             plan,
             shards: Shards::default(),
+            costs: Costs::default(),
             events: Queue::default(),
             seed,
             planted,
@@ -311,7 +324,8 @@ impl World {
 
     /// The host that has the given address or host name.
     pub(super) fn host_at(&self, place: &str) -> Option<usize> {
-        (0..self.hosts.len()).find(|host| self.plan.ip(*host) == place || name(*host) == place)
+        let host = named(place).filter(|host| *host < self.hosts.len());
+        host.or_else(|| (0..self.hosts.len()).find(|host| self.plan.ip(*host) == place))
     }
 
     /// Whether `from` can connect to the port of `to` for clients and replicas.
@@ -349,8 +363,8 @@ impl World {
             return;
         };
         match output {
-            Output::Connect { conn, ip: to, .. } => {
-                let Some(to) = self.host_at(&to) else { return };
+            Output::Connect { conn, ip, port } => {
+                let Some(to) = self.host_at(&self.plan.place(ip, port)) else { return };
                 let delay = self.latency();
                 let until = self.now + DIAL_TIMEOUT_MS;
                 self.after(delay, Event::Dial { from: End { host, life, conn }, to, until });
@@ -364,8 +378,7 @@ impl World {
             Output::Send { conn, message } => self.send(host, conn, message),
             Output::Persist { text, .. } if self.hosts[host].classic => self.hosts[host].file = text,
             Output::Persist { seq, text } => {
-                let slow = self.hosts[host].slow_disk_until > self.now;
-                let delay = if slow { self.rng.random_range(50..3000) } else { self.rng.random_range(1..5) };
+                let delay = self.begin_write(host, 50..3000);
                 self.hosts[host].writing = Some(text);
                 let error = self.disk_fails(host);
                 // Sometimes kill the process while it writes `nodes.conf`, to expose anything that it announced too
@@ -393,9 +406,9 @@ impl World {
                 (replica.following, replica.upstream, replica.holds) = (None, None, false);
                 self.begin_history(host);
             }
-            Output::Probe { shard, ip, timeout_ms, .. } => {
+            Output::Probe { shard, ip, port, timeout_ms } => {
                 let is_open = |to: usize| self.hosts[to].machine.is_some() && self.reaches_port(host, to);
-                let has_connected = self.host_at(&ip).is_some_and(is_open);
+                let has_connected = self.host_at(&self.plan.place(ip, port)).is_some_and(is_open);
                 let delay = if has_connected { 2 * self.latency() } else { timeout_ms };
                 self.after(delay, Event::Input { host, life, input: Input::Probed { shard, has_connected } });
             }
@@ -427,8 +440,18 @@ impl World {
         }
     }
 
+    /// Counts a write of a small file, and returns how long it takes. A slow disk needs `slow_ms`.
+    pub(super) fn begin_write(&mut self, host: usize, slow_ms: Range<Ms>) -> Ms {
+        self.costs.writes += 1;
+        let is_slow = self.hosts[host].slow_disk_until > self.now;
+        self.rng.random_range(if is_slow { slow_ms } else { self.plan.write_ms.clone() })
+    }
+
     fn send(&mut self, host: usize, conn: ConnId, message: Arc<Message>) {
         let Some(&(wire, side)) = self.net.ends.get(&(host, conn)) else { return };
+        if let Some(bytes) = &mut self.costs.bytes {
+            *bytes += Frame::new(&message).light_size();
+        }
         let to = self.net.wires[&wire].ends[1 - side].host;
         if let Body::InSync(note) = &message.body {
             self.check_note(host, message.header.sender, note, to);

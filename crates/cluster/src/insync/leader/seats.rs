@@ -2,6 +2,7 @@
 //!
 //! Any change of the list is safe ([`redoubt_insync::record`]), so the choice is only policy. The loss of a zone
 //! (`availability-zone`) or a host should cost as few seats as possible, a seat should be on a node that works, and it should stay where it is.
+//! Seats prefer replicas, so that whatever kills many masters together, such as a bad script, leaves the seats to replace them.
 
 use std::collections::BTreeSet;
 
@@ -22,6 +23,8 @@ pub(super) const FEWEST_SEATS: usize = 3;
 const MOST_SEATS: usize = 5;
 /// The time for which a node's word that it resigns counts. It may be restarted meanwhile, and then never take it back.
 const RESIGNED_MS: Ms = 120_000;
+/// The time without a failover after which a seat leaves a master. A rolling restart has them more often.
+const STABLE_ROLES_MS: Ms = 60_000;
 
 /// A node's rank as the next one to get a seat. The smallest is the best; the fields are compared in order.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -33,7 +36,10 @@ struct Rank {
     is_ailing: bool,
     /// The record has to change when a process of the shard ends, so that end should not cost a vote as well.
     is_in_shard: bool,
+    /// The node is a master, and roles are stable enough to move a seat for that.
+    is_lasting_master: bool,
     is_new: bool,
+    is_master: bool,
     /// A hash of shard and node, which spreads the seats of many shards over the cluster.
     lot: u64,
 }
@@ -113,12 +119,16 @@ impl Scene<'_> {
         let count = if apart >= MOST_SEATS { MOST_SEATS } else { FEWEST_SEATS };
         let (mut chosen, salt) = (Vec::<&Node>::new(), shard_number(self.shard()));
         let heeds_zones = !self.planted.is(Mistake::SeatsIgnoreZones);
+        let is_stable = self.table.master_left_at.is_none_or(|at| self.now >= at + STABLE_ROLES_MS)
+            && seated.iter().all(|id| self.members.find(id).is_some_and(|key| self.is_in_reach(key)));
         while chosen.len() < count {
             let rank = |(_, node): &(Key, &Node)| Rank {
                 seats_on_host: chosen.iter().filter(|other| other.ip == node.ip).count(),
                 seats_in_zone: chosen.iter().filter(|other| heeds_zones && other.zone == node.zone).count(),
                 is_ailing: !node.is_up() || node.standing.is_sick,
+                is_lasting_master: is_stable && node.is_voter(),
                 is_new: !seated.contains(&node.id),
+                is_master: node.is_voter(),
                 is_in_shard: node.shard == self.shard(),
                 lot: (shard_number(node.id) ^ salt).wrapping_mul(0x9E37_79B9_7F4A_7C15),
             };
@@ -146,7 +156,9 @@ mod tests {
             seats_on_host,
             seats_in_zone,
             is_ailing: false,
+            is_lasting_master: false,
             is_new: false,
+            is_master: false,
             is_in_shard: false,
             lot: 0,
         };

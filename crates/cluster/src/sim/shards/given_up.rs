@@ -49,7 +49,7 @@ impl World {
         self.bus(host).is_some() && has_key && store.member.may_serve().is_ok()
     }
 
-    fn ever_serves(&mut self, hosts: &[usize], within: Ms) -> bool {
+    pub(super) fn ever_serves(&mut self, hosts: &[usize], within: Ms) -> bool {
         let serves =
             self.run_until(self.now + within, |world| hosts.iter().any(|host| world.serves_keys(*host)));
         assert_eq!(self.checks.broken, None);

@@ -6,7 +6,7 @@
 //! `faults` adds to the usual faults, `power` has power cuts, `disks` damaged files, `alone` masters
 //! without a replica, and `given_up` hosts that return after a
 //! recovery. `service` checks that writes resume under faults that last, and `operator` changes the cluster and repairs what
-//! only a person may.
+//! only a person may. `sparse` has stories of sparse pings, and `size` clusters of up to a thousand nodes.
 //!
 //! ```text
 //! REDOUBT_SHARDS_SEED=17 cargo test -p redoubt-cluster shards::tests::faults -- --nocapture
@@ -28,6 +28,8 @@ mod promise;
 mod reboots;
 mod service;
 mod silent_hosts;
+mod size;
+mod sparse;
 mod start;
 mod store;
 mod stories;

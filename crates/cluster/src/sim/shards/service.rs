@@ -95,7 +95,7 @@ impl World {
         self.bus(host).is_some() && !self.is_ill(host) && self.hosts[host].stopped_until <= self.now
     }
 
-    fn hosts_of_seats(&self, record: &ShardRecord) -> Vec<usize> {
+    pub(super) fn hosts_of_seats(&self, record: &ShardRecord) -> Vec<usize> {
         record.seats.iter().filter_map(|seat| self.host_of(crate::insync::node_of(seat)?)).collect()
     }
 

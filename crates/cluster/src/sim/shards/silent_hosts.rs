@@ -68,7 +68,7 @@ impl World {
 }
 
 /// A cluster with the times that `redoubtctl init` writes.
-fn watchful(masters: usize, replicas: usize) -> Plan {
+pub(super) fn watchful(masters: usize, replicas: usize) -> Plan {
     Plan {
         node_timeout_ms: 3000,
         down_on_refused_ms: 50,

@@ -9,6 +9,7 @@ use redoubt_insync::{
     self as insync, CopyId, Facts, Member, Order, Settings, Sickness, Step, Summary, Terms,
 };
 use redoubt_wire::slot_set::SlotSet;
+use redoubt_wire::slots::SLOT_COUNT;
 
 use super::Event;
 use super::alone::Syncs;
@@ -170,7 +171,8 @@ impl World {
     }
 
     pub(super) fn first_slot(&self, key: usize) -> u16 {
-        self.plan.samples()[key / 2] + (key % 2) as u16 * (16384 / self.plan.masters as u16 / 2)
+        let part = SLOT_COUNT / self.plan.masters as u16;
+        (key / 2) as u16 * part + (key % 2) as u16 * (part / 2)
     }
 
     /// The keys that lie in `slots`.
@@ -254,8 +256,7 @@ impl World {
     pub(in crate::sim) fn pass_to_engine(&mut self, host: usize, output: Output) -> Option<Output> {
         match output {
             Output::PersistRecords { text } => {
-                let slow = self.hosts[host].slow_disk_until > self.now;
-                let delay = if slow { self.rng.random_range(50..1000) } else { self.rng.random_range(1..5) };
+                let delay = self.begin_write(host, 50..1000);
                 self.shards.stores[host].files.writing = Some(text);
                 self.plan_ambush(host, 0.02, delay);
                 self.tell_engine(host, delay, Event::Written { error: self.disk_fails(host) });
@@ -328,7 +329,7 @@ impl World {
                         self.enter_shard(host);
                     }
                 }
-                Output::Follow { node, ip, .. } => self.follow(host, node, ip),
+                Output::Follow { node, ip, port } => self.follow(host, node, self.plan.place(ip, port)),
                 Output::Promote => self.promote(host),
                 Output::DropData => self.drop_data(host),
                 Output::DropKeys { slots } => {

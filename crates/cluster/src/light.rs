@@ -1,0 +1,98 @@
+//! Light messages: between two of Redoubt's nodes, a message omits the slot table if that of the connection's last message
+//! was the same. The table takes 2,048 bytes of a header's 2,256.
+//!
+//! This is only a matter of bytes, and the receiver's state machine gets whole messages. A connection carries light
+//! messages once a message on it has shown that the other node reads them.
+
+use std::sync::Arc;
+
+use redoubt_wire::slot_set::SlotSet;
+
+use crate::codec::{self, LIGHT_SIGNATURE, SLOT_TABLE};
+use crate::message::Message;
+
+/// An encoded message, which any number of connections can send.
+#[derive(Debug)]
+pub struct Frame {
+    bytes: Vec<u8>,
+    slots: Arc<SlotSet>,
+}
+
+impl Frame {
+    /// Encodes a message.
+    pub fn new(message: &Message) -> Frame {
+        let mut bytes = Vec::new();
+        codec::encode(message, &mut bytes);
+        Frame { bytes, slots: message.header.slots.clone() }
+    }
+
+    /// The length of the whole message.
+    pub fn size(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// The length of the message without its slot table.
+    pub fn light_size(&self) -> usize {
+        self.size() - SLOT_TABLE.len()
+    }
+}
+
+/// The sending side of one connection.
+#[derive(Clone, Debug, Default)]
+pub struct Sender {
+    last_slots: Option<Arc<SlotSet>>,
+}
+
+impl Sender {
+    /// The bytes to send for the connection's next message, in pieces of which some may be empty.
+    pub fn pieces<'a>(&mut self, frame: &'a Frame, peer_reads_light: bool) -> [&'a [u8]; 3] {
+        let last = self.last_slots.replace(frame.slots.clone());
+        if peer_reads_light && last.as_ref() == Some(&frame.slots) {
+            let bytes = &frame.bytes;
+            [LIGHT_SIGNATURE, &bytes[LIGHT_SIGNATURE.len()..SLOT_TABLE.start], &bytes[SLOT_TABLE.end..]]
+        } else {
+            [&frame.bytes, &[], &[]]
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::{DecodeError, decode, decode_after, frame_len};
+
+    fn publish(slots: std::ops::Range<u16>) -> Message {
+        let mut message = decode(include_bytes!("captures/publish.bin")).unwrap();
+        message.header.slots = Arc::new(slots.collect());
+        message
+    }
+
+    #[test]
+    fn only_an_unchanged_table_is_omitted_and_only_for_a_node_that_reads_that() {
+        let (mut sender, mut last_slots) = (Sender::default(), None);
+        for (slots, peer_reads_light, is_light) in [
+            (0..9, true, false),
+            (0..9, false, false),
+            (0..9, true, true),
+            (0..8, true, false),
+            (0..8, true, true),
+        ] {
+            let message = publish(slots);
+            let frame = Frame::new(&message);
+            let bytes = sender.pieces(&frame, peer_reads_light).concat();
+            assert_eq!(bytes.len(), frame.size() - if is_light { 2048 } else { 0 });
+            assert_eq!(frame_len(&bytes, usize::MAX), Ok(Some(bytes.len())));
+            assert_eq!(decode_after(&bytes, &mut last_slots), Ok(message));
+        }
+    }
+
+    #[test]
+    fn the_table_of_a_dropped_message_counts_and_a_light_message_without_any_is_dropped() {
+        let (mut sender, mut last_slots, message) = (Sender::default(), None, publish(0..9));
+        let frame = Frame::new(&message);
+        let [whole, light] = [(); 2].map(|()| sender.pieces(&frame, true).concat());
+        assert_eq!(decode_after(&light, &mut last_slots), Err(DecodeError::NoSlotTable));
+        assert!(decode_after(&whole[..whole.len() - 1], &mut last_slots).is_err());
+        assert_eq!(decode_after(&light, &mut last_slots), Ok(message));
+    }
+}

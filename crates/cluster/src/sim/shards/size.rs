@@ -1,0 +1,107 @@
+//! Large clusters with the times that `redoubtctl init` writes: many nodes on each machine, and slow disks.
+//!
+//! ```text
+//! REDOUBT_LONG=1 cargo test --release -p redoubt-cluster shards::size -- --include-ignored --nocapture
+//! ```
+
+use redoubt_simkit::seeds::short_or_long;
+
+use super::Event;
+use super::silent_hosts::watchful;
+use crate::Ms;
+use crate::sim::World;
+use crate::sim::plan::Plan;
+
+/// The pause between two attempts of a client whose shard is out of service.
+const RETRY_MS: Ms = 2;
+
+/// A cluster in which each shard has one replica.
+pub(super) fn spread(shards: usize, machines: usize) -> Plan {
+    Plan { machines, write_ms: 10..11, requires_full_coverage: false, ..watchful(shards, 1) }
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Loss {
+    /// The processes of a third of the masters end.
+    Masters,
+    Machine,
+    Zone,
+}
+
+impl World {
+    /// The bytes that a node sends in a second without faults.
+    fn idle_bytes(&mut self) -> usize {
+        self.costs.bytes = Some(0);
+        self.wait(1000);
+        self.costs.bytes.take().unwrap() / self.hosts.len()
+    }
+
+    /// Kills the `victims`, and returns the longest time for which one of their shards takes no write.
+    pub(super) fn longest_outage(&mut self, victims: &[usize], has_power: bool) -> Ms {
+        victims.iter().for_each(|host| self.kill(*host, has_power));
+        let (from, shards) = (self.now, self.plan.masters);
+        let nodes = |shard: usize| [shard, shard + shards];
+        let keys = |shard: usize| [2 * shard, 2 * shard + 1];
+        // Only a write that no node has seen so far shows that the shard is back.
+        let seen =
+            |shard, key: usize| nodes(shard).map(|host| self.shards.stores[host].dataset.values[key].len());
+        let newest = |shard| keys(shard).map(|key| (key, seen(shard, key).into_iter().max().unwrap()));
+        let mut waiting = Vec::from_iter(victims.iter().map(|host| (host % shards, newest(host % shards))));
+        while !waiting.is_empty() {
+            assert!(self.now < from + self.plan.node_timeout_ms, "no service: {waiting:?}");
+            for host in waiting.iter().flat_map(|(shard, _)| nodes(*shard)) {
+                self.tell_engine(host, 0, Event::Command);
+            }
+            self.wait(RETRY_MS);
+            waiting.retain(|(_, newest)| {
+                newest.iter().all(|(key, seen)| self.shards.promise.length(*key) <= *seen)
+            });
+        }
+        self.now - from
+    }
+
+    fn outage_after(&mut self, loss: Loss) -> Ms {
+        let is_hit = |host: &usize| match loss {
+            Loss::Masters => *host < self.plan.masters / 3,
+            Loss::Machine => self.plan.machine(*host) == 0,
+            Loss::Zone => self.plan.zone(*host) == self.plan.zone(0),
+        };
+        let victims = Vec::from_iter((0..self.hosts.len()).filter(is_hit));
+        self.longest_outage(&victims, matches!(loss, Loss::Masters))
+    }
+}
+
+fn costs_little_more_than_with_six_nodes(loss: Loss) {
+    let (shards, machines) = short_or_long((50, 6), (500, 30));
+    let zones = if matches!(loss, Loss::Zone) { 3 } else { 0 };
+    let mut world = World::with_whole_sets(1, Plan { zones, ..spread(shards, machines) });
+    // The nodes count as newcomers for two node timeouts after their start.
+    world.wait(9000 - world.now);
+    let (bytes, writes) = (world.idle_bytes(), world.costs.writes);
+    let outage = world.outage_after(loss);
+    let writes = (world.costs.writes - writes) as f64 / world.hosts.len() as f64;
+    let mut small = World::with_whole_sets(1, Plan { zones, ..spread(3, 3) });
+    small.wait(10_000 - small.now);
+    let usual = small.outage_after(loss);
+    println!("{shards} shards send {bytes} bytes a second for each node");
+    println!("{loss:?}: {outage} ms against {usual} ms, and {writes:.1} writes for each node");
+    assert!(bytes < 200_000 && writes < 10.0 && 2 * outage <= 3 * usual);
+}
+
+#[test]
+#[ignore = "takes long: tests/run --full"]
+fn the_loss_of_a_third_of_the_masters_costs_little_more_than_with_six_nodes() {
+    costs_little_more_than_with_six_nodes(Loss::Masters);
+}
+
+#[test]
+#[ignore = "takes long: tests/run --full"]
+fn the_loss_of_a_machine_costs_little_more_than_with_six_nodes() {
+    costs_little_more_than_with_six_nodes(Loss::Machine);
+}
+
+#[test]
+#[ignore = "takes long: tests/run --full"]
+fn the_loss_of_a_zone_costs_little_more_than_with_six_nodes() {
+    costs_little_more_than_with_six_nodes(Loss::Zone);
+}
