@@ -25,7 +25,7 @@ pub struct Arguments {
     /// A host whose programs run on the ports that the members use, or HOST:PORT for one program
     #[arg(value_name = "HOST", value_parser = no_url::<String>)]
     pub host: String,
-    /// In a cluster, make one node a new master and move a share of the slots to it; without this all become replicas
+    /// In a cluster, make new shards of the usual size and move their share of the slots to them; without this all become replicas
     #[arg(long)]
     pub shard: bool,
 }
@@ -114,6 +114,10 @@ impl Newcomer {
 
     fn node_in<'a>(&self, deployment: &'a Deployment) -> Option<&'a Node> {
         deployment.nodes.iter().find(|node| self.is(&node.member))
+    }
+
+    fn is_master_in(&self, deployment: &Deployment) -> bool {
+        self.node_in(deployment).is_some_and(|node| deployment.is_master(node))
     }
 
     /// Whether the node has its role already: it follows its master, or is the master of slots.
@@ -369,28 +373,20 @@ fn join_cluster(
         (format!("Make {node} a replica of {master}."), Verb::add_node(node, entry, Some(master)))
     };
     if as_shard {
-        let owner = newcomers.iter().find(|node| node.has_role(deployment) && node.info.is_master());
-        // An earlier run may have ended before its new master got a slot.
-        let is_master =
-            |node: &&Newcomer| node.node_in(deployment).is_some_and(|it| deployment.is_master(it));
-        let master = match owner.or_else(|| newcomers.iter().find(is_master)) {
-            Some(owner) => {
-                waiting.retain(|node| node.address != owner.address);
-                &owner.address
-            }
-            None if waiting.is_empty() => {
-                return Err(
-                    "All these nodes are replicas, and a new shard needs an empty node. Start one more."
-                        .into(),
-                );
-            }
-            None => {
-                let master = &waiting.remove(0).address;
-                steps.push((format!("Add {master} as a master."), Verb::add_node(master, entry, None)));
-                master
-            }
+        let masters = choose_masters(deployment, newcomers)?;
+        waiting.retain(|node| masters.iter().all(|master| master.address != node.address));
+        for Newcomer { address, .. } in masters.iter().filter(|node| !node.is_master_in(deployment)) {
+            steps.push((format!("Add {address} as a master."), Verb::add_node(address, entry, None)));
+        }
+        let replicas = |node: &&Newcomer| {
+            node.node_in(deployment).map_or(0, |it| deployment.replicas_of(it.shard).count())
         };
-        steps.extend(waiting.drain(..).map(|node| add_replica(&node.address, master)));
+        let mut sizes = Vec::from_iter(masters.iter().map(replicas));
+        for node in waiting.drain(..) {
+            let smallest = (0..masters.len()).min_by_key(|at| sizes[*at]).unwrap_or(0);
+            sizes[smallest] += 1;
+            steps.push(add_replica(&node.address, &masters[smallest].address));
+        }
         steps.push(("Give all masters equal shares of the slots.".into(), Verb::share_slots(entry)));
     }
     let hosts_of = |shard: &usize| {
@@ -421,4 +417,32 @@ fn join_cluster(
         ctl.cluster_verb(Verb::spread(entry))?;
     }
     Ok(true)
+}
+
+/// The masters of the new shards, which are to be as large as most of those that there are. An earlier run may have made
+/// some of them, and ended before they got slots.
+fn choose_masters<'a>(deployment: &Deployment, newcomers: &'a [Newcomer]) -> Result<Vec<&'a Newcomer>> {
+    let mut masters = Vec::from_iter(
+        newcomers.iter().filter(|node| node.is_master_in(deployment) || !node.has_role(deployment)),
+    );
+    masters.sort_by_key(|node| (!node.has_role(deployment), !node.is_master_in(deployment)));
+    if masters.is_empty() {
+        return Err(
+            "All these nodes are replicas, and a new shard needs an empty node. Start one more.".into()
+        );
+    }
+    // The replicas of other hosts' masters stay with them.
+    let is_free = |node: &&Newcomer| {
+        let master = node
+            .node_in(deployment)
+            .filter(|_| node.has_role(deployment))
+            .map(|it| deployment.master_of(it.shard));
+        master.is_none_or(|master| newcomers.iter().any(|other| other.is(&master.member)))
+    };
+    let mut sizes =
+        Vec::from_iter(deployment.serving().map(|master| deployment.nodes_of(master.shard).count()));
+    sizes.sort_unstable();
+    let usual = sizes.get(sizes.len() / 2).copied().unwrap_or(1);
+    masters.truncate((newcomers.iter().filter(is_free).count() / usual).max(1));
+    Ok(masters)
 }
