@@ -125,7 +125,7 @@ pub enum Verb {
     Drain(super::drain::Arguments),
     /// Let a drained host have masters again
     Undrain(super::drain::Arguments),
-    /// Restart or upgrade all members, one at a time
+    /// Restart or upgrade all members, in turns
     Restart(super::restart::Arguments),
     /// Make, check, fix and reshape a cluster, as redis-cli --cluster does
     #[command(subcommand, version = redoubt_wire::build::version(), after_help = cluster::AFTER_HELP)]

@@ -57,22 +57,11 @@ impl Dialer {
 impl Prober {
     /// Finds out what kind of member is at `address`. `name` chooses among a Sentinel's masters.
     pub fn introduce(&self, address: &Address, name: Option<&str>) -> Result<Introduction> {
-        let link = self.dialer.connect_any(address)?;
-        let info = link.info("INFO")?;
-        if info.sentinel_masters.is_some() {
-            return choose_master(&link, name).map(Introduction::Sentinel);
-        }
-        if info.cluster_enabled {
-            let may_serve = !info.awaits_set();
-            return look(&link).map(|(me, view)| Introduction::Cluster(me.id, view, may_serve));
-        }
-        // A user without the right to PUBSUB still learns from INFO that nobody listens at all.
-        if info.pubsub_channels == Some(0) {
-            return Ok(Introduction::Node { is_watched: false });
-        }
-        let listeners = link.try_call(format!("PUBSUB NUMSUB {HELLO_CHANNEL}"))?;
-        let count = listeners.as_slice().and_then(|reply| reply.get(1)?.as_integer());
-        Ok(Introduction::Node { is_watched: count != Some(0) })
+        self.dialer.kept_links.ask(
+            address,
+            || self.dialer.connect_any(address),
+            |link| introduction(link, name),
+        )
     }
 
     /// Waits on a node for a Sentinel's hello. Returns that Sentinel's address and its name for the master.
@@ -97,29 +86,29 @@ impl Prober {
 
     /// Surveys a node. In a cluster it has to have this `id`, and comes with all members that it knows.
     pub fn node(&self, address: &Address, id: Option<NodeId>) -> (Node, View) {
-        self.ask_node(address, id).unwrap_or_else(|why| (absent_node(address, id, why), View::new()))
+        let connect = || self.dialer.connect_node(address);
+        let answer = self.dialer.kept_links.ask(address, connect, |link| self.ask_node(link, id));
+        answer.unwrap_or_else(|why| (absent_node(address, id, why), View::new()))
     }
 
-    fn ask_node(&self, address: &Address, id: Option<NodeId>) -> Result<(Node, View)> {
-        let link = self.dialer.connect_node(address)?;
-        let member = member(&link, self.skips_users)?;
-        let mut node = Node { member, shard: 0, id, config: config(&link)?, cluster: None };
+    fn ask_node(&self, link: &Link, id: Option<NodeId>) -> Result<(Node, View)> {
+        let member = member(link, self.skips_users)?;
+        let mut node = Node { member, shard: 0, id, config: config(link)?, cluster: None };
         // While Redis loads its files it answers no question about its cluster.
         let tells_cluster = node.member.is_redoubt() || !node.member.info.loading;
         let (Some(id), true) = (id, tells_cluster) else { return Ok((node, View::new())) };
-        let (me, view) = look(&link)?;
+        let (me, view) = look(link)?;
         if me.id != id {
-            return Err(error!("Another node answers at {address}: {} and not {id}.", me.id));
+            return Err(error!("Another node answers at {}: {} and not {id}.", link.address, me.id));
         }
-        node.cluster = Some(own_view(&link, me, &view, &node.member.info)?);
+        node.cluster = Some(own_view(link, me, &view, &node.member.info)?);
         Ok((node, view))
     }
 
     /// Surveys a Sentinel, about the master with this name.
     pub fn sentinel(&self, address: &Address, name: &str) -> Sentinel {
-        let ask = || -> Result<Sentinel> {
-            let link = self.dialer.connect_sentinel(address)?;
-            let member = member(&link, self.skips_users)?;
+        let ask = |link: &Link| -> Result<Sentinel> {
+            let member = member(link, self.skips_users)?;
             let mut batch = Batch::default();
             for subcommand in ["MASTER", "REPLICAS", "SENTINELS", "INSYNC"] {
                 batch.push(&[b"SENTINEL", subcommand.as_bytes(), name.as_bytes()]);
@@ -139,7 +128,8 @@ impl Prober {
                 id: if replies[4].error_text().is_none() { text(&replies[4]) } else { String::new() },
             })
         };
-        ask().unwrap_or_else(|why| absent_sentinel(address, why))
+        let answer = self.dialer.kept_links.ask(address, || self.dialer.connect_sentinel(address), ask);
+        answer.unwrap_or_else(|why| absent_sentinel(address, why))
     }
 
     /// Surveys a Sentinel as soon as it knows another one, and after `limit` at the latest.
@@ -158,6 +148,24 @@ impl Prober {
     pub fn run_id(&self, address: &Address) -> Result<String> {
         Ok(self.dialer.connect_node(address)?.info("INFO server")?.run_id)
     }
+}
+
+fn introduction(link: &Link, name: Option<&str>) -> Result<Introduction> {
+    let info = link.info("INFO")?;
+    if info.sentinel_masters.is_some() {
+        return choose_master(link, name).map(Introduction::Sentinel);
+    }
+    if info.cluster_enabled {
+        let may_serve = !info.awaits_set();
+        return look(link).map(|(me, view)| Introduction::Cluster(me.id, view, may_serve));
+    }
+    // A user without the right to PUBSUB still learns from INFO that nobody listens at all.
+    if info.pubsub_channels == Some(0) {
+        return Ok(Introduction::Node { is_watched: false });
+    }
+    let listeners = link.try_call(format!("PUBSUB NUMSUB {HELLO_CHANNEL}"))?;
+    let count = listeners.as_slice().and_then(|reply| reply.get(1)?.as_integer());
+    Ok(Introduction::Node { is_watched: count != Some(0) })
 }
 
 /// Surveys the node of a cluster over a link that is open, on which it has just given `me` and `view`.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use redoubt_net::tls::Certificates;
 
+use super::kept::KeptLinks;
 use super::waits::Watched;
 use super::{Address, Link, Login, is_error};
 use crate::Result;
@@ -21,6 +22,8 @@ pub struct Dialer {
     pub tls: Option<Certificates>,
     /// The timeout for a reply, and for anything else that makes no progress.
     pub timeout: Duration,
+    /// The links that surveys have left open.
+    pub kept_links: KeptLinks,
 }
 
 impl Dialer {
@@ -32,7 +35,7 @@ impl Dialer {
             Login { user: None, password: None } => login.clone(),
             Login { user, password } => out.login(user, password, false)?,
         };
-        Ok(Dialer { login, sentinel_login, tls, timeout })
+        Ok(Dialer { login, sentinel_login, tls, timeout, kept_links: KeptLinks::default() })
     }
 
     /// The same with another timeout.

@@ -2,6 +2,7 @@
 
 pub mod dialer;
 pub mod info;
+pub mod kept;
 pub mod migrations;
 pub mod nodes;
 mod replies;

@@ -68,9 +68,8 @@ pub fn drain(ctl: &Ctl, host: &str) -> Result {
     }
     // The marks come first, so that no failover brings a master back while others move.
     set_all(ctl, &marks)?;
-    for successor in successors {
-        handover::hand_over(ctl, &successor.member.address, Choice::Free)?;
-    }
+    let successors = Vec::from_iter(successors.iter().map(|node| &node.member.address));
+    ctl.kept_links.during(|| handover::hand_over_all(ctl, &successors, Choice::Free))?;
     handover::lower_sets(ctl, &deployment)?;
     ctl.survey_until(|now| what_remains(now, host))?;
     ctl.out

@@ -1,4 +1,4 @@
-//! Moves one shard's master role to a replica, without losing a write.
+//! Moves the master role of shards to their replicas, without losing a write.
 //!
 //! The members do the work: the Sentinels in `SENTINEL FAILOVER … COORDINATED`, or the replica in `CLUSTER FAILOVER`.
 //! Either gives up within seconds and leaves the old master in place, so a failed attempt can be repeated.
@@ -32,6 +32,43 @@ pub enum Choice {
     Named,
     /// This program has chosen the successor. Sentinels that take no name may choose another.
     Free,
+}
+
+/// The master of a shard, and its successor.
+#[derive(Clone, Copy)]
+pub struct Move<'a> {
+    pub from: &'a Address,
+    pub to: &'a Address,
+}
+
+impl Move<'_> {
+    fn announce(&self, ctl: &Ctl) {
+        ctl.out.say(printable(&format!(">>> Handing the master role from {} to {}", self.from, self.to)));
+    }
+
+    fn is_made(&self, deployment: &Deployment) -> bool {
+        deployment.node_at(self.from).is_some_and(|node| !deployment.is_master(node))
+    }
+
+    /// The reason why the former master does not follow its successor yet, if it does not.
+    fn why_unsettled(&self, deployment: &Deployment) -> Option<String> {
+        match node_at(deployment, self.from) {
+            Err(why) => Some(why.to_string()),
+            Ok(node) if !deployment.master_of(node.shard).acts_as_master() => {
+                Some("No node acts as the master yet.".into())
+            }
+            Ok(node) => {
+                let follows =
+                    matches!(deployment.flaw_of(node), None | Some(Flaw::NeverStands | Flaw::Differs));
+                (!follows).then(|| format!("{} does not follow its successor yet.", self.from))
+            }
+        }
+    }
+
+    /// The node that has taken over.
+    pub fn outcome<'d>(&self, deployment: &'d Deployment) -> Result<&'d Node> {
+        Ok(deployment.master_of(node_at(deployment, self.from)?.shard))
+    }
 }
 
 /// The reason why a replica cannot be handed the master role now, if there is one.
@@ -103,6 +140,28 @@ pub fn step(deployment: &Deployment, successor: &Node) -> String {
     step
 }
 
+/// Makes these nodes the masters of their shards. In a cluster the members of in-sync sets take over together, since each
+/// shard has its own voters. The others need the votes of all masters, and so go one at a time.
+pub fn hand_over_all(ctl: &Ctl, successors: &[&Address], choice: Choice) -> Result {
+    let mut others = successors.to_vec();
+    if successors.len() > 1 {
+        let (now, mut moves) = (ctl.survey()?, Vec::new());
+        let is_ready = |node: &&Node| {
+            let is_member = now.has_set(node) && !now.is_master(node) && now.can_take_over(node);
+            is_member && objection(&now, node).is_none() && check_master(&now, node).is_ok()
+        };
+        for node in successors.iter().filter_map(|to| now.node_at(to)).filter(is_ready) {
+            moves.push(Move { from: &now.master_of(node.shard).member.address, to: &node.member.address });
+            others.retain(|to| **to != node.member.address);
+        }
+        if !moves.is_empty() {
+            moves.iter().for_each(|one| one.announce(ctl));
+            move_masters(ctl, &moves, choice)?;
+        }
+    }
+    others.into_iter().try_for_each(|to| hand_over(ctl, to, choice).map(drop))
+}
+
 /// Makes the node at `to` the master of its shard, and waits until the deployment has settled. Returns the new master.
 pub fn hand_over(ctl: &Ctl, to: &Address, choice: Choice) -> Result<Address> {
     let deployment = ctl.survey()?;
@@ -117,9 +176,11 @@ pub fn hand_over(ctl: &Ctl, to: &Address, choice: Choice) -> Result<Address> {
     }
     let master = deployment.master_of(successor.shard);
     let from = &master.member.address;
-    ctl.out.say(printable(&format!(">>> Handing the master role from {from} to {to}")));
+    let only = Move { from, to };
+    only.announce(ctl);
+    let move_master = || Ok(only.outcome(&move_masters(ctl, &[only], choice)?)?.member.address.clone());
     if deployment.can_take_over(successor) {
-        return move_master(ctl, from, to, choice);
+        return move_master();
     }
     // Only a member of the in-sync set takes over, and the master picks the members. So the set grows to hold all replicas.
     let former_size = usual_size(&deployment, master);
@@ -139,7 +200,7 @@ pub fn hand_over(ctl: &Ctl, to: &Address, choice: Choice) -> Result<Address> {
         .survey_until(|now| {
             (!has_joined(now)).then(|| format!("{to} has not joined the in-sync set: see {asked} INSYNC."))
         })
-        .and_then(|_| move_master(ctl, from, to, choice));
+        .and_then(|_| move_master());
     match resize_set(ctl, to, former_size) {
         Ok(()) => moved,
         Err(why) => Err(Error::all(moved.err().into_iter().chain([why]))
@@ -196,37 +257,52 @@ fn resize_set(ctl: &Ctl, of: &Address, size: u32) -> Result {
     Ok(())
 }
 
-fn move_master(ctl: &Ctl, from: &Address, to: &Address, choice: Choice) -> Result<Address> {
-    let has_moved = |now: &Deployment| now.node_at(from).is_some_and(|node| !now.is_master(node));
+/// Makes the moves, each in another shard. Returns the deployment once it has settled.
+fn move_masters(ctl: &Ctl, moves: &[Move<'_>], choice: Choice) -> Result<Deployment> {
     let (mut why, mut before, mut pauses) = (String::new(), ctl.survey()?, PAUSES);
+    let mut open = moves.to_vec();
     for attempt in 0..ATTEMPTS {
         if attempt > 0 {
             pauses.sleep();
         }
-        let mut goal = None;
+        let mut goals = vec![None; open.len()];
         let mut deployment = ctl.survey_until(|now| {
-            why_busy(now).or_else(|| why_behind(now, to, &mut goal)).filter(|_| !has_moved(now))
+            let unmade = open.iter().zip(&mut goals).filter(|(one, _)| !one.is_made(now));
+            // Each goal is set at the first survey.
+            let reasons =
+                unmade.filter_map(|(one, goal)| why_busy(now).or_else(|| why_behind(now, one.to, goal)));
+            Vec::from_iter(reasons).pop()
         })?;
-        if !has_moved(&deployment) {
+        open.retain(|one| !one.is_made(&deployment));
+        if open.len() == moves.len() {
             before = deployment.clone();
-            if let Some(refusal) = request(ctl, &deployment, to, choice, attempt as usize)? {
-                why = refusal;
-                continue;
+        }
+        let mut asked = Vec::new();
+        for one in &open {
+            match request(ctl, &deployment, one.to, choice, attempt as usize)? {
+                Some(refusal) => why = refusal,
+                None => asked.push(*one),
             }
+        }
+        if !asked.is_empty() {
             let asked_at = Instant::now();
             let may_come = |now: &Deployment| asked_at.elapsed() < ATTEMPT_TIME || why_busy(now).is_some();
             deployment = ctl.survey_until(|now| {
                 let waited_secs = asked_at.elapsed().min(ATTEMPT_TIME).as_secs();
-                (!has_moved(now) && may_come(now))
-                    .then(|| format!("{from} is still the master after {waited_secs} s."))
+                let late = asked.iter().find(|one| !one.is_made(now) && may_come(now))?;
+                Some(format!("{} is still the master after {waited_secs} s.", late.from))
             })?;
         }
-        if has_moved(&deployment) {
-            return settle(ctl, from, to, choice, &before);
+        if let Some(Move { to, .. }) = asked.iter().find(|one| !one.is_made(&deployment)) {
+            why = format!("{to} has not caught up or not won its election in time. See the members' logs.");
         }
-        why = format!("{to} has not caught up or not won its election in time. See the members' logs.");
+        open.retain(|one| !one.is_made(&deployment));
+        if open.is_empty() {
+            return settle(ctl, moves, choice, &before);
+        }
     }
-    Err(Error::passing(printable(&format!("{from} is still the master after {ATTEMPTS} attempts. {why}"))))
+    let masters = joined(open.iter().map(|one| one.from), ", ");
+    Err(Error::passing(printable(&format!("{masters} is still the master after {ATTEMPTS} attempts. {why}"))))
 }
 
 /// The reason why the Sentinels should get no order now. One in TILT would carry it out up to 30 seconds later.
@@ -302,38 +378,27 @@ fn refusal(link: &Link, reply: Value) -> Result<Option<String>> {
     Ok(link.accept(reply).err().map(|error| error.to_string()))
 }
 
-/// Waits until the former master follows its successor, and the handover has left no trouble. Returns the successor.
-pub fn settle(
-    ctl: &Ctl,
-    from: &Address,
-    to: &Address,
-    choice: Choice,
-    before: &Deployment,
-) -> Result<Address> {
+/// Waits until the former masters follow their successors, and the handovers have left no trouble. Returns that survey.
+pub fn settle(ctl: &Ctl, moves: &[Move<'_>], choice: Choice, before: &Deployment) -> Result<Deployment> {
     let tolerated: Vec<_> = before.troubles().map(|finding| finding.name).collect();
-    let settled = until_whole(ctl, &tolerated, |now| match node_at(now, from) {
-        Err(why) => Some(why.to_string()),
-        Ok(node) if !now.master_of(node.shard).acts_as_master() => {
-            Some("No node acts as the master yet.".into())
-        }
-        Ok(node) => {
-            let follows = matches!(now.flaw_of(node), None | Some(Flaw::NeverStands | Flaw::Differs));
-            (!follows).then(|| format!("{from} does not follow its successor yet."))
-        }
-    });
+    let settled = until_whole(ctl, &tolerated, |now| moves.iter().find_map(|one| one.why_unsettled(now)));
     let deployment = settled.map_err(|error| {
         error.reword(|why| format!("The master role has moved, but the deployment has not settled. {why}"))
     })?;
-    let master = deployment.master_of(node_at(&deployment, from)?.shard);
-    // A master that is ahead of its successor cannot continue from it. With a set, it has acknowledged nothing of that.
-    if full_syncs_between(before, &deployment) > 0 && !deployment.has_set(master) {
-        ctl.out.warn(format!(
-            "A node needed a full synchronisation. If that was {from}, it may have taken writes that are lost now: see its log."
-        ));
+    for one @ Move { from, to } in moves {
+        let master = one.outcome(&deployment)?;
+        // A master that is ahead of its successor cannot continue from it. With a set, it has acknowledged nothing of that.
+        if !deployment.has_set(master) && full_syncs_between(before, &deployment) > 0 {
+            ctl.out.warn(format!(
+                "A node needed a full synchronisation. If that was {from}, it may have taken writes that are lost now: see its log."
+            ));
+        }
+        if master.member.address != **to && choice == Choice::Named {
+            return Err(printable_error!(
+                "{} has taken over, and not {to}. See `redoubtctl history`.",
+                master.member
+            ));
+        }
     }
-    let master = master.member.address.clone();
-    if master != *to && choice == Choice::Named {
-        return Err(printable_error!("{master} has taken over, and not {to}. See `redoubtctl history`."));
-    }
-    Ok(master)
+    Ok(deployment)
 }

@@ -1,15 +1,19 @@
-//! `restart`: all members one at a time, each when the deployment is whole again. This is the upgrade.
+//! `restart`: all members in turns, each turn when the deployment is whole again. This is the upgrade.
 //!
 //! The Sentinels go first, since a newer Sentinel understands older nodes. The replicas follow, and then the masters,
 //! each of which hands over before it stops. In a cluster it takes its role back, so that the masters stay spread.
+//!
+//! A turn has one member, or in a cluster all replicas or all masters of a host that the cluster can do without. The first
+//! node always goes alone, so that a program or a file that does not start costs only one.
 //!
 //! No run leaves a note of how far it came. The members' uptimes tell that, given the time at which it began.
 
 use std::collections::BTreeMap;
 
-use redoubt_admin::deployment::{Deployment, Member, Mode, Node};
+use redoubt_admin::deployment::{Deployment, Member, Mode, Node, lease};
+use redoubt_admin::link::Address;
 use redoubt_admin::options::Target;
-use redoubt_admin::terminal::printable;
+use redoubt_admin::terminal::{joined, printable};
 use redoubt_admin::{Error, Result, printable_error};
 use redoubt_history::unix_ms;
 
@@ -21,8 +25,8 @@ use crate::verbs::monitoring::can_stop;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "A step, such as waiting for a restarted node, fails after --timeout without \
-    progress, or after ten times that long in total. If a member does not start, the command stops and \
-    leaves all others running.")]
+    progress, or after ten times that long in total. If a member does not start, the command stops. In a \
+    cluster, the replicas of a host restart together, and so do its masters.")]
 pub struct Arguments {
     #[command(flatten)]
     pub target: Target,
@@ -35,12 +39,6 @@ pub struct Arguments {
     since: Option<u64>,
 }
 
-/// A member, and the command that restarts it.
-struct Step<'a> {
-    member: &'a Member,
-    words: Vec<String>,
-}
-
 pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     // A wrong address fails at once. Only a deployment that was found is waited for.
     if ctl.survey()?.trouble().is_some() {
@@ -49,13 +47,14 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     }
     let surveyed_at = unix_ms() / 1000;
     let deployment = ctl.with_logins(until_whole(ctl, &[], |_| None)?)?;
-    let mut steps = with_commands(&deployment, &args.command)?;
-    steps.retain(|step| args.since.is_none_or(|since| !has_started_since(step.member, since, surveyed_at)));
-    let line = |step: &Step<'_>| {
-        Ok(format!("{}: {}", check(&deployment, step.member)?, command::shown(&step.words)))
+    let commands = commands(&deployment, &args.command)?;
+    let mut due = in_order(&deployment);
+    due.retain(|member| args.since.is_none_or(|since| !has_started_since(member, since, surveyed_at)));
+    let line = |member: &&Member| {
+        Ok(format!("{}: {}", check(&deployment, member)?, command::shown(&commands[&member.address])))
     };
-    let lines = steps.iter().map(line).collect::<Result<Vec<_>>>()?;
-    if !steps.is_empty() && !ctl.agree_to(&lines)? {
+    let lines = due.iter().map(line).collect::<Result<Vec<_>>>()?;
+    if !due.is_empty() && !ctl.agree_to(&lines)? {
         return Ok(());
     }
     let since = args.since.unwrap_or_else(|| unix_ms() / 1000 + 1);
@@ -63,12 +62,19 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     ctl.out.record("since", since);
     ctl.out.say(&go_on);
     let (mut restarted, mut full_syncs) = (Vec::new(), 0);
-    let outcome = steps.iter().zip(1..).try_for_each(|(Step { member, words }, number)| -> Result {
-        ctl.out.say(printable(&format!(">>> Restarting {member} ({number} of {})", steps.len())));
-        full_syncs += take(ctl, member, || command::run(ctl, words))
-            .map_err(|why| format!("Stopped at {}. {why}\n{go_on}", printable(member)))?;
-        restarted.push(member.to_string());
-        Ok(())
+    let mut begun = 0;
+    let mut restart = |member: &Member| {
+        begun += 1;
+        ctl.out.say(printable(&format!(">>> Restarting {member} ({begun} of {})", due.len())));
+        command::run(ctl, &commands[&member.address])
+    };
+    let outcome = ctl.kept_links.during(|| {
+        turns(&deployment, &due).into_iter().try_for_each(|turn| -> Result {
+            full_syncs += take(ctl, turn, &mut restart)
+                .map_err(|why| format!("{}\n{go_on}", stopped_at(turn, &why)))?;
+            restarted.extend(turn.iter().map(ToString::to_string));
+            Ok(())
+        })
     });
     ctl.out.record("restarted", &restarted);
     ctl.out.record("full_syncs", full_syncs);
@@ -83,14 +89,21 @@ pub fn some(ctl: &Ctl, is_due: impl Fn(&Member) -> bool, restart: impl Fn(&Membe
         return Ok(());
     }
     let deployment = ctl.with_logins(until_whole(ctl, &[], |now| awaited_agent(now, &is_due))?)?;
-    let due = Vec::from_iter(in_order(&deployment).filter(|member| is_due(member)));
+    let mut due = in_order(&deployment);
+    due.retain(|member| is_due(member));
     let lines = due.iter().map(|member| check(&deployment, member)).collect::<Result<Vec<_>>>()?;
-    for (member, line) in due.into_iter().zip(lines) {
-        ctl.out.say(format_args!("    {line}."));
-        take(ctl, member, || restart(member))
-            .map_err(|why| format!("Stopped at {}. {why}", printable(member)))?;
-    }
-    Ok(())
+    let mut lines = lines.iter();
+    ctl.kept_links.during(|| {
+        for turn in turns(&deployment, &due) {
+            lines.by_ref().take(turn.len()).for_each(|line| ctl.out.say(format_args!("    {line}.")));
+            take(ctl, turn, &restart).map_err(|why| stopped_at(turn, &why))?;
+        }
+        Ok(())
+    })
+}
+
+fn stopped_at(turn: &[&Member], why: &Error) -> String {
+    format!("Stopped at {}. {why}", printable(&joined(turn, ", ")))
 }
 
 /// The reason why a master that is due has no successor, while that may be an agent. After a restart of the agent, its
@@ -109,14 +122,37 @@ fn has_started_since(member: &Member, since: u64, surveyed_at: u64) -> bool {
 }
 
 /// All members in the order of their restarts.
-fn in_order(deployment: &Deployment) -> impl Iterator<Item = &Member> {
-    let (masters, replicas): (Vec<&Node>, Vec<&Node>) =
-        deployment.nodes.iter().partition(|node| deployment.serves(node));
-    deployment.sentinel_members().chain(replicas.into_iter().chain(masters).map(|node| &node.member))
+fn in_order(deployment: &Deployment) -> Vec<&Member> {
+    let mut nodes = Vec::from_iter(&deployment.nodes);
+    nodes.sort_by_key(|node| (deployment.serves(node), &node.member.host));
+    deployment.sentinel_members().chain(nodes.into_iter().map(|node| &node.member)).collect()
 }
 
-fn with_commands<'a>(deployment: &'a Deployment, template: &Template) -> Result<Vec<Step<'a>>> {
-    let (mut steps, mut seen) = (Vec::new(), BTreeMap::new());
+/// Cuts the members that are `due` into those that restart together.
+fn turns<'a, 'm>(deployment: &Deployment, due: &'a [&'m Member]) -> Vec<&'a [&'m Member]> {
+    let (losses, mut dispensable) = (deployment.losses(), deployment.hosts());
+    dispensable.retain(|host| {
+        deployment.mode == Mode::Cluster && losses.of_stop(|member| member.host == *host).is_harmless()
+    });
+    // A master without slots hands nothing over, and so is no replica when it restarts. It goes alone.
+    let serves = |member: &Member| {
+        let node = deployment.node_at(&member.address)?;
+        Some(deployment.serves(node)).filter(|serves| *serves == deployment.is_master(node))
+    };
+    let go_together = |one: &&Member, next: &&Member| {
+        let has_same_role = serves(one).is_some() && serves(one) == serves(next);
+        one.host == next.host && dispensable.contains(&one.host.as_str()) && has_same_role
+    };
+    let (first, rest) = due.split_at(due.len().min(1));
+    first.chunks(1).chain(rest.chunk_by(go_together)).collect()
+}
+
+/// The command that restarts each member.
+fn commands<'a>(
+    deployment: &'a Deployment,
+    template: &Template,
+) -> Result<BTreeMap<&'a Address, Vec<String>>> {
+    let (mut commands, mut seen) = (BTreeMap::new(), BTreeMap::new());
     for member in in_order(deployment) {
         let words = template.words_for(member)?;
         if let Some(other) = seen.insert(words.clone(), member) {
@@ -125,9 +161,9 @@ fn with_commands<'a>(deployment: &'a Deployment, template: &Template) -> Result<
                 "The command is `{line}` both for {other} and for {member}. Tell them apart with {{host}}, {{port}} or {{unit}}."
             ));
         }
-        steps.push(Step { member, words });
+        commands.insert(&member.address, words);
     }
-    Ok(steps)
+    Ok(commands)
 }
 
 /// Fails if a step could not be taken even in a whole deployment. Returns its line of the plan.
@@ -158,47 +194,80 @@ fn check(deployment: &Deployment, member: &Member) -> Result<String> {
     Ok(printable(&format!("Restart {what}{note}")))
 }
 
-/// Restarts one member. Returns the number of full synchronisations that this took.
-fn take(ctl: &Ctl, member: &Member, restart: impl FnOnce() -> Result) -> Result<u64> {
-    let address = &member.address;
-    let first = until_whole(ctl, &[], |now| awaited_agent(now, |other| other.address == *address))?;
-    let master = first.node_at(address).filter(|node| first.serves(node));
-    if let Some(master) = master {
-        let successor = handover::successor(&first, master, &[], &[])?;
-        handover::hand_over(ctl, &successor.member.address, Choice::Free)?;
+/// Restarts the members of one turn. Returns the number of full synchronisations that this took.
+fn take(ctl: &Ctl, turn: &[&Member], mut restart: impl FnMut(&Member) -> Result) -> Result<u64> {
+    let is_due = |member: &Member| turn.iter().any(|due| due.address == member.address);
+    let first = until_whole(ctl, &[], |now| awaited_agent(now, is_due))?;
+    let masters = Vec::from_iter(first.serving().filter(|master| is_due(&master.member)));
+    let (leaving, mut successors) =
+        (Vec::from_iter(first.nodes.iter().filter(|node| is_due(&node.member))), Vec::new());
+    for master in &masters {
+        successors.push(handover::successor(&first, master, &leaving, &successors)?);
     }
-    let before = until_whole(ctl, &[], |now| match now.member_at(address) {
-        None => Some("It is no longer a member.".into()),
-        Some(_) if now.node_at(address).is_some_and(|node| now.serves(node)) => {
-            Some("It has become a master.".into())
+    handover::hand_over_all(ctl, &addresses(successors), Choice::Free)?;
+    let before = until_whole(ctl, &[], |now| {
+        if let Some(gone) = turn.iter().find(|due| now.member_at(&due.address).is_none()) {
+            return Some(format!("{gone} is no longer a member."));
         }
-        Some(member) => can_stop::obstacle(now, &[member]),
+        match now.serving().find(|master| is_due(&master.member)) {
+            Some(master) => Some(format!("{} has become a master.", master.member)),
+            None => can_stop::obstacle(now, &Vec::from_iter(now.members().filter(|member| is_due(member)))),
+        }
     })?;
-    restart()?;
+    for (at, member) in turn.iter().enumerate() {
+        if at > 0 {
+            until_following(ctl, member)?;
+        }
+        restart(member)?;
+    }
     let is_new = |member: &Member| {
         before.member_at(&member.address).is_some_and(|old| old.info.run_id != member.info.run_id)
     };
-    let after = until_whole(ctl, &[], |now| match now.member_at(address) {
-        None => Some("It has not come back as a member.".into()),
-        Some(member) => (!is_new(member))
-            .then(|| "The command has ended, but the same process still runs. Check --command.".into()),
+    let after = until_whole(ctl, &[], |now| {
+        turn.iter().find_map(|due| match now.member_at(&due.address) {
+            None => Some(format!("{due} has not come back as a member.")),
+            Some(member) => (!is_new(member)).then(|| {
+                format!("The command has ended, but the same process still runs at {due}. Check --command.")
+            }),
+        })
     })?;
-    if let Some(other) = after.members().find(|member| member.address != *address && is_new(member)) {
+    if let Some(other) = after.members().find(|member| !is_due(member) && is_new(member)) {
         return Err(printable_error!(
             "{other} was restarted as well. Check --command, and that member's log."
         ));
     }
-    let version = after.member_at(address).map(Member::version).unwrap_or_default();
-    ctl.out.say(printable(&format!("{address} is back, and runs {version}.")));
+    for member in after.members().filter(|member| is_due(member)) {
+        ctl.out.say(printable(&format!("{member} is back, and runs {}.", member.version())));
+    }
     let full_syncs = full_syncs_between(&first, &after);
     if full_syncs > 0 {
         ctl.out.say("[WARNING] That took a full synchronisation. A node avoids one if it keeps its data on disk, and repl-backlog-size holds the writes that it misses.");
     }
     // A master that is drained, or is set never to take over, stays a replica.
-    let may_return = after.node_at(address).is_some_and(|node| handover::objection(&after, node).is_none());
-    if master.is_some() && after.mode == Mode::Cluster && may_return {
-        handover::hand_over(ctl, address, Choice::Named)?;
+    let may_return =
+        |node: &&Node| after.mode == Mode::Cluster && handover::objection(&after, node).is_none();
+    let former = masters.iter().filter_map(|master| after.node_at(&master.member.address));
+    let returning = addresses(former.filter(may_return));
+    if !returning.is_empty() {
+        handover::hand_over_all(ctl, &returning, Choice::Named)?;
         until_whole(ctl, &[], |_| None)?;
     }
     Ok(full_syncs)
+}
+
+/// Waits until a replica is linked to a master. The commands before its own may have taken minutes, in which it may have
+/// become the only copy of its shard.
+fn until_following(ctl: &Ctl, replica: &Member) -> Result {
+    let link = ctl.connect_member(replica)?;
+    ctl.wait(|| {
+        lease::check()?;
+        let info = link.info("INFO replication")?;
+        let is_needed = info.is_master() || !info.is_linked();
+        Ok(is_needed
+            .then(|| printable(&format!("{replica} follows no master any more. See `redoubtctl status`."))))
+    })
+}
+
+fn addresses<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Vec<&'a Address> {
+    nodes.into_iter().map(|node| &node.member.address).collect()
 }

@@ -75,7 +75,11 @@ pub fn run(ctl: &mut Ctl, args: &Arguments) -> Result {
             let now = ctl.survey()?;
             match now.is_master(super::node_at(&now, from)?) {
                 true => handover::hand_over(ctl, to, choice),
-                false => handover::settle(ctl, from, to, choice, &deployment),
+                false => {
+                    let only = handover::Move { from, to };
+                    let settled = handover::settle(ctl, &[only], choice, &deployment);
+                    settled.and_then(|now| Ok(only.outcome(&now)?.member.address.clone()))
+                }
             }
         })?;
     }

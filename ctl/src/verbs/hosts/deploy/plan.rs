@@ -394,7 +394,7 @@ impl Site {
             Step::Edit(line) => (*line).into(),
             Step::Shrink(shards) => format!("Move all slots to {shards} of the shards, so that each keeps a replica."),
             Step::GoBack(members) => {
-                format!("Restart {}, one at a time, on files that release 0.2 can use.", listed(members))
+                format!("Restart {}, in turns, on files that release 0.2 can use.", listed(members))
             }
             Step::Install(machines) => format!(
                 "Install the packages {} on {}.",
@@ -426,13 +426,13 @@ impl Site {
                     Some(Packages { version, .. }) if installs => format!(" Install the packages {version} on each host when its turn comes, a replica's first."),
                     _ => String::new(),
                 };
-                format!("Restart {}, one at a time, and each master after a switchover.{packages}", listed(members))
+                format!("Restart {}, in turns, and each master after a switchover.{packages}", listed(members))
             }
             Step::Reload(machine, names) => {
                 format!("On {}, {}reload.", machine.host, self.copies(machine, names))
             }
             Step::RestartAwaiting => {
-                "If a new setting needs a restart, restart those members one at a time, each before the next host gets it.".into()
+                "If a new setting needs a restart, restart those members in turns, each before the next host gets it.".into()
             }
             Step::StopAgent(machine) => format!("On {}, stop the agent of the virtual IP for good.", machine.host),
             Step::StartArchiver(machine, _) => format!("On {}, check the archive, and start its service.", machine.host),
