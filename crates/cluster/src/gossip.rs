@@ -150,12 +150,9 @@ impl Cluster {
                     if news.flags.any(Flags::SUSPECTED) {
                         self.repeat_verdict(from, about);
                     }
-                    // If the node's seats have died with it, the masters have to suspect it at about the same time.
-                    let node = &self.members[about];
-                    if ailing && self.shares_pings(node) && node.asked_at.is_none() {
-                        self.ping(about, Heartbeat::Ping);
-                    }
-                    if !ailing {
+                    if ailing {
+                        self.check_far_node(about);
+                    } else {
                         self.take_pong_time(about, news.pong_received_s);
                         self.take_address(about, news);
                     }

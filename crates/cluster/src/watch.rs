@@ -133,6 +133,16 @@ impl Cluster {
         }
     }
 
+    /// Pings a far node that another reports as ailing. If its seats have died with it, the masters have to suspect it at
+    /// about the same time. Two nodes that suspect each other say so in every answer, so a recent answer is enough.
+    pub(super) fn check_far_node(&mut self, key: Key) {
+        let node = &self.members[key];
+        let is_due = node.pong_at.is_none_or(|at| at + self.config.node_timeout_ms / 2 <= self.now.ms);
+        if self.shares_pings(node) && node.asked_at.is_none() && is_due {
+            self.ping(key, Heartbeat::Ping);
+        }
+    }
+
     /// The longest time for which a node that lives may send us no PING.
     pub(super) fn longest_quiet_ms(&self) -> Ms {
         let rounds = if self.watch.is_allowed { self.members.len().div_ceil(self.far_pings()) } else { 0 };

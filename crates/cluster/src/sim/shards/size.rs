@@ -30,7 +30,7 @@ enum Loss {
 
 impl World {
     /// The bytes that a node sends in a second without faults.
-    fn idle_bytes(&mut self) -> usize {
+    pub(super) fn idle_bytes(&mut self) -> usize {
         self.costs.bytes = Some(0);
         self.wait(1000);
         self.costs.bytes.take().unwrap() / self.hosts.len()

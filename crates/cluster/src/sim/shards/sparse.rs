@@ -4,6 +4,7 @@ use redoubt_simkit::seeds::Seeds;
 
 use super::size::spread;
 use crate::members::Node;
+use crate::message::Heartbeat;
 use crate::sim::World;
 use crate::sim::plan::{Plan, id};
 use crate::{Command, Config, Takeover};
@@ -88,12 +89,26 @@ fn the_suspicions_of_two_seats_at_different_times_are_no_verdict() {
 }
 
 #[test]
+#[ignore = "takes long: tests/run --full"]
 fn a_node_that_dies_with_its_seats_is_declared_failed_by_the_masters() {
-    // With this timeout, a far node gets a PING only every ten seconds or so.
-    let plan = Plan { node_timeout_ms: 15_000, down_on_silent_host_ms: 0, ..spread(SHARDS, 3) };
+    // Here a far node's turn comes once in more than three node timeouts.
+    let (plan, replica) = (Plan { node_timeout_ms: 1000, down_on_silent_host_ms: 0, ..spread(30, 3) }, 30);
     let mut world = World::in_service(1, plan);
-    world.seats_of_shard(0).into_iter().chain([SHARDS]).for_each(|host| world.kill(host, false));
-    assert!(world.run_until(world.now + 35_000, |world| world.views_of(SHARDS).all(Node::has_failed)));
+    world.seats_of_shard(0).into_iter().chain([replica]).for_each(|host| world.kill(host, false));
+    world.wait(2100);
+    assert!(world.views_of(replica).all(|node| node.asked_at.is_some()));
+    world.wait(1100);
+    assert!(world.views_of(replica).all(Node::has_failed));
+}
+
+#[test]
+fn nodes_that_suspect_each_other_cause_no_storm_of_pings() {
+    let mut world = World::sparse();
+    let usual = world.idle_bytes();
+    world.net.routes.cut(0, 1);
+    world.net.routes.cut(1, 0);
+    world.wait(2000);
+    assert!(!world.views_of(0).all(Node::is_up) && world.idle_bytes() < 2 * usual);
 }
 
 #[test]
@@ -105,7 +120,9 @@ fn an_old_verdict_does_not_make_a_replica_take_over() {
     world.net.routes.cut(replica, 0);
     // The master cannot drop its replica, which therefore stays able to take over.
     world.shards.stores[0].busy_until = world.now + 5000;
-    world.wait(4000);
+    world.wait(1500);
+    world.ask(replica, |bus, _| bus.ping(bus.members.find(&id(1)).unwrap(), Heartbeat::Ping));
+    world.wait(1000);
     assert_eq!(world.history, []);
 }
 
