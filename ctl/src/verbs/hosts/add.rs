@@ -431,18 +431,16 @@ fn choose_masters<'a>(deployment: &Deployment, newcomers: &'a [Newcomer]) -> Res
             "All these nodes are replicas, and a new shard needs an empty node. Start one more.".into()
         );
     }
-    // The replicas of other hosts' masters stay with them.
+    // The nodes of shards that have slots stay in them.
     let is_free = |node: &&Newcomer| {
-        let master = node
-            .node_in(deployment)
-            .filter(|_| node.has_role(deployment))
-            .map(|it| deployment.master_of(it.shard));
-        master.is_none_or(|master| newcomers.iter().any(|other| other.is(&master.member)))
+        !node.has_role(deployment)
+            || node.node_in(deployment).is_some_and(|it| !deployment.serves(deployment.master_of(it.shard)))
     };
+    let serving = masters.iter().filter(|node| node.has_role(deployment)).count();
     let mut sizes =
         Vec::from_iter(deployment.serving().map(|master| deployment.nodes_of(master.shard).count()));
     sizes.sort_unstable();
     let usual = sizes.get(sizes.len() / 2).copied().unwrap_or(1);
-    masters.truncate((newcomers.iter().filter(is_free).count() / usual).max(1));
+    masters.truncate((serving + newcomers.iter().filter(is_free).count() / usual).max(1));
     Ok(masters)
 }
