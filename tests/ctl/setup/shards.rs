@@ -97,7 +97,8 @@ fn with_netns_a_new_host_brings_its_share_of_shards() {
         site.until("cluster add-node 10.0.0.4:6381 10.0.0.1:6379", 0, "").await;
         site.until("add 10.0.0.4 --shard --yes", 0, "know 10.0.0.4:6379").await;
         assert!(site.answer("10.0.0.1:6379", "CLUSTER INFO").await.contains("cluster_size:8"));
-        site.until("cluster rebalance 10.0.0.1:6379 --spread --yes", 0, "").await;
+        site.until("can-stop 10.0.0.4", 0, "may stop").await;
+        site.until("cluster rebalance 10.0.0.1:6379 --cluster-spread-only --yes", 0, "").await;
         site.is_even_on(4).await;
     });
 }
@@ -149,11 +150,11 @@ fn with_netns_a_restart_spares_a_replica_that_takes_over_during_its_turn() {
             let (mut command, asked) = site.restart_command();
             command.args(["--timeout", "20000"]);
             let lose_a_master = async {
-                for _ in 0..2 {
-                    site.restart_turn(&asked, 0, 1).await;
-                }
-                // The first command of the next turn lasts until its file is gone.
+                site.restart_turn(&asked, 0, 1).await;
+                // The first command of the third turn is to last until its file is gone.
+                requests(&asked, 1).await;
                 fs::write(asked.with_file_name("slow"), "").unwrap();
+                site.restart_turn(&asked, 0, 1).await;
                 let first = requests(&asked, 1).await.remove(0);
                 let others =
                     (6379..6383).map(|port| format!("10.0.0.2:{port}")).filter(|node| !first.ends_with(node));

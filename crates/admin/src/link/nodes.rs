@@ -54,6 +54,11 @@ pub fn lines(link: &Link) -> Result<(NodeLine, Vec<NodeLine>)> {
     Ok((me, conf.nodes.into_iter().filter(|line| !line.flags.any(Flags::HANDSHAKE)).collect()))
 }
 
+/// The addresses of the nodes that the node at `link` takes for failed.
+pub fn failed_nodes(link: &Link) -> Result<Vec<Address>> {
+    Ok(look(link)?.1.into_values().filter(|seen| seen.failed).map(|seen| seen.address).collect())
+}
+
 /// A node's own line of CLUSTER NODES, and its view of all members.
 pub(crate) fn look(link: &Link) -> Result<(NodeLine, View)> {
     let (me, members) = lines(link)?;

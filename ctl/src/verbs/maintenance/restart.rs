@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 
 use redoubt_admin::deployment::{Deployment, Member, Mode, Node, lease};
 use redoubt_admin::link::Address;
+use redoubt_admin::link::nodes::failed_nodes;
 use redoubt_admin::options::Target;
 use redoubt_admin::terminal::{joined, printable};
 use redoubt_admin::{Error, Result, printable_error};
@@ -216,7 +217,7 @@ fn take(ctl: &Ctl, turn: &[&Member], mut restart: impl FnMut(&Member) -> Result)
     })?;
     for (at, member) in turn.iter().enumerate() {
         if at > 0 {
-            until_following(ctl, member)?;
+            until_dispensable(ctl, member, turn)?;
         }
         restart(member)?;
     }
@@ -255,16 +256,21 @@ fn take(ctl: &Ctl, turn: &[&Member], mut restart: impl FnMut(&Member) -> Result)
     Ok(full_syncs)
 }
 
-/// Waits until a replica is linked to a master. The commands before its own may have taken minutes, in which it may have
-/// become the only copy of its shard.
-fn until_following(ctl: &Ctl, replica: &Member) -> Result {
+/// Waits until a replica is linked to a master, and knows of no failed node outside of its `turn`. The commands before its
+/// own may have taken minutes, in which it may have become its shard's only copy, or a voter that is needed.
+fn until_dispensable(ctl: &Ctl, replica: &Member, turn: &[&Member]) -> Result {
     let link = ctl.connect_member(replica)?;
     ctl.wait(|| {
         lease::check()?;
         let info = link.info("INFO replication")?;
-        let is_needed = info.is_master() || !info.is_linked();
-        Ok(is_needed
-            .then(|| printable(&format!("{replica} follows no master any more. See `redoubtctl status`."))))
+        let failed =
+            failed_nodes(&link)?.into_iter().find(|node| turn.iter().all(|due| due.address != *node));
+        let why = match failed {
+            _ if info.is_master() || !info.is_linked() => format!("{replica} follows no master any more."),
+            Some(node) => format!("{node} has failed meanwhile."),
+            None => return Ok(None),
+        };
+        Ok(Some(printable(&format!("{why} See `redoubtctl status`."))))
     })
 }
 
