@@ -98,6 +98,9 @@ struct Follower {
     barred_until: Ms,
     /// The replica has made replies wait for [`LAGGING_MS`] since the last record.
     has_lagged: bool,
+    /// The member has lagged while a spare was joining. If it could keep its place by catching up just then, a member
+    /// that lags now and then would cause records without end, and none of them would change the set.
+    gives_way: bool,
     probation: Probation,
 }
 
@@ -192,6 +195,7 @@ impl Followers {
                 counts_since: 0,
                 barred_until: 0,
                 has_lagged: false,
+                gives_way: false,
                 probation: Probation::default(),
             });
             self.all.len() - 1
@@ -292,6 +296,12 @@ impl Followers {
                 follower.standing = Standing::Out;
             }
         }
+        let has_newcomer =
+            self.all.iter().any(|it| matches!(it.standing, Standing::Joining(_) | Standing::Wished));
+        for member in &mut self.all {
+            let has_lagged = member.gives_way || !member.fitness(timeline).is_prompt;
+            member.gives_way = has_newcomer && member.standing == Standing::In && has_lagged;
+        }
     }
 
     fn next_to_join(&self, target: u32, timeline: &Timeline, terms: &Terms) -> Option<usize> {
@@ -362,7 +372,13 @@ impl Followers {
             .iter()
             .filter(|f| f.standing <= Standing::Wished && f.keeps_up(timeline, terms))
             .collect();
-        fit.sort_by_key(|follower| (Reverse(follower.fitness(timeline)), follower.standing));
+        fit.sort_by_key(|follower| {
+            let fitness = follower.fitness(timeline);
+            (
+                Reverse(Fitness { is_prompt: fitness.is_prompt && !follower.gives_way, ..fitness }),
+                follower.standing,
+            )
+        });
         let connected = fit.iter().filter(|follower| follower.fitness(timeline).is_connected).count();
         fit.truncate(connected.max(terms.settings.min as usize).min(target as usize));
         fit.iter().map(|follower| follower.copy).chain([self.me]).collect()

@@ -116,6 +116,18 @@ fn a_lagging_replica_gives_way_early_only_to_a_spare_that_has_everything() {
 }
 
 #[test]
+fn a_replica_that_catches_up_only_when_a_spare_has_joined_still_gives_way() {
+    let mut stage = with_spare();
+    stage.command(30);
+    stage.pass(210, &[C]);
+    stage.pass(10, &[B, C]);
+    assert_eq!(stage.wanted(), Some(set(&[A, C])));
+    stage.tell(2, &[A, C], 0).unwrap();
+    stage.pass(T, &[B, C]);
+    assert_eq!(stage.wanted(), None);
+}
+
+#[test]
 fn a_sick_replica_leaves_for_a_healthy_spare_and_for_no_other() {
     let mut stage = with_spare();
     receipt_of(&mut stage, B).is_sick = true;
