@@ -69,22 +69,22 @@ fn with_netns_and_nftables_the_loss_of_all_packets_stops_writes() {
 
 #[test]
 fn a_long_script_and_a_throttled_host_delay_writes_and_cause_no_failover() {
-    let (_scratch, [round]) = rounds(&format!(
-        "{CALM}modes: sentinel
+    // Each has a round of its own, since a fault is left out while the last one is still being mended. The throttled master
+    // stands still for 90 ms at a time.
+    for (fault, least_ms) in [("throttle, percent: 10", 50.0), ("slow-script", 500.0)] {
+        let (_scratch, [round]) = rounds(&format!(
+            "{CALM}modes: sentinel
 target-sync-replicas: [1]
 down-after-ms: 30000
-duration-ms: 4000
+duration-ms: 2500
 faults:
-- {{do: throttle, percent: 10, target: master, at-ms: 500, for-ms: 1000}}
-- {{do: slow-script, target: master, at-ms: 2000, for-ms: 1000}}"
-    ));
-    // The throttled master stands still for 90 ms at a time.
-    for (fault, least_ms) in round.faults.iter().zip([50.0, 500.0]) {
-        let mut during =
-            round.requests.iter().filter(|point| (fault.from_ms..fault.to_ms).contains(&point.due_ms));
-        assert!(during.any(|point| point.latency_ms > least_ms), "{} has delayed no request", fault.name);
+- {{do: {fault}, target: master, at-ms: 500, for-ms: 1000}}"
+        ));
+        assert_eq!((round.faults.len(), round.failovers(), round.not_recovered), (1, 0, None));
+        let during = round.faults[0].from_ms..round.faults[0].to_ms;
+        let mut requests = round.requests.iter().filter(|point| during.contains(&point.due_ms));
+        assert!(requests.any(|point| point.latency_ms > least_ms), "{fault} has delayed no request");
     }
-    assert_eq!((round.faults.len(), round.failovers(), round.not_recovered), (2, 0, None));
 }
 
 #[test]

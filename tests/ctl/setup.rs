@@ -150,6 +150,13 @@ impl Site {
         self.until("status --strict", 0, "").await.out
     }
 
+    /// Removes the copies that replicas have set aside when they were given another master.
+    fn discard_former_copies(&self) {
+        for folder in fs::read_dir(self.scratch.path()).unwrap() {
+            drop(fs::remove_file(folder.unwrap().path().join("dump.rdb.aside")));
+        }
+    }
+
     /// Waits until the manual explains every file of the running nodes and Sentinels. Temporary files go by themselves.
     async fn has_only_explained_files(&self) {
         let is_explained = |name: &String| {
@@ -363,10 +370,7 @@ fn with_netns_a_cluster_is_set_up_gets_a_dead_host_replaced_and_grows() {
         site.init("10.0.0.1 --join").await;
         site.start(0);
         site.until("add 10.0.0.1 --shard --yes", 0, "know 10.0.0.1:6379, 10.0.0.1:6380").await;
-        // A replica that was given another master has set its former copy aside.
-        for folder in fs::read_dir(site.scratch.path()).unwrap() {
-            drop(fs::remove_file(folder.unwrap().path().join("dump.rdb.aside")));
-        }
+        site.discard_former_copies();
         site.healthy().await;
         assert!(site.answer("10.0.0.1:6379", "CLUSTER INFO").await.contains("cluster_size:4"));
         site.until("remove 10.0.0.1:6380 --yes", 0, "then has no replica").await;

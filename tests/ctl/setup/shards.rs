@@ -99,6 +99,7 @@ fn with_netns_a_new_host_brings_its_share_of_shards() {
         assert!(site.answer("10.0.0.1:6379", "CLUSTER INFO").await.contains("cluster_size:8"));
         site.until("can-stop 10.0.0.4", 0, "may stop").await;
         site.until("cluster rebalance 10.0.0.1:6379 --cluster-spread-only --yes", 0, "").await;
+        site.discard_former_copies();
         site.is_even_on(4).await;
     });
 }
