@@ -73,7 +73,7 @@ impl Cluster {
         if self.disk.dirty { Some(self.disk.seq + 1) } else { under_way }
     }
 
-    /// Has news of other shards written now, as an operator's command or a shutdown needs it.
+    /// Has news of other shards written now, for a driver that is about to wait until all is on disk.
     pub fn save_news(&mut self) {
         self.disk.dirty |= self.disk.news_due_at.is_some();
         self.write_if_due();

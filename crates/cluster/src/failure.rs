@@ -165,7 +165,7 @@ impl Cluster {
         self.state.dirty = true;
     }
 
-    /// Tells a node that only suspects another that this has failed. With sparse pings it would not collect enough reports.
+    /// Repeats a FAIL for a node that has missed it. With sparse pings that node would not collect enough reports.
     /// The failed node's replicas are not told, since they would take over although our verdict may be old.
     pub(super) fn repeat_verdict(&mut self, to: Key, about: Key) {
         if self.watch.is_allowed

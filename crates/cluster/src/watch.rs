@@ -40,7 +40,7 @@ pub(super) struct Watch {
 }
 
 impl Cluster {
-    /// Chooses between sparse and classic pings. What takes a look at all nodes is done once a round.
+    /// Chooses between sparse and classic pings. The checks of all nodes are made only once a round.
     pub(super) fn review_watch(&mut self) {
         let (now, timeout) = (self.now.ms, self.config.node_timeout_ms);
         if self.next_round_at <= now {

@@ -79,7 +79,7 @@ enum Event {
     Tick,
 }
 
-/// What all nodes together have spent.
+/// The disk writes and the bus traffic of all nodes together.
 #[derive(Debug, Default)]
 pub(super) struct Costs {
     /// The writes of `nodes.conf` and `nodes.conf.insync`.
