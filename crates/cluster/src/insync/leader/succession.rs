@@ -180,7 +180,10 @@ impl Leader {
             }
             _ => false,
         });
-        let is_stranded = needs_record && !scene.has_majority_of(record, |key| !scene.is_sick(key));
+        // A node that was elected, if only by sick seats, is about to have its record.
+        let is_stranded = needs_record
+            && self.drafts().is_none()
+            && !scene.has_majority_of(record, |key| !scene.is_sick(key));
         let has_lost_its_copy = !scene.is_loading
             && scene.summary.is_some_and(|me| me.copy != record.master.copy && !me.awaits_restore);
         self.is_port_blocked()

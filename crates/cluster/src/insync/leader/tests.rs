@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use rand::SeedableRng;
 use rand_xoshiro::Xoshiro256PlusPlus;
-use redoubt_insync::{CopyId, Member, Settings, Step, Terms};
+use redoubt_insync::{CopyId, Member, Settings, State, Step, Terms};
 
 use super::*;
 use crate::insync::keeper::{Kept, Peer};
@@ -52,9 +52,8 @@ impl Stage {
         stage
     }
 
-    /// Takes all steps that are due, and returns the actions other than timers and notes.
-    fn run(&mut self, now: Ms) -> Vec<Action> {
-        let scene = Scene {
+    fn scene(&self, now: Ms) -> Scene<'_> {
+        Scene {
             now,
             started_at: 0,
             config: &self.config,
@@ -78,10 +77,16 @@ impl Stage {
             is_in_doubt: false,
             is_failover_paused: false,
             planted: Default::default(),
-        };
-        self.leader.watch(&scene);
-        while self.leader.step(&scene, &mut Xoshiro256PlusPlus::seed_from_u64(now)) {}
-        let mut actions = self.leader.take_actions();
+        }
+    }
+
+    /// Takes all steps that are due, and returns the actions other than timers and notes.
+    fn run(&mut self, now: Ms) -> Vec<Action> {
+        let (mut leader, scene) = (std::mem::take(&mut self.leader), self.scene(now));
+        leader.watch(&scene);
+        while leader.step(&scene, &mut Xoshiro256PlusPlus::seed_from_u64(now)) {}
+        let mut actions = leader.take_actions();
+        self.leader = leader;
         actions.retain(|action| !matches!(action, Action::WakeAt(_) | Action::Spread));
         actions
     }
@@ -123,6 +128,21 @@ fn a_member_is_elected_asks_its_engine_and_is_told_only_what_a_majority_has_writ
     stage.agree(*step);
     let [Action::Tell { draft, is_new: true }] = &stage.run(5004)[..] else { panic!() };
     assert_eq!((draft.hush_ms, draft.lossless_since, draft.is_outsider), (1000, Some(6), false));
+}
+
+#[test]
+fn a_member_that_sick_seats_have_elected_does_not_give_up_while_it_writes_its_record() {
+    let mut stage = Stage::without_master();
+    stage.members[Key(2)].standing.is_sick = true;
+    let step = stage.stand(50_000);
+    stage.agree(step);
+    stage.run(50_001);
+    let summary = stage.summary.as_mut().unwrap();
+    (summary.promised, summary.state) = (8, State::Waiting);
+    let [Action::Keep(record), ..] = &stage.run(50_002)[..] else { panic!() };
+    let scene = stage.scene(50_003);
+    assert!(!stage.leader.misses_master(&scene, id('a'), record));
+    assert!(Leader::default().misses_master(&scene, id('a'), record));
 }
 
 #[test]
