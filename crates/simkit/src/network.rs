@@ -1,31 +1,28 @@
 //! A simulated network: which hosts reach each other, and the order in which TCP delivers. Times are in the simulator's own unit.
 
-/// The number of a simulated machine, below [`MAX_HOSTS`].
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The number of a simulated machine.
 pub type Host = usize;
 
-/// The most hosts that a network has room for.
-pub const MAX_HOSTS: usize = u128::BITS as usize;
-
 /// The routes between all hosts. Each direction can be cut separately. By default all are open and none is slow.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Routes {
-    /// For each sender, a bit for each receiver that it cannot reach.
-    cut: Vec<u128>,
-    /// A bit for each host that is off the network.
-    isolated: u128,
-    slow: Vec<u64>,
-}
-
-impl Default for Routes {
-    fn default() -> Self {
-        Routes { cut: vec![0; MAX_HOSTS], isolated: 0, slow: vec![0; MAX_HOSTS] }
-    }
+    /// One side of each partition.
+    partitions: Vec<BTreeSet<Host>>,
+    /// Whether a link is open, if it was cut or restored after the last partition that it crosses.
+    links: BTreeMap<(Host, Host), bool>,
+    isolated: BTreeSet<Host>,
+    slow: BTreeMap<Host, u64>,
 }
 
 impl Routes {
     /// Whether packets of `from` reach `to`.
     pub fn is_open(&self, from: Host, to: Host) -> bool {
-        self.isolated & (1 << from | 1 << to) == 0 && self.cut[from] & 1 << to == 0
+        let is_on_one_side = || self.partitions.iter().all(|side| side.contains(&from) == side.contains(&to));
+        !self.is_isolated(from)
+            && !self.is_isolated(to)
+            && self.links.get(&(from, to)).copied().unwrap_or_else(is_on_one_side)
     }
 
     /// Whether packets pass in both directions, as a new connection needs.
@@ -35,45 +32,49 @@ impl Routes {
 
     /// Cuts the link from `from` to `to`, in that direction only.
     pub fn cut(&mut self, from: Host, to: Host) {
-        self.cut[from] |= 1 << to;
+        self.links.insert((from, to), false);
     }
 
     /// Cuts both directions between the hosts that are `inside` and all others. Earlier cuts stay.
     pub fn partition(&mut self, inside: impl IntoIterator<Item = Host>) {
-        let inside = inside.into_iter().fold(0_u128, |bits, host| bits | 1 << host);
-        for (host, cut) in self.cut.iter_mut().enumerate() {
-            *cut |= if inside & 1 << host == 0 { inside } else { !inside };
-        }
+        let inside = BTreeSet::from_iter(inside);
+        self.links.retain(|(from, to), _| inside.contains(from) == inside.contains(to));
+        self.partitions.push(inside);
     }
 
     /// Restores the link from `from` to `to`, in that direction only.
     pub fn heal(&mut self, from: Host, to: Host) {
-        self.cut[from] &= !(1 << to);
+        self.links.insert((from, to), true);
     }
 
     /// Opens every direction that was cut. Isolated hosts stay isolated.
     pub fn heal_all(&mut self) {
-        self.cut.fill(0);
+        self.partitions.clear();
+        self.links.clear();
     }
 
     /// Takes a host off the network, or puts it back.
     pub fn set_isolated(&mut self, host: Host, is_isolated: bool) {
-        self.isolated = self.isolated & !(1 << host) | u128::from(is_isolated) << host;
+        if is_isolated {
+            self.isolated.insert(host);
+        } else {
+            self.isolated.remove(&host);
+        }
     }
 
     /// Whether a host is off the network.
     pub fn is_isolated(&self, host: Host) -> bool {
-        self.isolated & 1 << host != 0
+        self.isolated.contains(&host)
     }
 
     /// Adds `delay` to every message from and to a host; 0 ends that.
     pub fn set_slow(&mut self, host: Host, delay: u64) {
-        self.slow[host] = delay;
+        self.slow.insert(host, delay);
     }
 
     /// The delay that slow hosts add to a message.
     pub fn extra_delay(&self, from: Host, to: Host) -> u64 {
-        self.slow[from] + self.slow[to]
+        [from, to].iter().filter_map(|host| self.slow.get(host)).sum()
     }
 }
 
@@ -108,11 +109,11 @@ mod tests {
     #[test]
     fn a_cut_has_one_direction() {
         let mut routes = Routes::default();
-        routes.cut(0, MAX_HOSTS - 1);
-        assert!(!routes.is_open(0, MAX_HOSTS - 1) && routes.is_open(MAX_HOSTS - 1, 0));
-        assert!(!routes.connects(MAX_HOSTS - 1, 0));
-        routes.heal(0, MAX_HOSTS - 1);
-        assert!(routes.connects(MAX_HOSTS - 1, 0));
+        routes.cut(0, 999);
+        assert!(!routes.is_open(0, 999) && routes.is_open(999, 0));
+        assert!(!routes.connects(999, 0));
+        routes.heal(0, 999);
+        assert!(routes.connects(999, 0));
     }
 
     #[test]
@@ -126,6 +127,16 @@ mod tests {
         assert!(routes.connects(0, 1) && !routes.is_open(0, 3) && !routes.is_open(3, 0));
         routes.set_isolated(3, false);
         assert!(routes.connects(0, 3));
+    }
+
+    #[test]
+    fn a_link_that_is_restored_across_a_partition_stays_open_until_the_next_one() {
+        let mut routes = Routes::default();
+        routes.partition([1]);
+        routes.heal(0, 1);
+        assert!(routes.is_open(0, 1) && !routes.is_open(1, 0));
+        routes.partition([0]);
+        assert!(!routes.is_open(0, 1));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::io::Write;
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_sentinel::core::Input;
-use redoubt_simkit::network::{MAX_HOSTS, Routes};
+use redoubt_simkit::network::Routes;
 use redoubt_simkit::queue::Queue;
 use redoubt_wire::resp::reply::Protocol;
 use redoubt_wire::resp::value::Value;
@@ -116,13 +116,9 @@ const BEGIN: Us = 3600 * SECOND;
 
 impl World {
     /// Creates the deployment of a plan, with everything just started.
-    ///
-    /// # Panics
-    /// Panics if the plan has more hosts than [`MAX_HOSTS`].
     pub fn new(plan: Plan) -> World {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(plan.seed);
         let hosts = plan.sentinels.len() + plan.nodes();
-        assert!(hosts <= MAX_HOSTS, "{hosts} hosts: a world has room for {MAX_HOSTS}");
         let per_group = plan.replicas + 1;
         let nodes = (0..plan.nodes())
             .map(|n| {
