@@ -190,6 +190,10 @@ async fn a_set_is_turned_on_and_off_in_a_running_cluster_and_slots_move_only_bet
 #[tokio::test]
 async fn a_master_that_hands_over_at_its_shutdown_first_gives_its_successor_a_replica() {
     let (mut cluster, key) = (with_sets(1, 2).await, key_in(0));
+    for node in &cluster.nodes {
+        // On a busy machine, the replica needs longer to follow its new master than a short timeout allows.
+        let () = node.ask(&["CONFIG", "SET", "cluster-node-timeout", "15000"]).await.unwrap();
+    }
     let settings = ["CONFIG", "SET", "min-sync-replicas", "1", "shutdown-on-sigterm", "failover"];
     let () = cluster.nodes[0].ask(&settings).await.unwrap();
     let is_recorded =

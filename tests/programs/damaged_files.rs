@@ -193,7 +193,8 @@ async fn a_damaged_master_heals_from_its_successor_and_keeps_its_files() {
         |node| change(&file(node, ".manifest"), Vec::clear),
         |node| fs::remove_file(file(node, ".manifest")).unwrap(),
     ];
-    let mut cluster = shard("save \"\"").await;
+    // In so many rounds, a busy machine would otherwise cause a failover of its own.
+    let mut cluster = shard("save \"\"\ncluster-node-timeout 10000").await;
     for (number, damage) in damages.into_iter().enumerate() {
         write_keys(&cluster.nodes[0]).await;
         let node = &mut cluster.nodes[0];

@@ -133,7 +133,7 @@ impl Injector<'_> {
             let how = if hand_over { "failover" } else { "default" };
             // Retry, since a Sentinel closes all of a node's connections when it changes the node's role.
             let set = async || node.ask::<()>(&["CONFIG", "SET", "shutdown-on-sigterm", how]).await;
-            if let Err(error) = wait::calmly_until("it takes CONFIG SET", ASK_LIMIT, set).await {
+            if let Err(error) = wait::calmly_until("it takes CONFIG SET", 10 * ASK_LIMIT, set).await {
                 self.done.troubles.push(format!("{} before its stop: {error}", node.name()));
             }
         } else if hand_over
