@@ -5,7 +5,7 @@
 //! give it the next one without a vote, and then two masters may end up with the same epoch: of those, the one with the
 //! smaller id takes another.
 
-use super::members::Key;
+use super::members::{Key, Node};
 use super::message::Header;
 use super::mistakes::Mistake;
 use super::{Cluster, Level};
@@ -25,10 +25,14 @@ impl Cluster {
 
     pub(super) fn raise_epoch(&mut self, key: Key, config_epoch: u64) {
         let node = &mut self.members[key];
+        let is_master = node.is_master();
         if node.config_epoch < config_epoch {
             (node.config_epoch, node.epoch_rose_at) = (config_epoch, self.now.ms);
             self.current_epoch = self.current_epoch.max(config_epoch);
-            self.store_news_of(key);
+            // `nodes.conf` has no epoch of a replica's own.
+            if is_master {
+                self.store_news_of(key);
+            }
         }
     }
 
@@ -55,7 +59,9 @@ impl Cluster {
         if !both || node.id < me.id || is_in_doubt || self.planted.is(Mistake::NoCollisions) {
             return;
         }
-        self.current_epoch += 1;
+        // Many shards with sets may fail over at once. If all took the next epoch, they would collide again and again.
+        let is_before_us = |(_, node): &(Key, &Node)| self.has_set() && node.id < me.id;
+        self.current_epoch += 1 + self.members.voters().filter(is_before_us).count() as u64;
         self.members[self.me].config_epoch = self.current_epoch;
         let text = format!(
             "WARNING: configEpoch collision with node {}. configEpoch set to {}",

@@ -46,6 +46,7 @@ impl Cluster {
         node.ailing_since = now;
         self.health_changed();
         self.suspicions.push(key);
+        self.suspects.insert(key);
         self.weigh_reports(key);
     }
 

@@ -62,10 +62,10 @@ impl Cluster {
         };
         // Take consecutive nodes from a random position: no node is named twice, and each as often as any other.
         let members = &self.members;
-        let others = members.iter().skip(from).chain(members.iter().take(from)).filter(worth).take(wanted);
-        let suspected = members
-            .iter()
-            .filter(|(key, node)| node.health == Health::Suspected && is_known(node) && Some(*key) != to);
+        let others = members.starting_at(from).filter(worth).take(wanted);
+        self.suspects.retain(|key| members.get(*key).is_some_and(|node| node.health == Health::Suspected));
+        let suspected = self.suspects.iter().map(|key| (*key, &members[*key]));
+        let suspected = suspected.filter(|(key, node)| is_known(node) && Some(*key) != to);
         others.chain(suspected).map(|(_, node)| self.gossip_about(node)).collect()
     }
 

@@ -71,7 +71,7 @@ mod sim;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 pub use commands::{Command, Done, SlotChange, Takeover};
@@ -400,6 +400,8 @@ pub struct Cluster {
     /// The earliest time for the next unscheduled PING that verifies our master's identity.
     next_probe_at: Ms,
     suspicions: Vec<Key>,
+    /// All nodes that we suspect, and perhaps some that we did. With this, a heartbeat needs no pass over all nodes.
+    suspects: BTreeSet<Key>,
     watch: watch::Watch,
     election: election::Election,
     search: search::Search,
@@ -445,6 +447,7 @@ impl Cluster {
             deferred_at: 0,
             next_probe_at: 0,
             suspicions: Vec::new(),
+            suspects: BTreeSet::new(),
             watch: watch::Watch::default(),
             election: election::Election::default(),
             search: search::Search::new(conf.is_some()),

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::ops::{Index, IndexMut};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use redoubt_history::Cause;
 use redoubt_insync::SilentHost;
@@ -17,6 +17,9 @@ use super::{ConnId, Ms};
 
 /// The maximum number of nodes in the table. A node needs a slot to be of use, and there are 16384 slots.
 pub(super) const MAX_NODES: usize = 16384;
+
+/// The slots of all nodes that never had any, which would otherwise take 2 KiB each.
+static NO_SLOTS: LazyLock<Arc<SlotSet>> = LazyLock::new(Arc::default);
 
 /// A node's index in the table, valid as long as the node is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -170,7 +173,7 @@ impl Node {
             is_close: false,
             config_epoch: 0,
             epoch_rose_at: 0,
-            slots: Arc::default(),
+            slots: NO_SLOTS.clone(),
             slot_count: 0,
             claimed: None,
             created_at: now,
@@ -317,6 +320,15 @@ impl Members {
 
     pub fn iter(&self) -> impl Iterator<Item = (Key, &Node)> {
         self.table.iter().map(|(at, node)| (Key(at as u16), node))
+    }
+
+    /// All nodes, beginning with the one at `position` in the order of [`Members::iter`].
+    pub fn starting_at(&self, position: usize) -> impl Iterator<Item = (Key, &Node)> {
+        let end = self.table.iter().next_back().map_or(0, |(at, _)| at + 1);
+        // Unless nodes were removed, a position is a key, which saves the walk to it.
+        let walk = || self.table.iter().nth(position).map_or(0, |(at, _)| at);
+        let first = if end == self.len() { position } else { walk() };
+        (first..end).chain(0..first).filter_map(|at| Some((Key(at as u16), self.table.get(at)?)))
     }
 
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (Key, &mut Node)> {

@@ -7,7 +7,7 @@
 //! A master that loses its last slot has been replaced, and becomes a replica of the node that took it. A node that
 //! claims slots under an outdated epoch is sent the newer claim (UPDATE).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use redoubt_wire::slot_set::SlotSet;
@@ -86,21 +86,15 @@ impl Cluster {
             return;
         }
         let owners = Arc::make_mut(&mut self.table.owners);
-        for slot in slots.iter() {
-            owners[usize::from(slot)] = to;
-        }
+        let former = slots.iter().filter_map(|slot| std::mem::replace(&mut owners[usize::from(slot)], to));
+        let losers = BTreeSet::from_iter(former.filter(|key| Some(*key) != to));
         self.table.unclaimed = self.table.unclaimed.without(slots);
-        let mut concerned = Vec::from_iter(to);
-        for (key, node) in self.members.iter_mut() {
-            if Some(key) != to && node.slot_count > 0 {
-                let left = node.slots.without(slots);
-                if left != *node.slots {
-                    (node.slot_count, node.slots) = (left.len() as u16, Arc::new(left));
-                    concerned.push(key);
-                    if node.slot_count == 0 {
-                        self.table.master_left_at = Some(self.now.ms);
-                    }
-                }
+        for key in &losers {
+            let node = &mut self.members[*key];
+            let left = node.slots.without(slots);
+            (node.slot_count, node.slots) = (left.len() as u16, Arc::new(left));
+            if node.slot_count == 0 {
+                self.table.master_left_at = Some(self.now.ms);
             }
         }
         if let Some(to) = to {
@@ -116,7 +110,7 @@ impl Cluster {
         if self.is_covered() {
             self.electorate = self.members.voters().count();
         }
-        concerned.into_iter().for_each(|key| self.heard_news_of(key));
+        to.into_iter().chain(losers).for_each(|key| self.heard_news_of(key));
     }
 
     /// Whether every slot has an owner.

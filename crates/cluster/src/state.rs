@@ -123,7 +123,7 @@ impl Cluster {
             }
         }
         self.assign(&unowned, Some(self.me));
-        self.changed();
+        (self.state.dirty, self.map.dirty) = (true, true);
         self.finish();
         self.foreign_slots(occupied)
     }

@@ -21,6 +21,9 @@ use crate::{Cluster, Ms, Output};
 
 /// The first pause before a note is repeated, and the longest while its shard has a set. It doubles in between.
 const SPREAD_MS: (Ms, Ms) = (100, 10_000);
+/// The delay after which the return of a node counts that has no part in our records, and at most could get a seat. The
+/// choice of seats looks at all nodes, and so must not be repeated for each of them when a large cluster starts.
+const OTHERS_MS: Ms = 50;
 /// The time after which a record that no shard needs is dropped.
 const UNNEEDED_MS: Ms = 60_000;
 
@@ -297,7 +300,13 @@ impl Cluster {
                 kept.spread_now();
             }
         }
-        self.insync.dirty |= self.insync.marks.speaks || node.insync.speaks;
+        let is_seat = self.record().is_some_and(|record| record.seated().any(|id| id == node.id));
+        let has_a_part = is_seat || node.shard == own || self.insync.kept.contains_key(&node.shard);
+        if self.insync.marks.speaks && self.own_kept().is_some() && !has_a_part {
+            self.tend_records_at(self.now.ms + OTHERS_MS);
+        } else {
+            self.insync.dirty |= self.insync.marks.speaks || node.insync.speaks;
+        }
     }
 
     /// Connects to the port of a record's master, if its `note` asks for that and we have no recent result.

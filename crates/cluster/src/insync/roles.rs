@@ -1,6 +1,6 @@
 //! Roles and slots on the bus follow the record (rule 10).
 //!
-//! A node that is told its first record as the master claims the record's slots under a new `configEpoch`, without
+//! A node that a record makes the master claims the record's slots under a new `configEpoch`, without
 //! votes, so plain members see an ordinary failover. The other nodes of the shard follow it once it was told.
 
 use std::sync::Arc;
@@ -53,7 +53,10 @@ impl Contest {
 impl Cluster {
     /// Makes this node the master of the record that it is about to be told, perhaps by a new appointment.
     pub(super) fn become_master(&mut self, draft: &Draft, is_new: bool) {
-        let record = &draft.record;
+        let (record, me) = (&draft.record, &self.members[self.me]);
+        // The claim of a master that has merely restarted still holds. If it does not, that begins a contest.
+        let keeps_claim =
+            draft.plan.purpose == Purpose::Reappoint && me.is_master() && me.slots == record.slots;
         if is_new {
             self.begin_outlasting(draft);
             self.set_given_up(false);
@@ -76,8 +79,7 @@ impl Cluster {
             let pause = (2 * contest.pause(now)).clamp(OUTBID_MS.0, OUTBID_MS.1);
             contest.next = (now + pause, pause);
         }
-        let begins_term = is_new && !draft.keeps_slots;
-        if is_contested || begins_term {
+        if is_contested || (is_new && !draft.keeps_slots && !keeps_claim) {
             self.current_epoch += 1;
             self.members[self.me].config_epoch = self.current_epoch;
             let text = format!(

@@ -4,6 +4,8 @@
 //! REDOUBT_LONG=1 cargo test --release -p redoubt-cluster shards::size -- --include-ignored --nocapture
 //! ```
 
+use std::collections::BTreeSet;
+
 use redoubt_simkit::seeds::short_or_long;
 
 use super::Event;
@@ -104,4 +106,41 @@ fn the_loss_of_a_machine_costs_little_more_than_with_six_nodes() {
 #[ignore = "takes long: tests/run --full"]
 fn the_loss_of_a_zone_costs_little_more_than_with_six_nodes() {
     costs_little_more_than_with_six_nodes(Loss::Zone);
+}
+
+/// The writes of its small files that a node needs on average when all nodes are killed and started again.
+fn writes_in_restart(shards: usize) -> f64 {
+    let mut plan = spread(shards, 3);
+    plan.sets.iter_mut().for_each(|sets| sets.with_file = 1.0);
+    let mut world = World::with_whole_sets(1, plan);
+    world.wait(9000 - world.now);
+    let writes = world.costs.writes;
+    (0..2 * shards).for_each(|host| world.kill(host, true));
+    (0..2 * shards).for_each(|host| world.start(host));
+    world.become_whole();
+    (world.costs.writes - writes) as f64 / (2 * shards) as f64
+}
+
+#[test]
+fn the_writes_in_a_restart_of_all_do_not_grow_with_the_cluster() {
+    let [few, many] = [3, 12].map(writes_in_restart);
+    assert!(many < few + 1.0 && many < 7.0, "{few} and {many} writes for each node");
+}
+
+#[test]
+fn many_masters_with_one_epoch_get_distinct_ones_in_a_few_writes() {
+    let mut world = World::with_whole_sets(1, spread(16, 3));
+    let writes = world.costs.writes;
+    for host in 0..16 {
+        world.ask(host, |bus, _| {
+            (bus.members[bus.me].config_epoch, bus.current_epoch) = (100, 100);
+            bus.changed();
+            bus.finish();
+        });
+    }
+    world.wait(1000);
+    let epoch_of = |host| world.bus(host).map(|bus| bus.members[bus.me].config_epoch);
+    assert_eq!(BTreeSet::from_iter((0..16).map(epoch_of)).len(), 16);
+    let writes = world.costs.writes - writes;
+    assert!(writes < 100, "{writes} writes");
 }
