@@ -53,10 +53,7 @@ impl Contest {
 impl Cluster {
     /// Makes this node the master of the record that it is about to be told, perhaps by a new appointment.
     pub(super) fn become_master(&mut self, draft: &Draft, is_new: bool) {
-        let (record, me) = (&draft.record, &self.members[self.me]);
-        // The claim of a master that has merely restarted still holds. If it does not, that begins a contest.
-        let keeps_claim =
-            draft.plan.purpose == Purpose::Reappoint && me.is_master() && me.slots == record.slots;
+        let (record, keeps_claim) = (&draft.record, self.keeps_claim(draft));
         if is_new {
             self.begin_outlasting(draft);
             self.set_given_up(false);
@@ -89,6 +86,18 @@ impl Cluster {
             self.log(Level::Notice, text);
             self.changed();
         }
+    }
+
+    /// Whether this master has merely restarted, so that its claim on the bus needs no new epoch.
+    fn keeps_claim(&self, draft: &Draft) -> bool {
+        let me = &self.members[self.me];
+        // Nodes that have missed the return of a former master to the shard would go on heeding its higher epoch.
+        let is_highest =
+            self.scene().nodes_of(me.shard).all(|key| self.members[key].config_epoch <= me.config_epoch);
+        draft.plan.purpose == Purpose::Reappoint
+            && me.is_master()
+            && me.slots == draft.record.slots
+            && is_highest
     }
 
     /// Begins to outlast the predecessors of this node, which `draft` appoints (`leader/hush.rs`).

@@ -10,9 +10,9 @@ use redoubt_simkit::seeds::short_or_long;
 
 use super::Event;
 use super::silent_hosts::watchful;
-use crate::Ms;
 use crate::sim::World;
 use crate::sim::plan::Plan;
+use crate::{Command, Ms};
 
 /// The pause between two attempts of a client whose shard is out of service.
 const RETRY_MS: Ms = 2;
@@ -108,11 +108,16 @@ fn the_loss_of_a_zone_costs_little_more_than_with_six_nodes() {
     costs_little_more_than_with_six_nodes(Loss::Zone);
 }
 
-/// The writes of its small files that a node needs on average when all nodes are killed and started again.
-fn writes_in_restart(shards: usize) -> f64 {
+/// A cluster whose nodes keep their data when they are killed.
+fn with_files(shards: usize) -> World {
     let mut plan = spread(shards, 3);
     plan.sets.iter_mut().for_each(|sets| sets.with_file = 1.0);
-    let mut world = World::with_whole_sets(1, plan);
+    World::with_whole_sets(1, plan)
+}
+
+/// The writes of its small files that a node needs on average when all nodes are killed and started again.
+fn writes_in_restart(shards: usize) -> f64 {
+    let mut world = with_files(shards);
     world.wait(9000 - world.now);
     let writes = world.costs.writes;
     (0..2 * shards).for_each(|host| world.kill(host, true));
@@ -125,6 +130,29 @@ fn writes_in_restart(shards: usize) -> f64 {
 fn the_writes_in_a_restart_of_all_do_not_grow_with_the_cluster() {
     let [few, many] = [3, 12].map(writes_in_restart);
     assert!(many < few + 1.0 && many < 7.0, "{few} and {many} writes for each node");
+}
+
+#[test]
+fn a_restarted_master_keeps_its_epoch_unless_its_shard_knows_a_higher_one() {
+    let mut world = with_files(3);
+    let epoch = |world: &World| world.bus(0).map(|bus| bus.members[bus.me].config_epoch).unwrap();
+    let (first, file) = (epoch(&world), world.hosts[0].file.clone());
+    let restart = |world: &mut World| {
+        // The replica would take over if it saw its master go.
+        world.hosts[3].stopped_until = world.now + 20;
+        world.kill(0, true);
+        world.hosts[0].file.clone_from(&file);
+        world.start(0);
+        world.wait(3000);
+        assert_eq!(world.master_of(0), Some(0));
+    };
+    restart(&mut world);
+    assert_eq!(epoch(&world), first);
+    world.order(0, Command::BumpEpoch);
+    world.wait(500);
+    let bumped = epoch(&world);
+    restart(&mut world);
+    assert!(first < bumped && bumped < epoch(&world));
 }
 
 #[test]
