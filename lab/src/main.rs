@@ -132,6 +132,11 @@ enum BenchVerb {
     /// All systems run the files of `redoubtctl init` under Sentinels, and take turns. The others also get
     /// `repl-diskless-load on-empty-db`. A replica is copied and restarted, and the master rewrites its append-only file.
     Size(cli::bench_size::SizeArgs),
+    /// What a node of a large cluster costs: connections, traffic, processor time, and syncs in a restart of all.
+    ///
+    /// The systems run the files of `redoubtctl init`, one after the other. Needs `ss` and a C compiler. The syncs leave
+    /// out those of append-only files. Times hold only while the machine has processor time to spare.
+    Scale(cli::bench_scale::ScaleArgs),
     /// What an archive costs a master, how much memory its archiver takes, and how long a moment takes to rebuild.
     Archive(cli::bench_archive::ArchiveArgs),
     /// How long the undo of a recent FLUSHALL takes from a slow bucket, with a day's archive and with a year's.
@@ -174,7 +179,11 @@ impl Verb {
             Verb::Bench(BenchVerb::Watch(_)) => Some("the masters that `bench watch` plays do not encrypt"),
             Verb::Bench(BenchVerb::Move(_)) => Some("`bench move` gives redoubtctl no certificates"),
             Verb::Bench(
-                BenchVerb::Throughput(_) | BenchVerb::Size(_) | BenchVerb::Archive(_) | BenchVerb::Undo(_),
+                BenchVerb::Throughput(_)
+                | BenchVerb::Size(_)
+                | BenchVerb::Scale(_)
+                | BenchVerb::Archive(_)
+                | BenchVerb::Undo(_),
             ) => Some("the files of `redoubtctl init` have TLS already"),
             Verb::Bench(BenchVerb::Speed(args)) if args.floor => Some("the loop of --floor does not encrypt"),
             Verb::Demo(_) | Verb::Compare(_) | Verb::Bench(_) => None,
@@ -301,6 +310,7 @@ async fn dispatch(verb: Verb) -> Result<()> {
         Verb::Bench(BenchVerb::Archive(args)) => cli::bench_archive::run(args).await,
         Verb::Bench(BenchVerb::Undo(args)) => cli::bench_undo::run(args).await,
         Verb::Bench(BenchVerb::Size(args)) => cli::bench_size::run(args).await,
+        Verb::Bench(BenchVerb::Scale(args)) => cli::bench_scale::run(args).await,
         Verb::Compare(args) => cli::compare::run(args).await,
         Verb::Figures(args) => cli::figures::run(args).await,
         Verb::RunTurns => redoubt_lab::bench::turns::serve().await,

@@ -73,6 +73,7 @@ fn round(number: usize, outage_ms: f64, requests: usize) -> Round {
             memory_bytes: 77_000_000,
             connections: 26,
             messages_per_s: 88.8,
+            bytes_per_s: 9_000.0,
             cpu_percent: 0.333,
         }),
         events: (0..requests / 100).map(event).collect(),

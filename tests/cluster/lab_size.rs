@@ -59,6 +59,30 @@ fn with_redis_server_the_work_that_grows_with_the_data_is_measured_beside_a_peer
 }
 
 #[test]
+fn all_masters_of_a_cluster_with_several_shards_on_each_host_fail_over() {
+    let (_scratch, [round]) = rounds(
+        "{modes: cluster, init: true, init-options: --no-tls, cluster: {masters: 6, hosts: 3}, idle-ms: 0,
+          duration-ms: 9000, faults: [{do: kill, target: all-masters, at-ms: 1000, for-ms: 7000}]}",
+    );
+    assert!(
+        round.outage.to_ms < round.faults[0].to_ms,
+        "a shard has waited for its master: {:?}",
+        round.outage
+    );
+    assert_eq!((round.findings.lost, round.not_recovered), (0, None));
+}
+
+#[test]
+fn with_redis_server_the_costs_of_a_clusters_nodes_are_measured_beside_a_peer() {
+    let scratch = crate::scratch();
+    scratch.subdir("run").unwrap();
+    let peer = redoubt_lab::binaries::Binaries::redis().unwrap().node;
+    let line = "bench scale --shards 3 --duration-ms 2000 --rounds 1 --json run/results.json";
+    let samples: [Value; 14] = results(&scratch, &format!("{line} --also redis={}", peer.display()));
+    assert!(samples.iter().all(|sample| sample["value"].as_f64() > Some(0.0)), "{samples:?}");
+}
+
+#[test]
 fn the_costs_of_an_archive_are_measured() {
     let scratch = crate::scratch();
     scratch.subdir("run").unwrap();

@@ -17,6 +17,7 @@ pub mod requests;
 pub mod reshard;
 pub mod restarts;
 pub mod saves;
+pub mod scale;
 pub mod size;
 pub mod speed;
 pub mod sync;

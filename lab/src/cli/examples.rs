@@ -36,6 +36,11 @@ const EXAMPLES: &[(&str, &str, &str)] = &[
     ("bench undo", "Measure with a failover of each shard every week", "--failover-days 7 --rounds 3"),
     ("bench archive", "Measure with ten million keys", "--keys 10000000 --rounds 3"),
     ("bench size", "Compare two sizes with the installed Redis and Valkey", "--keys 100000,1000000 --peers"),
+    (
+        "bench scale",
+        "Compare clusters of 6 and 48 nodes with the installed Redis and Valkey",
+        "--shards 3,24 --peers",
+    ),
     ("bench clients", "Take a quick look at two libraries", "--library redis-py,ioredis --rounds 1"),
     ("bench loss", "Count what a partition of five seconds loses", "--experiment published --cut-ms 5000"),
     ("bench restarts", "Restart a cluster's master ten times", "--clients cluster --restarts 10"),

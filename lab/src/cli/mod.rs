@@ -11,6 +11,7 @@ pub mod bench_pauses;
 pub mod bench_reshard;
 pub mod bench_restarts;
 pub mod bench_saves;
+pub mod bench_scale;
 pub mod bench_size;
 pub mod bench_speed;
 pub mod bench_sync;

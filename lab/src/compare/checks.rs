@@ -38,10 +38,11 @@ impl Scenario {
         let Scenario { sentinel, cluster, .. } = self;
         let refuse = |why: &str| Err(why.to_string());
         if !self.init {
-            return if self.init_options.is_empty() {
-                Ok(())
-            } else {
-                refuse("init-options: add `init: true`")
+            return match (self.init_options.is_empty(), cluster.hosts) {
+                (false, _) => refuse("init-options: add `init: true`"),
+                (_, Some(_)) => refuse("cluster.hosts: add `init: true`"),
+                _ if cluster.masters > 10 => refuse("cluster.masters: for more than 10, add `init: true`"),
+                _ => Ok(()),
             };
         }
         let names = self.init_words().map(|word| word.split('=').next().unwrap_or(word));
@@ -62,10 +63,26 @@ impl Scenario {
         if self.modes.contains(&Mode::Cluster) && cluster.replicas == 0 {
             return refuse("`init` gives each master of a cluster a replica: raise `replicas`");
         }
+        self.check_hosts_of_cluster()?;
         if self.modes.iter().any(|mode| self.host_count(*mode) < 3) {
             return refuse(
                 "`init` needs three hosts: give one master two replicas or more, or have three masters or more",
             );
+        }
+        Ok(())
+    }
+
+    fn check_hosts_of_cluster(&self) -> Result<(), String> {
+        let (masters, nodes, _) = self.size(Mode::Cluster);
+        let Some(hosts) = self.cluster.hosts else {
+            let few = "cluster.masters: for more than 10, give the number of `hosts`";
+            return if masters > 10 { Err(few.into()) } else { Ok(()) };
+        };
+        within("cluster.hosts", hosts as u64, 3.max(nodes / masters) as u64, 10)?;
+        if masters < hosts || !nodes.is_multiple_of(hosts) {
+            return Err(format!(
+                "cluster.hosts: each host needs a master and an equal share of the nodes, which {masters} masters and {nodes} nodes do not give {hosts} hosts"
+            ));
         }
         Ok(())
     }
@@ -84,7 +101,7 @@ impl Scenario {
             ("recovery-ms", self.recovery_ms, 1_000, HOUR_MS),
             ("sentinel.replicas", sentinel.replicas as u64, 1, 8),
             ("sentinel.sentinels", sentinel.sentinels as u64, 1, 9),
-            ("cluster.masters", cluster.masters as u64, 1, 10),
+            ("cluster.masters", cluster.masters as u64, 1, 100),
             ("cluster.replicas", cluster.replicas as u64, 1, 4),
             ("load.rate", load.rate, 10, 100_000),
             ("load.read-percent", load.read_percent.into(), 0, 99),

@@ -1,22 +1,24 @@
-//! The resources that a deployment uses. All figures come from the kernel, so they mean the same for every system.
+//! The resources that a deployment uses. No figure comes from the servers, so they mean the same for every system.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use nix::sys::resource::{UsageWho, getrusage};
 
+use super::disks::SYNCS;
 use super::results::Cost;
 use super::stage::Stage;
 use crate::bench::procfs::{self, cpu_time_ns, resident_bytes};
-use crate::error::Result;
+use crate::error::{LabError, Result};
 use crate::tool::output_of;
 
-/// The number of data segments that each socket has sent, by its local and peer address.
-type Sockets = HashMap<(String, String), u64>;
+/// The data segments and the bytes that each socket has sent, by its local and peer address.
+type Sockets = HashMap<(String, String), [u64; 2]>;
 
 /// The cost of an idle deployment.
-pub(super) async fn measure(stage: &Stage, time: Duration) -> Result<Cost> {
+pub(crate) async fn measure(stage: &Stage, time: Duration) -> Result<Cost> {
     let agents = stage.agents.values().map(|agent| Ok(agent.pid()));
     let pids: Vec<u32> =
         stage.servers().map(|(_, server)| server.pid()).chain(agents).collect::<Result<_>>()?;
@@ -25,13 +27,16 @@ pub(super) async fn measure(stage: &Stage, time: Duration) -> Result<Cost> {
     tokio::time::sleep_until((start + time).into()).await;
     let (seconds, cpu_after, after) =
         (start.elapsed().as_secs_f64(), sum(cpu_time_ns)?, sockets(stage, &pids)?);
-    let sent: u64 =
-        after.iter().map(|(ends, sent)| sent.saturating_sub(*before.get(ends).unwrap_or(&0))).sum();
+    let [messages_per_s, bytes_per_s] = [0, 1].map(|at| {
+        let earlier = |ends| before.get(ends).map_or(0, |sent| sent[at]);
+        after.iter().map(|(ends, sent)| sent[at].saturating_sub(earlier(ends))).sum::<u64>() as f64 / seconds
+    });
     Ok(Cost {
         processes: pids.len(),
         memory_bytes: sum(resident_bytes)?,
         connections: after.len() / 2,
-        messages_per_s: sent as f64 / seconds,
+        messages_per_s,
+        bytes_per_s,
         cpu_percent: cpu_after.saturating_sub(cpu_before) as f64 / 1e7 / seconds,
     })
 }
@@ -43,6 +48,12 @@ pub(super) fn written_bytes(stage: &Stage) -> Option<u64> {
     Some(ended + running.sum::<Result<u64>>().ok()?)
 }
 
+/// The syncs that the servers of a deployment with slow disks have made so far, of anything but append-only files.
+pub(crate) fn small_syncs(stage: &Stage) -> Result<u64> {
+    let file = stage.hosts.folder.join(SYNCS);
+    Ok(file.metadata().map_err(LabError::file("examine", &file))?.len())
+}
+
 fn sockets(stage: &Stage, pids: &[u32]) -> Result<Sockets> {
     let list = |mut ss: Command| output_of(ss.args(["-HOtine", "state", "established"]), "");
     let text = match &stage.hosts.net {
@@ -51,13 +62,13 @@ fn sockets(stage: &Stage, pids: &[u32]) -> Result<Sockets> {
     };
     // Find the servers' sockets through /proc: `ss -p` would scan every process of the machine.
     let open = pids.iter().flat_map(|pid| std::fs::read_dir(format!("/proc/{pid}/fd"))).flatten().flatten();
-    let open = Vec::from_iter(open.flat_map(|entry| entry.path().read_link()));
+    let open: HashSet<PathBuf> = open.flat_map(|entry| entry.path().read_link()).collect();
     let socket = |line: &str| {
         let words = Vec::from_iter(line.split_whitespace());
         let field = |name| words.iter().find_map(|word| word.strip_prefix(name)?.parse::<u64>().ok());
         let ends = (words.get(2)?.to_string(), words.get(3)?.to_string());
-        open.contains(&format!("socket:[{}]", field("ino:")?).into())
-            .then(|| (ends, field("data_segs_out:").unwrap_or(0)))
+        open.contains(Path::new(&format!("socket:[{}]", field("ino:")?)))
+            .then(|| (ends, ["data_segs_out:", "bytes_acked:"].map(|name| field(name).unwrap_or(0))))
     };
     Ok(text.lines().filter_map(socket).collect())
 }

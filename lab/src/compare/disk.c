@@ -5,7 +5,8 @@
  * log and /run stay well. $REDOUBT_LAB_SYNCED names a folder. It gets a file for each inode that is synced, with the
  * length that is now safe from a power cut. A second file, NAME.failed, lists the stretches whose sync has failed. As in
  * Linux, reads still find them in the cache, and no later sync writes them. $REDOUBT_LAB_SLOW has the milliseconds that a
- * sync takes, and the MB a second at which it writes. Nothing here allocates. */
+ * sync takes, and the MB a second at which it writes. $REDOUBT_LAB_SYNCS names a file that gains a byte with each sync of
+ * anything but the append-only files. Nothing here allocates. */
 #define _GNU_SOURCE
 #include <errno.h>
 #include <limits.h>
@@ -28,7 +29,7 @@ static const volatile struct state {
     uint64_t health;
     uint64_t device;
 } *disk;
-static int synced_folder = -1;
+static int synced_folder = -1, sync_counter = -1;
 static unsigned long sync_ms, mb_per_s;
 /* What each descriptor's file was at its last sync. */
 static struct last_sync {
@@ -36,16 +37,17 @@ static struct last_sync {
     off_t length;
 } last_syncs[65536];
 
-static int open_named(const char *variable) {
+static int open_named(const char *variable, int flags) {
     const char *path = getenv(variable);
-    return path ? syscall(SYS_openat, AT_FDCWD, path, O_RDONLY | O_CLOEXEC) : -1;
+    return path ? syscall(SYS_openat, AT_FDCWD, path, flags | O_CLOEXEC, 0600) : -1;
 }
 
 __attribute__((constructor)) static void map_state(void) {
     const char *slow = getenv("REDOUBT_LAB_SLOW");
     if (slow) sscanf(slow, "%lu,%lu", &sync_ms, &mb_per_s);
-    synced_folder = open_named("REDOUBT_LAB_SYNCED");
-    int file = open_named("REDOUBT_LAB_DISK");
+    synced_folder = open_named("REDOUBT_LAB_SYNCED", O_RDONLY);
+    sync_counter = open_named("REDOUBT_LAB_SYNCS", O_WRONLY | O_CREAT | O_APPEND);
+    int file = open_named("REDOUBT_LAB_DISK", O_RDONLY);
     if (file < 0) return;
     void *mapped = mmap(NULL, sizeof *disk, PROT_READ, MAP_SHARED, file, 0);
     if (mapped != MAP_FAILED) disk = mapped;
@@ -110,6 +112,12 @@ static void take_time(int file, const struct stat *about) {
     while (nanosleep(&left, &left) != 0 && errno == EINTR) continue;
 }
 
+static void count_sync(int file) {
+    char link[32], path[PATH_MAX] = "";
+    snprintf(link, sizeof link, "/proc/self/fd/%d", file);
+    if (readlink(link, path, sizeof path - 1) > 0 && !strstr(path, "/appendonlydir")) syscall(SYS_write, sync_counter, ".", 1);
+}
+
 static int sync_by(long call, int file) {
     struct stat about;
     if (fstat(file, &about) != 0 || refuses_file(file)) return -1;
@@ -119,6 +127,7 @@ static int sync_by(long call, int file) {
         errno = EIO;
         return -1;
     }
+    if (sync_counter >= 0) count_sync(file);
     if (mb_per_s) take_time(file, &about);
     if (syscall(call, file) != 0) return -1;
     uint64_t length = about.st_size;

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use super::disks::{DISK_BYTES, Health, SYNCED, SlowDisks, health_of};
+use super::disks::{DISK_BYTES, Health, SYNCED, SYNCS, SlowDisks, health_of};
 use super::round::Order;
 use super::schedule::Action;
 use crate::error::{LabError, Result};
@@ -161,6 +161,7 @@ impl Hosts {
         }
         if let Some(SlowDisks { sync_ms, mb_per_s }) = self.slow_disks {
             prefix.push(format!("REDOUBT_LAB_SLOW={sync_ms},{mb_per_s}"));
+            prefix.push(format!("REDOUBT_LAB_SYNCS={round}/{SYNCS}"));
         }
         prefix.extend((!libraries.is_empty()).then(|| format!("LD_PRELOAD={}", libraries.join(":"))));
         let own = self.net.as_ref().map(|net| net.host(host));

@@ -41,6 +41,8 @@ pub const CONFIGURATION: &str = "etc/redoubt";
 pub const STATE: &str = "var/lib/redoubt";
 /// The hosts share one machine, so `init` must not give each of them all its memory. A dataset adds to this.
 const HOST_MEMORY_MB: u64 = 1024;
+/// The memory for each node of a host that has many.
+const NODE_MEMORY_MB: u64 = 200;
 
 /// The servers of a deployment from `init`.
 pub(super) struct Installed {
@@ -131,6 +133,9 @@ impl Installer<'_> {
         line.extend(sentinel_port.map(|port| format!(" --sentinel-port {port} --master-name {MASTER_NAME}")));
         if *mode == Mode::Cluster && scenario.cluster.masters == 1 {
             line += " --one-shard";
+        } else if *mode == Mode::Cluster && scenario.cluster.hosts.is_some() {
+            line +=
+                &format!(" --shards {} --replicas {}", scenario.cluster.masters, scenario.cluster.replicas);
         }
         if scenario.has_virtual_address(*mode) {
             line += &format!(" --vip {}/24", self.hosts.virtual_address().ip());
@@ -140,7 +145,8 @@ impl Installer<'_> {
             }
         }
         if !scenario.init_words().any(|word| word.starts_with("--memory") || word == "--no-maxmemory") {
-            line += &format!(" --memory {}mb", HOST_MEMORY_MB + 3 * (scenario.dataset.bytes() >> 20));
+            let least_mb = HOST_MEMORY_MB.max(NODE_MEMORY_MB * node_ports.len() as u64);
+            line += &format!(" --memory {}mb", least_mb + 3 * (scenario.dataset.bytes() >> 20));
         }
         let addresses = (0..self.hosts.count).map(|host| self.hosts.address(host).to_string());
         let mut init = ctl_command(&self.ctl, self.hosts, Path::new("/dev/null"));

@@ -6,7 +6,7 @@
 mod aim;
 mod busy;
 mod checks;
-mod cost;
+pub(crate) mod cost;
 pub mod damage;
 pub mod disks;
 mod events;

@@ -316,6 +316,9 @@ pub struct Cost {
     pub connections: usize,
     /// TCP segments with data per second, on the connections between the processes.
     pub messages_per_s: f64,
+    /// The bytes in those segments. Earlier releases did not count them.
+    #[serde(default)]
+    pub bytes_per_s: f64,
     /// Processor time; 100 is one core.
     pub cpu_percent: f64,
 }

@@ -77,6 +77,8 @@ pub enum Mover {
 pub struct ClusterMode {
     pub masters: usize,
     pub replicas: usize,
+    /// The number of hosts of a deployment from `init`, if that is not one for each master.
+    pub hosts: Option<usize>,
     pub clients: Vec<Clients>,
     pub redoubt_config: Vec<String>,
 }
@@ -177,6 +179,7 @@ impl Default for ClusterMode {
         ClusterMode {
             masters: 3,
             replicas: 1,
+            hosts: None,
             clients: Clients::usual(Kind::Cluster),
             redoubt_config: Vec::new(),
         }
@@ -388,10 +391,10 @@ impl Scenario {
         }
     }
 
-    /// How many hosts have servers. `init` puts a master on each host of a cluster, and its replicas on the others.
+    /// How many hosts have servers. `init` spreads the masters of a cluster over its hosts, and their replicas over the others.
     pub fn host_count(&self, mode: Mode) -> usize {
         match self.size(mode) {
-            (masters @ 2.., ..) if self.init => masters,
+            (masters @ 2.., ..) if self.init => self.cluster.hosts.unwrap_or(masters),
             (_, nodes, sentinels) => nodes.max(sentinels),
         }
     }

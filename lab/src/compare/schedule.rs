@@ -99,6 +99,7 @@ pub enum Target {
     NextMaster,
     Zone,
     HalfOfMasters,
+    AllMasters,
     Any,
     All,
 }

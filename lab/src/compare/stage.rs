@@ -113,7 +113,7 @@ impl Stage {
             stage.servers().try_for_each(|(_, server)| takes_libraries(server))?;
         }
         (0..nodes).try_for_each(|host| stage.start_agent(host))?;
-        stage.whole(cluster::LIMIT).await?;
+        stage.whole(cluster::LIMIT.max(Duration::from_millis(scenario.recovery_ms))).await?;
         if scenario.dataset.keys > 0 {
             stage.fill(scenario.dataset).await?;
         }
@@ -139,6 +139,15 @@ impl Stage {
         let fields: HashMap<String, String> = server.ask(&words).await.unwrap_or_default();
         let read = |name| fields.get(&format!("{prefix}{name}"))?.parse().ok().filter(|ms: &u64| *ms > 0);
         ShortTimeouts { refused_ms: read("down-on-refused"), silent_host_ms: read("down-on-silent-host") }
+    }
+
+    /// Kills all servers, starts them again together, and waits until the deployment is whole.
+    pub async fn restart_all(&mut self, limit: Duration) -> Result<()> {
+        // Otherwise the last ones would see the first ones go, and begin failovers.
+        self.servers().try_for_each(|(_, server)| server.freeze())?;
+        self.servers_mut().try_for_each(|(_, server)| server.kill())?;
+        self.servers_mut().try_for_each(|(_, server)| server.spawn())?;
+        self.whole(limit).await
     }
 
     /// Cuts the host of a seat off from all others.
