@@ -105,6 +105,12 @@ fn a_read_that_waits_through_a_recovery_may_lack_the_writes_that_it_gives_up() {
 }
 
 #[test]
+fn a_record_that_was_lost_with_its_only_file_does_not_keep_an_operator_from_accepting_a_loss() {
+    let outcome = run(Plan::draw(16598, Scenario::SilentHosts), Scenario::SilentHosts, Trace::default());
+    assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
+}
+
+#[test]
 fn one_bad_disk_costs_no_write_and_needs_no_operator() {
     let runs = short_or_long(BAD_DISKS.short, BAD_DISKS.long);
     let campaign = Campaign { scenario: Some(Scenario::BadDisks), ..Campaign::new(0, runs) };

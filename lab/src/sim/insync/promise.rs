@@ -180,13 +180,12 @@ impl World {
 
     /// The nodes, dead or alive, that still have a copy of the newest record.
     pub fn members(&self) -> Vec<usize> {
-        let set = self
-            .promise
-            .newest()
-            .filter(|record| record.settings.is_on())
-            .map(Record::set)
-            .unwrap_or_default();
-        (0..self.stores.len()).filter(|n| set.contains(self.stores[*n].copy())).collect()
+        self.promise.newest().map_or_else(Vec::new, |record| self.members_of(record))
+    }
+
+    fn members_of(&self, record: &Record) -> Vec<usize> {
+        let is_member = |n: &usize| record.settings.is_on() && record.has(self.stores[*n].copy());
+        (0..self.stores.len()).filter(is_member).collect()
     }
 
     pub(super) fn check_members(&mut self) {
@@ -294,8 +293,13 @@ impl World {
 
     /// Whether no copy of the in-sync set is left, and the Sentinels may not go on by themselves.
     fn needs_rescue(&self) -> bool {
-        let is_stuck = |record: &Record| !(self.plan.recovers && self.files_of(record).is_some());
-        self.promise.newest().is_some_and(is_stuck) && self.members().is_empty()
+        let is_stuck = |record: &Record| {
+            self.members_of(record).is_empty() && !(self.plan.recovers && self.files_of(record).is_some())
+        };
+        // The newest record may have been only in a file that is lost.
+        let kept =
+            (0..self.sentinels.len()).filter_map(|s| self.record_of(s)).max_by_key(|record| record.epoch);
+        kept.as_ref().or(self.promise.newest()).is_some_and(is_stuck)
     }
 
     /// Makes an operator accept the loss of writes if, and only if, nothing else helps.
