@@ -23,6 +23,9 @@ const LEAST_PAUSE: Duration = Duration::from_millis(200);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// While no member changes, the history is read once in this many surveys.
 const QUIET_SURVEYS: u64 = 10;
+/// The number of links that a survey opens on average. Only a new link shows that logins still work, but in a large
+/// deployment the handshakes would cost more than the questions. No link outlasts [`QUIET_SURVEYS`].
+const NEW_LINKS: u64 = 10;
 /// After a change the history is read at this many surveys, since members record an event only at its end.
 const EAGER_SURVEYS: u64 = 3;
 /// The most failovers that are kept, and the most other events.
@@ -46,18 +49,25 @@ pub fn forever(ctl: &Ctl, board: &Arc<Mutex<Board>>) -> Result {
     let threads = [spawn(ctl, board, follow_history)?, spawn(ctl, board, readings::follow)?];
     let mut began = Instant::now();
     while !threads.iter().any(JoinHandle::is_finished) {
-        let interval = board.lock().picture.interval();
-        sleep(LEAST_PAUSE);
-        while !std::mem::take(&mut board.lock().is_survey_due) && began.elapsed() < interval {
-            sleep(readings::GLANCE.min(interval.saturating_sub(began.elapsed())));
-        }
-        began = Instant::now();
-        let inspection = board.lock().inspection.clone();
-        let picture = ctl.survey().map(|deployment| picture_of(ctl, deployment, inspection));
-        board.lock().post(picture);
+        let members = board.lock().picture.deployment.members().count() as u64;
+        let surveys = members.div_ceil(NEW_LINKS).clamp(1, QUIET_SURVEYS);
+        ctl.kept_links.during(|| (0..surveys).for_each(|_| began = survey_when_due(ctl, board, began)));
     }
     Err("A thread of the console has failed. Start the console again, and report the message above as a bug."
         .into())
+}
+
+/// Posts the survey that follows the one that began `before`, and returns when it has begun itself.
+fn survey_when_due(ctl: &Ctl, board: &Mutex<Board>, before: Instant) -> Instant {
+    let interval = board.lock().picture.interval();
+    sleep(LEAST_PAUSE);
+    while !std::mem::take(&mut board.lock().is_survey_due) && before.elapsed() < interval {
+        sleep(readings::GLANCE.min(interval.saturating_sub(before.elapsed())));
+    }
+    let (began, inspection) = (Instant::now(), board.lock().inspection.clone());
+    let picture = ctl.survey().map(|deployment| picture_of(ctl, deployment, inspection));
+    board.lock().post(picture);
+    began
 }
 
 pub fn no_thread(why: std::io::Error) -> Error {

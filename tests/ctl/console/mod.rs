@@ -107,6 +107,25 @@ async fn only_a_request_with_the_token_and_the_right_host_gets_anything() {
 }
 
 #[tokio::test]
+async fn the_surveys_of_many_nodes_share_their_connections() {
+    let cluster = Cluster::start(&Shape::of(&node(), 11, 0), scratch()).await.unwrap();
+    let console = Console::of(&cluster.nodes[0], &[]).await;
+    let survey = || -> u64 {
+        let response = console.ask("GET @", HOST);
+        response.lines().find_map(|line| line.strip_prefix("redoubt-survey: ")).unwrap().parse().unwrap()
+    };
+    let connections_at = async |number| -> u64 {
+        let has_come = async || (survey() >= number).then_some(()).ok_or("an earlier one");
+        wait::calmly_until("the survey has come", LIMIT, has_come).await.unwrap();
+        cluster.nodes[10].info("stats").await.unwrap()["total_connections_received"].parse().unwrap()
+    };
+    // The first surveys come with further questions, over connections of their own.
+    let before = connections_at(5).await;
+    let opened = connections_at(15).await - before;
+    assert!(opened < 11, "{opened} connections in ten surveys");
+}
+
+#[tokio::test]
 async fn another_address_takes_tls_or_the_word_of_a_proxy() {
     let scratch = scratch();
     let node = ServerSpec::with_file("node", &node(), &[]).start(&scratch).await.unwrap();
