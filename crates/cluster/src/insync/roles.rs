@@ -94,10 +94,7 @@ impl Cluster {
         // Nodes that have missed the return of a former master to the shard would go on heeding its higher epoch.
         let is_highest =
             self.scene().nodes_of(me.shard).all(|key| self.members[key].config_epoch <= me.config_epoch);
-        draft.plan.purpose == Purpose::Reappoint
-            && me.is_master()
-            && me.slots == draft.record.slots
-            && is_highest
+        draft.resumes && me.is_master() && me.slots == draft.record.slots && is_highest
     }
 
     /// Begins to outlast the predecessors of this node, which `draft` appoints (`leader/hush.rs`).

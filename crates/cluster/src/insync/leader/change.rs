@@ -67,6 +67,8 @@ pub(crate) struct Draft {
     pub is_outsider: bool,
     /// The shard's slots are those that this master has now, not those of the record before.
     pub keeps_slots: bool,
+    /// This node was told the record before as its master, and has only restarted since.
+    pub resumes: bool,
     pub hush_ms: Ms,
     pub lossless_since: Option<u64>,
 }
@@ -326,7 +328,10 @@ impl Leader {
             Some(base) if is_member => scene.view(base, 0).lossless_since(base, scene.me),
             _ => None,
         };
-        Some(Draft { hush_ms: scene.hush_ms(&plan), plan, record, is_outsider, keeps_slots, lossless_since })
+        // A takeover that was interrupted is repeated as a reappointment too.
+        let was_told = base.zip(scene.own_kept()).is_some_and(|(base, kept)| kept.told >= base.appointed);
+        let (resumes, hush_ms) = (plan.purpose == Purpose::Reappoint && was_told, scene.hush_ms(&plan));
+        Some(Draft { plan, record, is_outsider, keeps_slots, resumes, hush_ms, lossless_since })
     }
 }
 

@@ -146,6 +146,19 @@ fn a_member_that_sick_seats_have_elected_does_not_give_up_while_it_writes_its_re
 }
 
 #[test]
+fn a_takeover_that_is_repeated_under_its_own_record_is_no_resumption() {
+    let mut stage = Stage::without_master();
+    let [a, b, c] = ['a', 'b', 'c'].map(id);
+    let text = format!("later 0-9 7 7 0 1,0,0 500 {}@{b} - {a}/1,{b}/2,{c}/3 -", CopyId(11));
+    stage.kept.insert(a, Kept::stored(2, 7, 6, ShardRecord::parse(&text).map(Arc::new)));
+    let step = stage.stand(50_000);
+    stage.agree(step);
+    stage.run(50_001);
+    let draft = stage.leader.change.unwrap().draft.unwrap();
+    assert_eq!((draft.plan.purpose, draft.resumes), (Purpose::Reappoint, false));
+}
+
+#[test]
 fn a_refused_candidate_gives_up_soon_and_pauses_before_it_stands_again() {
     let mut stage = Stage::without_master();
     let step = stage.stand(5000);
