@@ -8,7 +8,7 @@ use std::thread::{JoinHandle, sleep};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use redoubt_admin::deployment::{Deployment, ExtraChecks, Member};
+use redoubt_admin::deployment::{Deployment, ExtraChecks, Member, Mode};
 use redoubt_admin::terminal::Terminal;
 use redoubt_admin::{Admin, Error, Result, error};
 
@@ -24,7 +24,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// While no member changes, the history is read once in this many surveys.
 const QUIET_SURVEYS: u64 = 10;
 /// The number of links that a survey opens on average. Only a new link shows that logins still work, but in a large
-/// deployment the handshakes would cost more than the questions. No link outlasts [`QUIET_SURVEYS`].
+/// cluster the handshakes would cost more than the questions. No link outlasts [`QUIET_SURVEYS`].
 const NEW_LINKS: u64 = 10;
 /// After a change the history is read at this many surveys, since members record an event only at its end.
 const EAGER_SURVEYS: u64 = 3;
@@ -49,9 +49,14 @@ pub fn forever(ctl: &Ctl, board: &Arc<Mutex<Board>>) -> Result {
     let threads = [spawn(ctl, board, follow_history)?, spawn(ctl, board, readings::follow)?];
     let mut began = Instant::now();
     while !threads.iter().any(JoinHandle::is_finished) {
-        let members = board.lock().picture.deployment.members().count() as u64;
-        let surveys = members.div_ceil(NEW_LINKS).clamp(1, QUIET_SURVEYS);
-        ctl.kept_links.during(|| (0..surveys).for_each(|_| began = survey_when_due(ctl, board, began)));
+        let picture = board.lock().picture.clone();
+        let surveys = (picture.deployment.members().count() as u64).div_ceil(NEW_LINKS).min(QUIET_SURVEYS);
+        // A Sentinel's first link may have the nodes' login, and so must not stand in for its own.
+        if surveys > 1 && picture.deployment.mode == Mode::Cluster {
+            ctl.kept_links.during(|| (0..surveys).for_each(|_| began = survey_when_due(ctl, board, began)));
+        } else {
+            began = survey_when_due(ctl, board, began);
+        }
     }
     Err("A thread of the console has failed. Start the console again, and report the message above as a bug."
         .into())
