@@ -135,7 +135,7 @@ enum BenchVerb {
     /// What a node of a large cluster costs: connections, traffic, processor time, and syncs in a restart of all.
     ///
     /// The systems run the files of `redoubtctl init`, one after the other. Needs `ss` and a C compiler. The syncs leave
-    /// out those of append-only files. Times hold only while the machine has processor time to spare.
+    /// out those of files with keys. Times hold only while the machine has processor time to spare.
     Scale(cli::bench_scale::ScaleArgs),
     /// What an archive costs a master, how much memory its archiver takes, and how long a moment takes to rebuild.
     Archive(cli::bench_archive::ArchiveArgs),

@@ -26,6 +26,8 @@ const FIGURES: [&str; 7] = [
 ];
 /// Disks that add no time, but count their syncs.
 const COUNTING_DISKS: SlowDisks = SlowDisks { sync_ms: 0, mb_per_s: 100_000 };
+/// The time in which Redoubt's nodes write the news of other shards.
+const LATE_WRITES: Duration = Duration::from_secs(11);
 /// The time in which a cluster that overloads the machine has to become whole.
 const LIMIT: Duration = Duration::from_secs(600);
 
@@ -84,7 +86,8 @@ impl Loaded {
         let idle = cost::measure(&self.stage, time).await?;
         let (start, syncs) = (Instant::now(), cost::small_syncs(&self.stage)?);
         self.stage.restart_all(LIMIT).await?;
-        let nodes = self.stage.nodes().len() as f64;
+        let (seconds, nodes) = (start.elapsed().as_secs_f64(), self.stage.nodes().len() as f64);
+        tokio::time::sleep(LATE_WRITES).await;
         Ok([
             2.0 * idle.connections as f64 / nodes,
             idle.messages_per_s / nodes,
@@ -92,7 +95,7 @@ impl Loaded {
             idle.cpu_percent * 10.0 / nodes,
             idle.memory_bytes as f64 / 1e6 / nodes,
             (cost::small_syncs(&self.stage)? - syncs) as f64 / nodes,
-            start.elapsed().as_secs_f64(),
+            seconds,
         ])
     }
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
-use redoubt_lab::Result;
 use redoubt_lab::bench::scale::{self, Options};
+use redoubt_lab::{LabError, Result};
 
 use super::common::{DeploymentArgs, Mode, RepeatArgs, SystemsArgs, count, save};
 use super::compare::distinct;
@@ -31,7 +31,13 @@ pub struct ScaleArgs {
 
 pub async fn run(args: ScaleArgs) -> Result<()> {
     let (usual, systems) = args.systems.with_init(&args.deployment, Mode::Cluster)?;
-    let of_size = |shards| {
+    let of_size = |shards: usize| {
+        if shards < args.hosts || !(2 * shards).is_multiple_of(args.hosts) {
+            return Err(LabError::Other(format!(
+                "{shards} shards do not give each of {} hosts a master and an equal share of the nodes: change --shards or --hosts",
+                args.hosts
+            )));
+        }
         let mut scenario = usual.clone();
         (scenario.cluster.masters, scenario.cluster.hosts) = (shards, Some(args.hosts));
         scenario.use_init(&[]).map(|()| scenario)

@@ -28,6 +28,11 @@ const OWN_OPTIONS: [&str; 15] = [
 impl Scenario {
     pub(super) fn check(&self) -> Result<(), String> {
         self.check_numbers()?;
+        if self.cluster.masters > 10 && self.cluster.hosts.is_none() {
+            return Err(
+                "cluster.masters: for more than 10, add `init: true` and the number of `hosts`".into()
+            );
+        }
         self.check_clients()?;
         self.check_faults()?;
         self.check_init()
@@ -41,7 +46,6 @@ impl Scenario {
             return match (self.init_options.is_empty(), cluster.hosts) {
                 (false, _) => refuse("init-options: add `init: true`"),
                 (_, Some(_)) => refuse("cluster.hosts: add `init: true`"),
-                _ if cluster.masters > 10 => refuse("cluster.masters: for more than 10, add `init: true`"),
                 _ => Ok(()),
             };
         }
@@ -74,10 +78,7 @@ impl Scenario {
 
     fn check_hosts_of_cluster(&self) -> Result<(), String> {
         let (masters, nodes, _) = self.size(Mode::Cluster);
-        let Some(hosts) = self.cluster.hosts else {
-            let few = "cluster.masters: for more than 10, give the number of `hosts`";
-            return if masters > 10 { Err(few.into()) } else { Ok(()) };
-        };
+        let Some(hosts) = self.cluster.hosts else { return Ok(()) };
         within("cluster.hosts", hosts as u64, 3.max(nodes / masters) as u64, 10)?;
         if masters < hosts || !nodes.is_multiple_of(hosts) {
             return Err(format!(

@@ -48,7 +48,7 @@ pub(super) fn written_bytes(stage: &Stage) -> Option<u64> {
     Some(ended + running.sum::<Result<u64>>().ok()?)
 }
 
-/// The syncs that the servers of a deployment with slow disks have made so far, of anything but append-only files.
+/// The syncs that the servers of a deployment with slow disks have made so far, of files without keys.
 pub(crate) fn small_syncs(stage: &Stage) -> Result<u64> {
     let file = stage.hosts.folder.join(SYNCS);
     Ok(file.metadata().map_err(LabError::file("examine", &file))?.len())

@@ -6,7 +6,7 @@
  * length that is now safe from a power cut. A second file, NAME.failed, lists the stretches whose sync has failed. As in
  * Linux, reads still find them in the cache, and no later sync writes them. $REDOUBT_LAB_SLOW has the milliseconds that a
  * sync takes, and the MB a second at which it writes. $REDOUBT_LAB_SYNCS names a file that gains a byte with each sync of
- * anything but the append-only files. Nothing here allocates. */
+ * anything but append-only files and new snapshots. Nothing here allocates. */
 #define _GNU_SOURCE
 #include <errno.h>
 #include <limits.h>
@@ -115,7 +115,10 @@ static void take_time(int file, const struct stat *about) {
 static void count_sync(int file) {
     char link[32], path[PATH_MAX] = "";
     snprintf(link, sizeof link, "/proc/self/fd/%d", file);
-    if (readlink(link, path, sizeof path - 1) > 0 && !strstr(path, "/appendonlydir")) syscall(SYS_write, sync_counter, ".", 1);
+    if (readlink(link, path, sizeof path - 1) <= 0) return;
+    const char *name = strrchr(path, '/');
+    int has_keys = strstr(path, "/appendonlydir") || (name && strncmp(name, "/temp-", 6) == 0 && !strstr(name, ".conf"));
+    if (!has_keys) syscall(SYS_write, sync_counter, ".", 1);
 }
 
 static int sync_by(long call, int file) {

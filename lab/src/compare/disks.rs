@@ -17,7 +17,7 @@ use crate::server::Server;
 pub(super) const DISK_BYTES: u64 = 1 << 30;
 /// The folder, within the round's, in which `disk.c` records how much of each file is synced.
 pub(super) const SYNCED: &str = "synced";
-/// The file, within the round's folder, to which `disk.c` adds a byte for each slow sync outside of the append-only files.
+/// The file, within the round's folder, to which `disk.c` adds a byte for each slow sync of a file without keys.
 pub(super) const SYNCS: &str = "syncs";
 /// To fill a disk, the lab shrinks it until this many bytes are free, and then writes them.
 const FILLER_BYTES: u64 = 1 << 20;
