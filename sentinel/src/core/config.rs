@@ -114,7 +114,7 @@ pub struct MasterEntry {
 }
 
 /// The settings and state that concern all masters.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Globals {
     /// This Sentinel's id; generated if the file has none.
     pub my_id: Option<String>,

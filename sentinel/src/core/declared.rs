@@ -27,7 +27,21 @@ impl Config {
     }
 }
 
+/// All that [`Core::settings`] follows from. It is much quicker to copy and to compare than their lines.
+#[derive(Debug, PartialEq, Eq)]
+pub struct RawSettings(Globals, Vec<MasterConfig>);
+
 impl Core {
+    /// Leaves the masters' settings out of the state's lines, for a state file that has no place for them.
+    pub fn keep_settings_apart(&mut self) {
+        self.persist.omits_settings = true;
+    }
+
+    /// A copy of the settings in force, to tell later whether they have changed.
+    pub fn raw_settings(&self) -> RawSettings {
+        RawSettings(self.globals.clone(), self.masters.iter().map(|master| master.cfg.clone()).collect())
+    }
+
     /// The settings in force that do not have their defaults.
     pub fn settings(&self) -> Values {
         settings(&self.globals, self.masters.iter().map(|master| &master.cfg))

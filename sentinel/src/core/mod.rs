@@ -71,6 +71,7 @@ use std::collections::{BTreeMap, VecDeque};
 pub use agents::HostFigures;
 pub use commands::{MasterFigures, SENTINEL};
 use config::{Config, Globals};
+pub use declared::RawSettings;
 pub use events::{Level, format_directive};
 use link::{Channel, ConnId, Link, LinkKey};
 use model::{Addr, Master, MasterId, Role, Target};

@@ -58,6 +58,8 @@ pub(super) struct Persist {
     /// The number of disk writes that have failed since the last successful write.
     failures: u32,
     deferred: Vec<(u64, Deferred)>,
+    /// See [`Core::keep_settings_apart`].
+    pub(super) omits_settings: bool,
 }
 
 impl Persist {
@@ -222,7 +224,9 @@ impl Core {
             Some(name),
             &[current.announced(hostnames), &port, &cfg.quorum.to_string()],
         ));
-        lines.extend(cfg.lines());
+        if !self.persist.omits_settings {
+            lines.extend(cfg.lines());
+        }
         let mut add = |option, values: &[&str]| lines.push(StateLine::of(option, Some(name), values));
         add("config-epoch", &[&master.newest_config_epoch().to_string()]);
         add("leader-epoch", &[&master.leader_epoch.to_string()]);

@@ -136,7 +136,7 @@ pub(crate) struct Driver {
 impl Driver {
     /// Creates the driver. `core` runs on the time of [`clock`].
     pub(crate) fn new(
-        core: Core,
+        mut core: Core,
         settings: Settings,
         acl: Acl,
         sockets: Sockets,
@@ -145,6 +145,9 @@ impl Driver {
         terms: &Terms,
     ) -> Self {
         let events = terms.events.clone();
+        if declared.is_some() {
+            core.keep_settings_apart();
+        }
         included.start_with(core.state_lines().into_iter().chain(acl.state_lines()));
         Driver {
             core,

@@ -23,6 +23,7 @@ use redoubt_net::tls::Certificate;
 use redoubt_wire::resp::request::{Limits, Parsed, RequestParser};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
@@ -39,6 +40,8 @@ const MOST_UNSENT: usize = 1 << 20;
 const MOST_PARSED: usize = 256;
 /// The size up to which a client's input buffer grows while its reads fill it.
 const LARGEST_READ: usize = 64 << 10;
+/// The size up to which replies are joined into one write.
+const LARGEST_WRITE: usize = 64 << 10;
 /// Each held reply counts as this much unsent output, so that their number is bounded while a disk hangs.
 const HELD_BYTES: usize = 1024;
 /// The time allowed for delivering the last replies to a client that sends nothing more.
@@ -87,6 +90,21 @@ enum Outgoing {
     Bytes(Vec<u8>),
     Held(oneshot::Receiver<Vec<u8>>),
     End,
+}
+
+impl Outgoing {
+    /// The amount that counts as unsent and the bytes, if they are known already.
+    fn into_ready(self) -> Result<(usize, Vec<u8>), Outgoing> {
+        match self {
+            Outgoing::Bytes(bytes) => Ok((bytes.len(), bytes)),
+            Outgoing::Held(mut place) => match place.try_recv() {
+                Ok(bytes) => Ok((HELD_BYTES, bytes)),
+                Err(TryRecvError::Empty) => Err(Outgoing::Held(place)),
+                Err(TryRecvError::Closed) => Err(Outgoing::End),
+            },
+            Outgoing::End => Err(Outgoing::End),
+        }
+    }
 }
 
 /// The place of a reply whose bytes are not known yet. Nothing behind it is sent before it.
@@ -400,8 +418,11 @@ async fn write(
     traffic: &Traffic,
 ) {
     let mut reachable = true;
+    // What was taken from the queue, but could not be sent with the bytes before it.
+    let mut next = None;
     loop {
-        let (counted, bytes) = match queue.recv().await {
+        let first = if next.is_some() { next.take() } else { queue.recv().await };
+        let (mut counted, mut bytes) = match first {
             Some(Outgoing::Bytes(bytes)) => (bytes.len(), bytes),
             Some(Outgoing::Held(place)) => match place.await {
                 Ok(bytes) => (HELD_BYTES, bytes),
@@ -410,6 +431,19 @@ async fn write(
             },
             Some(Outgoing::End) | None => return,
         };
+        // All replies that are ready share one system call.
+        while next.is_none()
+            && bytes.len() < LARGEST_WRITE
+            && let Ok(following) = queue.try_recv()
+        {
+            match following.into_ready() {
+                Ok((count, more)) => {
+                    counted += count;
+                    bytes.extend(more);
+                }
+                Err(following) => next = Some(following),
+            }
+        }
         reachable = reachable && writer.write_all(&bytes).await.is_ok();
         unsent.sent(counted);
         if reachable {

@@ -22,7 +22,7 @@ use redoubt_wire::directives::{ConfigError, Directive, Sources, Values};
 use super::Driver;
 use super::acl::{Acl, with_origin};
 use super::settings::{Network, Settings};
-use crate::core::StateLine;
+use crate::core::{RawSettings, StateLine};
 use crate::core::config::Config;
 use crate::core::options::{self, is_state};
 use crate::program::executable;
@@ -41,6 +41,8 @@ pub(crate) struct Declared {
     /// The signals that no finished reload has answered. A reload is under way while there are any.
     signals: u32,
     damaged_files: damaged::Tally,
+    /// The settings in force when the ledger last took note of them, unless it has been replaced since.
+    noted: Option<(RawSettings, Values)>,
 }
 
 /// The operator's directives, and what they come to without the state.
@@ -169,7 +171,7 @@ impl Declared {
         dormant.retain(|line| quorum_key_of(line).is_some_and(|key| ledger.wanted(&key).is_empty()));
         let damaged_files = damaged::Tally::default();
         Ok((
-            Declared { store, ledger, sources, dormant, signals: 0, damaged_files },
+            Declared { store, ledger, sources, dormant, signals: 0, damaged_files, noted: None },
             warnings.into_iter().chain(note).collect(),
         ))
     }
@@ -236,10 +238,16 @@ impl Driver {
 
     /// The text of the state file with the state among `lines`, if there is such a file.
     pub(super) fn state_text(&mut self, lines: &[StateLine]) -> Option<String> {
-        let running = self.running(&self.declared.as_ref()?.ledger);
-        let Declared { ledger, dormant, .. } = self.declared.as_mut()?;
-        dormant.retain(|line| quorum_key_of(line).is_some_and(|key| !running.contains_key(&key)));
-        ledger.keep(running);
+        let declared = self.declared.as_ref()?;
+        // Most writes are for votes. With many masters, those would wait longer for the settings' lines than for the disk.
+        let settings = Some((self.core.raw_settings(), self.settings.network.values().into_iter().collect()));
+        let running = (settings != declared.noted).then(|| self.running(&declared.ledger));
+        let Declared { ledger, dormant, noted, .. } = self.declared.as_mut()?;
+        if let Some(running) = running {
+            dormant.retain(|line| quorum_key_of(line).is_some_and(|key| !running.contains_key(&key)));
+            ledger.keep(running);
+            *noted = settings;
+        }
         if self.settings.acl.file.is_none() {
             ledger.keep_users(self.acl.users());
         }

@@ -100,7 +100,7 @@ impl Driver {
             Err(error) => errors.push(error),
         }
         if let Some(declared) = &mut self.declared {
-            declared.ledger = ledger;
+            (declared.ledger, declared.noted) = (ledger, None);
         }
         self.end_reload(&due, &errors);
     }

@@ -153,21 +153,22 @@ async fn what_a_client_sent_before_it_left_is_carried_out() {
 }
 
 #[tokio::test]
-async fn requests_wait_while_much_is_unsent() {
-    let (mut other_end, ours) = tokio::io::duplex(64);
-    other_end.write_all(b"PING\r\nPING\r\n").await.unwrap();
-    let (connection, mut heard) = client(ours, usize::MAX).await;
-    connection.next_request();
-    assert!(matches!(heard.recv().await, Some(Event::Request(..))));
-    let reply = vec![b'x'; MOST_UNSENT + 1024];
-    connection.send(&reply);
-    connection.next_request();
-    for _ in 0..10 {
-        tokio::task::yield_now().await;
-    }
-    assert!(heard.try_recv().is_err(), "the next request came although nobody reads the reply");
-    other_end.read_exact(&mut vec![0; reply.len()]).await.unwrap();
-    assert!(matches!(heard.recv().await, Some(Event::Request(..))));
+async fn replies_that_are_ready_share_one_write() {
+    let (mut other_end, connection, mut heard) = pipelining("VOTE\r\n").await;
+    let [first, second] = [connection.hold(), connection.hold()];
+    (0..300).for_each(|_| connection.send(b"+"));
+    let last = connection.hold();
+    connection.send(b"!");
+    second.release(b"2".to_vec());
+    first.release(b"1".to_vec());
+    let mut replies = [0; 302];
+    other_end.read_exact(&mut replies).await.unwrap();
+    assert!(replies.starts_with(b"12+") && replies.ends_with(b"+"));
+    assert_eq!(connection.traffic.writes.load(Ordering::Relaxed), 1);
+    // The reply behind one that will never come would be taken for it.
+    drop(last);
+    assert_eq!(other_end.read(&mut replies).await.unwrap(), 0);
+    assert!(matches!(heard.recv().await, Some(Event::ClientGone(_))));
 }
 
 #[tokio::test]
