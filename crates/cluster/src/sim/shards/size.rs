@@ -76,10 +76,14 @@ impl World {
 fn costs_little_more_than_with_six_nodes(loss: Loss) {
     let (shards, machines) = short_or_long((50, 6), (500, 30));
     let zones = if matches!(loss, Loss::Zone) { 3 } else { 0 };
-    let mut world = World::with_whole_sets(1, Plan { zones, ..spread(shards, machines) });
+    let mut world = World::new(1, Plan { zones, ..spread(shards, machines) }, None);
+    // The simulated operator would turn off the set of a master that has yet to meet its voters.
+    world.wait(1000);
+    world.become_whole();
     // The nodes count as newcomers for two node timeouts after their start.
     world.wait(9000 - world.now);
     let (bytes, writes) = (world.idle_bytes(), world.costs.writes);
+    assert!((0..world.hosts.len()).all(|host| world.bus(host).is_some_and(|bus| bus.watch.is_sparse)));
     let outage = world.outage_after(loss);
     let writes = (world.costs.writes - writes) as f64 / world.hosts.len() as f64;
     let mut small = World::with_whole_sets(1, Plan { zones, ..spread(3, 3) });
