@@ -327,15 +327,10 @@ impl<H: Host> Agent<H> {
             match output {
                 Output::AskNode { round } => running.node.ask(round),
                 Output::AskSentinel { round, sentinel, address } => {
-                    let vouch_for = Some((address, running.config.port));
-                    running.ask(
-                        &self.links,
-                        Question { master, sentinel, round, name: running.name(), vouch_for },
-                    );
+                    running.ask(&self.links, master, sentinel, round, Some(address));
                 }
                 Output::LookAtSentinel { round, sentinel } => {
-                    let name = running.name();
-                    running.ask(&self.links, Question { master, sentinel, round, name, vouch_for: None });
+                    running.ask(&self.links, master, sentinel, round, None);
                 }
                 Output::TellReleased { address } => {
                     for link in running.links.iter().filter_map(|id| self.links.get(id)) {
@@ -472,10 +467,19 @@ impl Running {
         Subject { name: self.name(), ip, port: self.config.port }
     }
 
-    /// Sends a question to one of the master's Sentinels.
-    fn ask(&self, links: &BTreeMap<LinkId, SentinelLink>, question: Question) {
-        if let Some(link) = self.links.get(question.sentinel).and_then(|id| links.get(id)) {
-            link.ask(question);
+    /// Sends a question to one of the master's Sentinels: whether it vouches for an `address`, or else whom it names.
+    fn ask(
+        &self,
+        links: &BTreeMap<LinkId, SentinelLink>,
+        master: MasterId,
+        sentinel: usize,
+        round: u64,
+        address: Option<IpAddr>,
+    ) {
+        if let Some(link) = self.links.get(sentinel).and_then(|id| links.get(id)) {
+            let vouch_for = address.map(|address| (address, self.config.port));
+            let limit = crate::core::types::sentinel_limit(self.config.lease);
+            link.ask(Question { master, sentinel, round, name: self.name(), vouch_for, limit });
         }
     }
 

@@ -48,13 +48,17 @@ impl Running {
                 interfaces.named(interface).is_none()
             }
         };
-        let connected =
-            self.links.iter().filter_map(|id| links.get(id)).filter(|link| link.state().down.is_none());
+        let states = self.links.iter().filter_map(|id| links.get(id)).map(SentinelLink::state);
+        let connected = Vec::from_iter(states.filter(|state| state.down.is_none()));
+        let (half, prompt) =
+            (self.links.len() / 2, connected.iter().filter(|state| !state.is_slow()).count());
         match self.holder.ability(clock::now()) {
             _ if self.leaving => Ability::Silent,
             _ if self.config.addresses.iter().any(lacks_interface) => Ability::NoInterface,
             ability if ability.is_able() && self.routes.is_obstacle() => Ability::NoRoute,
-            Ability::Ready if connected.count() <= self.links.len() / 2 => Ability::NoMajority,
+            Ability::Ready | Ability::NoMajority if connected.len() <= half => Ability::NoMajority,
+            // A replica's host has to say so too, or the master would move there in vain.
+            Ability::Ready | Ability::NoMajority if prompt <= half => Ability::LateAnswers,
             ability => ability,
         }
     }

@@ -35,6 +35,8 @@ pub enum Ability {
     NoNode,
     /// Too few Sentinels are in reach, or confirm a node that is the master.
     NoMajority,
+    /// Too few Sentinels answer within the time that the lease allows.
+    LateAnswers,
     /// The agent ends, and reports no more.
     Silent,
 }
@@ -54,6 +56,7 @@ impl Ability {
             Ability::NoRoute => "no-route",
             Ability::NoNode => "no-node",
             Ability::NoMajority => "no-majority",
+            Ability::LateAnswers => "late-answers",
             Ability::Silent => "silent",
         }
     }

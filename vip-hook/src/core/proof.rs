@@ -6,7 +6,7 @@ use super::holder::{Holder, Proof};
 use super::mistakes::Mistake;
 use super::probe::Verdict;
 use super::round::{Over, Stage};
-use super::types::{Action, Answer, Level, NodeRole, Now, OnConflict, OnQuorumLoss, Output};
+use super::types::{Action, Answer, Level, NodeRole, Now, OnConflict, OnQuorumLoss, Output, sentinel_limit};
 use super::votes::{Tally, needed_age};
 
 /// The maximum interval between rounds while a majority names this host but another's lease has yet to end: the other
@@ -38,7 +38,7 @@ impl Holder {
             NodeRole::Master | NodeRole::Busy
                 if self.permitted() && (self.held || role == NodeRole::Master) =>
             {
-                self.rounds.asked_sentinels(now);
+                self.rounds.asked_sentinels(now, sentinel_limit(self.settings.lease));
                 for sentinel in 0..self.votes.len() {
                     let address = self.votes.ask_about(sentinel);
                     self.asked_about.insert(address);

@@ -35,6 +35,8 @@ pub(super) struct Round {
     /// The start of the round, from which its lease counts.
     pub(super) began: Now,
     pub(super) stage: Stage,
+    /// The time at which the answers that the round waits for are too late.
+    limit: Now,
     cuttable: bool,
     /// The time from which the round waits for no more answers: the votes only need to age, or the missing Sentinel may
     /// be dead.
@@ -80,14 +82,20 @@ impl Rounds {
         self.last_began = Some(now);
         self.hinted = false;
         let cuttable = !std::mem::take(&mut self.last_cut);
-        self.current =
-            Some(Round { id: self.last_id, began: now, stage: Stage::Node, cuttable, enough_at: None });
+        self.current = Some(Round {
+            id: self.last_id,
+            began: now,
+            stage: Stage::Node,
+            limit: now + QUESTION_LIMIT,
+            cuttable,
+            enough_at: None,
+        });
         Some(self.last_id)
     }
 
-    pub(super) fn asked_sentinels(&mut self, now: Now) {
+    pub(super) fn asked_sentinels(&mut self, now: Now, limit: Duration) {
         if let Some(round) = &mut self.current {
-            round.stage = Stage::Sentinels { asked: now };
+            (round.stage, round.limit) = (Stage::Sentinels { asked: now }, now + limit);
         }
     }
 
@@ -122,7 +130,7 @@ impl Rounds {
     /// Returns the reason if the current round is to end without its missing answers.
     pub(super) fn over(&mut self, now: Now) -> Option<Over> {
         let round = self.current?;
-        if now >= round.limit() {
+        if now >= round.limit {
             return Some(Over::Limit);
         }
         if round.enough_at.is_some_and(|at| now >= at) {
@@ -154,20 +162,10 @@ impl Rounds {
         match self.current {
             Some(round) => {
                 let early = [self.cut_at(), round.enough_at].into_iter().flatten();
-                early.fold(round.limit(), Now::min)
+                early.fold(round.limit, Now::min)
             }
             None => self.due(),
         }
-    }
-}
-
-impl Round {
-    fn limit(&self) -> Now {
-        QUESTION_LIMIT
-            + match self.stage {
-                Stage::Node => self.began,
-                Stage::Sentinels { asked } => asked,
-            }
     }
 }
 

@@ -240,7 +240,7 @@ pub enum Output {
         /// The number of the round of queries, which comes back with the answer.
         round: u64,
     },
-    /// Ask a Sentinel, with `VOUCH` or as a classic one; answer with [`Input::Sentinel`] within [`QUESTION_LIMIT`].
+    /// Ask a Sentinel, with `VOUCH` or as a classic one; answer with [`Input::Sentinel`] within [`sentinel_limit`].
     AskSentinel {
         /// The number of the round of queries, which comes back with the answer.
         round: u64,
@@ -316,8 +316,14 @@ pub enum Level {
     Warning,
 }
 
-/// The timeout for an answer from the node or a Sentinel; a later one is ignored. The state machine enforces it itself.
+/// The timeout for an answer from the node; a later one is ignored. The state machine enforces it itself.
 pub const QUESTION_LIMIT: Duration = Duration::from_millis(100);
+
+/// Like [`QUESTION_LIMIT`], for a Sentinel, which may be far away: a quarter of the lease, so that a proof can be renewed
+/// before it ends. The upper bound stays below the silence after which a connection is given up.
+pub fn sentinel_limit(lease: Duration) -> Duration {
+    (lease / 4).clamp(QUESTION_LIMIT, Duration::from_millis(500))
+}
 
 /// How long connections wait for an address whose lease has run out. It is a Sentinel's default for down-after.
 pub const LONGEST_SUSPENSION: Duration = Duration::from_secs(30);

@@ -227,6 +227,9 @@ impl fmt::Display for Hindrance<'_> {
                 "no-route" => f.write_str("its agent's route-command fails"),
                 "no-node" => f.write_str("its agent cannot ask its node"),
                 "no-majority" => f.write_str("its agent reaches too few Sentinels"),
+                "late-answers" => {
+                    f.write_str("the round trip from its agent to most Sentinels takes too long")
+                }
                 "silent" => f.write_str("its agent is silent"),
                 other => write!(f, "its agent reports \"{other}\""),
             },

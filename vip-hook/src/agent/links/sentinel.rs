@@ -36,6 +36,8 @@ pub(in crate::agent) struct Question {
     /// The node that a redoubt-sentinel is asked to vouch for. With `None`, the Sentinel is only asked which master it
     /// names.
     pub(in crate::agent) vouch_for: Option<(IpAddr, u16)>,
+    /// The time after which an answer is ignored.
+    pub(in crate::agent) limit: Duration,
 }
 
 /// The master and the node for which this host reports that it has released the addresses.
@@ -60,6 +62,19 @@ pub(in crate::agent) struct LinkState {
     pub(in crate::agent) down: Option<String>,
     /// Whether the Sentinel is a classic one (without VOUCH), once that is known.
     pub(in crate::agent) classic: Option<bool>,
+    /// The time since which no answer on this connection has come in time.
+    late_since: Option<Instant>,
+}
+
+impl LinkState {
+    fn down(why: String) -> LinkState {
+        LinkState { down: Some(why), ..LinkState::default() }
+    }
+
+    /// Whether the answers keep coming too late. After a stall of that length the connection would have been given up.
+    pub(in crate::agent) fn is_slow(&self) -> bool {
+        self.late_since.is_some_and(|since| since.elapsed() >= TIMEOUT)
+    }
 }
 
 /// The links to a Sentinel. The subscription ends when this is dropped, the other one when all of its requests have
@@ -75,7 +90,7 @@ pub(in crate::agent) struct SentinelLink {
 impl SentinelLink {
     pub(in crate::agent) fn open(link: LinkId, sentinel: Endpoint, login: Login, events: Events) -> Self {
         let (requests, queue) = unbounded_channel();
-        let state = Arc::new(Mutex::new(LinkState { down: Some("not connected yet".into()), classic: None }));
+        let state = Arc::new(Mutex::new(LinkState::down("not connected yet".into())));
         let subscription =
             tokio::spawn(subscription::run(link, sentinel.clone(), login.clone(), events.clone()))
                 .abort_handle();
@@ -95,7 +110,8 @@ impl SentinelLink {
 
     /// Sends a query to the Sentinel; the answer arrives as an event.
     pub(in crate::agent) fn ask(&self, question: Question) {
-        drop(self.requests.send(Request::Ask(question, Instant::now() + QUESTION_LIMIT)));
+        let until = Instant::now() + question.limit;
+        drop(self.requests.send(Request::Ask(question, until)));
     }
 
     /// Reports that this host no longer holds the addresses, if there is a connection to a redoubt-sentinel.
@@ -185,7 +201,7 @@ impl Task {
                     why = error;
                 }
             }
-            *lock(&self.state) = LinkState { down: Some(why.clone()), classic: None };
+            *lock(&self.state) = LinkState::down(why.clone());
             let given_up: Vec<Asked> = self.asked.give_up().collect();
             for asked in given_up {
                 self.nothing(&asked, &why).await;
@@ -351,6 +367,10 @@ impl Task {
         until: Option<Instant>,
         reply: &Value,
     ) -> Result<(), String> {
+        if matches!(asked, Asked::Vouch(_) | Asked::Epoch(..)) {
+            let late_since = &mut lock(&self.state).late_since;
+            *late_since = until.is_none().then(|| late_since.unwrap_or_else(Instant::now));
+        }
         match asked {
             Asked::Vouch(question) => match answers::vouch(reply) {
                 Vouch::Answer(answer) => {
@@ -405,7 +425,7 @@ impl Task {
             }
         }
         for question in questions {
-            let why = format!("no answer within {} ms", QUESTION_LIMIT.as_millis());
+            let why = format!("no answer within {} ms", question.limit.as_millis());
             self.answer(question, Answer::Nothing(why)).await;
         }
     }

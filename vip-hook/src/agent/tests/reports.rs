@@ -1,5 +1,6 @@
 //! The reports to the Sentinels, and the choice of an interface.
 
+use super::stage::Played;
 use super::*;
 
 /// Waits for a report. `words` leaves out the address, and the `-` for no better interface.
@@ -41,6 +42,23 @@ async fn each_obstacle_is_reported() {
     reports(&stage, "no-node eth0").await;
     stage.stop().await;
     reports(&stage, "silent eth0").await;
+}
+
+#[tokio::test]
+async fn sentinels_that_are_too_far_for_the_lease_are_reported_also_beside_a_replica() {
+    let far = |_: &Played, sentinels: &[Played]| {
+        sentinels[1..].iter().for_each(|sentinel| sentinel.plays().delay = Duration::from_millis(150));
+    };
+    let stage = Stage::with(&REDOUBT, "", far).await;
+    reports(&stage, "late-answers eth0").await;
+    stage.node.plays().is_master = false;
+    let looks = stage.sentinels[0].count("SENTINEL MASTER");
+    eventually("the agent looks again", || stage.sentinels[0].count("SENTINEL MASTER") > looks + 1).await;
+    reports(&stage, "late-answers eth0").await;
+    stage.node.plays().is_master = true;
+    stage.rewrite("lease-ms: 2000", VIP);
+    stage.hup().await;
+    reports(&stage, "holding eth0").await;
 }
 
 #[tokio::test]

@@ -164,6 +164,8 @@ pub(super) struct Plays {
     pub(super) other: Duration,
     /// Whether the server takes requests without answering.
     pub(super) hangs: bool,
+    /// The time for which the server waits before it answers what it has read.
+    pub(super) delay: Duration,
     /// A fixed reply to every request, byte for byte.
     pub(super) raw: Option<String>,
     /// The password that clients must send first.
@@ -193,6 +195,7 @@ impl Played {
             epoch: 1,
             other: Duration::from_secs(3600),
             hangs: false,
+            delay: Duration::ZERO,
             raw: None,
             password: None,
             reports: Vec::new(),
@@ -259,6 +262,10 @@ async fn serve(
     let mut messages: Option<broadcast::Receiver<(String, String)>> = None;
     let mut allowed = false;
     loop {
+        let delay = lock(&plays).delay;
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
         while let Some((request, len)) = decoder.decode(&buf).unwrap() {
             buf.drain(..len);
             let words: Vec<String> = request

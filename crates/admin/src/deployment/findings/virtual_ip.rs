@@ -128,6 +128,9 @@ fn fix_for(deployment: &Deployment, host: &str, hindrance: Hindrance<'_>) -> Fix
         Hindrance::NoAgent => start_agent(deployment, host),
         Hindrance::Reported { state, interface } => match state {
             "silent" | "no-majority" => start_agent(deployment, host),
+            "late-answers" => "If this lasts, set `lease-ms` in every host's vip-hook.yaml to more than four round trips between the \
+                 hosts, and deploy that or reload the agents."
+                .into(),
             "no-carrier" => plug(format!("Bring {interface} on {host} up, and check its cable and its port on the switch.")),
             "no-interface" => plug(format!(
                 "Give {host} an interface in the address's network. If it has one, remove `interface` from its \
