@@ -6,8 +6,12 @@
 //!
 //! A replica that has lost its place for lagging has to wait before its zone or host makes it preferred again: for 2 s
 //! at first, and up to ten minutes if it keeps lagging.
+//!
+//! The loss of the master's zone costs no write while the set has a replica in another. So the best such replica, the *far*
+//! one, gives way only to a better one outside of the master's zone. A set without one takes the first that is prompt.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use crate::mistakes::{Mistake, Planted};
 use crate::timeline::Timeline;
@@ -24,7 +28,7 @@ const SHORTEST_PROBATION_MS: Ms = 2000;
 const LONGEST_PROBATION_MS: Ms = 600_000;
 
 /// The time for which a replica that gave way for lagging displaces no prompt one. It doubles each time, or a slow
-/// replica in another zone would come and go for ever.
+/// replica on another host would come and go for ever.
 #[derive(Clone, Copy, Debug, Default)]
 struct Probation {
     since: Ms,
@@ -75,6 +79,15 @@ struct Fitness {
     distance: Distance,
 }
 
+/// A master's directives about zones.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Zoning {
+    /// `availability-zone`.
+    pub own: Zone,
+    /// `min-sync-zones 2`.
+    pub needs_second: bool,
+}
+
 /// One replica. Its times are on the timeline's `awake` clock.
 #[derive(Clone, Debug)]
 struct Follower {
@@ -91,6 +104,7 @@ struct Follower {
     /// A voter has found the replica's host silent, and the replica has acknowledged nothing new since.
     is_host_silent: bool,
     is_sick: bool,
+    zone: Zone,
     distance: Distance,
     /// The time since which replies wait for the replica.
     counts_since: Ms,
@@ -145,12 +159,13 @@ impl Follower {
 pub(crate) struct Followers {
     me: CopyId,
     all: Vec<Follower>,
+    zoning: Zoning,
     planted: Planted,
 }
 
 impl Followers {
     pub fn new(me: CopyId, planted: Planted) -> Followers {
-        Followers { me, all: Vec::new(), planted }
+        Followers { me, all: Vec::new(), zoning: Zoning::default(), planted }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -191,6 +206,7 @@ impl Followers {
                 closed_at: None,
                 is_host_silent: false,
                 is_sick: false,
+                zone: Zone::default(),
                 distance: Distance::OtherHost,
                 counts_since: 0,
                 barred_until: 0,
@@ -217,6 +233,34 @@ impl Followers {
         }
     }
 
+    /// The number of zones that the set is known to span, if the master has one.
+    pub fn zones(&self) -> Option<u32> {
+        let zones = self.members().map(|member| member.zone).chain([self.zoning.own]);
+        let zones = BTreeSet::from_iter(zones.filter(|zone| zone.is_known()));
+        self.zoning.own.is_known().then_some(zones.len() as u32)
+    }
+
+    /// Whether the set has fewer zones than `min-sync-zones`. A member that has not connected yet may be in another zone,
+    /// and no reply leaves before it has said so.
+    pub fn lacks_zone(&self) -> bool {
+        let is_near = |member: &Follower| member.address.is_some() && member.distance != Distance::OtherZone;
+        self.zoning.needs_second && self.members().all(is_near)
+    }
+
+    /// Whether a replica could be the far one. One that is sick or has lost its link is so only if writes depend on it.
+    fn may_be_far(&self, follower: &Follower, timeline: &Timeline) -> bool {
+        let Fitness { is_connected, is_healthy, distance, .. } = follower.fitness(timeline);
+        distance == Distance::OtherZone
+            && (self.zoning.needs_second || (is_connected && is_healthy))
+            && !self.planted.is(Mistake::PrefersPromptnessToZones)
+    }
+
+    /// The far one among these replicas.
+    fn far<'a>(&self, among: impl Iterator<Item = &'a Follower>, timeline: &Timeline) -> Option<CopyId> {
+        let candidates = among.filter(|follower| self.may_be_far(follower, timeline));
+        candidates.max_by_key(|follower| follower.fitness(timeline)).map(|follower| follower.copy)
+    }
+
     /// The in-sync set's members besides the master, by address where that is known.
     pub fn names(&self) -> Vec<String> {
         let name =
@@ -240,9 +284,10 @@ impl Followers {
         }
     }
 
-    /// Takes in the state of the replicas' connections. `zone` is the master's.
-    pub fn read(&mut self, links: &[Link<'_>], zone: Zone, timeline: &Timeline) {
-        let planted = self.planted;
+    /// Takes in the state of the replicas' connections.
+    pub fn read(&mut self, links: &[Link<'_>], zoning: Zoning, timeline: &Timeline) {
+        let (planted, zone) = (self.planted, zoning.own);
+        self.zoning = zoning;
         for follower in &mut self.all {
             if std::mem::take(&mut follower.is_linked) && !planted.is(Mistake::WaitsForDeadReplica) {
                 follower.closed_at = Some(timeline.awake);
@@ -258,6 +303,7 @@ impl Followers {
             follower.is_host_silent &= offset == follower.offset;
             follower.offset = offset;
             follower.is_sick = receipt.is_sick && !planted.is(Mistake::KeepsSickReplica);
+            follower.zone = receipt.zone;
             follower.distance = if receipt.zone.differs_from(zone) && !planted.is(Mistake::IgnoresZones) {
                 Distance::OtherZone
             } else if link.shares_host {
@@ -273,7 +319,7 @@ impl Followers {
     }
 
     /// Lets the best spares join, while the set is smaller than `target` or has a worse replica. A spare that fell
-    /// behind must first keep up for T, so that it does not flap.
+    /// behind must first keep up for T, so that it does not flap, unless the set lacks a far replica.
     pub fn admit(&mut self, target: u32, timeline: &Timeline, terms: &Terms) {
         for follower in &mut self.all {
             follower.has_lagged |=
@@ -286,6 +332,7 @@ impl Followers {
         while let Some(spare) = self.next_to_join(target, timeline, terms) {
             let spare = &mut self.all[spare];
             (spare.standing, spare.counts_since) = (Standing::Joining(timeline.end), timeline.awake);
+            spare.barred_until = 0;
         }
         for follower in &mut self.all {
             let Standing::Joining(goal) = follower.standing else { continue };
@@ -307,13 +354,23 @@ impl Followers {
     fn next_to_join(&self, target: u32, timeline: &Timeline, terms: &Terms) -> Option<usize> {
         let staying = self.all.iter().filter(|f| f.standing < Standing::Named && f.keeps_up(timeline, terms));
         let has_room = staying.clone().count() < target as usize;
+        let far = self.far(staying.clone(), timeline);
         let is_wanted = |spare: &Follower| {
-            let has_everything = timeline.lateness(spare.offset) <= CURRENT_MS;
-            let as_good = staying.clone().filter(|other| other.fitness(timeline) >= spare.claim(timeline));
-            has_room || (has_everything && as_good.count() < target as usize)
+            let (lateness, may_be_far) = (timeline.lateness(spare.offset), self.may_be_far(spare, timeline));
+            let is_barred = timeline.awake < spare.barred_until;
+            if may_be_far && far.is_none() && target > 0 {
+                // On a long line a replica never has everything while clients write.
+                let is_prompt = lateness < LAGGING_MS.min(terms.ack_timeout_ms / 2);
+                return is_prompt || (!is_barred && (has_room || self.zoning.needs_second));
+            }
+            let is_as_good = |other: &&Follower| {
+                other.fitness(timeline) >= spare.claim(timeline) || (far == Some(other.copy) && !may_be_far)
+            };
+            let is_better =
+                lateness <= CURRENT_MS && staying.clone().filter(is_as_good).count() < target as usize;
+            !is_barred && (has_room || is_better)
         };
-        let is_spare = |f: &Follower| f.standing == Standing::Out && timeline.awake >= f.barred_until;
-        let spares = self.all.iter().enumerate().filter(|(_, f)| is_spare(f) && is_wanted(f));
+        let spares = self.all.iter().enumerate().filter(|(_, f)| f.standing == Standing::Out && is_wanted(f));
         spares.min_by_key(|(_, spare)| Reverse(spare.fitness(timeline))).map(|(at, _)| at)
     }
 
@@ -356,9 +413,11 @@ impl Followers {
     pub fn is_settled(&self, target: u32, timeline: &Timeline, terms: &Terms) -> bool {
         let members = self.members().count();
         let may_shrink = members > terms.settings.min as usize;
+        let far = self.far(self.members(), timeline);
         let is_settled = |follower: &Follower| match follower.standing {
             Standing::In => {
-                follower.keeps_up(timeline, terms) && (follower.fitness(timeline).is_connected || !may_shrink)
+                let is_needed = !may_shrink || far == Some(follower.copy);
+                follower.keeps_up(timeline, terms) && (follower.fitness(timeline).is_connected || is_needed)
             }
             standing => standing == Standing::Out,
         };
@@ -379,8 +438,12 @@ impl Followers {
                 follower.standing,
             )
         });
-        let connected = fit.iter().filter(|follower| follower.fitness(timeline).is_connected).count();
-        fit.truncate(connected.max(terms.settings.min as usize).min(target as usize));
+        let mut useful = fit.iter().filter(|follower| follower.fitness(timeline).is_connected).count();
+        if let Some(far) = fit.iter().position(|follower| self.may_be_far(follower, timeline)) {
+            useful += usize::from(far >= useful);
+            fit[..=far].rotate_right(1);
+        }
+        fit.truncate(useful.max(terms.settings.min as usize).min(target as usize));
         fit.iter().map(|follower| follower.copy).chain([self.me]).collect()
     }
 }

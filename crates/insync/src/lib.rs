@@ -29,7 +29,8 @@
 //! 7. A replica that joins counts at once. The master wishes for it when it has all that the stream held at that moment.
 //! 8. The master wishes for a set without a replica that leaves something unacknowledged for T, whose link stays closed or whose
 //!    copy is gone, that lags on a host which a voter finds silent, or for which it has a better spare. The replica counts
-//!    until the master is told. A master that is shutting down keeps its last replica.
+//!    until the master is told. A master that is shutting down keeps its last replica. No spare in the master's zone is better
+//!    than the last working replica in another.
 //! 9. A reply also needs a proof: every copy that counts has acknowledged something that entered the stream within the
 //!    master's *lease* before the command ran, or later. A new master answers nothing until that lease has passed since the old one
 //!    fed it last. The lease is 50 ms on a quick network, and at most 2 T. The wait is spared if the old master says itself that
@@ -42,6 +43,8 @@
 //! 12. A master that stalls or is replaced fails the replies that wait, except for those that carry removed data. Such a reply
 //!     leaves once a master *vouches* for it: that master's history has the write, and its set has acknowledged it, with
 //!     `min-sync-replicas` replicas. The reply fails when a master vouches for other bytes in its place, or after 30 s ([`Fate`]).
+//! 13. With `min-sync-zones 2`, a master refuses writes and vouches for none while all replicas of the set that it was told have
+//!     named its own zone, or none. When that begins, it fails the replies that wait.
 //!
 //! # Why no write is lost
 //!
@@ -57,7 +60,10 @@
 //! A write that a master vouches for is as safe as one that this master has acknowledged itself. It ran before that master
 //! served anything later, so its reply fits the one history however late it is sent. That is rule 12.
 //!
-//! The last step trusts N's disk if N has restarted. Four things support it:
+//! Under rule 13 a write's reply leaves only when each replica of the told set has acknowledged it (6). Each acknowledgement names
+//! the replica's zone, so one of them is in another zone than M's. That replica is in the record, and may take over (4).
+//!
+//! The proof trusts N's disk if N has restarted. Four things support it:
 //!
 //! - **Damage is a loss of memory.** A node that finds its files damaged is a new copy, so no record names it. It *heals*: it keeps
 //!   the files until a master serves, and then copies that master and joins by rule 7. A voter that finds its record damaged has

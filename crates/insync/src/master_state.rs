@@ -2,11 +2,11 @@
 
 use std::collections::VecDeque;
 
-use crate::followers::Followers;
+use crate::followers::{Followers, Zoning};
 use crate::lease::Lease;
 use crate::mistakes::{Mistake, Planted};
 use crate::timeline::Timeline;
-use crate::{Beat, CopyId, Facts, Ms, Output, Refusal, Set, Settings, Terms, Wish, Zone};
+use crate::{Beat, CopyId, Facts, Ms, Output, Refusal, Set, Settings, Terms, Wish};
 
 /// How long a master keeps all replicas in its set after [`Step::Widen`](crate::Step::Widen).
 const WIDE_MS: Ms = 5000;
@@ -40,8 +40,10 @@ pub(crate) struct MasterState {
     pub kept: u64,
     /// Like `kept`, but without regard to the disk.
     confirmed: u64,
-    /// The highest `kept` while the set had `min-sync-replicas` replicas (rule 12).
+    /// The highest `kept` while the set had `min-sync-replicas` replicas and `min-sync-zones` zones (rule 12).
     pub vouched: u64,
+    /// At the last update, the set had too few zones.
+    lacked_zone: bool,
     /// No reply leaves before this time, since a former master may answer reads until then.
     pub waits_until: Ms,
     pub has_yielded: bool,
@@ -73,6 +75,7 @@ impl MasterState {
             kept: 0,
             confirmed: 0,
             vouched: 0,
+            lacked_zone: false,
             waits_until,
             has_yielded: false,
             stall: None,
@@ -134,20 +137,24 @@ impl MasterState {
     }
 
     /// Updates the state from the current time and facts, and emits the resulting outputs. The set should have `target`
-    /// replicas, outside of `zone` if possible.
+    /// replicas, outside of the master's zone if possible.
     pub fn update(
         &mut self,
         now: Ms,
         facts: &Facts<'_>,
         target: u32,
-        zone: Zone,
+        zoning: Zoning,
         disk: OwnDisk,
         outputs: &mut VecDeque<Output>,
     ) {
         let Terms { ack_timeout_ms, settings, .. } = self.terms;
         let memory_ms = (2 * ack_timeout_ms).max(settings.max_unacknowledged_ms.into());
         self.timeline.look(now, facts.end, ack_timeout_ms.div_ceil(4), memory_ms);
-        self.followers.read(facts.links, zone, &self.timeline);
+        self.followers.read(facts.links, zoning, &self.timeline);
+        let lacks_zone = self.followers.lacks_zone();
+        if lacks_zone != std::mem::replace(&mut self.lacked_zone, lacks_zone) {
+            self.note_zones(outputs);
+        }
         self.followers.admit(target, &self.timeline, &self.terms);
         let held = self.held();
         if held > self.confirmed && now >= self.waits_until {
@@ -161,12 +168,32 @@ impl MasterState {
         }
         if self.planted.is(Mistake::VouchesForItself) {
             self.vouched = facts.end;
-        } else if self.set.replicas() >= settings.min {
+        } else if self.set.replicas() >= settings.min && !lacks_zone {
             self.vouched = self.vouched.max(self.kept.min(disk.awaited.unwrap_or(u64::MAX)));
         }
         self.judge_stall(disk, outputs);
         self.beat_if_due(now, facts, held, outputs);
         self.check();
+    }
+
+    /// Acts on the set's loss or gain of the second zone that `min-sync-zones` asks for (rule 13).
+    fn note_zones(&mut self, outputs: &mut VecDeque<Output>) {
+        if !self.lacked_zone {
+            return outputs.push_back(Output::Notice(
+                "Writes no longer wait for a second zone (min-sync-zones)".into(),
+            ));
+        }
+        if !self.planted.is(Mistake::RepliesInOneZone) {
+            self.void(outputs);
+        }
+        outputs.push_back(Output::Warning(
+            "The in-sync set has no replica in another availability-zone, so writes are refused (min-sync-zones).".into(),
+        ));
+    }
+
+    /// The number of zones that the set is known to span, if the master has one.
+    pub fn zones(&self) -> Option<u32> {
+        self.followers.zones()
     }
 
     fn beat_if_due(&mut self, now: Ms, facts: &Facts<'_>, held: u64, outputs: &mut VecDeque<Output>) {
@@ -294,6 +321,8 @@ impl MasterState {
         let held = || self.followers.held(&self.timeline, &self.terms);
         if self.set.replicas() < min {
             Err(Refusal::TooFewReplicas)
+        } else if self.followers.lacks_zone() && !self.planted.is(Mistake::WritesInOneZone) {
+            Err(Refusal::TooFewZones)
         } else if max_unacknowledged_ms > 0
             && held().is_some_and(|held| self.timeline.age(now(), held) > max_unacknowledged_ms.into())
         {

@@ -26,6 +26,7 @@ pub use driver::{Facts, Link, Output};
 pub use fate::{Fate, LONGEST_DOUBT_MS};
 pub use shard::Summary;
 
+use crate::followers::Zoning;
 use crate::master_state::{MasterState, OwnDisk, Stall};
 use crate::mistakes::{Mistake, Planted};
 use crate::{
@@ -97,7 +98,7 @@ pub struct Member {
     wishes_to_be_alone: bool,
     /// This master has asked for such a set since its last record, so a leader may be writing it.
     has_asked_to_be_alone: bool,
-    zone: Zone,
+    zoning: Zoning,
     paused: bool,
     is_shutting_down: bool,
     hands_over_until: Option<Ms>,
@@ -147,7 +148,7 @@ impl Member {
             syncs_from: None,
             wishes_to_be_alone: false,
             has_asked_to_be_alone: false,
-            zone: Zone::default(),
+            zoning: Zoning::default(),
             paused: false,
             is_shutting_down: false,
             hands_over_until: None,
@@ -207,9 +208,9 @@ impl Member {
         self.sickness = sickness;
     }
 
-    /// Sets the node's `availability-zone`. A master prefers replicas in other zones.
-    pub fn set_zone(&mut self, name: &str) {
-        self.zone = Zone::named(name);
+    /// Sets the node's `availability-zone` and `min-sync-zones`. A master prefers replicas in other zones.
+    pub fn set_zone(&mut self, name: &str, min_zones: u32) {
+        self.zoning = Zoning { own: Zone::named(name), needs_second: min_zones > 1 };
     }
 
     /// The terms of the newest in-sync record that the node knows.
@@ -376,7 +377,8 @@ impl Member {
     /// The receipt that a replica which holds the stream up to `offset` adds to its acknowledgements.
     pub fn receipt(&self, offset: u64) -> Option<Receipt> {
         let offset = offset.min(self.limit_of_disk());
-        let receipt = Receipt { copy: self.copy, offset, is_sick: self.sickness.is_some(), zone: self.zone };
+        let receipt =
+            Receipt { copy: self.copy, offset, is_sick: self.sickness.is_some(), zone: self.zoning.own };
         (self.is_on() && matches!(self.role, Role::Replica)).then_some(receipt)
     }
 
@@ -460,7 +462,7 @@ impl Member {
             if self.settings.replies_wait() {
                 master_state.end_bounded_loss(facts.end);
             }
-            master_state.update(now, facts, target, self.zone, disk, &mut self.outputs);
+            master_state.update(now, facts, target, self.zoning, disk, &mut self.outputs);
             self.vouched = self.vouched.max(master_state.vouched);
         }
         self.wishes_to_be_alone = self.disk.is_some() && self.best_record().as_ref().is_some_and(is_lonely);
@@ -517,9 +519,10 @@ impl Member {
     }
 
     /// The number of replicas that the in-sync set should have. A master that needs a successor adds a spare, if its
-    /// successor would otherwise have too few.
+    /// successor would otherwise have too few. If that needs a second zone, all spares join, since it is not known yet.
     fn target(&self) -> u32 {
-        if self.master_state().is_some_and(MasterState::is_wide) {
+        let spreads = self.needs_successor() && self.zoning.needs_second && self.settings.is_on();
+        if spreads || self.master_state().is_some_and(MasterState::is_wide) {
             return crate::MOST_REPLICAS;
         }
         let floor = if self.needs_successor() && self.settings.min > 0 { self.settings.min + 1 } else { 0 };
@@ -571,6 +574,7 @@ impl Member {
                 .then(|| self.lossless.map_or(0, |lossless| lossless.since)),
             takes_lossless_ask: self.is_on() && !self.uses_long_lease,
             set: self.master_state().map(|master_state| master_state.set.clone()),
+            zones: self.master_state().and_then(MasterState::zones),
             unacknowledged_bytes: self.master_state().map_or(0, MasterState::unacknowledged_bytes),
             wish: self.wish(),
             hands_over: self.hands_over_until.is_some()

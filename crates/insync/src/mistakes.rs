@@ -45,6 +45,8 @@ pub enum Mistake {
     KeepsSickReplica,
     /// Rule 8: a spare in another zone is no better than a replica in the master's.
     IgnoresZones,
+    /// Rule 8: the last replica in another zone gives way to a prompter one in the master's.
+    PrefersPromptnessToZones,
     /// Rule 9: replies are sent without a recent acknowledgement as proof.
     ReadsWithoutProof,
     /// Rule 9: a new master answers at once, without its initial wait.
@@ -61,6 +63,10 @@ pub enum Mistake {
     VouchesForItself,
     /// Rule 12: a former master compares offsets with its successor's, although their histories have parted before.
     OverlooksFork,
+    /// Rule 13: a master takes writes although its set has too few zones.
+    WritesInOneZone,
+    /// Rule 13: the replies that wait are sent when the last replica in another zone has left the set.
+    RepliesInOneZone,
     /// A node that moves to another shard keeps the terms and the copy id that it had in the old one.
     KeepsOldShard,
 }

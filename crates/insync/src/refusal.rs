@@ -15,6 +15,8 @@ pub enum Refusal {
     DiskStalled,
     /// The in-sync set has fewer replicas than `min-sync-replicas`.
     TooFewReplicas,
+    /// The in-sync set has fewer zones than `min-sync-zones`.
+    TooFewZones,
     /// A replica lags by more than `max-unacknowledged-ms`.
     TooFarAhead,
 }
@@ -40,6 +42,9 @@ impl Refusal {
             }
             Refusal::TooFewReplicas => {
                 "NOREPLICAS The in-sync set has fewer replicas than min-sync-replicas. Start a replica, or lower that directive."
+            }
+            Refusal::TooFewZones => {
+                "NOREPLICAS The in-sync set has fewer zones than min-sync-zones. Start a replica with another availability-zone than this master's, or lower that directive."
             }
             Refusal::TooFarAhead => {
                 "NOREPLICAS The in-sync set is behind by more than max-unacknowledged-ms. Try again."

@@ -65,6 +65,8 @@ pub struct Status {
     pub takes_lossless_ask: bool,
     /// `insync_set`: the in-sync set, on a master that serves or is stalled.
     pub set: Option<Set>,
+    /// `insync_zones`: the number of zones that the set spans, on a master that has an `availability-zone`.
+    pub zones: Option<u32>,
     /// `insync_unacknowledged_bytes`: the bytes still lacked by the slowest copy that replies wait for.
     pub unacknowledged_bytes: u64,
     /// With a `set`: the change that the master wants. Without one: the master knows of no record in force, and wants
@@ -103,6 +105,7 @@ impl Status {
             lossless_since: field("insync_lossless_since").and_then(|word| word.parse().ok()),
             takes_lossless_ask: field("insync_ask") == Some("lossless"),
             set: field("insync_set").and_then(Set::parse),
+            zones: field("insync_zones").and_then(|word| word.parse().ok()),
             unacknowledged_bytes: number("insync_unacknowledged_bytes")?,
             wish: wish(),
             hands_over: field("master_handover") == Some("wanted"),
@@ -129,6 +132,9 @@ impl fmt::Display for Status {
         if let Some(set) = &self.set {
             write!(f, "insync_set:{set}\r\ninsync_replicas:{}\r\n", set.replicas())?;
             write!(f, "insync_unacknowledged_bytes:{}\r\n", self.unacknowledged_bytes)?;
+        }
+        if let Some(zones) = self.zones {
+            write!(f, "insync_zones:{zones}\r\n")?;
         }
         if let Some(Wish { set, settings }) = &self.wish {
             write!(f, "insync_wanted:{set}\r\ninsync_wanted_settings:{settings}\r\n")?;

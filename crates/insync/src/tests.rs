@@ -6,6 +6,7 @@ mod lease;
 mod reads;
 mod replicas;
 mod tail;
+mod zones;
 
 use super::*;
 

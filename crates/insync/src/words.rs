@@ -168,7 +168,7 @@ impl Beat {
 }
 
 /// A digest of a node's `availability-zone`, short enough for every acknowledgement. The default is no zone.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Zone(u32);
 
 impl Zone {

@@ -153,6 +153,8 @@ pub struct Plan {
     pub old_nodes: Vec<usize>,
     /// The nodes take turns at this many availability zones; 0 for none.
     pub zones: usize,
+    /// `min-sync-zones` of the nodes.
+    pub min_zones: u32,
 }
 
 impl Plan {
@@ -197,6 +199,7 @@ impl Plan {
             syncs_alone: false,
             old_nodes: Vec::new(),
             zones: 0,
+            min_zones: 1,
         }
     }
 
@@ -268,6 +271,9 @@ impl Plan {
             // Limit the lag: a replica that is always late never joins the in-sync set.
             plan.lag = plan.lag.min(plan.down_after_ms.min(2000) * MS / 10);
             (plan.recovers, plan.zones) = (rng.random(), rng.random_range(0..=3));
+            if scenario == Scenario::InSync && plan.zones > 1 && seed % 3 == 2 {
+                plan.min_zones = 2;
+            }
             if rng.random_ratio(1, 3) {
                 plan.old_nodes = (0..plan.nodes()).filter(|_| rng.random()).collect();
             }
@@ -288,6 +294,11 @@ impl Plan {
         plan.hold_timeout_ms /= scale;
         plan.syncs_alone = scenario == Scenario::BadDisks || (scenario == Scenario::InSync && rng.random());
         plan
+    }
+
+    /// The zone of node `n`, if there are zones.
+    pub fn zone_of(&self, n: usize) -> Option<usize> {
+        n.checked_rem(self.zones)
     }
 
     /// How many nodes there are.

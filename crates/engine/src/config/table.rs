@@ -202,7 +202,7 @@ directives! {
     "syslog-ident" [IMMUTABLE] syslog_ident: String = "redis".into(), Text;
     /// Facility under which the system's logger gets the log: user, or local0 to local7.
     "syslog-facility" [IMMUTABLE] syslog_facility: String = "local0".into(), SyslogFacility;
-    /// Zone of this node, which INFO and HELLO tell clients that prefer replicas near them; empty for none. As in Valkey.
+    /// Zone of this node, which INFO and HELLO tell clients that prefer replicas near them, as in Valkey. In-sync sets and voters spread over zones. Empty for none.
     "availability-zone" availability_zone: String = String::new(), Zone;
     /// Redis version that INFO and HELLO report. Client libraries use it to choose their commands. From 8.6 on, XINFO STREAM also has all fields of that version. Redoubt's own.
     "reported-redis-version" reported_redis_version: String = redoubt_wire::REDIS_VERSION.into(), Release;
@@ -308,6 +308,8 @@ directives! {
     "target-sync-replicas" target_sync_replicas: u32 = 0, int(0, redoubt_insync::MOST_REPLICAS as _);
     /// The master refuses writes while the in-sync set has fewer replicas than this. Redoubt's own.
     "min-sync-replicas" min_sync_replicas: u32 = 0, int(0, redoubt_insync::MOST_REPLICAS as _);
+    /// With 2, the master refuses writes while its in-sync set has no replica in another `availability-zone`. Redoubt's own.
+    "min-sync-zones" min_sync_zones: u32 = 1, int(1, 2);
     /// If set, the master replies without waiting for its in-sync replicas, but refuses writes while they lag by more milliseconds than this. Redoubt's own.
     "max-unacknowledged-ms" max_unacknowledged_ms: u32 = 0, int(0, redoubt_insync::LONGEST_UNACKNOWLEDGED_MS as _);
     /// A master that is alone in its in-sync set syncs its append-only file before it replies, so that a crash of its host loses no write. Redoubt's own.

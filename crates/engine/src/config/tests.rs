@@ -163,6 +163,7 @@ const OTHER_VALUES: &[(&str, &str)] = &[
     ("syslog-enabled", "yes"),
     ("syslog-ident", "\"node\""),
     ("syslog-facility", "local3"),
+    ("min-sync-zones", "2"),
     ("availability-zone", "\"eu-west-1a\""),
     ("reported-redis-version", "\"7.4.0\""),
     ("crash-log-enabled", "no"),

@@ -3,14 +3,14 @@
 use super::*;
 
 /// A with B in its set, and C as a spare.
-fn with_spare() -> Stage {
+pub(super) fn with_spare() -> Stage {
     let mut stage = Stage::pair(ONE);
     stage.pass(20, &[B, C]);
     assert_eq!(stage.wanted(), None);
     stage
 }
 
-fn receipt_of(stage: &mut Stage, copy: CopyId) -> &mut Receipt {
+pub(super) fn receipt_of(stage: &mut Stage, copy: CopyId) -> &mut Receipt {
     stage
         .links
         .iter_mut()
@@ -52,7 +52,7 @@ fn a_replica_on_a_silent_host_leaves_once_it_lags_and_only_until_it_acknowledges
 #[test]
 fn the_last_replica_in_another_zone_keeps_its_place_on_a_silent_host() {
     let mut stage = Stage::pair(ONE);
-    stage.member.set_zone("here");
+    stage.member.set_zone("here", 1);
     receipt_of(&mut stage, B).zone = crate::Zone::named("there");
     stage.settle();
     stage.order(1, Step::SilentHost(B)).unwrap();
@@ -66,7 +66,7 @@ fn one_of_two_replicas_in_another_zone_keeps_its_place_when_both_hosts_are_silen
     let mut stage = Stage::started(true, Settings { target: 2, ..ONE });
     stage.order(1, Step::Ask(set(&[A, B, C]), None)).unwrap();
     stage.tell(1, &[A, B, C], 0).unwrap();
-    stage.member.set_zone("here");
+    stage.member.set_zone("here", 1);
     for replica in [B, C] {
         stage.ack(replica, stage.end);
         receipt_of(&mut stage, replica).zone = crate::Zone::named("there");
@@ -146,7 +146,7 @@ fn a_sick_replica_leaves_for_a_healthy_spare_and_for_no_other() {
 #[test]
 fn the_set_spreads_over_zones_and_hosts() {
     let mut stage = with_spare();
-    stage.member.set_zone("a");
+    stage.member.set_zone("a", 1);
     receipt_of(&mut stage, B).zone = Zone::named("a");
     stage.pass(10, &[B, C]);
     assert_eq!(stage.wanted(), None, "C may be in the same zone");
@@ -182,7 +182,7 @@ fn a_copy_that_returns_from_a_power_cut_is_another_one_with_the_same_file() {
 }
 
 #[test]
-fn a_slow_replica_in_another_zone_comes_back_ever_more_rarely() {
+fn a_slow_replica_on_another_host_comes_back_ever_more_rarely() {
     let mut stage = with_spare();
     let waits = [2, 4, 6].map(|epoch| join_and_lag(&mut stage, epoch));
     assert_eq!(waits, [10, 2000, 4000]);
@@ -211,10 +211,9 @@ fn a_sick_master_adds_the_spare_that_its_successor_needs_for_the_minimum() {
     assert_eq!(stage.wanted(), Some(set(&[A, B, C])));
 }
 
-/// Lets C, which is in another zone, join the set and lose its place for lagging. Returns how long it waited to join.
+/// Lets C, which is on another host than A and B, join the set and lose its place for lagging. Returns how long it waited to join.
 fn join_and_lag(stage: &mut Stage, epoch: u64) -> Ms {
-    stage.member.set_zone("a");
-    receipt_of(stage, C).zone = Zone::named("b");
+    stage.links.iter_mut().for_each(|link| link.shares_host = link.address == "b:1");
     let began = stage.now;
     while stage.wanted().is_none() {
         stage.pass(10, &[B, C]);

@@ -230,6 +230,9 @@ impl World {
         if self.stores.is_empty() {
             return;
         }
+        if self.plan.min_zones > 1 {
+            self.promise.holders.insert(self.stores[n].member.copy(), n);
+        }
         self.update_member(n);
         while let Some(output) = self.stores[n].member.poll_output() {
             match output {

@@ -19,7 +19,7 @@ use crate::sim::checks::Rule;
 use crate::sim::time::{MS, SECOND, Us};
 use crate::sim::world::World;
 
-/// The lag at which a replica gives way to a spare, whatever its zone (docs/in-sync.md).
+/// The lag from which a replica in another zone does not displace one in the master's (docs/zones.md).
 const LAGGING_MS: u64 = 200;
 
 /// The replies and disk states seen so far, on which the guarantee of no lost writes is checked.
@@ -53,6 +53,8 @@ pub struct Promise {
     pub(super) records: BTreeMap<u64, Record>,
     /// The epoch of the newest record that each Sentinel has had on disk.
     on_disk: BTreeMap<Seat, u64>,
+    /// The node that has held each copy.
+    pub(super) holders: BTreeMap<CopyId, usize>,
     ids: u64,
 }
 
@@ -131,8 +133,21 @@ impl World {
             let promise = &mut self.promise;
             let pause = self.now - std::mem::replace(&mut promise.written_at, self.now);
             (promise.longest_pause, promise.written_by) = (promise.longest_pause.max(pause), n);
+            self.check_zones(n);
         }
         self.check_history(n, None, reply);
+    }
+
+    /// Checks that master `n` may acknowledge a write under `min-sync-zones`. Another rule says that all members have it.
+    fn check_zones(&mut self, n: usize) {
+        if self.plan.min_zones < 2 {
+            return;
+        }
+        let Some(set) = self.stores[n].member.status().set else { return };
+        let holders = set.0.iter().filter_map(|copy| self.promise.holders.get(copy));
+        if BTreeSet::from_iter(holders.map(|holder| self.plan.zone_of(*holder))).len() < 2 {
+            self.violated(Rule::TwoZones, format!("{} acknowledges a write in one zone", self.node_name(n)));
+        }
     }
 
     /// Checks that a reply of node `n` fits the one history. It was made from the node's log, or from its `former` one.
@@ -280,10 +295,9 @@ impl World {
         ))
     }
 
-    /// Whether the set of master `n` has a replica in another zone, if one there is prompt enough to keep its place.
+    /// Whether the set of master `n` has a replica in another zone, if one there is prompt enough to join.
     fn spans_zones(&self, n: usize) -> bool {
-        let is_elsewhere =
-            |other: &usize| other.checked_rem(self.plan.zones) != n.checked_rem(self.plan.zones);
+        let is_elsewhere = |other: &usize| self.plan.zone_of(*other) != self.plan.zone_of(n);
         let is_prompt = |other: &usize| self.nodes[*other].lag + 2 * self.plan.delay.1 < LAGGING_MS * MS;
         self.members().iter().any(is_elsewhere)
             || !(0..self.nodes.len()).filter(is_prompt).any(|other| is_elsewhere(&other))

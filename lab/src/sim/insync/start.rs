@@ -158,9 +158,8 @@ impl World {
         store.member.set_data_epoch(
             store.log.iter().rev().find_map(|entry| entry.beat).map_or(0, |beat| beat.terms.epoch),
         );
-        store
-            .member
-            .set_zone(&n.checked_rem(self.plan.zones).map_or(String::new(), |zone| format!("zone {zone}")));
+        let zone = self.plan.zone_of(n).map_or(String::new(), |zone| format!("zone {zone}"));
+        store.member.set_zone(&zone, self.plan.min_zones);
         if disk == Disk::Backup {
             store.member.declare_restore();
             self.promise.is_waived = true;

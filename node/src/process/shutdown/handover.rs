@@ -140,10 +140,11 @@ impl Attempt<'_> {
     }
 }
 
-/// Has a cluster's master add a spare to its in-sync set, if its successor needs one for `min-sync-replicas`. Returns
-/// whether that is still under way. Sentinels wait for it by themselves.
+/// Has a cluster's master add a spare to its in-sync set, if its successor needs one for `min-sync-replicas` or
+/// `min-sync-zones`. Returns whether that is still under way. Sentinels wait for it by themselves.
 fn awaits_spare(engine: &mut Engine) -> bool {
-    if engine.cluster.is_none() || engine.settings.config.min_sync_replicas == 0 {
+    let config = &engine.settings.config;
+    if engine.cluster.is_none() || (config.min_sync_replicas == 0 && config.min_sync_zones < 2) {
         return false;
     }
     let status = engine.replication.feed.insync.status();

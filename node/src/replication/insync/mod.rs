@@ -90,7 +90,8 @@ pub(crate) fn settle_insync(shared: &Shared, core: &mut Core) -> bool {
     core.engine.note_difference();
     remember_insync(core, &shared.aof, &shared.replication);
     let mut fed = false;
-    core.engine.replication.feed.insync.set_zone(&core.engine.settings.config.availability_zone);
+    let config = &core.engine.settings.config;
+    core.engine.replication.feed.insync.set_zone(&config.availability_zone, config.min_sync_zones);
     update_insync(shared, core);
     while let Some(output) = core.engine.replication.feed.insync.poll_output() {
         if !matches!(output, Output::Kept(_)) {

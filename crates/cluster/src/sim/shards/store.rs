@@ -194,7 +194,7 @@ impl World {
         store.files.claim_alone.take_if(|_| start.ends_claim);
         store.member = Member::new(self.now, copy, is_master, store.files.directives, store.files.terms);
         store.member.set_data_epoch(store.dataset.beat.terms.epoch);
-        store.member.set_zone(&self.plan.zone(host));
+        store.member.set_zone(&self.plan.zone(host), 1);
         if is_old {
             store.member.use_long_lease();
         } else if let Some(mistake) = sets.mistake {
