@@ -149,6 +149,9 @@ fn blueprint_of(hosts: Vec<Host>, own: &Files, known: &[String]) -> Result<Bluep
         http_port: port(node, "http-port"),
         maxmemory: number(node, "maxmemory"),
         is_cache: node.is_of_cache(),
+        // The hosts' files keep these lines.
+        zones: BTreeMap::new(),
+        needs_two_zones: false,
         appendonly: node.is_on("appendonly"),
         appendfsync: match node.value("appendfsync") {
             Some(word) if word.eq_ignore_ascii_case("always") => AppendFsync::Always,

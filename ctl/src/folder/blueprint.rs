@@ -1,6 +1,6 @@
 //! The choices and secrets from which the files of all hosts follow. It is stored as `deployment.json`. No I/O.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
@@ -54,6 +54,12 @@ pub struct Blueprint {
     /// Whether this is a cache. The nodes' files show that, so it is not stored.
     #[serde(skip)]
     pub is_cache: bool,
+    /// The zones of the hosts that have one, by the hosts' names. The members' files show them too.
+    #[serde(skip)]
+    pub zones: BTreeMap<String, String>,
+    /// Whether the files of a new deployment get `min-sync-zones 2`. A later host takes that line from the others.
+    #[serde(skip)]
+    pub needs_two_zones: bool,
     pub appendonly: bool,
     /// The default is left out, so that the versions without this choice can read the file.
     #[serde(default, skip_serializing_if = "AppendFsync::is_default")]
@@ -199,8 +205,10 @@ impl Blueprint {
     }
 
     /// The time after which a silent host is replaced, if there is a set. A longer failover timeout lengthens it too.
+    /// A line between zones may stall for half a second, and a failover then would leave the set in one zone for a moment.
     pub fn silent_host_ms(&self) -> Option<u64> {
-        self.has_set().then(|| (self.down_after_ms / 10).max(300))
+        let least_ms = if self.zones.is_empty() { 300 } else { 800 };
+        self.has_set().then(|| (self.down_after_ms / 10).max(least_ms))
     }
 
     pub fn is_one_shard(&self) -> bool {

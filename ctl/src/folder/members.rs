@@ -35,7 +35,8 @@ impl Folder {
                             [_] => !individual.contains(key),
                             _ => all.iter().all(|other| other.get(key) == all[0].get(key)),
                         };
-                        if is_common && !OF_MEMBERS.contains(&&*key.name) {
+                        let is_own_zone = key.name == super::zones::DIRECTIVE && file.has(key);
+                        if is_common && !is_own_zone && !OF_MEMBERS.contains(&&*key.name) {
                             file.copy(key, &all[0]);
                         }
                     }

@@ -18,6 +18,7 @@ mod simple_login;
 pub mod texts;
 pub mod virtual_ip;
 pub mod volume;
+pub mod zones;
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
@@ -106,6 +107,7 @@ impl Folder {
             ..Folder::new(path, blueprint.clone())
         };
         folder.follow_virtual_ip();
+        folder.follow_zones();
         let first = files::node(blueprint.ports[0]);
         let with_data = Vec::from_iter(folder.hosts.values().filter(|own| own.contains_key(&first)));
         folder.blueprint.is_cache = !blueprint.appendonly

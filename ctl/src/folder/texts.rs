@@ -128,6 +128,12 @@ impl Writer<'_> {
                 format!("bind-source-addr {address}"),
             ],
         );
+        if let Some(zone) = self.blueprint.zone_of(self.host) {
+            text.add(
+                "The hosts of one zone may fail together (docs/zones.md).",
+                [line(super::zones::DIRECTIVE, zone)],
+            );
+        }
         if !self.blueprint.tls {
             text.add("Nothing is encrypted (docs/security.md).", [format!("port {port}")]);
         } else {
@@ -249,6 +255,12 @@ impl Writer<'_> {
                      A new master serves clients once {keepers}."
                 ),
                 ["target-sync-replicas 1"],
+            );
+        }
+        if blueprint.needs_two_zones {
+            text.add(
+                "Writes are refused while the in-sync set has no replica in another zone (docs/zones.md).",
+                ["min-sync-zones 2"],
             );
         }
         if blueprint.has_set() && blueprint.appendonly {

@@ -99,7 +99,7 @@ pub fn join(ctl: &mut Ctl, layout: &Layout) -> Result {
     let Some(entry) = nodes.iter().find(|node| knows_all_slots(node) && !node.is_alone()) else {
         // This goes on with an interrupted creation, and refuses nodes that have keys or know others.
         let addresses = nodes.into_iter().map(|node| node.address).collect();
-        return ctl.cluster_verb(Verb::create(addresses, layout.replicas - 1));
+        return ctl.cluster_verb(Verb::create_in_order(addresses, layout.replicas - 1));
     };
     let entry = entry.address.clone();
     for at in 0..nodes.len() {

@@ -158,7 +158,10 @@ impl Installer<'_> {
             let least_mb = HOST_MEMORY_MB.max(NODE_MEMORY_MB * node_ports.len() as u64);
             line += &format!(" --memory {}mb", least_mb + 3 * (scenario.dataset.bytes() >> 20));
         }
-        let addresses = (0..self.hosts.count).map(|host| self.hosts.address(host).to_string());
+        let addresses = (0..self.hosts.count).map(|host| match scenario.zone_of(*mode, host) {
+            Some(zone) => format!("{}=zone-{}", self.hosts.address(host), zone + 1),
+            None => self.hosts.address(host).to_string(),
+        });
         let mut init = ctl_command(&self.ctl, self.hosts, Path::new("/dev/null"));
         output_of(init.args(line.split(' ')).args(scenario.init_words()).args(addresses), "").map(drop)
     }
@@ -183,11 +186,8 @@ impl Installer<'_> {
         place.prefix.insert(0, "REDOUBT_SHUTDOWN_ON_SIGTERM=failover".into());
 
         let mut added = scenario.sentinel.sentinel_config.clone();
-        let mut text = fs::read_to_string(&file).map_err(LabError::file("read", &file))?;
+        let text = fs::read_to_string(&file).map_err(LabError::file("read", &file))?;
         if unit != "sentinel" {
-            text.extend(
-                scenario.zone_of(*mode, host).map(|zone| format!("availability-zone zone-{}\n", zone + 1)),
-            );
             let own = scenario.redoubt_config(*mode).iter().filter(|_| is_ours(program));
             added = scenario.node_lines().chain(own.cloned()).collect();
         }

@@ -115,6 +115,9 @@ fn server(driver: &Driver) -> String {
             ("io_threads_active", &0),
         ],
     );
+    if !driver.settings.availability_zone.is_empty() {
+        text += &format!("availability_zone:{}\r\n", driver.settings.availability_zone);
+    }
     text.extend(driver.declared_info());
     let listeners = listener::addresses(&driver.settings, &driver.settings.network).describe();
     let listeners = listeners.iter().enumerate();

@@ -120,7 +120,12 @@ impl Verb {
 
     /// `create`.
     pub fn create(nodes: Vec<Address>, replicas: u16) -> Verb {
-        Verb::Create(Create { nodes, replicas })
+        Verb::Create(Create { nodes, replicas, ignores_zones: false })
+    }
+
+    /// `create`, for nodes on a host each whose shards are settled: the masters come first, then a replica of each, and so on.
+    pub fn create_in_order(nodes: Vec<Address>, replicas: u16) -> Verb {
+        Verb::Create(Create { nodes, replicas, ignores_zones: true })
     }
 
     /// `fix`.
@@ -228,6 +233,9 @@ pub struct Create {
     /// Replicas for each master
     #[arg(long = "cluster-replicas", alias = "replicas", default_value_t = 0)]
     pub replicas: u16,
+    /// Deal the nodes out by their hosts alone.
+    #[arg(skip)]
+    pub ignores_zones: bool,
 }
 
 #[derive(Debug, Args)]

@@ -208,8 +208,9 @@ pub(super) fn shared_slots(survey: &Survey) -> Result<BTreeMap<u16, Vec<&Node>>>
 /// Prints the nodes of a cluster that is only planned, and the losses that it would not survive.
 pub(super) fn show_plan(admin: &Admin, survey: &Survey) {
     let layout = layout(survey);
-    let losses =
+    let mut losses =
         verdict::losses(&layout.deployment(), |shard| survey.nodes[layout.shards[shard][0]].to_string());
+    losses.extend(layout.zone_risks(|node| survey.nodes[node].to_string()));
     show_nodes(admin, survey, &losses);
     record(admin, survey, losses);
 }
@@ -259,7 +260,8 @@ pub(super) fn layout_of(survey: &Survey, is_chosen: impl Fn(usize) -> bool) -> L
     let shards: Vec<Vec<usize>> =
         all().filter(|node| nodes[*node].is_master() && is_chosen(*node)).map(shard).collect();
     let has_sets = shards.iter().all(|shard| nodes[shard[0]].wants_set() == Ok(true));
-    Layout { hosts: nodes.iter().map(Node::host).collect(), shards, has_sets }
+    let (hosts, zones) = nodes.iter().map(|node| (node.host(), node.zone())).unzip();
+    Layout { hosts, zones, shards, has_sets }
 }
 
 pub(super) fn describe(survey: &Survey, node: &Node, indent: &str) -> String {

@@ -1,6 +1,6 @@
 //! `create`: a cluster out of empty nodes.
 //!
-//! The plan follows from the command line alone. So a second run makes the same plan, and accepts nodes on which part
+//! The plan follows from the command line and the nodes' zones alone. So a second run makes the same plan, and accepts nodes on which part
 //! of it is already done.
 
 use redoubt_cluster::id::NodeId;
@@ -46,7 +46,9 @@ pub(super) fn run(admin: &Admin, args: &Create) -> Result {
         }
         survey.nodes.push(node);
     }
-    let layout = Layout::new(survey.nodes.iter().map(|node| node.link.ip.to_string()).collect(), masters);
+    let zone = |node: &Node| if args.ignores_zones { String::new() } else { node.zone() };
+    let (hosts, zones) = survey.nodes.iter().map(|node| (node.link.ip.to_string(), zone(node))).unzip();
+    let layout = Layout::new(hosts, zones, masters);
     let parts = parts(&survey, &layout);
     for (node, part) in survey.nodes.iter().zip(&parts) {
         let fits = node.view.keys().all(|id| survey.get(*id).is_some())

@@ -1,18 +1,21 @@
-//! Places nodes so that a cluster survives the loss of any host. No I/O.
+//! Places nodes so that a cluster survives the loss of any host or zone. No I/O.
 //!
 //! A cluster survives the loss of a host if two things hold. A majority of the masters is elsewhere, because only they
 //! vote. And every shard has a node elsewhere. The two are fixed separately: a failover changes only the first, and
-//! giving a replica another master changes only the second.
+//! giving a replica another master changes only the second. The same holds for a zone.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::verdict;
-use crate::deployment::Deployment;
+use crate::deployment::{Deployment, is_same_zone};
+use crate::terminal::printable;
 
 /// The placement of nodes on hosts. A node is identified by its index in `hosts`.
 #[derive(Debug)]
 pub(super) struct Layout {
     pub hosts: Vec<String>,
+    /// The `availability-zone` of each node, which may be empty.
+    pub zones: Vec<String>,
     /// The nodes of each shard, its master first.
     pub shards: Vec<Vec<usize>>,
     /// Every shard has an in-sync set, and so needs a majority of its seats instead of the masters' votes.
@@ -21,20 +24,58 @@ pub(super) struct Layout {
 
 impl Layout {
     /// Lays out a new cluster. The same hosts in the same order give the same layout.
-    pub fn new(hosts: Vec<String>, masters: usize) -> Layout {
-        // Order the nodes round-robin: one node of each host, then a second one of each, and so on.
+    pub fn new(hosts: Vec<String>, zones: Vec<String>, masters: usize) -> Layout {
+        // Order the nodes round-robin: one node of each host, then a second one of each, and so on. The zones take turns.
+        let round = |node: usize| hosts[..node].iter().filter(|host| **host == hosts[node]).count();
+        let rounds = Vec::from_iter((0..hosts.len()).map(round));
+        let turn = |node: usize| {
+            (0..node)
+                .filter(|at| rounds[*at] == rounds[node] && is_same_zone(&zones[*at], &zones[node]))
+                .count()
+        };
         let mut order: Vec<usize> = (0..hosts.len()).collect();
-        order.sort_by_cached_key(|&node| hosts[..node].iter().filter(|host| **host == hosts[node]).count());
+        order.sort_by_cached_key(|&node| (rounds[node], turn(node)));
         let shards =
             (0..masters).map(|shard| order.iter().copied().skip(shard).step_by(masters).collect()).collect();
-        let mut layout = Layout { hosts, shards, has_sets: false };
+        let mut layout = Layout { hosts, zones, shards, has_sets: false };
         while layout.part_replicas().is_some() {}
         layout
     }
 
-    /// One message for each way in which the loss of a single host would harm the cluster.
+    /// One message for each way in which the loss of a single host or zone would harm the cluster.
     pub fn risks(&self, name: impl Fn(usize) -> String) -> Vec<String> {
-        verdict::host_risks(&self.deployment(), |shard| name(self.shards[shard][0]))
+        let mut risks = verdict::host_risks(&self.deployment(), |shard| name(self.shards[shard][0]));
+        risks.extend(self.zone_risks(name));
+        risks
+    }
+
+    /// The part of [`Layout::risks`] that concerns zones.
+    pub fn zone_risks(&self, name: impl Fn(usize) -> String) -> Vec<String> {
+        let is_confined = |shard: &&Vec<usize>| {
+            self.zone_count() > 1 && self.is_in_one_zone(shard) && !self.is_on_one_host(shard)
+        };
+        let confined = self.shards.iter().filter(is_confined).map(|shard| {
+            let (zone, master) = (&self.zones[shard[0]], name(shard[0]));
+            format!("Zone {zone} holds every copy of the slots of {master}: its loss takes them down.")
+        });
+        let crowded = self.zone_with_most_masters();
+        let crowded = crowded.map(|zone| {
+            format!("Zone {zone} holds half of the masters or more: its loss stops the cluster.")
+        });
+        confined.chain(crowded).map(|risk| printable(&risk)).collect()
+    }
+
+    fn zone_count(&self) -> usize {
+        BTreeSet::from_iter(self.zones.iter().filter(|zone| !zone.is_empty())).len()
+    }
+
+    /// The zone without whose masters no election could be won, if there are enough zones to avoid that.
+    fn zone_with_most_masters(&self) -> Option<&str> {
+        if self.has_sets || self.zone_count() < 3 {
+            return None;
+        }
+        let mut held = self.masters_by(&self.zones).into_iter();
+        held.find(|(zone, count)| !zone.is_empty() && 2 * count >= self.shards.len()).map(|(zone, _)| zone)
     }
 
     /// The cluster that has this layout, once all its replicas are attached.
@@ -50,11 +91,11 @@ impl Layout {
         self
     }
 
-    /// Makes one step towards spreading each shard over hosts. Returns the replicas that change their master, each with
+    /// Makes one step towards spreading each shard over hosts and zones. Returns the replicas that change their master, each with
     /// its new master.
     pub fn part_replicas(&mut self) -> Option<Vec<(usize, usize)>> {
         for a in 0..self.shards.len() {
-            if self.crowding(&[a]) == (0, 0) {
+            if self.crowding(&[a]) == [0; 4] {
                 continue;
             }
             let others = self.shards.iter().enumerate().filter(|(b, _)| *b != a);
@@ -94,35 +135,41 @@ impl Layout {
     /// Makes one step towards spreading the masters over hosts. Returns the replicas to promote, in order. One host
     /// then has one master less, and a host that had at least two fewer has one more. The path between the two may lead
     /// over other hosts. None of the `spares` is promoted.
+    ///
+    /// A zone that has too many masters is relieved first, and no step gives one too many.
     pub fn part_masters(&mut self, spares: &[usize]) -> Option<Vec<usize>> {
-        let held = self.masters_by_host();
-        let way = held.keys().find_map(|host| self.way_to_emptier_host(host, &held, spares))?;
-        let promote = |(shard, at): (usize, usize)| {
-            self.shards[shard].swap(0, at);
-            self.shards[shard][0]
-        };
-        Some(way.into_iter().rev().map(promote).collect())
+        let is_of_zones = self.zone_with_most_masters().is_some();
+        let places = if is_of_zones { &self.zones } else { &self.hosts };
+        let held = self.masters_by(places);
+        let way = held.keys().find_map(|place| self.way_to_emptier(place, places, &held, spares))?;
+        way.iter().for_each(|&(shard, at)| self.shards[shard].swap(0, at));
+        if !is_of_zones && self.zone_with_most_masters().is_some() {
+            way.iter().for_each(|&(shard, at)| self.shards[shard].swap(0, at));
+            return None;
+        }
+        Some(way.iter().rev().map(|(shard, _)| self.shards[*shard][0]).collect())
     }
 
-    /// Searches breadth-first for a host with fewer masters. A step leads from a master's host to that of one of its
-    /// replicas, and is given as a shard and an index in it.
-    fn way_to_emptier_host(
+    /// Searches breadth-first for a host or zone with fewer masters. `places` has that of each node. A step leads from a
+    /// master's place to that of one of its replicas, and is given as a shard and an index in it.
+    fn way_to_emptier(
         &self,
         start: &str,
+        places: &[String],
         held: &BTreeMap<&str, usize>,
         spares: &[usize],
     ) -> Option<Vec<(usize, usize)>> {
         let (mut reached, mut ways) = (BTreeSet::from([start]), VecDeque::from([(start, Vec::new())]));
-        while let Some((host, way)) = ways.pop_front() {
-            if held.get(host).unwrap_or(&0) + 2 <= held[start] {
+        while let Some((place, way)) = ways.pop_front() {
+            if held.get(place).unwrap_or(&0) + 2 <= held[start] {
                 return Some(way);
             }
             for (shard, nodes) in
-                self.shards.iter().enumerate().filter(|(_, nodes)| self.hosts[nodes[0]] == host)
+                self.shards.iter().enumerate().filter(|(_, nodes)| places[nodes[0]] == place)
             {
                 for (at, node) in nodes.iter().enumerate() {
-                    if !spares.contains(node) && reached.insert(&self.hosts[*node]) {
-                        ways.push_back((&self.hosts[*node], [&way[..], &[(shard, at)]].concat()));
+                    if !spares.contains(node) && reached.insert(&places[*node]) {
+                        ways.push_back((&places[*node], [&way[..], &[(shard, at)]].concat()));
                     }
                 }
             }
@@ -137,9 +184,9 @@ impl Layout {
             .any(|shard| shard[1..].iter().any(|node| self.hosts[*node] == self.hosts[shard[0]]))
     }
 
-    fn masters_by_host(&self) -> BTreeMap<&str, usize> {
+    fn masters_by<'a>(&self, places: &'a [String]) -> BTreeMap<&'a str, usize> {
         let mut held = BTreeMap::new();
-        self.shards.iter().for_each(|shard| *held.entry(self.hosts[shard[0]].as_str()).or_default() += 1);
+        self.shards.iter().for_each(|shard| *held.entry(places[shard[0]].as_str()).or_default() += 1);
         held
     }
 
@@ -147,14 +194,25 @@ impl Layout {
         shard.iter().all(|node| self.hosts[*node] == self.hosts[shard[0]])
     }
 
-    /// Counts the given shards that lie entirely on one host, and the pairs of nodes within them that share a host.
-    /// Less is better.
-    fn crowding(&self, shards: &[usize]) -> (usize, usize) {
+    fn is_in_one_zone(&self, shard: &[usize]) -> bool {
+        shard.iter().all(|node| is_same_zone(&self.zones[*node], &self.zones[shard[0]]))
+    }
+
+    /// Counts the given shards that lie entirely on one host, and in one zone, and then the pairs of nodes within them
+    /// that share a host, and a zone. Less is better.
+    fn crowding(&self, shards: &[usize]) -> [usize; 4] {
         let shards = || shards.iter().map(|shard| &self.shards[*shard]);
-        let pairs =
-            shards().flat_map(|nodes| nodes.iter().flat_map(move |a| nodes.iter().map(move |b| (*a, *b))));
-        let together = pairs.filter(|&(a, b)| a < b && self.hosts[a] == self.hosts[b]);
-        (shards().filter(|shard| self.is_on_one_host(shard)).count(), together.count())
+        let pairs = || {
+            let all = shards()
+                .flat_map(|nodes| nodes.iter().flat_map(move |a| nodes.iter().map(move |b| (*a, *b))));
+            all.filter(|(a, b)| a < b)
+        };
+        [
+            shards().filter(|shard| self.is_on_one_host(shard)).count(),
+            shards().filter(|shard| self.is_in_one_zone(shard)).count(),
+            pairs().filter(|&(a, b)| self.hosts[a] == self.hosts[b]).count(),
+            pairs().filter(|&(a, b)| is_same_zone(&self.zones[a], &self.zones[b])).count(),
+        ]
     }
 }
 
@@ -165,14 +223,57 @@ mod tests {
     #[test]
     fn a_shard_gives_its_preferred_replica_away() {
         for spare in [1, 2] {
-            let hosts = ["a", "b", "c", "d"].map(String::from).into();
-            let mut layout = Layout { hosts, shards: vec![vec![0, 1, 2], vec![3]], has_sets: true };
+            let mut layout = Layout { has_sets: true, ..placed("ABCD", vec![vec![0, 1, 2], vec![3]]) };
             assert_eq!(layout.prefer(|node| node == spare).part_replicas(), Some(vec![(spare, 3)]));
         }
     }
 
     fn hosts(letters: &str) -> Vec<String> {
         letters.chars().map(String::from).collect()
+    }
+
+    fn without_zones(hosts: Vec<String>, masters: usize) -> Layout {
+        let zones = vec![String::new(); hosts.len()];
+        Layout::new(hosts, zones, masters)
+    }
+
+    fn placed(letters: &str, shards: Vec<Vec<usize>>) -> Layout {
+        Layout { hosts: hosts(letters), zones: vec![String::new(); letters.len()], shards, has_sets: false }
+    }
+
+    #[test]
+    fn a_new_cluster_can_lose_any_zone_although_the_hosts_are_listed_zone_by_zone() {
+        for (zones, hosts_in_zone, copies) in
+            [(3, 1, 2), (3, 2, 2), (3, 2, 3), (3, 3, 2), (4, 2, 2), (5, 2, 3), (2, 2, 2)]
+        {
+            let count = zones * hosts_in_zone;
+            for masters in (3..=24).filter(|masters| masters * copies % count == 0) {
+                let of_node = || (0..masters * copies).map(|node| node * count / (masters * copies));
+                let names = |per: usize| of_node().map(|host| (host / per).to_string()).collect();
+                let mut layout = Layout::new(names(1), names(hosts_in_zone), masters);
+                assert_eq!(layout.crowding(&Vec::from_iter(0..masters)), [0; 4], "{layout:?}");
+                assert!(
+                    layout.zone_risks(|_| String::new()).is_empty() || (masters, zones) == (4, 3),
+                    "{layout:?}"
+                );
+                assert_eq!(layout.part_masters(&[]), None, "{layout:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn shards_and_masters_leave_a_zone_that_has_too_many() {
+        let mut layout =
+            Layout { zones: hosts("xxyyzz"), ..placed("ABCDEF", vec![vec![0, 1], vec![2, 4], vec![3, 5]]) };
+        assert_eq!(
+            risks(&layout),
+            [
+                "Zone x holds every copy of the slots of 0: its loss takes them down.",
+                "Zone y holds half of the masters or more: its loss stops the cluster."
+            ]
+        );
+        while layout.part_replicas().is_some() || layout.part_masters(&[]).is_some() {}
+        assert_eq!(risks(&layout), [""; 0]);
     }
 
     fn risks(layout: &Layout) -> Vec<String> {
@@ -184,7 +285,7 @@ mod tests {
         for (letters, masters) in
             [("AABBCC", 3), ("ABCABC", 3), ("AAABBC", 3), ("AAABBBCCC", 3), ("AAAABBBBCCCC", 6)]
         {
-            let layout = Layout::new(hosts(letters), masters);
+            let layout = without_zones(hosts(letters), masters);
             assert!(risks(&layout).is_empty() && !layout.has_replica_beside_master(), "{layout:?}");
             assert!(layout.shards.iter().all(|shard| shard.len() == letters.len() / masters));
         }
@@ -197,8 +298,8 @@ mod tests {
             for masters in 1..=24 {
                 let mut all = Vec::from_iter((0..masters * copies).map(|node| (node % count).to_string()));
                 all.sort();
-                let mut layout = Layout::new(all, masters);
-                assert_eq!(layout.crowding(&Vec::from_iter(0..masters)), (0, 0), "{layout:?}");
+                let mut layout = without_zones(all, masters);
+                assert_eq!(layout.crowding(&Vec::from_iter(0..masters)), [0; 4], "{layout:?}");
                 assert_eq!(layout.part_masters(&[]), None, "{layout:?}");
             }
         }
@@ -206,23 +307,19 @@ mod tests {
 
     #[test]
     fn two_hosts_are_not_enough() {
-        let layout = Layout::new(hosts("BBBAAA"), 3);
+        let layout = without_zones(hosts("BBBAAA"), 3);
         assert_eq!(risks(&layout), ["Host B holds 2 of 3 masters: its loss stops the cluster."]);
     }
 
     #[test]
     fn in_sync_sets_need_three_hosts_and_no_majority_of_masters() {
-        let count = |letters, has_sets| risks(&Layout { has_sets, ..Layout::new(hosts(letters), 1) }).len();
+        let count = |letters, has_sets| risks(&Layout { has_sets, ..without_zones(hosts(letters), 1) }).len();
         assert_eq!([count("ABC", true), count("ABC", false), count("ABA", true)], [0, 1, 1]);
     }
 
     #[test]
     fn a_master_reaches_an_empty_host_by_way_of_a_third() {
-        let mut layout = Layout {
-            hosts: hosts("ABABBC"),
-            shards: vec![vec![0, 1], vec![2, 3], vec![4, 5]],
-            has_sets: false,
-        };
+        let mut layout = placed("ABABBC", vec![vec![0, 1], vec![2, 3], vec![4, 5]]);
         assert_eq!(layout.part_masters(&[]), Some(vec![5, 1]));
         assert_eq!((layout.part_masters(&[]), risks(&layout)), (None, vec![]));
     }
@@ -230,18 +327,14 @@ mod tests {
     #[test]
     fn no_spare_is_promoted() {
         let shards = vec![vec![0, 1, 2], vec![3, 4, 5], vec![6, 7]];
-        let mut layout = Layout { hosts: hosts("ABCABCBA"), shards, has_sets: true };
+        let mut layout = Layout { has_sets: true, ..placed("ABCABCBA", shards) };
         assert_eq!(layout.part_masters(&[2, 5]), None);
         assert_eq!(layout.part_masters(&[2, 4]), Some(vec![5]));
     }
 
     #[test]
     fn an_exchange_of_replicas_that_stopped_halfway_is_finished() {
-        let mut layout = Layout {
-            hosts: hosts("AABBCD"),
-            shards: vec![vec![0, 1, 3], vec![2], vec![4, 5]],
-            has_sets: false,
-        };
+        let mut layout = placed("AABBCD", vec![vec![0, 1, 3], vec![2], vec![4, 5]]);
         assert_eq!(risks(&layout), ["Host B holds every copy of the slots of 2: its loss takes them down."]);
         while layout.part_replicas().is_some() {}
         assert!(

@@ -71,9 +71,13 @@ fn choose_master(admin: &Admin, survey: &Survey, new: &Node, name: Option<&str>)
     Ok(master.me.id)
 }
 
-/// The master with the fewest replicas; of those, one on another host than `replica`.
+/// The master with the fewest replicas; of those, one in another zone than `replica`, or on another host.
 fn neediest_master<'a>(survey: &'a Survey, replica: &Node, except: Option<NodeId>) -> Result<&'a Node> {
-    let need = |node: &&Node| (survey.replicas_of(node.me.id).count(), node.host() == replica.host());
+    let zone = replica.zone();
+    let need = |node: &&Node| {
+        let shares_zone = !zone.is_empty() && node.zone() == zone;
+        (survey.replicas_of(node.me.id).count(), shares_zone, node.host() == replica.host())
+    };
     let masters = survey.masters().filter(|node| Some(node.me.id) != except);
     masters.min_by_key(need).ok_or_else(|| error!("No master is left for {replica}. Remove that node first."))
 }

@@ -95,7 +95,10 @@ fn spread(admin: &Admin, survey: &mut Survey) -> Result {
     admin.out.record("spread", steps);
     check::record_nodes(admin, survey);
     let risks = layout.risks(|node| survey.nodes[node].to_string());
-    risks.iter().for_each(|risk| admin.out.say(format_args!("*** {risk} Add nodes on other hosts.")));
+    for risk in &risks {
+        let place = if risk.starts_with("Zone") { "in other zones" } else { "on other hosts" };
+        admin.out.say(format_args!("*** {risk} Add nodes {place}."));
+    }
     if risks.is_empty() {
         admin.out.say("[OK] Placed so, the cluster survives the loss of any one host.");
     }

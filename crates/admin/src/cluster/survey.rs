@@ -54,6 +54,11 @@ impl Node {
         if self.me.ip.is_empty() { self.link.ip.to_string() } else { self.me.ip.to_string() }
     }
 
+    /// The node's `availability-zone`; empty if it has none, or does not tell.
+    pub fn zone(&self) -> String {
+        self.link.info("INFO server").map(|info| info.availability_zone).unwrap_or_default()
+    }
+
     /// Introduces this node to `other`, unless they know each other.
     fn meet(&self, other: &Node) -> Result {
         if !self.view.contains_key(&other.me.id) || !other.view.contains_key(&self.me.id) {

@@ -205,8 +205,11 @@ fn judge_shard(
     let linked = left.clone().filter(|replica| replica.is_linked);
     let eligible = linked.clone().filter(|replica| replica.may_join_set).count();
     let name = &master.member;
+    let zones =
+        linked.clone().filter(|replica| replica.may_join_set).map(|replica| replica.node.member.zone());
     if remains(name) {
-        return loss.stops.extend(lacks_replicas(master, linked.count().max(spare), eligible));
+        let lack = lacks_replicas(master, linked.clone().count().max(spare), eligible);
+        return loss.stops.extend(lack.or_else(|| lacks_zone(master, zones)));
     }
     // The Sentinels avoid a host whose agent has reported a hindrance. Among the others they may choose the worst.
     let rank = |replica: &&Replica<'_>| {
@@ -224,6 +227,7 @@ fn judge_shard(
         )),
         Some(successor) => {
             lacks_replicas(successor.node, (left.count() - 1).max(spare), eligible.saturating_sub(1))
+                .or_else(|| lacks_zone(successor.node, zones))
         }
         None => Some(format!("no replica could take over from {name}")),
     });
@@ -279,6 +283,15 @@ fn lacks_replicas(master: &Node, replicas: usize, eligible: usize) -> Option<Str
     ];
     let (directive, wanted, left) = demands.into_iter().find(|(_, wanted, left)| (*left as u64) < *wanted)?;
     Some(format!("{} has `{directive} {wanted}`, and would be left with {left}", master.member))
+}
+
+/// The reason why a master would refuse writes if the replicas that may join its in-sync set were in these `zones`.
+fn lacks_zone<'a>(master: &Node, mut zones: impl Iterator<Item = &'a str>) -> Option<String> {
+    let own = master.member.zone();
+    let has_second = !own.is_empty() && zones.any(|zone| !zone.is_empty() && zone != own);
+    (master.number("min-sync-zones") > 1 && master.member.info.wants_set() && !has_second).then(|| {
+        format!("{} has `min-sync-zones 2`, and would have no replica in another zone", master.member)
+    })
 }
 
 #[cfg(test)]

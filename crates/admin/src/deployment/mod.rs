@@ -27,6 +27,7 @@ pub mod survey;
 #[cfg(test)]
 mod testing;
 mod virtual_ip;
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,6 +37,7 @@ use redoubt_cluster::nodes_conf::NodeLine;
 use redoubt_wire::slot_set::SlotSet;
 pub use route::Route;
 pub use virtual_ip::{Hindrance, VirtualIp};
+pub use zones::is_same_zone;
 
 use crate::link::info::{Info, State};
 use crate::link::{Address, Fields};

@@ -42,7 +42,7 @@ record! {
         Option<u64>: connected_clients, maxclients, pubsub_channels;
         Option<i64>: shutdown_in_milliseconds;
         Option<Sickness>: sickness;
-        String: errorstat_READONLY;
+        String: errorstat_READONLY, availability_zone;
         // Its configuration. The last four list settings, with commas between them.
         Option<u64>: config_reloads;
         String: config_file, config_reload_error;
@@ -87,7 +87,7 @@ record! {
         // The in-sync set.
         Option<State>: insync_state;
         String: insync_copy, insync_set, insync_wanted;
-        Option<u64>: insync_replicas;
+        Option<u64>: insync_replicas, insync_zones;
         u64: insync_epoch;
         Option<Raise>: set_raised;
         // Clusters and Sentinels.

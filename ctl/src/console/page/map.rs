@@ -95,7 +95,7 @@ impl Map<'_> {
         let deployment = self.deployment;
         let is_here = |member: &&Member| member.host == host.name;
         let nodes = Vec::from_iter(deployment.nodes.iter().filter(|node| is_here(&&node.member)));
-        let zone = nodes.iter().map(|node| node.setting("availability-zone")).find(|zone| !zone.is_empty());
+        let zone = deployment.members().filter(is_here).map(Member::zone).find(|zone| !zone.is_empty());
         let worst = deployment.members().filter(is_here).filter_map(|it| Some(self.trouble(it)?.0)).min();
         let panel = format!("loss-{}", host.name);
         html! {

@@ -23,9 +23,10 @@ fn cluster(hosts: usize, shards: usize, copies: usize) -> Deployment {
     let node = |at: usize| {
         let (shard, copy) = (at / copies, at % copies);
         let role = if copy == 0 { "master" } else { "slave\nmaster_link_status:up\nslave_repl_offset:900" };
-        let info = format!("run_id:{at}\nrole:{role}\nmaster_repl_offset:1000");
         let host = (shard + copy) % hosts;
-        let config = Some([("availability-zone".into(), format!("zone-{}", host % 4))].into());
+        let info =
+            format!("run_id:{at}\nrole:{role}\nmaster_repl_offset:1000\navailability_zone:zone-{}", host % 4);
+        let config = Some(Default::default());
         Node { member: member(host, 7000 + shard, info), shard, id: None, config, cluster: None }
     };
     let edge = |shard: usize| (shard * 16384 / shards) as u16;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use redoubt_admin::cluster::Verb;
-use redoubt_admin::deployment::{Deployment, Member, Mode, Node, address_in, field};
+use redoubt_admin::deployment::{Deployment, Member, Mode, Node, address_in, field, is_same_zone};
 use redoubt_admin::link::info::Info;
 use redoubt_admin::link::{Address, Link, Login, fields, is_error};
 use redoubt_admin::options::{Target, no_url};
@@ -390,16 +390,24 @@ fn join_cluster(
         let sharing = "Exchange replicas so that no shard depends on one host, and then give all masters equal shares of the slots.";
         steps.push((sharing.into(), Verb::part_replicas_and_share_slots(entry)));
     }
-    let hosts_of = |shard: &usize| {
+    let places_of = |shard: &usize| {
         let stays = |node: &&Node| node.member.answers() && !leaving.contains(&node.member.host);
-        deployment.nodes_of(*shard).filter(stays).map(|node| node.member.host.as_str()).collect()
+        deployment
+            .nodes_of(*shard)
+            .filter(stays)
+            .map(|node| (node.member.host.as_str(), node.member.zone()))
+            .collect()
     };
-    let mut hosts: Vec<Vec<&str>> = shards.iter().map(hosts_of).collect();
+    let mut places: Vec<Vec<(&str, &str)>> = shards.iter().map(places_of).collect();
     for node in waiting {
-        let host = node.address.host.as_str();
-        let need = |at: &usize| (hosts[*at].len(), hosts[*at].contains(&host));
+        let (host, zone) = (node.address.host.as_str(), node.info.availability_zone.as_str());
+        let need = |at: &usize| {
+            let others = places[*at].iter();
+            let in_zone = others.clone().filter(|other| is_same_zone(other.1, zone)).count();
+            (others.len(), in_zone, others.clone().any(|other| other.0 == host))
+        };
         let neediest = (0..shards.len()).min_by_key(need).unwrap_or(0);
-        hosts[neediest].push(host);
+        places[neediest].push((host, zone));
         steps.push(add_replica(&node.address, &deployment.master_of(shards[neediest]).member.address));
     }
     let spreading =
@@ -412,9 +420,7 @@ fn join_cluster(
         ctl.cluster_verb(verb)?;
     }
     newcomers.iter().try_for_each(|node| until_copied(ctl, &node.address))?;
-    let now = ctl.survey()?;
-    let losses = now.losses();
-    if now.hosts().iter().any(|host| !losses.of_host(host).is_harmless()) {
+    if ctl.survey()?.is_badly_spread() {
         ctl.cluster_verb(Verb::spread(entry))?;
     }
     Ok(true)

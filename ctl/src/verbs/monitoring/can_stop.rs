@@ -1,4 +1,4 @@
-//! `can-stop`: whether the deployment would go on, with its data, if a host went away now.
+//! `can-stop`: whether the deployment would go on, with its data, if a host or a zone went away now.
 
 use redoubt_admin::deployment::findings::{Finding, Gravity};
 use redoubt_admin::deployment::loss::Losses;
@@ -14,14 +14,17 @@ use crate::ctl::Ctl;
 pub struct Arguments {
     #[command(flatten)]
     pub target: Target,
-    /// A host, or HOST:PORT for one member
+    /// A host, a zone, or HOST:PORT for one member
     #[arg(value_name = "HOST", value_parser = no_url::<String>)]
     host: String,
 }
 
 pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     let (deployment, host) = (ctl.with_logins(ctl.survey()?)?, &args.host);
-    let leaving = deployment.named(host)?;
+    let leaving = deployment.named(host).or_else(|error| {
+        let hosts = deployment.zones().remove(host.as_str()).ok_or(error)?;
+        Ok::<_, Error>(deployment.members().filter(|member| hosts.contains(member.host.as_str())).collect())
+    })?;
     ctl.out.record("members", leaving.iter().map(ToString::to_string).collect::<Vec<_>>());
     if let Some(why) = Judge::of(&deployment).verdict(&leaving) {
         return Err(Error::no(format_args!("{host} must not stop now. {}", printable(&why))));

@@ -137,6 +137,9 @@ pub fn as_text(deployment: &Deployment, findings: &[Finding], in_full: bool) -> 
         let holder = deployment.holder_of(virtual_ip).map_or(nobody, |node| &node.member.host);
         lines.push(printable(&format!("The virtual IP {} is held by {holder}.", virtual_ip.address.host)));
     }
+    for (zone, hosts) in deployment.zones().into_iter().filter(|(_, hosts)| hosts.len() > 1) {
+        lines.push(wrapped("Zone", &printable(&format!("{zone} has the hosts {}.", joined(hosts, ", ")))));
+    }
     let commits: BTreeSet<&str> = deployment.members().filter_map(Member::commit).collect();
     lines.extend(
         (!commits.is_empty()).then(|| wrapped("Built from", &format!("commit {}.", joined(commits, ", ")))),
@@ -183,13 +186,14 @@ fn node_row(deployment: &Deployment, node: &Node) -> Vec<String> {
     row
 }
 
-fn as_json(deployment: &Deployment, findings: &[Finding]) -> [(&'static str, Value); 11] {
+fn as_json(deployment: &Deployment, findings: &[Finding]) -> [(&'static str, Value); 12] {
     let node = |node: &Node| {
         let (member, is_master) = (&node.member, deployment.is_master(node));
         let owns_slots = deployment.mode == Mode::Cluster && is_master;
         json!({
             "address": member.to_string(),
             "host": member.host,
+            "zone": Some(member.zone()).filter(|zone| !zone.is_empty()),
             "id": node.id.map(|id| id.to_string()),
             "role": role(deployment, node),
             "master": (!is_master).then(|| deployment.master_of(node.shard).member.to_string()),
@@ -208,6 +212,7 @@ fn as_json(deployment: &Deployment, findings: &[Finding]) -> [(&'static str, Val
         json!({
             "address": member.to_string(),
             "host": member.host,
+            "zone": Some(member.zone()).filter(|zone| !zone.is_empty()),
             "state": reach(member),
             "version": member.version(),
             "commit": member.commit(),
@@ -220,6 +225,7 @@ fn as_json(deployment: &Deployment, findings: &[Finding]) -> [(&'static str, Val
     let losses = deployment.losses();
     let hosts =
         deployment.hosts().into_iter().map(|host| json!({"host": host, "loss": losses.of_host(host)}));
+    let zone = |(name, hosts)| json!({"zone": name, "loss": losses.of_zone(&hosts), "hosts": hosts});
     [
         ("mode", json!(deployment.mode)),
         ("name", json!(deployment.name)),
@@ -229,6 +235,7 @@ fn as_json(deployment: &Deployment, findings: &[Finding]) -> [(&'static str, Val
         ("last_backup", json!(deployment.last_backup())),
         ("archive_lag_secs", json!(deployment.archive_lag_secs())),
         ("hosts", hosts.collect()),
+        ("zones", deployment.zones().into_iter().map(zone).collect()),
         ("findings", json!(findings)),
         ("skipped_checks", json!(deployment.skipped_checks())),
         ("first", json!(by_cause(findings).first().map(|cause| cause.finding))),

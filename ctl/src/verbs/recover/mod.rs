@@ -94,11 +94,15 @@ fn wait_for_service(ctl: &Ctl, agents_wait: Duration) -> Result<Deployment> {
     })
 }
 
-/// Whether a master demands more replicas for its writes than are left, so that waiting for it is in vain.
+/// Whether a master demands more replicas or zones for its writes than are left, so that waiting for it is in vain.
 fn lacks_replicas(deployment: &Deployment, master: &Node) -> bool {
     let left = deployment.replicas_of(master.shard).filter(|node| node.member.answers()).count() as u64;
+    let mut others = deployment.replicas_of(master.shard).map(|node| node.member.zone());
+    let lacks_zone =
+        master.lacks_zone() && others.all(|zone| zone.is_empty() || zone == master.member.zone());
     takes_writes(master)
-        && left < master.number("min-sync-replicas").max(master.number("min-replicas-to-write"))
+        && (lacks_zone
+            || left < master.number("min-sync-replicas").max(master.number("min-replicas-to-write")))
 }
 
 /// Says OK only if clients are served, and prints what is left to the operator.

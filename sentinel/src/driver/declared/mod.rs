@@ -22,9 +22,9 @@ use redoubt_wire::directives::{ConfigError, Directive, Sources, Values};
 use super::Driver;
 use super::acl::{Acl, with_origin};
 use super::settings::{Network, Settings};
-use crate::core::{RawSettings, StateLine};
 use crate::core::config::Config;
 use crate::core::options::{self, is_state};
+use crate::core::{RawSettings, StateLine};
 use crate::program::executable;
 
 /// The name of the state file in `dir`.

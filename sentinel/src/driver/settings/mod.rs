@@ -49,6 +49,8 @@ pub struct Settings {
     pub bind_source: Option<IpAddr>,
     /// The name under which a copy becomes a deployment of its own; empty for none.
     pub start_apart: String,
+    /// The zone that INFO names; empty for none.
+    pub availability_zone: String,
     /// Whether only the local host may connect while there is no password.
     pub protected_mode: bool,
     /// Path of the Unix socket to listen on.
@@ -105,6 +107,7 @@ impl Default for Settings {
             network: Network::default(),
             bind_source: None,
             start_apart: String::new(),
+            availability_zone: String::new(),
             protected_mode: false,
             unixsocket: None,
             unixsocketperm: 0,
@@ -134,7 +137,8 @@ impl Default for Settings {
 }
 
 /// The directives that have an effect and are read in this module.
-const OWN: [&str; 24] = [
+const OWN: [&str; 25] = [
+    "availability-zone",
     "bind-source-addr",
     "client-output-buffer-limit",
     "client-query-buffer-limit",
@@ -252,6 +256,10 @@ impl Settings {
             // The program has already added its state to the directives.
             ("config-read-only", &[v]) => _ = flag(v)?,
             ("start-apart", &[name]) => self.start_apart = name.into(),
+            ("availability-zone", &[zone]) if zone.contains(char::is_control) => {
+                return Err("a zone must not contain control characters".into());
+            }
+            ("availability-zone", &[zone]) => self.availability_zone = zone.into(),
             ("logfile", &[path]) => self.logfile = (!path.is_empty()).then(|| path.into()),
             ("loglevel", &[level]) => {
                 let text =

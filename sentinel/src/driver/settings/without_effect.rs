@@ -33,7 +33,6 @@ pub(super) const WITHOUT_EFFECT: &[&str] = &[
     "array-sparse-kmin",
     "auto-aof-rewrite-min-size",
     "auto-aof-rewrite-percentage",
-    "availability-zone",
     "bgsave-cpulist",
     "bgsave_cpulist",
     "bio-cpulist",

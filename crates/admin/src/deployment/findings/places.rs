@@ -1,9 +1,7 @@
 //! Findings about the hosts and zones whose loss the deployment would not survive.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use super::{Act, Fix, Found, Gravity};
-use crate::deployment::{Deployment, Member, Mode};
+use crate::deployment::{Deployment, Mode};
 
 pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
     // Where service has stopped already, every host would get the same finding.
@@ -22,13 +20,18 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
         }
     }
     for (zone, hosts) in deployment.zones() {
-        let is_there = |member: &Member| hosts.contains(member.host.as_str());
-        let loss = losses.of(is_there);
+        let loss = losses.of_zone(&hosts);
         if !loss.is_harmless() && hosts.len() > 1 {
             let name = if loss.loses.is_empty() { "zone-stops-service" } else { "zone-costs-data" };
-            let fix = "Give each master a replica in another zone, and keep most voters out of any one zone: `redoubtctl \
-                       add`, then `redoubtctl remove`. A master takes such a replica into its in-sync set by itself.";
-            let members = deployment.members().filter(|member| is_there(member));
+            let fix = if deployment.mode == Mode::Cluster && deployment.can_spread_beyond(&hosts, &loss) {
+                Fix::of("Run", deployment.cluster_verb("rebalance", &["--spread"]), ".")
+            } else {
+                "Give each master a replica in another zone, and keep most voters out of any one zone, which takes three zones: \
+                 `redoubtctl add`, then `redoubtctl remove`. A master takes such a replica into its in-sync set by itself. With \
+                 `min-sync-zones 2`, each shard needs nodes in three zones."
+                    .into()
+            };
+            let members = deployment.members().filter(|member| hosts.contains(member.host.as_str()));
             found.add(Gravity::Risk, name, members, format!("The loss of zone {zone} would {loss}."), fix);
         }
     }
@@ -65,20 +68,59 @@ fn fix_for_host(deployment: &Deployment, has_trouble: bool) -> Fix {
     }
 }
 
-impl Deployment {
-    /// The hosts of each `availability-zone`, if the nodes name more than one. A Sentinel is in the zone of its host.
-    pub fn zones(&self) -> BTreeMap<&str, BTreeSet<&str>> {
-        let mut zones = BTreeMap::<&str, BTreeSet<&str>>::new();
-        for node in self.nodes.iter().filter(|node| !node.setting("availability-zone").is_empty()) {
-            zones.entry(node.setting("availability-zone")).or_default().insert(&node.member.host);
-        }
-        if zones.len() > 1 { zones } else { BTreeMap::new() }
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use crate::deployment::testing::under_sentinels;
+    use crate::deployment::Deployment;
+    use crate::deployment::testing::{cluster, under_sentinels};
+
+    /// Puts the hosts a and b into one zone, c and d into a second, and all others into a third.
+    fn in_zones(mut deployment: Deployment) -> Deployment {
+        let nodes = deployment.nodes.iter_mut().map(|node| &mut node.member);
+        for member in nodes.chain(deployment.sentinels.iter_mut().map(|sentinel| &mut sentinel.member)) {
+            member.info.availability_zone =
+                ["ab", "cd"].into_iter().find(|zone| zone.contains(&member.host)).unwrap_or("rest").into();
+        }
+        deployment
+    }
+
+    fn about_zones(deployment: &Deployment) -> Vec<String> {
+        let findings = deployment.findings().into_iter().filter(|it| it.name.starts_with("zone-"));
+        findings.map(|it| format!("{} {}", it.text, it.fix)).collect()
+    }
+
+    #[test]
+    fn witnesses_count_in_their_zones() {
+        assert_eq!(about_zones(&in_zones(under_sentinels("abcd", "abcde"))), [""; 0]);
+        let found = about_zones(&in_zones(under_sentinels("ec", "eabfg")));
+        assert!(
+            matches!(&found[..], [one] if one.contains("zone rest") && one.contains("2 of 5 Sentinels")),
+            "{found:?}"
+        );
+    }
+
+    #[test]
+    fn a_shard_in_one_zone_is_spread_if_other_zones_have_nodes_to_spare() {
+        for (shards, spreads) in [(&["ab", "ce", "fd"], true), (&["ab", "ac", "be"], false)] {
+            let found = about_zones(&in_zones(cluster(shards)));
+            assert!(found[0].contains("cost data") && found[0].contains("--spread") == spreads, "{found:?}");
+        }
+    }
+
+    #[test]
+    fn min_sync_zones_needs_nodes_in_three_zones_to_survive_the_loss_of_one() {
+        for (nodes, survives) in [("abcd", false), ("abcde", true)] {
+            let mut deployment = in_zones(under_sentinels(nodes, "abcde"));
+            for node in &mut deployment.nodes {
+                node.config = Some([("min-sync-zones".into(), "2".into())].into());
+                node.member.info.read("\ninsync_state:following");
+            }
+            let losses = deployment.losses();
+            for zone in ["ab", "cd"] {
+                let loss = losses.of_zone(&deployment.zones()[zone]).to_string();
+                assert_eq!(loss.contains("`min-sync-zones 2`"), !survives, "{nodes}: {loss}");
+            }
+        }
+    }
 
     #[test]
     fn an_in_sync_set_inside_of_one_zone_is_a_risk() {
@@ -86,8 +128,9 @@ mod tests {
         {
             let mut deployment = under_sentinels("abc", "def");
             for (at, (node, zone)) in deployment.nodes.iter_mut().zip(zones).enumerate() {
-                node.config = Some([("availability-zone".into(), zone.into())].into());
-                node.member.info.read(&format!("\ninsync_copy:{at}\ninsync_set:0,1"));
+                node.member
+                    .info
+                    .read(&format!("\ninsync_copy:{at}\ninsync_set:0,1\navailability_zone:{zone}"));
             }
             let findings = deployment.findings();
             assert_eq!(

@@ -76,6 +76,14 @@ fn judge_master(master: &Node, found: &mut Found) {
         (format!("it has no word from its in-sync set or from most {voters}"), Fix::wait(&fix))
     } else if info.insync_replicas.is_some_and(|count| count < master.number("min-sync-replicas")) {
         ("its in-sync set is smaller than `min-sync-replicas`".into(), lower.into())
+    } else if master.lacks_zone() {
+        let fix = match member.zone() {
+            "" => "Give every node its `availability-zone`, or run `redoubtctl config set min-sync-zones 1`.",
+            _ => {
+                "Start a replica in another zone. If those zones are lost, `redoubtctl config set min-sync-zones 1` lets writes go on in one."
+            }
+        };
+        ("its in-sync set has fewer zones than `min-sync-zones`".into(), fix.into())
     } else if let Some(good) =
         info.min_slaves_good_slaves.filter(|good| *good < wanted && !master.is_fenced())
     {

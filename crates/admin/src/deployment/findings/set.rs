@@ -12,6 +12,12 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
         if !reports.is_empty() {
             judge_set(deployment, master, &reports, found);
         }
+        if master.number("min-sync-zones") > 1 && !master.member.info.wants_set() {
+            let text =
+                format!("`min-sync-zones 2` has no effect on {}, which has no in-sync set.", master.member);
+            let fix = Fix::of("Run", Act::run(["config", "set", "target-sync-replicas", "1"]), ".");
+            found.add(Risk, "zones-need-set", [&master.member], text, fix);
+        }
         let is_foreign = |node: &&Node| node.member.answers() && node.member.info.insync_state.is_none();
         let in_cluster = deployment.mode == Mode::Cluster && deployment.has_set(master);
         for node in deployment.replicas_of(master.shard).filter(is_foreign).filter(|_| in_cluster) {

@@ -8,7 +8,7 @@ use crate::deployment::{Deployment, Member, by_value};
 use crate::terminal::joined;
 
 /// The directives whose change at a failover clients would notice, or that decide what survives a crash.
-const NOTICEABLE: [&str; 25] = [
+const NOTICEABLE: [&str; 26] = [
     "appendfsync",
     "appendonly",
     "busy-reply-threshold",
@@ -24,6 +24,7 @@ const NOTICEABLE: [&str; 25] = [
     "maxmemory-policy",
     "min-replicas-max-lag",
     "min-replicas-to-write",
+    "min-sync-zones",
     "notify-keyspace-events",
     "password-only-user",
     "proto-max-bulk-len",

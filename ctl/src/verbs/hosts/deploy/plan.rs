@@ -463,10 +463,9 @@ pub fn refusal(member: &Member) -> Option<&str> {
     [&*member.info.config_reload_error, &member.info.config_refused].into_iter().find(|it| !it.is_empty())
 }
 
-/// Whether a cluster would not survive the loss of some host, although none is drained on purpose.
+/// Whether a cluster would not survive the loss of some host or zone, although no host is drained on purpose.
 pub fn is_lopsided(deployment: &Deployment) -> bool {
-    let losses = deployment.losses();
     deployment.mode == Mode::Cluster
         && deployment.nodes.iter().all(|node| !node.is_drained())
-        && deployment.hosts().iter().any(|host| !losses.of_host(host).is_harmless())
+        && deployment.is_badly_spread()
 }

@@ -1,5 +1,6 @@
 //! The options of a new deployment, and the blueprint that follows from them.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::value_parser;
@@ -50,12 +51,15 @@ pub struct Choices {
     /// The port of the Sentinels [default: 26379]
     #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..))]
     sentinel_port: Option<u16>,
-    /// A master that hangs for this long is replaced. A dead host gets a tenth of it, and at least 300ms
+    /// A master that hangs for this long is replaced. A dead host gets a tenth of it, and at least 300ms, or 800ms with zones
     #[arg(long = "down-after", value_name = "TIME", default_value = "3s", value_parser = down_after)]
     down_after_ms: u64,
     /// When a node flushes its append-only file to the disk [default: everysec]
     #[arg(long, value_name = "WHEN", conflicts_with = "no_appendonly")]
     appendfsync: Option<AppendFsync>,
+    /// With 2, refuse a write rather than acknowledge it in one zone only [default: 1]
+    #[arg(long, value_name = "COUNT", conflicts_with_all = ["no_in_sync", "cache"], value_parser = value_parser!(u32).range(1..=2))]
+    min_sync_zones: Option<u32>,
     /// The certificate of your own authority, as PEM. Each host then gets a request, which you have that authority sign
     #[arg(long, value_name = "FILE", conflicts_with_all = ["no_tls", "no_passwords"])]
     pub authority: Option<PathBuf>,
@@ -187,7 +191,15 @@ fn down_after(word: &str) -> Result<u64> {
 }
 
 impl Choices {
-    pub fn blueprint(&self, mut hosts: Vec<Host>, entrance: &Entrance) -> Result<Blueprint> {
+    pub fn blueprint(
+        &self,
+        mut hosts: Vec<Host>,
+        zones: BTreeMap<String, String>,
+        entrance: &Entrance,
+    ) -> Result<Blueprint> {
+        if let Some(host) = hosts.iter().find(|host| !zones.is_empty() && !zones.contains_key(&host.name)) {
+            return Err(format!("Other hosts have a zone, and {host} has none. Write {}=ZONE.", host.name));
+        }
         let is_cluster = self.mode == Some(Mode::Cluster);
         let of_sentinels = [
             ("--vip", entrance.vip.is_some()),
@@ -214,7 +226,7 @@ impl Choices {
         let (has_shape, replicas) =
             (self.shards.is_some() || self.replicas.is_some(), self.replicas.map_or(1, usize::from));
         let ports = match (&self.ports[..], is_cluster && !self.one_shard) {
-            _ if has_shape => self.deal_nodes(&mut hosts, replicas, in_sync)?,
+            _ if has_shape => self.deal_nodes(&mut hosts, &zones, replicas, in_sync)?,
             ([], false) => vec![NODE_PORT],
             ([], true) => vec![NODE_PORT, NODE_PORT + 1],
             (ports, _) => ports.to_vec(),
@@ -229,13 +241,15 @@ impl Choices {
             down_on_refused: !self.no_down_on_refused,
             virtual_ip,
         });
-        Ok(Blueprint {
+        let blueprint = Blueprint {
             hosts,
             ports,
             down_after_ms: self.down_after_ms,
             http_port: entrance.http_port.and_then(|port| port.0),
             maxmemory,
             is_cache: entrance.cache,
+            zones,
+            needs_two_zones: self.min_sync_zones == Some(2),
             appendonly: !self.no_appendonly && !entrance.cache,
             appendfsync: self.appendfsync.unwrap_or_default(),
             data_dir: self.data_dir.clone(),
@@ -249,11 +263,23 @@ impl Choices {
                 one_shard: self.one_shard,
                 replicas: has_shape.then_some(replicas),
             }),
-        })
+        };
+        if blueprint.needs_two_zones && blueprint.data_zones() < 2 {
+            return Err(
+                "--min-sync-zones 2 needs hosts with data in two zones. Name each host as HOST=ZONE.".into(),
+            );
+        }
+        Ok(blueprint)
     }
 
     /// Deals the nodes of all shards out to the hosts. Returns the ports of a host that gets the most.
-    fn deal_nodes(&self, hosts: &mut [Host], replicas: usize, in_sync: bool) -> Result<Vec<u16>> {
+    fn deal_nodes(
+        &self,
+        hosts: &mut [Host],
+        zones: &BTreeMap<String, String>,
+        replicas: usize,
+        in_sync: bool,
+    ) -> Result<Vec<u16>> {
         let count = hosts.len();
         let shards = self.shards.map_or(count, usize::from);
         let nodes = shards * (replicas + 1);
@@ -275,7 +301,11 @@ impl Choices {
             ));
         }
         let most = nodes.div_ceil(count);
-        hosts.iter_mut().rev().take(most * count - nodes).for_each(|host| host.nodes = Some(most - 1));
+        // The zones take turns at the hosts that get a node less.
+        let zone = |at: usize| zones.get(&hosts[at].name);
+        let mut order = Vec::from_iter(0..count);
+        order.sort_by_cached_key(|at| (0..*at).filter(|other| zone(*other) == zone(*at)).count());
+        order.into_iter().rev().take(most * count - nodes).for_each(|at| hosts[at].nodes = Some(most - 1));
         let mut ports = match self.ports[..] {
             [] => Vec::from_iter((NODE_PORT..).take(most)),
             [first] => Vec::from_iter((first..=u16::MAX).take(most)),

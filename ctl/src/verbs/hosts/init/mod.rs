@@ -10,6 +10,7 @@ mod report;
 #[cfg(test)]
 pub mod tests;
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::path::PathBuf;
 
@@ -22,11 +23,13 @@ use crate::folder::{self, Folder, Result, certificates, files, new_authority, te
 #[command(after_help = "Examples:
   redoubtctl init --mode sentinel --vip 10.0.0.100/24 10.0.0.1 10.0.0.2 10.0.0.3
   redoubtctl init --mode sentinel --witness small1 db1 db2
+  redoubtctl init --mode sentinel db1=north db2=south db3=west
   redoubtctl init --mode cluster --shards 6 --replicas 1 --memory 64gb db1 db2 db3
   redoubtctl init --change redoubt-hosts --vip 10.0.0.101/24
   redoubtctl init --join redoubt-hosts --replaces 10.0.0.2 10.0.0.4")]
 pub struct Arguments {
-    /// The address at which clients and the other hosts reach each host, or a name that leads to it
+    /// The address at which clients and the other hosts reach each host, or a name that leads to it. Write
+    /// HOST=ZONE to name the rack, room or site with which the host may fail
     #[arg(value_name = "HOST", required_unless_present_any = ["witnesses", "change"])]
     hosts: Vec<String>,
     /// A small host that runs only a Sentinel, so that two hosts with data are enough
@@ -56,9 +59,10 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     if let Some(path) = &args.change {
         return change::run(ctl, path, &args.entrance);
     }
-    let mut hosts = args.hosts.iter().map(|name| resolve(name)).collect::<Result<Vec<Host>>>()?;
-    for name in &args.witnesses {
-        let witness = resolve(name)?;
+    let mut zones = BTreeMap::new();
+    let mut hosts = args.hosts.iter().map(|word| place(word, &mut zones)).collect::<Result<Vec<Host>>>()?;
+    for word in &args.witnesses {
+        let witness = place(word, &mut zones)?;
         // A witness may stand among the other hosts too.
         hosts.retain(|host| *host != witness);
         hosts.push(Host { nodes: Some(0), ..witness });
@@ -66,7 +70,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     let is_new = args.join.is_none();
     let out = args.join.as_ref().unwrap_or(&args.choices.out);
     let mut folder = match is_new {
-        true => Folder::new(out, args.choices.blueprint(hosts.clone(), &args.entrance)?),
+        true => Folder::new(out, args.choices.blueprint(hosts.clone(), zones.clone(), &args.entrance)?),
         false => Folder::read(out)?,
     };
     let mut gone = Vec::from_iter(folder.blueprint.hosts.iter().map(|host| host.address));
@@ -74,6 +78,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         hosts.clone_from(&folder.blueprint.hosts);
     } else {
         folder.blueprint = folder.blueprint.with_hosts(&hosts, &args.replaces)?;
+        folder.blueprint.zones.extend(zones);
     }
     let blueprint = folder.blueprint.clone();
     gone.retain(|address| blueprint.hosts.iter().all(|host| host.address != *address));
@@ -152,6 +157,21 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     ));
     report::print_commands(ctl, &folder, &hosts, &gone, is_new);
     Ok(())
+}
+
+/// Reads `HOST` or `HOST=ZONE`, and adds the zone to `zones`.
+fn place(word: &str, zones: &mut BTreeMap<String, String>) -> Result<Host> {
+    let Some((name, zone)) = word.split_once('=') else { return resolve(word) };
+    if !blueprint::is_plain_name(zone) {
+        return Err(format!(
+            "{word:?}: a zone takes letters and digits, and after the first of them also . - _"
+        ));
+    }
+    let host = resolve(name)?;
+    match zones.insert(host.name.clone(), zone.into()) {
+        Some(other) if other != zone => Err(format!("{host} is in the zones {other} and {zone}. Name one.")),
+        _ => Ok(host),
+    }
 }
 
 /// Looks a name up once. The files hold addresses only, so that no failover depends on a name server.

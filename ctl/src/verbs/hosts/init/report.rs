@@ -2,11 +2,11 @@
 
 use std::net::IpAddr;
 
-use redoubt_admin::terminal::{joined, shell_word};
+use redoubt_admin::terminal::{joined, printable, shell_word};
 use serde_json::json;
 
 use crate::ctl::Ctl;
-use crate::folder::blueprint::{Host, VirtualIp};
+use crate::folder::blueprint::{Blueprint, Host, VirtualIp};
 use crate::folder::{Folder, Result, archive, files, includes, volume};
 
 /// Prints what was chosen, and above all what was assumed.
@@ -36,6 +36,7 @@ pub fn describe(ctl: &Ctl, folder: &Folder, hosts: &[Host]) {
             nodes.len() / (replicas + 1)
         ));
     }
+    describe_zones(ctl, &folder.blueprint);
     describe_memory(ctl, folder, hosts);
     if blueprint.is_cache {
         out.say(
@@ -55,6 +56,19 @@ pub fn describe(ctl: &Ctl, folder: &Folder, hosts: &[Host]) {
         ),
         _ => {}
     }
+}
+
+fn describe_zones(ctl: &Ctl, blueprint: &Blueprint) {
+    let zones = blueprint.hosts_by_zone();
+    for (zone, hosts) in &zones {
+        ctl.out.say(printable(&format!("Zone {zone} has {}.", joined(hosts, ", "))));
+    }
+    for host in blueprint.hosts.iter().filter(|host| !zones.is_empty() && blueprint.zone_of(host).is_none()) {
+        ctl.out.say(format_args!(
+            "*** {host} has no zone, so its copies count for none. Add `availability-zone` to its files before you deploy."
+        ));
+    }
+    blueprint.zone_warnings().iter().for_each(|warning| ctl.out.say(printable(&format!("*** {warning}"))));
 }
 
 /// Prints the limit in the files of these hosts, which the operator may have edited.

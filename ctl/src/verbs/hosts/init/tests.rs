@@ -3,6 +3,7 @@
 mod changes;
 mod layouts;
 mod simple;
+mod zones;
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,5 +1,7 @@
 //! The dangers of new values of directives to a running deployment. `config set` and `deploy` both ask here. No I/O.
 
+use std::collections::BTreeSet;
+
 use redoubt_admin::deployment::{Deployment, Node};
 use redoubt_admin::link::Fields;
 use redoubt_wire::directives::memory;
@@ -8,8 +10,15 @@ use crate::folder::cache::is_cache;
 use crate::table::size;
 
 /// The directives of a node that are judged.
-pub const JUDGED: [&str; 6] =
-    ["maxmemory", "maxmemory-policy", "appendonly", "save", "cluster-node-timeout", "target-sync-replicas"];
+pub const JUDGED: [&str; 7] = [
+    "maxmemory",
+    "maxmemory-policy",
+    "appendonly",
+    "save",
+    "cluster-node-timeout",
+    "target-sync-replicas",
+    "min-sync-zones",
+];
 const SHORTEST_TIMEOUT_MS: u64 = 500;
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,6 +62,15 @@ pub fn of_node(deployment: &Deployment, node: &Node, new: &Fields) -> Vec<Danger
     if ends_set && deployment.needs_sets_to_fail_over() {
         let text = "Without in-sync sets, a cluster of fewer than three shards cannot fail over by itself.";
         all.push(Danger::Risk(text.into()));
+    }
+    let zones = BTreeSet::from_iter(deployment.nodes_of(node.shard).map(|node| node.member.zone()));
+    if changes("min-sync-zones")
+        && after("min-sync-zones") == "2"
+        && zones.iter().filter(|zone| !zone.is_empty()).count() < 2
+    {
+        let text = "With `min-sync-zones 2`, a master refuses writes unless it has a replica in another zone. First give each node \
+                    its `availability-zone`, and each shard nodes in two zones.";
+        all.push(Danger::Loss(text.into()));
     }
     all.extend(new.iter().filter_map(|(name, value)| of_timeout(name, value)));
     all

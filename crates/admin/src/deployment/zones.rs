@@ -1,0 +1,59 @@
+//! The zones of a deployment: groups of hosts that fail together.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::loss::{Loss, Losses};
+use super::{Deployment, Member, Node};
+
+/// Whether two values of `availability-zone` name the same zone. The empty one names none.
+pub fn is_same_zone(one: &str, other: &str) -> bool {
+    !one.is_empty() && one == other
+}
+
+impl Member {
+    /// The member's `availability-zone`. It is empty if the member has none, or does not answer.
+    pub fn zone(&self) -> &str {
+        &self.info.availability_zone
+    }
+}
+
+impl Node {
+    /// Whether this master refuses writes for `min-sync-zones`.
+    pub fn lacks_zone(&self) -> bool {
+        let info = &self.member.info;
+        info.insync_replicas.is_some() && info.insync_zones.unwrap_or(1) < self.number("min-sync-zones")
+    }
+}
+
+impl Deployment {
+    /// The hosts of each zone, if the members name more than one. A member that names none is in the zone of its host.
+    pub fn zones(&self) -> BTreeMap<&str, BTreeSet<&str>> {
+        let mut zones = BTreeMap::<&str, BTreeSet<&str>>::new();
+        for member in self.members().filter(|member| !member.zone().is_empty()) {
+            zones.entry(member.zone()).or_default().insert(&member.host);
+        }
+        if zones.len() > 1 { zones } else { BTreeMap::new() }
+    }
+
+    /// Whether the loss of one host would do harm, or one zone has all copies of a shard although others have nodes to spare.
+    pub fn is_badly_spread(&self) -> bool {
+        let losses = self.losses();
+        self.hosts().iter().any(|host| !losses.of_host(host).is_harmless())
+            || self.zones().values().any(|hosts| self.can_spread_beyond(hosts, &losses.of_zone(hosts)))
+    }
+
+    /// Whether another placement of a cluster's nodes would lessen the `loss` of a zone with these `hosts`.
+    pub(super) fn can_spread_beyond(&self, hosts: &BTreeSet<&str>, loss: &Loss) -> bool {
+        let outside = self.node_members().filter(|member| !hosts.contains(member.host.as_str())).count();
+        let lacks_masters =
+            loss.lacks_votes && self.zones().len() > 2 && self.serving().any(|master| !self.has_set(master));
+        (!loss.lost_shards.is_empty() || lacks_masters) && outside >= self.serving().count()
+    }
+}
+
+impl Losses<'_> {
+    /// The consequences of losing the zone that has these hosts.
+    pub fn of_zone(&self, hosts: &BTreeSet<&str>) -> Loss {
+        self.of(|member| hosts.contains(member.host.as_str()))
+    }
+}

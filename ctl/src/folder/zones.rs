@@ -1,0 +1,75 @@
+//! The zones of a folder's hosts, and what their loss would do. Only the members' files store them. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::blueprint::{Blueprint, Host};
+use super::{Folder, files, includes};
+
+pub const DIRECTIVE: &str = "availability-zone";
+
+impl Folder {
+    /// Takes each host's zone from its files, which the operator may have edited.
+    pub(super) fn follow_zones(&mut self) {
+        for (host, own) in &self.hosts {
+            let servers = own.keys().filter(|name| files::is_server(name));
+            let zone = servers
+                .filter_map(|name| includes::settings(own, name).value(DIRECTIVE))
+                .find(|it| !it.is_empty());
+            self.blueprint.zones.extend(zone.map(|zone| (host.clone(), zone)));
+        }
+    }
+}
+
+impl Blueprint {
+    pub fn zone_of(&self, host: &Host) -> Option<&str> {
+        self.zones.get(&host.name).map(String::as_str)
+    }
+
+    pub fn hosts_by_zone(&self) -> BTreeMap<&str, Vec<&Host>> {
+        let mut zones = BTreeMap::<&str, Vec<&Host>>::new();
+        for host in &self.hosts {
+            self.zone_of(host).into_iter().for_each(|zone| zones.entry(zone).or_default().push(host));
+        }
+        zones
+    }
+
+    /// The number of zones that have nodes.
+    pub fn data_zones(&self) -> usize {
+        BTreeSet::from_iter(self.data_hosts().filter_map(|host| self.zone_of(host))).len()
+    }
+
+    /// A sentence for each way in which the loss of one zone would do harm, however well the nodes are placed.
+    pub fn zone_warnings(&self) -> Vec<String> {
+        let (zones, (nodes, replicas)) = (self.hosts_by_zone(), self.first_cluster());
+        let shards = if self.sentinels.is_some() { 1 } else { nodes.len() / (replicas + 1) };
+        let mut warnings = Vec::new();
+        for (zone, hosts) in &zones {
+            let nodes_there: usize = hosts.iter().map(|host| self.ports_of(host).len()).sum();
+            if nodes.len() - nodes_there < shards {
+                warnings.push(format!(
+                    "The loss of zone {zone} would cost data, since too few nodes are elsewhere. Add hosts in other zones."
+                ));
+            } else if self.sentinels.is_some() && 2 * hosts.len() >= self.hosts.len() {
+                warnings.push(format!(
+                    "The loss of zone {zone} would stop service, since it has {} of {} Sentinels. Add a --witness in a third zone.",
+                    hosts.len(),
+                    self.hosts.len()
+                ));
+            }
+        }
+        if self.sentinels.is_none() && zones.len() == 2 {
+            warnings.push(
+                "A failover after the loss of a zone needs voters in three. Add a host in a third zone."
+                    .into(),
+            );
+        }
+        let copies = if self.sentinels.is_some() { nodes.len() } else { replicas + 1 };
+        if self.needs_two_zones && self.data_zones().min(copies) < 3 {
+            warnings.push(
+                "With --min-sync-zones 2, the loss of a zone stops writes, unless each master has replicas in two other zones."
+                    .into(),
+            );
+        }
+        warnings
+    }
+}
