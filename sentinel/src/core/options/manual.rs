@@ -48,7 +48,7 @@ fn the_manual_names_each_option_that_an_older_release_lacks() {
     };
     let releases = Vec::from_iter(OWN.chunk_by(|[_, a, _], [_, b, _]| a == b).skip(1));
     check_table(
-        "docs/maintenance.md",
+        "docs/upgrades.md",
         "| to go back to a release before | also remove these from the Sentinels' files |",
         releases.into_iter().rev().map(line),
     );

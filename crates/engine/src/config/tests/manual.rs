@@ -50,7 +50,7 @@ fn the_manual_names_each_directive_that_an_older_release_lacks() {
     };
     let expected = newest_first.filter_map(line);
     check_table(
-        "docs/maintenance.md",
+        "docs/upgrades.md",
         "| to go back to a release before | remove these directives from the nodes' files |",
         expected,
     );

@@ -241,7 +241,7 @@ fn the_files_of_a_host_show_all_choices_of_init() {
 
 #[test]
 fn the_way_back_takes_out_all_directives_that_the_manual_names() {
-    let rows = include_str!("../../../../../docs/maintenance.md")
+    let rows = include_str!("../../../../../docs/upgrades.md")
         .lines()
         .filter(|line| ["| 0.3 |", "| 0.4 |", "| 0.5 |"].iter().any(|start| line.starts_with(start)));
     for name in
