@@ -6,36 +6,9 @@ use clap::{Arg, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 use redoubt_admin::cluster;
 use redoubt_admin::options::{Options, Target};
 
-const AFTER_HELP: &str = "\
-ADDRESS is any member: HOST:PORT, redis://[USER[:PASSWORD]@]HOST[:PORT], or rediss://… for TLS. Without it, the members
-in REDOUBTCTL_ADDRESS or in the file are asked. Passwords come from the file, from --askpass, or from REDISCLI_AUTH and
-REDOUBTCTL_SENTINEL_AUTH.
-
-Exit codes: 0 done, 1 failed, 2 wrong command line, 3 the answer is no (a finding, or a host that must not stop).
-
-Examples:
-  redoubtctl status 10.0.0.1:6379
-  redoubtctl can-stop 10.0.0.1:6379 10.0.0.2
-
-The manual: /usr[/local]/share/doc/redoubt/docs/redoubtctl.md";
-
-/// The verbs in the groups of the manual.
-const GROUPS: [(&str, &str); 10] = [
-    ("Hosts", "init deploy rebuild add remove"),
-    ("Security", "cert"),
-    ("Monitoring", "status can-stop history"),
-    ("The console", "console"),
-    ("Maintenance", "switchover drain undrain pause resume restart config user password"),
-    ("Troubleshooting", "recover report"),
-    ("Backups", "archive backup restore"),
-    ("Migrating", "move verify"),
-    ("Cluster", "cluster"),
-    ("Kubernetes", "kubernetes"),
-];
-
 /// Sets up, checks and changes a deployment of Redoubt, under Sentinels or as a cluster.
 #[derive(Debug, Parser)]
-#[command(name = "redoubtctl", version = redoubt_wire::build::version(), after_help = AFTER_HELP, max_term_width = 120)]
+#[command(name = "redoubtctl", version = redoubt_wire::build::version(), max_term_width = 120)]
 pub struct Cli {
     #[command(subcommand)]
     pub verb: Verb,
@@ -53,24 +26,9 @@ impl Cli {
             true => verb.allow_missing_positional(false).mut_args(require),
             false => verb,
         };
-        parse(with_groups()).or_else(|error| parse(Cli::command().mut_subcommands(strict)).or(Err(error)))
+        parse(super::help::with_groups())
+            .or_else(|error| parse(Cli::command().mut_subcommands(strict)).or(Err(error)))
     }
-}
-
-/// The command line with a help that lists the verbs under headings, which clap cannot do by itself.
-fn with_groups() -> Command {
-    let (program, mut list) = (Cli::command(), "Commands:\n".to_owned());
-    for (heading, verbs) in GROUPS {
-        let verbs = verbs.split(' ').filter_map(|name| program.find_subcommand(name)).zip(0..);
-        let verbs = verbs.map(|(verb, at)| verb.clone().display_order(at));
-        let group = Command::new("").subcommands(verbs).disable_help_subcommand(true).max_term_width(120);
-        list += &format!("\n{heading}:\n{}", group.help_template("{subcommands}").render_help());
-    }
-    program
-        .mut_subcommands(|verb| verb.hide(true))
-        .override_usage("redoubtctl [OPTIONS] <COMMAND>")
-        .before_help(list.trim_end().to_owned())
-        .help_template("{about}\n\n{usage-heading} {usage}\n\n{before-help}{all-args}{after-help}")
 }
 
 #[derive(Debug, Subcommand)]
@@ -97,7 +55,7 @@ pub enum Verb {
     Report(super::deploy::report::Arguments),
     /// Serve a live page with the findings, a map of the hosts, the history and graphs
     Console(super::console::Arguments),
-    /// Say whether a host may be stopped now
+    /// Say whether a host or a zone may be stopped now
     CanStop(super::can_stop::Arguments),
     /// Show, search and check the archive, which has every write
     Archive(super::archive::Arguments),
@@ -165,19 +123,6 @@ mod tests {
         }
         for line in ["--yes", "a:1 b --to 5m", "--before 14:30", "b --shift-expiry", "b --archive c"] {
             assert!(read(line).is_err(), "{line}");
-        }
-    }
-
-    #[test]
-    fn the_help_lists_every_verb_in_its_group_of_the_manual() {
-        let help = Cli::read(&["ctl".into(), "--help".into()]).unwrap_err().to_string();
-        for (heading, verbs) in GROUPS {
-            let row = format!("| `{}` | [{heading}]", verbs.replace(' ', "`, `"));
-            assert!(include_str!("../../../docs/redoubtctl.md").contains(&row), "{row}");
-            assert!(help.contains(&format!("\n{heading}:\n")), "{help}");
-        }
-        for verb in Cli::command().get_subcommands() {
-            assert_eq!(help.matches(&format!("\n  {verb}  ")).count(), 1, "{verb}: {help}");
         }
     }
 

@@ -1,6 +1,7 @@
 //! The command line: parses it, and calls the verb.
 
 pub mod args;
+mod help;
 mod pages;
 
 use std::ffi::OsString;

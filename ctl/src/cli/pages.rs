@@ -5,13 +5,9 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-use clap::CommandFactory;
-
-use crate::cli::args::Cli;
-
 /// Writes the pages into a folder that is laid out like `/usr/share`.
 pub fn write(share: &Path) -> ExitCode {
-    let program = Cli::command();
+    let program = super::help::program();
     let written = redoubt_pages::write_completion(&program, share)
         .and_then(|()| redoubt_pages::write_manual(program, share));
     let Err(error) = written else { return ExitCode::SUCCESS };

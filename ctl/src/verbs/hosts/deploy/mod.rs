@@ -76,10 +76,6 @@ const LASTING: [&str; 6] = [
 const TIME_TO_CONNECT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = "Examples:
-  redoubtctl deploy --packages target/debian
-  redoubtctl deploy --dry-run
-  redoubtctl deploy --ssh 'ssh -l admin' --remove 10.0.0.2")]
 pub struct Arguments {
     /// The folder that `init` has written
     #[arg(default_value = USUAL_FOLDER)]
