@@ -110,6 +110,8 @@ struct Follower {
     counts_since: Ms,
     /// The earliest time at which the replica may join the set.
     barred_until: Ms,
+    /// The replica's last attempt to join has failed, so it has to sit the bar out even if the set lacks a far replica.
+    has_failed_to_join: bool,
     /// The replica has made replies wait for [`LAGGING_MS`] since the last record.
     has_lagged: bool,
     /// The member has lagged while a spare was joining. If it could keep its place by catching up just then, a member
@@ -210,6 +212,7 @@ impl Followers {
                 distance: Distance::OtherHost,
                 counts_since: 0,
                 barred_until: 0,
+                has_failed_to_join: false,
                 has_lagged: false,
                 gives_way: false,
                 probation: Probation::default(),
@@ -337,10 +340,10 @@ impl Followers {
         for follower in &mut self.all {
             let Standing::Joining(goal) = follower.standing else { continue };
             if follower.offset >= goal || self.planted.is(Mistake::WishesTooEarly) {
-                follower.standing = Standing::Wished;
+                (follower.standing, follower.has_failed_to_join) = (Standing::Wished, false);
             } else if is_barred(follower) {
                 // No Sentinel knows of this joining replica yet, so it can simply be dropped.
-                follower.standing = Standing::Out;
+                (follower.standing, follower.has_failed_to_join) = (Standing::Out, true);
             }
         }
         let has_newcomer =
@@ -361,7 +364,10 @@ impl Followers {
             if may_be_far && far.is_none() && target > 0 {
                 // On a long line a replica never has everything while clients write.
                 let is_prompt = lateness < LAGGING_MS.min(terms.ack_timeout_ms / 2);
-                return is_prompt || (!is_barred && (has_room || self.zoning.needs_second));
+                return match is_barred {
+                    true => is_prompt && !spare.has_failed_to_join,
+                    false => is_prompt || has_room || self.zoning.needs_second,
+                };
             }
             let is_as_good = |other: &&Follower| {
                 other.fitness(timeline) >= spare.claim(timeline) || (far == Some(other.copy) && !may_be_far)

@@ -60,7 +60,7 @@
 //! A write that a master vouches for is as safe as one that this master has acknowledged itself. It ran before that master
 //! served anything later, so its reply fits the one history however late it is sent. That is rule 12.
 //!
-//! Under rule 13 a write's reply leaves only when each replica of the told set has acknowledged it (6). Each acknowledgement names
+//! Under rule 13, and unless the loss is only bounded, a write's reply leaves only when each replica of the told set has acknowledged it (6). Each acknowledgement names
 //! the replica's zone, so one of them is in another zone than M's. That replica is in the record, and may take over (4).
 //!
 //! The proof trusts N's disk if N has restarted. Four things support it:

@@ -43,7 +43,7 @@ pub(crate) struct MasterState {
     /// The highest `kept` while the set had `min-sync-replicas` replicas and `min-sync-zones` zones (rule 12).
     pub vouched: u64,
     /// At the last update, the set had too few zones.
-    lacked_zone: bool,
+    pub lacked_zone: bool,
     /// No reply leaves before this time, since a former master may answer reads until then.
     pub waits_until: Ms,
     pub has_yielded: bool,

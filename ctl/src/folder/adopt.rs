@@ -61,6 +61,7 @@ impl Folder {
         {
             self.shared.insert(format!("{APPLICATION}/password"), format!("{}\n", passwords.application));
         }
+        self.follow_zones();
         self.list_members(&[], true)
     }
 }
@@ -149,7 +150,7 @@ fn blueprint_of(hosts: Vec<Host>, own: &Files, known: &[String]) -> Result<Bluep
         http_port: port(node, "http-port"),
         maxmemory: number(node, "maxmemory"),
         is_cache: node.is_of_cache(),
-        // The hosts' files keep these lines.
+        // `follow_zones` fills these in.
         zones: BTreeMap::new(),
         needs_two_zones: false,
         appendonly: node.is_on("appendonly"),

@@ -57,7 +57,7 @@ pub struct Blueprint {
     /// The zones of the hosts that have one, by the hosts' names. The members' files show them too.
     #[serde(skip)]
     pub zones: BTreeMap<String, String>,
-    /// Whether the files of a new deployment get `min-sync-zones 2`. A later host takes that line from the others.
+    /// Whether the nodes have `min-sync-zones 2`.
     #[serde(skip)]
     pub needs_two_zones: bool,
     pub appendonly: bool,

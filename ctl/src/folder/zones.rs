@@ -8,8 +8,12 @@ use super::{Folder, files, includes};
 pub const DIRECTIVE: &str = "availability-zone";
 
 impl Folder {
-    /// Takes each host's zone from its files, which the operator may have edited.
-    pub(super) fn follow_zones(&mut self) {
+    /// Takes each host's zone and `min-sync-zones` from the files, which the operator may have edited.
+    pub fn follow_zones(&mut self) {
+        let first = files::node(self.blueprint.ports[0]);
+        let needs_two =
+            |own| includes::settings(own, &first).value("min-sync-zones").is_some_and(|it| it == "2");
+        self.blueprint.needs_two_zones = self.hosts.values().any(needs_two);
         for (host, own) in &self.hosts {
             let servers = own.keys().filter(|name| files::is_server(name));
             let zone = servers

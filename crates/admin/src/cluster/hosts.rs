@@ -58,7 +58,7 @@ impl Layout {
             let (zone, master) = (&self.zones[shard[0]], name(shard[0]));
             format!("Zone {zone} holds every copy of the slots of {master}: its loss takes them down.")
         });
-        let crowded = self.zone_with_most_masters();
+        let crowded = self.crowded_zones(&[]).into_keys();
         let crowded = crowded.map(|zone| {
             format!("Zone {zone} holds half of the masters or more: its loss stops the cluster.")
         });
@@ -69,13 +69,17 @@ impl Layout {
         BTreeSet::from_iter(self.zones.iter().filter(|zone| !zone.is_empty())).len()
     }
 
-    /// The zone without whose masters no election could be won, if there are enough zones to avoid that.
-    fn zone_with_most_masters(&self) -> Option<&str> {
-        if self.has_sets || self.zone_count() < 3 {
-            return None;
-        }
-        let mut held = self.masters_by(&self.zones).into_iter();
-        held.find(|(zone, count)| !zone.is_empty() && 2 * count >= self.shards.len()).map(|(zone, _)| zone)
+    /// The zones without whose masters no election could be won after the `promotions`, each with its number of masters. Two
+    /// zones cannot avoid that.
+    fn crowded_zones(&self, promotions: &[(usize, usize)]) -> BTreeMap<&str, usize> {
+        let matters = !self.has_sets && self.zone_count() > 2;
+        let mut held = self.masters_by(&self.zones, promotions);
+        held.retain(|zone, count| matters && !zone.is_empty() && 2 * *count >= self.shards.len());
+        held
+    }
+
+    fn crowding_of_masters(&self, promotions: &[(usize, usize)]) -> usize {
+        self.crowded_zones(promotions).values().map(|count| 2 * count + 1 - self.shards.len()).sum()
     }
 
     /// The cluster that has this layout, once all its replicas are attached.
@@ -136,17 +140,17 @@ impl Layout {
     /// then has one master less, and a host that had at least two fewer has one more. The path between the two may lead
     /// over other hosts. None of the `spares` is promoted.
     ///
-    /// A zone that has too many masters is relieved first, and no step gives one too many.
+    /// A zone that has too many masters is relieved first, and no step makes that worse.
     pub fn part_masters(&mut self, spares: &[usize]) -> Option<Vec<usize>> {
-        let is_of_zones = self.zone_with_most_masters().is_some();
-        let places = if is_of_zones { &self.zones } else { &self.hosts };
-        let held = self.masters_by(places);
-        let way = held.keys().find_map(|place| self.way_to_emptier(place, places, &held, spares))?;
+        let crowding = self.crowding_of_masters(&[]);
+        let find = |places: &[String], is_better: &dyn Fn(usize) -> bool| {
+            let held = self.masters_by(places, &[]);
+            let mut ways = held.keys().filter_map(|place| self.way_to_emptier(place, places, &held, spares));
+            ways.find(|way| is_better(self.crowding_of_masters(way)))
+        };
+        let way = find(&self.zones, &|after| after < crowding)
+            .or_else(|| find(&self.hosts, &|after| after <= crowding))?;
         way.iter().for_each(|&(shard, at)| self.shards[shard].swap(0, at));
-        if !is_of_zones && self.zone_with_most_masters().is_some() {
-            way.iter().for_each(|&(shard, at)| self.shards[shard].swap(0, at));
-            return None;
-        }
         Some(way.iter().rev().map(|(shard, _)| self.shards[*shard][0]).collect())
     }
 
@@ -184,9 +188,17 @@ impl Layout {
             .any(|shard| shard[1..].iter().any(|node| self.hosts[*node] == self.hosts[shard[0]]))
     }
 
-    fn masters_by<'a>(&self, places: &'a [String]) -> BTreeMap<&'a str, usize> {
+    /// Counts the masters in each of the `places`, after the `promotions`. Those are given as a shard and an index in it.
+    fn masters_by<'a>(
+        &self,
+        places: &'a [String],
+        promotions: &[(usize, usize)],
+    ) -> BTreeMap<&'a str, usize> {
         let mut held = BTreeMap::new();
-        self.shards.iter().for_each(|shard| *held.entry(places[shard[0]].as_str()).or_default() += 1);
+        for (shard, nodes) in self.shards.iter().enumerate() {
+            let master = promotions.iter().find(|it| it.0 == shard).map_or(nodes[0], |it| nodes[it.1]);
+            *held.entry(places[master].as_str()).or_default() += 1;
+        }
         held
     }
 
@@ -274,6 +286,13 @@ mod tests {
         );
         while layout.part_replicas().is_some() || layout.part_masters(&[]).is_some() {}
         assert_eq!(risks(&layout), [""; 0]);
+    }
+
+    #[test]
+    fn masters_leave_a_crowded_host_although_some_zone_has_to_keep_half() {
+        let shards = vec![vec![0, 2], vec![1, 4], vec![3, 5], vec![6, 7]];
+        let mut layout = Layout { zones: hosts("xxxyyxzx"), ..placed("AABCCBDB", shards) };
+        assert_eq!((layout.part_masters(&[]), layout.part_masters(&[])), (Some(vec![2]), None));
     }
 
     fn risks(layout: &Layout) -> Vec<String> {

@@ -11,10 +11,10 @@ use redoubt_cluster::message::Flags;
 use redoubt_cluster::nodes_conf::NodeLine;
 use redoubt_wire::slot_set::SlotSet;
 
-use crate::deployment::{Deployment, probe, shards};
+use crate::deployment::{Deployment, MIGRATION, field, probe, shards};
 use crate::link::info::Health;
 use crate::link::nodes::{Seen, look};
-use crate::link::{Address, Batch, Link, items, text};
+use crate::link::{Address, Batch, Link, fields, items, text};
 use crate::{Admin, Result, error};
 
 /// A cluster node that answers our queries.
@@ -57,6 +57,12 @@ impl Node {
     /// The node's `availability-zone`; empty if it has none, or does not tell.
     pub fn zone(&self) -> String {
         self.link.info("INFO server").map(|info| info.availability_zone).unwrap_or_default()
+    }
+
+    /// Whether the operator has ruled out that this node changes its shard by itself.
+    pub fn keeps_its_shard(&self) -> bool {
+        let reply = self.link.try_call(format!("CONFIG GET {MIGRATION}"));
+        reply.is_ok_and(|reply| field(&fields(&reply), MIGRATION) == "no")
     }
 
     /// Introduces this node to `other`, unless they know each other.

@@ -37,6 +37,7 @@ use redoubt_cluster::nodes_conf::NodeLine;
 use redoubt_wire::slot_set::SlotSet;
 pub use route::Route;
 pub use virtual_ip::{Hindrance, VirtualIp};
+pub(crate) use zones::MIGRATION;
 pub use zones::is_same_zone;
 
 use crate::link::info::{Info, State};

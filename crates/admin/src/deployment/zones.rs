@@ -5,6 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::loss::{Loss, Losses};
 use super::{Deployment, Member, Node};
 
+/// With `no`, the operator has chosen each replica's shard, as the Helm chart does. Zones are then no reason to change that.
+pub(crate) const MIGRATION: &str = "cluster-allow-replica-migration";
+
 /// Whether two values of `availability-zone` name the same zone. The empty one names none.
 pub fn is_same_zone(one: &str, other: &str) -> bool {
     !one.is_empty() && one == other
@@ -45,9 +48,12 @@ impl Deployment {
     /// Whether another placement of a cluster's nodes would lessen the `loss` of a zone with these `hosts`.
     pub(super) fn can_spread_beyond(&self, hosts: &BTreeSet<&str>, loss: &Loss) -> bool {
         let outside = self.node_members().filter(|member| !hosts.contains(member.host.as_str())).count();
-        let lacks_masters =
-            loss.lacks_votes && self.zones().len() > 2 && self.serving().any(|master| !self.has_set(master));
-        (!loss.lost_shards.is_empty() || lacks_masters) && outside >= self.serving().count()
+        let shards = self.serving().count();
+        let has_too_many_masters = loss.lacks_votes
+            && 2 * shards.div_ceil(self.zones().len()) < shards
+            && self.serving().any(|master| !self.has_set(master));
+        let may_move = self.nodes.iter().all(|node| node.setting(MIGRATION) != "no");
+        (!loss.lost_shards.is_empty() || has_too_many_masters) && outside >= shards && may_move
     }
 }
 

@@ -50,6 +50,29 @@ fn the_far_replica_returns_as_soon_as_it_is_prompt_however_often_it_has_left() {
 }
 
 #[test]
+fn a_replica_that_is_too_far_to_join_tries_only_once() {
+    let mut stage = in_zones(["a", "b"], 1);
+    stage.links.retain(|link| link.address == "b:1");
+    stage.tell(2, &[A, B], 0).unwrap();
+    let old_end = stage.end;
+    stage.pass(T, &[B]);
+    // Each acknowledgement takes more than T/2, and yet leaves the replica less than T/2 behind the next heartbeat.
+    let (mut ends, mut attempts, mut was_waiting) = (vec![old_end; 30], 0, false);
+    for at in 0..500 {
+        stage.pass(10, &[B]);
+        ends.push(stage.end);
+        let receipt = Receipt { zone: Zone::named("b"), ..Receipt::new(C, ends[at]) };
+        stage.links.retain(|link| link.address == "b:1");
+        stage.links.push(Link { address: "c:1", receipt: Some(receipt), shares_host: false });
+        stage.settle();
+        let is_waiting = stage.member.status().unacknowledged_bytes > 0;
+        attempts += u32::from(is_waiting && !was_waiting);
+        was_waiting = is_waiting;
+    }
+    assert!(attempts <= 1 && !was_waiting, "{attempts}");
+}
+
+#[test]
 fn a_far_replica_that_is_sick_or_gone_stays_only_if_writes_depend_on_it() {
     let faults: [fn(&mut Stage); 2] = [
         |stage| receipt_of(stage, B).is_sick = true,
@@ -73,12 +96,14 @@ fn a_set_in_one_zone_fails_the_waiting_replies_and_takes_no_writes_until_it_span
     assert_eq!((stage.voids, stage.member.may_write(|| 0)), (0, Ok(())));
     stage.tell(2, &[A, C], 0).unwrap();
     assert_eq!((stage.voids, stage.member.may_write(|| 0)), (1, Err(Refusal::TooFewZones)));
-    assert!(stage.member.may_serve().is_ok() && stage.member.vouched() < place);
+    assert!(
+        stage.member.may_serve().is_ok() && stage.member.vouched() < place && !stage.member.is_kept(place)
+    );
     stage.pass(10, &[B, C]);
     assert_eq!(stage.member.may_write(|| 0), Err(Refusal::TooFewZones), "no record names the replica yet");
     stage.tell(3, &[A, B], 0).unwrap();
     assert_eq!((stage.voids, stage.member.may_write(|| 0)), (1, Ok(())));
-    assert!(stage.member.vouched() >= place);
+    assert!(stage.member.vouched() >= place && stage.member.is_kept(place));
 }
 
 #[test]

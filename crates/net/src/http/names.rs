@@ -275,6 +275,7 @@ const OWN_SAME: &[&str] = &[
     "insync_epoch",
     "insync_promised",
     "insync_replicas",
+    "insync_zones",
     "insync_unacknowledged_bytes",
     "sentinel_tilt_since_seconds",
 ];

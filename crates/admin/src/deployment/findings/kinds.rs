@@ -72,7 +72,7 @@ const IN_BOTH_MODES: &[Kind] = &[
     ("host-costs-data", &[Risk], "The loss of one host would lose data."),
     ("zone-stops-service", &[Risk], "The loss of one zone would stop service."),
     ("zone-costs-data", &[Risk], "The loss of one zone would lose data."),
-    ("zones-need-set", &[Risk], "A master has `min-sync-zones 2`, but no in-sync set."),
+    ("zones-need-set", &[Risk], "A master has `min-sync-zones 2`, but its replies wait for no in-sync set."),
 ];
 
 #[rustfmt::skip]

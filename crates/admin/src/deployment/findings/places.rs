@@ -107,12 +107,42 @@ mod tests {
     }
 
     #[test]
+    fn no_spreading_is_advised_that_would_not_help_or_is_ruled_out() {
+        assert!(
+            !in_zones(cluster(&["ac", "bd", "ce", "ea"])).is_badly_spread(),
+            "four masters in three zones"
+        );
+        let mut confined = in_zones(cluster(&["ab", "ce", "fd"]));
+        assert!(confined.is_badly_spread());
+        confined.nodes[0].config = Some([(crate::deployment::MIGRATION.into(), "no".into())].into());
+        assert!(!confined.is_badly_spread());
+    }
+
+    #[test]
+    fn min_sync_zones_is_reported_if_replies_wait_for_no_set() {
+        for (state, bound, is_reported) in
+            [("serving", "0", false), ("serving", "100", true), ("off", "0", true)]
+        {
+            let mut deployment = in_zones(under_sentinels("ace", "ace"));
+            let settings = [("min-sync-zones", "2"), ("max-unacknowledged-ms", bound)];
+            deployment.nodes[0].config =
+                Some(settings.map(|(name, value)| (name.into(), value.into())).into());
+            deployment.nodes[0].member.info.read(&format!("\ninsync_state:{state}"));
+            assert_eq!(
+                deployment.findings().iter().any(|it| it.name == "zones-need-set"),
+                is_reported,
+                "{state}"
+            );
+        }
+    }
+
+    #[test]
     fn min_sync_zones_needs_nodes_in_three_zones_to_survive_the_loss_of_one() {
         for (nodes, survives) in [("abcd", false), ("abcde", true)] {
             let mut deployment = in_zones(under_sentinels(nodes, "abcde"));
             for node in &mut deployment.nodes {
                 node.config = Some([("min-sync-zones".into(), "2".into())].into());
-                node.member.info.read("\ninsync_state:following");
+                node.member.info.read("\ninsync_state:following\nredoubt_version:0.5.0");
             }
             let losses = deployment.losses();
             for zone in ["ab", "cd"] {

@@ -12,12 +12,7 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
         if !reports.is_empty() {
             judge_set(deployment, master, &reports, found);
         }
-        if master.number("min-sync-zones") > 1 && !master.member.info.wants_set() {
-            let text =
-                format!("`min-sync-zones 2` has no effect on {}, which has no in-sync set.", master.member);
-            let fix = Fix::of("Run", Act::run(["config", "set", "target-sync-replicas", "1"]), ".");
-            found.add(Risk, "zones-need-set", [&master.member], text, fix);
-        }
+        judge_zones(master, found);
         let is_foreign = |node: &&Node| node.member.answers() && node.member.info.insync_state.is_none();
         let in_cluster = deployment.mode == Mode::Cluster && deployment.has_set(master);
         for node in deployment.replicas_of(master.shard).filter(is_foreign).filter(|_| in_cluster) {
@@ -49,6 +44,19 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
             Fix::of("Run", Act::run(["config", "set", "target-sync-replicas", "1"]), "."),
         );
     }
+}
+
+/// Reports a `min-sync-zones 2` that does not keep its promise, since replies wait for no replica.
+fn judge_zones(master: &Node, found: &mut Found) {
+    let (why, remedy) = match master.number("max-unacknowledged-ms") {
+        _ if master.number("min-sync-zones") < 2 => return,
+        0 if master.member.info.wants_set() => return,
+        0 => ("it has no in-sync set", ["config", "set", "target-sync-replicas", "1"]),
+        _ => ("it has `max-unacknowledged-ms`", ["config", "set", "max-unacknowledged-ms", "0"]),
+    };
+    let text =
+        format!("{} acknowledges writes in one zone despite `min-sync-zones 2`, since {why}.", master.member);
+    found.add(Risk, "zones-need-set", [&master.member], text, Fix::of("Run", Act::run(remedy), "."));
 }
 
 fn judge_set(deployment: &Deployment, master: &Node, reports: &[(&Member, &Fields)], found: &mut Found) {

@@ -20,13 +20,6 @@ use crate::folder::blueprint::{self, Host};
 use crate::folder::{self, Folder, Result, certificates, files, new_authority, texts};
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = "Examples:
-  redoubtctl init --mode sentinel --vip 10.0.0.100/24 10.0.0.1 10.0.0.2 10.0.0.3
-  redoubtctl init --mode sentinel --witness small1 db1 db2
-  redoubtctl init --mode sentinel db1=north db2=south db3=west
-  redoubtctl init --mode cluster --shards 6 --replicas 1 --memory 64gb db1 db2 db3
-  redoubtctl init --change redoubt-hosts --vip 10.0.0.101/24
-  redoubtctl init --join redoubt-hosts --replaces 10.0.0.2 10.0.0.4")]
 pub struct Arguments {
     /// The address at which clients and the other hosts reach each host, or a name that leads to it. Write
     /// HOST=ZONE to name the rack, room or site with which the host may fail
@@ -83,6 +76,13 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     let blueprint = folder.blueprint.clone();
     gone.retain(|address| blueprint.hosts.iter().all(|host| host.address != *address));
     blueprint.check()?;
+    let lacks_zone = |host: &&Host| !host.is_witness() && blueprint.zone_of(host).is_none();
+    if let (Some(host), true) = (hosts.iter().find(lacks_zone), blueprint.needs_two_zones) {
+        return Err(format!(
+            "The nodes have `min-sync-zones 2`, so {host} would take no writes without a zone. Write {}=ZONE.",
+            host.name
+        ));
+    }
     let authority = if !blueprint.tls || args.choices.authority.is_some() {
         None
     } else if is_new {
@@ -112,6 +112,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         added.push((host.name.clone(), own));
     }
     folder.hosts.extend(added);
+    folder.follow_zones();
     if let Some(file) = &args.choices.authority {
         folder.trust(file)?;
     }

@@ -63,10 +63,9 @@ pub fn of_node(deployment: &Deployment, node: &Node, new: &Fields) -> Vec<Danger
         let text = "Without in-sync sets, a cluster of fewer than three shards cannot fail over by itself.";
         all.push(Danger::Risk(text.into()));
     }
-    let zones = BTreeSet::from_iter(deployment.nodes_of(node.shard).map(|node| node.member.zone()));
-    if changes("min-sync-zones")
-        && after("min-sync-zones") == "2"
-        && zones.iter().filter(|zone| !zone.is_empty()).count() < 2
+    let answering = deployment.nodes_of(node.shard).filter(|node| node.member.answers());
+    let zones = BTreeSet::from_iter(answering.map(|node| node.member.zone()));
+    if changes("min-sync-zones") && after("min-sync-zones") == "2" && (zones.len() < 2 || zones.contains(""))
     {
         let text = "With `min-sync-zones 2`, a master refuses writes unless it has a replica in another zone. First give each node \
                     its `availability-zone`, and each shard nodes in two zones.";

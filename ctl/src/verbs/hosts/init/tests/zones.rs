@@ -23,6 +23,7 @@ fn value(folder: &Folder, host: &str, file: &str, key: &str) -> Option<String> {
 #[test]
 fn each_member_gets_its_zone_and_a_later_host_its_own() {
     let (dir, _) = made(&format!("sentinel --min-sync-zones 2 {TWO_AND_TWO} --witness 10.0.3.1=c"));
+    assert!(run(dir.path(), "init --join @ 10.0.3.2").unwrap_err().contains("Write 10.0.3.2=ZONE"));
     run(dir.path(), "init --join @ 10.0.3.2=c").unwrap();
     let folder = Folder::read(dir.path()).unwrap();
     for (host, file, zone) in [("10.0.1.2", NODE, "a"), ("10.0.3.1", SENTINEL, "c"), ("10.0.3.2", NODE, "c")]
