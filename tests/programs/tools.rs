@@ -157,6 +157,7 @@ fn every_program_has_a_manual_page_and_completion() {
             .unwrap()
             .replace('\\', "")
     };
+    assert!(page("status").contains("The user to log in as"), "an option that -h leaves out has no text");
     assert!(page("status").contains("--master-name") && page("status").contains("--strict"));
     let create = page("cluster-create");
     assert!(

@@ -49,13 +49,16 @@ impl Cluster {
             .members
             .iter()
             .filter(|(key, node)| node.is_up() && node.master().as_ref().is_some_and(rich) && is_spare(*key));
-        let first = candidates.min_by_key(|(_, node)| node.id).map(|(key, _)| key);
         let orphan = self
             .members
             .by_id()
             .find(|(_, node)| node.orphaned_since.is_some_and(|since| now >= since + ORPHAN_MS))
             .map(|(key, _)| key);
-        if let Some(orphan) = orphan.filter(|_| first == Some(self.me)) {
+        let Some(orphan) = orphan else { return };
+        // A replica in another zone than the orphan's comes first.
+        let zone = &self.members[orphan].zone;
+        let first = candidates.min_by_key(|(_, node)| (!zone.is_empty() && node.zone == *zone, node.id));
+        if first.is_some_and(|(key, _)| key == self.me) {
             self.log(Level::Notice, format!("Migrating to orphaned master {}", self.members[orphan].id));
             self.follow(orphan);
         }

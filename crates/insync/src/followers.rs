@@ -327,6 +327,7 @@ impl Followers {
         for follower in &mut self.all {
             follower.has_lagged |=
                 follower.standing != Standing::Out && !follower.fitness(timeline).is_prompt;
+            follower.has_failed_to_join &= timeline.awake < follower.barred_until;
             if timeline.lateness(follower.offset) > terms.ack_timeout_ms / 2 {
                 follower.barred_until = timeline.awake + terms.ack_timeout_ms;
             }
@@ -340,7 +341,7 @@ impl Followers {
         for follower in &mut self.all {
             let Standing::Joining(goal) = follower.standing else { continue };
             if follower.offset >= goal || self.planted.is(Mistake::WishesTooEarly) {
-                (follower.standing, follower.has_failed_to_join) = (Standing::Wished, false);
+                follower.standing = Standing::Wished;
             } else if is_barred(follower) {
                 // No Sentinel knows of this joining replica yet, so it can simply be dropped.
                 (follower.standing, follower.has_failed_to_join) = (Standing::Out, true);

@@ -11,6 +11,10 @@ REDOUBTCTL_SENTINEL_AUTH.
 
 Exit codes: 0 done, 1 failed, 2 wrong command line, 3 the answer is no (a finding, or a host that must not stop).
 
+Examples:
+  redoubtctl status 10.0.0.1:6379
+  redoubtctl can-stop 10.0.0.1:6379 10.0.0.2
+
 The manual: /usr[/local]/share/doc/redoubt/docs/redoubtctl.md";
 
 /// The verbs in the groups of the manual.
@@ -69,9 +73,9 @@ archive log FLUSHALL FLUSHDB
 backup /backups
 restore /backups
 restore --to 'yesterday 14:30' --match 'cart:*'
-move @old.conf @redoubt-hosts
-move @old.conf @redoubt-hosts --cut-over
-verify @old.conf @redoubt-hosts
+move 10.0.9.1:6379 10.0.0.1:6379
+move 10.0.9.1:6379 10.0.0.1:6379 --cut-over
+verify 10.0.9.1:6379 10.0.0.1:6379
 cluster check 10.0.0.1:6379";
 
 /// The command line with its short and its long help.
@@ -87,7 +91,11 @@ pub fn program() -> Command {
 
 fn shown_if(usual: &[&str], arg: Arg) -> Arg {
     let is_rare = !usual.contains(&arg.get_id().as_str());
-    arg.hide_short_help(is_rare)
+    match arg.get_long_help().or(arg.get_help()).cloned() {
+        // The manual pages have only the long help of such an option.
+        Some(text) if is_rare => arg.hide_short_help(true).long_help(text),
+        _ => arg,
+    }
 }
 
 /// Ends a verb's help with its examples. Its notes are left to the long help.

@@ -42,7 +42,7 @@ impl Job {
         match self.get("state") {
             "in-doubt" | "failover-paused" | "failover-granted" => format!(
                 "The handover waits for a master of each shard. Start the missing node, or send CLUSTER FAILOVER FORCE to its \
-                 replica. If the target's shard is gone for good, send CLUSTER FORGET {} to the source.",
+                 replica. With `min-sync-zones 2`, the target also needs a replica in another zone. If its shard is gone for good, send CLUSTER FORGET {} to the source.",
                 self.target()
             ),
             _ => "CLUSTER CANCELSLOTMIGRATIONS there undoes it.".into(),

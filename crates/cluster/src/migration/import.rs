@@ -117,6 +117,13 @@ impl Migrations {
                 );
                 return Ok(Answer::NotTaken);
             }
+            if host.data.lacks_zone() {
+                job.fail(
+                    host.now,
+                    "At the handover the target's in-sync set had fewer zones than min-sync-zones",
+                );
+                return Ok(Answer::NotTaken);
+            }
             job.enter(Phase::Taking(None), host.now);
         }
         if self.job(name).is_some_and(|job| matches!(job.phase, Phase::Taking(_))) {
@@ -191,6 +198,7 @@ pub(super) fn step(job: &mut Job, records: &mut Vec<Record>, host: &mut Host<'_>
             job.record(Stage::Taken, records);
             job.enter(Phase::Taking(Some(host.data.note(records))), now);
         }
+        Phase::Taking(Some(_)) if host.data.lacks_zone() => return Some(Next::Wait),
         Phase::Taking(Some(mark)) if host.is_kept(mark) || host.planted(Mistake::TakeAlone) => {
             host.claim(&job.slots);
             job.enter(Phase::Serving, now);

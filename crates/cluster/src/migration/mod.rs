@@ -76,6 +76,8 @@ pub trait Data {
     fn is_kept(&self, mark: Mark, replicas: usize) -> bool;
     /// Whether the in-sync set has acknowledged the stream up to `mark`.
     fn is_kept_by_set(&self, mark: Mark) -> bool;
+    /// Whether the in-sync set has fewer zones than `min-sync-zones`. Keys that came here would then be in one zone only.
+    fn lacks_zone(&self) -> bool;
     /// The first of `slots` that has keys on this node, hidden or not.
     fn first_with_keys(&self, slots: &SlotSet) -> Option<u16>;
 }
@@ -336,6 +338,8 @@ impl Migrations {
             return Ok(Answer::Refused(why.into()));
         } else if host.awaits_record() {
             return Err("it waits for the record of its in-sync set");
+        } else if matches!(request.verb, Verb::Begin | Verb::Sync) && host.data.lacks_zone() {
+            return Err("its in-sync set has fewer zones than min-sync-zones");
         }
         pending.decided.take_if(|(.., term)| *term != self.term);
         if let Some(job) = self.job(request.name) {

@@ -112,6 +112,10 @@ impl Data for Engine {
         self.replication.feed.count_acks(mark) >= replicas && self.is_kept_here(mark)
     }
 
+    fn lacks_zone(&self) -> bool {
+        self.replication.feed.insync.lacks_zone()
+    }
+
     fn is_kept_by_set(&self, mark: Mark) -> bool {
         self.replication.feed.insync.is_kept(mark) && self.is_kept_here(mark)
     }

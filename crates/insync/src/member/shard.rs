@@ -54,9 +54,13 @@ impl Member {
     }
 
     /// Whether the in-sync set has acknowledged the stream up to `place`, as for [`Output::Kept`](super::Output::Kept).
-    /// A set with too few zones keeps nothing, or slots would move there from two zones (rule 13).
     pub fn is_kept(&self, place: u64) -> bool {
-        self.master_state().is_some_and(|master| master.kept >= place && !master.lacked_zone)
+        self.master_state().is_some_and(|master| master.kept >= place)
+    }
+
+    /// Whether this master's set has fewer zones than `min-sync-zones`, so that no slots may move to it (rule 13).
+    pub fn lacks_zone(&self) -> bool {
+        self.master_state().is_some_and(|master| master.lacked_zone)
     }
 
     /// The offset up to which the in-sync set has acknowledged this master's stream, or 0.

@@ -69,7 +69,7 @@ fn a_replica_that_is_too_far_to_join_tries_only_once() {
         attempts += u32::from(is_waiting && !was_waiting);
         was_waiting = is_waiting;
     }
-    assert!(attempts <= 1 && !was_waiting, "{attempts}");
+    assert!(attempts == 1 && !was_waiting, "{attempts}");
 }
 
 #[test]
@@ -96,14 +96,12 @@ fn a_set_in_one_zone_fails_the_waiting_replies_and_takes_no_writes_until_it_span
     assert_eq!((stage.voids, stage.member.may_write(|| 0)), (0, Ok(())));
     stage.tell(2, &[A, C], 0).unwrap();
     assert_eq!((stage.voids, stage.member.may_write(|| 0)), (1, Err(Refusal::TooFewZones)));
-    assert!(
-        stage.member.may_serve().is_ok() && stage.member.vouched() < place && !stage.member.is_kept(place)
-    );
+    assert!(stage.member.may_serve().is_ok() && stage.member.vouched() < place && stage.member.lacks_zone());
     stage.pass(10, &[B, C]);
     assert_eq!(stage.member.may_write(|| 0), Err(Refusal::TooFewZones), "no record names the replica yet");
     stage.tell(3, &[A, B], 0).unwrap();
     assert_eq!((stage.voids, stage.member.may_write(|| 0)), (1, Ok(())));
-    assert!(stage.member.vouched() >= place && stage.member.is_kept(place));
+    assert!(stage.member.vouched() >= place && !stage.member.lacks_zone());
 }
 
 #[test]

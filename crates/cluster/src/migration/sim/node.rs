@@ -37,6 +37,10 @@ impl Data for Store {
         self.master.is_none()
     }
 
+    fn lacks_zone(&self) -> bool {
+        false
+    }
+
     fn is_kept_by_set(&self, _: Mark) -> bool {
         unreachable!("shards with in-sync sets run in the cluster's simulator")
     }

@@ -167,6 +167,34 @@ fn the_seats_outlive_any_one_zone() {
 }
 
 #[test]
+fn a_master_without_replicas_gets_a_spare_from_another_zone() {
+    let tunes: [fn(usize, &mut crate::Config); 2] = [
+        |host, config| config.zone = ["a", "b", "a"][host % 3].into(),
+        |host, config| config.zone = ["a", "a", "b"][host % 3].into(),
+    ];
+    for (far_shard, tune) in [1, 2].into_iter().zip(tunes) {
+        let mut world = World::in_service(8, Plan { tune, ..plan(3, 2) });
+        [3, 6].into_iter().for_each(|host| world.kill(host, true));
+        let newcomer =
+            |world: &World| [4, 5, 7, 8].into_iter().find(|host| world.master_of(*host) == Some(0));
+        assert!(world.run_until(world.now + 20_000, |world| newcomer(world).is_some()));
+        assert_eq!(newcomer(&world).map(|host| host % 3), Some(far_shard));
+    }
+}
+
+#[test]
+fn slots_wait_until_their_target_has_the_zones_that_it_demands() {
+    let mut world = World::in_service(8, Plan { zones: 1, ..plan(2, 1) });
+    world.shards.stores[1].member.set_zone("zone-0", 2);
+    world.wait(500);
+    world.move_key(0, 0, 1);
+    let has_moved = |world: &World| world.shards.stores[1].is_routed_here(0);
+    assert!(!world.run_until(world.now + 500, has_moved) && world.shards.stores[0].is_routed_here(0));
+    world.shards.stores[3].member.set_zone("far", 2);
+    assert!(world.run_until(world.now + 3000, has_moved));
+}
+
+#[test]
 fn after_a_power_cut_the_fullest_copy_goes_on_and_the_history_says_so() {
     for fullest in 0..3 {
         let mut world = World::in_service(9, with_files(1, 2, true));

@@ -56,6 +56,10 @@ impl Data for View<'_> {
         self.feeds.values().filter(|feed| feed.acknowledged.0 >= mark).count() >= replicas
     }
 
+    fn lacks_zone(&self) -> bool {
+        self.member.lacks_zone()
+    }
+
     fn is_kept_by_set(&self, mark: Mark) -> bool {
         self.member.is_kept(mark)
     }

@@ -51,7 +51,7 @@ impl World {
         members.into_iter().find(|host| self.master_of(*host) != Some(*host)).unwrap()
     }
 
-    fn move_key(&mut self, key: usize, from: usize, to: usize) {
+    pub(super) fn move_key(&mut self, key: usize, from: usize, to: usize) {
         let order = vec![(self.id(to), self.shards.keys[key].clone())];
         self.with_migrations(from, |all, host| all.export(host, order)).unwrap().unwrap();
     }

@@ -259,7 +259,15 @@ impl Site {
         let is_raised =
             |now: &Deployment| (0..now.shards.len()).any(|shard| now.size_before_raise(shard).is_some());
         let is_cluster = self.folder.blueprint.sentinels.is_none();
-        if is_cluster && moves_masters || deployment.is_some_and(|now| is_raised(now) || is_lopsided(now)) {
+        let gets_zone = |member: &Member| {
+            let zone =
+                self.place_of(member).and_then(|(machine, _)| self.folder.blueprint.zone_of(&machine.host));
+            member.answers() && member.zone().is_empty() && zone.is_some()
+        };
+        let gets_zones = deployment.is_some_and(|now| now.members().any(gets_zone));
+        if is_cluster && (moves_masters || gets_zones)
+            || deployment.is_some_and(|now| is_raised(now) || is_lopsided(now))
+        {
             steps.push(Step::Settle);
         }
         steps.extend(self.archivers());
