@@ -260,7 +260,7 @@ in_parts!(too_much_trust_in_a_disk_is_found, trusts_disk:
     replies_before_sync = (0, super::Mistake::RepliesBeforeSync),
     gives_up_on_sick_disk = (0, super::Mistake::GivesUpOnSickDisk),
     claims_before_sync = (0, super::Mistake::ClaimsBeforeSync),
-    outruns_its_claim = (270, super::Mistake::OutrunsItsClaim),
+    outruns_its_claim = (2056, super::Mistake::OutrunsItsClaim),
     goes_alone_unsynced = (0, super::Mistake::GoesAloneUnsynced),
     forgets_its_wish = (200, super::Mistake::ForgetsItsWish),
     forgets_failed_sync = (0, super::Mistake::ForgetsFailedSync),

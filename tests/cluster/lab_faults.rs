@@ -198,7 +198,7 @@ faults: {{do: cut-incoming, target: master, at-ms: 1000, for-ms: 5000}}"
     }
 }
 
-/// The line to the master's zone stalls, and later that zone is cut off for good.
+/// The line to the master's zone stalls, and later that zone is cut off.
 #[test]
 fn with_netns_and_min_sync_zones_the_loss_of_a_zone_costs_no_write() {
     let (_scratch, [under_sentinels, in_a_cluster]) = rounds(&format!(
@@ -207,7 +207,7 @@ init-options: [--min-sync-zones 2]
 zones: 3
 sentinel: {{replicas: 4, sentinels: 5}}
 cluster: {{masters: 1, replicas: 4}}
-duration-ms: 6000
+duration-ms: 10000
 faults:
 - {{do: partition, target: zone, at-ms: 500, for-ms: 500}}
 - {{do: partition, target: zone, at-ms: 2000, for-ms: 8000}}"

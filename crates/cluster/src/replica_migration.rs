@@ -2,7 +2,7 @@
 //!
 //! A master whose last replica died is an orphan: if it dies too, its slots are gone. So a replica of the master that has
 //! the most of them becomes the orphan's, if its own master keeps enough (`cluster-migration-barrier`). All replicas
-//! come to the same conclusion who that is: the one with the smallest id.
+//! come to the same conclusion who that is: the one with the smallest id, outside of the orphan's zone if possible.
 
 use std::collections::BTreeMap;
 

@@ -137,8 +137,8 @@ pub fn as_text(deployment: &Deployment, findings: &[Finding], in_full: bool) -> 
         let holder = deployment.holder_of(virtual_ip).map_or(nobody, |node| &node.member.host);
         lines.push(printable(&format!("The virtual IP {} is held by {holder}.", virtual_ip.address.host)));
     }
-    for (zone, hosts) in deployment.zones().into_iter().filter(|(_, hosts)| hosts.len() > 1) {
-        lines.push(wrapped("Zone", &printable(&format!("{zone} has the hosts {}.", joined(hosts, ", ")))));
+    for (zone, hosts) in deployment.zones() {
+        lines.push(wrapped("Zone", &printable(&format!("{zone} has {}.", joined(hosts, ", ")))));
     }
     let commits: BTreeSet<&str> = deployment.members().filter_map(Member::commit).collect();
     lines.extend(
