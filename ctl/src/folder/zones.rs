@@ -55,7 +55,7 @@ impl Blueprint {
                 ));
             } else if self.sentinels.is_some() && 2 * hosts.len() >= self.hosts.len() {
                 warnings.push(format!(
-                    "The loss of zone {zone} would stop service, since it has {} of {} Sentinels. Add a --witness in a third zone.",
+                    "The loss of zone {zone} would stop service, since it has {} of {} Sentinels. Each zone needs fewer than half of them, so put more hosts into other zones. A --witness is enough.",
                     hosts.len(),
                     self.hosts.len()
                 ));
@@ -70,7 +70,7 @@ impl Blueprint {
         let copies = if self.sentinels.is_some() { nodes.len() } else { replicas + 1 };
         if self.needs_two_zones && self.data_zones().min(copies) < 3 {
             warnings.push(
-                "With --min-sync-zones 2, the loss of a zone stops writes, unless each master has replicas in two other zones."
+                "With --min-sync-zones 2, the loss of a zone stops writes, unless each master has replicas in two other zones. A cluster needs --replicas 2 for that."
                     .into(),
             );
         }

@@ -231,7 +231,7 @@ pub struct Create {
     #[arg(value_name = "HOST:PORT", required = true)]
     pub nodes: Vec<Address>,
     /// Replicas for each master
-    #[arg(long = "cluster-replicas", alias = "replicas", default_value_t = 0)]
+    #[arg(long = "cluster-replicas", visible_alias = "replicas", default_value_t = 0)]
     pub replicas: u16,
     /// Deal the nodes out by their hosts alone.
     #[arg(skip)]
@@ -321,8 +321,8 @@ pub struct Rebalance {
     #[arg(long = "cluster-threshold", alias = "threshold", value_name = "PERCENT")]
     #[arg(default_value_t = THRESHOLD_PERCENT, value_parser = amount)]
     pub threshold: f64,
-    /// Also spread masters and replicas over the hosts, by failovers and by giving replicas other masters
-    #[arg(long = "cluster-spread", alias = "spread")]
+    /// Also spread masters and replicas over the hosts and zones, by failovers and by giving replicas other masters
+    #[arg(long = "cluster-spread", visible_alias = "spread")]
     pub spread: bool,
     /// Only spread, and move no slot
     #[arg(long = "cluster-spread-only", alias = "spread-only")]

@@ -261,7 +261,9 @@ pub(super) fn layout_of(survey: &Survey, is_chosen: impl Fn(usize) -> bool) -> L
         all().filter(|node| nodes[*node].is_master() && is_chosen(*node)).map(shard).collect();
     let has_sets = shards.iter().all(|shard| nodes[shard[0]].wants_set() == Ok(true));
     let (hosts, mut zones): (_, Vec<String>) = nodes.iter().map(|node| (node.host(), node.zone())).unzip();
-    if zones.iter().any(|zone| !zone.is_empty()) && nodes.iter().any(Node::keeps_its_shard) {
+    if zones.iter().any(|zone| !zone.is_empty())
+        && nodes.iter().any(|node| node.has_setting(crate::deployment::MIGRATION, "no"))
+    {
         zones.fill(String::new());
     }
     Layout { hosts, zones, shards, has_sets }

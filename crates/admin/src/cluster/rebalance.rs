@@ -99,7 +99,10 @@ fn spread(admin: &Admin, survey: &mut Survey) -> Result {
         let place = if risk.starts_with("Zone") { "in other zones" } else { "on other hosts" };
         admin.out.say(format_args!("*** {risk} Add nodes {place}."));
     }
-    if risks.is_empty() {
+    let has_two_copies = layout.shards.iter().any(|shard| shard.len() == 2);
+    if has_two_copies && survey.nodes.iter().any(|node| node.has_setting("min-sync-zones", "2")) {
+        admin.out.say("*** With `min-sync-zones 2`, a shard of two nodes refuses writes when it loses one. Add replicas in a third zone.");
+    } else if risks.is_empty() {
         admin.out.say("[OK] Placed so, the cluster survives the loss of any one host.");
     }
     for replica in layout.part_masters(&[]).into_iter().flatten() {

@@ -11,7 +11,7 @@ use redoubt_cluster::message::Flags;
 use redoubt_cluster::nodes_conf::NodeLine;
 use redoubt_wire::slot_set::SlotSet;
 
-use crate::deployment::{Deployment, MIGRATION, field, probe, shards};
+use crate::deployment::{Deployment, field, probe, shards};
 use crate::link::info::Health;
 use crate::link::nodes::{Seen, look};
 use crate::link::{Address, Batch, Link, fields, items, text};
@@ -59,10 +59,10 @@ impl Node {
         self.link.info("INFO server").map(|info| info.availability_zone).unwrap_or_default()
     }
 
-    /// Whether the operator has ruled out that this node changes its shard by itself.
-    pub fn keeps_its_shard(&self) -> bool {
-        let reply = self.link.try_call(format!("CONFIG GET {MIGRATION}"));
-        reply.is_ok_and(|reply| field(&fields(&reply), MIGRATION) == "no")
+    /// Whether the node says that a directive has this value.
+    pub fn has_setting(&self, name: &str, value: &str) -> bool {
+        let reply = self.link.try_call(format!("CONFIG GET {name}"));
+        reply.is_ok_and(|reply| field(&fields(&reply), name) == value)
     }
 
     /// Introduces this node to `other`, unless they know each other.

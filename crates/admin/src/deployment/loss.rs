@@ -24,12 +24,25 @@ pub struct Loss {
     /// The shards whose data would be lost.
     #[serde(skip)]
     pub lost_shards: Vec<usize>,
+    /// The number of reasons to stop that are due to `min-sync-zones`.
+    #[serde(skip)]
+    lacks_of_zones: usize,
 }
 
 impl Loss {
     fn stop_for_votes(&mut self, reason: Option<String>) {
         self.lacks_votes |= reason.is_some();
         self.stops.extend(reason);
+    }
+
+    fn stop_for_zones(&mut self, reason: Option<String>) {
+        self.lacks_of_zones += usize::from(reason.is_some());
+        self.stops.extend(reason);
+    }
+
+    /// Whether writes would stop for `min-sync-zones`, and nothing else would happen.
+    pub fn only_lacks_zones(&self) -> bool {
+        self.lacks_of_zones > 0 && self.stops.len() == self.lacks_of_zones && self.loses.is_empty()
     }
 
     /// Whether the deployment would go on with its data, after a failover at most.
@@ -208,8 +221,8 @@ fn judge_shard(
     let zones =
         linked.clone().filter(|replica| replica.may_join_set).map(|replica| replica.node.member.zone());
     if remains(name) {
-        let lack = lacks_replicas(master, linked.clone().count().max(spare), eligible);
-        return loss.stops.extend(lack.or_else(|| lacks_zone(master, zones)));
+        loss.stop_for_zones(lacks_zone(master, zones));
+        return loss.stops.extend(lacks_replicas(master, linked.count().max(spare), eligible));
     }
     // The Sentinels avoid a host whose agent has reported a hindrance. Among the others they may choose the worst.
     let rank = |replica: &&Replica<'_>| {
@@ -217,6 +230,7 @@ fn judge_shard(
         (replica.differs, is_avoided, replica.hindrance.is_none())
     };
     let successor = linked.clone().filter(|replica| replica.is_successor).min_by_key(rank);
+    loss.stop_for_zones(successor.and_then(|successor| lacks_zone(successor.node, zones)));
     loss.stops.extend(match successor {
         Some(_) if linked.clone().all(|replica| replica.is_held) => {
             Some(format!("automatic failover from {name} is paused"))
@@ -227,7 +241,6 @@ fn judge_shard(
         )),
         Some(successor) => {
             lacks_replicas(successor.node, (left.count() - 1).max(spare), eligible.saturating_sub(1))
-                .or_else(|| lacks_zone(successor.node, zones))
         }
         None => Some(format!("no replica could take over from {name}")),
     });

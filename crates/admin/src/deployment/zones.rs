@@ -38,10 +38,20 @@ impl Deployment {
         if zones.len() > 1 { zones } else { BTreeMap::new() }
     }
 
+    /// The nodes that name no zone, if others do.
+    pub fn nodes_without_zone(&self) -> Vec<&Member> {
+        let (lacking, having): (Vec<_>, Vec<_>) = self
+            .node_members()
+            .filter(|member| member.answers())
+            .partition(|member| member.zone().is_empty());
+        if having.is_empty() { Vec::new() } else { lacking }
+    }
+
     /// Whether the loss of one host would do harm, or one zone has all copies of a shard although others have nodes to spare.
     pub fn is_badly_spread(&self) -> bool {
         let losses = self.losses();
-        self.hosts().iter().any(|host| !losses.of_host(host).is_harmless())
+        let is_harmful = |loss: Loss| !loss.is_harmless() && !loss.only_lacks_zones();
+        self.hosts().iter().any(|host| is_harmful(losses.of_host(host)))
             || self.zones().values().any(|hosts| self.can_spread_beyond(hosts, &losses.of_zone(hosts)))
     }
 

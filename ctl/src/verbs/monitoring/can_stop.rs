@@ -22,7 +22,11 @@ pub struct Arguments {
 pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     let (deployment, host) = (ctl.with_logins(ctl.survey()?)?, &args.host);
     let leaving = deployment.named(host).or_else(|error| {
-        let hosts = deployment.zones().remove(host.as_str()).ok_or(error)?;
+        let mut zones = deployment.zones();
+        let hosts = zones.remove(host.as_str()).ok_or_else(|| match zones.is_empty() {
+            true => error,
+            false => printable(&format!("{error} Its zones are {}.", joined(zones.keys(), ", "))).into(),
+        })?;
         Ok::<_, Error>(deployment.members().filter(|member| hosts.contains(member.host.as_str())).collect())
     })?;
     ctl.out.record("members", leaving.iter().map(ToString::to_string).collect::<Vec<_>>());

@@ -140,6 +140,11 @@ pub fn as_text(deployment: &Deployment, findings: &[Finding], in_full: bool) -> 
     for (zone, hosts) in deployment.zones() {
         lines.push(wrapped("Zone", &printable(&format!("{zone} has {}.", joined(hosts, ", ")))));
     }
+    if let nodes @ [_, ..] = &deployment.nodes_without_zone()[..] {
+        let text =
+            format!("Unlike the others, these nodes name no `availability-zone`: {}.", joined(nodes, ", "));
+        lines.push(wrapped("***", &printable(&text)));
+    }
     let commits: BTreeSet<&str> = deployment.members().filter_map(Member::commit).collect();
     lines.extend(
         (!commits.is_empty()).then(|| wrapped("Built from", &format!("commit {}.", joined(commits, ", ")))),

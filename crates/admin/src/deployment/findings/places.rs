@@ -3,6 +3,9 @@
 use super::{Act, Fix, Found, Gravity};
 use crate::deployment::{Deployment, Mode};
 
+const THIRD_ZONE: &str = "To go on with `min-sync-zones 2`, each master needs replicas in two other zones: add them with \
+    `redoubtctl add`. Or let writes go on in one zone, with `redoubtctl config set min-sync-zones 1`.";
+
 pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
     // Where service has stopped already, every host would get the same finding.
     let losses = deployment.losses();
@@ -16,7 +19,9 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
             let name = if loss.loses.is_empty() { "host-stops-service" } else { "host-costs-data" };
             let members = deployment.members().filter(|member| member.host == host);
             let text = format!("The loss of host {host} would {loss}.");
-            found.add(Gravity::Risk, name, members, text, fix_for_host(deployment, has_trouble));
+            let needs_zone = loss.only_lacks_zones() && !has_trouble;
+            let fix = if needs_zone { THIRD_ZONE.into() } else { fix_for_host(deployment, has_trouble) };
+            found.add(Gravity::Risk, name, members, text, fix);
         }
     }
     for (zone, hosts) in deployment.zones() {
@@ -25,10 +30,11 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
             let name = if loss.loses.is_empty() { "zone-stops-service" } else { "zone-costs-data" };
             let fix = if deployment.mode == Mode::Cluster && deployment.can_spread_beyond(&hosts, &loss) {
                 Fix::of("Run", deployment.cluster_verb("rebalance", &["--spread"]), ".")
+            } else if loss.only_lacks_zones() {
+                THIRD_ZONE.into()
             } else {
                 "Give each master a replica in another zone, and keep most voters out of any one zone, which takes three zones: \
-                 `redoubtctl add`, then `redoubtctl remove`. A master takes such a replica into its in-sync set by itself. With \
-                 `min-sync-zones 2`, each shard needs nodes in three zones."
+                 `redoubtctl add`, then `redoubtctl remove`. A master takes such a replica into its in-sync set by itself."
                     .into()
             };
             let members = deployment.members().filter(|member| hosts.contains(member.host.as_str()));
@@ -149,6 +155,8 @@ mod tests {
                 let loss = losses.of_zone(&deployment.zones()[zone]).to_string();
                 assert_eq!(loss.contains("`min-sync-zones 2`"), !survives, "{nodes}: {loss}");
             }
+            assert!(about_zones(&deployment).iter().all(|it| it.contains("replicas in two other zones")));
+            assert!(!deployment.is_badly_spread());
         }
     }
 

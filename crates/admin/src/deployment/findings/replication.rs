@@ -80,7 +80,7 @@ fn judge_master(master: &Node, found: &mut Found) {
         let fix = match member.zone() {
             "" => "Give every node its `availability-zone`, or run `redoubtctl config set min-sync-zones 1`.",
             _ => {
-                "Start a replica in another zone. If those zones are lost, `redoubtctl config set min-sync-zones 1 --skip-down` lets writes go on in one."
+                "Start a replica in another zone. A cluster's shard that has none gets one with `redoubtctl cluster rebalance HOST:PORT --spread`. If those zones are lost, `redoubtctl config set min-sync-zones 1 --skip-down` lets writes go on in one."
             }
         };
         ("its in-sync set has fewer zones than `min-sync-zones`".into(), fix.into())

@@ -25,7 +25,7 @@ pub struct Arguments {
     /// HOST=ZONE to name the rack, room or site with which the host may fail
     #[arg(value_name = "HOST", required_unless_present_any = ["witnesses", "change"])]
     hosts: Vec<String>,
-    /// A small host that runs only a Sentinel, so that two hosts with data are enough
+    /// A small host that runs only a Sentinel, so that two hosts with data are enough. It may have a zone too
     #[arg(long = "witness", value_name = "HOST")]
     witnesses: Vec<String>,
     /// Write the files of further hosts for the deployment that was made in this folder
@@ -181,7 +181,9 @@ fn resolve(name: &str) -> Result<Host> {
         return Ok(Host::new(address.to_string(), address.to_canonical()));
     }
     if !blueprint::is_plain_name(name) || name.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
-        return Err(format!("{name:?} is neither an address nor a host's name. Ports go behind --port."));
+        return Err(format!(
+            "{name:?} is neither an address nor a host's name. Ports go behind --port, and a zone behind an =."
+        ));
     }
     let found =
         (name, 0).to_socket_addrs().map_err(|error| format!("{name}: {error}. Name it by its address."))?;

@@ -68,7 +68,9 @@ fn describe_zones(ctl: &Ctl, blueprint: &Blueprint) {
             "*** {host} has no zone, so its copies count for none. Add `availability-zone` to its files before you deploy."
         ));
     }
-    blueprint.zone_warnings().iter().for_each(|warning| ctl.out.say(printable(&format!("*** {warning}"))));
+    let warnings = blueprint.zone_warnings();
+    warnings.iter().for_each(|warning| ctl.out.say(printable(&format!("*** {warning}"))));
+    ctl.out.record("zone_warnings", warnings);
 }
 
 /// Prints the limit in the files of these hosts, which the operator may have edited.

@@ -63,16 +63,28 @@ pub fn of_node(deployment: &Deployment, node: &Node, new: &Fields) -> Vec<Danger
         let text = "Without in-sync sets, a cluster of fewer than three shards cannot fail over by itself.";
         all.push(Danger::Risk(text.into()));
     }
-    let answering = deployment.nodes_of(node.shard).filter(|node| node.member.answers());
-    let zones = BTreeSet::from_iter(answering.map(|node| node.member.zone()));
-    if changes("min-sync-zones") && after("min-sync-zones") == "2" && (zones.len() < 2 || zones.contains(""))
-    {
-        let text = "With `min-sync-zones 2`, a master refuses writes unless it has a replica in another zone. First give each node \
-                    its `availability-zone`, and each shard nodes in two zones.";
-        all.push(Danger::Loss(text.into()));
+    if changes("min-sync-zones") && after("min-sync-zones") == "2" {
+        all.extend(of_two_zones(deployment, master));
     }
     all.extend(new.iter().filter_map(|(name, value)| of_timeout(name, value)));
     all
+}
+
+/// The danger of `min-sync-zones 2` to a master's shard.
+fn of_two_zones(deployment: &Deployment, master: &Node) -> Option<Danger> {
+    let answering = deployment.nodes_of(master.shard).filter(|node| node.member.answers());
+    let zones = BTreeSet::from_iter(answering.map(|node| node.member.zone()));
+    match zones.len() {
+        count if count < 2 || zones.contains("") => Some(Danger::Loss(format!(
+            "With `min-sync-zones 2`, {} may refuse all writes at once, since it needs a zone and a replica in another. First give \
+             each node its `availability-zone`, and in a cluster run `redoubtctl cluster rebalance HOST:PORT --spread`.",
+            master.member
+        ))),
+        2 => Some(Danger::Risk(
+            "With `min-sync-zones 2`, the loss of a zone stops writes, unless each master has replicas in two other zones.".into(),
+        )),
+        _ => None,
+    }
 }
 
 fn of_memory(node: &Node, holder: &Node, limit: u64, policy: &str) -> Option<Danger> {
