@@ -25,6 +25,7 @@ const IN_SYNC: Runs = Runs { short: 5, long: 40 };
 const SICK: Runs = Runs { short: 10, long: 300 };
 const BAD_DISKS: Runs = Runs { short: 10, long: 300 };
 const BOUNDED: Runs = Runs { short: 4, long: 20 };
+const SITES: Runs = Runs { short: 5, long: 300 };
 /// The number of runs within which a planted mistake has to be found.
 const TO_FIND: u64 = 150;
 
@@ -291,4 +292,27 @@ fn a_first_master_beside_a_node_that_is_away_or_has_data_is_found() {
     for mistake in [SentinelMistake::FoundsWithoutAll, SentinelMistake::FoundsOverData] {
         assert_eq!(found_in(Scenario::LostVolumes, 0, Flaw::Sentinel(mistake)), Rule::OneDeployment);
     }
+}
+
+#[test]
+fn switches_of_sites_amid_faults_keep_one_history() {
+    sound(Scenario::Sites, 0, SITES, 2);
+}
+
+#[test]
+fn a_serving_site_that_depends_on_the_standby_is_found() {
+    for flaw in [
+        Flaw::Node(Mistake::AdmitsStandby),
+        Flaw::Node(Mistake::StaysAtFormerSite),
+        Flaw::Sentinel(SentinelMistake::SeatsStandby),
+    ] {
+        let rule = found_in(Scenario::Sites, 0, flaw);
+        assert!(matches!(rule, Rule::Standby | Rule::Agreement), "{flaw:?}: {rule:?}");
+    }
+}
+
+#[test]
+fn a_site_that_hears_only_the_epoch_of_a_takeover_does_not_outbid_it() {
+    let outcome = run(Plan::draw(94, Scenario::Sites), Scenario::Sites, Trace::default());
+    assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
 }

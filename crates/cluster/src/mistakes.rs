@@ -92,6 +92,10 @@ pub(super) enum Mistake {
     StrandedMasterStays,
     /// The seats are chosen without regard to zones.
     SeatsIgnoreZones,
+    /// In-sync rule 14: nodes at a site that stands by get seats like any other.
+    SeatsStandby,
+    /// In-sync rule 14: a node at a site that stands by may go on after a power cut.
+    StandbyRecovers,
     /// After a power cut a shard goes on as soon as one member's node is back.
     RecoversWithoutAll,
     /// After a power cut any node goes on with its copy, whatever the others hold.

@@ -3,10 +3,11 @@
 //! A master whose last replica died is an orphan: if it dies too, its slots are gone. So a replica of the master that has
 //! the most of them becomes the orphan's, if its own master keeps enough (`cluster-migration-barrier`). All replicas
 //! come to the same conclusion who that is: the one with the smallest id, outside of the orphan's zone if possible.
+//! With a serving site, each site counts only its own replicas, so that a shard keeps nodes at both.
 
 use std::collections::BTreeMap;
 
-use super::members::Key;
+use super::members::{Key, Node};
 use super::mistakes::Mistake;
 use super::{Cluster, Level, Ms};
 
@@ -21,7 +22,10 @@ impl Cluster {
         // Count the working replicas of each master.
         let mut working: BTreeMap<Key, usize> =
             self.members.iter().filter(|(_, node)| node.is_master()).map(|(key, _)| (key, 0)).collect();
-        for (_, replica) in self.members.iter().filter(|(_, node)| node.is_up()) {
+        let serving = self.scene().serving_site();
+        let site = serving.is_named().then(|| self.members[self.me].site().or(serving));
+        let counts = |node: &Node| node.is_up() && site.is_none_or(|site| node.site().or(serving) == site);
+        for (_, replica) in self.members.iter().filter(|(_, node)| counts(node)) {
             if let Some(count) = replica.master().and_then(|master| working.get_mut(&master)) {
                 *count += 1;
             }
@@ -48,7 +52,7 @@ impl Cluster {
         let candidates = self
             .members
             .iter()
-            .filter(|(key, node)| node.is_up() && node.master().as_ref().is_some_and(rich) && is_spare(*key));
+            .filter(|(key, node)| counts(node) && node.master().as_ref().is_some_and(rich) && is_spare(*key));
         let orphan = self
             .members
             .by_id()

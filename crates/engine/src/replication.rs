@@ -356,6 +356,7 @@ pub(super) fn directives(config: &Config) -> Directives {
 fn link(config: &Config, host: &str, port: u16, diskless_load: bool) -> LinkConfig {
     let announced = config.replica_announce_port;
     LinkConfig {
+        site: redoubt_insync::Site::of_zone(&config.availability_zone),
         host: host.to_owned(),
         port,
         user: config.masteruser.clone(),

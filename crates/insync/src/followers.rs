@@ -9,6 +9,8 @@
 //!
 //! The loss of the master's zone costs no write while the set has a replica in another. So the best such replica, the *far*
 //! one, gives way only to a better one outside of the master's zone. A set without one takes the first that is prompt.
+//!
+//! A replica at a site that stands by never joins, and a member there leaves (rule 14).
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -82,8 +84,9 @@ struct Fitness {
 /// A master's directives about zones.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Zoning {
-    /// `availability-zone`.
+    /// `availability-zone`, and the digest of its site.
     pub own: Zone,
+    pub site: Zone,
     /// `min-sync-zones 2`.
     pub needs_second: bool,
 }
@@ -106,6 +109,8 @@ struct Follower {
     is_sick: bool,
     zone: Zone,
     distance: Distance,
+    /// The replica has named a site that is neither the master's nor the serving one.
+    stands_by: bool,
     /// The time since which replies wait for the replica.
     counts_since: Ms,
     /// The earliest time at which the replica may join the set.
@@ -130,7 +135,7 @@ impl Follower {
     }
 
     fn keeps_up(&self, timeline: &Timeline, terms: &Terms) -> bool {
-        !self.is_gone && self.lateness(timeline) < terms.ack_timeout_ms
+        !self.is_gone && !self.stands_by && self.lateness(timeline) < terms.ack_timeout_ms
     }
 
     fn fitness(&self, timeline: &Timeline) -> Fitness {
@@ -210,6 +215,7 @@ impl Followers {
                 is_sick: false,
                 zone: Zone::default(),
                 distance: Distance::OtherHost,
+                stands_by: false,
                 counts_since: 0,
                 barred_until: 0,
                 has_failed_to_join: false,
@@ -287,8 +293,8 @@ impl Followers {
         }
     }
 
-    /// Takes in the state of the replicas' connections.
-    pub fn read(&mut self, links: &[Link<'_>], zoning: Zoning, timeline: &Timeline) {
+    /// Takes in the state of the replicas' connections. `serving` is the digest of the record's serving site.
+    pub fn read(&mut self, links: &[Link<'_>], zoning: Zoning, serving: Zone, timeline: &Timeline) {
         let (planted, zone) = (self.planted, zoning.own);
         self.zoning = zoning;
         for follower in &mut self.all {
@@ -307,6 +313,9 @@ impl Followers {
             follower.offset = offset;
             follower.is_sick = receipt.is_sick && !planted.is(Mistake::KeepsSickReplica);
             follower.zone = receipt.zone;
+            follower.stands_by = receipt.site.differs_from(serving)
+                && receipt.site != zoning.site
+                && !planted.is(Mistake::AdmitsStandby);
             follower.distance = if receipt.zone.differs_from(zone) && !planted.is(Mistake::IgnoresZones) {
                 Distance::OtherZone
             } else if link.shares_host {
@@ -332,7 +341,9 @@ impl Followers {
                 follower.barred_until = timeline.awake + terms.ack_timeout_ms;
             }
         }
-        let is_barred = |follower: &Follower| !follower.is_linked || timeline.awake < follower.barred_until;
+        let is_barred = |follower: &Follower| {
+            !follower.is_linked || follower.stands_by || timeline.awake < follower.barred_until
+        };
         while let Some(spare) = self.next_to_join(target, timeline, terms) {
             let spare = &mut self.all[spare];
             (spare.standing, spare.counts_since) = (Standing::Joining(timeline.end), timeline.awake);
@@ -377,7 +388,8 @@ impl Followers {
                 lateness <= CURRENT_MS && staying.clone().filter(is_as_good).count() < target as usize;
             !is_barred && (has_room || is_better)
         };
-        let spares = self.all.iter().enumerate().filter(|(_, f)| f.standing == Standing::Out && is_wanted(f));
+        let is_spare = |follower: &Follower| follower.standing == Standing::Out && !follower.stands_by;
+        let spares = self.all.iter().enumerate().filter(|(_, f)| is_spare(f) && is_wanted(f));
         spares.min_by_key(|(_, spare)| Reverse(spare.fitness(timeline))).map(|(at, _)| at)
     }
 

@@ -153,12 +153,15 @@ impl<A: crate::record::Address> Record<A> {
     }
 
     /// The settings as SENTINEL INSYNC and CLUSTER INSYNC show them.
-    pub fn setting_fields(&self) -> [(&'static str, String); 4] {
+    pub fn setting_fields(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let serving = self.settings.serving;
         [
             ("target-sync-replicas", self.settings.target.to_string()),
             ("min-sync-replicas", self.settings.min.to_string()),
             ("max-unacknowledged-ms", self.settings.max_unacknowledged_ms.to_string()),
             ("patience-ms", self.ack_timeout_ms.to_string()),
         ]
+        .into_iter()
+        .chain(serving.is_named().then(|| ("serving-site", serving.to_string())))
     }
 }

@@ -45,6 +45,9 @@
 //!     `min-sync-replicas` replicas. The reply fails when a master vouches for other bytes in its place, or after 30 s ([`Fate`]).
 //! 13. With `min-sync-zones 2`, a master refuses writes and vouches for none while all replicas of the set that it was told have
 //!     named its own zone, or none. When that begins, it fails the replies that wait.
+//! 14. A record may name a *serving* [`Site`]. A master at that site wishes for no replica elsewhere, and no node elsewhere is an heir
+//!     or goes on after a power cut. A master at another site wishes for all replicas at its own and at the serving one. The seats
+//!     move to the master's site, and only they judge the master and lead changes.
 //!
 //! # Why no write is lost
 //!
@@ -75,6 +78,25 @@
 //! - **Members that have rebooted are not taken at their word.** A disk loses such writes in a power cut. So if all members in
 //!   reach have rebooted, the leader waits for the other nodes, and prefers an heir. If a node stays away, or is ahead and cannot
 //!   take over, the new record does not count as free of loss. That node then keeps what it has for a person (11).
+//!
+//! # Two sites
+//!
+//! Rule 14 only says which of the records that rules 2 to 8 allow are made, so the argument above holds for it unchanged. A switch of
+//! sites is a series of such records, and may stop after any of them:
+//!
+//! ```text
+//! serving  master  set      seats
+//! north    n1      n1,n2    north         the standby nodes s1 and s2 follow, and count for nothing
+//! south    n1      n1,n2    north         an operator has named the other site
+//! south    n1      all      north         s1 and s2 have joined (rule 7)
+//! south    s1      all      north         n1 has handed over (rule 5)
+//! south    s1      s1,s2    north         (rule 8)
+//! south    s1      s1,s2    both, south   two records, by joint consensus
+//! ```
+//!
+//! So the two sites never acknowledge writes side by side. That takes a person: `ACCEPT-LOSS` at a site without a majority of the seats.
+//! Its record names the new master's site as the serving one, and leaps so far ahead that the other site's records count as older.
+//! It cannot stop that site before the line returns. The leap also ends what rule 11 knows, so those nodes keep their extra writes.
 //!
 //! # When the promise is given up
 //!
@@ -113,6 +135,7 @@ mod refusal;
 pub mod replace;
 mod sickness;
 mod silent_host;
+mod site;
 pub mod start;
 mod status;
 #[cfg(test)]
@@ -128,6 +151,7 @@ pub use order::{Order, Step};
 pub use refusal::Refusal;
 pub use sickness::Sickness;
 pub use silent_host::SilentHost;
+pub use site::Site;
 pub use status::{State, Status, Wish};
 pub use words::{Beat, CopyId, Receipt, Set, Settings, Terms, Zone};
 

@@ -6,7 +6,7 @@ use crate::followers::{Followers, Zoning};
 use crate::lease::Lease;
 use crate::mistakes::{Mistake, Planted};
 use crate::timeline::Timeline;
-use crate::{Beat, CopyId, Facts, Ms, Output, Refusal, Set, Settings, Terms, Wish};
+use crate::{Beat, CopyId, Facts, Ms, Output, Refusal, Set, Settings, Terms, Wish, Zone};
 
 /// How long a master keeps all replicas in its set after [`Step::Widen`](crate::Step::Widen).
 const WIDE_MS: Ms = 5000;
@@ -32,6 +32,8 @@ pub(crate) enum Stall {
 pub(crate) struct MasterState {
     me: CopyId,
     terms: Terms,
+    /// The digest of the serving site in `terms`.
+    serving: Zone,
     pub set: Set,
     followers: Followers,
     timeline: Timeline,
@@ -68,6 +70,7 @@ impl MasterState {
         MasterState {
             me,
             terms: Terms::default(),
+            serving: Zone::default(),
             set: Set::default(),
             followers: Followers::new(me, planted),
             timeline: Timeline::new(now, end),
@@ -97,7 +100,7 @@ impl MasterState {
         }
         self.followers.told(set, &self.timeline);
         (self.terms, self.set, self.has_yielded, self.beat_at) = (terms, set.clone(), false, None);
-        self.waits_from = None;
+        (self.serving, self.waits_from) = (terms.settings.serving.digest(), None);
     }
 
     /// Makes replies wait from `end` on, ahead of the record that says so. The members of that record then have all
@@ -150,7 +153,7 @@ impl MasterState {
         let Terms { ack_timeout_ms, settings, .. } = self.terms;
         let memory_ms = (2 * ack_timeout_ms).max(settings.max_unacknowledged_ms.into());
         self.timeline.look(now, facts.end, ack_timeout_ms.div_ceil(4), memory_ms);
-        self.followers.read(facts.links, zoning, &self.timeline);
+        self.followers.read(facts.links, zoning, self.serving, &self.timeline);
         let lacks_zone = self.followers.lacks_zone();
         if lacks_zone != std::mem::replace(&mut self.lacked_zone, lacks_zone) {
             self.note_zones(outputs);

@@ -16,6 +16,7 @@ mod driver;
 mod fate;
 mod orders;
 mod shard;
+mod site;
 mod start;
 mod tail;
 
@@ -30,7 +31,7 @@ use crate::followers::Zoning;
 use crate::master_state::{MasterState, OwnDisk, Stall};
 use crate::mistakes::{Mistake, Planted};
 use crate::{
-    Beat, CopyId, Lossless, Ms, Receipt, Refusal, Settings, Sickness, State, Status, Terms, Wish, Zone,
+    Beat, CopyId, Lossless, Ms, Receipt, Refusal, Settings, Sickness, Site, State, Status, Terms, Wish, Zone,
 };
 
 /// The initial and the maximum delay between two wake-up calls to the Sentinels.
@@ -99,6 +100,9 @@ pub struct Member {
     /// This master has asked for such a set since its last record, so a leader may be writing it.
     has_asked_to_be_alone: bool,
     zoning: Zoning,
+    site: Site,
+    /// See [`Member::data_time_ms`].
+    data_time_ms: Option<u64>,
     paused: bool,
     is_shutting_down: bool,
     hands_over_until: Option<Ms>,
@@ -149,6 +153,8 @@ impl Member {
             wishes_to_be_alone: false,
             has_asked_to_be_alone: false,
             zoning: Zoning::default(),
+            site: Site::NONE,
+            data_time_ms: None,
             paused: false,
             is_shutting_down: false,
             hands_over_until: None,
@@ -210,7 +216,12 @@ impl Member {
 
     /// Sets the node's `availability-zone` and `min-sync-zones`. A master prefers replicas in other zones.
     pub fn set_zone(&mut self, name: &str, min_zones: u32) {
-        self.zoning = Zoning { own: Zone::named(name), needs_second: min_zones > 1 };
+        let own = Zone::named(name);
+        if own != self.zoning.own {
+            self.site = Site::of_zone(name);
+            (self.zoning.own, self.zoning.site) = (own, self.site.digest());
+        }
+        self.zoning.needs_second = min_zones > 1;
     }
 
     /// The terms of the newest in-sync record that the node knows.
@@ -275,6 +286,7 @@ impl Member {
     fn take_role(&mut self, role: Role) {
         self.agreed = None;
         if let Role::Serving(_) = std::mem::replace(&mut self.role, role) {
+            self.data_time_ms = None;
             self.outputs.push_back(Output::Void);
         }
     }
@@ -305,7 +317,7 @@ impl Member {
         if !self.planted.is(Mistake::KeepsItsId) {
             self.copy = copy;
         }
-        (self.vouched, self.has_rebooted, self.asked_lossless) = (0, false, None);
+        (self.vouched, self.has_rebooted, self.asked_lossless, self.data_time_ms) = (0, false, None, None);
         self.stand_down();
     }
 
@@ -377,8 +389,8 @@ impl Member {
     /// The receipt that a replica which holds the stream up to `offset` adds to its acknowledgements.
     pub fn receipt(&self, offset: u64) -> Option<Receipt> {
         let offset = offset.min(self.limit_of_disk());
-        let receipt =
-            Receipt { copy: self.copy, offset, is_sick: self.sickness.is_some(), zone: self.zoning.own };
+        let Zoning { own: zone, site, .. } = self.zoning;
+        let receipt = Receipt { copy: self.copy, offset, is_sick: self.sickness.is_some(), zone, site };
         (self.is_on() && matches!(self.role, Role::Replica)).then_some(receipt)
     }
 
@@ -522,7 +534,7 @@ impl Member {
     /// successor would otherwise have too few. If that needs a second zone, all spares join, since it is not known yet.
     fn target(&self) -> u32 {
         let spreads = self.needs_successor() && self.zoning.needs_second && self.settings.is_on();
-        if spreads || self.master_state().is_some_and(MasterState::is_wide) {
+        if spreads || self.is_leaving_site() || self.master_state().is_some_and(MasterState::is_wide) {
             return crate::MOST_REPLICAS;
         }
         let floor = if self.needs_successor() && self.settings.min > 0 { self.settings.min + 1 } else { 0 };
@@ -574,6 +586,8 @@ impl Member {
                 .then(|| self.lossless.map_or(0, |lossless| lossless.since)),
             takes_lossless_ask: self.is_on() && !self.uses_long_lease,
             set: self.master_state().map(|master_state| master_state.set.clone()),
+            site: if self.settings.is_on() || self.is_on() { self.site } else { Site::NONE },
+            serving_site: self.serving_site(),
             zones: self.master_state().and_then(MasterState::zones),
             unacknowledged_bytes: self.master_state().map_or(0, MasterState::unacknowledged_bytes),
             wish: self.wish(),

@@ -67,6 +67,10 @@ pub enum Mistake {
     WritesInOneZone,
     /// Rule 13: the replies that wait are sent when the last replica in another zone has left the set.
     RepliesInOneZone,
+    /// Rule 14: a replica at a site that stands by may join the set.
+    AdmitsStandby,
+    /// Rule 14: a master outside of the serving site makes no room in its set for a successor there.
+    StaysAtFormerSite,
     /// A node that moves to another shard keeps the terms and the copy id that it had in the old one.
     KeepsOldShard,
 }

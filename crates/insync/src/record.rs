@@ -22,8 +22,8 @@ pub const HIGHEST_EPOCH: u64 = 1 << 62;
 pub const EPOCHS_WITHOUT_MAJORITY: u64 = 1_000_000;
 
 /// Whether such a leap may lie between two epochs. The earlier may be one that those voters have reached meanwhile.
-pub(crate) fn has_leapt(from: u64, to: u64) -> bool {
-    to - from >= EPOCHS_WITHOUT_MAJORITY / 2
+pub fn has_leapt(from: u64, to: u64) -> bool {
+    to.saturating_sub(from) >= EPOCHS_WITHOUT_MAJORITY / 2
 }
 
 /// The identity of a Sentinel or a cluster's node that keeps a record. One that has lost its file has lost its promises,
@@ -157,6 +157,12 @@ impl<A: Address> Record<A> {
         for seats in [&mut self.seats, &mut self.former_seats] {
             *seats = seats.iter().map(|seat| Seat { run_id: rename(&seat.run_id), id: seat.id }).collect();
         }
+    }
+
+    /// Whether the voter with this run id stands by: one site serves, and the voter has no seat (rule 14).
+    pub fn leaves_out(&self, run_id: &str) -> bool {
+        self.settings.serving.is_named()
+            && self.seats.iter().chain(&self.former_seats).all(|seat| seat.run_id != run_id)
     }
 
     /// Whether `seats` are a majority of the record's seats, and of its former seats if it has some.

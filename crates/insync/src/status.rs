@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::{CopyId, Set, Settings, Sickness};
+use crate::{CopyId, Set, Settings, Sickness, Site};
 
 /// The value of `insync_state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +65,10 @@ pub struct Status {
     pub takes_lossless_ask: bool,
     /// `insync_set`: the in-sync set, on a master that serves or is stalled.
     pub set: Option<Set>,
+    /// `insync_site`: the node's site, if it has one and is meant for a set.
+    pub site: Site,
+    /// `insync_serving_site`: the site that serves, if there is one.
+    pub serving_site: Site,
     /// `insync_zones`: the number of zones that the set spans, on a master that has an `availability-zone`.
     pub zones: Option<u32>,
     /// `insync_unacknowledged_bytes`: the bytes still lacked by the slowest copy that replies wait for.
@@ -105,6 +109,8 @@ impl Status {
             lossless_since: field("insync_lossless_since").and_then(|word| word.parse().ok()),
             takes_lossless_ask: field("insync_ask") == Some("lossless"),
             set: field("insync_set").and_then(Set::parse),
+            site: field("insync_site").and_then(Site::parse).unwrap_or_default(),
+            serving_site: field("insync_serving_site").and_then(Site::parse).unwrap_or_default(),
             zones: field("insync_zones").and_then(|word| word.parse().ok()),
             unacknowledged_bytes: number("insync_unacknowledged_bytes")?,
             wish: wish(),
@@ -132,6 +138,11 @@ impl fmt::Display for Status {
         if let Some(set) = &self.set {
             write!(f, "insync_set:{set}\r\ninsync_replicas:{}\r\n", set.replicas())?;
             write!(f, "insync_unacknowledged_bytes:{}\r\n", self.unacknowledged_bytes)?;
+        }
+        for (name, site) in [("insync_site", self.site), ("insync_serving_site", self.serving_site)] {
+            if site.is_named() {
+                write!(f, "{name}:{site}\r\n")?;
+            }
         }
         if let Some(zones) = self.zones {
             write!(f, "insync_zones:{zones}\r\n")?;

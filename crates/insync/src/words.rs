@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use crate::{LONGEST_ACK_TIMEOUT_MS, LONGEST_UNACKNOWLEDGED_MS, MOST_REPLICAS, Ms};
+use crate::{LONGEST_ACK_TIMEOUT_MS, LONGEST_UNACKNOWLEDGED_MS, MOST_REPLICAS, Ms, Site};
 
 /// The id of the data that one node holds in memory: 16 hexadecimal digits.
 ///
@@ -72,7 +72,8 @@ impl fmt::Display for Set {
     }
 }
 
-/// The values of the three in-sync directives, written in this order and separated by commas.
+/// The values of the in-sync directives, written in this order and separated by commas. The site is left out if there is none,
+/// since versions before 0.5.0 cannot read it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     /// `target-sync-replicas`.
@@ -81,17 +82,22 @@ pub struct Settings {
     pub min: u32,
     /// `max-unacknowledged-ms`; 0 makes replies wait for the in-sync set.
     pub max_unacknowledged_ms: u32,
+    /// `serving-site`.
+    pub serving: Site,
 }
 
 impl Settings {
     /// Parses the in-sync settings, if they are within their limits.
     pub fn parse(word: &str) -> Option<Settings> {
-        let mut numbers = word.splitn(3, ',');
-        let mut up_to = |most: u32| numbers.next()?.parse().ok().filter(|number| *number <= most);
+        let mut parts = word.splitn(4, ',');
+        let mut up_to = |most: u32| parts.next()?.parse().ok().filter(|number| *number <= most);
         let settings = Settings {
             target: up_to(MOST_REPLICAS)?,
             min: up_to(MOST_REPLICAS)?,
             max_unacknowledged_ms: up_to(LONGEST_UNACKNOWLEDGED_MS)?,
+            serving: parts
+                .next()
+                .map_or(Some(Site::NONE), |name| Site::parse(name).filter(Site::is_named))?,
         };
         (settings.min <= settings.replicas()).then_some(settings)
     }
@@ -110,11 +116,18 @@ impl Settings {
     pub fn replies_wait(self) -> bool {
         self.is_on() && self.max_unacknowledged_ms == 0
     }
+
+    /// The settings after a person has accepted a loss on a node at `site`. If one site serves, that is this node's from now on.
+    #[must_use]
+    pub fn served_from(self, site: Site) -> Settings {
+        if self.serving.is_named() && site.is_named() { Settings { serving: site, ..self } } else { self }
+    }
 }
 
 impl fmt::Display for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{},{},{}", self.target, self.min, self.max_unacknowledged_ms)
+        write!(f, "{},{},{}", self.target, self.min, self.max_unacknowledged_ms)?;
+        if self.serving.is_named() { write!(f, ",{}", self.serving) } else { Ok(()) }
     }
 }
 
@@ -211,12 +224,14 @@ pub struct Receipt {
     /// The replica has a [`Sickness`](crate::Sickness).
     pub is_sick: bool,
     pub zone: Zone,
+    /// The [digest](Site::digest) of the replica's site.
+    pub site: Zone,
 }
 
 impl Receipt {
     /// The receipt of a healthy replica without a zone.
     pub fn new(copy: CopyId, offset: u64) -> Receipt {
-        Receipt { copy, offset, is_sick: false, zone: Zone::default() }
+        Receipt { copy, offset, is_sick: false, zone: Zone::default(), site: Zone::default() }
     }
 
     /// Parses a replica's acknowledgement, `<copy>:<offset>`.

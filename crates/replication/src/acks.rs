@@ -110,9 +110,13 @@ impl Feed {
     }
 
     /// Describes for the log each replica, in any state, that has not acknowledged exactly the stream up to `offset`:
-    /// its name and what it lacks.
+    /// its name and what it lacks. The standby counts only if no replica at this site has all.
     pub fn lagging(&self, now_ms: u64, offset: u64) -> Vec<String> {
-        let lags = |r: &&Replica| !r.options.is_observer && !self.has_all(r, offset);
+        let is_far = |r: &Replica| self.insync.is_at_other_site(r.options.site);
+        let is_kept_here =
+            self.distinct_replicas().any(|r| !r.options.is_observer && !is_far(r) && self.has_all(r, offset));
+        let lags =
+            |r: &&Replica| !(r.options.is_observer || self.has_all(r, offset) || is_kept_here && is_far(r));
         let describe = |r: &Replica| {
             let ReplicaInfo { state, ack_offset, lag_seconds, .. } = r.info(now_ms);
             let behind = offset as i64 - ack_offset as i64;

@@ -128,6 +128,8 @@ impl ReplicaLink {
         if self.asks_for_two() {
             can.extend([&b"capa"[..], b"rdb-channel-repl", b"capa", b"dual-channel"]);
         }
+        let site = self.config.site.is_named().then(|| format!("site:{}", self.config.site));
+        can.extend(site.iter().flat_map(|site| [b"capa", site.as_bytes()]));
         self.send(&can);
         self.send(&[b"REPLCONF", b"version", REPORTED_VERSION.as_bytes()]);
         self.state = State::Handshake(if password.is_some() { Step::Auth } else { Step::Port });

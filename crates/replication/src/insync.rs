@@ -4,8 +4,11 @@
 //! replica → master   REPLCONF capa eof capa psync2 capa insync
 //! master → replica   +OK <terms>                                 unless a Redis is among its own masters
 //! in the stream      REPLCONF GETACK <terms> LEASE <ms>          a beat, with VOUCHED <offset> once there is one
-//! replica → master   REPLCONF ACK <offset> COPY <receipt>        after each turn, with SICK 1 and ZONE <zone> if it has these
+//! replica → master   REPLCONF ACK <offset> COPY <receipt>        after each turn, with SICK 1, ZONE <zone> and SITE <site> if it has these
 //! ```
+//!
+//! `SITE` is left out if it equals `ZONE`. A replica with a site also says `capa site:<name>`, since it sends no receipt during a
+//! full synchronisation. With a serving site, a beat has `TIME <ms since 1970>` too.
 
 use rand::RngCore;
 use redoubt_insync::{CopyId, Facts, Link, Member, Receipt};

@@ -69,7 +69,8 @@ impl Feed {
 
     fn delay_for(&self, replica: &Replica, now_ms: u64, end: u64) -> u64 {
         let busy = self.partner_of(replica).and_then(|second| self.replicas.get(&second)).unwrap_or(replica);
-        if replica.options.is_archiver || !busy.shows_life(now_ms) {
+        let is_standby = self.insync.is_at_other_site(replica.options.site);
+        if replica.options.is_archiver || is_standby || !busy.shows_life(now_ms) {
             return 0;
         }
         let limit = self.config.output_limit;

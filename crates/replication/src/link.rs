@@ -50,6 +50,8 @@ pub struct LinkConfig {
     pub two_channels: bool,
     /// The maximum number of stream bytes that the replica buffers while a snapshot arrives on a second connection.
     pub ahead_bytes: u64,
+    /// The site that `availability-zone` names.
+    pub site: redoubt_insync::Site,
 }
 
 /// The replica's current replication state: what it acknowledges, and what it continues from.
@@ -448,6 +450,8 @@ impl ReplicaLink {
                 let zone = applied.receipt.map(|receipt| receipt.zone).filter(|zone| zone.is_known());
                 let zone = zone.map(|zone| zone.to_string());
                 words.extend(zone.iter().flat_map(|zone| [b"ZONE", zone.as_bytes()]));
+                let site = applied.receipt.filter(|it| it.site != it.zone).map(|it| it.site.to_string());
+                words.extend(site.iter().flat_map(|site| [b"SITE", site.as_bytes()]));
                 if applied.may_differ {
                     words.extend([b"DIFFERS" as &[u8], b"1"]);
                 }

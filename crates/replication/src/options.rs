@@ -3,6 +3,7 @@
 //! The options belong to a connection from its first REPLCONF on, long before PSYNC makes a
 //! replica of it. Source: the REPLCONF command of Redis 7.2, whose error texts these are.
 
+use redoubt_insync::Site;
 use redoubt_wire::quoting;
 use redoubt_wire::resp::number::parse_integer as integer;
 
@@ -69,6 +70,8 @@ pub struct ReplicaOptions {
     pub is_observer: bool,
     /// `capa archiver`: an observer that is always there. It is listed as no replica, and no writer is slowed for it.
     pub is_archiver: bool,
+    /// `capa site:<name>`: the replica's site. No writer is slowed for one that stands by.
+    pub site: Site,
     /// The major number of the replica's `version`; 0 if it has not said.
     pub major_version: u32,
     /// `rdb-channel`: this is a replica's second connection, for a snapshot.
@@ -135,6 +138,8 @@ impl ReplicaOptions {
                     self.speaks_dual_channel |= value.eq_ignore_ascii_case(b"dual-channel");
                     self.wants_introduction |= value.eq_ignore_ascii_case(b"introduction");
                     self.is_archiver |= value.eq_ignore_ascii_case(b"archiver");
+                    let site = str::from_utf8(value).ok().and_then(|value| value.strip_prefix("site:"));
+                    self.site = site.and_then(Site::parse).unwrap_or(self.site);
                     self.is_observer |= self.is_archiver || value.eq_ignore_ascii_case(b"observer");
                     Ok(())
                 }

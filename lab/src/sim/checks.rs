@@ -52,6 +52,8 @@ pub enum Rule {
     Fresh,
     /// With `min-sync-zones 2`, a write is acknowledged only under a record whose set spans two zones.
     TwoZones,
+    /// A site that stands by takes over only at a person's word, and the serving site does not depend on it.
+    Standby,
     /// An epoch has one record of the in-sync set, and a majority has it on disk before a master receives it.
     Recorded,
     /// With an in-sync set, writes resume in time while a majority of the Sentinels and a healthy member reach each other.

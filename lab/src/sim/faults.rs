@@ -93,6 +93,12 @@ impl Nemesis {
         self.let_pass(world, pause);
     }
 
+    /// Cuts the line between the sites for a while.
+    pub(super) fn cut_line(&mut self, world: &mut World) {
+        let span = self.span(2, 60);
+        self.cut(world, world.line_routes(), span);
+    }
+
     /// Injects a fault that matters only with an in-sync set.
     fn store_fault(&mut self, world: &mut World) {
         let (n, s) = (self.some_node(world), self.rng.random_range(0..world.sentinels.len()));
@@ -211,7 +217,7 @@ impl Nemesis {
     }
 
     /// Lets time pass and ends the faults that are over.
-    fn let_pass(&mut self, world: &mut World, span: Us) {
+    pub(super) fn let_pass(&mut self, world: &mut World, span: Us) {
         let until = world.now + span;
         while world.violation.is_none() {
             let next = (0..self.cures.len()).min_by_key(|i| self.cures[*i].0);

@@ -31,6 +31,7 @@ pub mod sentinel;
 mod serving;
 mod sick_hosts;
 mod silent_hosts;
+mod sites;
 pub mod world;
 
 pub use redoubt_simkit::time;

@@ -188,6 +188,9 @@ impl World {
     pub(super) fn delay(&mut self, from: Host, to: Host) -> Us {
         let (least, most) = self.plan.delay;
         let mut delay = self.rng.random_range(least..=most) + self.routes.extra_delay(from, to);
+        if self.plan.site_of(from) != self.plan.site_of(to) {
+            delay += self.plan.line.unwrap_or(0);
+        }
         if self.loss > 0 {
             let mut again = self.plan.retransmit;
             while self.rng.random_range(0..10_000) < self.loss && again < 8 * SECOND {

@@ -2,7 +2,7 @@
 
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
-use redoubt_insync::{Mistake, Settings};
+use redoubt_insync::{Mistake, Settings, Site};
 use redoubt_planted::Planted;
 pub use redoubt_sentinel::core::mistakes::Mistake as SentinelMistake;
 use redoubt_sentinel::core::timers::{LEADER_TIMEOUT_MS, Ms, Timers};
@@ -39,11 +39,13 @@ pub enum Scenario {
     BadDisks,
     /// A storm or lasting faults with down-on-silent-host, and with wrong verdicts at any moment
     SilentHosts,
+    /// A storm against two sites, with switches, a line that breaks, and a takeover
+    Sites,
 }
 
 impl Scenario {
     /// All scenarios.
-    pub const ALL: [Scenario; 9] = [
+    pub const ALL: [Scenario; 10] = [
         Scenario::Storm,
         Scenario::Mixed,
         Scenario::Outage,
@@ -53,6 +55,7 @@ impl Scenario {
         Scenario::LostVolumes,
         Scenario::BadDisks,
         Scenario::SilentHosts,
+        Scenario::Sites,
     ];
 
     /// The story that a run of this scenario tells.
@@ -155,6 +158,9 @@ pub struct Plan {
     pub zones: usize,
     /// `min-sync-zones` of the nodes.
     pub min_zones: u32,
+    /// The time that a message needs between the two sites, if there are two. The first half of the nodes and of the
+    /// Sentinels is at the first.
+    pub line: Option<Us>,
 }
 
 impl Plan {
@@ -200,6 +206,7 @@ impl Plan {
             old_nodes: Vec::new(),
             zones: 0,
             min_zones: 1,
+            line: None,
         }
     }
 
@@ -213,6 +220,12 @@ impl Plan {
             };
         }
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed ^ PLAN_STREAM);
+        if scenario == Scenario::Sites {
+            let plan = Plan::draw(seed, Scenario::InSync);
+            let line = plan.down_after_ms.min(2000) * MS / *pick(&mut rng, &[20, 50, 1000]);
+            let (nodes, rounds) = (*pick(&mut rng, &[4, 6]), plan.rounds / 4);
+            return Plan { replicas: nodes - 1, rounds, ..plan.on_two_sites(line) };
+        }
         let outage = scenario == Scenario::Outage;
         let mixed = scenario == Scenario::Mixed || (outage && rng.random_ratio(1, 4));
         let count = if rng.random_ratio(2, 3) { 3 } else { rng.random_range(4..=9) };
@@ -266,7 +279,7 @@ impl Plan {
             let (target, min) = (rng.random_range(1..=3), u32::from(rng.random_ratio(1, 5)));
             let max_unacknowledged_ms =
                 if scenario == Scenario::BoundedLoss { *pick(&mut rng, &[20, 100, 1000]) } else { 0 };
-            plan.insync = Some(Settings { target, min, max_unacknowledged_ms });
+            plan.insync = Some(Settings { target, min, max_unacknowledged_ms, ..Settings::default() });
             (plan.masters, plan.replicas) = (1, *pick(&mut rng, &[1, 1, 2, 2, 4]));
             // Limit the lag: a replica that is always late never joins the in-sync set.
             plan.lag = plan.lag.min(plan.down_after_ms.min(2000) * MS / 10);
@@ -279,7 +292,7 @@ impl Plan {
             }
             if matches!(scenario, Scenario::SickHosts | Scenario::BadDisks) {
                 // The rule on service holds as far as these settings allow.
-                plan.insync = Some(Settings { target, min: 0, max_unacknowledged_ms });
+                plan.insync = Some(Settings { target, max_unacknowledged_ms, ..Settings::default() });
                 plan.quorum = plan.quorum.min(count as u32 / 2 + 1);
                 (plan.recovers, plan.rounds) = (true, rng.random_range(2..6));
                 if rng.random() {
@@ -294,6 +307,30 @@ impl Plan {
         plan.hold_timeout_ms /= scale;
         plan.syncs_alone = scenario == Scenario::BadDisks || (scenario == Scenario::InSync && rng.random());
         plan
+    }
+
+    /// This deployment with three Sentinels at each of two sites, of which the first serves.
+    #[must_use]
+    pub fn on_two_sites(self, line: Us) -> Plan {
+        Plan {
+            sentinels: vec![Kind::Redoubt; 6],
+            quorum: 2,
+            insync: self.insync.map(|settings| Settings { serving: site(0), ..settings }),
+            old_nodes: Vec::new(),
+            zones: 0,
+            min_zones: 1,
+            line: Some(line),
+            ..self
+        }
+    }
+
+    /// The number of a host's site, which is 0 if there is only one. The Sentinels' hosts come before the nodes'.
+    pub fn site_of(&self, host: usize) -> usize {
+        let (at, all) = match host.checked_sub(self.sentinels.len()) {
+            Some(n) => (n, self.nodes()),
+            None => (host, self.sentinels.len()),
+        };
+        usize::from(self.line.is_some() && 2 * at >= all)
     }
 
     /// The zone of node `n`, if there are zones.
@@ -332,6 +369,11 @@ impl Plan {
         let wait = t.tilt_period + 2 * timeout + 2 * (election + timeout) + timeout + correction;
         wait * MS + 2 * self.sync + 10 * (self.delay.1 + self.write + self.lookup) + SECOND
     }
+}
+
+/// The site with this number, 0 or 1.
+pub fn site(number: usize) -> Site {
+    Site::of_zone(["north", "south"][number])
 }
 
 /// Separates the plan's random stream from those of the network and the faults.

@@ -82,6 +82,9 @@ fn story(world: &mut World, scenario: Scenario) -> Us {
     }
     world.start();
     settle(world);
+    if scenario == Scenario::Sites {
+        return super::sites::story(world);
+    }
     if scenario == Scenario::BadDisks {
         return super::bad_disks::story(world);
     }
@@ -136,6 +139,7 @@ pub(super) fn await_agreement(world: &mut World) -> Us {
             break;
         }
         world.rescue();
+        world.pursue_switch();
         world.run(step);
         last = world.agreed();
     }

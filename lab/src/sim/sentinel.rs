@@ -136,6 +136,9 @@ impl World {
         }
         config.globals.port = SENTINEL_PORT;
         config.globals.loglevel = "notice".into();
+        if self.plan.line.is_some() {
+            config.globals.site = super::plan::site(self.plan.site_of(s));
+        }
         if let Some(Flaw::Sentinel(mistake)) = self.plan.planted.get() {
             config.planted = Planted::new(Some(mistake));
         }

@@ -49,6 +49,20 @@ fn stored_records_open_also_as_an_editor_leaves_them_and_damaged_ones_do_not() {
 }
 
 #[test]
+fn stored_records_name_their_serving_site() {
+    let dir = tempfile::tempdir().unwrap();
+    let (file, _) = open(&dir.path().join("nodes.conf"), false).unwrap();
+    fs::write(file.records_path(), include_str!("../../tests/stored/sites/nodes.conf.insync")).unwrap();
+    let conf = NodesConf::parse(include_str!("../../tests/stored/sites/nodes.conf"), false).unwrap();
+    let now = redoubt_cluster::Now::default();
+    let mut cluster = redoubt_cluster::Cluster::new(Default::default(), Some(conf), 0, now);
+    cluster.load_records(now, file.read_records(&Journal::default()).unwrap().unwrap());
+    let fields = std::collections::BTreeMap::from_iter(cluster.describe_insync());
+    assert_eq!(["epoch", "serving-site"].map(|name| &*fields[name]), ["29", "south"]);
+    assert_eq!(fields["standby"].split(' ').count(), 2);
+}
+
+#[test]
 fn damaged_records_are_set_aside() {
     const RECORDS: &str = include_str!("../../tests/stored/sums/nodes.conf.insync");
     let dir = tempfile::tempdir().unwrap();

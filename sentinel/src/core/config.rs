@@ -150,6 +150,8 @@ pub struct Globals {
     pub anonymous_user: Option<String>,
     /// The level of the log, as `SENTINEL CONFIG GET loglevel` shows it.
     pub loglevel: String,
+    /// The site that `availability-zone` names.
+    pub site: redoubt_insync::Site,
 }
 
 impl Globals {

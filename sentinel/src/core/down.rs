@@ -98,7 +98,8 @@ impl Core {
     pub(super) fn judge_objectively(&mut self, m: usize, now: Ms) {
         self.forget_old_answers(m, now);
         let master = &self.masters[m];
-        let agreeing = 1 + master.peers.values().filter(|p| p.says_down).count();
+        let others = master.peers.iter().filter(|(_, peer)| peer.says_down).map(|(id, _)| id);
+        let agreeing = others.chain([&self.id]).filter(|id| !master.insync.leaves_out(id)).count();
         let down =
             master.me.s_down() && agreeing >= master.cfg.quorum as usize && !self.is_failover_paused(m);
         if down == master.o_down_since.is_some() {

@@ -121,7 +121,7 @@ impl Core {
     /// The number of reachable peers with smaller ids than ours. Sentinels run for election in the order of their ids.
     fn rank(&self, m: usize) -> Ms {
         let before = self.masters[m].peers.keys().filter(|id| id.as_str() < self.id.as_str());
-        before.filter(|id| self.in_reach(m, id)).count() as Ms
+        before.filter(|id| self.in_reach(m, id) && !self.masters[m].insync.leaves_out(id)).count() as Ms
     }
 
     /// The delay of our candidacy after the first Sentinel's: 25 ms for each one before us. We learn of an earlier

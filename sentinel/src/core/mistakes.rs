@@ -21,6 +21,10 @@ pub enum Mistake {
     TellsBeforeWrite,
     /// In-sync rule 9: a refused connection counts as proof that the old master has ended.
     TrustsRefusals,
+    /// In-sync rule 14: Sentinels at a site that stands by get seats.
+    SeatsStandby,
+    /// In-sync rule 14: a node at a site that stands by may go on after a power cut.
+    StandbyRecovers,
     /// A master may drop a replica although most Sentinels reach only that replica.
     DropsUnasked,
     /// A sick master stays the master.

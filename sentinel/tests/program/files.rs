@@ -127,6 +127,14 @@ fn a_stored_record_of_an_in_sync_set_outlives_a_reset_and_goes_with_its_master()
 }
 
 #[test]
+fn a_stored_record_names_its_serving_site() {
+    let (_folder, file) = stored("sites", "sentinel.conf");
+    let (_process, mut client) = start(&file, free_port(), &[], None);
+    let set = client.ask(&["SENTINEL", "INSYNC", "mymaster"]).unwrap();
+    assert_eq!(["epoch", "serving-site", "stands-by"].map(|name| field(&set, name)), ["4", "north", "1"]);
+}
+
+#[test]
 fn a_rewritten_file_has_the_lines_that_guides_speak_of() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("s.conf");

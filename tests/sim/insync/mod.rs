@@ -3,7 +3,8 @@
 //!
 //! `losses` has the runs that lose a write without the rules, `service` those that stop the service or make a read stale, and
 //! `healing` sick hosts and power cuts, `stranded` hosts that cannot hold the virtual IP, `pops` the replies
-//! that carry removed data, `reboots` disks that lie, `silent_hosts` dead hosts, `zones` the loss of a zone, and `operations` what operators do.
+//! that carry removed data, `reboots` disks that lie, `silent_hosts` dead hosts, `zones` the loss of a zone, `sites` a standby,
+//! and `operations` what operators do.
 //! A story that names mistakes is told again with each of them planted, and must then break a rule.
 
 mod healing;
@@ -13,6 +14,7 @@ mod pops;
 mod reboots;
 mod service;
 mod silent_hosts;
+mod sites;
 mod stranded;
 mod zones;
 

@@ -172,7 +172,9 @@ impl Cluster {
                 "Node {name} is in the in-sync set, and has every acknowledged write: let it take over"
             ));
         }
-        if let Some(node) = without_us.and_then(|record| self.scene().view(record, 0).fuller_than(self.me)) {
+        if let Some(node) =
+            without_us.and_then(|record| self.scene().view_of_all_sites(record, 0).fuller_than(self.me))
+        {
             let name = self.scene().node_name(node);
             return Err(format!(
                 "Node {name} has a fuller copy, which would be overwritten: accept the loss there. To go on with this node's \

@@ -44,6 +44,11 @@ impl Cluster {
                 ("former-seats", nodes(&record.former_seats)),
                 ("seats-in-reach", nodes(&self.scene().seats_in_reach(record))),
             ]);
+            if record.settings.serving.is_named() {
+                let scene = self.scene();
+                let standby = scene.nodes_of(self.shard()).filter(|key| scene.stands_by(*key));
+                fields.push(("standby", ids(&mut standby.map(|key| self.members[key].id))));
+            }
         }
         let has_seat = |(shard, kept): &(&NodeId, &super::Kept)| {
             let is_needed = **shard == self.shard() || self.scene().nodes_of(**shard).next().is_some();

@@ -147,6 +147,9 @@ impl Plan {
 
     /// A host's availability zone. Neighbours share one, so that an order by chance does not spread anything.
     pub fn zone(&self, host: usize) -> String {
+        if self.has_sites() {
+            return format!("{}/rack-{}", super::shards::site(self.site_of(host)), host % 2);
+        }
         match (self.zones, self.machines) {
             (0, _) => String::new(),
             (zones, 0) => format!("zone-{}", host * zones / self.nodes()),

@@ -155,6 +155,11 @@ impl World {
         self.after(delay, Event::Fault(fault));
     }
 
+    /// Drops the ends of earlier partitions, so that the next one lasts.
+    pub(super) fn cancel_healing(&mut self) {
+        self.events.remove(|event| matches!(event, Event::Fault(Fault::Heal)));
+    }
+
     pub(super) fn plan_look(&mut self, delay: Ms, watch: shards::Watch) {
         self.after(delay, Event::Watch(watch));
     }

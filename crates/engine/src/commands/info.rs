@@ -38,6 +38,7 @@ const SECTIONS: &[(&str, &str, bool, Section)] = &[
         cx.replication_info().format(&mut out.text);
         out.text.push_str(&cx.replication().feed.insync.status().to_string());
         out.text.extend(cx.is_blank().then_some("insync_blank:1\r\n"));
+        standby(cx, out);
     }),
     ("cpu", "CPU", true, cpu),
     ("modules", "Modules", true, |_, _| {}),
@@ -392,6 +393,17 @@ fn debug(cx: &Cx<'_>, out: &mut Lines) {
         ("eventloop_duration_max", &(cycles.longest_ns / 1000)),
         ("eventloop_cmd_per_cycle_max", &cycles.most_commands),
     ]);
+}
+
+/// How far a replica has come, if one site serves. The lag of a node that stands by is -1 while that is not known.
+fn standby(cx: &Cx<'_>, out: &mut Lines) {
+    let insync = &cx.replication().feed.insync;
+    let time_ms = insync.data_time_ms();
+    time_ms.inspect(|ms| out.field("master_data_time_ms", ms));
+    if insync.stands_by() {
+        let lag_ms = time_ms.map(|ms| (cx.now_ms() as u64).saturating_sub(ms));
+        out.field("standby_lag_seconds", &lag_ms.map_or("-1".into(), |ms| format!("{:.3}", ms as f64 / 1e3)));
+    }
 }
 
 fn cpu(cx: &Cx<'_>, out: &mut Lines) {

@@ -236,7 +236,9 @@ fn replconf(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         if let Some(terms) = values("getack").find_map(Terms::parse).filter(|_| follows_terms) {
             let lease_ms = values("lease").find_map(|ms| ms.parse().ok());
             let vouched = values("vouched").find_map(|offset| offset.parse().ok()).unwrap_or(0);
-            cx.replication_mut().feed.insync.heard(Beat { terms, lease_ms, vouched });
+            let insync = &mut cx.replication_mut().feed.insync;
+            insync.heard(Beat { terms, lease_ms, vouched });
+            values("time").filter_map(|ms| ms.parse().ok()).for_each(|ms| insync.heard_time(ms));
         }
     }
     let terms = cx.replication().feed.insync.terms();
@@ -263,9 +265,11 @@ fn replconf(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         Replconf::Ack { offset, fsynced } => {
             let now_ms = cx.monotonic_ms();
             let Some(replica) = cx.session.replica else { return Ok(()) };
+            let zone = values("zone").find_map(Zone::parse).unwrap_or_default();
             let receipt = values("copy").find_map(Receipt::parse).map(|receipt| Receipt {
                 is_sick: values("sick").any(|value| value == "1"),
-                zone: values("zone").find_map(Zone::parse).unwrap_or_default(),
+                zone,
+                site: values("site").find_map(Zone::parse).unwrap_or(zone),
                 ..receipt
             });
             let shares_host = ip_of(&cx.session.addr) == ip_of(&cx.session.laddr);

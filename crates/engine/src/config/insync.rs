@@ -1,9 +1,29 @@
-//! The three directives of the in-sync set, which have to fit together.
+//! The directives of the in-sync set, which have to fit together.
 
-use redoubt_insync::Settings;
+use redoubt_insync::{Settings, Site};
 use redoubt_wire::directives::{ConfigError, Directive};
 
 use super::Config;
+use super::codec::Text;
+use super::row::{Codec, ValueError};
+
+/// The codec of `serving-site`.
+pub(super) struct SiteName;
+
+impl Codec<Site> for SiteName {
+    fn parse(&self, args: &[&[u8]]) -> Result<Site, ValueError> {
+        let name: String = Text.parse(args)?;
+        Site::parse(&name).ok_or_else(|| Site::RULE.into())
+    }
+
+    fn show(&self, value: &Site) -> Vec<u8> {
+        Text.show(&value.to_string())
+    }
+
+    fn lines(&self, value: &Site) -> Vec<Vec<u8>> {
+        Text.lines(&value.to_string())
+    }
+}
 
 impl Config {
     /// The in-sync set's directives as one value.
@@ -12,6 +32,7 @@ impl Config {
             target: self.target_sync_replicas,
             min: self.min_sync_replicas,
             max_unacknowledged_ms: self.max_unacknowledged_ms,
+            serving: self.serving_site,
         }
     }
 
@@ -20,11 +41,16 @@ impl Config {
         self.target_sync_replicas = settings.target;
         self.min_sync_replicas = settings.min;
         self.max_unacknowledged_ms = settings.max_unacknowledged_ms;
+        self.serving_site = settings.serving;
     }
 
     /// The in-sync directive that conflicts with the others, and why.
     pub fn insync_misfit(&self) -> Option<(&'static str, &'static str)> {
         let settings = self.insync();
+        if settings.serving.is_named() && !settings.is_on() {
+            let why = "serving-site needs an in-sync set: give target-sync-replicas 1, or first set serving-site to \"\"";
+            return Some(("serving-site", why));
+        }
         let why = "min-sync-replicas is above target-sync-replicas, so no write would be taken: change both together";
         (settings.min > settings.replicas()).then_some(("min-sync-replicas", why))
     }

@@ -10,12 +10,14 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use redoubt_cluster::Endpoints;
+use redoubt_insync::Site;
 use redoubt_wire::secret::Secret;
 use redoubt_wire::service::Supervision;
 
 use super::choices::*;
 use super::cluster::Announced;
 use super::codec::*;
+use super::insync::SiteName;
 use super::newer::{RdbVersion, Release, SyslogFacility, Zone};
 use super::row::{Bound, Row, Rules, Standing};
 use super::seeds::Seeds;
@@ -310,6 +312,8 @@ directives! {
     "min-sync-replicas" min_sync_replicas: u32 = 0, int(0, redoubt_insync::MOST_REPLICAS as _);
     /// With 2, the master refuses writes while its in-sync set has no replica in another `availability-zone`. Redoubt's own.
     "min-sync-zones" min_sync_zones: u32 = 1, int(1, 2);
+    /// The site that has the master, its in-sync set and the voters. Nodes whose `availability-zone` names another site stand by. Empty for none. Redoubt's own.
+    "serving-site" serving_site: Site = Site::NONE, SiteName;
     /// If set, the master replies without waiting for its in-sync replicas, but refuses writes while they lag by more milliseconds than this. Redoubt's own.
     "max-unacknowledged-ms" max_unacknowledged_ms: u32 = 0, int(0, redoubt_insync::LONGEST_UNACKNOWLEDGED_MS as _);
     /// A master that is alone in its in-sync set syncs its append-only file before it replies, so that a crash of its host loses no write. Redoubt's own.

@@ -212,6 +212,7 @@ const OTHER_VALUES: &[(&str, &str)] = &[
     ("min-sync-replicas", "1"),
     ("min-sync-zones", "2"),
     ("max-unacknowledged-ms", "100"),
+    ("serving-site", "north"),
     ("sync-when-alone", "yes"),
     ("recover-after-power-cut", "yes"),
     ("replica-priority", "0"),

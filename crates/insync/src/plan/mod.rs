@@ -80,6 +80,8 @@ pub struct View<K> {
     pub nodes: Vec<Node<K>>,
     /// The shard's other nodes, of which there is no report.
     pub absent: Vec<K>,
+    /// The highest offset that a node may have which was [left out](View::leave_out).
+    pub standby_offset: u64,
     pub planted: redoubt_planted::Planted<Mistake>,
 }
 
@@ -135,7 +137,18 @@ impl<K> Node<K> {
 impl<K: Copy + PartialEq> View<K> {
     /// A view in which no node is absent.
     pub fn new(roster: Roster, nodes: Vec<Node<K>>) -> View<K> {
-        View { roster, nodes, absent: Vec::new(), planted: Default::default() }
+        View { roster, nodes, absent: Vec::new(), standby_offset: 0, planted: Default::default() }
+    }
+
+    /// Leaves out the nodes that stand by at another site, unless the record lists them. They do not take over, and nobody waits
+    /// for them (rule 14).
+    pub fn leave_out(&mut self, stands_by: impl Fn(K) -> bool) {
+        let is_listed =
+            |node: &Node<K>| node.listed_copy.is_some() || self.roster.copies.contains(&node.holding.copy);
+        let present = self.nodes.extract_if(.., |node| stands_by(node.key) && !is_listed(node));
+        let offsets = present.map(|node| if node.is_loading { u64::MAX } else { node.holding.offset });
+        let absent = self.absent.extract_if(.., |key| stands_by(*key)).map(|_| u64::MAX);
+        self.standby_offset = offsets.chain(absent).max().unwrap_or(0);
     }
 
     /// Fails while a node loads. Only afterwards does it know which copy it holds, which may be a member's.

@@ -55,7 +55,9 @@ impl<K: Copy + PartialEq> View<K> {
             self.members().any(|node| !node.holding.has_rebooted && node.holding.offset <= holding.offset);
         // The data epoch that a node reads from its files may be too low, so any higher offset counts.
         let may_be_ahead = |node: &Node<K>| node.is_loading || node.holding.offset > holding.offset;
-        let is_contested = !self.absent.is_empty() || self.nodes.iter().any(may_be_ahead);
+        let is_contested = !self.absent.is_empty()
+            || self.nodes.iter().any(may_be_ahead)
+            || self.standby_offset > holding.offset;
         holding.has_rebooted && !is_confirmed && is_contested
     }
 

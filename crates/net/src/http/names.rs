@@ -277,6 +277,7 @@ const OWN_SAME: &[&str] = &[
     "insync_replicas",
     "insync_zones",
     "insync_unacknowledged_bytes",
+    "standby_lag_seconds",
     "sentinel_tilt_since_seconds",
 ];
 
@@ -372,6 +373,9 @@ const LEFT_OUT: &[&str] = &[
     "insync_set",
     "insync_wanted",
     "insync_wanted_settings",
+    "insync_site",
+    "insync_serving_site",
+    "master_data_time_ms",
     // Clocks, and the rates and shares that Prometheus computes from other metrics.
     "server_time_usec",
     "lru_clock",

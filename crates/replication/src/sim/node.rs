@@ -172,6 +172,7 @@ impl World {
         let config = LinkConfig {
             host: "node".into(),
             port: master as u16,
+            site: Default::default(),
             user: None,
             password: None,
             listening_port: who as u16 + 1,

@@ -249,7 +249,7 @@ impl World {
                 Output::Wake => {
                     self.publish(n, &["PUBLISH", "__sentinel__:hello", WAKE].map(Vec::from));
                 }
-                Output::Adopt(_) => {}
+                Output::Adopt(settings) => self.stores[n].settings.serving = settings.serving,
                 Output::Notice(text) | Output::Warning(text) => {
                     self.trace(|w| format!("{}: {text}", w.node_name(n)))
                 }

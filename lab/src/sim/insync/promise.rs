@@ -16,6 +16,7 @@ use redoubt_sentinel::core::insync::{Record, Seat};
 
 use super::Entry;
 use crate::sim::checks::Rule;
+use crate::sim::plan::site;
 use crate::sim::time::{MS, SECOND, Us};
 use crate::sim::world::World;
 
@@ -35,6 +36,8 @@ pub struct Promise {
     pub written_at: Us,
     /// The node that has acknowledged the last write.
     pub written_by: usize,
+    /// The time of the last write that each of two sites has acknowledged.
+    pub written_by_site: [Us; 2],
     /// The longest time without an acknowledged write.
     pub longest_pause: Us,
     /// How many replies were UNCOMMITTED.
@@ -134,6 +137,7 @@ impl World {
             let pause = self.now - std::mem::replace(&mut promise.written_at, self.now);
             (promise.longest_pause, promise.written_by) = (promise.longest_pause.max(pause), n);
             self.check_zones(n);
+            self.promise.written_by_site[self.site_of_node(n)] = self.now;
         }
         self.check_history(n, None, reply);
     }
@@ -223,6 +227,20 @@ impl World {
         }
     }
 
+    /// Checks that a node outside of the serving site becomes the master only as a member of the set (rule 14).
+    fn check_site(&mut self, record: &Record) {
+        let holder = self.stores.iter().position(|store| store.copy() == record.master.copy);
+        let Some(n) = holder.filter(|_| self.plan.line.is_some() && !self.promise.is_waived) else { return };
+        let is_left_out = record.settings.serving.leaves_out(site(self.site_of_node(n)));
+        let mut earlier = self.promise.records.range(..record.epoch).map(|(_, base)| base);
+        let was_member = |base: &Record| {
+            base.has(record.master.copy) || base.holders().any(|holder| holder.addr == record.master.addr)
+        };
+        if is_left_out && earlier.clone().next().is_some() && !earlier.any(was_member) {
+            self.violated(Rule::Standby, format!("{} stands by, and is made the master", self.node_name(n)));
+        }
+    }
+
     /// Checks the in-sync record in a Sentinel's state when that has reached the disk.
     pub(in crate::sim) fn check_record(&mut self, lines: &[StateLine]) {
         let Some((seat, record)) = stored(lines) else { return };
@@ -238,6 +256,7 @@ impl World {
             None => {
                 self.trace(|_| format!("a disk has the record {record}"));
                 self.check_recovery(&record);
+                self.check_site(&record);
             }
         }
         self.check_members();
@@ -266,11 +285,14 @@ impl World {
         stored(&self.sentinels[s].disk).map(|(_, record)| record)
     }
 
-    /// Whether each Sentinel's record lists exactly the Sentinels that exist.
+    /// Whether each Sentinel's record lists exactly the Sentinels that exist, apart from those that stand by.
     pub fn all_count(&self) -> bool {
         let files: Vec<(Seat, Record)> =
             self.sentinels.iter().filter_map(|sentinel| stored(&sentinel.disk)).collect();
-        let seats: BTreeSet<Seat> = files.iter().map(|(seat, _)| seat.clone()).collect();
+        let mut seats: BTreeSet<Seat> = files.iter().map(|(seat, _)| seat.clone()).collect();
+        seats.retain(|seat| {
+            self.sentinels.iter().position(|it| it.id == seat.run_id).is_some_and(|s| self.serves_at(s))
+        });
         files.len() == self.sentinels.len()
             && files.iter().all(|(_, record)| record.seats == seats && record.former_seats.is_empty())
     }
@@ -279,8 +301,10 @@ impl World {
     pub(in crate::sim) fn serves(&self, n: usize) -> Result<(), String> {
         let Some(store) = self.stores.get(n) else { return Ok(()) };
         let (status, settings) = (store.member.status(), store.member.terms().settings);
-        let wanted = settings.replicas().min(self.plan.replicas as u32);
+        let serving = Vec::from_iter((0..self.nodes.len()).filter(|n| self.serves_at(self.host_of_node(*n))));
+        let wanted = settings.replicas().min(serving.len() as u32 - 1);
         let is_whole = status.state == State::Serving
+            && self.members().iter().all(|member| serving.contains(member))
             && status.set.as_ref().is_some_and(|set| set.replicas() == wanted)
             && self.all_count()
             && self.spans_zones(n);

@@ -10,7 +10,7 @@ use redoubt_planted::Planted;
 
 use super::Store;
 use super::file::Left;
-use crate::sim::plan::Flaw;
+use crate::sim::plan::{Flaw, site};
 use crate::sim::world::{Event, World};
 
 /// A log has one history, since its entries tell where it has forked.
@@ -140,6 +140,10 @@ impl World {
             Some(Flaw::Node(mistake)) if !self.plan.old_nodes.contains(&n) => Some(mistake),
             _ => None,
         };
+        let zone = match self.plan.line {
+            Some(_) => format!("{}/rack-{}", site(self.site_of_node(n)), n % 2),
+            None => self.plan.zone_of(n).map_or(String::new(), |zone| format!("zone {zone}")),
+        };
         let store = &mut self.stores[n];
         let found = Evidence { planted: Planted::new(mistake), ..store.evidence(disk, &left, length) };
         let fault = (disk == Disk::Damaged).then_some(Fault::Other);
@@ -158,7 +162,6 @@ impl World {
         store.member.set_data_epoch(
             store.log.iter().rev().find_map(|entry| entry.beat).map_or(0, |beat| beat.terms.epoch),
         );
-        let zone = self.plan.zone_of(n).map_or(String::new(), |zone| format!("zone {zone}"));
         store.member.set_zone(&zone, self.plan.min_zones);
         if disk == Disk::Backup {
             store.member.declare_restore();

@@ -358,6 +358,12 @@ mod tests {
     }
 
     #[test]
+    fn stored_terms_name_their_serving_site() {
+        let memory = Memory::parse(include_str!("../../../tests/stored/sites/dump.rdb.insync")).unwrap();
+        assert_eq!((memory.terms.epoch, memory.terms.settings.serving.name()), (29, "south"));
+    }
+
+    #[test]
     fn a_stored_claim_holds_for_its_snapshot_alone() {
         let stored = |commit| Config {
             dir: format!("{}/tests/stored/{commit}", env!("CARGO_MANIFEST_DIR")).into(),

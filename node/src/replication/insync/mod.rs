@@ -74,11 +74,13 @@ fn syncs_each_write(config: &Config) -> bool {
 }
 
 fn encode_beat(Beat { terms, lease_ms, vouched }: Beat) -> Vec<u8> {
+    let time_ms = terms.settings.serving.is_named().then(|| crate::clock::unix_ms().to_string());
     let (terms, lease_ms) = (terms.to_string(), lease_ms.map(|ms| ms.to_string()));
     let vouched = (vouched > 0).then(|| vouched.to_string());
     let mut words = vec![&b"REPLCONF"[..], b"GETACK", terms.as_bytes()];
     words.extend(lease_ms.iter().flat_map(|ms| [b"LEASE", ms.as_bytes()]));
     words.extend(vouched.iter().flat_map(|offset| [b"VOUCHED", offset.as_bytes()]));
+    words.extend(time_ms.iter().flat_map(|ms| [b"TIME", ms.as_bytes()]));
     let mut command = Vec::new();
     encode_command(&mut command, &words);
     command
@@ -127,9 +129,11 @@ pub(crate) fn settle_insync(shared: &Shared, core: &mut Core) -> bool {
             Output::Wake => drop(engine.publish(HELLO_CHANNEL, WAKE.as_bytes())),
             Output::Adopt(settings) => {
                 engine.settings.config.set_insync(settings);
-                let Settings { target, min, max_unacknowledged_ms } = settings;
+                let Settings { target, min, max_unacknowledged_ms, serving } = settings;
+                let site =
+                    if serving.is_named() { format!(", serving-site {serving}") } else { String::new() };
                 notice!(
-                    "The in-sync set's directives are now: target-sync-replicas {target}, min-sync-replicas {min}, max-unacknowledged-ms {max_unacknowledged_ms}. CONFIG SET on the master changes them."
+                    "The in-sync set's directives are now: target-sync-replicas {target}, min-sync-replicas {min}, max-unacknowledged-ms {max_unacknowledged_ms}{site}. CONFIG SET on the master changes them."
                 );
             }
             Output::Notice(text) => notice!("{text}"),

@@ -26,7 +26,8 @@ use crate::settings::directives::{defaults_of_unit, load};
 use crate::shared::Shared;
 use crate::worker::blocking;
 
-const OF_THE_SET: [&str; 3] = ["target-sync-replicas", "min-sync-replicas", "max-unacknowledged-ms"];
+const OF_THE_SET: [&str; 4] =
+    ["target-sync-replicas", "min-sync-replicas", "max-unacknowledged-ms", "serving-site"];
 /// The interval at which a node with a new declaration for the in-sync set looks at its role and at the record.
 const SET_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -126,9 +127,13 @@ impl Declared {
     /// Takes the next step with a new declaration for the in-sync set. `asked` is what this node has applied in its role.
     fn pursue_set(&self, shared: &Shared, asked: &mut Option<Settings>) {
         // A declaration may be taken back before the record has it.
-        let Some(set) = self.due_set().or(asked.map(|_| self.state.lock().set)) else { return };
+        let Some(declared) = self.due_set().or(asked.map(|_| self.state.lock().set)) else { return };
+        let is_site_new = declared.serving != self.state.lock().set_in_force.serving;
         let mut core = shared.lock();
         let member = &core.engine.replication.feed.insync;
+        // A change of another directive must not undo a switch of sites.
+        let serving = if is_site_new || !declared.is_on() { declared.serving } else { member.serving_site() };
+        let set = Settings { serving, ..declared };
         let is_recorded = member.terms().settings == set || !(member.is_on() || set.is_on());
         let may_ask = member.is_serving() || !member.is_on();
         if may_ask && *asked != Some(set) {
@@ -146,7 +151,7 @@ impl Declared {
         if is_recorded || is_overruled {
             *asked = None;
             // If the write fails, the next start finds the declaration due, and in force.
-            let _ = self.save(shared, |_, state| state.set_in_force = set);
+            let _ = self.save(shared, |_, state| state.set_in_force = declared);
         }
     }
 }

@@ -86,6 +86,7 @@ impl Core {
             now,
             cfg: &master.cfg,
             id: (&self.id, leader.id),
+            site: self.globals.site,
             announces_hostnames: self.globals.announce_hostnames,
             named: master.me.link,
             watched: watched(&master.me, None).into_iter().chain(replicas).collect(),

@@ -7,7 +7,7 @@
 //! Nodes need no grace before they are corrected, since they say themselves whether a later leader has spoken to them.
 
 use redoubt_insync::record::HIGHEST_EPOCH;
-use redoubt_insync::{Order, State, Step};
+use redoubt_insync::{Order, State, Status, Step};
 
 use super::leader::Plan;
 use super::record::Located;
@@ -128,10 +128,13 @@ impl Core {
         let lacking = record.settings.replicas().saturating_sub(record.replicas.len() as u32);
         let is_urgent =
             replica.me.role_reported == Role::Master || own.is_some_and(|own| record.has(own.copy));
-        let spare = master
-            .replicas
-            .values()
-            .filter(|r| !status(r.me.link).is_some_and(|status| record.has(status.copy)));
+        // Each site has the limit for itself, so that a long synchronisation of the standby holds no other replica up.
+        let stands_by =
+            |status: Option<&Status>| status.is_some_and(|it| record.settings.serving.leaves_out(it.site));
+        let spare = master.replicas.values().filter(|r| {
+            let theirs = status(r.me.link);
+            !theirs.is_some_and(|status| record.has(status.copy)) && stands_by(theirs) == stands_by(own)
+        });
         is_settled
             && (is_urgent || spare.filter(syncs).count() < master.cfg.parallel_syncs.max(lacking) as usize)
     }

@@ -35,6 +35,7 @@ impl Core {
             named: master.newest_config_epoch(),
             knows: master.peers.keys().cloned().collect(),
             record: master.insync.record.clone(),
+            site: master.insync.has_sites().then_some(self.globals.site),
         }
     }
 

@@ -1,11 +1,14 @@
 //! The report in which Sentinels pass a master's record on, and the addresses of a record's members.
 //!
 //! ```text
-//! <seat> <promised> <leads> <named> <other Sentinels> [<record>]
+//! <seat> <promised> <leads> <named> <other Sentinels> [<record> [@<site>]]
 //! ```
+//!
+//! The sender names its site, which may be empty, if its record names a serving one. Older versions can read neither.
 
 use std::fmt;
 
+use redoubt_insync::Site;
 use redoubt_insync::record::{Holder, Record, Seat, list_text, parse_epoch, parse_list, parse_name};
 
 use crate::core::model::Addr;
@@ -23,6 +26,7 @@ pub struct Report {
     /// The run ids of the other Sentinels that the sender knows.
     pub(super) knows: Vec<String>,
     pub(super) record: Option<Record>,
+    pub(super) site: Option<Site>,
 }
 
 /// The port of a record's master whose address is not known, as in a copy that starts apart. The record's format has no
@@ -54,8 +58,13 @@ impl Located for Holder {
 
 impl Report {
     pub(in crate::core) fn parse(text: &str) -> Option<Report> {
+        let (text, site) = match text.rsplit_once(" @") {
+            Some((text, site)) => (text, Some(Site::parse(site)?)),
+            None => (text, None),
+        };
         let mut words = text.splitn(6, ' ');
         Some(Report {
+            site,
             seat: Seat::parse(words.next()?)?,
             promised: parse_epoch(words.next()?)?,
             leads: parse_epoch(words.next()?)?,
@@ -80,7 +89,8 @@ impl fmt::Display for Report {
             self.named,
             list_text(&self.knows)
         )?;
-        self.record.iter().try_for_each(|record| write!(f, " {record}"))
+        self.record.iter().try_for_each(|record| write!(f, " {record}"))?;
+        self.site.iter().try_for_each(|site| write!(f, " @{site}"))
     }
 }
 

@@ -79,6 +79,14 @@ impl Core {
                     record.seats.intersection(&self.scene(m, now).seats_in_reach()).count().to_string(),
                 ),
             ]);
+            if insync.has_sites() {
+                let standby = self.masters[m].peers.iter().filter(|(id, _)| record.leaves_out(id));
+                fields.extend([
+                    ("former-sentinels", record.former_seats.len().to_string()),
+                    ("stands-by", u8::from(record.leaves_out(&self.id)).to_string()),
+                    ("standby", Vec::from_iter(standby.map(|(_, peer)| peer.me.addr.name(true))).join(" ")),
+                ]);
+            }
             fields.extend(warning(record).map(|text| ("warning", text.to_owned())));
         }
         fields.extend(purpose.err().or_else(|| self.why_incomplete(m, now)).map(|why| ("why", why)));
@@ -106,6 +114,9 @@ impl Core {
             let why = match seen(replica.me.link) {
                 Some(seen) if record.has(seen.status.copy) => return None,
                 None => "is out of reach, or is no redoubt-node",
+                Some(seen) if record.settings.serving.leaves_out(seen.status.site) => {
+                    "is not at the serving site"
+                }
                 Some(seen) if seen.priority == 0 => "has replica-priority 0",
                 Some(_) if !replica.link_up || !replica.follows(&master.me.addr) => {
                     "has no link to the master"

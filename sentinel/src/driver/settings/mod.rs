@@ -225,6 +225,7 @@ impl Settings {
         settings.syslog = syslog.enabled.then_some(syslog.config);
         config.globals.port = settings.network.announced_port();
         config.globals.loglevel = settings.loglevel.name().to_string();
+        config.globals.site = redoubt_insync::Site::of_zone(&settings.availability_zone);
         errors.extend(config.load(&sentinel).err().into_iter().flatten());
         config.globals.expects_peer_names = settings.network.proves_peers();
         if let Err(text) = config.globals.check_trust() {

@@ -11,6 +11,7 @@
 //! | `succession.rs` | when a master is replaced |
 //! | `port.rs` | whether this master's port is blocked |
 //! | `seats.rs` | which nodes keep the record |
+//! | `sites.rs` | nodes that stand by at another site |
 //! | `hush.rs` | how long a new master waits |
 //! | `change.rs` | the steps from a plan to a record that is in force |
 
@@ -20,6 +21,7 @@ mod plan;
 mod port;
 mod scene;
 mod seats;
+mod sites;
 mod succession;
 #[cfg(test)]
 mod tests;

@@ -361,6 +361,7 @@ impl Scene<'_> {
         base.filter(|base| !base.has(me.copy)).map_or(Ok(()), |base| self.check_no_member_loads(base))?;
         let settings = [me.wish.as_ref().map(|wish| wish.settings), base.map(|base| base.settings)];
         let settings = settings.into_iter().flatten().next().unwrap_or(me.terms.settings);
+        let settings = settings.served_from(self.members[self.me].site());
         let plan = Plan::new(Purpose::Replace(Cause::AcceptLoss), me, settings);
         if base.is_some_and(|base| self.check_majority(base).is_ok()) {
             return Ok(plan);
@@ -368,8 +369,10 @@ impl Scene<'_> {
         let seats = self.choose_seats(&BTreeSet::new());
         let mut required = seats.clone();
         for key in base.iter().flat_map(|base| base.seated()).filter_map(|id| self.members.find(&id)) {
-            // A replica cannot forget its master, so the command itself says that the master is gone.
-            if !self.is_in_reach(key) && self.members[self.me].master() == Some(key) {
+            // A replica cannot forget its master, so the command itself says that the master is gone, and so is the other site.
+            let is_given_up =
+                self.members[self.me].master() == Some(key) || self.is_at_other_site(&self.members[key]);
+            if !self.is_in_reach(key) && is_given_up {
                 continue;
             } else if !self.is_in_reach(key) {
                 let name = self.node_name(key);

@@ -3,6 +3,7 @@
 //! Any change of the list is safe ([`redoubt_insync::record`]), so the choice is only policy. The loss of a zone
 //! (`availability-zone`) or a host should cost as few seats as possible, a seat should be on a node that works, and it should stay where it is.
 //! Seats prefer replicas, so that whatever kills many masters together, such as a bad script, leaves the seats to replace them.
+//! With a serving site, a node elsewhere than the master gets a seat only if the master's site has too few.
 
 use std::collections::BTreeSet;
 
@@ -29,6 +30,7 @@ const STABLE_ROLES_MS: Ms = 60_000;
 /// A node's rank as the next one to get a seat. The smallest is the best; the fields are compared in order.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
+    is_at_other_site: bool,
     /// Hosts come before zones, since the nodes of one host name different zones while those are being set.
     seats_on_host: usize,
     seats_in_zone: usize,
@@ -113,9 +115,11 @@ impl Scene<'_> {
                 (self.is_in_reach(*key) || seated.contains(&node.id)) && !resigns(*key, &node.id)
             })
             .collect();
-        let hosts: BTreeSet<&str> = candidates.iter().map(|(_, node)| &*node.ip).collect();
+        let is_far = |node: &Node| self.is_at_other_site(node) && !self.planted.is(Mistake::SeatsStandby);
+        let near = candidates.iter().filter(|(_, node)| !is_far(node));
+        let hosts: BTreeSet<&str> = near.clone().map(|(_, node)| &*node.ip).collect();
         // In a cluster on one host, processes are all that can fail apart.
-        let apart = if hosts.len() == 1 { candidates.len() } else { hosts.len() };
+        let apart = if hosts.len() == 1 { near.count() } else { hosts.len() };
         let count = if apart >= MOST_SEATS { MOST_SEATS } else { FEWEST_SEATS };
         let (mut chosen, salt) = (Vec::<&Node>::new(), shard_number(self.shard()));
         let heeds_zones = !self.planted.is(Mistake::SeatsIgnoreZones);
@@ -123,6 +127,7 @@ impl Scene<'_> {
             && seated.iter().all(|id| self.members.find(id).is_some_and(|key| self.is_in_reach(key)));
         while chosen.len() < count {
             let rank = |(_, node): &(Key, &Node)| Rank {
+                is_at_other_site: is_far(node),
                 seats_on_host: chosen.iter().filter(|other| other.ip == node.ip).count(),
                 seats_in_zone: chosen.iter().filter(|other| heeds_zones && other.zone == node.zone).count(),
                 is_ailing: !node.is_up() || node.standing.is_sick,
@@ -153,6 +158,7 @@ mod tests {
     #[test]
     fn a_zone_of_its_own_earns_a_node_no_second_seat_on_its_host() {
         let rank = |seats_on_host, seats_in_zone| Rank {
+            is_at_other_site: false,
             seats_on_host,
             seats_in_zone,
             is_ailing: false,

@@ -64,6 +64,15 @@ impl Scene<'_> {
     /// The planner's view of `base`, with this node and those of its shard that have sent a note at or after `since`. All
     /// nodes list them in the same order, that of their ids.
     pub fn view(&self, base: &ShardRecord, since: Ms) -> View<Key> {
+        let mut view = self.view_of_all_sites(base, since);
+        if base.settings.serving.is_named() && !self.planted.is(Mistake::StandbyRecovers) {
+            view.leave_out(|key| self.stands_by(key));
+        }
+        view
+    }
+
+    /// Like [`Scene::view`], with the nodes that stand by.
+    pub fn view_of_all_sites(&self, base: &ShardRecord, since: Ms) -> View<Key> {
         let mut view = View::new(Roster::from(&base.set), Vec::new());
         let mut shard: Vec<Key> = self.nodes_of(self.shard()).chain([self.me]).collect();
         shard.sort_by_key(|key| self.members[*key].id);

@@ -10,6 +10,7 @@ use super::disks::DETECTED;
 use super::store::{Dataset, Store};
 use crate::id::NodeId;
 use crate::insync::ShardRecord;
+use crate::members::{Key, Node};
 use crate::mistakes::Mistake;
 use crate::sim::faults::Fault;
 use crate::sim::plan::Plan;
@@ -137,10 +138,14 @@ impl World {
         };
         for (host, bus, store) in ours() {
             let me = store.member.summary();
-            let replicas = bus.members.replicas_of(bus.me).filter(|(_, node)| node.refusals).count() as u32;
+            // Nodes that have lost their volumes may have formed a shard that has no node at the serving site.
+            let is_stranded =
+                bus.scene().nodes_of(bus.shard()).chain([bus.me]).all(|key| bus.scene().stands_by(key));
+            let may_join = |(key, node): &(Key, &Node)| node.refusals && !bus.scene().stands_by(*key);
+            let replicas = bus.members.replicas_of(bus.me).filter(may_join).count() as u32;
             let is_led_by_redis = bus.members[bus.me].master().is_some_and(|key| !bus.members[key].refusals);
             let lacks = |record: &Arc<ShardRecord>| {
-                record.replicas.len() as u32 != record.settings.target.min(replicas)
+                !is_stranded && record.replicas.len() as u32 != record.settings.target.min(replicas)
             };
             let missing = match store.master {
                 _ if !bus.is_ok() || bus.members.len() != self.hosts.len() => {
@@ -158,6 +163,9 @@ impl World {
                 }
                 None if bus.record().is_some_and(|record| self.depends_on_a_zone(record)) => {
                     "has most seats in one zone"
+                }
+                None if bus.record().is_some_and(|record| self.depends_on_standby(record)) => {
+                    "depends on the site that stands by"
                 }
                 _ => continue,
             };

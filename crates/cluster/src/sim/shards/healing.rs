@@ -14,7 +14,7 @@ fn hasty(masters: usize, replicas: usize) -> Plan {
     Plan { node_timeout_ms: 15_000, down_on_refused_ms: 50, ..plan(masters, replicas) }
 }
 
-fn with_files(masters: usize, replicas: usize, recovers: bool) -> Plan {
+pub(super) fn with_files(masters: usize, replicas: usize, recovers: bool) -> Plan {
     let plan = plan(masters, replicas);
     Plan { sets: plan.sets.map(|sets| Sets { with_file: 1.0, recovers, ..sets }), ..plan }
 }

@@ -6,10 +6,11 @@
 //! `faults` adds to the usual faults, `power` has power cuts, `disks` damaged files, `alone` masters
 //! without a replica, and `given_up` hosts that return after a
 //! recovery. `service` checks that writes resume under faults that last, and `operator` changes the cluster and repairs what
-//! only a person may. `sparse` has stories of sparse pings, and `size` clusters of up to a thousand nodes.
+//! only a person may. `sites` has runs with a standby site, `sparse` stories of sparse pings, and `size` clusters of up to a thousand nodes.
 //!
 //! ```text
 //! REDOUBT_SHARDS_SEED=17 cargo test -p redoubt-cluster shards::tests::faults -- --nocapture
+//! REDOUBT_SITES_SEED=17 cargo test -p redoubt-cluster shards::sites::switches -- --nocapture
 //! REDOUBT_SHARDS_SEEDS=100000 cargo test --release -p redoubt-cluster shards::tests::faults -- --nocapture
 //! ```
 
@@ -28,6 +29,7 @@ mod promise;
 mod reboots;
 mod service;
 mod silent_hosts;
+mod sites;
 mod size;
 mod sparse;
 mod start;
@@ -44,6 +46,7 @@ use redoubt_wire::slots::SLOT_COUNT;
 
 use self::promise::Promise;
 pub(super) use self::silent_hosts::Watch;
+pub(super) use self::sites::site;
 use self::store::Store;
 use super::machine::Machine;
 use super::plan::Plan;

@@ -25,6 +25,9 @@ impl World {
 
     /// Gives a random command that concerns a running host.
     pub(super) fn operate(&mut self, host: usize) {
+        if self.plan.has_sites() && self.rng.random_bool(0.7) {
+            return self.operate_sites(host);
+        }
         let toggles = self.sets().toggles;
         match self.rng.random_range(0..24) {
             0 if !toggles => self.move_key_by_key(host),
@@ -50,6 +53,8 @@ impl World {
                 let target = u32::from(!self.shards.stores[host].member.is_on());
                 self.configure_set(host, target);
             }
+            // Nodes keep their shards, so that each shard has some at both sites.
+            _ if self.plan.has_sites() => self.admit_and_forget(),
             17..=18 => self.move_replica(host),
             19..=20 => self.remove(host),
             21 if self.rng.random_bool(0.3) => self.restore(host),
@@ -61,7 +66,8 @@ impl World {
     pub(super) fn configure_set(&mut self, host: usize, target: u32) {
         let store = &mut self.shards.stores[host];
         if store.master.is_none() {
-            store.files.directives = Settings { target, ..Settings::default() };
+            store.files.directives =
+                Settings { target, serving: store.files.directives.serving, ..Settings::default() };
             store.member.configure(store.files.directives);
             self.trace_engine(host, || format!("gets target-sync-replicas {target}"));
             self.settle_engine(host);
@@ -256,10 +262,11 @@ impl World {
     }
 
     pub(super) fn accept_loss_on(&mut self, host: usize) {
-        if self.command(host, Command::Failover(Takeover::AcceptLoss)).is_ok() {
+        let answer = self.command(host, Command::Failover(Takeover::AcceptLoss));
+        if answer.is_ok() {
             self.shards.promise.chosen.insert(self.shards.stores[host].member.copy());
-            self.note(host, "is told to accept the loss");
         }
+        self.note(host, &format!("is told to accept the loss: {answer:?}"));
     }
 
     /// Cancels a host's migrations to shards that have no node any more.
@@ -321,6 +328,7 @@ impl World {
                 }
             }
             self.cancel_orphans(host);
+            self.pursue_switch(host);
             if resigns {
                 self.ask(host, |bus, now| bus.command(now, Command::Resign(false)));
             }

@@ -94,7 +94,8 @@ fn run(seed: u64, mut plan: Plan, planted: Option<Planted>, trace: bool) -> Outc
 
 #[test]
 fn faults_never_break_the_promise() {
-    let first = std::env::var("REDOUBT_SHARDS_FIRST").map_or(0, |word| word.parse().expect("a number"));
+    // Only one run in seven completes a migration, so the short series begins where some do.
+    let first = std::env::var("REDOUBT_SHARDS_FIRST").map_or(80, |word| word.parse().expect("a number"));
     let (seeds, mut total, mut largest) =
         (Seeds::new("SHARDS", first..first + 2000, 40), Outcome::default(), 0);
     seeds.run(|seed| {

@@ -215,6 +215,10 @@ impl Change {
             |node: &Node<'_>| (node.addr.announced(scene.announces_hostnames).to_owned(), node.addr.port);
         let is_amendment = plan.purpose.is_amendment();
         let keeps_seats = base.is_some_and(|base| is_amendment || base.is_majority(&self.voters));
+        let new_seats = || {
+            let of_site = base.and_then(|base| scene.seats_for_takeover(base, &self.voters));
+            of_site.unwrap_or_else(|| self.voters.clone())
+        };
         let outline = Outline {
             epoch: self.epoch,
             is_amendment,
@@ -222,7 +226,7 @@ impl Change {
             set: &plan.set,
             settings: plan.settings,
             ack_timeout_ms: scene.ack_timeout_ms(),
-            seats: if keeps_seats { plan.seats.clone() } else { Some(self.voters.clone()) },
+            seats: if keeps_seats { plan.seats.clone() } else { Some(new_seats()) },
         };
         let record =
             outline.record(base, |copy| nodes.iter().find(|node| node.copy() == copy).map(addr_of))?;

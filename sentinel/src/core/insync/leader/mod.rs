@@ -8,6 +8,7 @@
 //! | `scene.rs` | the input |
 //! | `plan.rs`, `view.rs` | whether a change is due, and the questions to the planner |
 //! | `seats.rs` | which Sentinels count |
+//! | `sites.rs` | Sentinels and nodes that stand by at another site |
 //! | `stand.rs` | the steps up to the reading |
 //! | `objection.rs` | the consultation that keeps a master from making itself irreplaceable |
 //! | `lead.rs` | the steps from the reading on |
@@ -18,6 +19,7 @@ mod objection;
 mod plan;
 mod scene;
 mod seats;
+mod sites;
 mod stand;
 #[cfg(test)]
 mod tests;

@@ -82,8 +82,14 @@ impl Leader {
             return scene.plan_loss(in_force, nodes);
         }
         let epoch = base.map_or(0, |base| base.epoch);
-        let matters =
-            |node: &&Node<'_>| in_force.is_none_or(|base| base.has(node.copy()) || is_restored(base, node));
+        // A record of ours would outbid the takeover of the other site, whose Sentinels we may hear only after its nodes.
+        let matters = |node: &&Node<'_>| {
+            in_force.is_none_or(|base| {
+                base.has(node.copy())
+                    || is_restored(base, node)
+                    || self.is_of_takeover(node.seen.status.epoch)
+            })
+        };
         if let Some(node) = nodes.iter().filter(matters).find(|node| node.seen.knows_set_after(epoch)) {
             scene.ensure_loaded(nodes)?;
             return Err(format!(
@@ -267,7 +273,8 @@ impl Leader {
         if !base.former_seats.is_empty() || nodes.iter().any(|node| node.seen.status.promised > base.epoch) {
             return Some(same);
         }
-        let seats = Some(scene.seats_wanted(base)).filter(|seats| *seats != base.seats);
+        let seats =
+            Some(scene.seats_wanted(base, master.seen.status.site)).filter(|seats| *seats != base.seats);
         let is_found =
             |holder: &Holder| holder.addr.is_none() && nodes.iter().any(|node| node.copy() == holder.copy);
         // Only a shorter timeout T justifies a new record, or Sentinels with different settings would undo each other's
@@ -302,13 +309,15 @@ impl Leader {
 impl Scene<'_> {
     /// Plans the change by which an operator gives up the writes that the reachable nodes lack.
     fn plan_loss(&self, base: Option<&Record>, nodes: &[Node<'_>]) -> Planned {
-        let view = self.view(base, nodes);
+        let view = self.view_of_all_sites(base, nodes);
         let choice = view.accepted_loss().map_err(|obstacle| self.explain(base, &obstacle))?;
         let wished = nodes.iter().find_map(|node| Some(node.seen.status.wish.as_ref()?.settings));
         let settings = base
             .map(|base| base.settings)
             .or(wished)
             .unwrap_or(Settings { target: 1, ..Settings::default() });
+        let master = nodes.iter().find(|node| node.key == choice.master);
+        let settings = master.map_or(settings, |master| settings.served_from(master.seen.status.site));
         Ok(Plan::of(Purpose::Replace(Cause::AcceptLoss), choice, nodes, settings))
     }
 

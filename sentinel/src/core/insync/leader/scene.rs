@@ -1,7 +1,7 @@
 //! The input of a [`Leader`](super::Leader): what a Sentinel knows of one master at one moment.
 
-use redoubt_insync::CopyId;
 use redoubt_insync::record::{Holder, ack_timeout_ms};
+use redoubt_insync::{CopyId, Site};
 
 use crate::core::config::MasterConfig;
 use crate::core::insync::record::Located;
@@ -18,6 +18,7 @@ pub struct Scene<'a> {
     pub cfg: &'a MasterConfig,
     /// Our run id, and the random part of our seat once we have one.
     pub id: (&'a String, Option<u64>),
+    pub site: Site,
     pub announces_hostnames: bool,
     /// The node that we name to clients. It is the first of `watched`.
     pub named: LinkKey,

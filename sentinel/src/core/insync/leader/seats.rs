@@ -3,9 +3,12 @@
 //! The first record needs every Sentinel that any of them knows. Later ones need a majority of the record's list.
 //!
 //! Any change of the list is safe ([`redoubt_insync::record`]), so the choice is only policy: a Sentinel in reach gets a
-//! seat, that of a dead one if there is one, and a Sentinel that nobody knows any more loses its own.
+//! seat, that of a dead one if there is one, and a Sentinel that nobody knows any more loses its own. With a serving site, only the
+//! Sentinels at the master's site get one.
 
 use std::collections::BTreeSet;
+
+use redoubt_insync::Site;
 
 use super::Scene;
 use crate::core::insync::{Record, Report, Seat};
@@ -94,16 +97,21 @@ impl Scene<'_> {
         ))
     }
 
-    /// The list of Sentinels that `record` should have.
-    pub fn seats_wanted(&self, record: &Record) -> BTreeSet<Seat> {
+    /// The list of Sentinels that `record` should have. Its master is at `site`.
+    pub fn seats_wanted(&self, record: &Record, site: Site) -> BTreeSet<Seat> {
         let mut seats = self.seats_in_reach();
-        if seats == record.seats {
-            return seats;
+        seats.retain(|seat| !self.is_misplaced(seat, record, site));
+        // Fewer seats than the quorum could replace no master.
+        let is_too_few = record.settings.serving.is_named() && seats.len() < self.cfg.quorum as usize;
+        if seats == record.seats || is_too_few {
+            return record.seats.clone();
         }
         let known = self.known_to_any();
         let is_replaced = |old: &Seat| seats.iter().any(|seat| seat.run_id == old.run_id);
         let is_struck = |old: &Seat| !known.contains(&old.run_id) && self.has_listened;
-        let absent = record.seats.iter().filter(|old| !is_replaced(old) && !is_struck(old)).cloned();
+        let stays =
+            |old: &&Seat| !is_replaced(old) && !is_struck(old) && !self.is_misplaced(old, record, site);
+        let absent = record.seats.iter().filter(stays).cloned();
         let (alive, dead): (Vec<Seat>, Vec<Seat>) =
             absent.partition(|old| self.peer(&old.run_id).is_some_and(|peer| !peer.is_down));
         seats.extend(alive);

@@ -120,6 +120,7 @@ impl Leader {
     /// The change that is due according to the latest reports, if the reachable Sentinels could make it.
     pub fn purpose_due(&self, scene: &Scene<'_>) -> Result<Option<Purpose>, String> {
         let plan = self.plan(scene, self.record.as_ref(), &scene.nodes(None))?;
+        let plan = plan.filter(|_| self.order.is_some() || !self.leaves_out(scene.id.0));
         plan.map(|plan| {
             self.check_voters(scene, plan.purpose, &scene.seats_in_reach()).map(|()| plan.purpose)
         })
@@ -141,7 +142,7 @@ impl Leader {
             return scene.check_everybody(seats);
         };
         match (scene.check_majority(record, seats), purpose) {
-            (Err(_), Purpose::Replace(Cause::AcceptLoss)) => scene.check_everybody(seats),
+            (Err(_), Purpose::Replace(Cause::AcceptLoss)) => scene.check_survivors(record, seats),
             (Ok(()), Purpose::Replace(Cause::Down)) if seats.len() < scene.cfg.quorum as usize => {
                 Err("fewer Sentinels than the quorum are in reach".into())
             }
@@ -281,7 +282,9 @@ impl Leader {
 
     pub(super) fn stand_for(&mut self, scene: &Scene<'_>, purpose: Purpose) {
         let of_nodes = scene.watched.iter().filter_map(|node| Some(node.link.seen.as_ref()?.status.promised));
-        let others = of_nodes.chain([scene.current_epoch, self.promised_elsewhere, scene.highest_named]);
+        let of_hellos = [scene.current_epoch, scene.highest_named].into_iter();
+        let others = of_nodes.chain(of_hellos.filter(|epoch| !self.is_of_takeover(*epoch)));
+        let others = others.chain([self.promised_elsewhere]);
         let known = others.filter(|epoch| *epoch < HIGHEST_EPOCH).fold(scene.promised, u64::max);
         let lacks_majority = |record: &Record| !record.is_majority(&scene.seats_in_reach());
         let goes_alone =
@@ -300,8 +303,11 @@ impl Leader {
     /// Sends the step's request to the Sentinels that have not had it. Fails when it is not worth waiting for more answers.
     pub(super) fn ask_voters(&mut self, scene: &Scene<'_>, verb: Verb, due: &mut Due) -> Stepped {
         let timeout = (STRAGGLERS_MS << self.failures().min(6)) + scene.disk_patience_ms;
+        let asks_all = self.cause() == Some(Cause::AcceptLoss);
+        let voters =
+            Vec::from_iter(scene.peers.iter().filter(|peer| asks_all || !self.leaves_out(peer.run_id)));
         let Some(Change { step, .. }) = &mut self.change else { return Ok(false) };
-        for peer in &scene.peers {
+        for peer in voters {
             if peer.can_be_asked && step.asked.insert(peer.run_id.clone()) {
                 self.actions.push(Action::Request { peer: peer.run_id.clone(), verb, step: step.number });
             }

@@ -73,6 +73,7 @@ impl Stage {
             now,
             cfg: &self.cfg,
             id: (&self.id, Some(1)),
+            site: Default::default(),
             announces_hostnames: false,
             named: LinkKey(0),
             watched: watched.collect(),

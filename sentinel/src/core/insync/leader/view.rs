@@ -41,6 +41,13 @@ impl Names<LinkKey> for Naming<'_> {
 impl Scene<'_> {
     /// The planner's view of `base`, with the reports of `nodes`. The master's other nodes are absent.
     pub fn view(&self, base: Option<&Record>, nodes: &[Node<'_>]) -> View<LinkKey> {
+        let mut view = self.view_of_all_sites(base, nodes);
+        base.inspect(|base| self.leave_standby_out(base, &mut view));
+        view
+    }
+
+    /// Like [`Scene::view`], with the nodes that stand by.
+    pub fn view_of_all_sites(&self, base: Option<&Record>, nodes: &[Node<'_>]) -> View<LinkKey> {
         let describe = |node: &Node<'_>| {
             let (seen, is_named) = (node.seen, node.key == self.named);
             let mut holding =
@@ -75,6 +82,7 @@ impl Scene<'_> {
             roster,
             nodes: nodes.iter().map(describe).collect(),
             absent: self.watched.iter().map(|node| node.key).filter(is_absent).collect(),
+            standby_offset: 0,
             planted: redoubt_planted::Planted::new(mistake),
         }
     }

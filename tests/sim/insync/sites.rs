@@ -1,0 +1,33 @@
+//! Runs with two sites: A and B serve, and the other two nodes stand by.
+
+use super::*;
+
+fn on_two_sites(line: Us) -> Plan {
+    Plan { recovers: true, ..plan(4, 1) }.on_two_sites(line)
+}
+
+#[test]
+fn a_switch_and_a_switch_back_hold_the_writes_for_less_than_two_seconds() {
+    tell(on_two_sites(40 * MS), &[], |w| {
+        for site in [1, 0] {
+            w.name_serving_site(site);
+            until(w, |w| w.members().len() == 4);
+            // The Sentinels learn of the new members with their next INFO.
+            w.run(2 * SECOND);
+            w.pursue_switch();
+            until(w, |w| w.members().iter().all(|n| w.site_of_node(*n) == site));
+            paused_at_most(w, 2 * SECOND);
+        }
+    });
+}
+
+#[test]
+fn after_a_power_cut_the_standby_stays_a_replica_although_it_has_more() {
+    tell(on_two_sites(0), &[(Flaw::Sentinel(SentinelMistake::StandbyRecovers), Rule::Standby)], |w| {
+        [A, B].into_iter().for_each(|n| w.cut_power(n));
+        w.run(SECOND);
+        [A, B].into_iter().for_each(|n| w.start_node(n));
+        writes_go_on(w);
+        expect(w, w.members().iter().all(|n| w.site_of_node(*n) == 0));
+    });
+}
