@@ -212,3 +212,94 @@ async fn cache() {
     layout.site.terminals[3].repeat("redoubtctl status").await;
     layout.serves();
 }
+
+booted!(
+    #[ignore = "takes minutes"]
+    with_booted_systemd_and_with_dpkg_and_with_sshd_three_zones_lose_each_of_them,
+    zones
+);
+
+async fn zones() {
+    let options =
+        "--mode cluster --replicas 2 --min-sync-zones 2 10.0.0.1=north 10.0.0.2=south 10.0.0.3=west";
+    let mut layout = Layout::init(3, options, &["10.0.0.1:6379", "10.0.0.2:6379"]).await;
+    layout.site.desk(&format!("{DEPLOY}; redoubtctl can-stop north")).await;
+    layout.loses_each_host().await;
+}
+
+booted!(
+    #[ignore = "takes minutes"]
+    with_booted_systemd_and_with_dpkg_and_with_sshd_a_standby_has_its_own_virtual_ip,
+    standby_from_the_start
+);
+
+async fn standby_from_the_start() {
+    let options = "--mode sentinel --serving-site north --vip 10.0.1.100/24 --standby-vip 10.0.1.101/24 \
+                   10.0.0.{1,2,3}=north 10.0.0.{4,5,6}=south";
+    let mut layout = Layout::init(6, options, &["10.0.1.100:6379", "10.0.1.101:6379"]).await;
+    layout.site.desk(DEPLOY).await;
+    layout.switches_and_takes_over().await;
+}
+
+booted!(
+    #[ignore = "takes minutes"]
+    with_booted_systemd_and_with_dpkg_and_with_sshd_a_cluster_gets_a_standby_later,
+    standby_of_a_cluster
+);
+
+async fn standby_of_a_cluster() {
+    gets_a_standby("--mode cluster", &["10.0.0.1:6379", "10.0.0.4:6379"]).await;
+}
+
+booted!(
+    #[ignore = "takes minutes"]
+    with_booted_systemd_and_with_dpkg_and_with_sshd_sentinels_get_a_standby_later,
+    standby_under_sentinels
+);
+
+async fn standby_under_sentinels() {
+    const NODES: &[&str] = &[
+        "10.0.0.1:6379",
+        "10.0.0.2:6379",
+        "10.0.0.3:6379",
+        "10.0.0.4:6379",
+        "10.0.0.5:6379",
+        "10.0.0.6:6379",
+    ];
+    gets_a_standby("--mode sentinel", NODES).await;
+}
+
+async fn gets_a_standby(mode: &str, entrance: &'static [&'static str]) {
+    let mut layout = Layout::init(6, &format!("{mode} 10.0.0.{{1,2,3}}"), entrance).await;
+    layout.site.desk(DEPLOY).await;
+    layout.change("redoubtctl init --join redoubt-hosts --serving-site north 10.0.0.{4,5,6}=south").await;
+    layout.switches_and_takes_over().await;
+
+    layout.site.desk(&format!("for host in 10.0.0.{{4,5,6}}; do {DEPLOY} --remove $host; done")).await;
+    layout.site.desk(&format!("sed -i /^serving-site/d redoubt-hosts/*/node-*.conf; {DEPLOY}")).await;
+    layout.serves();
+    let status = layout.site.desk("redoubtctl status").await;
+    assert!(!status.contains("serves.") && !status.contains("standby-missing"), "{status}");
+}
+
+impl Layout {
+    /// The site south serves for a while and is lost. The site north then takes over.
+    async fn switches_and_takes_over(&mut self) {
+        self.site.matches().await;
+        self.change("redoubtctl switch-site --yes south").await;
+        self.change(
+            "redoubtctl cert renew; redoubtctl restart --yes --command 'ssh {host} systemctl restart {unit}'",
+        )
+        .await;
+        self.serves();
+        assert!(self.until_healthy().await.contains("Site south serves."));
+        (3..6).for_each(|host| self.site.power_off(host));
+        self.site.terminals[6].repeat("(redoubtctl status || true) | grep 'redoubtctl recover'").await;
+        self.site.desk("redoubtctl recover --yes").await;
+        self.serves();
+        self.site.power_on().await;
+        self.site.terminals[6].repeat("redoubtctl status | grep 'Site south stands by, and is'").await;
+        self.serves();
+        self.site.desk(DEPLOY).await;
+    }
+}

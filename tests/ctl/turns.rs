@@ -16,7 +16,7 @@ use crate::unfinished::backed_up_cluster;
 use crate::{Run, ctl, program};
 
 /// The verbs that take turns, with their arguments. `@` stands for a node.
-const CHANGING: [(&str, &str); 22] = [
+const CHANGING: [(&str, &str); 23] = [
     ("restore", "@ BACKUP"),
     ("cluster restore", "@ BACKUP"),
     ("cluster import", "@ --cluster-from @"),
@@ -27,6 +27,7 @@ const CHANGING: [(&str, &str); 22] = [
     ("user", "@ set ann on"),
     ("password", "@ add"),
     ("switchover", "@"),
+    ("switch-site", "@ south"),
     ("pause", "@"),
     ("resume", "@"),
     ("drain", "@ @"),

@@ -47,7 +47,7 @@ pub enum Verb {
     Remove(super::remove::Arguments),
     /// Show the members, what is wrong, and which host's loss would stop service or cost data
     Status(super::status::Arguments),
-    /// Go on without members that are gone for good: shows what would be lost, asks, and brings service back
+    /// Go on without members that are gone for good, or let a standby take over: shows what would be lost, and asks
     Recover(Target),
     /// Show what happened: failovers with their causes and losses, restarts, stalls and full synchronisations
     History(super::history::Arguments),
@@ -75,6 +75,8 @@ pub enum Verb {
     Password(super::password::Arguments),
     /// Move the master role to a replica, without losing a write
     Switchover(super::switchover::Arguments),
+    /// Let the standby site serve and the other stand by, without losing a write
+    SwitchSite(super::switch_site::Arguments),
     /// Turn automatic failover off for a while
     Pause(super::pause::Arguments),
     /// Turn automatic failover on again

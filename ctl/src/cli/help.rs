@@ -23,7 +23,7 @@ const GROUPS: [(&str, &str); 10] = [
     ("Security", "cert"),
     ("Monitoring", "status can-stop history"),
     ("The console", "console"),
-    ("Maintenance", "switchover drain undrain pause resume restart config user password"),
+    ("Maintenance", "switchover switch-site drain undrain pause resume restart config user password"),
     ("Troubleshooting", "recover report"),
     ("Backups", "archive backup restore"),
     ("Migrating", "move verify"),
@@ -58,6 +58,7 @@ can-stop 10.0.0.2
 history --since 02:50 --until 03:30
 console --config redoubt-hosts
 switchover --to 10.0.0.2
+switch-site south
 drain 10.0.0.2
 undrain 10.0.0.2
 pause --for 30m

@@ -15,7 +15,7 @@ use crate::ctl::Ctl;
 use crate::verbs::backups::{archive, backup, restore};
 use crate::verbs::hosts::{add, data_guard, deploy, init, remove};
 use crate::verbs::maintenance::settings::{config, password, user};
-use crate::verbs::maintenance::{drain, pause, restart, switchover};
+use crate::verbs::maintenance::{drain, pause, restart, switch_site, switchover};
 use crate::verbs::migrating::{moving, verify};
 use crate::verbs::monitoring::{can_stop, history, status};
 use crate::verbs::{cert, recover};
@@ -73,6 +73,7 @@ fn carry_out(ctl: &mut Ctl, verb: Verb) -> Result {
             password::run(ctl.at(&args.target)?.alone("password")?, &args, deploy::folder)
         }
         Verb::Switchover(args) => switchover::run(ctl.at(&args.target)?, &args),
+        Verb::SwitchSite(args) => switch_site::run(ctl.at(&args.target)?.alone("switch-site")?, &args),
         Verb::Pause(args) => pause::pause(ctl.at(&args.target)?.alone("pause")?, &args),
         Verb::Resume(target) => pause::resume(ctl.at(&target)?.alone("resume")?),
         Verb::Drain(args) => drain::drain(ctl.at(&args.target)?.alone("drain")?, &args.host),

@@ -153,6 +153,7 @@ fn blueprint_of(hosts: Vec<Host>, own: &Files, known: &[String]) -> Result<Bluep
         // `follow_zones` fills these in.
         zones: BTreeMap::new(),
         needs_two_zones: false,
+        sites: Default::default(),
         appendonly: node.is_on("appendonly"),
         appendfsync: match node.value("appendfsync") {
             Some(word) if word.eq_ignore_ascii_case("always") => AppendFsync::Always,

@@ -5,6 +5,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
 use super::Result;
+use super::sites::Sites;
 use redoubt_admin::terminal::joined;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -60,6 +61,8 @@ pub struct Blueprint {
     /// Whether the nodes have `min-sync-zones 2`.
     #[serde(skip)]
     pub needs_two_zones: bool,
+    #[serde(skip)]
+    pub sites: Sites,
     pub appendonly: bool,
     /// The default is left out, so that the versions without this choice can read the file.
     #[serde(default, skip_serializing_if = "AppendFsync::is_default")]
@@ -180,7 +183,7 @@ impl Blueprint {
 
     /// The virtual IP, if this host has an agent for it.
     pub fn virtual_ip_of(&self, host: &Host) -> Option<&VirtualIp> {
-        if host.is_witness() { None } else { self.virtual_ip() }
+        if host.is_witness() { None } else { self.virtual_ip_at(host) }
     }
 
     /// The hosts that have nodes.
@@ -207,7 +210,11 @@ impl Blueprint {
     /// The time after which a silent host is replaced, if there is a set. A longer failover timeout lengthens it too.
     /// A line between zones may stall for half a second, and a failover then would leave the set in one zone for a moment.
     pub fn silent_host_ms(&self) -> Option<u64> {
-        let least_ms = if self.zones.is_empty() { 300 } else { 800 };
+        let spans_zones =
+            |host| self.hosts_beside(host).any(|other| self.zone_of(other) != self.zone_of(host));
+        let has_zones =
+            if self.has_sites() { self.hosts.iter().any(spans_zones) } else { !self.zones.is_empty() };
+        let least_ms = if has_zones { 800 } else { 300 };
         self.has_set().then(|| (self.down_after_ms / 10).max(least_ms))
     }
 
@@ -228,12 +235,12 @@ impl Blueprint {
         [nodes.to_vec(), self.sentinels.as_ref().map_or(buses, |sentinels| vec![sentinels.port])].concat()
     }
 
-    /// The nodes for `cluster create`, and the replicas of each master.
+    /// The nodes for `cluster create`, and the replicas of each master at its own site.
     pub fn first_cluster(&self) -> (Vec<String>, usize) {
         let nodes = Vec::from_iter(
             self.hosts.iter().flat_map(|host| self.ports_of(host).iter().map(|port| host.at(*port))),
         );
-        let copies = if self.is_one_shard() { nodes.len() } else { self.ports.len() };
+        let copies = if self.is_one_shard() { self.serving_nodes() } else { self.ports.len() };
         (nodes, self.replicas().unwrap_or(copies - 1))
     }
 
@@ -335,7 +342,11 @@ impl Blueprint {
         if let Some(port) = ports.into_iter().chain(self.all_http_ports()).find(|port| !seen.insert(*port)) {
             return Err(format!("Port {port} would be used twice on each host. Choose another."));
         }
-        self.virtual_ip().map_or(Ok(()), |virtual_ip| virtual_ip.check(&self.hosts))
+        for host in &self.hosts {
+            let beside = Vec::from_iter(self.hosts_beside(host).cloned());
+            self.virtual_ip_at(host).map_or(Ok(()), |virtual_ip| virtual_ip.check(&beside))?;
+        }
+        Ok(())
     }
 
     /// Refuses hosts whose names cannot be those of their folders.

@@ -99,7 +99,13 @@ impl Folder {
 
     fn needed_names(&self, host: &Host) -> Vec<String> {
         let mut addresses = Vec::from_iter(self.hosts.values().flat_map(virtual_ip::addresses_in));
-        addresses.extend(self.blueprint.virtual_ip().map(|ip| ip.address));
+        addresses.extend(
+            self.blueprint
+                .hosts
+                .iter()
+                .filter_map(|it| self.blueprint.virtual_ip_at(it))
+                .map(|ip| ip.address),
+        );
         let mut names = Vec::from_iter(addresses.iter().chain([&host.address]).map(IpAddr::to_string));
         names.extend(is_plain_name(&host.name).then(|| host.name.to_lowercase()));
         names.extend(["127.0.0.1", "localhost", PEER_NAME].map(String::from));

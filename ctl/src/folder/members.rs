@@ -13,10 +13,14 @@ use super::{Folder, Result, virtual_ip};
 /// The settings that say who the members are, or which of them this is.
 const OF_MEMBERS: [&str; 6] =
     ["bind", "bind-source-addr", "replicaof", "sentinel monitor", "sentinel node", "sentinel known-replica"];
+/// The settings in which two sites differ. The last two are of an agent's file.
+const OF_SITE: [&str; 4] = ["sentinel vip", "sentinels", "address", "interface"];
 
 impl Folder {
     /// Gives the files of a new host the operator's changes to all other hosts.
-    pub fn pass_settings_on(&self, new: &mut Files) {
+    pub fn pass_settings_on(&self, host: &Host, new: &mut Files) {
+        let beside =
+            Vec::from_iter(self.blueprint.hosts_beside(host).filter_map(|it| self.hosts.get(&it.name)));
         let models = Vec::from_iter(self.hosts.values().filter(|files| files::are_declared(files)));
         let names = BTreeSet::from_iter(models.iter().flat_map(|own| own.keys()));
         // A witness need not have a file that only nodes include.
@@ -36,7 +40,8 @@ impl Folder {
                             _ => all.iter().all(|other| other.get(key) == all[0].get(key)),
                         };
                         let is_own_zone = key.name == super::zones::DIRECTIVE && file.has(key);
-                        if is_common && !is_own_zone && !OF_MEMBERS.contains(&&*key.name) {
+                        let is_of_site = self.blueprint.has_sites() && OF_SITE.contains(&&*key.name);
+                        if is_common && !is_own_zone && !is_of_site && !OF_MEMBERS.contains(&&*key.name) {
                             file.copy(key, &all[0]);
                         }
                     }
@@ -47,7 +52,7 @@ impl Folder {
                 new.insert(name.clone(), model.clone());
             }
         }
-        virtual_ip::pass_on(&with_data, new);
+        virtual_ip::pass_on(&Vec::from_iter(with_data.into_iter().filter(|own| beside.contains(own))), new);
         self.pass_archive_on(new);
     }
 
@@ -87,7 +92,7 @@ impl Folder {
                     }
                 });
             }
-            let list = blueprint.hosts.iter().map(|host| host.at(sentinels.port)).collect();
+            let list = blueprint.hosts_beside(host).map(|host| host.at(sentinels.port)).collect();
             if fresh.contains_key(AGENT)
                 && files::edit(own, AGENT, |file| file.update_list("sentinels", list)) == Some(false)
             {

@@ -15,6 +15,7 @@ pub mod resources;
 pub mod seen;
 pub mod settings;
 mod simple_login;
+pub mod sites;
 pub mod texts;
 pub mod virtual_ip;
 pub mod volume;

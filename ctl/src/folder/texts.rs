@@ -7,6 +7,7 @@ use serde_json::json;
 
 use super::blueprint::{AppendFsync, Blueprint, Host, Sentinels, VirtualIp};
 use super::files::{AGENT, CA_CERTIFICATE, CTL, Files, PEER_NAME, SENTINEL, node};
+use super::sites::{READS_WHEN_DOWN, SERVING_SITE};
 
 const TLS_FOLDER: &str = "/etc/redoubt/tls";
 /// The time after which a master's host that refuses connections counts as down. systemd restarts a node after a second at least.
@@ -166,7 +167,8 @@ impl Writer<'_> {
 
     fn node(&self, port: u16, at: usize) -> String {
         let blueprint = self.blueprint;
-        let mut text = self.server(&format!("The node on port {port}"), port, at, blueprint.virtual_ip());
+        let mut text =
+            self.server(&format!("The node on port {port}"), port, at, blueprint.virtual_ip_at(self.host));
         if let Some(passwords) = &blueprint.passwords {
             let follower = if blueprint.sentinels.is_some() { "replica" } else { "member" };
             let mut lines = vec![
@@ -257,6 +259,12 @@ impl Writer<'_> {
                 ["target-sync-replicas 1"],
             );
         }
+        if blueprint.has_sites() {
+            text.add(
+                "This site serves at first, and the other stands by. `redoubtctl switch-site` changes that (docs/standby.md).",
+                [format!("{SERVING_SITE} {}", blueprint.sites.serving)],
+            );
+        }
         if blueprint.needs_two_zones {
             text.add(
                 "Writes are refused while the in-sync set has no replica in another zone (docs/zones.md).",
@@ -297,6 +305,12 @@ impl Writer<'_> {
                     ["cluster-require-full-coverage no"],
                 );
             }
+            if blueprint.has_sites() {
+                text.add(
+                    "A node that stands by answers reads also while it is cut off from the masters (docs/standby.md).",
+                    [format!("{READS_WHEN_DOWN} yes")],
+                );
+            }
             return text.finish();
         }
         if blueprint.tls {
@@ -333,7 +347,7 @@ impl Writer<'_> {
     fn sentinel(&self, sentinels: &Sentinels) -> String {
         let (blueprint, name) = (self.blueprint, &sentinels.master_name);
         let mut text = self.server("The Sentinel", sentinels.port, blueprint.ports.len(), None);
-        let (port, quorum) = (blueprint.ports[0], blueprint.hosts.len() / 2 + 1);
+        let (port, quorum) = (blueprint.ports[0], blueprint.hosts_beside(self.host).count() / 2 + 1);
         let mut lines =
             vec![format!("sentinel monitor {name} {} {port} {quorum}", blueprint.hosts[0].address)];
         if blueprint.has_set() {
@@ -352,7 +366,9 @@ impl Writer<'_> {
         if sentinels.down_on_refused {
             lines.push(format!("sentinel down-on-refused {name} {DOWN_ON_REFUSED_MS}"));
         }
-        lines.extend(blueprint.virtual_ip().map(|ip| format!("sentinel vip {name} {}", ip.address)));
+        lines.extend(
+            blueprint.virtual_ip_at(self.host).map(|ip| format!("sentinel vip {name} {}", ip.address)),
+        );
         text.add("The nodes, and when their master counts as down (docs/concepts.md).", lines);
         if let Some(ms) = blueprint.silent_host_ms() {
             text.add(SILENT_HOST, [format!("sentinel down-on-silent-host {name} {ms}")]);
@@ -399,7 +415,7 @@ impl Writer<'_> {
     /// `vip-hook.yaml`. Its strings are written as JSON, which is YAML too.
     fn agent(&self, sentinels: &Sentinels, virtual_ip: &VirtualIp) -> String {
         let (blueprint, mut text) = (self.blueprint, Text::default());
-        let all = joined(blueprint.hosts.iter().map(|host| json!(host.at(sentinels.port))), ", ");
+        let all = joined(blueprint.hosts_beside(self.host).map(|host| json!(host.at(sentinels.port))), ", ");
         let mut lines = vec![format!("sentinels: [{all}]")];
         if let Some(port) = blueprint.all_http_ports().last() {
             lines
@@ -431,8 +447,9 @@ impl Writer<'_> {
         lines.push("    addresses:".into());
         lines.extend(address_item(virtual_ip, 8));
         let opening = format!(
-            "The agent of {}, from `redoubtctl init` (docs/virtual-ip.md).\nAll hosts need the same list of Sentinels.",
-            self.host
+            "The agent of {}, from `redoubtctl init` (docs/virtual-ip.md).\nAll hosts{} need the same list of Sentinels.",
+            self.host,
+            if blueprint.has_sites() { " of this site" } else { "" }
         );
         text.add(&opening, lines);
         text.finish()

@@ -81,19 +81,28 @@ impl Folder {
     }
 
     /// Adds or changes the virtual IP in all files but the certificates.
-    pub fn set_virtual_ip(&mut self, mut ip: VirtualIp, keeps_interfaces: bool) -> Result {
+    pub fn set_virtual_ip(
+        &mut self,
+        mut ip: VirtualIp,
+        standby_ip: Option<VirtualIp>,
+        keeps_interfaces: bool,
+    ) -> Result {
         if keeps_interfaces {
             ip.interface = self.blueprint.virtual_ip().and_then(|old| old.interface.clone());
         }
         let sentinels = self.blueprint.sentinels.as_mut();
         let sentinels = sentinels.ok_or(NO_SENTINELS)?;
-        sentinels.virtual_ip = Some(ip.clone());
+        sentinels.virtual_ip = Some(ip);
         let key = Key::sentinel("vip", &sentinels.master_name);
+        self.blueprint.sites.virtual_ips.remove(&self.blueprint.sites.serving);
+        standby_ip.map_or(Ok(()), |ip| self.blueprint.set_standby_ip(ip))?;
         self.blueprint.check()?;
+        self.blueprint.check_site_ips()?;
         let lacks_agents =
             self.blueprint.data_hosts().any(|host| !self.hosts[&host.name].contains_key(AGENT));
         let node = files::node(self.blueprint.ports[0]);
         for host in &self.blueprint.hosts {
+            let Some(ip) = self.blueprint.virtual_ip_at(host) else { continue };
             let own = self.hosts.entry(host.name.clone()).or_default();
             let (fresh, before) = (texts::of_host(&self.blueprint, host, false), addresses_in(own));
             if own.contains_key(AGENT) && before.len() != 1 {
@@ -132,6 +141,7 @@ impl Folder {
     pub fn drop_virtual_ip(&mut self) -> Result {
         let sentinels = self.blueprint.sentinels.as_mut().ok_or(NO_SENTINELS)?;
         let known = sentinels.virtual_ip.take().map(|ip| ip.address);
+        self.blueprint.sites.virtual_ips.clear();
         let addresses = Vec::from_iter(self.hosts.values().flat_map(addresses_in).chain(known));
         // Without a virtual IP, users of the agents' names are the operator's own.
         if addresses.is_empty() {

@@ -21,6 +21,7 @@ impl Folder {
                 .find(|it| !it.is_empty());
             self.blueprint.zones.extend(zone.map(|zone| (host.clone(), zone)));
         }
+        self.follow_sites();
     }
 }
 
@@ -37,13 +38,21 @@ impl Blueprint {
         zones
     }
 
-    /// The number of zones that have nodes.
+    /// The number of zones that have nodes, apart from those that stand by.
     pub fn data_zones(&self) -> usize {
-        BTreeSet::from_iter(self.data_hosts().filter_map(|host| self.zone_of(host))).len()
+        BTreeSet::from_iter(
+            self.data_hosts().filter(|host| !self.stands_by(host)).filter_map(|host| self.zone_of(host)),
+        )
+        .len()
     }
 
     /// A sentence for each way in which the loss of one zone would do harm, however well the nodes are placed.
     pub fn zone_warnings(&self) -> Vec<String> {
+        if self.has_sites() {
+            let mut serving = Blueprint { sites: Default::default(), ..self.clone() };
+            serving.hosts.retain(|host| !self.stands_by(host));
+            return if serving.hosts_by_zone().len() > 1 { serving.zone_warnings() } else { Vec::new() };
+        }
         let (zones, (nodes, replicas)) = (self.hosts_by_zone(), self.first_cluster());
         let shards = if self.sentinels.is_some() { 1 } else { nodes.len() / (replicas + 1) };
         let mut warnings = Vec::new();

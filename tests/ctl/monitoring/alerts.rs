@@ -177,6 +177,8 @@ impl Site {
         say(&self.spare, "SET last copy").await;
         say(&nodes[2], "CONFIG SET replica-read-only no").await;
         say(&nodes[2], "SET own key").await;
+        say(&nodes[2], "CONFIG SET availability-zone south").await;
+        say(&nodes[0], "CONFIG SET serving-site north").await;
         for (alert, port) in [
             ("RedoubtClusterDown", &self.of_lone),
             ("RedoubtMasterRefusesWrites", &self.of_lone),
@@ -188,6 +190,8 @@ impl Site {
             self.prometheus.fires(alert, Some(port)).await;
         }
 
+        self.prometheus.has_data("redoubt_standby_lag_seconds >= 0").await;
+        say(&nodes[2], "CLIENT PAUSE 600000 WRITE").await;
         std::fs::write(folder.join("tls/lone.crt"), "no certificate").unwrap();
         let lines = ["save \"\"", "repl-diskless-sync-delay 0", "repl-ping-replica-period 1"];
         let other = ServerSpec::with_file("other", &node(), &lines);
@@ -241,6 +245,7 @@ impl Site {
     }
 
     async fn troubles_of_the_deployment(&mut self) {
+        self.prometheus.fires("RedoubtStandbyLags", Some(&self.of_nodes[2])).await;
         self.deployment.nodes[2].kill().unwrap();
         self.prometheus.fires("RedoubtDown", Some(&self.of_nodes[2])).await;
         let successor = self.deployment.nodes[1].addr().to_string();

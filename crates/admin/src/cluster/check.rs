@@ -245,7 +245,7 @@ fn record(admin: &Admin, survey: &Survey, risks: Vec<String>) {
     admin.out.record("risks", risks);
 }
 
-/// The layout of the shards that have slots: which host each of their nodes runs on.
+/// The layout of the shards that have slots: which host each of their nodes runs on. Nodes that stand by are left out.
 pub(super) fn layout(survey: &Survey) -> Layout {
     layout_of(survey, |node| !survey.nodes[node].me.slots.is_empty())
 }
@@ -254,13 +254,19 @@ pub(super) fn layout(survey: &Survey) -> Layout {
 pub(super) fn layout_of(survey: &Survey, is_chosen: impl Fn(usize) -> bool) -> Layout {
     let (nodes, all) = (&survey.nodes, || 0..survey.nodes.len());
     let shard = |master: usize| {
-        let replicas = all().filter(|node| nodes[*node].me.master == Some(nodes[master].me.id));
+        let follows = |node: &usize| nodes[*node].me.master == Some(nodes[master].me.id);
+        let replicas = all().filter(follows).filter(|node| !nodes[*node].stands_by());
         [master].into_iter().chain(replicas).collect()
     };
     let shards: Vec<Vec<usize>> =
         all().filter(|node| nodes[*node].is_master() && is_chosen(*node)).map(shard).collect();
     let has_sets = shards.iter().all(|shard| nodes[shard[0]].wants_set() == Ok(true));
     let (hosts, mut zones): (_, Vec<String>) = nodes.iter().map(|node| (node.host(), node.zone())).unzip();
+    all().filter(|node| shards.iter().all(|shard| !shard.contains(node))).for_each(|node| {
+        if !zones[node].is_empty() && nodes[node].stands_by() {
+            zones[node].clear();
+        }
+    });
     if zones.iter().any(|zone| !zone.is_empty())
         && nodes.iter().any(|node| node.has_setting(crate::deployment::MIGRATION, "no"))
     {

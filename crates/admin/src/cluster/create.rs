@@ -30,11 +30,13 @@ struct Part {
 
 pub(super) fn run(admin: &Admin, args: &Create) -> Result {
     let wants_set = |address| Node::open(admin, address).and_then(|node| node.wants_set()) == Ok(true);
-    let masters = match args.nodes.len() / (usize::from(args.replicas) + 1) {
-        masters @ 1..MIN_MASTERS if args.nodes.len() >= MIN_MASTERS && args.nodes.iter().all(wants_set) => {
-            masters
-        }
-        _ => count_masters(args.nodes.len(), args.replicas.into())?,
+    // `--replicas` counts at the serving site, and the nodes that stand by come on top.
+    let stands_by = |address| Node::open(admin, address).is_ok_and(|node| node.stands_by());
+    let standby = Vec::from_iter(args.nodes.iter().map(stands_by));
+    let serving = standby.iter().filter(|stands_by| !**stands_by).count();
+    let masters = match serving / (usize::from(args.replicas) + 1) {
+        masters @ 1..MIN_MASTERS if serving >= MIN_MASTERS && args.nodes.iter().all(wants_set) => masters,
+        _ => count_masters(serving, args.replicas.into())?,
     };
     let mut survey = Survey { nodes: Vec::new(), absent: Vec::new() };
     for address in &args.nodes {
@@ -48,7 +50,7 @@ pub(super) fn run(admin: &Admin, args: &Create) -> Result {
     }
     let zone = |node: &Node| if args.ignores_zones { String::new() } else { node.zone() };
     let (hosts, zones) = survey.nodes.iter().map(|node| (node.link.ip.to_string(), zone(node))).unzip();
-    let layout = Layout::new(hosts, zones, masters);
+    let layout = Layout::with_standby(hosts, zones, &standby, masters);
     let parts = parts(&survey, &layout);
     for (node, part) in survey.nodes.iter().zip(&parts) {
         let fits = node.view.keys().all(|id| survey.get(*id).is_some())
@@ -148,9 +150,13 @@ fn build(admin: &Admin, survey: &mut Survey, parts: &[Part]) -> Result {
     }
     admin.settle(survey)?;
     admin.until_up(survey)?;
-    survey
-        .masters()
-        .try_for_each(|master| until_set_is_whole(admin, master, survey.replicas_of(master.me.id).count()))
+    survey.masters().try_for_each(|master| {
+        until_set_is_whole(
+            admin,
+            master,
+            survey.replicas_of(master.me.id).filter(|it| !it.stands_by()).count(),
+        )
+    })
 }
 
 /// Waits until a master that asks for an in-sync set has it, with as many of its `replicas` as it wants.

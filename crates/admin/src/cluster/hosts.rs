@@ -42,6 +42,21 @@ impl Layout {
         layout
     }
 
+    /// Like [`Layout::new`], with the masters at the serving site. The nodes of the `standby` are laid out among themselves, so that
+    /// they can take over.
+    pub fn with_standby(hosts: Vec<String>, zones: Vec<String>, standby: &[bool], masters: usize) -> Layout {
+        let mut shards = vec![Vec::new(); masters];
+        for stands_by in [false, true] {
+            let nodes = Vec::from_iter((0..hosts.len()).filter(|node| standby[*node] == stands_by));
+            let of_nodes = |all: &[String]| nodes.iter().map(|node| all[*node].clone()).collect();
+            let site = Layout::new(of_nodes(&hosts), of_nodes(&zones), masters.min(nodes.len()));
+            for (shard, own) in shards.iter_mut().zip(site.shards) {
+                shard.extend(own.into_iter().map(|at| nodes[at]));
+            }
+        }
+        Layout { hosts, zones, shards, has_sets: false }
+    }
+
     /// One message for each way in which the loss of a single host or zone would harm the cluster.
     pub fn risks(&self, name: impl Fn(usize) -> String) -> Vec<String> {
         let mut risks = verdict::host_risks(&self.deployment(), |shard| name(self.shards[shard][0]));

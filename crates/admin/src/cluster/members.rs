@@ -73,10 +73,13 @@ fn choose_master(admin: &Admin, survey: &Survey, new: &Node, name: Option<&str>)
 
 /// The master with the fewest replicas; of those, one in another zone than `replica`, or on another host.
 fn neediest_master<'a>(survey: &'a Survey, replica: &Node, except: Option<NodeId>) -> Result<&'a Node> {
-    let zone = replica.zone();
+    let (zone, stands_by) = (replica.zone(), replica.stands_by());
     let need = |node: &&Node| {
         let shares_zone = !zone.is_empty() && node.zone() == zone;
-        (survey.replicas_of(node.me.id).count(), shares_zone, node.host() == replica.host())
+        // Each site counts its own.
+        let replicas =
+            survey.replicas_of(node.me.id).filter(|it| zone.is_empty() || it.stands_by() == stands_by);
+        (replicas.count(), shares_zone, node.host() == replica.host())
     };
     let masters = survey.masters().filter(|node| Some(node.me.id) != except);
     masters.min_by_key(need).ok_or_else(|| error!("No master is left for {replica}. Remove that node first."))

@@ -59,6 +59,12 @@ impl Node {
         self.link.info("INFO server").map(|info| info.availability_zone).unwrap_or_default()
     }
 
+    /// Whether the node says that it is at another site than the one that serves.
+    pub fn stands_by(&self) -> bool {
+        let status = self.link.info("INFO replication").ok().and_then(|info| info.insync);
+        status.is_some_and(|status| status.serving_site.leaves_out(status.site))
+    }
+
     /// Whether the node says that a directive has this value.
     pub fn has_setting(&self, name: &str, value: &str) -> bool {
         let reply = self.link.try_call(format!("CONFIG GET {name}"));

@@ -1,7 +1,7 @@
 //! The consequences of losing some members now, without a handover and on top of those that are down already.
 //!
 //! The latest writes that asynchronous replication loses are not counted: any failover without an in-sync set may lose
-//! them, wherever the members are.
+//! them, wherever the members are. Members that stand by at another site count for nothing, since they take over only at a person's word.
 
 use std::collections::BTreeMap;
 
@@ -94,7 +94,7 @@ impl Deployment {
     /// The judge of what the loss of members would do to this deployment.
     pub fn losses(&self) -> Losses<'_> {
         let mut shards: Vec<_> = self.masters().map(|master| (master, Vec::new())).collect();
-        for node in self.nodes.iter().filter(|node| !self.is_master(node)) {
+        for node in self.nodes.iter().filter(|node| !self.is_master(node) && !self.stands_by(node)) {
             let flaw = self.flaw_of(node);
             let differs = flaw == Some(Flaw::Differs);
             shards[node.shard].1.push(Replica {
@@ -252,16 +252,18 @@ fn judge_shard(
 
 impl Deployment {
     fn lacks_sentinels(&self, remains: &dyn Fn(&Member) -> bool) -> Option<String> {
-        let left: Vec<_> = self.sentinels.iter().filter(|sentinel| remains(&sentinel.member)).collect();
-        let (count, all) = (left.len(), self.sentinels.len());
+        let left: Vec<_> = self.sentinels_at(false).filter(|sentinel| remains(&sentinel.member)).collect();
+        let (count, all) = (left.len(), self.sentinels_at(false).count());
+        let standby = self.sentinels.len() - all;
         if left.is_empty() {
             return Some("no Sentinel would be left to tell clients the master".into());
         }
         let master = self.master_of(0);
         if !remains(&master.member) {
             // Each Sentinel counts by its own quorum, and by the Sentinels that it knows.
-            let needs =
-                |one: &&super::Sentinel| one.number("quorum").max(one.peers.len().div_ceil(2) as u64 + 1);
+            let needs = |one: &&super::Sentinel| {
+                one.number("quorum").max(one.peers.len().saturating_sub(standby).div_ceil(2) as u64 + 1)
+            };
             let needed = left.iter().map(needs).min().unwrap_or(0);
             if (count as u64) < needed {
                 return Some(format!(

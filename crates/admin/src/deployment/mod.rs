@@ -23,6 +23,7 @@ pub mod replica;
 mod route;
 pub(crate) mod shards;
 pub mod side;
+mod sites;
 pub mod survey;
 #[cfg(test)]
 mod testing;
@@ -34,6 +35,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use inspection::ExtraChecks;
 use redoubt_cluster::id::NodeId;
 use redoubt_cluster::nodes_conf::NodeLine;
+pub use redoubt_insync::Site;
 use redoubt_wire::slot_set::SlotSet;
 pub use route::Route;
 pub use virtual_ip::{Hindrance, VirtualIp};

@@ -1,6 +1,8 @@
 //! Which shards cannot go on without a person, and with which copy of the data they would. The [planner](plan) that
 //! the voters ask ranks the copies here too. No I/O.
 
+use std::cmp::Reverse;
+
 use redoubt_insync::plan::{self, Roster, View};
 use redoubt_insync::{CopyId, Holding};
 
@@ -12,14 +14,21 @@ use crate::link::{Address, Fields};
 impl Deployment {
     /// The number of Sentinels that a failover needs, if fewer answer.
     pub fn missing_quorum(&self) -> Option<u64> {
-        let needed = self.best_sentinel()?.number("quorum").max(self.sentinels.len() as u64 / 2 + 1);
-        let answering = self.answering_sentinels().count();
-        ((answering as u64) < needed).then_some(needed)
+        let voters = self.sentinels_at(false);
+        let answering = voters.clone().filter(|sentinel| sentinel.member.answers());
+        let best = answering.clone().min_by_key(|sentinel| Reverse(sentinel.number("config-epoch")));
+        let needed = best.or(self.best_sentinel())?.number("quorum").max(voters.count() as u64 / 2 + 1);
+        ((answering.count() as u64) < needed).then_some(needed)
     }
 
     /// Whether a shard has stopped or cannot fail over, and stays so unless members return or an operator gives them up.
     pub fn needs_recovery(&self, shard: usize) -> bool {
-        let (master, reports) = (self.master_of(shard), self.set_reports(shard));
+        let (master, mut reports) = (self.master_of(shard), self.set_reports(shard));
+        if self.serves(master) && self.has_only_standby(shard) {
+            return true;
+        }
+        // A Sentinel that stands by changes nothing, so it is never blocked.
+        reports.retain(|(_, set)| field(set, "stands-by") != "1");
         let is_blocked =
             |(_, set): &(_, &Fields)| field(set, "state") == "blocked" && !self.is_set_unborn(shard, set);
         match self.mode {
@@ -71,7 +80,7 @@ impl Deployment {
     pub fn copies_of(&self, shard: usize) -> Vec<&Node> {
         let mut nodes: Vec<&Node> = self.nodes_of(shard).filter(|node| node.member.answers()).collect();
         // Redis and Valkey tell nothing but their offsets, which say nothing across the epochs of an in-sync set.
-        nodes.sort_by_key(|node| std::cmp::Reverse(node.member.info.master_repl_offset));
+        nodes.sort_by_key(|node| Reverse(node.member.info.master_repl_offset));
         let view = self.view(shard);
         if view.nodes.len() == nodes.len() || view.nodes.iter().any(|node| node.holding.known_epoch > 0) {
             let ranking = view.ranking();

@@ -113,7 +113,7 @@ impl Deployment {
     pub fn may_join_set(&self, node: &Node) -> bool {
         let may_change_data =
             node.setting("replica-read-only") == "no" || node.setting("replica-ignore-maxmemory") == "no";
-        self.flaw_of(node).is_none() && node.member.is_redoubt() && !may_change_data
+        self.flaw_of(node).is_none() && node.member.is_redoubt() && !may_change_data && !self.stands_by(node)
     }
 
     /// Whether a replica's link is up, to a master of another history than that of its shard's.

@@ -242,9 +242,10 @@ impl Search {
             })?;
         }
         let port = field(&sentinel.master, "port");
-        for address in
-            field(&sentinel.master, "vip").split(' ').filter_map(|ip| Address::of(ip, port.parse().ok()?))
-        {
+        // Nobody holds the virtual IP of a site that stands by.
+        let ips =
+            if field(&sentinel.insync, "stands-by") == "1" { "" } else { field(&sentinel.master, "vip") };
+        for address in ips.split(' ').filter_map(|ip| Address::of(ip, port.parse().ok()?)) {
             self.ask_virtual_ip(address, field(&sentinel.master, "ip"))?;
         }
         self.sentinels.insert(sentinel.member.address.clone(), sentinel);

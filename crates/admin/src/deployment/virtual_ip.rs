@@ -132,7 +132,8 @@ impl Deployment {
             }
             Some(state) => all.push(Hindrance::Reported { state, interface }),
         }
-        let addresses = || self.virtual_ips.iter().map(|virtual_ip| &virtual_ip.address);
+        // The addresses are those of the site that serves.
+        let addresses = || self.virtual_ips.iter().filter(|_| !self.stands_by(node)).map(|it| &it.address);
         all.extend(
             addresses().filter(|it| self.agent_lacks(node, it)).map(|it| Hindrance::Unlisted(&it.host)),
         );
@@ -161,7 +162,7 @@ impl Deployment {
         let is_shared = |own: &Hindrance<'_>| {
             let has_it =
                 |other| self.hindrances(other).iter().any(|it| discriminant(it) == discriminant(own));
-            self.nodes_with_agents().all(has_it)
+            self.nodes_with_agents().filter(|other| self.stands_by(other) == self.stands_by(node)).all(has_it)
         };
         self.hindrances(node).into_iter().find(|own| !is_shared(own))
     }
@@ -175,18 +176,24 @@ impl Deployment {
     /// Whether a Sentinel is not asked from the node's host. Agents may come from other addresses than their nodes have,
     /// so none counts as missing among the clients while there are enough from unknown ones.
     pub(super) fn misses_agent(&self, sentinel: &Sentinel, node: &Node) -> bool {
+        // An agent asks only the Sentinels of its own site.
+        let is_beside = |node: &&Node| self.stands_by(node) == self.sentinel_stands_by(sentinel);
+        if !is_beside(&node) {
+            return false;
+        }
         if sentinel.report_on(node).is_some_and(|report| field(report, "vip-agent") == "silent") {
             return true;
         }
         let Some(agents) = &sentinel.agents else { return false };
-        let hosts = self.nodes_with_agents().map(|node| &node.member.host);
+        let hosts = self.nodes_with_agents().filter(is_beside).map(|node| &node.member.host);
         let unheard: BTreeSet<_> = hosts.filter(|host| !agents.contains(host)).collect();
         let unknown = agents.iter().filter(|agent| self.nodes.iter().all(|node| node.member.host != **agent));
         !agents.contains(&node.member.host) && unknown.count() < unheard.len()
     }
 
     pub(super) fn lacks_agent(&self, node: &Node) -> bool {
-        self.sentinels.iter().filter(|one| self.misses_agent(one, node)).count() * 2 > self.sentinels.len()
+        let asked = self.sentinels_beside(&node.member);
+        asked.clone().filter(|one| self.misses_agent(one, node)).count() * 2 > asked.count()
     }
 }
 

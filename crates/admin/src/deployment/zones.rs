@@ -30,9 +30,10 @@ impl Node {
 
 impl Deployment {
     /// The hosts of each zone, if the members name more than one. A member that names none is in the zone of its host.
+    /// The zones of a site that stands by are left out.
     pub fn zones(&self) -> BTreeMap<&str, BTreeSet<&str>> {
-        let mut zones = BTreeMap::<&str, BTreeSet<&str>>::new();
-        for member in self.members().filter(|member| !member.zone().is_empty()) {
+        let (mut zones, serving) = (BTreeMap::<&str, BTreeSet<&str>>::new(), self.serving_site());
+        for member in self.members().filter(|it| !it.zone().is_empty() && !serving.leaves_out(it.site())) {
             zones.entry(member.zone()).or_default().insert(&member.host);
         }
         if zones.len() > 1 { zones } else { BTreeMap::new() }
@@ -57,7 +58,8 @@ impl Deployment {
 
     /// Whether another placement of a cluster's nodes would lessen the `loss` of a zone with these `hosts`.
     pub(super) fn can_spread_beyond(&self, hosts: &BTreeSet<&str>, loss: &Loss) -> bool {
-        let outside = self.node_members().filter(|member| !hosts.contains(member.host.as_str())).count();
+        let is_outside = |node: &&Node| !hosts.contains(node.member.host.as_str()) && !self.stands_by(node);
+        let outside = self.nodes.iter().filter(is_outside).count();
         let shards = self.serving().count();
         let has_too_many_masters = loss.lacks_votes
             && 2 * shards.div_ceil(self.zones().len()) < shards

@@ -89,6 +89,7 @@ record! {
         String: insync_copy, insync_set, insync_wanted;
         Option<u64>: insync_replicas, insync_zones;
         u64: insync_epoch;
+        Option<u64>: master_data_time_ms;
         Option<Raise>: set_raised;
         // Clusters and Sentinels.
         bool: cluster_enabled, sentinel_tilt;

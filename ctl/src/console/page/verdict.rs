@@ -69,6 +69,7 @@ impl Render for Verdict<'_> {
                         (prose(&self.meaning))
                         @if is_async { " Replication is asynchronous, so a failover can lose the latest writes." }
                         @if board.failure.is_none() { " " (deployment.protection().join(" ")) }
+                        @if let (None, Some(sites)) = (&board.failure, deployment.describe_sites()) { " " (sites) }
                     }
                     @if is_refused {
                         p { (Tone::Note) " The console logs in as it did at its start. If a password has changed, restart the console." }

@@ -81,6 +81,7 @@ impl Filler<'_> {
             "sentinel" => self.0.sentinels.is_some(),
             "cluster" => self.0.sentinels.is_none(),
             "vip" => self.0.virtual_ip().is_some(),
+            "standby" => self.0.hosts.iter().any(|host| self.0.stands_by(host)),
             "set" => self.0.has_set(),
             "cache" => self.0.is_cache,
             "ipv6" => self.0.hosts[0].address.is_ipv6(),
@@ -114,8 +115,11 @@ impl Filler<'_> {
                 let line = |host: &Host| format!("    server {} {} port {checks}", host.name, host.at(port));
                 joined(blueprint.data_hosts().map(line), "\n")
             }
-            "vip_url" => {
-                joined(blueprint.virtual_ip().map(|ip| self.url((ip.address, blueprint.ports[0]).into())), "")
+            "vip_url" | "standby_vip_url" => {
+                let host =
+                    blueprint.hosts.iter().find(|host| blueprint.stands_by(host) == (name != "vip_url"));
+                let ip = host.and_then(|host| blueprint.virtual_ip_at(host)).or(blueprint.virtual_ip());
+                joined(ip.map(|ip| self.url((ip.address, blueprint.ports[0]).into())), "")
             }
             other => {
                 let text = other.strip_prefix("each ").expect("templates have only known values");

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use redoubt_admin::cluster::Verb;
-use redoubt_admin::deployment::{Deployment, Member, Mode, Node, address_in, field, is_same_zone};
+use redoubt_admin::deployment::{Deployment, Member, Mode, Node, Site, address_in, field, is_same_zone};
 use redoubt_admin::link::info::Info;
 use redoubt_admin::link::{Address, Link, Login, fields, is_error};
 use redoubt_admin::options::{Target, no_url};
@@ -110,6 +110,12 @@ impl Newcomer {
 
     fn is(&self, member: &Member) -> bool {
         member.answers() && member.info.run_id == self.info.run_id
+    }
+
+    /// Whether the program is at another site than the serving one. A node's own file may be the first to name that.
+    fn stands_by(&self, deployment: &Deployment) -> bool {
+        let declared = self.info.insync.as_ref().map(|status| status.serving_site).unwrap_or_default();
+        deployment.serving_site().or(declared).leaves_out(Site::of_zone(&self.info.availability_zone))
     }
 
     fn node_in<'a>(&self, deployment: &'a Deployment) -> Option<&'a Node> {
@@ -268,7 +274,8 @@ fn join_sentinels(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer]) ->
     let (sentinels, nodes): (Vec<&Newcomer>, Vec<_>) =
         newcomers.iter().partition(|newcomer| newcomer.is_sentinel());
     let is_new = |member: &Member| sentinels.iter().any(|newcomer| newcomer.is(member));
-    let old: Vec<_> = deployment.sentinels.iter().filter(|sentinel| !is_new(&sentinel.member)).collect();
+    let stands_by = newcomers.iter().any(|newcomer| newcomer.stands_by(deployment));
+    let old = Vec::from_iter(deployment.sentinels_at(stands_by).filter(|sentinel| !is_new(&sentinel.member)));
     let quorum = membership::quorum(&old, old.len(), old.len() + sentinels.len());
     let mut steps = Vec::new();
     for node in nodes.iter().filter(|node| !node.has_role(deployment)) {
@@ -315,7 +322,7 @@ fn align(ctl: &Ctl, newcomer: &Newcomer, quorum: u64) -> Result {
             format!("Sentinel {address} has not met the others. See its log, and its `sentinel monitor` and passwords.")
         })
     })?;
-    let answering = deployment.answering_sentinels();
+    let answering = deployment.sentinels_at(newcomer.stands_by(&deployment)).filter(|it| it.member.answers());
     let (own, others): (Vec<_>, Vec<_>) = answering.partition(|sentinel| newcomer.is(&sentinel.member));
     let (Some(own), Some(model)) = (own.first(), others.first()) else { return Ok(()) };
     let link = ctl.connect_sentinel(address)?;
@@ -372,7 +379,10 @@ fn join_cluster(
     let add_replica = |node: &Address, master: &Address| {
         (format!("Make {node} a replica of {master}."), Verb::add_node(node, entry, Some(master)))
     };
-    if as_shard {
+    let stands_by = newcomers.iter().any(|newcomer| newcomer.stands_by(deployment));
+    if as_shard && stands_by {
+        return Err("A site that stands by has no masters. Add the shard at the serving site, and then this host without --shard.".into());
+    } else if as_shard {
         let masters = choose_masters(deployment, newcomers)?;
         waiting.retain(|node| masters.iter().all(|master| master.address != node.address));
         for Newcomer { address, .. } in masters.iter().filter(|node| !node.is_master_in(deployment)) {
@@ -395,6 +405,13 @@ fn join_cluster(
         deployment
             .nodes_of(*shard)
             .filter(stays)
+            .filter(|node| {
+                !stands_by
+                    || newcomers
+                        .iter()
+                        .any(|it| Site::of_zone(&it.info.availability_zone) == node.member.site())
+            })
+            .filter(|node| stands_by || !deployment.stands_by(node))
             .map(|node| (node.member.host.as_str(), node.member.zone()))
             .collect()
     };
@@ -449,8 +466,11 @@ fn choose_masters<'a>(deployment: &Deployment, newcomers: &'a [Newcomer]) -> Res
             || node.node_in(deployment).is_some_and(|it| !deployment.serves(deployment.master_of(it.shard)))
     };
     let serving = masters.iter().filter(|node| node.has_role(deployment)).count();
-    let mut sizes =
-        Vec::from_iter(deployment.serving().map(|master| deployment.nodes_of(master.shard).count()));
+    let mut sizes = Vec::from_iter(
+        deployment
+            .serving()
+            .map(|master| deployment.nodes_of(master.shard).filter(|it| !deployment.stands_by(it)).count()),
+    );
     sizes.sort_unstable();
     let usual = sizes.get(sizes.len() / 2).copied().unwrap_or(1);
     let made = masters.iter().copied().filter(is_made).count();

@@ -94,8 +94,8 @@ pub fn unsettled(deployment: &Deployment) -> Option<String> {
     if let Some(finding) = deployment.troubles().find(|finding| is_passing(finding.name)) {
         return Some(printable(&finding.text));
     }
-    let answering = deployment.answering_sentinels().count();
-    deployment.sentinels.iter().find_map(|sentinel| {
+    let answering = deployment.sentinels_at(false).filter(|sentinel| sentinel.member.answers()).count();
+    deployment.sentinels_at(false).find_map(|sentinel| {
         let count = |name| field(&sentinel.insync, name).parse::<usize>().ok();
         let (voters, in_reach) = (count("sentinels")?, count("sentinels-in-reach")?);
         (in_reach < answering || voters > deployment.sentinels.len()).then(|| {
@@ -116,7 +116,7 @@ pub fn report(ctl: &Ctl, deployment: &Deployment, have_sentinels_changed: bool) 
     advice(&findings, ctl.options.verbose).join("\n").lines().for_each(|line| ctl.out.say(line));
     ctl.out.record("findings", findings);
     if have_sentinels_changed && !deployment.virtual_ips.is_empty() {
-        let entries = deployment.sentinels.iter().map(|sentinel| match &sentinel.member.address {
+        let entries = deployment.sentinels_at(false).map(|sentinel| match &sentinel.member.address {
             Address { host, port } if host.contains(':') => format!("\"[{host}]:{port}\""),
             address => format!("\"{address}\""),
         });
@@ -126,6 +126,9 @@ pub fn report(ctl: &Ctl, deployment: &Deployment, have_sentinels_changed: bool) 
              /etc/redoubt/vip-hook.yaml, and run `systemctl reload redoubt-vip-agent`:",
         );
         ctl.out.say(format_args!("    {line}"));
+        if deployment.serving_site().is_named() {
+            ctl.out.say("That is for the site that serves. The agents of the standby list the Sentinels of their own site.");
+        }
         ctl.out.record("vip_hook_line", line);
     }
 }

@@ -117,9 +117,15 @@ impl<'a> Removal<'a> {
         self.deployment.sentinels.iter().filter(move |sentinel| self.leaves(&sentinel.member) == leaving)
     }
 
-    fn quorum(&self) -> u64 {
-        let staying: Vec<&Sentinel> = self.sentinels(false).collect();
-        membership::quorum(&staying, self.deployment.sentinels.len(), staying.len())
+    /// The Sentinels that stay at each site that loses some, and their new quorum.
+    fn quorums(&self) -> impl Iterator<Item = (Vec<&'a Sentinel>, u64)> {
+        [false, true].into_iter().filter_map(|stands_by| {
+            let all = self.deployment.sentinels_at(stands_by);
+            let staying = Vec::from_iter(all.clone().filter(|sentinel| !self.leaves(&sentinel.member)));
+            let (before, after) = (all.count(), staying.len());
+            let quorum = membership::quorum(&staying, before, after);
+            (1..before).contains(&after).then_some((staying, quorum))
+        })
     }
 
     fn demand_safety(&self, name: &str) -> Result {
@@ -165,7 +171,8 @@ impl<'a> Removal<'a> {
         {
             return Some(it.to_string());
         }
-        let (staying, all) = (self.sentinels(false).count(), deployment.sentinels.len());
+        let voters = deployment.sentinels_at(false);
+        let (staying, all) = (voters.clone().filter(|it| !self.leaves(&it.member)).count(), voters.count());
         let has_set = self.sentinels(false).any(Sentinel::has_set);
         (has_set && staying * 2 <= all).then(|| {
             format!("Only {staying} of {all} Sentinels would be left, too few to change the in-sync set. Add some first.")
@@ -234,9 +241,9 @@ impl<'a> Removal<'a> {
                 *step += &format!(" The master {} then has no replica.", master.member);
             }
         }
-        if self.sentinels(true).next().is_some() {
-            steps.push(format!("Set the quorum of the other Sentinels to {}.", self.quorum()));
-        }
+        steps.extend(
+            self.quorums().map(|(_, quorum)| format!("Set the quorum of the other Sentinels to {quorum}.")),
+        );
         for sentinel in self.sentinels(true).filter(|sentinel| sentinel.member.answers()) {
             steps.push(format!("Make Sentinel {} stop watching {}.", sentinel.member, self.deployment.name));
         }
@@ -280,8 +287,8 @@ impl<'a> Removal<'a> {
     fn leave_sentinels(&self, ctl: &Ctl) -> Result {
         let deployment = self.deployment;
         self.nodes(true).try_for_each(|node| shut_down(ctl, &node.member))?;
-        if self.sentinels(true).next().is_some() {
-            membership::set_quorum(ctl, deployment, self.sentinels(false), self.quorum())?;
+        for (staying, quorum) in self.quorums() {
+            membership::set_quorum(ctl, deployment, staying.into_iter(), quorum)?;
         }
         for sentinel in self.sentinels(true).filter(|sentinel| sentinel.member.answers()) {
             let link = ctl.connect_sentinel(&sentinel.member.address)?;

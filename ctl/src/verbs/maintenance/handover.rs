@@ -76,6 +76,8 @@ pub fn objection(deployment: &Deployment, node: &Node) -> Option<String> {
     let member = &node.member;
     let what = if !member.answers() {
         "does not answer".into()
+    } else if deployment.stands_by(node) && !deployment.is_in_set(node) {
+        format!("stands by at another site (`redoubtctl switch-site {}`)", member.site())
     } else if node.is_drained() {
         format!("is drained (`redoubtctl undrain {}`)", member.host)
     } else if let Some(flaw) = deployment.flaw_of(node) {
@@ -327,7 +329,7 @@ fn able_sentinels(deployment: &Deployment) -> Vec<&Sentinel> {
     let master = &deployment.master_of(0).member.address;
     let is_able =
         |one: &&Sentinel| address_in(&one.master).as_ref() == Some(master) && !one.member.info.sentinel_tilt;
-    deployment.sentinels.iter().filter(is_able).collect()
+    deployment.sentinels_at(false).filter(is_able).collect()
 }
 
 /// Asks for the handover. Returns a refusal that may pass, if there is one. Each attempt begins at another Sentinel.

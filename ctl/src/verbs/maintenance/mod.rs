@@ -1,4 +1,4 @@
-//! The verbs of planned work: `switchover`, `pause` and `resume`, `drain` and `undrain`, `restart`, and those of [`settings`].
+//! The verbs of planned work: `switchover`, `switch-site`, `pause` and `resume`, `drain` and `undrain`, `restart`, and those of [`settings`].
 //!
 //! This file has what several of them do: wait until the deployment is whole, and set a directive over a restart.
 
@@ -8,6 +8,7 @@ pub mod handover;
 pub mod pause;
 pub mod restart;
 pub mod settings;
+pub mod switch_site;
 pub mod switchover;
 
 use redoubt_admin::deployment::findings::Finding;

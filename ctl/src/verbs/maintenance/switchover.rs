@@ -129,7 +129,7 @@ fn is_on_this_machine(node: &Node) -> bool {
 }
 
 /// Repeats a step while its error may pass: a busy machine makes members late, and so changes the in-sync set.
-fn retry<T>(ctl: &mut Ctl, mut step: impl FnMut(&mut Ctl) -> Result<T>) -> Result<T> {
+pub(super) fn retry<T>(ctl: &mut Ctl, mut step: impl FnMut(&mut Ctl) -> Result<T>) -> Result<T> {
     let mut backoff = Backoff::new(ctl.timeout).with_pauses(Pauses::doubling(500, 8000));
     loop {
         match step(ctl) {

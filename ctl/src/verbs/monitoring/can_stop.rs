@@ -14,7 +14,7 @@ use crate::ctl::Ctl;
 pub struct Arguments {
     #[command(flatten)]
     pub target: Target,
-    /// A host, a zone, or HOST:PORT for one member
+    /// A host, a zone, a site, or HOST:PORT for one member
     #[arg(value_name = "HOST", value_parser = no_url::<String>)]
     host: String,
 }
@@ -22,7 +22,9 @@ pub struct Arguments {
 pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     let (deployment, host) = (ctl.with_logins(ctl.survey()?)?, &args.host);
     let leaving = deployment.named(host).or_else(|error| {
+        let sites = deployment.sites();
         let mut zones = deployment.zones();
+        zones.extend(sites.iter().map(|(site, hosts)| (site.name(), hosts.clone())));
         let hosts = zones.remove(host.as_str()).ok_or_else(|| match zones.is_empty() {
             true => error,
             false => printable(&format!("{error} Its zones are {}.", joined(zones.keys(), ", "))).into(),
@@ -31,7 +33,11 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     })?;
     ctl.out.record("members", leaving.iter().map(ToString::to_string).collect::<Vec<_>>());
     if let Some(why) = Judge::of(&deployment).verdict(&leaving) {
-        return Err(Error::no(format_args!("{host} must not stop now. {}", printable(&why))));
+        let why = printable(&why);
+        let is_serving_site = deployment.serving_site().name() == host;
+        let standby = deployment.sites().into_keys().find(|site| is_serving_site && site.name() != host);
+        let fix = standby.map(|site| format!(" Run `redoubtctl switch-site {site}` first."));
+        return Err(Error::no(format_args!("{host} must not stop now. {why}{}", fix.unwrap_or_default())));
     }
     ctl.out.say(format_args!("[OK] {host} may stop."));
     if let Some(note) = super::status::other_masters(&deployment) {

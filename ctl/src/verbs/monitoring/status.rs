@@ -113,6 +113,7 @@ pub fn state(deployment: &Deployment, node: &Node) -> &'static str {
         (_, Some(Flaw::HoldsBack)) => "holds back",
         (_, Some(Flaw::Copying)) => "copying",
         _ if deployment.is_in_set(node) => "in sync",
+        _ if deployment.stands_by(node) => "stands by",
         _ => "following",
     }
 }
@@ -137,6 +138,7 @@ pub fn as_text(deployment: &Deployment, findings: &[Finding], in_full: bool) -> 
         let holder = deployment.holder_of(virtual_ip).map_or(nobody, |node| &node.member.host);
         lines.push(printable(&format!("The virtual IP {} is held by {holder}.", virtual_ip.address.host)));
     }
+    lines.extend(deployment.describe_sites());
     for (zone, hosts) in deployment.zones() {
         lines.push(wrapped("Zone", &printable(&format!("{zone} has {}.", joined(hosts, ", ")))));
     }
@@ -191,7 +193,7 @@ fn node_row(deployment: &Deployment, node: &Node) -> Vec<String> {
     row
 }
 
-fn as_json(deployment: &Deployment, findings: &[Finding]) -> [(&'static str, Value); 12] {
+fn as_json(deployment: &Deployment, findings: &[Finding]) -> [(&'static str, Value); 14] {
     let node = |node: &Node| {
         let (member, is_master) = (&node.member, deployment.is_master(node));
         let owns_slots = deployment.mode == Mode::Cluster && is_master;
@@ -241,6 +243,8 @@ fn as_json(deployment: &Deployment, findings: &[Finding]) -> [(&'static str, Val
         ("archive_lag_secs", json!(deployment.archive_lag_secs())),
         ("hosts", hosts.collect()),
         ("zones", deployment.zones().into_iter().map(zone).collect()),
+        ("serving_site", json!(Some(deployment.serving_site().name()).filter(|name| !name.is_empty()))),
+        ("standby_lag_secs", json!(deployment.standby_lag_ms().map(|ms| ms as f64 / 1e3))),
         ("findings", json!(findings)),
         ("skipped_checks", json!(deployment.skipped_checks())),
         ("first", json!(by_cause(findings).first().map(|cause| cause.finding))),

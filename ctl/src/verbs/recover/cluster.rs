@@ -20,7 +20,8 @@ fn gone<'a>(deployment: &'a Deployment, shards: &[usize]) -> Vec<&'a Node> {
         let ids = |name| field(&view.insync, name).split_whitespace();
         let is_voter =
             node.id.is_some_and(|own| ids("seats").chain(ids("former-seats")).any(|id| id == own.as_str()));
-        is_voter && deployment.has_lost_most_voters(&view.insync)
+        // A site that takes over needs no vote from the other.
+        is_voter && deployment.has_lost_most_voters(&view.insync) && deployment.takeover_site(shard).is_none()
     };
     let is_gone = |node: &&Node| {
         let has_no_copy = shards.contains(&node.shard) && deployment.copies_of(node.shard).is_empty();
@@ -109,15 +110,20 @@ pub fn recover(ctl: &Ctl, deployment: &Deployment, shards: &[usize]) -> Result {
         |node: &Node| deployment.serves(node) && !deployment.copies_of(node.shard).is_empty();
     let successors: Vec<&Node> =
         shards.iter().filter_map(|shard| deployment.copies_of(*shard).first().copied()).collect();
+    // The shards of a standby take over side by side. `promote` repeats an order that has had no effect.
+    for best in successors.iter().filter(|best| deployment.takeover_site(best.shard).is_some()) {
+        order(&ctl.connect(&best.member.address)?, &["CLUSTER", "FAILOVER", "ACCEPT-LOSS"])?;
+    }
     for best in &successors {
         forget(ctl, best, gone.iter().filter(|node| node.shard != best.shard || !awaits_successor(node)))?;
         promote(ctl, deployment, best)?;
     }
     let mut running = deployment.nodes.iter().filter(|node| node.member.answers());
     running.clone().try_for_each(|node| forget(ctl, node, gone.iter()))?;
-    if let Some(entry) =
-        running.next().filter(|_| successors.len() < shards.len() || has_uncovered(deployment))
-    {
+    // The shards of a standby stand at different moments, so a slot that was moving may have lost its owner only now.
+    let is_takeover = shards.iter().any(|shard| deployment.takeover_site(*shard).is_some());
+    let lacks_owner = has_uncovered(deployment) || (is_takeover && has_uncovered(&ctl.survey()?));
+    if let Some(entry) = running.next().filter(|_| successors.len() < shards.len() || lacks_owner) {
         let serving = deployment.nodes.iter().find(|node| node.member.answers() && deployment.serves(node));
         let master = successors.first().copied().or(serving).unwrap_or(entry);
         ctl.note_lost_slots(master, lost_slots(deployment, shards).len());

@@ -7,6 +7,7 @@
 mod agent;
 mod cluster;
 mod sentinels;
+mod takeover;
 
 use std::time::{Duration, Instant};
 
@@ -96,8 +97,9 @@ fn wait_for_service(ctl: &Ctl, agents_wait: Duration) -> Result<Deployment> {
 
 /// Whether a master demands more replicas or zones for its writes than are left, so that waiting for it is in vain.
 fn lacks_replicas(deployment: &Deployment, master: &Node) -> bool {
-    let left = deployment.replicas_of(master.shard).filter(|node| node.member.answers()).count() as u64;
-    let mut others = deployment.replicas_of(master.shard).map(|node| node.member.zone());
+    let replicas = deployment.replicas_of(master.shard).filter(|node| !deployment.stands_by(node));
+    let left = replicas.clone().filter(|node| node.member.answers()).count() as u64;
+    let mut others = replicas.map(|node| node.member.zone());
     let lacks_zone =
         master.lacks_zone() && others.all(|zone| zone.is_empty() || zone == master.member.zone());
     takes_writes(master)
@@ -113,6 +115,9 @@ fn report(ctl: &Ctl, before: &Deployment, after: &Deployment) -> Result {
         ctl.out.say(wrapped("[OK]", &format!("Writes are taken again, by {}.", masters.join(", "))));
     }
     ctl.out.record("masters", masters);
+    if after.serving_site() != before.serving_site() {
+        takeover::conclude(ctl, before, after);
+    }
     let have_sentinels_changed = after.sentinels.len() != before.sentinels.len();
     // If the only host that is left holds the virtual IP, its agent has the new list.
     let are_agents_told = outage.is_none() && after.sentinels.len() == 1 && after.copies_of(0).len() == 1;
@@ -222,7 +227,9 @@ fn show_copies(ctl: &Ctl, deployment: &Deployment, shards: &[usize]) {
         ctl.out.say(wrapped("[WARNING]", &text));
     }
     let down = joined(deployment.down(), ", ");
-    if !down.is_empty() {
+    if shards.iter().any(|shard| deployment.takeover_site(*shard).is_some()) {
+        takeover::explain(ctl, deployment, shards);
+    } else if !down.is_empty() {
         ctl.out.say(wrapped(
             "[WARNING]",
             &format!(
@@ -265,7 +272,8 @@ fn plan(deployment: &Deployment, shards: &[usize]) -> Vec<String> {
         Mode::Cluster => cluster::plan(deployment, shards),
         _ => sentinels::plan(deployment),
     };
-    steps.iter().map(printable).collect()
+    let site = shards.iter().find_map(|shard| deployment.takeover_site(*shard));
+    site.map(|site| format!("Let site {site} take over.")).iter().chain(&steps).map(printable).collect()
 }
 
 /// Whether a node is a master that clients can use, as far as its shard decides that.

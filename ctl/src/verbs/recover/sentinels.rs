@@ -1,5 +1,7 @@
 //! The recovery under Sentinels. They go on watching the nodes that are down, so one that returns is made a replica.
 
+use std::cmp::Reverse;
+
 use redoubt_admin::deployment::{Deployment, Node, Sentinel, describes, field, has_flag};
 use redoubt_admin::link::info::release;
 use redoubt_admin::terminal::{joined, printable};
@@ -20,13 +22,30 @@ fn lacks_voters(deployment: &Deployment) -> bool {
     deployment.missing_quorum().is_some() || deployment.answering_sentinels().all(lacks_majority)
 }
 
-fn quorum(deployment: &Deployment) -> u64 {
-    deployment.answering_sentinels().count() as u64 / 2 + 1
+/// The Sentinels that answer at the site which is to serve.
+fn survivors(deployment: &Deployment) -> impl Iterator<Item = &Sentinel> {
+    let site = deployment.takeover_site(0);
+    deployment.answering_sentinels().filter(move |sentinel| match site {
+        Some(site) => sentinel.member.site() == site,
+        None => !deployment.sentinel_stands_by(sentinel),
+    })
 }
 
+fn quorum(deployment: &Deployment) -> u64 {
+    survivors(deployment).count() as u64 / 2 + 1
+}
+
+fn lowers_quorum(deployment: &Deployment) -> bool {
+    match deployment.takeover_site(0).is_some() {
+        true => survivors(deployment).any(|it| it.number("quorum") > survivors(deployment).count() as u64),
+        false => !gone(deployment).is_empty() || deployment.missing_quorum().is_some(),
+    }
+}
+
+/// The Sentinels that have to be forgotten. A site that takes over needs no vote from the other.
 fn gone(deployment: &Deployment) -> Vec<&Sentinel> {
     let down = deployment.sentinels.iter().filter(|sentinel| !sentinel.member.answers());
-    down.filter(|_| lacks_voters(deployment)).collect()
+    down.filter(|_| lacks_voters(deployment) && deployment.takeover_site(0).is_none()).collect()
 }
 
 pub fn new_list(deployment: &Deployment) -> Option<NewList> {
@@ -73,7 +92,7 @@ pub fn plan(deployment: &Deployment) -> Vec<String> {
         steps.push(format!("Make the Sentinels forget {}.", joined(gone.iter().map(|it| &it.member), ", ")));
         steps.extend(new_list(deployment).map(|list| list.step()));
     }
-    if !gone(deployment).is_empty() || deployment.missing_quorum().is_some() {
+    if lowers_quorum(deployment) {
         steps.push(format!("Set their quorum to {}.", quorum(deployment)));
     }
     steps.extend(successor(deployment).map(|best| match has_set(deployment) {
@@ -112,8 +131,8 @@ pub fn recover(ctl: &Ctl, deployment: &Deployment) -> Result {
             ctl.out.say(wrapped("[WARNING]", &printable(&why)));
         }
     }
-    if !gone.is_empty() || deployment.missing_quorum().is_some() {
-        membership::set_quorum(ctl, deployment, deployment.answering_sentinels(), quorum(deployment))?;
+    if lowers_quorum(deployment) {
+        membership::set_quorum(ctl, deployment, survivors(deployment), quorum(deployment))?;
     }
     if !has_set(deployment) {
         return Ok(());
@@ -128,7 +147,8 @@ pub fn recover(ctl: &Ctl, deployment: &Deployment) -> Result {
         || ctl.survey(),
         is_done,
         |now| {
-            let leader = now.best_sentinel().ok_or("No Sentinel answers.")?;
+            let leader = survivors(now).min_by_key(|sentinel| Reverse(sentinel.number("config-epoch")));
+            let leader = leader.ok_or("No Sentinel answers at the site that is to serve. Start one.")?;
             // The Sentinel chooses by the same ranking, but only among the nodes that it reaches.
             if let Some(best) = successor(now) {
                 let mut known = [&leader.master].into_iter().chain(&leader.replicas);

@@ -64,16 +64,16 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
 }
 
 /// The settings in a list of INFO, without those that have findings of their own: a pause, a drain, a switchover, a
-/// move's fence, and the members with their majority, which `add`, `remove` and `recover` change.
+/// move's fence, the serving site, and the members with their majority, which `add`, `remove` and `recover` change.
 fn keys(deployment: &Deployment, member: &Member, list: &str) -> Vec<String> {
     let node = || deployment.node_at(&member.address);
     let is_maintenance = |key: &str| match key {
-        CLUSTER_PAUSE => true,
+        CLUSTER_PAUSE | "serving-site" => true,
         "min-replicas-to-write" | "min-replicas-max-lag" => node().is_some_and(Node::is_fenced),
         SET_SIZE => node().is_some_and(|node| deployment.size_before_raise(node.shard).is_some()),
         _ => OF_DRAIN.contains(&key) && node().is_some_and(Node::is_drained),
     };
-    let majority = deployment.sentinels.len() as u64 / 2 + 1;
+    let majority = deployment.sentinels_beside(member).count() as u64 / 2 + 1;
     let sentinel = deployment.sentinels.iter().find(|it| it.member.address == member.address);
     let has_majority = sentinel.is_some_and(|it| it.number("quorum") == majority);
     let is_membership = |key: &str| {

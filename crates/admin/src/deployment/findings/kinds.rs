@@ -73,6 +73,9 @@ const IN_BOTH_MODES: &[Kind] = &[
     ("zone-stops-service", &[Risk], "The loss of one zone would stop service."),
     ("zone-costs-data", &[Risk], "The loss of one zone would lose data."),
     ("zones-need-set", &[Risk], "A master has `min-sync-zones 2`, but its replies wait for no in-sync set."),
+    ("standby-missing", &[Risk], "A master has `serving-site`, but no replica at [another site](standby.md)."),
+    ("standby-lags", &[Risk], "A node that stands by is more than 10 s behind."),
+    ("site-switch-unfinished", &[Risk], "A master is not at the site that is to serve."),
 ];
 
 #[rustfmt::skip]

@@ -122,6 +122,8 @@ fn judge_member(deployment: &Deployment, member: &Member, kind: &str, found: &mu
             let (gravity, name) = if is_master { (Outage, "master-down") } else { (Degraded, "member-down") };
             let first = if is_master {
                 "Start it unless a failover follows"
+            } else if deployment.sites().len() == 1 {
+                "Start it once the line between the sites works, unless `recover` has made the others forget it"
             } else {
                 "Start it unless `recover` has given it up"
             };

@@ -19,6 +19,7 @@ mod replication;
 mod sentinels;
 mod set;
 pub mod settings;
+mod sites;
 #[cfg(test)]
 mod tests;
 mod virtual_ip;
@@ -96,6 +97,7 @@ impl Deployment {
         notes::judge(self, &mut found);
         archive::judge(self, &mut found);
         virtual_ip::judge(self, &mut found);
+        sites::judge(self, &mut found);
         places::judge(self, &mut found);
         members::put_off_removals(self, &mut found);
         found.0.iter_mut().for_each(|finding| finding.fix.spell_out_start(self));

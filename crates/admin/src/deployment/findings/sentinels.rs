@@ -36,15 +36,28 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
         judge_reach(deployment, sentinel, found);
     }
     if let Some(needed) = deployment.missing_quorum() {
+        let voters = deployment.sentinels_at(false).filter(|sentinel| sentinel.member.answers()).count();
+        let place = if deployment.serving_site().is_named() { " at the master's site" } else { "" };
         let text =
-            format!("No failover is possible: it needs {needed} Sentinels, and {} answer.", answering.len());
+            format!("No failover is possible: it needs {needed} Sentinels{place}, and {voters} answer.");
         found.add(Degraded, "no-quorum", members(), text, Fix::start_or_recover(deployment.down()));
     }
+    for stands_by in [false, true] {
+        judge_settings(deployment, &Vec::from_iter(deployment.sentinels_at(stands_by)), found);
+    }
+    judge_ids(&answering, found);
+    judge_successors(deployment, &answering, found);
+}
+
+/// Compares the Sentinels of one site.
+fn judge_settings(deployment: &Deployment, all: &[&Sentinel], found: &mut Found) {
+    let answering = Vec::from_iter(all.iter().filter(|sentinel| sentinel.member.answers()));
+    let members = || answering.iter().map(|sentinel| &sentinel.member);
     for name in SHARED {
         let values: BTreeSet<_> = answering.iter().map(|sentinel| field(&sentinel.master, name)).collect();
         if values.len() > 1 {
             let values = joined(values.iter().map(|value| format!("\"{value}\"")), ", ");
-            let majority = (deployment.sentinels.len() / 2 + 1).to_string();
+            let majority = (all.len() / 2 + 1).to_string();
             let fix = match name {
                 "quorum" => {
                     Fix::of("To make it the majority, run", Act::run(["config", "set", name, &majority]), ".")
@@ -60,8 +73,6 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
             );
         }
     }
-    judge_ids(&answering, found);
-    judge_successors(deployment, &answering, found);
 }
 
 fn judge_ids(answering: &[&Sentinel], found: &mut Found) {

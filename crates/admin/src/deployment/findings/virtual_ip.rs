@@ -7,7 +7,7 @@ use super::Gravity::{Outage, Risk};
 use super::members::NEW_CERTIFICATE;
 use super::{Act, Fix, Found, listed};
 use crate::deployment::virtual_ip::Hindrance;
-use crate::deployment::{Deployment, Member, Node, Sentinel, VirtualIp};
+use crate::deployment::{Deployment, Node, Sentinel, VirtualIp};
 use crate::link::Address;
 
 pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
@@ -28,7 +28,8 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
     }
     let unlisted = deployment.answering_sentinels().find(|one| is_unlisted(deployment, one));
     if let Some(Sentinel { member, .. }) = unlisted {
-        let (deploy, agents, host) = (Act::run(["deploy"]), tell_agents(deployment), &member.host);
+        let (deploy, agents, host) =
+            (Act::run(["deploy"]), tell_agents(deployment, &member.host), &member.host);
         let fix = format!(
             "If {host} was replaced or removed, and has come back, {deploy} removes it again. If it is meant to be a \
              member, `sentinels` in vip-hook.yaml has to be {agents} on every host, and a change needs a reload."
@@ -112,8 +113,11 @@ fn judge_links(deployment: &Deployment, node: &Node, found: &mut Found) {
 
 /// Whether the agents that work on other hosts all leave this Sentinel out.
 fn is_unlisted(deployment: &Deployment, sentinel: &Sentinel) -> bool {
-    let works_elsewhere =
-        |node: &&Node| node.member.host != sentinel.member.host && !deployment.lacks_agent(node);
+    let works_elsewhere = |node: &&Node| {
+        node.member.host != sentinel.member.host
+            && deployment.stands_by(node) == deployment.sentinel_stands_by(sentinel)
+            && !deployment.lacks_agent(node)
+    };
     let others = Vec::from_iter(deployment.nodes_with_agents().filter(works_elsewhere));
     // A single agent may be at fault itself, so it does not speak against a host that the deployment relies on.
     let mut beside = deployment.nodes.iter().filter(|node| node.member.host == sentinel.member.host);
@@ -171,11 +175,12 @@ fn start_agent(deployment: &Deployment, host: &str) -> Fix {
         &format!(
             "Start `redoubt-vip-agent` on {host}, or restart it if it hangs. If it runs, `sentinels` in vip-hook.yaml has to be"
         ),
-        tell_agents(deployment),
+        tell_agents(deployment, host),
         " on every host, and a change needs a reload. `redoubt-vip-hook status` says why a host does not hold the address.",
     )
 }
 
-fn tell_agents(deployment: &Deployment) -> Act {
-    Act::Agents { sentinels: deployment.sentinel_members().map(Member::to_string).collect() }
+fn tell_agents(deployment: &Deployment, host: &str) -> Act {
+    let sentinels = deployment.sentinels_at(deployment.standby_hosts().contains(host));
+    Act::Agents { sentinels: sentinels.map(|sentinel| sentinel.member.to_string()).collect() }
 }

@@ -100,6 +100,7 @@ impl Site {
         let mut all = self.folder.unread.clone();
         all.extend(self.loss_of_all_volumes());
         all.extend(self.logins_too_new());
+        all.extend(self.sites_too_new(None));
         all.extend(self.misfits_of_certificates());
         if self.is_new() {
             all.extend(self.obstacles_to_founding());
@@ -187,9 +188,10 @@ impl Site {
             return Vec::new();
         }
         let serves = |it: &&Machine| !it.facts.is_blank() && !it.host.is_witness();
-        let present = || self.machines.iter().filter(serves).map(|it| &it.facts.files);
-        let mut all =
-            virtual_ip::faults(self.wanted(machine), self.machines.iter().map(|it| self.wanted(it)));
+        let site_of = |it: &Machine| self.folder.blueprint.site_of(&it.host);
+        let beside = || self.machines.iter().filter(|it| site_of(it) == site_of(machine));
+        let present = || beside().filter(serves).map(|it| &it.facts.files);
+        let mut all = virtual_ip::faults(self.wanted(machine), beside().map(|it| self.wanted(it)));
         all.retain(|fault| present().all(|own| !virtual_ip::faults(own, present()).contains(fault)));
         all
     }

@@ -327,7 +327,11 @@ impl Site {
         // The files of a new or emptied host lack the users and passwords that commands have changed since `init`.
         let mut new =
             Vec::from_iter(blank.into_iter().filter_map(|name| self.folder.hosts.remove_entry(name)));
-        new.iter_mut().for_each(|(_, files)| self.folder.pass_settings_on(files));
+        for host in &self.folder.blueprint.hosts {
+            if let Some((_, files)) = new.iter_mut().find(|(name, _)| *name == host.name) {
+                self.folder.pass_settings_on(host, files);
+            }
+        }
         self.folder.hosts.extend(new);
         if self.folder.hosts.values().any(|own| files::revision(own).is_empty()) {
             self.folder.raise_revision();

@@ -85,7 +85,7 @@ impl Site {
     /// Objections to settings that commands have changed. A member may keep those in its state, where no file of the
     /// folder reaches them.
     pub fn settings_too_new(&self, deployment: &Deployment) -> Vec<String> {
-        let mut all = Vec::new();
+        let mut all = Vec::from_iter(self.sites_too_new(Some(deployment)));
         for member in deployment.members() {
             if let Some(release) = self.place_of(member).and_then(|(machine, _)| self.older_release(machine))
             {
@@ -96,6 +96,17 @@ impl Site {
             }
         }
         all
+    }
+
+    /// Objects to programs that cannot read a record with a serving site, which the `deployment` or else the folder names.
+    pub fn sites_too_new(&self, deployment: Option<&Deployment>) -> Option<String> {
+        let has_sites =
+            deployment.map_or(self.folder.blueprint.has_sites(), |now| now.serving_site().is_named());
+        let is_older = self.goes_back() || self.machines.iter().any(|it| self.older_release(it).is_some());
+        (has_sites && is_older).then(|| {
+            "Releases before 0.5 know no standby site. Deploy newer packages, or first remove the standby as docs/standby.md says."
+                .into()
+        })
     }
 
     /// Objects to leaving out the lines by which applications log in. Only release 0.3 lacks those.

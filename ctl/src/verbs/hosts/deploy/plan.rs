@@ -360,9 +360,16 @@ impl Site {
         if !new.is_empty() && self.folder.blueprint.sentinels.is_some() {
             steps.extend(working.iter().map(|leaver| Step::Drain(&leaver.host)));
         }
-        steps.extend(new.into_iter().map(|machine| Step::Start(machine, self.differing(machine))));
+        let mut joining = Vec::from_iter(new.into_iter().map(|it| Step::Start(it, self.differing(it))));
         if deployment.is_none_or(|now| !self.outsiders(now).is_empty()) {
-            steps.push(Step::Join);
+            joining.push(Step::Join);
+        }
+        // The hosts of a standby would vote, and might join the in-sync set, until the others know which site serves.
+        let gets_sites = self.folder.blueprint.has_sites()
+            && !self.is_new()
+            && deployment.is_some_and(|now| !now.serving_site().is_named());
+        if !gets_sites {
+            steps.append(&mut joining);
         }
         steps.push(self.upgrade());
         // The master's agent goes last, so that no host is left to which the master would move.
@@ -385,6 +392,7 @@ impl Site {
         if changes_settings || members().any(awaits_restart) {
             steps.push(Step::RestartAwaiting);
         }
+        steps.extend(joining);
         steps
     }
 

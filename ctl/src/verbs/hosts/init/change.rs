@@ -5,11 +5,15 @@ use std::path::Path;
 use super::choices::{Entrance, PortOrNone};
 use super::{archive, report};
 use crate::ctl::Ctl;
+use crate::folder::blueprint::VirtualIp;
 use crate::folder::{self, Folder, Result, certificates, files, texts, virtual_ip};
 
 const HTTP_PORT: u16 = 9121;
 
-pub fn run(ctl: &Ctl, path: &Path, entrance: &Entrance) -> Result {
+pub fn run(ctl: &Ctl, path: &Path, entrance: &Entrance, standby_ip: Option<VirtualIp>) -> Result {
+    if standby_ip.is_some() && entrance.virtual_ip()?.is_none() {
+        return Err("--standby-vip needs --vip too, with the address of the serving site.".into());
+    }
     let mut folder = Folder::read(path)?;
     folder.demand_declared()?;
     if !folder.blueprint.tls && !entrance.names.is_empty() {
@@ -32,7 +36,8 @@ pub fn run(ctl: &Ctl, path: &Path, entrance: &Entrance) -> Result {
     if let Some(ip) = entrance.virtual_ip()? {
         former = folder.blueprint.virtual_ip().map(|old| old.address).filter(|old| *old != ip.address);
         names.push(ip.address.to_string());
-        folder.set_virtual_ip(ip, entrance.interface.is_none())?;
+        names.extend(standby_ip.as_ref().map(|ip| ip.address.to_string()));
+        folder.set_virtual_ip(ip, standby_ip, entrance.interface.is_none())?;
     }
     if entrance.memory.is_some() {
         folder.set_maxmemory(entrance.maxmemory(folder.blueprint.ports.len())?);

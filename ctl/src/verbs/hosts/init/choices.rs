@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::value_parser;
+use redoubt_admin::deployment::Site;
 use redoubt_wire::directives::memory;
 
 use crate::folder::blueprint::{self, AppendFsync, Blueprint, Host, Mode, Passwords, Sentinels, VirtualIp};
+use crate::folder::sites::Sites;
 use crate::folder::{Result, USUAL_FOLDER, certificates, volume};
 
 const WAY_IN: &str = "The way in";
@@ -195,8 +197,13 @@ impl Choices {
         &self,
         mut hosts: Vec<Host>,
         zones: BTreeMap<String, String>,
+        serving: Site,
         entrance: &Entrance,
     ) -> Result<Blueprint> {
+        let stands_by =
+            |host: &Host| zones.get(&host.name).is_some_and(|zone| serving.leaves_out(Site::of_zone(zone)));
+        // The first host has the first master.
+        hosts.sort_by_key(|host| (host.is_witness(), stands_by(host)));
         if let Some(host) = hosts.iter().find(|host| !zones.is_empty() && !zones.contains_key(&host.name)) {
             return Err(format!("Other hosts have a zone, and {host} has none. Write {}=ZONE.", host.name));
         }
@@ -226,7 +233,10 @@ impl Choices {
         let (has_shape, replicas) =
             (self.shards.is_some() || self.replicas.is_some(), self.replicas.map_or(1, usize::from));
         let ports = match (&self.ports[..], is_cluster && !self.one_shard) {
-            _ if has_shape => self.deal_nodes(&mut hosts, &zones, replicas, in_sync)?,
+            _ if has_shape => {
+                let serving = hosts.iter().filter(|host| !stands_by(host)).count();
+                self.deal_nodes(&mut hosts, serving, &zones, replicas, in_sync)?
+            }
             ([], false) => vec![NODE_PORT],
             ([], true) => vec![NODE_PORT, NODE_PORT + 1],
             (ports, _) => ports.to_vec(),
@@ -250,6 +260,7 @@ impl Choices {
             is_cache: entrance.cache,
             zones,
             needs_two_zones: self.min_sync_zones == Some(2),
+            sites: Sites { serving, ..Sites::default() },
             appendonly: !self.no_appendonly && !entrance.cache,
             appendfsync: self.appendfsync.unwrap_or_default(),
             data_dir: self.data_dir.clone(),
@@ -272,40 +283,23 @@ impl Choices {
         Ok(blueprint)
     }
 
-    /// Deals the nodes of all shards out to the hosts. Returns the ports of a host that gets the most.
+    /// Deals the nodes of all shards out to the first `serving` hosts, and as many to the others. Returns the ports of a host that
+    /// gets the most.
     fn deal_nodes(
         &self,
         hosts: &mut [Host],
+        serving: usize,
         zones: &BTreeMap<String, String>,
         replicas: usize,
         in_sync: bool,
     ) -> Result<Vec<u16>> {
-        let count = hosts.len();
-        let shards = self.shards.map_or(count, usize::from);
-        let nodes = shards * (replicas + 1);
-        if replicas >= count {
-            return Err(format!(
-                "--replicas {replicas} needs {} hosts, since two copies on one host are lost together. Lower it, or name more hosts.",
-                replicas + 1
-            ));
+        let shards = self.shards.map_or(serving, usize::from);
+        let (first, second) = hosts.split_at_mut(serving);
+        for site in [first, second].into_iter().filter(|site| !site.is_empty()) {
+            deal_to_site(site, zones, shards, replicas, in_sync)?;
         }
-        if nodes < count {
-            return Err(format!(
-                "{nodes} nodes are too few for {count} hosts. Raise --shards or --replicas."
-            ));
-        }
-        if !in_sync && 2 * shards.div_ceil(count) >= shards {
-            return Err(format!(
-                "With --cache or --no-in-sync most masters have to outlive a host, and one host would have {} of {shards}. Raise --shards.",
-                shards.div_ceil(count)
-            ));
-        }
-        let most = nodes.div_ceil(count);
-        // The zones take turns at the hosts that get a node less.
-        let zone = |at: usize| zones.get(&hosts[at].name);
-        let mut order = Vec::from_iter(0..count);
-        order.sort_by_cached_key(|at| (0..*at).filter(|other| zone(*other) == zone(*at)).count());
-        order.into_iter().rev().take(most * count - nodes).for_each(|at| hosts[at].nodes = Some(most - 1));
+        let most = hosts.iter().filter_map(|host| host.nodes).max().unwrap_or(0);
+        hosts.iter_mut().for_each(|host| host.nodes = host.nodes.filter(|count| *count != most));
         let mut ports = match self.ports[..] {
             [] => Vec::from_iter((NODE_PORT..).take(most)),
             [first] => Vec::from_iter((first..=u16::MAX).take(most)),
@@ -319,6 +313,41 @@ impl Choices {
         }
         Ok(ports)
     }
+}
+
+/// Gives each host of a site its number of nodes.
+fn deal_to_site(
+    hosts: &mut [Host],
+    zones: &BTreeMap<String, String>,
+    shards: usize,
+    replicas: usize,
+    in_sync: bool,
+) -> Result {
+    let (count, nodes) = (hosts.len(), shards * (replicas + 1));
+    if replicas >= count {
+        return Err(format!(
+            "--replicas {replicas} needs {} hosts, since two copies on one host are lost together. Lower it, or name more hosts.",
+            replicas + 1
+        ));
+    }
+    if nodes < count {
+        return Err(format!("{nodes} nodes are too few for {count} hosts. Raise --shards or --replicas."));
+    }
+    if !in_sync && 2 * shards.div_ceil(count) >= shards {
+        return Err(format!(
+            "With --cache or --no-in-sync most masters have to outlive a host, and one host would have {} of {shards}. Raise --shards.",
+            shards.div_ceil(count)
+        ));
+    }
+    let most = nodes.div_ceil(count);
+    // The zones take turns at the hosts that get a node less.
+    let zone = |at: usize| zones.get(&hosts[at].name);
+    let mut order = Vec::from_iter(0..count);
+    order.sort_by_cached_key(|at| (0..*at).filter(|other| zone(*other) == zone(*at)).count());
+    for (turn, at) in order.into_iter().rev().enumerate() {
+        hosts[at].nodes = Some(most - usize::from(turn < most * count - nodes));
+    }
+    Ok(())
 }
 
 fn own_memory() -> Option<u64> {

@@ -14,9 +14,12 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::path::PathBuf;
 
+use redoubt_admin::deployment::Site;
+
 use self::choices::{Choices, Entrance};
 use crate::ctl::Ctl;
-use crate::folder::blueprint::{self, Host};
+use crate::folder::blueprint::{self, Host, VirtualIp};
+use crate::folder::sites::site;
 use crate::folder::{self, Folder, Result, certificates, files, new_authority, texts};
 
 #[derive(Debug, clap::Args)]
@@ -37,6 +40,13 @@ pub struct Arguments {
     /// Change the deployment that was made in this folder, with --memory, --http-port, --archive or the options under "The way in"
     #[arg(long, value_name = "FOLDER", requires = "Entrance", conflicts_with_all = ["Choices", "join", "replaces", "hosts", "witnesses"])]
     change: Option<PathBuf>,
+    /// The site that serves. The hosts of the other site stand by. Write each host as HOST=SITE, or as HOST=SITE/ZONE.
+    /// With --join, this names the site of the present hosts
+    #[arg(long, value_name = "SITE", value_parser = site, conflicts_with_all = ["change", "no_in_sync", "cache"])]
+    serving_site: Option<Site>,
+    /// The virtual IP of the site that stands by, if the other has one
+    #[arg(long, value_name = "ADDRESS/PREFIX")]
+    standby_vip: Option<String>,
     #[command(flatten)]
     choices: Choices,
     #[command(flatten)]
@@ -49,8 +59,9 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
             "--haproxy needs the health checks that --http-port none turns off. Leave one out.".into()
         );
     }
+    let standby_ip = args.standby_vip.as_deref().map(|text| VirtualIp::parse(text, None)).transpose()?;
     if let Some(path) = &args.change {
-        return change::run(ctl, path, &args.entrance);
+        return change::run(ctl, path, &args.entrance, standby_ip);
     }
     let mut zones = BTreeMap::new();
     let mut hosts = args.hosts.iter().map(|word| place(word, &mut zones)).collect::<Result<Vec<Host>>>()?;
@@ -63,18 +74,28 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     let is_new = args.join.is_none();
     let out = args.join.as_ref().unwrap_or(&args.choices.out);
     let mut folder = match is_new {
-        true => Folder::new(out, args.choices.blueprint(hosts.clone(), zones.clone(), &args.entrance)?),
+        true => {
+            let serving = args.serving_site.unwrap_or_default();
+            Folder::new(out, args.choices.blueprint(hosts.clone(), zones.clone(), serving, &args.entrance)?)
+        }
         false => Folder::read(out)?,
     };
     let mut gone = Vec::from_iter(folder.blueprint.hosts.iter().map(|host| host.address));
     if is_new {
         hosts.clone_from(&folder.blueprint.hosts);
     } else {
+        args.serving_site.map_or(Ok(()), |serving| folder.begin_serving_site(serving))?;
         folder.blueprint = folder.blueprint.with_hosts(&hosts, &args.replaces)?;
         folder.blueprint.zones.extend(zones);
     }
+    standby_ip.map_or(Ok(()), |ip| folder.blueprint.set_standby_ip(ip))?;
     let blueprint = folder.blueprint.clone();
     gone.retain(|address| blueprint.hosts.iter().all(|host| host.address != *address));
+    let is_nowhere = |host: &&Host| blueprint.has_sites() && blueprint.zone_of(host).is_none();
+    if let Some(host) = hosts.iter().find(is_nowhere) {
+        return Err(format!("One site serves, and {host} has none. Write {}=SITE.", host.name));
+    }
+    blueprint.check_sites()?;
     blueprint.check()?;
     let lacks_zone = |host: &&Host| !host.is_witness() && blueprint.zone_of(host).is_none();
     if let (Some(host), true) = (hosts.iter().find(lacks_zone), blueprint.needs_two_zones) {
@@ -108,7 +129,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         if let Some(authority) = &authority {
             own.extend(folder.issue(host, authority, &args.entrance.names, &[])?);
         }
-        folder.pass_settings_on(&mut own);
+        folder.pass_settings_on(host, &mut own);
         added.push((host.name.clone(), own));
     }
     folder.hosts.extend(added);
@@ -163,9 +184,9 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
 /// Reads `HOST` or `HOST=ZONE`, and adds the zone to `zones`.
 fn place(word: &str, zones: &mut BTreeMap<String, String>) -> Result<Host> {
     let Some((name, zone)) = word.split_once('=') else { return resolve(word) };
-    if !blueprint::is_plain_name(zone) {
+    if !zone.splitn(2, '/').all(blueprint::is_plain_name) {
         return Err(format!(
-            "{word:?}: a zone takes letters and digits, and after the first of them also . - _"
+            "{word:?}: a zone takes letters and digits, and after the first of them also . - _ and one slash"
         ));
     }
     let host = resolve(name)?;

@@ -30,10 +30,10 @@ pub fn describe(ctl: &Ctl, folder: &Folder, hosts: &[Host]) {
         });
     }
     if blueprint.sentinels.is_none() && hosts == blueprint.hosts {
-        let (nodes, replicas) = blueprint.first_cluster();
+        let (_, replicas) = blueprint.first_cluster();
         out.say(format_args!(
             "The cluster begins with --shards {} --replicas {replicas}.",
-            nodes.len() / (replicas + 1)
+            blueprint.serving_nodes() / (replicas + 1)
         ));
     }
     describe_zones(ctl, &folder.blueprint);
@@ -68,8 +68,19 @@ fn describe_zones(ctl: &Ctl, blueprint: &Blueprint) {
             "*** {host} has no zone, so its copies count for none. Add `availability-zone` to its files before you deploy."
         ));
     }
+    if let Some(host) = blueprint.hosts.iter().find(|host| blueprint.stands_by(host)) {
+        let (serving, standby) = (blueprint.sites.serving, blueprint.site_of(host));
+        ctl.out.say(format_args!(
+            "The files let site {serving} serve, and site {standby} stand by (--serving-site)."
+        ));
+    }
     let warnings = blueprint.zone_warnings();
     warnings.iter().for_each(|warning| ctl.out.say(printable(&format!("*** {warning}"))));
+    if !blueprint.has_sites() && blueprint.hosts_by_zone().len() == 2 {
+        ctl.out.say(
+            "*** If these are two distant sites, --serving-site lets one of them stand by (docs/standby.md).",
+        );
+    }
     ctl.out.record("zone_warnings", warnings);
 }
 
@@ -107,6 +118,14 @@ pub fn describe_entrance(ctl: &Ctl, folder: &Folder) {
     if let Some(VirtualIp { address, interface, .. }) = blueprint.virtual_ip() {
         let interface = interface.as_deref().unwrap_or("its interface in that network");
         out.say(format_args!("The master's host has {address} on {interface} (--interface)."));
+        let standby = blueprint.hosts.iter().find(|host| blueprint.stands_by(host));
+        if let Some((host, ip)) = standby.and_then(|host| Some((host, blueprint.virtual_ip_at(host)?))) {
+            out.say(format_args!(
+                "At site {}, it has {} instead (--standby-vip).",
+                blueprint.site_of(host),
+                ip.address
+            ));
+        }
     }
     if blueprint.suits_haproxy() {
         let file = folder.path.join(files::APPLICATION).join("haproxy.cfg");

@@ -3,6 +3,7 @@
 mod changes;
 mod layouts;
 mod simple;
+mod sites;
 mod zones;
 
 use std::collections::BTreeMap;

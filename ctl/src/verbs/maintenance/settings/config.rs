@@ -20,6 +20,7 @@ use super::{Kind, Row, declare, name_unknown, read_secret, rules, show, verdict}
 use crate::ctl::Ctl;
 use crate::folder::key::{Key, is_secret};
 use crate::folder::seen::{Seen, digest};
+use crate::folder::sites::SERVING_SITE;
 
 /// The options of SENTINEL SET. Each has the value that SENTINEL MASTER leaves out, or `None` if it never shows it.
 const OF_A_MASTER: [(&str, Option<&str>); 14] = [
@@ -52,7 +53,8 @@ const IDENTITY: [&str; 8] = [
 /// The further directives in which members differ as a rule.
 const LOCAL: [&str; 9] =
     ["*-port", "*-file", "*-dir", "aclfile", "availability-zone", "dir", "logfile", "pidfile", "unixsocket"];
-const IN_SYNC: [&str; 3] = ["target-sync-replicas", "min-sync-replicas", "max-unacknowledged-ms"];
+const IN_SYNC: [&str; 4] =
+    ["target-sync-replicas", "min-sync-replicas", "max-unacknowledged-ms", SERVING_SITE];
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
@@ -278,6 +280,9 @@ fn set(ctl: &Ctl, deployment: &Deployment, args: &Set) -> Result {
         (step.command, step.undo) = (words(["PING"]), Some(words(["PING"])));
     }
     check_logins(ctl, deployment, name, &value)?;
+    if name == SERVING_SITE && !value.is_empty() {
+        check_site(deployment, &value)?;
+    }
     let key = match kind {
         Kind::Sentinels if is_of_a_master(name) => Key::sentinel(name, &deployment.name),
         Kind::Sentinels if is_of_a_sentinel(name) => Key::sentinel(name, ""),
@@ -316,6 +321,23 @@ fn set(ctl: &Ctl, deployment: &Deployment, args: &Set) -> Result {
         seen.commands.extend(running.map(|value| (key.name.clone(), digest(&value))));
         Ok(seen.save(&folder.path)?)
     })
+}
+
+/// Fails unless all members know of sites, and all masters are at this one.
+fn check_site(deployment: &Deployment, site: &str) -> Result {
+    if let Some(old) = deployment.members().find(|member| !member.knows_sites()) {
+        return Err(printable_error!(
+            "{old} does not answer, or is older than release 0.5. Start or upgrade it first."
+        ));
+    }
+    match deployment.serving().find(|master| master.member.site().name() != site) {
+        Some(master) => Err(printable_error!(
+            "The master {} is not at the site {site}. Give each member its `availability-zone`, and move the masters with \
+             `redoubtctl switchover`. If a site serves already, use `redoubtctl switch-site`.",
+            master.member
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Fails if a member takes no new connection. The open ones outlive a wrong port or certificate, and can take it back.

@@ -14,7 +14,7 @@ fn with_agents(states: &[&str]) -> Deployment {
         (node.member.address.port, node.member.info.run_id) = (6379, node.member.host.clone());
         node.member.users = Some([("default".into(), "on nopass".into())].into());
     }
-    let entry = |member: &Member| {
+    let entry = |member: &crate::deployment::Member| {
         Fields::from([("ip".into(), member.host.clone()), ("port".into(), member.address.port.to_string())])
     };
     let mut nodes = Vec::from_iter(deployment.node_members().map(entry));

@@ -9,14 +9,14 @@ use crate::folder::files::{self, BLUEPRINT, SENTINEL};
 const TWO_AND_TWO: &str = "10.0.1.1=a 10.0.1.2=a 10.0.2.1=b 10.0.2.2=b";
 const NODE: &str = "node-6379.conf";
 
-fn made(words: &str) -> (tempfile::TempDir, Folder) {
+pub(super) fn made(words: &str) -> (tempfile::TempDir, Folder) {
     let dir = tempfile::tempdir().unwrap();
     run(dir.path(), &format!("init --memory 8gb --out @ --mode {words}")).unwrap();
     let folder = Folder::read(dir.path()).unwrap();
     (dir, folder)
 }
 
-fn value(folder: &Folder, host: &str, file: &str, key: &str) -> Option<String> {
+pub(super) fn value(folder: &Folder, host: &str, file: &str, key: &str) -> Option<String> {
     files::settings(&folder.hosts[host], file).value(key)
 }
 
